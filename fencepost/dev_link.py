@@ -1,34 +1,70 @@
-"""The end of a pipe from `fencepost dev` in the processes that it starts. A byte requests a reload."""
+"""The end of a socket from `fencepost dev` in the processes that it starts. Each line is a JSON `[kind, text]`."""
 
+import json
 import os
 import signal
+import socket
+from collections.abc import Iterator
 from concurrent.futures import Future
+from contextlib import suppress
 from functools import cache
+from queue import SimpleQueue
 from threading import Thread
-from typing import Final
+from typing import Final, Literal
 
 VARIABLE: Final = "FENCEPOST_DEV_PIPE"
 """Holds the descriptor's number."""
 
+Kind = Literal["reload", "input", "incarnation", "prompt"]
+"""`dev` sends the first two, and its worker the others. Each `prompt` of a debugger gets one `input`."""
+
+
+def send(link: socket.socket, kind: Kind, text: str = "") -> None:
+    """Send a message, unless the other process has exited."""
+    with suppress(OSError):
+        link.sendall(json.dumps([kind, text]).encode() + b"\n")
+
+
+def receive(link: socket.socket) -> Iterator[tuple[Kind, str]]:
+    """Yield messages until the other process exits."""
+    with suppress(OSError), link.makefile("rb") as lines:
+        for line in lines:
+            if line.endswith(b"\n"):  # otherwise the sender was killed while it wrote
+                kind, text = json.loads(line)
+                yield kind, text
+
+
+class DevLink:
+    """The connection to `dev`. This process dies with it, also on a system without a parent-death signal.
+
+    Attributes:
+        reload_requested: completes when `dev` requests a reload.
+        inputs: the lines typed at a debugger's prompts; "" is the end of the input.
+    """
+
+    def __init__(self, link: socket.socket) -> None:
+        self.socket = link
+        self.inputs = SimpleQueue[str]()
+        self.reload_requested = Future[None]()
+        self.reload_requested.set_running_or_notify_cancel()  # so that nobody can cancel it
+        Thread(target=self._listen, name="fencepost-dev", daemon=True).start()
+
+    def _listen(self) -> None:
+        for kind, text in receive(self.socket):
+            if kind == "input":
+                self.inputs.put(text)
+            elif not self.reload_requested.done():
+                self.reload_requested.set_result(None)
+        os.kill(os.getpid(), signal.SIGKILL)
+
 
 @cache
-def reload_request() -> Future[None] | None:
-    """Return a future that completes when `dev` requests a reload; None unless `dev` started this process.
-
-    From the first call on, this process dies with `dev`, also on a system without a parent-death signal.
-    """
+def link_to_dev() -> DevLink | None:
+    """Return the connection, which the first call opens; None unless `dev` started this process."""
     number = os.environ.pop(VARIABLE, "")  # not for the processes of jobs
     if not number.isdecimal():
         return None
-    os.set_inheritable(int(number), False)  # noqa: FBT003 - positional only
-    requested = Future[None]()
-    requested.set_running_or_notify_cancel()  # so that nobody can cancel it
-    Thread(target=_listen, args=(int(number), requested), name="fencepost-dev", daemon=True).start()
-    return requested
-
-
-def _listen(pipe: int, requested: Future[None]) -> None:
-    while os.read(pipe, 1):
-        if not requested.done():
-            requested.set_result(None)
-    os.kill(os.getpid(), signal.SIGKILL)
+    link = socket.socket(fileno=int(number))
+    link.set_inheritable(False)
+    link.settimeout(None)  # whatever default the application has set
+    return DevLink(link)

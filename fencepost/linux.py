@@ -22,6 +22,11 @@ def become_subreaper() -> bool:
     return bool(_libc().prctl(_PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0) == 0)
 
 
+def stop_being_subreaper() -> None:
+    """Undo `become_subreaper`. The orphans adopted so far remain children of this process."""
+    _libc().prctl(_PR_SET_CHILD_SUBREAPER, 0, 0, 0, 0)
+
+
 def fdatasync(descriptor: int) -> None:
     """Make a file's data durable. macOS has only fsync, which does not flush the drive's own cache."""
     getattr(os, "fdatasync", os.fsync)(descriptor)

@@ -354,6 +354,11 @@ def registered() -> Mapping[str, Function]:
     return MappingProxyType(_tasks)
 
 
+def drop_isolation() -> None:
+    """Make every registered task an in-process task, for development on a system that cannot isolate them."""
+    _isolated.clear()
+
+
 def isolated_modules() -> Mapping[str, str]:
     """Return, by task name, the module whose import registers each isolated task."""
     return MappingProxyType(_isolated)

@@ -31,8 +31,9 @@ from fencepost.worker.observation import ActiveAttempt, ResumedAttempt
 from fencepost.worker.output_log import OutputLog
 from fencepost.worker.output_retention import OutputRetention
 from fencepost.worker.ports import Clock, Randomness
-from fencepost.worker.protocol import Claim, OutputWanted, Stop
+from fencepost.worker.protocol import Claim, OutputWanted, Poll, Stop
 from fencepost.worker.protocol.kinds import TARGET_KINDS, Kind
+from fencepost.worker.protocol.left_out import LeftOut
 from fencepost.worker.protocol.slots import MAX_SLOTS, NOTIFICATION_RESERVE, Occupancy, Places
 from fencepost.worker.protocol.task_form import TaskForm
 from fencepost.worker.shutdown_plan import DEFAULT_GRACE_S, Stopping, plan_shutdown
@@ -85,6 +86,7 @@ class Worker:
         users: Collection[str] = (),
         code_version: str = "",
         host_id: str | None = None,
+        left_out: LeftOut | None = None,
         hands_over: bool = False,
         host: Host | None = None,
         output_log: OutputLog | None = None,
@@ -113,7 +115,7 @@ class Worker:
         self._pods = PodReconciler(pods, ledger, admission, me, clock, timing, self._adopter) if pods else None
         self._poller = Poller(
             occupied=self._occupied,
-            offer=Offer(pools, serves, tasks, users, code_version, host_id),
+            offer=Offer(pools, serves, tasks, users, code_version, host_id, left_out),
             ledger=ledger,
             admission=admission,
             incarnation=me,
@@ -311,6 +313,10 @@ class Worker:
     def explain_lost_contact(self, cause: str | None) -> None:
         """Name a problem of this process as the cause of failed polls, or with None withdraw it."""
         self._poller.local_problem = cause
+
+    def heartbeat(self) -> Poll:
+        """Return a poll for the caller to send, while it blocks the event loop on purpose (see `Poller.heartbeat`)."""
+        return self._poller.heartbeat()
 
     def has_disk_space(self) -> bool:
         """Return whether the engine has enough free disk space for more work."""

@@ -1241,6 +1241,24 @@ components:
           type: integer
           minimum: -9007199254740991
           maximum: 9007199254740991
+    LeftOut:
+      description: Why a worker outside Linux serves no commands, and lacks some tasks. For messages only.
+      type: object
+      required:
+      - system
+      properties:
+        system:
+          description: its operating system, such as `macOS`.
+          type: string
+          maxLength: 64
+        tasks:
+          description: the isolated tasks that it has imported and does not serve.
+          type: array
+          items:
+            type: string
+            maxLength: 64
+          maxItems: 1000
+          default: []
     NestedField:
       description: A declared field of an object.
       type: object
@@ -1829,6 +1847,9 @@ components:
             maxItems: 200
           - type: 'null'
           default: null
+        left_out:
+          description: present if it runs outside Linux.
+          $ref: '#/components/schemas/LeftOut'
     PollReply:
       description: 'Level-triggered: *all* open claims of this incarnation that the poll does not list, and *all*
         stops of this worker.'

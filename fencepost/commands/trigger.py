@@ -1,14 +1,16 @@
 """`fencepost trigger`."""
 
 from argparse import Namespace
+from contextlib import suppress
 
 from fencepost.cli.arguments import schedule_name
 from fencepost.cli.declared import add_subject
 from fencepost.cli.parser import Commands
 from fencepost.cli.shell import Shell, add_change
+from fencepost.client import api
 from fencepost.commands.logs import WAIT_HELP, follow_run, sleep_for_wait
 from fencepost.config.nearest import quoted
-from fencepost.errors import Exit, InputError
+from fencepost.errors import Exit, Failure, InputError
 from fencepost.models.calls import Subject
 from fencepost.models.params import ParamValue
 from fencepost.models.schedules import TRIGGER_SCHEDULE, ManualBody
@@ -33,7 +35,21 @@ def _trigger(arguments: Namespace, shell: Shell) -> Exit:
     body = ManualBody(name.namespace, name.name, arguments.overlap, _parse_params(arguments.param or []))
     sleep = sleep_for_wait(arguments, shell)
     code, result = shell.submit(arguments, TRIGGER_SCHEDULE.call(body), to_stderr=arguments.wait)
-    return code if sleep is None or code is not Exit.DONE else follow_run(result.value.run_id, shell, sleep)
+    if code is not Exit.DONE:
+        return code
+    if sleep is not None:
+        return follow_run(result.value.run_id, shell, sleep)
+    if (triggered := result.value_or_none) is not None and triggered.state == "Pending":
+        _warn_if_no_worker(triggered.run_id, shell)
+    return code
+
+
+def _warn_if_no_worker(run_id: str, shell: Shell) -> None:
+    """Print why no worker can start a run, if that is so. The trigger is done, so nothing here may fail the command."""
+    with suppress(Failure, KeyboardInterrupt):
+        run = shell.client.read(api.run(run_id)).value
+        if run.waiting is not None and run.waiting.code == "no_worker":
+            shell.warn(f"the run waits for {run.waits_for}")
 
 
 def _parse_params(assignments: list[str]) -> dict[str, ParamValue]:

@@ -16,6 +16,7 @@ import time
 import uuid
 from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import contextmanager, suppress
+from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
 from threading import Event
@@ -38,14 +39,15 @@ from fencepost.config.layout import (
     Layout,
     display_name,
 )
-from fencepost.errors import Exit, Failure, InputError
+from fencepost.errors import Exit, Failure, InputError, OutputError
 from fencepost.process.code_reloader import CodeReloader
 from fencepost.process.daemon_thread import DaemonThread
+from fencepost.process.dev_terminal import DevTerminal
+from fencepost.process.forced_stop import WorkerStop
 from fencepost.process.host_shutdown import extend_stop_timeout, is_host_shutting_down, stop_scope
 from fencepost.process.local_address import is_local
 from fencepost.process.schedule_follower import ScheduleFollower, load_watched_file
 from fencepost.process.supervised_process import SupervisedProcess
-from fencepost.process.worker_output import WorkerOutput
 from fencepost.provisioning import init
 from fencepost.provisioning.requirements import require_sqlite
 from fencepost.worker.shutdown_plan import Stopping
@@ -60,7 +62,21 @@ LINK_TRIES: Final = 50
 LINK_RETRY_S: Final = 0.2
 LINK_TIMEOUT_S: Final = 5.0
 DEFAULT_PORTS: Final = {"http": 80, "https": 443}
-_OFF_LINUX: Final = "only in-process tasks, webhooks and remote jobs run here; commands and isolated tasks need Linux"
+_OFF_LINUX: Final = (
+    "warning: commands and process isolation need Linux; here, commands stay Pending and isolated tasks run in process"
+)
+
+
+@dataclass(slots=True)
+class _StopRequest:
+    """What the signals so far have asked for.
+
+    Attributes:
+        is_forced: `dev` has received a further SIGINT.
+    """
+
+    stopping: Event = field(default_factory=Event)
+    is_forced: bool = False
 
 
 def run(
@@ -84,8 +100,15 @@ def run(
     sources: list[str] = []
     load_watched_file(file, modules=modules, note_folders=sources.extend)
     folder = _prepare_folder(file, data)
-    reloader, output = CodeReloader(modules, sources if live else (), write), WorkerOutput(folder / "worker.log", write)
-    with _stop_on_signal() as stopping, _supervise_processes(folder, modules, write, is_dev=live) as processes:
+    stop = _StopRequest()
+    stopping = stop.stopping
+    terminal = DevTerminal(folder / "worker.log", write, stopping)
+    write = terminal.write
+    reloader = CodeReloader(modules, sources if live else (), write)
+    with (
+        _stop_on_signal(stop, is_dev=live),
+        _supervise_processes(folder, modules, terminal, stop, is_dev=live) as processes,
+    ):
         supervise_during = partial(_supervise_during, DaemonThread("follower"), processes.values(), stopping)
 
         def sleep(duration_s: float) -> None:
@@ -114,14 +137,23 @@ def run(
                 processes["worker"].reload()
             supervise_during(follower.apply_if_changed)
             if live:
-                output.print_new_lines()
-                supervise_during(partial(follower.report_runs, output.logged_runs))
+                terminal.print_task_output()
+                supervise_during(partial(follower.report_runs, terminal.logged_runs))
                 supervise_during(follower.report_unrunnable)
             stopping.wait(POLL_S)
-        write("\n".join(["stopping; press Ctrl-C again to force it", *follower.still_running_messages()]))
-    if live:
-        output.print_new_lines()
+        _announce_stop(follower, write, stop)
     return Exit.DONE
+
+
+def _announce_stop(follower: ScheduleFollower, write: Callable[[str], None], stop: _StopRequest) -> None:
+    """Print what becomes of the running work. A voter that does not answer must not delay a forced stop."""
+    write("stopping; press Ctrl-C again to force it")
+    messages = DaemonThread("running-work").submit(follower.still_running_messages)
+    while not stop.is_forced:
+        if concurrent.futures.wait([messages], POLL_S).done:
+            for message in messages.result():
+                write(message)
+            return
 
 
 def _supervise_during(
@@ -212,23 +244,25 @@ def is_reachable(url: str) -> bool:
 
 
 @contextmanager
-def _stop_on_signal() -> Iterator[Event]:
-    """Yield an event that the first SIGINT, SIGTERM or SIGHUP sets; a further SIGINT raises KeyboardInterrupt.
+def _stop_on_signal(stop: _StopRequest, *, is_dev: bool) -> Iterator[None]:
+    """Request a stop at SIGINT, SIGTERM or SIGHUP. A further SIGINT forces it, or under `up` raises KeyboardInterrupt.
 
     Restores the previous handlers on exit.
     """
-    stopping = Event()
 
     def handle_signal(number: int, _: object) -> None:
-        if stopping.is_set() and number == signal.SIGINT:
-            raise KeyboardInterrupt
-        stopping.set()
+        if stop.stopping.is_set() and number == signal.SIGINT:
+            if not is_dev:
+                raise KeyboardInterrupt
+            stop.is_forced = True
+        else:
+            stop.stopping.set()
 
     previous_handlers = {
         each: signal.signal(each, handle_signal) for each in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
     }
     try:
-        yield stopping
+        yield
     finally:
         for each, handler in previous_handlers.items():
             signal.signal(each, handler)
@@ -246,7 +280,7 @@ def _local_voter_names(folder: Path) -> list[str]:
 
 @contextmanager
 def _supervise_processes(
-    folder: Path, modules: Sequence[str], write: Callable[[str], None], *, is_dev: bool
+    folder: Path, modules: Sequence[str], terminal: DevTerminal, stop: _StopRequest, *, is_dev: bool
 ) -> Iterator[dict[str, SupervisedProcess]]:
     """Run the voters, worker and console, yield them by name, and stop them on exit.
 
@@ -272,11 +306,12 @@ def _supervise_processes(
                 name,
                 argv,
                 log,
-                write,
+                terminal.write,
                 defers_sigterm=is_worker,
                 is_dev=is_dev,
                 is_reloadable=reloads,
                 variables=variables,
+                on_link=terminal.serve_worker if is_worker else None,
             )
         yield started
     except Failure:
@@ -284,9 +319,28 @@ def _supervise_processes(
             each.kill()  # on SIGTERM, a voter would wait for reports from a worker that may be gone
         raise
     finally:
-        timeout_s = _host_shutdown_timeout_s(folder)
-        for each in reversed(started.values()):  # the worker first: the voter must receive its final reports
-            each.stop(timeout_s)
+        if is_dev and "worker" in started:
+            _stop_dev(folder, started, terminal, stop)
+        else:
+            timeout_s = _host_shutdown_timeout_s(folder)
+            for each in reversed(started.values()):  # the worker first: the voter must receive its final reports
+                each.stop(timeout_s)
+
+
+def _stop_dev(folder: Path, started: dict[str, SupervisedProcess], terminal: DevTerminal, stop: _StopRequest) -> None:
+    """Stop the worker, and then the others. A forced stop also stops the commands, which otherwise keep running."""
+    stop.stopping.set()  # also after an error, so that no debugger waits for input
+    timeout_s = _host_shutdown_timeout_s(folder)
+    worker_stop = WorkerStop(started["worker"], folder / "worker.toml", terminal)
+    messages = worker_stop.drain(timeout_s, lambda: stop.is_forced)
+    for each in reversed(started.values()):
+        each.stop(timeout_s, lambda: stop.is_forced)
+    if stop.is_forced:
+        messages += worker_stop.stop_commands()
+    with suppress(OutputError):  # a closed terminal may be the reason for this stop
+        terminal.print_task_output()
+        for message in messages:
+            terminal.write(message)
 
 
 def _host_shutdown_timeout_s(folder: Path) -> float | None:

@@ -99,7 +99,7 @@ def _has_zombie() -> bool:
 def kill_descendants(spared: Collection[host.Key], within_s: float) -> bool:
     """Kill every descendant outside the trees of the `spared` children; return whether the kernel confirms that.
 
-    The caller must be a subreaper with one thread. The children of a killed child become its own, and are killed next.
+    Call it in the main thread of a subreaper. The children of a killed child become its own, and are killed next.
     """
     signal.signal(signal.SIGCHLD, signal.SIG_DFL)  # only this loop may remove a child
     until_s = time.monotonic() + within_s
@@ -115,8 +115,10 @@ def kill_descendants(spared: Collection[host.Key], within_s: float) -> bool:
             return False
         for child in host.children(os.getpid()):
             if child.key not in spared:
-                for each in (child, *host.descendants(child.key)):
-                    host.send_signal(each.key, signal.SIGKILL)
+                below = [each.key for each in host.descendants(child.key)]
+                has_spared = any(key in spared for key in below)  # as a fork server has, until it exits
+                for key in (child.key, *(() if has_spared else below)):
+                    host.send_signal(key, signal.SIGKILL)
         time.sleep(_KILL_POLL_S)
 
 

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from fencepost.client import api
 from fencepost.client.formatting import cell, format_duration
-from fencepost.client.records import IN_PROGRESS, AnyRun, duration_s, first_due, last_attempt
+from fencepost.client.records import IN_PROGRESS, AnyRun, duration_s, first_due, is_of_job, last_attempt, schedule_of
 from fencepost.client.results import Result
 from fencepost.client.sync import Client
 from fencepost.errors import Failure, InputError, Uncertain, Unprocessable
@@ -35,6 +35,7 @@ PENDING_PREFIX: Final = "+"
 
 _COMMAND_AT_STOP: Final = "keeps running, and the next start reattaches to it"
 _TASK_AT_STOP: Final = "is a task: if it runs in this worker's process, it is cancelled after the drain period"
+_WAY_OUT: Final = "if one hangs, press Ctrl-C twice to kill it, and start `fencepost dev` again"
 
 T = TypeVar("T")
 
@@ -106,15 +107,33 @@ class ScheduleFollower:
             return False
 
     def prepare_for_reload(self) -> None:
-        """Print the running jobs, and plan to apply again once another worker has connected.
+        """Print the tasks that delay the reload, and plan to apply again once another worker has connected.
 
         The current worker could reject the arguments of an edited task.
         """
-        self._replaced_workers = self._fetch_incarnations()
+        current = self._replaced_workers = self._fetch_incarnations()
         with suppress(Failure):
-            rows = self._client.read(api.runs(state="Active", limit=MAX_RUNS)).value
-            if names := sorted({f"{row.namespace}/{row.schedule}" for row in rows}):
-                self._write(cell(f"the reload waits for in-process tasks to finish; running: {abbreviate(names)}"))
+            # A hung task's run is Cancelling after a cancellation, and Unknown after its timeout.
+            unfinished = self._fetch_runs("Active", "Cancelling", "Unknown")
+            rows = [row for row in unfinished if _may_be_in_process(row, current)]
+            tasks = self._fetch_task_names(rows)
+            if names := sorted({f"{tasks[row.run_id]} ({schedule_of(row)})" for row in rows if row.run_id in tasks}):
+                self._write(cell(f"the reload waits for in-process tasks to finish: {abbreviate(names)}; {_WAY_OUT}"))
+
+    def _fetch_runs(self, *states: str) -> list[RunForm]:
+        """Fetch the newest runs in these states, except for webhooks. Raises Failure."""
+        rows = [row for state in states for row in self._client.read(api.runs(state=state, limit=MAX_RUNS)).value]
+        return [row for row in rows if isinstance(row, RunForm) and not row.endpoint]
+
+    def _fetch_task_names(self, rows: Sequence[RunForm]) -> dict[str, str]:
+        """Return the task of each run that has one, by run ID. Raises Failure."""
+        schedules = self._client.read_all(api.schedules()).value if rows else []
+        by_schedule = {each.schedule_id: each.task for each in schedules if each.task}
+        names = {row.run_id: by_schedule[row.schedule_id] for row in rows if row.schedule_id in by_schedule}
+        for state in {row.state for row in rows if is_of_job(row)}:
+            jobs = self._client.read(api.jobs(limit=MAX_RUNS).with_query(state=state)).value
+            names |= {job.run_id: job.task for job in jobs if job.run_id and job.task}
+        return names
 
     def _fetch_incarnations(self) -> set[str]:
         with suppress(Failure):
@@ -223,12 +242,10 @@ class ScheduleFollower:
     def still_running_messages(self) -> list[str]:
         """Fetch the running commands and tasks, and describe what stopping the worker does to each; [] on failure."""
         with suppress(Failure):
-            rows = self._client.read(api.runs(state="Active", limit=MAX_RUNS)).value
-            active = [row for row in rows if isinstance(row, RunForm) and not row.endpoint]
-            schedules = self._client.read_all(api.schedules()).value if active else []
-            tasks = {each.schedule_id for each in schedules if each.task}
+            active = self._fetch_runs("Active")
+            tasks = self._fetch_task_names(active)
             return [
-                f"{row.namespace}/{row.schedule} {_TASK_AT_STOP if row.schedule_id in tasks else _COMMAND_AT_STOP};"
+                f"{schedule_of(row)} {_TASK_AT_STOP if row.run_id in tasks else _COMMAND_AT_STOP};"
                 f" its run is {row.run_id}"
                 for row in active
             ]
@@ -295,6 +312,15 @@ class ScheduleFollower:
             with suppress(Failure):
                 last = self._client.read(api.run(row.run_id)).value.attempts[-1]
                 yield from (f"          {cell(line)}" for line in last.tail.splitlines()[-MAX_LINES:])
+
+
+def _may_be_in_process(row: RunForm, incarnations: Collection[str]) -> bool:
+    """Return whether a run may be executing in the process of one of these incarnations."""
+    last = last_attempt(row)
+    if last is None or last.incarnation not in incarnations:
+        return False
+    # A task that blocks the event loop can keep its worker from reporting the ID.
+    return last.execution_id is None or last.execution_id.startswith("process ")
 
 
 def plan_toggles(

@@ -88,7 +88,7 @@ def _read_blocking(source: int) -> bytes:
         except BlockingIOError:
             _wait_until_ready(source, select.POLLIN)
         except OSError as error:
-            if error.errno != errno.EIO or not _is_in_background(source):
+            if error.errno != errno.EIO or not is_in_background(source):
                 raise
             time.sleep(BACKGROUND_POLL_S)
 
@@ -110,7 +110,7 @@ def _wait_until_ready(descriptor: int, events: int) -> None:
     poll.poll()
 
 
-def _is_in_background(source: int) -> bool:
+def is_in_background(source: int) -> bool:
     """Return whether another job has our terminal now; a read fails then, since this process ignores SIGTTIN."""
     with suppress(OSError):
         return os.tcgetpgrp(source) != os.getpgrp()

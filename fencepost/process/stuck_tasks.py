@@ -8,7 +8,7 @@ step fails, the attempts stay open in the ledger and become Unknown, as after a 
 import asyncio
 import os
 import sys
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack, suppress
 from pathlib import Path
 from secrets import SystemRandom
@@ -30,8 +30,8 @@ from fencepost.worker.admission.client import RequestFailed
 from fencepost.worker.admission.reports import command_for_answer, key_of, pending_reports
 from fencepost.worker.engine.keeper_pool import read_record
 from fencepost.worker.ledger.copies import release_reservation, reserve_across_exec
-from fencepost.worker.ledger.ledger import Ledger
-from fencepost.worker.ledger.recovery import interrupt_tasks, stuck_tasks
+from fencepost.worker.ledger.ledger import Key, Ledger
+from fencepost.worker.ledger.recovery import TASK_ENDED, interrupt_tasks, stuck_tasks
 from fencepost.worker.protocol import VERSION, AnyReport, FenceRequest, Reports
 
 _PROGRAM: Final = (
@@ -92,7 +92,7 @@ def main(encoded: str) -> NoReturn:
         records = filter(None, map(read_record, Path(report.folder, "keepers").iterdir()))
         if not kill_descendants({each.keeper for each in records}, _KILL_S):
             exit_now("a process that a task started could not be killed, so the unfinished tasks become Unknown")
-        asyncio.run(_record_and_report(report))
+        asyncio.run(record_and_report(report))
     except TimeoutError:
         exit_now("no voter acknowledged the interrupted tasks; a worker on this data directory will report them")
     except (InputError, Unfit, errors.Unfit, errors.LedgerBroken, OSError) as error:
@@ -100,7 +100,18 @@ def main(encoded: str) -> NoReturn:
     exit_now("the tasks that did not stop were killed, and reported as interrupted")
 
 
-async def _record_and_report(report: LastReport) -> None:
+def _log_interrupted(keys: Sequence[Key]) -> None:
+    _log.warning("tasks_interrupted", attempts=[f"{run_id}.{attempt}" for run_id, attempt in keys])
+
+
+async def record_and_report(
+    report: LastReport, evidence: str = TASK_ENDED, announce: Callable[[Sequence[Key]], None] = _log_interrupted
+) -> None:
+    """Record an incarnation's unfinished tasks as interrupted, and report them. Their threads and processes must be gone.
+
+    Raises:
+        TimeoutError: no voter acknowledged them. The next worker on this ledger reports them.
+    """
     clock = SystemClock()
     ledger = Ledger.open(
         Path(report.folder), worker=report.worker, clock=clock, randomness=SystemRandom(), is_copy=bool(report.instance)
@@ -108,10 +119,10 @@ async def _record_and_report(report: LastReport) -> None:
     try:
         release_reservation(report.reservation)
         keys = stuck_tasks((*ledger.unanswered(), *ledger.lost()), report.incarnation)
-        _log.warning("tasks_interrupted", attempts=[f"{run_id}.{attempt}" for run_id, attempt in keys])
+        announce(keys)
         async with asyncio.timeout(report.flush_s):
             while keys:  # a row that was lost earlier accepts this only after its pending report is answered
-                await ledger.steps(interrupt_tasks(keys, clock.wall_ms()))
+                await ledger.steps(interrupt_tasks(keys, clock.wall_ms(), evidence))
                 config = configure_worker(Path(report.config) if report.config else None, os.environ)
                 await _send_reports(ledger, config, report.instance, clock)
                 keys = stuck_tasks(ledger.lost(), report.incarnation)

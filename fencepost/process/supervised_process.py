@@ -3,6 +3,7 @@
 import os
 import platform
 import signal
+import socket
 import subprocess
 import sys
 import time
@@ -25,6 +26,7 @@ MIN_UPTIME_S: Final = 10.0
 """A process that exits sooner counts as a failed start."""
 MAX_FAILED_STARTS: Final = 3
 
+_EXIT_POLL_S: Final = 0.02
 _NOT_INHERITED: Final = frozenset({"NOTIFY_SOCKET", *OVERRIDES})
 """The socket is the supervisor's, and the overrides are meant for an application's own workers."""
 _PR_SET_PDEATHSIG: Final = 1
@@ -53,6 +55,7 @@ class SupervisedProcess:
         is_dev: bool = False,
         is_reloadable: bool = False,
         variables: Mapping[str, str] | None = None,
+        on_link: Callable[[socket.socket], None] | None = None,
     ) -> None:
         """Start the process. Use this object from one thread: the parent-death signal fires when that thread exits.
 
@@ -61,9 +64,10 @@ class SupervisedProcess:
             log: receives its standard output and error.
             write: prints a line to the user at each restart.
             defers_sigterm: start it with SIGTERM blocked, until it has installed its handler (`startup_signal`).
-            is_dev: give it a pipe from this process (`dev_link`).
+            is_dev: give it a socket from this process (`dev_link`).
             is_reloadable: after failed starts, wait for `reload` instead of raising, because an edit may fix them.
             variables: added to its environment.
+            on_link: at each start, receives its own copy of this end of that socket.
         """
         self._name, self._argv, self._log, self._write, self._mono_s = name, argv, log, write, mono_s
         self._blocked = [signal.SIGTERM] if defers_sigterm else []
@@ -71,7 +75,8 @@ class SupervisedProcess:
         self._failed_starts = 0
         self._is_first_start = True
         self._is_dev, self._is_reloadable = is_dev, is_reloadable
-        self._pipe: int | None = None
+        self._link: socket.socket | None = None
+        self._on_link = on_link
         self._is_reloading = self._awaits_edit = False
         self._start()
 
@@ -84,10 +89,12 @@ class SupervisedProcess:
         with self._log.open("ab") as log, ExitStack() as stack:
             inherited = []
             if self._is_dev:
-                self._close_pipe()
-                source, self._pipe = os.pipe()
-                stack.callback(os.close, source)
-                inherited, env[dev_link.VARIABLE] = [source], str(source)
+                self._close_link()
+                self._link, other_end = socket.socketpair()
+                stack.enter_context(other_end)
+                inherited, env[dev_link.VARIABLE] = [other_end.fileno()], str(other_end.fileno())
+                if self._on_link is not None:
+                    self._on_link(self._link.dup())
             stack.callback(
                 signal.pthread_sigmask, signal.SIG_SETMASK, signal.pthread_sigmask(signal.SIG_BLOCK, self._blocked)
             )
@@ -102,16 +109,28 @@ class SupervisedProcess:
                 start_new_session=True,
             )
 
-    def _close_pipe(self) -> None:
-        if self._pipe is not None:
-            os.close(self._pipe)
-            self._pipe = None
+    def _close_link(self) -> None:
+        if self._link is not None:
+            with suppress(OSError):  # on macOS, if the other end is closed
+                self._link.shutdown(socket.SHUT_RDWR)  # a task's forked child may hold the other end open
+            self._link.close()
+            self._link = None
+
+    @property
+    def pid(self) -> int:
+        return self._process.pid
+
+    def is_running(self) -> bool:
+        return self._process.poll() is None
+
+    def has_succeeded(self) -> bool:
+        """Return whether it has exited with status 0."""
+        return self._process.poll() == 0
 
     def reload(self) -> None:
         """Ask the process to exit once it is idle, however long that takes. `restart_if_exited` then replaces it."""
-        assert self._pipe is not None, "only `dev` reloads"
-        with suppress(BrokenPipeError):  # it has exited already
-            os.write(self._pipe, b"r")
+        assert self._link is not None, "only `dev` reloads"
+        dev_link.send(self._link, "reload")
         self._is_reloading, self._awaits_edit, self._failed_starts = True, False, 0
 
     def restart_if_exited(self) -> None:
@@ -140,14 +159,19 @@ class SupervisedProcess:
         self._start()
         self._write(f"{self._name} {exit_text}, and was restarted; its log is {self._log}")
 
-    def stop(self, timeout_s: float | None = None) -> None:
-        """Send SIGTERM and wait; send SIGKILL after the timeout, by default `STOP_TIMEOUT_S`, or on Ctrl-C."""
+    def stop(self, timeout_s: float | None = None, is_forced: Callable[[], bool] = lambda: False) -> None:
+        """Send SIGTERM and wait; send SIGKILL after the timeout, by default `STOP_TIMEOUT_S`, on Ctrl-C or if forced."""
+        with suppress(KeyboardInterrupt):
+            self.terminate(timeout_s, is_forced)
+        self.kill()
+        self._close_link()
+
+    def terminate(self, timeout_s: float | None, is_forced: Callable[[], bool]) -> None:
+        """Send SIGTERM, and wait until the process exits, the timeout passes or the stop is forced."""
         self._process.terminate()
-        try:
-            self._process.wait(timeout_s or STOP_TIMEOUT_S)
-        except (subprocess.TimeoutExpired, KeyboardInterrupt):
-            self.kill()
-        self._close_pipe()
+        until_s = time.monotonic() + (timeout_s or STOP_TIMEOUT_S)
+        while self.is_running() and not is_forced() and time.monotonic() < until_s:
+            time.sleep(_EXIT_POLL_S)
 
     def kill(self) -> None:
         """Send SIGKILL and wait for the exit."""

@@ -216,7 +216,7 @@ async def _run_worker(setup: WorkerSetup, file_to_reload: str | None) -> None:
         async with open_worker(setup, task_engine, others, pods) as worker:
             _drain_on_signal(worker, config, setup.scope)
             _log.info("working", incarnation=worker.incarnation, host=config.host_id, slots=config.slots.total)
-            await exit_on(run_until_reload(worker), LedgerBroken)
+            await exit_on(run_until_reload(worker, setup, task_engine.calls), LedgerBroken)
     if task_engine.calls or stuck_tasks(ledger.unanswered(), worker.incarnation):
         _end_tasks(worker, setup, file_to_reload, sorted(map(str, task_engine.calls)))
 

@@ -17,6 +17,7 @@ from fencepost.process.accounts import root_warnings, user_to_switch_to
 from fencepost.process.adopted_workers import AdoptedWorkers
 from fencepost.process.certificates import open_admission
 from fencepost.process.host_shutdown import SHELL_WARNING, is_behind_shell
+from fencepost.process.other_systems import left_out
 from fencepost.process.system import SystemClock
 from fencepost.process.worker_health import HealthMonitor
 from fencepost.worker.admission.http_client import HttpAdmission
@@ -172,6 +173,7 @@ def _assemble(setup: WorkerSetup, engine: HostEngine, admission: HttpAdmission, 
         users=config.users,
         code_version=code_version() if setup.tasks else "",
         host_id=config.host_id,
+        left_out=left_out(),
         hands_over=setup.hands_over,
         host=setup.host,
         pods=pods,

@@ -6,6 +6,7 @@ from typing import Final
 
 from fencepost.worker.protocol import Held
 from fencepost.worker.protocol.kinds import TARGET_KINDS, Kind
+from fencepost.worker.protocol.left_out import LeftOut
 from fencepost.worker.protocol.resources import Resources
 from fencepost.worker.protocol.slots import Occupancy, Places, SlotGroup, Taken
 from fencepost.worker.protocol.task_form import TaskForm
@@ -43,6 +44,7 @@ class Contact:
         users: the users that it allows; None if it does not list them.
         code_version: as in its poll, or else its incarnation.
         host: as in its poll.
+        left_out: as in its poll; None on Linux.
         adopting: the attempts that its poll asks to adopt; None if it cannot adopt any.
         update_number: the number of the later message that set `slots`, `reserve` and `taken`; 0 if the poll did.
         reported: the attempts in that message. Like those in `held`, they are accounted for in `slots`.
@@ -77,6 +79,7 @@ class Contact:
     users: frozenset[str] | None = None
     code_version: str = ""
     host: str | None = None
+    left_out: LeftOut | None = None
     resources: Resources | None = None
     adopting: frozenset[AttemptKey] | None = None
     update_number: int = 0

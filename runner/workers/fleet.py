@@ -154,16 +154,15 @@ class Fleet:
         available = [each for each in serving if not each.takes_nothing]  # not shutting down or out of disk space
         problem = diagnose_task_call(target, available, self._drained) if isinstance(target, TaskTarget) else None
         if problem is not None and problem.waits:
-            stopped = [each for each in serving if problem.cause == "task" and problem.subject in each.tasks]
-            message = f"the workers that have the task {problem.subject} accept no work: {_names(stopped)}"
-            return replace(problem, message=message) if stopped else problem
+            return _explain_missing_task(problem, serving) if problem.cause == "task" else problem
         capable = [each for each in serving if each.supports(kind, required_capability(target))]
         if not capable:
-            return TargetProblem("kind", kind, f"no connected worker of its pool has {kind} in `serves`")
+            reason = _platform_reason(serving) if kind == "command" else None
+            return TargetProblem("kind", kind, reason or f"no connected worker of its pool has {kind} in `serves`")
         allowed = [each for each in capable if each.may_allow(user)]
         if user is not None and not allowed:
             fix = "run `fencepost worker allow-users USER` on a worker's host, or add it to `users` in worker.toml"
-            name = re.sub(r"[^\w.$-]", "?", user, flags=re.ASCII)  # it reaches chat messages and mail headers
+            name = _printable(user)
             return TargetProblem("user", name, f"no connected worker allows the user {name}: {fix}")
         undrained, used = self._undrained(allowed), extensions_of(target)
         if not undrained:
@@ -173,6 +172,28 @@ class Fleet:
             message = f"no available worker supports {missing}: upgrade Fencepost on worker {name}"
             return TargetProblem("version", kind, message)
         return problem
+
+
+def _explain_missing_task(problem: TargetProblem, serving: Sequence[Contact]) -> TargetProblem:
+    """Give the reason, if some worker has imported the task although no available one offers it."""
+    if stopped := [each for each in serving if problem.subject in each.tasks]:
+        message = f"the workers that have the task {problem.subject} accept no work: {_names(stopped)}"
+        return replace(problem, message=message)
+    return replace(problem, message=_platform_reason(serving, task=problem.subject) or problem.message)
+
+
+def _platform_reason(workers: Sequence[Contact], task: str | None = None) -> str | None:
+    """Explain that a worker's operating system cannot run commands, or else `task`; None if no worker reports that."""
+    for each in workers:
+        if each.left_out is not None and (task is None or task in each.left_out.tasks):
+            work = "commands need" if task is None else f"the isolated task {task} needs"
+            return f"{work} Linux, and worker {each.worker} runs on {_printable(each.left_out.system)}"
+    return None
+
+
+def _printable(name: str) -> str:
+    """Return a name that is safe in chat messages and mail headers."""
+    return re.sub(r"[^\w.$-]", "?", name, flags=re.ASCII)
 
 
 def _names(workers: Sequence[Contact]) -> str:

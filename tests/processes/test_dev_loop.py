@@ -60,7 +60,7 @@ def test_an_edit_is_loaded_once_it_is_valid_and_running_tasks_have_finished(proj
         (project / "jobs.py").write_text("def greet(")
         wait_for_line(output, "(jobs.py, line 1)\njobs.py changed; the worker keeps the previous code")
         (project / "jobs.py").write_text(JOBS.format(parameter="person", value="Bob"))
-        wait_for_line(output, "the reload waits for in-process tasks")
+        wait_for_line(output, "the reload waits for in-process tasks to finish: slow (demo/job:a); if one hangs")
         (project / "go").touch()
         wait_for_line(output, "hello Bob")
         assert job.status().state == "Succeeded"
@@ -144,7 +144,7 @@ def test_on_macos_webhooks_run_commands_are_explained_and_the_processes_die_with
         )
         with dev(project, env=environment_of("Darwin"), killed=True) as (_, output):
             wait_for_line(output, "demo/hook Succeeded")
-    assert "commands and isolated tasks need Linux" in output.read_text()
+    assert "commands and process isolation need Linux" in output.read_text()
     assert "demo/command Succeeded" not in output.read_text()
     subprocess.run(["git", "init", "-q"], cwd=project, check=True)
     assert b".fencepost" not in subprocess.check_output(["git", "status", "--porcelain"], cwd=project)

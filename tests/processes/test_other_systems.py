@@ -40,7 +40,7 @@ for words in [*more, *command_lines(parser())]:
     print(*words, "->", int(code), errors.getvalue().strip())
 """
 APPLICATION = """
-import subprocess
+import subprocess, sys, time
 import fencepost
 
 @fencepost.task("start")
@@ -54,6 +54,10 @@ def isolated(): ...
 with fencepost.serving("cluster/worker.toml"):
     client = fencepost.Client.from_config("cluster/operator.toml")
     print(client.submit("start", namespace="shop", id="a").wait().state, flush=True)
+    job = client.submit("isolated", namespace="shop", id="b")
+    while not (reason := job.status().cannot_start):  # a new owner first waits for all workers to poll
+        time.sleep(0.2)
+    print(reason, file=sys.stderr)
 """
 
 
@@ -86,6 +90,7 @@ def test_serving_on_macos_waits_for_a_tasks_process_and_leaves_out_isolated_task
         done = run_on("Darwin", APPLICATION, tmp_path)
     assert done.stdout == "child finished\nFailed\n", done.stderr
     assert "for development only" in done.stderr
+    assert "the isolated task isolated needs Linux, and worker " in done.stderr
     assert "tasks_left_out=['isolated']" in done.stderr
 
 

@@ -51,6 +51,7 @@ def dev(
             [*fencepost_on_reserved_ports(), command, "schedules.toml", *args],
             cwd=folder,
             env=env,
+            stdin=subprocess.DEVNULL,
             stdout=out,
             stderr=out,
         )

@@ -5,6 +5,9 @@ from collections.abc import AsyncIterator, Collection, Mapping, Sequence
 from contextlib import asynccontextmanager, suppress
 from typing import Final, NamedTuple, Protocol
 
+from msgspec import UNSET
+from msgspec.structs import replace
+
 from fencepost.log import get_logger
 from fencepost.worker.admission.adopter import Adopter
 from fencepost.worker.admission.backoff import Backoff
@@ -32,6 +35,7 @@ from fencepost.worker.protocol import (
     kind_of,
 )
 from fencepost.worker.protocol.kinds import DEFAULT_KINDS, Kind
+from fencepost.worker.protocol.left_out import LeftOut
 from fencepost.worker.protocol.slots import MAX_SLOTS, Occupancy, SlotGroup
 from fencepost.worker.protocol.targets import supported_extensions
 from fencepost.worker.protocol.task_form import TaskForm
@@ -95,6 +99,7 @@ class Offer(NamedTuple):
     users: Collection[str]
     code_version: str
     host: str | None = None
+    left_out: LeftOut | None = None
 
 
 class Capacity(NamedTuple):
@@ -137,7 +142,7 @@ class Poller:
         adopter: Adopter | None = None,
     ) -> None:
         """Subscribe to ledger changes; polling starts with `run`."""
-        pools, serves, tasks, users, code_version, self._host = offer
+        pools, serves, tasks, users, code_version, self._host, self._left_out = offer
         self._occupied = occupied
         self._pools = None if pools is None else sorted(pools)
         # Always listed explicitly, because a newer owner may know more kinds.
@@ -226,6 +231,15 @@ class Poller:
     def on_attempt_lost(self) -> None:
         """Restart the current poll, which lists a lost attempt as observable and so blocks its attestation."""
         self._interrupt_poll()
+
+    def heartbeat(self) -> Poll:
+        """Return a poll that lists every attempt and offers no slot, so that its reply can be ignored.
+
+        `run` offers the slots again as soon as the event loop continues.
+        """
+        self._listing.restart()
+        self._interrupt_poll()
+        return replace(self._build_poll(), slots=0, reserve=0, wait_s=0.0)
 
     def on_slots_lent(self) -> None:
         """Restart the current poll, because another ledger's work took or freed a slot, which no report will state."""
@@ -366,6 +380,7 @@ class Poller:
             witnessed=self._ledger.witnessed,
             host=self._host,
             sightings=sightings,
+            left_out=self._left_out or UNSET,
         )
 
     def _max_offered(self) -> int:

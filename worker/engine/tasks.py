@@ -212,6 +212,7 @@ class Call:
         self._cause: StopCause | None = None
         self._grace_until_s = float("inf")
         self._blocked_at = ""
+        self._is_debugged = False
         self._timer: asyncio.TimerHandle | None = None
         self._is_started = False
         self._next_report: asyncio.Future[Outcome | StillRunning] = self._loop.create_future()
@@ -230,6 +231,10 @@ class Call:
     def interrupt(self) -> None:
         """Ask the function to stop because the worker is shutting down (see `base.InterruptibleWork`)."""
         self._request_stop(StopCause.SHUTDOWN)
+
+    def enter_debugger(self) -> None:
+        """Give up the timeout, and the deadline of any stop request, because a person has paused the task. Thread-safe."""
+        self._is_debugged = True
 
     def release(self) -> None:
         """Do nothing: a call holds no resources (see `base.Work`)."""
@@ -250,7 +255,7 @@ class Call:
 
     def _start(self) -> None:
         if self._timeout_s is not None and self._cause is None:
-            self._timer = self._loop.call_later(self._timeout_s, self._request_stop, StopCause.TIMEOUT)
+            self._timer = self._loop.call_later(self._timeout_s, self._time_out)
         context = contextvars.copy_context()
         context.run(CURRENT_TRACKER.set, self._tracker)
         if self._is_async:
@@ -270,6 +275,10 @@ class Call:
             else:
                 self._calls.add(self)
 
+    def _time_out(self) -> None:
+        if not self._is_debugged:
+            self._request_stop(StopCause.TIMEOUT)
+
     def _publish(self, outcome: Outcome) -> None:
         self._outcome = outcome
         if self._timer is not None:
@@ -279,6 +288,8 @@ class Call:
 
     def _report_unconfirmed_stop(self, cause: StopCause) -> None:
         """Log where the task is stuck, and report that unless the owner is itself waiting for a cancellation."""
+        if self._is_debugged:
+            return
         self.is_stuck = True
         tasks = [*filter(None, [self._body]), *self._tracker.children.copy()]
         location = stuck_code.locate(self._tracker.busy_threads(), tasks, self._tracker.package)
@@ -296,6 +307,8 @@ class Call:
 
     def report_if_blocking(self, culprit: "asyncio.Task[object]", location: str) -> None:
         """If `culprit` belongs to this call, warn and keep `location` for its outcome. Runs in the watchdog thread."""
+        if self._is_debugged:
+            return
         if culprit is self._body or culprit in self._tracker.children:
             self._blocked_at = location
             fix = 'make it a plain def, use asyncio.to_thread, or set isolation="process"'

@@ -49,7 +49,7 @@ _IN_ANOTHER_CONTAINER: Final = Liveness(
     alive=False,
 )
 _OUTSIDE_CONTAINER: Final = Liveness("it is not running in this worker's container, but may be outside it", alive=False)
-_TASK_ENDED: Final = (
+TASK_ENDED: Final = (
     "stopped by a shutdown of its worker: the task ignored the stop request, so its threads and processes were killed"
 )
 
@@ -216,19 +216,21 @@ def stuck_tasks(rows: Iterable[LedgerRow], incarnation: str) -> list[Key]:
     return list(dict.fromkeys(keys))  # without duplicates: callers list a row twice if it is both lost and unanswered
 
 
-def interrupt_tasks(keys: Iterable[Key], now_ms: int) -> list[tuple[Key, StoreOutcome | MarkLost]]:
+def interrupt_tasks(
+    keys: Iterable[Key], now_ms: int, evidence: str = TASK_ENDED
+) -> list[tuple[Key, StoreOutcome | MarkLost]]:
     """Return the commands that record `stuck_tasks` as interrupted: stopped, but neither succeeded nor failed.
 
     Each command is a proof of stop. The caller (`process/stuck_tasks.py`) has already destroyed the tasks' threads with
-    execve(2), and confirmed that their processes are gone. A lost row denies the command while its last report is
-    unacknowledged, so the caller sends that report and tries again.
+    execve(2) or SIGKILL, and confirmed that their processes are gone. A lost row denies the command while its last report
+    is unacknowledged, so the caller sends that report and tries again.
     """
     outcome = Outcome(
         succeeded=False,
         reason=INTERRUPTED,
         exit_code=None,
         ended_ms=now_ms,
-        evidence=_TASK_ENDED,
+        evidence=evidence,
         before_stop=True,  # the shutdown ended the tasks, not a cancellation
         result=RESULTS[Ending.NO_RESULT],
     )

@@ -18,6 +18,7 @@ from fencepost.worker.protocol.claims import Claim as Claim
 from fencepost.worker.protocol.claims import Id as Id
 from fencepost.worker.protocol.history import HistoryMark, Witnessed
 from fencepost.worker.protocol.kinds import kind_of as kind_of
+from fencepost.worker.protocol.left_out import LeftOut
 from fencepost.worker.protocol.resources import Resources
 from fencepost.worker.protocol.slots import MAX_POOLS, MAX_SLOTS, KindName, Places, Taken
 from fencepost.worker.protocol.targets import LARGEST as LARGEST
@@ -114,6 +115,7 @@ class Poll(Struct, frozen=True):
         code_version: equal for workers that have loaded the same code; "" if unknown.
         host: the name or instance ID of its host; None if it is too old to report one.
         sightings: other workers' pods and remote jobs that it has found; None if it cannot adopt any.
+        left_out: present if it runs outside Linux.
     """
 
     version: Count
@@ -142,6 +144,7 @@ class Poll(Struct, frozen=True):
     witnessed: Witnessed | None = None
     resources: Resources | None = None
     sightings: Annotated[list[Sighting], Meta(max_length=MAX_ADOPTIONS)] | None = None
+    left_out: LeftOut | UnsetType = UNSET
 
 
 class Stop(Struct, frozen=True):

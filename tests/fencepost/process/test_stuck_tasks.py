@@ -28,7 +28,7 @@ def test_no_other_instance_can_take_the_ledger_until_the_new_program_has_opened_
         with pytest.raises(WouldWait):
             start()
         with capture_logs():
-            asyncio.run(stuck_tasks._record_and_report(report))
+            asyncio.run(stuck_tasks.record_and_report(report))
         assert may_prune()
         start()[0].close()
         raise SystemExit
