@@ -22,7 +22,7 @@ from fencepost.runner.checkpoint.ops.management_ops import Operation, SetFrozen
 from fencepost.runner.checkpoint.records import RunState
 from fencepost.runner.checkpoint.states import run as run_states
 from fencepost.runner.checkpoint.states.attempt_numbers import next_attempt_number
-from fencepost.runner.checkpoint.tables import jobs
+from fencepost.runner.checkpoint.tables import alerts, jobs
 from fencepost.runner.checkpoint.tables.cache import Cache
 from fencepost.runner.checkpoint.tables.open_attempts import OpenAttempts
 from fencepost.runner.checkpoint.tables.run_counts import RunCounts
@@ -101,6 +101,9 @@ def restore(db: sqlite3.Connection, declared: Restore) -> dict[str, int]:
         assert status is not None, "every run that has not ended can be restored"
         states[write_transition(commit, run, history, after, cause).state.value] += 1
     follow_skips(commit)
+    if commit.has(Feature.REPAIRED_RULES):
+        # An alert that is open in the backup may have been ended since, and its problem is now back.
+        alerts.mark_all_for_resend(commit.tables)
     cache.finish_command(commit.head)
     cache.flush()
     return dict(sorted(states.items()))

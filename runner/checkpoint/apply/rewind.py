@@ -8,19 +8,21 @@ Schedules and jobs are rewound in batches first. Each batch is consistent on its
 
 # ruff: noqa: S608 -- statements are built from constants; values are always bound
 
+import sqlite3
 from typing import Final
 
 import msgspec
 from msgspec.structs import replace
 
 from fencepost.models.facts import Fact
-from fencepost.runner.checkpoint.apply.new_runs.inherited_skips import drop_copies
+from fencepost.runner.checkpoint.apply.new_runs import skip_ranges
+from fencepost.runner.checkpoint.apply.new_runs.inherited_skips import drop_copies, follow_skips
 from fencepost.runner.checkpoint.apply.new_runs.materialise import insert_skip
 from fencepost.runner.checkpoint.apply.outstanding import without_marks
 from fencepost.runner.checkpoint.apply.reopen import reopen_run
 from fencepost.runner.checkpoint.apply.write_run import run_with_history, write_transition
 from fencepost.runner.checkpoint.ops.features import Feature
-from fencepost.runner.checkpoint.ops.management_ops import RewindClock
+from fencepost.runner.checkpoint.ops.management_ops import PastSkips, RewindClock
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.records import Schedule, SkipRange
 from fencepost.runner.checkpoint.states import run as run_states
@@ -144,7 +146,9 @@ def rewind(commit: Commit, op: RewindClock) -> OpResult:
         [run_id for (run_id,) in commit.tables.execute(query, values | {"limit": MAX_PER_STEP}).fetchall()]
         for query in (_WAITING_OCCURRENCES, _EXPIRED_JOBS)
     )
-    schedule_ids = [each for (each,) in commit.tables.execute(_AHEAD, (op.to_ms, MAX_PER_STEP)).fetchall()]
+    schedule_ids = schedules_ahead(commit.tables, op.to_ms)
+    for past in op.past or ():
+        _split_off(commit, past, cause)
     for run_id in waiting:
         _skip_waiting_occurrence(commit, run_id, cause)
     for run_id in expired:
@@ -166,6 +170,22 @@ def rewind(commit: Commit, op: RewindClock) -> OpResult:
     # `schema.CHANGES` is frozen, so only this operation name is listed among the changes.
     commit.audit(replace(cause, op="accept_clock", fact=Fact("clock_rewound", until=detail["now"])))
     return OpResult("done", detail={**detail, "finished": True})
+
+
+def schedules_ahead(db: sqlite3.Connection, to_ms: int) -> list[str]:
+    """Return the IDs of the schedules that the next step rewinds."""
+    return [each for (each,) in db.execute(_AHEAD, (to_ms, MAX_PER_STEP)).fetchall()]
+
+
+def _split_off(commit: Commit, past: PastSkips, cause: Cause) -> None:
+    """Give past occurrences a range of their own, which the rewind leaves alone. Their copies are split likewise."""
+    skip = commit.cache.skip_at(past.schedule_id, past.first_ms)
+    if skip is None:
+        return
+    parts = [(past.first_ms, past.last_ms, past.count), (past.next_ms, skip.last_ms, skip.count - past.count)]
+    if skip_ranges.is_partition(skip, parts):
+        skip_ranges.replace_range(commit, skip, parts, cause)
+        follow_skips(commit)
 
 
 def _skip_waiting_occurrence(commit: Commit, run_id: str, cause: Cause) -> None:
@@ -200,9 +220,10 @@ def _rewind_schedule(commit: Commit, schedule_id: str, to_ms: int) -> None:
         if _is_undone(skip) and (early_ms is None or skip.first_ms < early_ms):
             commit.cache.drop_skip(skip)
             drop_copies(commit, schedule, skip)
-            if _can_plan_again(commit, schedule, skip):
+            is_owed = is_outstanding(skip) and skip.first_ms <= to_ms
+            if _can_plan_again(commit, schedule, skip) and (schedule.enabled or not is_owed):
                 watermark_ms = min(watermark_ms, skip.first_ms - 1)
-            elif is_outstanding(skip) and skip.first_ms <= to_ms:
+            elif is_owed:
                 _keep_first_occurrence(commit, schedule, skip)
     obsolete_until_ms = watermark_ms
     if commit.has(Feature.LASTING_EARLY_SPANS):
@@ -224,7 +245,7 @@ def _is_undone(skip: SkipRange) -> bool:
 
 
 def _keep_first_occurrence(commit: Commit, schedule: Schedule, skip: SkipRange) -> None:
-    """Record again the one time of an outstanding range that is known to be past, since the calendar has changed."""
+    """Record again the one time of an outstanding range that is known to be past, since planning will not."""
     if not commit.cache.has_run(schedule.schedule_id, skip.first_ms):
         insert_skip(commit, schedule, (skip.first_ms, skip.first_ms, 1), skip.reason)
 

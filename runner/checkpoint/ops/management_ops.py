@@ -7,7 +7,7 @@ from typing import Any, Final, Generic, TypeVar
 from msgspec import UNSET, Struct, UnsetType, field
 
 from fencepost.models.calls import Mutation
-from fencepost.models.cluster import ACCEPT_CLOCK, DRAIN, FREEZE, RECORD_BACKUP, REWIND_CLOCK, UNDRAIN, UNFREEZE
+from fencepost.models.cluster import ACCEPT_CLOCK, DRAIN, FREEZE, RECORD_BACKUP, UNDRAIN, UNFREEZE
 from fencepost.models.runs import CANCEL_RUN
 from fencepost.runner.schedule_spec import Missed
 
@@ -202,15 +202,31 @@ class AcceptClock(Struct, frozen=True, tag="accept_clock"):
     operation: Operation
 
 
+class PastSkips(Struct, frozen=True):
+    """The occurrences at the start of a skip range that are past by the right time too.
+
+    Attributes:
+        next_ms: the range's next occurrence.
+    """
+
+    schedule_id: str
+    first_ms: int
+    last_ms: int
+    count: int
+    next_ms: int
+
+
 class RewindClock(Struct, frozen=True, tag="rewind_clock"):
     """Take one step toward moving cluster time back to the voters' clocks. The last step moves it.
 
     Attributes:
         to_ms: the median clock, added by the owner; None unless a majority agrees that it is behind cluster time.
+        past: the missed required work of paused and deleted schedules, which stays skipped.
     """
 
     operation: Operation
     to_ms: int | None = None
+    past: tuple[PastSkips, ...] | UnsetType = UNSET
 
 
 class NoteBackup(Struct, frozen=True, tag="note_backup"):
@@ -314,6 +330,5 @@ ROUTES: Final = (
     DeclaredRoute(DRAIN, lambda operation, body: SetDrained(operation, body.worker, drained=True)),
     DeclaredRoute(UNDRAIN, lambda operation, body: SetDrained(operation, body.worker, drained=False)),
     DeclaredRoute(ACCEPT_CLOCK, lambda operation, _: AcceptClock(operation)),
-    DeclaredRoute(REWIND_CLOCK, lambda operation, _: RewindClock(operation)),
     DeclaredRoute(RECORD_BACKUP, lambda operation, body: NoteBackup(operation, body.voter, body.applied_index)),
 )

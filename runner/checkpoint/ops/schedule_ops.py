@@ -80,8 +80,8 @@ class Apply(Struct, frozen=True, tag="apply"):
         force: run a past `at` even if another schedule ran the same target at that time.
         origin: without it, a stored definition keeps its source, and a new one has none.
         renamed_from: the former names of schedules, by NAMESPACE/NAME.
-        affected: the other schedules that it is expected to rename or prune, whose due occurrences the owner plans
-            first. The state machine ignores it.
+        affected: the other schedules that it is expected to rename or prune, or that required work stops following.
+            The owner plans their due occurrences first. The state machine ignores it.
         withdrawn: without `pruning`, schedules that count as pruned for renames and cautions, but are not deleted.
     """
 

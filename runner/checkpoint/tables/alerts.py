@@ -44,7 +44,7 @@ class OpenAlert(NamedTuple):
 
     Attributes:
         may_be_lost: a notification that may have held the page did not succeed, and is not retried.
-        needs_resend: its rule's destination has changed since the page.
+        needs_resend: its rule's destination has changed since the page, or the cluster was restored.
     """
 
     sent_ms: int
@@ -117,6 +117,12 @@ def mark_for_resend(db: sqlite3.Connection, rule: str) -> None:
         key = ConditionKey(*of.split("/", 2))
         if not event_queue.has_topic(db, rule, NotificationEvent(CONDITION, key.namespace, event_subject(key), 0)):
             db.execute("UPDATE troubles SET needs_resend = 1 WHERE kind = ? AND of = ?", (kind, of))
+
+
+def mark_all_for_resend(db: sqlite3.Connection) -> None:
+    """Do the same for every rule that subscribes to conditions."""
+    for rule, *_ in db.execute(_SUBSCRIBERS).fetchall():
+        mark_for_resend(db, rule)
 
 
 def rules_of_endpoint(db: sqlite3.Connection, namespace: str, name: str) -> list[str]:

@@ -131,6 +131,12 @@ def stages_of_work(db: sqlite3.Connection, namespace: str, work: str) -> set[Sta
     return {stage for (stage,) in db.execute(query, (namespace, work))}
 
 
+def works_at_stage(db: sqlite3.Connection, namespace: str, stage: Stage) -> list[str]:
+    """Return the `work` of each of a namespace's groups at a stage, in order."""
+    query = "SELECT work FROM outstanding_totals WHERE namespace = ? AND stage = ? ORDER BY work"
+    return [work for (work,) in db.execute(query, (namespace, stage))]
+
+
 def count_kept_runs(db: sqlite3.Connection, namespace: str, schedule_id: str) -> int:
     """Return how many of a schedule's finished scheduled runs are outstanding."""
     query = f"SELECT IFNULL(SUM(kept_runs), 0) FROM outstanding_totals WHERE {_OF_WORK}"

@@ -34,6 +34,7 @@ from fencepost.runner.management.api.apply_preview import preview
 from fencepost.runner.management.api.apply_review import find_other_namespaces, read_retiming, with_retiming
 from fencepost.runner.management.api.apply_revivals import repeated_revival_warnings, revival_warnings
 from fencepost.runner.management.api.apply_sources import reused_name_warnings, source_warnings, with_source
+from fencepost.runner.management.api.apply_upstreams import require_planned_upstreams, upstreams_to_plan
 from fencepost.runner.management.api.dry_run import UNSENT
 from fencepost.runner.management.api.ended_schedules import stays_ended
 from fencepost.runner.management.api.permissions import require_access
@@ -159,7 +160,7 @@ def _match(commit: Commit, op: Apply) -> tuple[Apply, Deployment]:
     """Return the operation to propose and its plan.
 
     Raises:
-        Problem: the refusal of a rename or deletion.
+        Problem: the refusal of a rename, a deletion or an edit of `after`.
     """
     if not (commit.has(Feature.DEPLOYMENTS) or op.pruning):
         op = replace(op, origin=UNSET)
@@ -168,7 +169,8 @@ def _match(commit: Commit, op: Apply) -> tuple[Apply, Deployment]:
         raise refusal_problem(plan.reason or plan.kind, plan.detail)
     if not commit.has(Feature.DEPENDANTS_FOLLOW):
         _require_separate_rename(op, plan)
-    affected = (*plan.new_names, *(row.spec.full_name for row in plan.removed))
+    require_planned_upstreams(commit, op, plan)
+    affected = (*plan.new_names, *(row.spec.full_name for row in plan.removed), *upstreams_to_plan(commit, op, plan))
     return replace(op, affected=affected or UNSET), plan
 
 

@@ -14,7 +14,7 @@ from fencepost.cluster.http.problem import CONTENT_TYPE, Problem, unauthorized
 from fencepost.cluster.http.refusals import Refusal
 from fencepost.cluster.http.routing import RouteTable
 from fencepost.runner.authorization import JOIN, MANAGEMENT
-from fencepost.runner.management.api import declared, probes
+from fencepost.runner.management.api import declared, probes, rewind
 from fencepost.runner.management.api.backup import get_backup
 from fencepost.runner.management.api.permissions import LOCAL
 from fencepost.runner.management.api.resources import (
@@ -47,6 +47,7 @@ _RESOURCES: Final = (
     occurrences,
     recovery,
     resolutions,
+    rewind,
     runs,
     schedules,
     tasks,

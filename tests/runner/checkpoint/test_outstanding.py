@@ -4,8 +4,10 @@ import re
 import sqlite3
 from contextlib import closing
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
+from msgspec.structs import replace
 
 from bench.scenarios import outstanding as benchmark
 from fencepost.runner.checkpoint.apply import expired
@@ -13,6 +15,7 @@ from fencepost.runner.checkpoint.apply.restore import Restore, restore
 from fencepost.runner.checkpoint.ops.attempt_ops import CloseOp, LoseOp
 from fencepost.runner.checkpoint.ops.job_ops import StartJobs
 from fencepost.runner.checkpoint.ops.management_ops import AttestOp, Operation, RewindClock
+from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.records import RunState
 from fencepost.runner.checkpoint.states.outstanding import Effect, Outcome, decide
 from fencepost.runner.checkpoint.tables import queries
@@ -34,6 +37,13 @@ def attest(site, run_id):
     revision = queries.attempts(site.db, run_id)[0].revision
     statement = {"attester": "Rita", "statement": "gone", "evidence": "seen", "row_revision": revision}
     site.live.commit(AttestOp(operation=Operation("rita", "k", "d"), run_id=run_id, attempt=1, **statement))
+
+
+async def operation_for(site, path, body):
+    """Return the operation that a request proposes, without committing it."""
+    with patch.object(site.live, "submit", return_value=OpResult("refused", "clock_not_behind")) as submit:
+        await site.send(path, body)
+    return submit.call_args.args[0]
 
 
 def rewind(site, to_ms):
@@ -261,6 +271,39 @@ async def test_a_rewind_takes_back_what_only_the_wrong_time_skipped():
     assert await site.items() == []
     site.due(1, "load")
     assert site.work() == [("load", 1), ("payout", 1)]
+
+
+@pytest.mark.parametrize("stop", ["disable", "delete"])
+async def test_a_rewind_keeps_what_a_stopped_schedule_really_missed(stop):
+    site = await site_with(schedule("load"), schedule(after="load"))
+    site.skip(1, 100, name="load")
+    await site.named("/v1/disable", "load")
+    for name in ("payout", "load") if stop == "delete" else ():
+        await site.named("/v1/delete", name)
+    site.clock.now_ms = site.at_ms(3) + 1
+    change = await operation_for(site, "/v1/clock/rewind", {})
+    assert site.live.commit(replace(change, to_ms=site.clock.now_ms)).detail["finished"]
+    assert sorted(await site.summary()) == [("load", 1, 3, "missed_window"), ("payout", 1, 3, "not_succeeded")]
+
+
+async def test_a_rewind_keeps_the_first_missed_time_if_it_is_not_told_the_others():
+    site = await site_with()
+    site.skip(1, 100)
+    await site.named("/v1/disable")
+    rewind(site, site.at_ms(3) + 1)
+    assert await site.summary() == [("payout", 1, 1, "missed_window")]
+
+
+async def test_a_freeze_refuses_to_move_required_work_away_from_unplanned_occurrences():
+    moved = {"schedules": [schedule("check", after="load"), schedule(after="check")]}
+    site = await site_with(schedule("load"), schedule(after="load"))
+    await site.post("/v1/freeze", {})
+    assert (await site.send("/v1/apply", moved, dry_run="true")).status == 200
+    site.clock.now_ms = site.at_ms(1)
+    reply = await site.send("/v1/apply", moved)
+    assert (reply.status, "fencepost unfreeze" in decoded(reply)["detail"]) == (409, True)
+    await site.post("/v1/unfreeze", {})
+    assert (await operation_for(site, "/v1/apply", moved)).affected == (("demo", "load"),)
 
 
 async def test_a_skipped_trigger_and_an_expired_job_are_outstanding():

@@ -1,11 +1,16 @@
 """Each newly outstanding occurrence pages once, on the real owner and state machine."""
 
+import sqlite3
+from contextlib import closing
+
 import pytest
 
 from fencepost.cluster.http.auth import Principal
+from fencepost.runner.checkpoint.apply.restore import Restore, restore
 from fencepost.runner.checkpoint.ops.job_ops import SubmitJob
 from fencepost.runner.checkpoint.ops.management_ops import Rerun
 from fencepost.runner.checkpoint.ops.resolution_ops import Resolve
+from fencepost.runner.checkpoint.tables.alerts import LOG, open_alerts
 from fencepost.runner.management.api.metrics import cluster_series
 from fencepost.runner.schedule_spec import After, At, Retry
 from fencepost.worker.protocol import TaskTarget
@@ -69,6 +74,22 @@ async def test_an_occurrence_that_replaces_a_resolved_one_between_two_checks_pag
     await resolve(one, first)
     await submit(one, "b")
     assert alerts(await serve(worker, 120, failing(worker))) == [("trigger", "demo/outstanding/pay#2")]
+
+
+@scenario
+async def test_a_restore_sends_the_open_alerts_of_its_backup_again(one, worker):
+    await submit(one, "a")
+    assert len(await serve(worker, 200, failing(worker))) == 1
+    with closing(sqlite3.connect(":memory:")) as backup:
+        backup.deserialize(one.log.db.serialize())
+        restore(backup, Restore(2, one.clock.wall_ms(), "olga", "gone"))
+        resent = [
+            alert.needs_resend
+            for rule_id, found in open_alerts(backup, {}).conditions.items()
+            if rule_id != LOG
+            for alert in found.values()
+        ]
+    assert resent == [True]
 
 
 @scenario

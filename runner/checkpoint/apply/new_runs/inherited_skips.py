@@ -12,10 +12,11 @@ from fencepost.runner.checkpoint.apply.new_runs.skip_ranges import Part
 from fencepost.runner.checkpoint.apply.outstanding import heirs_of
 from fencepost.runner.checkpoint.limits import MAX_WAITING
 from fencepost.runner.checkpoint.records import Schedule, SkipRange
-from fencepost.runner.checkpoint.states.occurrence import NOT_SUCCEEDED, coverage_of, is_inherited
+from fencepost.runner.checkpoint.states.occurrence import NOT_SUCCEEDED, RETIMED, coverage_of, is_inherited
 from fencepost.runner.checkpoint.states.outstanding import KEPT
-from fencepost.runner.checkpoint.tables import coverage
+from fencepost.runner.checkpoint.tables import coverage, outstanding
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit
+from fencepost.runner.schedule_spec import After
 
 
 def follow_skips(commit: Commit) -> None:
@@ -32,12 +33,21 @@ def _copy_to_dependants(commit: Commit, skip: SkipRange) -> None:
     schedule = commit.cache.schedule(skip.schedule_id)
     assert schedule is not None, "it has just skipped"
     for dependant in heirs_of(commit, schedule, skip):
-        if skip.last_ms <= coverage_of(dependant).served_until_ms:
+        if skip.last_ms <= coverage_of(dependant).served_until_ms and not _lost_to_retiming(commit, dependant, skip):
             continue  # it did not exist yet, or had another trigger
         span_ms = (skip.first_ms, skip.last_ms)
         if not coverage.recorded_times(commit.tables, dependant.schedule_id, span_ms, 1, newest=False):
             awaits_kept = skip.retained_from_ms == KEPT
             insert_skip(commit, dependant, (*span_ms, skip.count), NOT_SUCCEEDED, awaits_kept=awaits_kept)
+
+
+def _lost_to_retiming(commit: Commit, dependant: Schedule, skip: SkipRange) -> bool:
+    """Return whether a retiming has moved an occurrence that a new dependant awaited to before its creation."""
+    covered = coverage_of(dependant)
+    if covered.created_ms < covered.served_until_ms or dependant.predecessor_until_ms is not None:
+        return False  # an earlier definition may have done that period's work
+    original = commit.cache.skip_at(coverage.root_of(commit.tables, dependant).schedule_id, skip.first_ms)
+    return original is not None and original.reason == RETIMED
 
 
 def _split_twins(commit: Commit, old: SkipRange) -> None:
@@ -69,10 +79,19 @@ def _twins_of(commit: Commit, schedule: Schedule, skip: SkipRange) -> Iterator[S
 
 
 def _copies_of(commit: Commit, schedule: Schedule, skip: SkipRange) -> Iterator[tuple[Schedule, SkipRange]]:
-    for dependant in commit.cache.load_schedules(commit.cache.dependants(*schedule.spec.full_name)):
+    dependants = commit.cache.load_schedules(commit.cache.dependants(*schedule.spec.full_name))
+    for dependant in (*dependants, *_deleted_dependants(commit, schedule)):
         copy = _same_range(commit, dependant, skip)
         if copy is not None and is_inherited(copy):
             yield dependant, copy
+
+
+def _deleted_dependants(commit: Commit, schedule: Schedule) -> list[Schedule]:
+    """Return the deleted dependants whose copies are outstanding. A rewind must take their future back too."""
+    waiting = commit.cache.load_schedules(
+        outstanding.works_at_stage(commit.tables, schedule.spec.namespace, "upstream")
+    )
+    return [each for each in waiting if each.deleted_ms is not None and each.spec.trigger == After(schedule.spec.name)]
 
 
 def _same_range(commit: Commit, schedule: Schedule, skip: SkipRange) -> SkipRange | None:

@@ -1,0 +1,60 @@
+"""Builds a step of a clock rewind.
+
+A rewind deletes the skips that the wrong time caused, and planning then records those that really were missed. Nothing
+plans a paused or deleted schedule, so the past part of its required work is kept. Only the calendar can locate that.
+"""
+
+import sqlite3
+from typing import Final
+
+from msgspec import UNSET
+
+from fencepost.cluster.http.listener import Request
+from fencepost.models.cluster import REWIND_CLOCK
+from fencepost.runner.calendar import BadExpression
+from fencepost.runner.checkpoint.apply.outstanding import has_required_dependant
+from fencepost.runner.checkpoint.apply.rewind import schedules_ahead
+from fencepost.runner.checkpoint.ops.management_ops import PastSkips, RewindClock
+from fencepost.runner.checkpoint.records import Schedule, SkipRange
+from fencepost.runner.checkpoint.states.outstanding import is_outstanding
+from fencepost.runner.checkpoint.states.run import MISSED_WINDOW
+from fencepost.runner.checkpoint.tables import coverage, queries
+from fencepost.runner.checkpoint.tables.transaction import Commit
+from fencepost.runner.management.api.calendar_evidence import locate_cut
+from fencepost.runner.management.api.parameters import body_without_query
+from fencepost.runner.management.api.request_kinds import Change, DeferredChange, Read, Steps
+from fencepost.runner.management.api.router import Router
+
+router: Final = Router()
+
+
+@router.post(REWIND_CLOCK)
+def rewind_clock(request: Request) -> DeferredChange:
+    body_without_query(request, REWIND_CLOCK.body)
+    read = Read(_read_missed, needs_clock=True, needs_commit=True)
+    return DeferredChange(lambda _: read, retry=lambda _: Change(lambda operation, _: RewindClock(operation)))
+
+
+def _read_missed(db: sqlite3.Connection, *, now_ms: int, commit: Commit) -> Steps[Change]:
+    """Find the stopped schedules of the next step whose missed required work spans the voter's time."""
+    missed = []
+    for schedule_id in schedules_ahead(db, now_ms):
+        schedule = queries.schedule(db, schedule_id)
+        if schedule is None or schedule.enabled:
+            continue
+        for skip in coverage.skips_within(db, schedule_id, now_ms, now_ms, 1):
+            if skip.reason == MISSED_WINDOW and (is_outstanding(skip) or has_required_dependant(commit, schedule)):
+                missed.append((schedule, skip))  # noqa: PERF401 -- clearer as a loop
+    return _build_change(missed, now_ms)
+
+
+def _build_change(missed: list[tuple[Schedule, SkipRange]], now_ms: int) -> Steps[Change]:
+    past = []
+    for schedule, skip in missed:
+        try:
+            cut = yield from locate_cut(schedule, skip, skip.first_ms, now_ms)
+        except BadExpression:  # its time zone is not installed any more, which must not block the rewind
+            continue
+        if cut is not None and cut.next_ms is not None:
+            past.append(PastSkips(schedule.schedule_id, cut.first_ms, cut.last_ms, cut.count, cut.next_ms))
+    return Change(lambda operation, _: RewindClock(operation, past=tuple(past) or UNSET))
