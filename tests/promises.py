@@ -24,6 +24,7 @@ voters. Each checker yields violations, prefixed with the invariant's number.
 | 22 | `check_notification_delay` | `simulate` |
 | 23 | `check_turn` | `simulate` |
 | 24 | `check_delivery_delay` | `simulate` |
+| 29 | `check_required_work` | `simulate` |
 
 9 and 11 concern future behaviour, so each caller tests them by sending a late proposal and running to quiescence.
 """
@@ -282,6 +283,26 @@ def check_refused_worker(run_state: str) -> Iterator[str]:
     """Yield a violation if a run is Unknown although its worker was only refused for a quota or a limit."""
     if run_state == "Unknown":
         yield "invariant 28: a run is Unknown because its worker was refused"
+
+
+class Occurrence(NamedTuple):
+    """What has become of a due occurrence of required work.
+
+    Attributes:
+        has_succeeded: it took effect, and the cluster recorded that.
+        is_closed: a person resolved or cancelled it.
+    """
+
+    has_succeeded: bool
+    is_unfinished: bool
+    is_closed: bool
+    is_outstanding: bool
+
+
+def check_required_work(work: str, occurrence: Occurrence) -> Iterator[str]:
+    """Yield a violation if required work is forgotten. The caller waits for the pages of outstanding work."""
+    if not any(occurrence):
+        yield f"invariant 29: required work was forgotten: {work}"
 
 
 def check_stall_is_reported(stalled: str | None, conditions: Iterable[str]) -> Iterator[str]:

@@ -13,7 +13,16 @@ import fencepost
 from fencepost.commands import parser
 from fencepost.runner.authorization import LISTENERS
 from fencepost.runner.checkpoint.apply import pause
-from tests.explore.simulate.pairs import every_pair, oracle, quiet_commands, timetable
+from tests.explore.simulate.pairs import (
+    every_pair,
+    history,
+    oracle,
+    pager,
+    quiet_commands,
+    required_work,
+    resolved_work,
+    timetable,
+)
 from tests.explore.simulate.pairs.actions import ACTIONS
 from tests.explore.simulate.pairs.interfaces import Outcome
 from tests.explore.simulate.pairs.plans import INTERFACES, REPORT, draw_pairs, pair_plan
@@ -31,10 +40,6 @@ NOT_PAIRED = {
         *("POST /v1/redeliver", "POST /v1/endpoints/delete", "POST /v1/endpoints/enable"),
         *("fencepost redeliver", "fencepost endpoint delete", "fencepost endpoint enable", "fencepost notify test"),
         "Client.submit_webhook",
-    ),
-    "starts and stops no work": (
-        *("POST /v1/resolve", "POST /v1/resolve/batch", "POST /v1/resolve/range", "fencepost resolve"),
-        *("Client.resolve", "Client.resolve_many", "Client.resolve_range"),
     ),
     "changes access, which fault plans check": (
         *(f"POST /v1/credentials/{each}" for each in ("add", "rotate", "revoke", "pools")),
@@ -89,6 +94,10 @@ TAKES_EFFECT_AFTER = {
     "rerun --succeeded": ("succeeded",),
     "rerun --force": ("failed", "restore", REPORT),
     "rerun all --state Quiesced": ("attested, but complete",),
+    **dict.fromkeys(("resolve --done", "resolve all --not-needed"), ("failed",)),
+    "resolve a range": ("running", "clock accept"),
+    "resolve --undo": ("failed", "resolve --done"),
+    **dict.fromkeys(("resolve as printed", "run as printed"), ("cancelling", "toggle required", "trigger")),
     **dict.fromkeys(("attest", "attest --host", "attest --worker"), ("unknown, but complete",)),
 }
 CHANGES_NOTHING = {"submit again", "reuse a name"}
@@ -271,7 +280,7 @@ def test_saved_plan_replays_exactly():
 
 
 def test_oracle_uses_no_product_code():
-    for module in (oracle, quiet_commands, timetable):
+    for module in (history, oracle, pager, quiet_commands, required_work, resolved_work, timetable):
         assert "fencepost" not in Path(module.__file__).read_text()
 
 

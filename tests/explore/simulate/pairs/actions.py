@@ -19,9 +19,11 @@ from tests.explore.simulate.pairs.oracle import (
     SUCCEEDED,
     UNFINISHED,
     UNKNOWN,
+    WEBHOOK_JOB,
     work_of,
 )
 from tests.explore.simulate.pairs.project import ALERTS, NAMESPACE, WEBHOOK, WEBHOOK_NAMESPACE, Release, file_table
+from tests.explore.simulate.pairs.resolving import Resolver
 from tests.explore.simulate.pairs.timetable import PERIOD_S
 from tests.explore.simulate.pairs.world import list_runs
 
@@ -49,11 +51,16 @@ class Operator:
         self._scenario, self._oracle, self._cluster = scenario, scenario.oracle, scenario.cluster
         self._command, self._call = scenario.interfaces.command, scenario.interfaces.call
         self.project, self.uses_python, self.listing, self._jobs = project, uses_python, None, 1
-        self.named = set()
+        self.named, self.resolver = set(), Resolver(scenario, uses_python=uses_python)
 
     @property
     def _schedule(self):
         return f"{NAMESPACE}/{self._oracle.intent.name}"
+
+    @property
+    def _required(self):
+        """The setting for new jobs and webhooks."""
+        return {"required": True} if SCHEDULE in self._oracle.intent.required else {}
 
     async def _change(self, command, method, subject, **options):
         """Run a command or the equivalent method. `options` are switches, which both spell alike."""
@@ -110,6 +117,8 @@ class Operator:
         if release.name not in {None, *intent.names} and not is_only_renamed:
             release = replace(release, renamed_from=intent.name)
         self.named.update((self._schedule, _DEPENDANT, f"{NAMESPACE}/{CHECK}", f"{NAMESPACE}/{PREDECESSOR}"))
+        if release.required:
+            await self._scenario.subscribe()
         outcome = await self._apply(self._with_set(command), self.project.declarations(release), ALERTS)
         if outcome.succeeded:
             self.project.deployed(release)
@@ -141,7 +150,7 @@ class Operator:
     def _defined(self, release, **changes):
         names = self._oracle.intent.names | {release.name}
         self._oracle.ask(name=release.name, names=names, is_defined=True, pruned_s=None, **changes)
-        self._oracle.ask(call=release.call, timetable=release.timetable)
+        self._oracle.ask(call=release.call, timetable=release.timetable, required=release.required)
 
     async def apply(self):
         """Deploy the schedule unchanged, which brings it back if it was removed."""
@@ -149,6 +158,10 @@ class Operator:
 
     async def edit(self):
         await self._deploy(self.project.edited())
+
+    async def toggle_required(self):
+        latest = self.project.latest
+        await self._deploy(replace(latest, required=() if latest.required else (SCHEDULE, DEPENDANT)))
 
     async def rename(self):
         await self._deploy(self.project.renamed())
@@ -195,7 +208,9 @@ class Operator:
         await self.apply()
 
     async def deploy_webhook(self):
-        await self._command("apply -f", self.project.write_file(WEBHOOK))
+        schedule = WEBHOOK["schedule"][0] | self._required
+        if (await self._command("apply -f", self.project.write_file(WEBHOOK | {"schedule": [schedule]}))).succeeded:
+            self._oracle.ask(has_required_webhook=bool(self._required))
 
     async def prune(self):
         await self._deploy(Release(None))
@@ -215,8 +230,12 @@ class Operator:
         release = replace(self.project.edited(), name=self._oracle.intent.name, renamed_from=None)
         settings = self.project.declarations(release)[self._schedule]
         self.named.add(self._schedule)
+        if release.required:
+            await self._scenario.subscribe()
         if (await self._call("put_schedule", self._schedule, **settings)).succeeded:
-            self._defined(release, is_made_at_run_time=True)
+            # The dependant keeps its setting.
+            required = {*release.required} - {DEPENDANT} | {*self._oracle.intent.required} - {SCHEDULE}
+            self._defined(replace(release, required=tuple(sorted(required))), is_made_at_run_time=True)
 
     async def delete(self):
         if (await self._change("delete", "delete", self._schedule)).succeeded:
@@ -231,6 +250,7 @@ class Operator:
     async def resume(self, **options):
         if (await self._change("enable", "resume", self._schedule, **options)).succeeded:
             self._oracle.ask(pause=None)
+            self._oracle.required.resumed(catches_up=bool(options))
 
     async def pause_dependant(self):
         if (await self._change("disable", "pause", _DEPENDANT)).succeeded:
@@ -283,9 +303,8 @@ class Operator:
             self._jobs += 1
             job_id = f"order-{self._jobs}"
         work, sent_s = f"job:{job_id}", self._cluster.clock.mono_s()
-        outcome = await self._call(
-            "submit", namespace=NAMESPACE, id=job_id, delay=delay_s, **self.project.settings(work)
-        )
+        settings = self.project.settings(work) | self._required
+        outcome = await self._call("submit", namespace=NAMESPACE, id=job_id, delay=delay_s, **settings)
         if outcome.succeeded and outcome.value.created:
             self._oracle.requested("submit", work)
             self._oracle.due_s[work] = sent_s + (delay_s or 0)
@@ -295,10 +314,19 @@ class Operator:
         self._jobs += 1
         settings = {each: self.project.settings(f"job:{each}") for each in (JOB, f"order-{self._jobs}")}
         jobs = {job_id: fencepost.NewJob(each.pop("task"), args=each.pop("args")) for job_id, each in settings.items()}
-        outcome = await self._call("submit_many", jobs, namespace=NAMESPACE, **settings[JOB])
+        outcome = await self._call("submit_many", jobs, namespace=NAMESPACE, **settings[JOB], **self._required)
         for job_id, job in outcome.value.items() if outcome.succeeded else ():
             if job.created:
                 self._oracle.requested("submit_many", f"job:{job_id}")
+
+    async def submit_webhook(self):
+        """Submit a webhook with a short retention, whose receiver rejects it until its deadline."""
+        await self._command("apply -f", self.project.write_file({"endpoint": WEBHOOK["endpoint"]}))
+        body = {"token": WEBHOOK_JOB, "script": ["rejects", "quick"]}
+        options = {"body": body, "retention": 30, "retry": {"attempts": 1}, **self._required}
+        job_id = WEBHOOK_JOB.removeprefix("job:")
+        if (await self._call("submit_webhook", "bank", namespace=WEBHOOK_NAMESPACE, id=job_id, **options)).succeeded:
+            self._oracle.requested("submit_webhook", WEBHOOK_JOB)
 
     async def reschedule(self):
         job, sent_s = f"{NAMESPACE}/{JOB}", self._cluster.clock.mono_s()
@@ -370,9 +398,30 @@ class Operator:
         last = {each.work: each.execution.behaviour for each in self._oracle.launches()}
         for work in map(work_of, self.listing.in_state(state or "Failed")):
             is_permanent = last.get(work) == "fails permanently" and not state
-            is_left = succeeded and not is_permanent and work not in changed
+            is_left = succeeded and not is_permanent and work not in changed and work not in self._oracle.resolved
             self._oracle.require(not is_left, f"rule 3: a bulk rerun succeeded, but left a match: {work}")
             self._oracle.require(not (is_permanent and work in changed), f"rule 3: reran a PermanentError: {work}")
+
+    # Resolutions and outstanding work.
+
+    async def resolve(self, decision):
+        await self.resolver.resolve_each(decision)
+
+    async def resolve_all(self):
+        await self.resolver.resolve_all("not_needed")
+
+    async def resolve_range(self, decision):
+        await self.resolver.resolve_range(decision, *self._span()[1::2])
+
+    async def undo_resolutions(self):
+        await self.resolve("undo")
+        await self.resolve_range("undo")
+
+    async def resolve_as_printed(self):
+        await self.resolver.resolve_as_printed()
+
+    async def run_as_printed(self):
+        await self.resolver.run_as_printed()
 
     # Recovery.
 
@@ -420,6 +469,7 @@ class Operator:
         if not await self._scenario.is_clock_behind():
             await self._scenario.correct_clock()
         if (await self._command("clock rewind")).succeeded:
+            self._oracle.required.rewound()
             await asyncio.sleep(0.1)
             self._oracle.require(
                 not await self._scenario.is_clock_behind(), "rule 3: the clock is behind after a rewind"
@@ -469,6 +519,13 @@ ACTIONS = {
     "rerun --current": partial(Operator.rerun, current=True),
     "rerun all": Operator.rerun_all,
     "rerun all --state Quiesced": partial(Operator.rerun_all, state="Quiesced"),
+    "toggle required": Operator.toggle_required,
+    "resolve --done": partial(Operator.resolve, decision="done"),
+    "resolve all --not-needed": Operator.resolve_all,
+    "resolve a range": partial(Operator.resolve_range, decision="done"),
+    "resolve --undo": Operator.undo_resolutions,
+    "resolve as printed": Operator.resolve_as_printed,
+    "run as printed": Operator.run_as_printed,
     "attest": Operator.attest,
     "attest --host": partial(Operator.attest, by="host"),
     "attest --worker": partial(Operator.attest, by="worker"),

@@ -10,13 +10,15 @@ from itertools import product
 from random import Random
 
 from tests.explore.simulate.pairs.actions import ACTIONS
-from tests.explore.simulate.pairs.plans import INTERFACES, REPORT, STATES, pair_plan
+from tests.explore.simulate.pairs.plans import INTERFACES, REPORT, REQUIRED, STATES, pair_plan
 from tests.explore.simulate.quiet import logs_silenced
 from tests.explore.simulate.scenario import run_plan
 from tests.explore.simulate.shrink import kind_of
 
 SLICES = 3
 """A sample takes every action alone from every state, and one in this many of the pairs."""
+REQUIRED_SHARE = 0.25
+"""Of the states and first actions, this share has required work. Such a plan takes twice as long."""
 
 
 @dataclass
@@ -26,15 +28,16 @@ class Result:
     counts: Counter = field(default_factory=Counter)
     failures: list = field(default_factory=list)
 
-    def run(self, state, *names, interface, version=None):
-        plan = pair_plan(state, *names, interface=interface, version=version)
+    def run(self, state, *names, interface, version=None, required=()):
+        plan = pair_plan(state, *names, interface=interface, version=version, required=required)
         with logs_silenced():
             scenario = run_plan(plan)
         self.counts.update(plans=1, effects=scenario.oracle.counts["effects"])
         last = scenario.last_step
         if scenario.violations:
             taken = [each if isinstance(each, str) else ", ".join(each[: last and last.tried]) for each in names]
-            self.failures.append((f"{state}: {'; '.join(taken)} ({interface})", plan, scenario.violations))
+            description = f"{state}: {'; '.join(taken)} ({interface}{', required' * bool(required)})"
+            self.failures.append((description, plan, scenario.violations))
         return last
 
 
@@ -45,14 +48,16 @@ def second_actions(start, between, sample=None):
     return tuple(each for each in ACTIONS if each in chosen)
 
 
-def try_pairs(start, version=None, sample=None):
+def try_pairs(start, version=None, sample=None, required_share=REQUIRED_SHARE):
     """From a state, take one action through each interface, and then each of `second_actions`.
 
     A first action that changes nothing has no pairs, because each equals its second action alone. Second actions that
     change nothing share a plan with the next one. The interfaces alternate.
     """
     (state, first), result = start, Result()
-    run = partial(result.run, state, version=version)
+    # Only required work has printed commands, and only the latest version has the setting.
+    is_required = version is None and (first.endswith("as printed") or Random(f"{start}").random() < required_share)
+    run = partial(result.run, state, version=version, required=REQUIRED if is_required else ())
     alone = [run(first, interface=each) for each in INTERFACES]
     run(REPORT, first, interface=INTERFACES[len(state + first) % 2])
     result.counts["starts"] += 1
@@ -76,7 +81,7 @@ def starts(part=0, parts=1):
 
 def _results(options):
     chosen = [each for each in starts(options.part, options.parts) if options.state in {None, each[0]}]
-    search = partial(try_pairs, version=options.version, sample=options.sample)
+    search = partial(try_pairs, version=options.version, sample=options.sample, required_share=options.required)
     if options.jobs == 1:
         yield from map(search, chosen)
         return
@@ -91,6 +96,7 @@ def main(arguments=None):
     parser.add_argument("--state", choices=STATES, help="only from this state")
     parser.add_argument("--sample", type=int, choices=range(SLICES), help="only this sample of the second actions")
     parser.add_argument("--version", type=int, help="cluster version (default: the latest)")
+    parser.add_argument("--required", type=float, default=REQUIRED_SHARE, help="share of the starts with required work")
     parser.add_argument("--jobs", type=int, help="number of processes (default: one per core)")
     counts, kinds = Counter(), Counter()
     for result in _results(parser.parse_args(arguments)):

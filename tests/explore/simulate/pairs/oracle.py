@@ -21,6 +21,7 @@ PREDECESSOR = f"{DEPENDANT}-cron"
 """Does the dependant's work on a calendar of its own, until the dependant replaces it."""
 CHECK = "check"
 """Runs between the schedule and its dependant, once it is added."""
+WEBHOOK_SCHEDULE, WEBHOOK_JOB = "sync", "job:refund"
 TASK = "async"
 """The only task that workers have."""
 UNFINISHED = ("Scheduled", "Pending", "Active", "Cancelling", "Unknown")
@@ -95,6 +96,7 @@ class Intent:
         planned: the works that existed when the schedule was last paused or removed.
         pruned_s: since when it has been pruned; None if it is not, or a restore or clock change followed.
         drained: the runs that the worker had when it was drained; None unless it is.
+        required: the schedules that are. New jobs and webhooks follow the first schedule.
     """
 
     name: str = SCHEDULE
@@ -114,6 +116,18 @@ class Intent:
     planned: frozenset = frozenset()
     is_frozen: bool = False
     drained: frozenset | None = None
+    required: tuple = ()
+    has_required_webhook: bool = False
+
+    @property
+    def follows(self):
+        """Whether the dependant is deployed and enabled."""
+        return self.has_dependant and not self.is_dependant_paused
+
+    @property
+    def calendar(self):
+        """The settings that decide which occurrences are due and required."""
+        return self.is_defined, bool(self.pause), self.timetable, self.follows, self.required, self.has_required_webhook
 
 
 class Oracle:
@@ -125,6 +139,7 @@ class Oracle:
         attempts: how many launches the retry policy allows.
         has_had_doubt: a run may have been Unknown or Cancelling.
         was_warned_of_redefinition: a deployment has warned that it skips a waiting occurrence.
+        resolved: the `ResolvedWork`. It and `required`, the `RequiredWork`, are informed of commands.
     """
 
     def __init__(self, clock, report):
@@ -138,6 +153,7 @@ class Oracle:
         self._promised_versions = {}
         self.has_had_doubt = self.was_warned_of_redefinition = False
         self._predecessor_until_s = 0
+        self.resolved = self.required = None
 
     def launches(self):
         return self._launches
@@ -149,7 +165,8 @@ class Oracle:
     def ask(self, **changes):
         if self.intent.has_predecessor:
             self._predecessor_until_s = max(self._predecessor_until_s, self._clock.wall_ms() / 1000)
-        self.intent = replace(self.intent, **changes)
+        before, self.intent = self.intent, replace(self.intent, **changes)
+        self.required.asked(before, self.intent)
 
     # Messages from workers, as they reach the owner.
 
@@ -195,6 +212,10 @@ class Oracle:
 
     def requested(self, command, work, overrides=()):
         """Record a command that promises one more launch."""
+        self.resolved.requested(command, work, overrides)
+        self.required.requested(command, work)
+        if work == WEBHOOK_JOB or work.startswith(WEBHOOK_SCHEDULE):
+            return  # rules 1 to 3 are about work that is launched at most once
         self.owed[work], self._overrides[work] = command, set(overrides)
         self.ask(cancelled=self.intent.cancelled - {work})
         self._rerun_together.discard(work)
@@ -217,6 +238,8 @@ class Oracle:
 
     def cancelled(self, works):
         self.has_had_doubt |= bool(works)
+        self.resolved.cancelled(works)
+        self.required.cancelled(works)
         self.ask(cancelled=self.intent.cancelled | set(works))
         for work in works:
             self.owed.pop(work, None)
@@ -293,6 +316,8 @@ class Oracle:
         if work.startswith(DEPENDANT) and not may_be_predecessor:
             upstream = [each.execution for each in self._launches if each.work == work.replace(DEPENDANT, SCHEDULE)]
             has_succeeded = any(each.completed and each.end != "failed" for each in upstream)
+            was_done = "done" in self.resolved.past_outcomes(work.replace(DEPENDANT, SCHEDULE))
+            has_succeeded |= was_done and launch.is_requested
             self.require(has_succeeded, f"rule 2: the dependant of failed or unfinished work ran: {work}")
 
     def _check_restraints(self, launch):
@@ -349,10 +374,7 @@ class Oracle:
         return self.intent.is_defined and self.intent.call.task == TASK and not (self.intent.pause or self._held())
 
     def expects_dependant(self):
-        return self._is_dependant_enabled() and not (self._held(DEPENDANT) or self._held(CHECK))
-
-    def _is_dependant_enabled(self):
-        return self.intent.has_dependant and not self.intent.is_dependant_paused
+        return self.intent.follows and not (self._held(DEPENDANT) or self._held(CHECK))
 
     def _held(self, name=SCHEDULE):
         return [each for each in self.holds.values() if each.startswith(name)]

@@ -3,12 +3,15 @@
 from random import Random
 
 from tests.explore.simulate.pairs.actions import ACTIONS
+from tests.explore.simulate.pairs.oracle import DEPENDANT, SCHEDULE
 from tests.explore.simulate.pairs.timetable import DAY_S
 from tests.explore.simulate.plan import Action, Plan
 
 INTERFACES = ("cli", "python")
 REPORT = "report"
 """In a sequence of actions, the late report."""
+REQUIRED = (SCHEDULE, DEPENDANT)
+"""Makes all work of a plan required, but the check between these two."""
 
 _START, _WAIT = (("start", "w1"),), (("wait", 3.5),)
 _LAUNCH = (*_START, *_WAIT)
@@ -102,33 +105,79 @@ _THEMES = (
     ("rerun", "restore", "attest", "clock rewind", "backfill --force", "freeze"),
     ("rerun", "restore", "clock", "cancel all", "reschedule", "backfill"),
     ("apply", "rename", "prune", "roll back", "delete", "put_schedule", "pause", "resume", "backfill", "clock rewind"),
+    ("resolve", "rerun", "backfill", "restore", "clock", "resume", "attest", "cancel"),
     ("retime", "change", "reuse", "rename", "roll back", "prune", "pause", "resume", "backfill", "rerun"),
 )
 """The prefixes of the actions that a sequence favours."""
 _POLICIES = ({}, {}, {"overlap": "queue_all"}, {"overlap": "queue_one"}, {"keep": 1}, {"catch_up": {"policy": "none"}})
 
 
-def pair_plan(state, *names, interface="cli", version=None):
+_REQUIRED_THEMES = (
+    ("",),
+    ("resolve", "run as", "rerun", "backfill", "cancel", "attest"),
+    ("resolve", "run as", "restore", "clock", "freeze", "unfreeze", "attest", "resume --catch-up"),
+    ("resolve", "toggle", "rename", "retime", "prune", "roll back", "delete", "pause", "resume", "add a check"),
+    ("clock", "freeze", "unfreeze", "retime", "prune", "apply", "pause", "resume", "add a check", "run as"),
+)
+_REQUIRED_EVENTS = (*_EVENTS, ("outage", 400), ("outage", 1_000), ("wait", 170), ("submit_webhook",))
+_REQUIRED_POLICIES = (*_POLICIES, {"retention": "1m"}, {"catch_up": {"policy": "all"}})
+_UPGRADED_STATES = ("pending", "skipped", "running", "failed", "unknown, but complete", "restored without its rerun")
+
+
+def _with_settings(steps, **settings):
+    return [("set_up", each[1] | settings) if each[0] == "set_up" else each for each in steps]
+
+
+def pair_plan(state, *names, interface="cli", version=None, **settings):
     """Return the plan that takes these actions, among which may be `REPORT`. Any report still due follows them.
 
-    A tuple stands for its actions up to the first that changes something.
+    A tuple stands for its actions up to the first that changes something, and an `Action` for an event.
+    `settings` replace those of the state.
     """
-    alternatives = [(each,) if isinstance(each, str) else each for each in names]
-    steps = [each if each == (REPORT,) else ("operator", *each) for each in alternatives]
-    return _plan(0, interface, [*STATES[state], *steps], version)
+    return _plan(0, interface, [*_with_settings(STATES[state], **settings), *map(_step_of, names)], version)
+
+
+def _step_of(name):
+    if isinstance(name, Action):
+        return name.kind, *name.args
+    alternatives = (name,) if isinstance(name, str) else name
+    return alternatives if alternatives == (REPORT,) else ("operator", *alternatives)
 
 
 def draw_pairs(seed):
     """Return a longer sequence from a random state, with events between the actions."""
     random = Random(f"{seed} pairs")
-    policies, state = {"policies": random.choice(_POLICIES)}, random.choice(list(STATES))
-    steps = [("set_up", each[1] | policies) if each[0] == "set_up" else each for each in STATES[state]]
-    theme = random.choice(_THEMES)  # related actions must meet more often than chance allows
+    if seed % 2:
+        return _draw_required(seed, random)
+    policies, state = random.choice(_POLICIES), random.choice(list(STATES))
+    steps = [*_with_settings(STATES[state], policies=policies), *_draw_steps(random, _THEMES, _EVENTS)]
+    return _plan(seed, random.choice(INTERFACES), steps)
+
+
+def _draw_required(seed, random):
+    """Return a sequence whose work is required from the start, or from an upgrade of cluster version 6."""
+    settings = {"policies": random.choice(_REQUIRED_POLICIES)}
+    version = 6 if random.random() < 0.1 else None
+    if version:
+        state = STATES[random.choice(_UPGRADED_STATES)]
+        steps = [*_with_settings(state, **settings), ("upgrade",), ("operator", "toggle required")]
+    else:
+        state = STATES[random.choice(list(STATES))]
+        settings["required"] = random.choice((REQUIRED, REQUIRED, (DEPENDANT,), (SCHEDULE,)))
+        if not any(each[0] == "replace_predecessor" for each in state):
+            settings["has_dependant"] = True
+        steps = _with_settings(state, **settings)
+    steps += _draw_steps(random, _REQUIRED_THEMES, _REQUIRED_EVENTS)
+    return _plan(seed, random.choice(INTERFACES), steps, version)
+
+
+def _draw_steps(random, themes, events):
+    theme = random.choice(themes)  # related actions must meet more often than chance allows
     favoured = random.sample([each for each in ACTIONS if each.startswith(theme)], 8)
     for _ in range(random.randint(3, 10)):
-        steps.append(("operator", random.choice(favoured if random.random() < 0.8 else list(ACTIONS))))
-        steps += [random.choice(_EVENTS)] if random.random() < 0.5 else []
-    return _plan(seed, random.choice(INTERFACES), steps)
+        yield "operator", random.choice(favoured if random.random() < 0.8 else list(ACTIONS))
+        if random.random() < 0.5:
+            yield random.choice(events)
 
 
 def _plan(seed, interface, steps, version=None):

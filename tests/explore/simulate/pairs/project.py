@@ -27,12 +27,14 @@ class Release:
 
     Attributes:
         name: of the schedule; None if it declares none.
+        required: the schedules that are.
     """
 
     name: str | None = SCHEDULE
     call: Call = FIRST_CALL
     renamed_from: str | None = None
     timetable: Timetable = field(default_factory=Timetable)
+    required: tuple = ()
 
 
 class Project:
@@ -59,11 +61,13 @@ class Project:
         task=TASK,
         policies=None,
         set_name=None,
+        required=(),
     ):
         self._folder, self.attempts, self._timeout_s, self.has_dependant = folder, attempts, timeout_s, has_dependant
         self.has_predecessor = self.has_check = False
         self.policies, self.set_name = policies or {}, set_name
-        self._releases, self._changes, self.first_task = [Release(call=Call(task, 1), timetable=timetable)], 1, task
+        self._releases = [Release(call=Call(task, 1), timetable=timetable, required=tuple(required))]
+        self._changes, self.first_task = 1, task
 
     @property
     def latest(self):
@@ -106,6 +110,8 @@ class Project:
                 found[DEPENDANT] = self.settings(DEPENDANT) | {"after": CHECK if self.has_check else release.name}
             if self.has_predecessor:
                 found[PREDECESSOR] = self.settings(DEPENDANT) | release.timetable.keys()
+            for name in found.keys() & {release.name if each == SCHEDULE else each for each in release.required}:
+                found[name] |= {"required": True}
         return {f"{NAMESPACE}/{name}": settings for name, settings in found.items()}
 
     def write_file(self, tables):

@@ -5,7 +5,8 @@ A command that exits with 0 and no warning changes nothing that it was not asked
 
 from collections import defaultdict
 
-from tests.explore.simulate.operations.timetable import seconds, timestamp
+from tests.explore.simulate.operations.timetable import timestamp
+from tests.explore.simulate.pairs.history import span_s
 from tests.explore.simulate.pairs.oracle import DEPENDANT, SCHEDULE, SUCCEEDED
 
 _DEFINITION = ("namespace", "name", "cron", "at", "timezone", "task", "enabled", "held", "source", "set")
@@ -23,8 +24,8 @@ def _occurrences(listing, name):
     return [each for each in rows if each["schedule"].startswith(name) and each["scheduled_for"]]
 
 
-def _span_s(row):
-    return seconds(row["scheduled_for"]), seconds(row.get("scheduled_until") or row["scheduled_for"])
+def due_s_of(run_id):
+    return int(run_id.replace("-", "")[:12], 16) / 1000  # a run's ID starts with its time
 
 
 class QuietCommands:
@@ -74,7 +75,7 @@ class QuietCommands:
 
     def delivered(self, run_id, key):
         """Check a webhook as a receiver that deduplicates by key sees it."""
-        due_s = int(run_id.replace("-", "")[:12], 16) / 1000  # a run's ID starts with its time
+        due_s = due_s_of(run_id)
         is_same = self._webhook_keys.setdefault(due_s, key) == key
         self._oracle.require(is_same, f"rule 4: a webhook arrived under a second key: {timestamp(due_s)}")
 
@@ -102,7 +103,7 @@ class QuietCommands:
     def _check_dropped_periods(self, listing):
         """Require a run or a skip for each period. Rule 3 checks that runs launch."""
         accounted = self._excused_periods | self._stopped_periods
-        for first_s, last_s in map(_span_s, _occurrences(listing, SCHEDULE)):
+        for first_s, last_s in map(span_s, _occurrences(listing, SCHEDULE)):
             accounted.update(range(self._period_of(first_s), self._period_of(last_s) + 1))
         for period in range(self._first_period, self._period_of(self._now_s()) + 1):
             is_to_come = self._oracle.intent.timetable.due_s(period) > self._now_s() - _PLANNING_S
@@ -116,7 +117,7 @@ class QuietCommands:
         requested = [each.execution for each in launches if each.is_requested]
         for row in _occurrences(listing, SCHEDULE):
             blockers = [each for each in requested if each.run_id == row.get("blocked_by")]
-            is_displaced = any(each.started_s < _span_s(row)[0] < each.ended_s for each in blockers)
+            is_displaced = any(each.started_s < span_s(row)[0] < each.ended_s for each in blockers)
             violation = f"rule 4: a rerun or backfill displaced a live occurrence: {row['scheduled_for']}"
             self._oracle.require(not is_displaced, violation)
 
@@ -132,7 +133,8 @@ class QuietCommands:
             row = rows.get(timestamp(launch.due_s), {})
             if launch.is_left_out:
                 self._oracle.require(row, f"rule 4: the paused dependant recorded nothing: {launch.work}")
-            if launch.is_awaited:
+            was_resolved = self._oracle.resolved.past_outcomes(f"{DEPENDANT} {timestamp(launch.due_s)}")
+            if launch.is_awaited and not was_resolved:
                 # A catch-up queues behind any run of the dependant but an uncertain one.
                 must_queue = succeeded[run_id]["caught_up"] and not self._oracle.has_had_doubt
                 is_queued = launch.is_requested or (must_queue and row.get("blocked_by") in succeeded)

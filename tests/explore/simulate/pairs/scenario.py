@@ -4,15 +4,19 @@ import asyncio
 from dataclasses import replace
 from typing import NamedTuple
 
-from tests.explore.simulate.jobs.deployment import TIMING, Deployment
+from tests.explore.simulate.jobs.deployment import TIMING, Deployment, endpoint
 from tests.explore.simulate.loop import INCARNATION
+from tests.explore.simulate.operations.timetable import timestamp
+from tests.explore.simulate.pairs import pager
 from tests.explore.simulate.pairs.actions import ACTIONS, JOB, POSTPONE_S, Operator
 from tests.explore.simulate.pairs.interfaces import Interfaces
-from tests.explore.simulate.pairs.oracle import DEPENDANT, SCHEDULE, TASK, UNFINISHED, Launch, Oracle
+from tests.explore.simulate.pairs.oracle import DEPENDANT, SCHEDULE, TASK, UNFINISHED, WEBHOOK_SCHEDULE, Launch, Oracle
 from tests.explore.simulate.pairs.project import Project
-from tests.explore.simulate.pairs.quiet_commands import QuietCommands
+from tests.explore.simulate.pairs.quiet_commands import QuietCommands, due_s_of
+from tests.explore.simulate.pairs.required_work import RequiredWork
+from tests.explore.simulate.pairs.resolved_work import ResolvedWork
 from tests.explore.simulate.pairs.timetable import PERIOD_S, Timetable
-from tests.explore.simulate.pairs.world import Listing, PartitionedCluster, Shop, list_schedules
+from tests.explore.simulate.pairs.world import Listing, PartitionedCluster, Shop, list_schedules, read_history
 
 FIRST_DUE_S = 3
 WRONG_BY_S = 2 * 86_400
@@ -48,9 +52,12 @@ class PairScenario(Deployment):
             self.cluster = self.cluster_type(self.plan, tasks, self.timing)
             self.cluster.clock.step_ms += (PERIOD_S - FIRST_DUE_S) * 1000
             self.oracle = self.cluster.oracle = Oracle(self.cluster.clock, self.report)
+            self._backups, self._is_clock_wrong, self._tried, self._has_changed = {}, False, 0, False
+            self.pager = pager.Pager(self.cluster.clock.mono_s)
+            self.resolved = self.oracle.resolved = ResolvedWork(self.oracle)
+            self.oracle.required = RequiredWork(self.oracle, self.resolved, self._true_s, self.cluster.clock.mono_s)
             self.application = Shop(self.cluster.now_s, self)
             self.interfaces = Interfaces(self.cluster, self.life.context, self.note)
-            self._backups, self._is_clock_wrong, self._tried, self._has_changed = {}, False, 0, False
             self._workers_due_s = 0
             await self.cluster.start()
             for action in self.plan.actions:
@@ -62,7 +69,14 @@ class PairScenario(Deployment):
             self.cluster.stop()
 
     def launched(self, execution):
-        self.note(f"launch {execution.token}, attempt {execution.attempt}: {execution.behaviour}")
+        if "dedup_key" in (execution.body or ()):
+            self.note(f"page {execution.body}")
+            self.pager.received(execution.body)
+            return
+        work = execution.token or f"{WEBHOOK_SCHEDULE} {timestamp(due_s_of(execution.run_id))}"
+        self.note(f"launch {work}, attempt {execution.attempt}: {execution.behaviour}")
+        self.resolved.launched(work)
+        self.oracle.required.launched(work, execution)
         if execution.body is not None:
             self._quiet_commands.delivered(execution.run_id, execution.key)
             return
@@ -77,7 +91,18 @@ class PairScenario(Deployment):
     async def _inspect(self):
         listing = await Listing.read(self.cluster)
         self.oracle.inspect(listing)
+        if self.cluster.is_monitored:
+            self.oracle.required.inspect(await self.read_history())
         return listing
+
+    async def read_history(self):
+        return await read_history(self.cluster, is_clock_wrong=self._is_clock_wrong)
+
+    async def subscribe(self):
+        """Add the rule for conditions, as is done before any work is required."""
+        await self._require("apply", {"endpoints": [endpoint("pagerduty", pager.NAMESPACE)], "notify": [pager.RULE]})
+        if not self.cluster.is_monitored:
+            self.cluster.monitor()
 
     async def _operate(self, *actions):
         """No permit is granted until the oracle knows the result of an action."""
@@ -131,7 +156,7 @@ class PairScenario(Deployment):
         self.oracle.attempts = self.operator.project.attempts
         await self.operator.set_up()
         self._quiet_commands = QuietCommands(
-            self.oracle, self.cluster.now_s, keeps_history="keep" not in project.policies
+            self.oracle, self.cluster.now_s, keeps_history=not {"keep", "retention"} & project.policies.keys()
         )
         await self.operator.submit(JOB, delay_s)
         await self.do_backup("old")
@@ -139,8 +164,20 @@ class PairScenario(Deployment):
     async def do_replace_predecessor(self):
         await self._operate(Operator.replace_predecessor)
 
+    async def do_submit_webhook(self):
+        await self._operate(Operator.submit_webhook)
+
+    async def do_upgrade(self):
+        self.cluster.upgrade()
+        await asyncio.sleep(SETTLE_S)
+
+    async def do_outage(self, duration_s):
+        self.oracle.clock_jumped()
+        await self._restart_with_clock_moved(duration_s)
+
     async def do_start(self, worker):
         if worker not in self.hosts:
+            pager.write_routing_key(self.home / worker / "secrets")
             self._add_worker(worker, 8)
         await asyncio.sleep(SETTLE_S)
 
@@ -189,13 +226,18 @@ class PairScenario(Deployment):
     async def do_backup(self, name):
         async with self.cluster.acting:
             rows = (await Listing.read(self.cluster)).in_state(*UNFINISHED)
-            self._backups[name] = self.cluster.log.db.serialize(), self.oracle.snapshot(rows)
+            if self.cluster.is_monitored:
+                self.oracle.required.inspect(await self.read_history())
+            snapshots = self.oracle.snapshot(rows), self.resolved.snapshot(), self.oracle.required.snapshot()
+            self._backups[name] = self.cluster.log.db.serialize(), *snapshots
 
     async def restore(self, name):
         """Replace the voters. Workers and their work carry on."""
-        image, snapshot = self._backups.get(name) or self._backups["old"]
+        image, snapshot, resolved, required = self._backups.get(name) or self._backups["old"]
         self.cluster.restore(image)
         self.oracle.restored(snapshot)
+        self.resolved.restored(resolved)
+        self.oracle.required.restored(required, is_clock_wrong=self._is_clock_wrong)
         await self.cluster.start()
         self._workers_due_s = self.cluster.clock.mono_s() + self.timing.contact_s + 1
         await asyncio.sleep(1)
@@ -204,11 +246,19 @@ class PairScenario(Deployment):
         """Return how much longer the owner of a restored cluster waits for workers to poll."""
         return max(self._workers_due_s - self.cluster.clock.mono_s(), 0)
 
+    def is_waiting_for_workers(self):
+        """Return whether the owner is so new that it may ask to try a command again."""
+        return self.cluster.clock.mono_s() < self.cluster.started_s + self.timing.contact_s + 1
+
     # Clocks.
+
+    def _true_s(self):
+        return self.cluster.now_s() - WRONG_BY_S * self._is_clock_wrong
 
     async def do_wrong_clock(self):
         """Restart the voter with a clock that is two days ahead, which it takes for an outage."""
         if not self._is_clock_wrong:
+            self.oracle.required.clock_went_wrong()
             self._is_clock_wrong = True
             self.oracle.clock_jumped()
             await self._restart_with_clock_moved(WRONG_BY_S)
@@ -278,6 +328,25 @@ class PairScenario(Deployment):
         oracle.check_effects()
         await self.do_wait(0)
         self._quiet_commands.check(await Listing.read(self.cluster))
+        if self.cluster.is_monitored:
+            await self._check_required_work()
+
+    async def _check_required_work(self):
+        """Account for each due occurrence, wait for its page, and then close what is outstanding as it is printed."""
+        required = self.oracle.required
+        await self.do_wait(self._restore_wait_s())
+        required.check_due(history := await self.read_history())
+        unpaged, since_s = required.unpaged(history, self.pager), self.cluster.clock.mono_s()
+        is_attested = any(history.row_of(each)["state"] == "Quiesced" for each in history.runs)
+        limit_s = pager.PAGE_WITHIN_S + pager.REVIEW_S * is_attested
+        while unpaged and self.cluster.clock.mono_s() < since_s + limit_s:
+            await asyncio.sleep(10)
+            required.inspect(history := await self.read_history())
+            unpaged = sorted({*unpaged} & {*required.unpaged(history, self.pager)})
+        self.oracle.require(not unpaged, f"invariant 29: outstanding work has not paged: {unpaged[:3]}")
+        self.oracle.counts["pages"] += len(self.pager.pages)
+        await self._operate(Operator.resolve_as_printed)
+        required.check_due(await self.read_history())
 
     async def _attest_all(self):
         """Attest, and retry once as a refusal advises: each new owner first waits for the workers to poll."""
@@ -300,6 +369,8 @@ class PairScenario(Deployment):
         until_next_s = oracle.intent.timetable.until_next_s(since_s)
         if until_next_s > PERIOD_S:  # a daily schedule
             return
+        if self.resolved.past_outcomes(f"{SCHEDULE} {timestamp(round(since_s + until_next_s))}"):
+            return  # a wrong clock had made it look past, and a rewind plans no resolved occurrence
         await asyncio.sleep(until_next_s + 3)
         if oracle.expects_occurrences() and not await self._wait_until(has_run, PERIOD_S + 4):
             await self._inspect()

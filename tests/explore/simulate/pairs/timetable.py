@@ -40,6 +40,12 @@ class Timetable(NamedTuple):
     def due_s(self, period):
         return period * self.period_s + (self.minute * 60 - _OFFSETS_S[self.zone]) % self.period_s
 
+    def between(self, after_s, until_s):
+        """Return the times of the occurrences in (after_s, until_s]."""
+        periods = range(self.period_of(after_s), self.period_of(until_s) + 1)
+        times = (self.due_s(each) for each in periods if not self.listed or each in self.listed)
+        return [each for each in times if after_s < each <= until_s]
+
     def until_next_s(self, now_s):
         return (self.due_s(0) - now_s) % self.period_s
 

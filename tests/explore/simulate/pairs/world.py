@@ -2,12 +2,15 @@
 
 from dataclasses import dataclass
 
+from fencepost.cluster.http.auth import Principal
+from fencepost.runner.management.api.condition_monitor import monitor_conditions
 from fencepost.worker.protocol import Answers, ConfirmStopped, Finish, NotOwner, Quiet
 from tests.explore.simulate.jobs.work import Application
 from tests.explore.simulate.operations.cluster import Cluster
 from tests.explore.simulate.operations.timetable import seconds, timestamp
+from tests.explore.simulate.pairs.history import History
 from tests.explore.simulate.pairs.oracle import TASK
-from tests.explore.simulate.pairs.project import NAMESPACE
+from tests.explore.simulate.pairs.project import NAMESPACE, WEBHOOK_NAMESPACE
 
 
 class PartitionedCluster(Cluster):
@@ -19,7 +22,28 @@ class PartitionedCluster(Cluster):
 
     def __init__(self, plan, tasks, timing):
         super().__init__(plan, tasks, timing, trusts_any_outage=False)
-        self.cut_off, self.oracle = {}, None
+        self.cut_off, self.oracle, self._monitor = {}, None, None
+
+    @property
+    def is_monitored(self):
+        return self._monitor is not None
+
+    def monitor(self):
+        """Evaluate conditions from now on. That would double the cost of the plans that need no page."""
+        if self._monitor is not None:
+            self._monitor.cancel()
+        self.management.bearers.set_local([(Principal("w1", "worker"), b"0123456789abcdef" * 4)])
+        self._monitor = self._tasks.create_task(monitor_conditions(self.management))
+
+    async def start(self):
+        await super().start()
+        if self.is_monitored:
+            self.monitor()
+
+    def stop(self):
+        super().stop()
+        if self.is_monitored:
+            self._monitor.cancel()
 
     def _create_admission(self, **parts):
         self.oracle.contact_lost()
@@ -98,14 +122,20 @@ async def _get(cluster, path, **query):
     return body
 
 
-async def _list_history(cluster):
+async def _list_history(cluster, namespace=NAMESPACE):
     """Return the project's runs and skip ranges, oldest first, including those from a time that was rewound."""
-    rows = await _get(cluster, "/v1/runs", namespace=NAMESPACE, until="2100-01-01T00:00:00Z", limit="1000")
+    rows = await _get(cluster, "/v1/runs", namespace=namespace, until="2100-01-01T00:00:00Z", limit="1000")
     return rows[::-1]
 
 
 async def list_runs(cluster):
     return [each for each in await _list_history(cluster) if each["run_id"]]
+
+
+async def read_history(cluster, *, is_clock_wrong):
+    rows = [*await _list_history(cluster), *await _list_history(cluster, WEBHOOK_NAMESPACE)]
+    outstanding = await _get(cluster, "/v1/runs", outstanding="true", limit="1000")
+    return History(rows, await _get(cluster, "/v1/jobs"), outstanding, is_clock_wrong=is_clock_wrong)
 
 
 async def list_schedules(cluster):

@@ -1,0 +1,77 @@
+"""The receiver of a rule with `on = ["condition"]`. It imports no product code.
+
+Like PagerDuty, it wakes nobody for a trigger whose key is already open.
+"""
+
+import re
+from typing import NamedTuple
+
+from tests.explore.simulate.pairs.oracle import CHECK, DEPENDANT, SCHEDULE, TASK, work_of
+
+NAMESPACE = "ops"
+RULE = {
+    "namespace": "*",
+    "name": "on-call",
+    "on": ["condition"],
+    "body": "pagerduty",
+    "routing_key": {"secret": "key"},
+    "endpoint": f"{NAMESPACE}/pagerduty",
+}
+PAGE_WITHIN_S = 240 + 900
+"""The delay of a page, and the longest wait between two pages about one subject."""
+REVIEW_S = 900
+"""More for an attested run, while the attester finds out whether its work was done."""
+
+
+def write_routing_key(secrets):
+    path = secrets / NAMESPACE / RULE["routing_key"]["secret"]
+    path.parent.mkdir(parents=True)
+    path.touch(mode=0o600)
+    path.write_text("0" * 32)
+
+
+class Page(NamedTuple):
+    key: str
+    text: str
+    sent_s: float
+
+    def is_about(self, condition, *names):
+        """Return whether it is for this condition, and names a schedule or task that begins with one of `names`."""
+        return condition in self.key and any(re.search(rf"[/ :]{name}", self.text) for name in names)
+
+
+class Pager:
+    """Collects pages.
+
+    Attributes:
+        open: the pages of the open alerts, by key.
+    """
+
+    def __init__(self, mono_s):
+        self._mono_s, self.open, self.pages = mono_s, {}, []
+
+    def received(self, body):
+        key = body["dedup_key"]
+        if body["event_action"] == "resolve":
+            self.open.pop(key, None)
+        elif key not in self.open:
+            self.open[key] = Page(key, body["payload"]["custom_details"]["text"], self._mono_s())
+            self.pages.append(self.open[key])
+
+    def covers(self, row, since_s):
+        """Return whether an open alert names an outstanding row or its cause, and paged no earlier than `since_s`."""
+        name = work_of(row).partition(" ")[0]
+        if name.startswith("job:"):
+            name = row["endpoint"] or TASK
+        for page in self.open.values():
+            if page.is_about("outstanding", name) and page.sent_s >= since_s:
+                return True
+            is_waiting = name == DEPENDANT and row["reason"] == "not_succeeded"
+            if is_waiting and page.is_about("outstanding", SCHEDULE) and page.sent_s >= since_s:
+                return True
+            # The upstream or the host may have paged before this occurrence joined its incident.
+            if is_waiting and page.is_about("unhealthy_schedules", SCHEDULE, CHECK):
+                return True
+            if (is_waiting or row["state"] in {"Unknown", "Cancelling"}) and "unresolved" in page.key:
+                return True
+        return False

@@ -1,0 +1,46 @@
+"""Invariant 29 in pair plans: fixed sequences pass, and have outstanding work. Mutants test the oracle."""
+
+import pytest
+
+from tests.explore.simulate.pairs.oracle import DEPENDANT
+from tests.explore.simulate.pairs.plans import REPORT, REQUIRED, pair_plan
+from tests.explore.simulate.pairs.timetable import DAY_S
+from tests.explore.simulate.plan import Action
+from tests.explore.simulate.quiet import logs_silenced
+from tests.explore.simulate.scenario import run_plan
+
+pytestmark = pytest.mark.slow
+
+TWO_PERIODS, SWEEP = Action(0, "wait", (250,)), Action(0, "wait", (170,))
+OUTAGE, WEBHOOK = Action(0, "outage", (400,)), Action(0, "submit_webhook", ())
+DAILY = {"period_s": DAY_S}
+
+CASES = {
+    "next_success": (("failed",), {}),
+    "rename_and_prune": (("failed", "rename and edit", "prune"), DAILY),
+    "keep": (("failed", TWO_PERIODS, "run as printed"), {"policies": {"keep": 1}}),
+    "retention": (("failed", WEBHOOK, SWEEP, "run as printed"), DAILY | {"policies": {"retention": "1m"}}),
+    "retiming": (("due later today", "retime earlier"), {}),
+    "cancelled_rerun": (("skipped", "drain", "run as printed", "cancel all"), {}),
+    "cancelled_upstream": (("cancelled before its launch",), DAILY),
+    "outage_in_a_chain": (("succeeded", "add a check", OUTAGE, "run as printed"), {"required": (DEPENDANT,)}),
+    "restore": (("succeeded", TWO_PERIODS, "restore", REPORT, "run as printed"), {}),
+    "late_report": (("unknown, but complete", "attest", "resolve --done", REPORT, "rerun"), DAILY),
+    "resolved_runs": (("failed", "resolve all --not-needed", "rerun all", "resolve --done", "resolve --undo"), DAILY),
+    "resolved_range": (("succeeded", OUTAGE, "resolve a range", "backfill --force", "clock rewind"), {}),
+    "resolved_dependant": (("failed", "resolve a range", "rerun"), DAILY),
+    "upgrade": (
+        ("failed", Action(0, "upgrade", ()), "toggle required", OUTAGE),
+        {"version": 6, "required": (), "interface": "python"},
+    ),
+}
+
+
+@pytest.mark.parametrize("name", CASES)
+def test_fixed_sequence(name):
+    steps, settings = CASES[name]
+    with logs_silenced():
+        result = run_plan(pair_plan(*steps, **{"required": REQUIRED, "has_dependant": True} | settings))
+    assert not result.violations, "\n".join(result.transcript)
+    assert result.oracle.counts["due occurrences of required work"]
+    assert result.oracle.counts["outstanding occurrences"]
