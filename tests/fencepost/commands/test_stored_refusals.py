@@ -186,8 +186,8 @@ def test_a_try_that_commits_just_before_the_refusal_counts(shop, monkeypatch):
         return await submit(op)
 
     monkeypatch.setattr(shop.live, "submit", overtaken)
-    with pytest.raises(Uncertain):
-        run_with_key(shop, "rerun --schedule demo/tock")
+    refusal = decoded(shop.post("/v1/rerun/batch", {"run_ids": [], "schedule": "demo/tock"}, shop.key))
+    assert (refusal["status"], "again" in refusal) == (404, False)
 
 
 def test_a_rerun_stays_unknown_after_its_job_is_gone(shop):
