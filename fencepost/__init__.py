@@ -20,7 +20,7 @@ from fencepost.client.application.errors import (
     Unavailable,
     WaitTimeout,
 )
-from fencepost.worker.task import PermanentError, Run, around_task, current_run, detached, process_setup, task
+from fencepost.worker.task import PermanentError, Run, around_task, current_run, detached, lifespan, process_setup, task
 from fencepost.worker.task_policy import RetryLater
 
 if TYPE_CHECKING:
@@ -90,6 +90,7 @@ __all__ = [
     "call",
     "current_run",
     "detached",
+    "lifespan",
     "new_key",
     "process_setup",
     "schedule",

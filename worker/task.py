@@ -4,7 +4,7 @@ import inspect
 import re
 import sys
 from collections.abc import Callable, Collection, Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import AbstractAsyncContextManager, AbstractContextManager, contextmanager
 from contextvars import ContextVar
 from dataclasses import dataclass, field
 from datetime import datetime
@@ -17,6 +17,7 @@ from fencepost.worker.task_registrations import module_frame, record_registratio
 
 _NAME: Final = re.compile(r"[a-z0-9]([a-z0-9._-]{0,62}[a-z0-9])?")
 
+L = TypeVar("L", bound=Callable[[], AbstractContextManager[object] | AbstractAsyncContextManager[object]])
 F = TypeVar("F", bound=Callable[..., object])
 
 
@@ -190,6 +191,7 @@ CURRENT_RUN: Final[ContextVar[Run | None]] = ContextVar("fencepost_run", default
 _tasks: Final[dict[str, Function]] = {}
 _isolated: Final[dict[str, str]] = {}
 _hooks: Final[dict[Hook, None]] = {}
+_lifespans: Final[dict[object, Function]] = {}
 _setups: Final[dict[Function, None]] = {}
 _importers: Final[dict[Callable[..., None], None]] = {}
 
@@ -288,12 +290,7 @@ def around_task(hook: H) -> H:
     Raises:
         TypeError: the hook is a bare generator or coroutine function.
     """
-    kinds = (inspect.isgeneratorfunction, inspect.isasyncgenfunction, inspect.iscoroutinefunction)
-    if any(is_kind(hook) for is_kind in kinds):
-        raise TypeError(
-            f"hook {_location(hook)} must return a context manager;"
-            " add @contextmanager or @asynccontextmanager below @around_task"
-        )
+    _check_returns_manager(hook, "hook", "around_task")
     _hooks[hook] = None
     return hook
 
@@ -308,6 +305,41 @@ def process_setup(setup: S) -> S:
         raise TypeError(f"process setup {_location(setup)} runs before any event loop exists; remove `async`")
     _setups[setup] = None
     return setup
+
+
+def lifespan(function: L) -> L:
+    """Register a function without parameters that returns a context manager, plain or async, for shared resources.
+
+    A worker enters it once before it takes work, and leaves it after its last task. So does the process of an isolated
+    task, if its imports register it. An async one runs on the tasks' event loop, and a plain one in its own thread.
+    What it starts belongs to no attempt. Several nest in registration order. A failure on entry stops the worker.
+
+    Raises:
+        TypeError: the function has a required parameter, or is a bare generator or coroutine function.
+    """
+    if not callable(function):
+        raise TypeError(f"a lifespan is a function that returns a context manager, not {type(function).__name__}")
+    _check_returns_manager(function, "lifespan", "fencepost.lifespan")
+    try:
+        inspect.signature(function).bind()
+    except TypeError as error:
+        raise TypeError(f"lifespan {_location(function)} is called without arguments: {error}") from None
+    except ValueError:
+        pass  # a C callable may have no signature
+    inner = inspect.unwrap(function)
+    # As for tasks, the later copy of a module that is loaded twice replaces the earlier one.
+    is_top_level = inspect.isfunction(inner) and inner.__qualname__.isidentifier()
+    _lifespans[(_location(inner), inner.__code__.co_firstlineno) if is_top_level else function] = function
+    return function
+
+
+def _check_returns_manager(function: Function, kind: str, decorator: str) -> None:
+    kinds = (inspect.isgeneratorfunction, inspect.isasyncgenfunction, inspect.iscoroutinefunction)
+    if any(is_kind(function) for is_kind in kinds):
+        raise TypeError(
+            f"{kind} {_location(function)} must return a context manager;"
+            f" add @contextmanager or @asynccontextmanager below @{decorator}"
+        )
 
 
 @contextmanager
@@ -367,6 +399,11 @@ def isolated_modules() -> Mapping[str, str]:
 def registered_hooks() -> Collection[Hook]:
     """Return the `around_task` hooks, outermost first."""
     return tuple(_hooks)
+
+
+def registered_lifespans() -> tuple[Function, ...]:
+    """Return the `lifespan` functions, outermost first."""
+    return tuple(_lifespans.values())
 
 
 def registered_setups() -> Collection[Function]:

@@ -310,6 +310,10 @@ class Worker:
         self._track_task(self._group.create_task(self._run_and_free_slot(resumed)))
         return resumed
 
+    def report_leftovers(self, key: Key, evidence: str) -> None:
+        """Tell the cluster that a task's function has finished, and what its attempt still waits for."""
+        self._reporter.report_leftovers(key, evidence)
+
     def explain_lost_contact(self, cause: str | None) -> None:
         """Name a problem of this process as the cause of failed polls, or with None withdraw it."""
         self._poller.local_problem = cause

@@ -6959,6 +6959,29 @@ components:
           type: string
         why:
           type: string
+    LeftoverWorkForm:
+      description: The runs of a task whose function has finished, but which wait for work that it started.
+      type: object
+      required:
+      - namespace
+      - task
+      - runs
+      - run_id
+      - says
+      properties:
+        namespace:
+          type: string
+        task:
+          type: string
+        runs:
+          type: integer
+        run_id:
+          description: the oldest.
+          type: string
+        says:
+          description: what that run waits for, and the fix; for callers who may read evidence, also the function's
+            result.
+          type: string
     ManualBody:
       description: Body of POST /v1/trigger.
       type: object
@@ -9642,6 +9665,7 @@ components:
       - unresolved_hosts
       - contradicted
       - past_timeout
+      - leftover_work
       - failing_tasks
       - unsuccessful_jobs
       - failing_workers
@@ -9862,6 +9886,10 @@ components:
           type: array
           items:
             $ref: '#/components/schemas/PastTimeoutForm'
+        leftover_work:
+          type: array
+          items:
+            $ref: '#/components/schemas/LeftoverWorkForm'
         failing_tasks:
           type: array
           items:

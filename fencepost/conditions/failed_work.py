@@ -233,6 +233,8 @@ def _faults(schedule: TroubledForm, namespace: str, name: str, status: StatusFor
         hosts = (each for each in status.unresolved_hosts if schedule.worker in each.workers)
         past_timeout = ConditionKey("past_timeout", namespace, schedule.task or "")
         return [*map(health.unresolved_key, hosts), past_timeout, endpoint]
+    if schedule.state == "Active":
+        return [ConditionKey("leftover_work", namespace, schedule.task or "")]
     work = schedule.task or schedule.endpoint or name
     return [endpoint, *_failing_worker(schedule.worker, namespace, work, status)] if schedule.state == "Failed" else []
 

@@ -170,6 +170,26 @@ def _past_timeout(status: StatusForm) -> Iterator[Finding]:
 
 
 @catalog.define(
+    "leftover_work",
+    "warning",
+    subject="task",
+    cause="A task's function has finished, but its run waits for a thread, process or asyncio task that it started.",
+    next_step="Start shared helpers in `fencepost.lifespan`. If the work never finishes, restart its worker.",
+    is_failed_work=True,
+)
+def _leftover_work(status: StatusForm) -> Iterator[Finding]:
+    for each in status.leftover_work:
+        yield Finding(
+            f"Task {each.task} in {each.namespace} has {plural(each.runs, 'run')} with leftover work: {each.says}.",
+            each.task,
+            each.namespace,
+            next_step=f"If the work never finishes, restart the worker that `fencepost show {each.run_id}` names.",
+            count=each.runs,
+            run_id=each.run_id,
+        )
+
+
+@catalog.define(
     "endpoint",
     "warning",
     subject="endpoint",

@@ -11,6 +11,7 @@ from fencepost.models.conditions import (
     ContradictedForm,
     FailingTaskForm,
     FailingWorkerForm,
+    LeftoverWorkForm,
     PastTimeoutForm,
     PausedForm,
     QuotaForm,
@@ -388,6 +389,7 @@ class StatusForm(Struct, frozen=True, kw_only=True):
     unresolved_hosts: list[UnresolvedHostForm] = []
     contradicted: list[ContradictedForm] = []
     past_timeout: list[PastTimeoutForm] = []
+    leftover_work: list[LeftoverWorkForm] = []
     failing_tasks: list[FailingTaskForm] = []
     unsuccessful_jobs: list[UnsuccessfulJobsForm] = []
     failing_workers: list[FailingWorkerForm] = []

@@ -188,6 +188,21 @@ class PastTimeoutForm(Struct, frozen=True):
     pools: list[str] = []
 
 
+class LeftoverWorkForm(Struct, frozen=True):
+    """The runs of a task whose function has finished, but which wait for work that it started.
+
+    Attributes:
+        run_id: the oldest.
+        says: what that run waits for, and the fix; for callers who may read evidence, also the function's result.
+    """
+
+    namespace: str
+    task: str
+    runs: int
+    run_id: str
+    says: str
+
+
 class QuotaForm(Struct, frozen=True):
     """A namespace's usage of `jobs`, `job_bytes`, `definitions` or `definition_bytes`."""
 

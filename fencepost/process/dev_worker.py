@@ -54,7 +54,16 @@ async def run_until_reload(worker: Worker, setup: WorkerSetup, calls: set[Call])
         await worker.run()
     finally:
         draining.cancel()
-    exit_after(_EXIT_S, status=0)
+
+
+def is_reload_requested() -> bool:
+    return (link := dev_link.link_to_dev()) is not None and link.reload_requested.done()
+
+
+def exit_soon_under_dev() -> None:
+    """Keep the application's threads from delaying a reload. Call it once the lifespans have exited."""
+    if dev_link.link_to_dev() is not None:
+        exit_after(_EXIT_S, status=0)
 
 
 async def _drain_on_request(worker: Worker, request: Future[None]) -> None:

@@ -24,6 +24,7 @@ from fencepost.process.system import SystemClock
 from fencepost.process.worker_startup import WorkerSetup, open_worker
 from fencepost.worker import errors
 from fencepost.worker.engine.isolated_tasks import check_importable
+from fencepost.worker.engine.lifespans import Lifespans
 from fencepost.worker.engine.sentinel import Sentinels
 from fencepost.worker.engine.signature import Signature, signatures
 from fencepost.worker.engine.task_result import EscapingFormatter
@@ -50,6 +51,7 @@ async def run_embedded(
     Raises:
         fencepost.errors.InputError: the configuration is invalid.
         fencepost.cluster.errors.Unfit: there is no task, a task is invalid, or the data directory is unusable.
+        LifespanFailed: one of the application's lifespans raised on entry.
     """
     _add_fallback_handler()
     settings, scope = _load_settings(None if config is None else Path(config)), stop_scope(hands_over=False)
@@ -66,7 +68,7 @@ async def run_embedded(
                 pass_secrets_to_reloaders()
             _log_start(settings, ledger.worker, tasks)
             worker_task, stop_requested = asyncio.get_running_loop().create_task(worker.run()), asyncio.Event()
-            worker_task.add_done_callback(partial(_report_failure, stop_requested, on_failure))
+            worker_task.add_done_callback(partial(_report_failure, stop_requested, setup.lifespans, on_failure))
             try:
                 yield
             finally:
@@ -136,12 +138,15 @@ async def _wait_drained(worker_task: "asyncio.Task[None]") -> None:
 
 
 def _report_failure(
-    stop_requested: asyncio.Event, on_failure: Callable[[BaseException], None], worker_task: "asyncio.Task[None]"
+    stop_requested: asyncio.Event,
+    lifespans: Lifespans,
+    on_failure: Callable[[BaseException], None],
+    worker_task: "asyncio.Task[None]",
 ) -> None:
     """If the finished worker task failed, or stopped without a request, log that and call `on_failure`."""
     error = None if worker_task.cancelled() else worker_task.exception()
     if error is None and not stop_requested.is_set():
-        error = RuntimeError(
+        error = lifespans.failure or RuntimeError(
             "the worker was cancelled" if worker_task.cancelled() else "its incarnation was attested as lost"
         )
     if error is not None:

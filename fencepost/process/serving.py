@@ -43,7 +43,7 @@ class EmbeddedWorker(AsyncContextDecorator):
     """A worker inside an application. `async with` uses the current event loop; `with` and `start` use a thread.
 
     Entering returns None, because Starlette treats any other value of a lifespan as request state. Starting raises
-    if the configuration or a task is invalid, no task is registered, or the data directory is unusable.
+    if the configuration or a task is invalid, no task is registered, the data directory is unusable, or a lifespan fails.
 
     Attributes:
         error: why the worker stopped unexpectedly; otherwise None.

@@ -53,6 +53,8 @@ class LastReport(msgspec.Struct, frozen=True):
         instance: the instance ID among workers that share a credential; "" for a single worker.
         flush_s: how long to keep trying to report.
         reservation: inherited descriptors that keep other instances from the ledger, whose own locks execve releases.
+        returned: the attempts whose function had returned, and that only waited for tracked work.
+        raised: the same, for an exception. Its text stays out of the command line, which other users can read.
     """
 
     config: str
@@ -62,6 +64,8 @@ class LastReport(msgspec.Struct, frozen=True):
     incarnation: str
     flush_s: float
     reservation: tuple[int, ...] = ()
+    returned: tuple[Key, ...] = ()
+    raised: tuple[Key, ...] = ()
 
 
 def end_stuck_tasks(report: LastReport, variables: Mapping[str, str]) -> NoReturn:
@@ -122,7 +126,9 @@ async def record_and_report(
         announce(keys)
         async with asyncio.timeout(report.flush_s):
             while keys:  # a row that was lost earlier accepts this only after its pending report is answered
-                await ledger.steps(interrupt_tasks(keys, clock.wall_ms(), evidence))
+                now_ms = clock.wall_ms()
+                commands = interrupt_tasks(keys, now_ms, evidence, returned=report.returned, raised=report.raised)
+                await ledger.steps(commands)
                 config = configure_worker(Path(report.config) if report.config else None, os.environ)
                 await _send_reports(ledger, config, report.instance, clock)
                 keys = stuck_tasks(ledger.lost(), report.incarnation)

@@ -4,7 +4,8 @@ import asyncio
 import logging
 import os
 import signal
-from collections.abc import Sequence
+import traceback
+from collections.abc import Collection, Sequence
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -20,7 +21,7 @@ from fencepost.config.secret_source import SecretSource
 from fencepost.config.worker_variables import MEMORY_VARIABLE, restart_variables
 from fencepost.process.accounts import check_accounts
 from fencepost.process.crash_dumps import enable_crash_dumps, report_freezes
-from fencepost.process.dev_worker import mark_own_log_lines, run_until_reload
+from fencepost.process.dev_worker import exit_soon_under_dev, is_reload_requested, mark_own_log_lines, run_until_reload
 from fencepost.process.green_threads import refusing_late_patches
 from fencepost.process.host_identity import identify_host
 from fencepost.process.host_limits import ensure_limits
@@ -41,9 +42,10 @@ from fencepost.worker import errors
 from fencepost.worker.engine import cgroup, forks
 from fencepost.worker.engine.base import Engine
 from fencepost.worker.engine.isolated_tasks import check_importable
+from fencepost.worker.engine.lifespans import LifespanFailed
 from fencepost.worker.engine.secret_files import SecretFiles
 from fencepost.worker.engine.task_result import EscapingFormatter
-from fencepost.worker.engine.tasks import TaskEngine
+from fencepost.worker.engine.tasks import Call, TaskEngine
 from fencepost.worker.engine.webhook import WebhookEngine
 from fencepost.worker.errors import LedgerBroken
 from fencepost.worker.ledger.copies import open_instance
@@ -132,6 +134,11 @@ def _serve(setup: WorkerSetup, file_to_reload: str | None) -> int:
     except BaseExceptionGroup as error_group:
         log_failures(error_group)
         return 1
+    except LifespanFailed as failure:  # not a usage error: a supervisor should try again once the database is up
+        traceback.print_exception(failure.__cause__ or failure)
+        _log.critical("lifespan_failed", why=str(failure))
+        exit_after(_EXIT_S, status=1)
+        return 1
     finally:
         setup.ledger.close()
     if is_restarting:
@@ -213,12 +220,18 @@ async def _run_worker(setup: WorkerSetup, file_to_reload: str | None) -> None:
         others: dict[str, Engine] = {"webhook": webhooks, "remote": remote}
         if pods is not None:
             others["pod"] = pods
-        async with open_worker(setup, task_engine, others, pods) as worker:
+        async with open_worker(setup, task_engine, others, pods, is_stopping=_is_stop_requested) as worker:
             _drain_on_signal(worker, config, setup.scope)
             _log.info("working", incarnation=worker.incarnation, host=config.host_id, slots=config.slots.total)
             await exit_on(run_until_reload(worker, setup, task_engine.calls), LedgerBroken)
+    exit_soon_under_dev()
     if task_engine.calls or stuck_tasks(ledger.unanswered(), worker.incarnation):
-        _end_tasks(worker, setup, file_to_reload, sorted(map(str, task_engine.calls)))
+        _end_tasks(worker, setup, file_to_reload, task_engine.calls)
+
+
+def _is_stop_requested() -> bool:
+    """Return whether the worker, which is still starting, will drain as soon as it runs."""
+    return seconds_since_sigterm() is not None or is_reload_requested()
 
 
 def _drain_on_signal(worker: Worker, config: WorkerConfig, scope: Stopping) -> None:
@@ -229,15 +242,20 @@ def _drain_on_signal(worker: Worker, config: WorkerConfig, scope: Stopping) -> N
         drain(elapsed_s)
 
 
-def _end_tasks(worker: Worker, setup: WorkerSetup, file: str | None, calls: Sequence[str]) -> NoReturn:
+def _end_tasks(worker: Worker, setup: WorkerSetup, file: str | None, calls: Collection[Call]) -> NoReturn:
     """End this process's threads, for which the interpreter could wait forever, and report their tasks if possible."""
-    why = f"killing tasks that did not stop: {', '.join(calls)}"
+    why = f"killing tasks that did not stop: {', '.join(sorted(map(str, calls)))}"
     if file is None:
         exit_now(why)
     _log.error("tasks_did_not_stop", why=why)
     config, ledger, folder = setup.config, setup.ledger, setup.folder
     ledger.close(keep_lock=True)
     instance = folder.name if config.copies else ""
-    report = LastReport(file, str(folder.absolute()), ledger.worker, instance, worker.incarnation, worker.plan.flush_s)
+    results = {each.key: each.result for each in calls if each.result is not None}
+    report = LastReport(
+        *(file, str(folder.absolute()), ledger.worker, instance, worker.incarnation, worker.plan.flush_s),
+        returned=tuple(key for key, result in results.items() if result.succeeded),
+        raised=tuple(key for key, result in results.items() if not result.succeeded),
+    )
     signal.signal(signal.SIGTERM, signal.SIG_IGN)  # unlike a handler, this survives execve
     end_stuck_tasks(report, restart_variables(config))

@@ -6,7 +6,8 @@ import os
 import sys
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sized
 from contextlib import asynccontextmanager, contextmanager, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 from secrets import SystemRandom
 
@@ -26,6 +27,7 @@ from fencepost.worker.engine.code_version import code_version
 from fencepost.worker.engine.command import CommandEngine
 from fencepost.worker.engine.engines import ISOLATED_TASK, Engines
 from fencepost.worker.engine.isolated_tasks import IsolatedTaskEngine, isolated_names
+from fencepost.worker.engine.lifespans import LifespanFailed, Lifespans
 from fencepost.worker.engine.pods.engine import PodEngine
 from fencepost.worker.engine.secret_files import SecretFiles
 from fencepost.worker.engine.signature import Signature
@@ -65,19 +67,26 @@ class WorkerSetup:
     scope: Stopping
     hands_over: bool = False
     restart: Callable[[Worker, str], None] | None = None
+    lifespans: Lifespans = field(default_factory=Lifespans)
 
 
 @asynccontextmanager
 async def open_worker(
-    setup: WorkerSetup, in_process: TaskEngine, others: Mapping[str, Engine], pods: PodEngine | None = None
+    setup: WorkerSetup,
+    in_process: TaskEngine,
+    others: Mapping[str, Engine],
+    pods: PodEngine | None = None,
+    is_stopping: Callable[[], bool] = lambda: False,
 ) -> AsyncIterator[Worker]:
     """Prepare this process for jobs, and yield a worker that is ready to run.
 
     Args:
         others: the engines, by kind, for anything but tasks and commands. An embedded worker has none.
+        is_stopping: the caller will drain the worker at once, so a lifespan that is slow to start is given up.
 
     Raises:
         Unfit: the ledger's directory is not writable.
+        LifespanFailed: one of the application's lifespans raised on entry.
     """
     _log_warnings(setup)
     _flush_printed_lines()
@@ -86,6 +95,10 @@ async def open_worker(
         async with open_admission(setup.config, instance, setup.clock) as admission:
             worker = _assemble(setup, engine, admission, pods)
             in_process.calls.is_worker_stopping = lambda: worker.is_draining
+            in_process.calls.report_leftovers = worker.report_leftovers
+            setup.lifespans.on_crash = partial(_stop_after_crash, setup, worker)
+            if setup.tasks:
+                await setup.lifespans.enter(is_stopping)
             monitor = HealthMonitor(worker, setup.config, setup.folder, in_process.calls)
             monitoring = asyncio.get_running_loop().create_task(monitor.run(setup.restart))
             try:
@@ -93,6 +106,15 @@ async def open_worker(
             finally:
                 monitoring.cancel()
                 await asyncio.wait([monitoring])
+                await setup.lifespans.leave(in_process.calls)
+
+
+def _stop_after_crash(setup: WorkerSetup, worker: Worker, failure: LifespanFailed) -> None:
+    """Take no more work, because the resources of its tasks are closed."""
+    if setup.restart is None:
+        worker.drain(setup.scope)
+    else:
+        setup.restart(worker, str(failure))
 
 
 def _log_warnings(setup: WorkerSetup) -> None:

@@ -5,6 +5,7 @@ import math
 import os
 import time
 from collections.abc import Sequence
+from contextlib import nullcontext
 from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
 from functools import cached_property, partial
@@ -30,8 +31,9 @@ from fencepost.schedules.schedule_set import load_schedule_files
 from fencepost.testing.inline_worker import Calls, InlineWorker, Webhook
 from fencepost.testing.memory_voter import TOKEN
 from fencepost.testing.prepared_call import PreparedCall, TaskLoop
+from fencepost.testing.shared_lifespans import LIFESPANS
 from fencepost.testing.task_clients import following_tests
-from fencepost.testing.virtual_loop import outside_event_loop
+from fencepost.testing.virtual_loop import may_wait_for_a_loop, outside_event_loop
 from fencepost.worker.engine.task_result import Result
 
 T = TypeVar("T")
@@ -165,12 +167,31 @@ class Client(_InMemory[ConnectionPool], blocking.Client):
 
     def advance(self, duration: Duration = 0) -> None:
         """Move virtual time forward, running each job, occurrence and retry at its due time, in this thread."""
-        calls = self._worker.advance(self._time_after_ms(duration))
-        call = _resume(calls, None)
-        while call is not None:
+        calls, cluster = self._worker.advance(self._time_after_ms(duration)), _RunningCluster(self._worker, self)
+        with LIFESPANS.in_use() as must_enter:
+            if must_enter:
+                with running_task(cluster):
+                    self._task_loop.run(LIFESPANS.enter(self._worker, self))
+            call = _resume(calls, None)
+            while call is not None:
+                with running_task(cluster):
+                    result = self._call(call)
+                call = _resume(calls, result)
+
+    def close(self) -> None:
+        """Leave the application's lifespans, if this client entered them. A later `advance` enters them again."""
+        if LIFESPANS.is_held_by(self):
             with running_task(_RunningCluster(self._worker, self)):
-                result = self._task_loop.call(call) if call.is_async else outside_event_loop(call.call_blocking)
-            call = _resume(calls, result)
+                self._task_loop.run(LIFESPANS.leave())
+        super().close()
+
+    def _call(self, call: PreparedCall) -> Result:
+        if call.is_async and (loop := LIFESPANS.running_loop) and may_wait_for_a_loop():  # a blocking task waits for it
+            return asyncio.run_coroutine_threadsafe(call.call_async(), loop).result()
+        if call.is_async:
+            return self._task_loop.call(call)
+        with self._task_loop.running_in_background() if LIFESPANS.has_async else nullcontext():
+            return outside_event_loop(call.call_blocking)
 
     def load_schedules(self, *files: str | os.PathLike[str]) -> Applied:
         """Apply schedule files or, without any, the `fencepost.schedule` declarations. Raises ValueError if invalid."""
@@ -189,12 +210,23 @@ class AsyncClient(_InMemory[SessionPool], asynchronous.AsyncClient):
 
     async def advance(self, duration: Duration = 0) -> None:
         """Move virtual time forward, running each job, occurrence and retry at its due time, on this event loop."""
-        calls = self._worker.advance(self._time_after_ms(duration))
-        call = _resume(calls, None)
-        while call is not None:
+        calls, cluster = self._worker.advance(self._time_after_ms(duration)), _RunningCluster(self._worker, self)
+        with LIFESPANS.in_use() as must_enter:
+            if must_enter:
+                with running_task(cluster):
+                    await LIFESPANS.enter(self._worker, self)
+            call = _resume(calls, None)
+            while call is not None:
+                with running_task(cluster):
+                    result = await call.call_async()
+                call = _resume(calls, result)
+
+    async def close(self) -> None:
+        """Leave the application's lifespans, if this client entered them. A later `advance` enters them again."""
+        if LIFESPANS.is_held_by(self):
             with running_task(_RunningCluster(self._worker, self)):
-                result = await call.call_async()
-            call = _resume(calls, result)
+                await LIFESPANS.leave()
+        await super().close()
 
     async def load_schedules(self, *files: str | os.PathLike[str]) -> Applied:
         """Apply schedule files or, without any, the `fencepost.schedule` declarations. Raises ValueError if invalid."""

@@ -3,7 +3,7 @@
 import _signal  # type: ignore[import-not-found]  # typeshed omits it
 import asyncio
 import threading
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Coroutine, Iterator
 from contextlib import contextmanager
 from contextvars import copy_context
 from dataclasses import dataclass
@@ -11,6 +11,7 @@ from typing import Final, NoReturn
 
 from fencepost.testing.virtual_loop import close_after, outside_event_loop
 from fencepost.worker.engine import instrumentation
+from fencepost.worker.engine.lifespans import BackgroundLoop
 from fencepost.worker.engine.task_hooks import call_async, call_blocking, cancel_async, cancel_blocking
 from fencepost.worker.engine.task_result import Result
 from fencepost.worker.engine.tracking import Tracker
@@ -110,6 +111,23 @@ class TaskLoop:
         self._runner = asyncio.Runner(loop_factory=asyncio.new_event_loop)  # leaves the thread's current loop alone
         self._in_use = threading.Lock()
         close_after(self, self._runner.close)
+
+    def run(self, coroutine: Coroutine[object, object, None]) -> None:
+        """Run a coroutine while no task is being called."""
+        with self._in_use:
+            outside_event_loop(lambda: self._runner.run(coroutine, context=copy_context()))
+
+    @contextmanager
+    def running_in_background(self) -> Iterator[None]:
+        """Keep the loop running during a blocking task, as a worker's does, unless it is running already."""
+        if not self._in_use.acquire(blocking=False):
+            yield
+            return
+        try:
+            with BackgroundLoop(self._runner.get_loop()):
+                yield
+        finally:
+            self._in_use.release()
 
     def call(self, call: PreparedCall) -> Result:
         """Run a task to its end. It gets a temporary loop if another is running, which may be waiting for this one."""

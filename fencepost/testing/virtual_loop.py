@@ -5,12 +5,13 @@ import atexit
 import weakref
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
-from contextvars import copy_context
+from contextvars import ContextVar, copy_context
 from typing import Final, TypeVar
 
 T = TypeVar("T")
 
 _closers: Final[dict[weakref.ref[object], Callable[[], None]]] = {}
+_BLOCKS_LOOP: Final = ContextVar("fencepost_blocks_loop", default=False)
 
 
 class VirtualLoop(asyncio.BaseEventLoop):
@@ -40,8 +41,15 @@ def outside_event_loop(function: Callable[[], T]) -> T:
     """Call a function that may run an event loop: in this thread, or in another one if this thread already runs one."""
     if not _is_in_event_loop():
         return function()
+    context = copy_context()
+    context.run(_BLOCKS_LOOP.set, True)  # noqa: FBT003 - positional only
     with ThreadPoolExecutor(1, "fencepost-testing") as thread:
-        return thread.submit(copy_context().run, function).result()
+        return thread.submit(context.run, function).result()
+
+
+def may_wait_for_a_loop() -> bool:
+    """Return whether this thread runs no event loop, and none is blocked until it returns."""
+    return not (_is_in_event_loop() or _BLOCKS_LOOP.get())
 
 
 def close_after(owner: object, close: Callable[[], None]) -> None:

@@ -1,6 +1,7 @@
 """`fencepost dev --tasks` reloads edited code and shows its output, also on an imitation of macOS."""
 
 import os
+import re
 import subprocess
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from threading import Thread
@@ -148,3 +149,31 @@ def test_on_macos_webhooks_run_commands_are_explained_and_the_processes_die_with
     assert "demo/command Succeeded" not in output.read_text()
     subprocess.run(["git", "init", "-q"], cwd=project, check=True)
     assert b".fencepost" not in subprocess.check_output(["git", "status", "--porcelain"], cwd=project)
+
+
+LIFESPAN = """
+import contextlib
+
+@fencepost.lifespan
+@contextlib.contextmanager
+def shared():
+    print("opened {name}")
+    yield
+    time.sleep(4)  # longer than a reload waits for other threads
+    print("closed {name}")
+"""
+
+
+@pytest.mark.extended
+def test_a_reload_leaves_the_lifespan_before_the_new_code_enters_it(project):
+    jobs = JOBS.format(parameter="name", value="Ada")
+    (project / "jobs.py").write_text(jobs + LIFESPAN.format(name="first"))
+    with dev(project, "--tasks", "jobs") as (_, output):
+        wait_for_line(output, "hello Ada")
+        (project / "jobs.py").write_text(jobs + LIFESPAN.replace('print("opened {name}")', "1 / 0"))
+        wait_for_line(output, "will start again after the next edit")
+        (project / "jobs.py").write_text(jobs + LIFESPAN.format(name="second"))
+        wait_for_line(output, "opened second")
+    assert "ZeroDivisionError" in output.read_text()
+    steps = re.findall(r"(?:opened|closed) (?:first|second)", output.read_text())
+    assert steps == ["opened first", "closed first", "opened second", "closed second"]

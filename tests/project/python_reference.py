@@ -26,6 +26,7 @@ GROUPS = {
         "current_run",
         "around_task",
         "process_setup",
+        "lifespan",
         "detached",
         "serving",
         "EmbeddedWorker",

@@ -1,7 +1,7 @@
 """Sends the ledger's pending reports and retries each until it gets a final answer."""
 
 import asyncio
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 
 from fencepost.log import get_logger
@@ -14,6 +14,7 @@ from fencepost.worker.admission.reports import (
     PendingReport,
     command_for_answer,
     key_of,
+    leftover_report,
     pending_reports,
     report_delay_s,
 )
@@ -67,6 +68,7 @@ class Reporter:
             key_of(reports[0]): (row, reports) for row in ledger.unanswered() if (reports := pending_reports(row))
         }
         self._not_before_mono_s: dict[Key, float] = {}
+        self._leftovers: dict[Key, Accept] = {}
         self._extra_reports: dict[
             Key, CannotTell | HandOver | None
         ] = {}  # reports not derived from a row; None once acknowledged
@@ -91,6 +93,13 @@ class Reporter:
             evidence=evidence,
         )
         self.wake()
+
+    def report_leftovers(self, key: Key, evidence: str) -> None:
+        """Queue evidence that a task's function has finished, and that its attempt waits for other work."""
+        row = self._ledger.row(*key)
+        if row is not None and row.receipt is not None:
+            self._leftovers[key] = leftover_report(row, evidence)
+            self.wake()
 
     def hand_over(self, keys: Iterable[Key]) -> None:
         """Queue reports that these attempts stay running for the next incarnation, skipping unlaunched ones."""
@@ -173,6 +182,7 @@ class Reporter:
             (report, report_delay_s(row, now_ms)) for row, reports in self._pending.values() for report in reports
         ]
         candidates += [(report, 0.0) for report in self._extra_reports.values() if report is not None]
+        candidates += [(report, 0.0) for report in self._sendable_leftovers()]
         due: list[PendingReport] = []
         waits_s: list[float] = []
         for report, held_s in candidates:
@@ -186,6 +196,15 @@ class Reporter:
             else:
                 due.append(report)
         return due, min(waits_s, default=None)
+
+    def _sendable_leftovers(self) -> Iterator[Accept]:
+        """Yield the reports of leftover work that can be sent, and drop those that an outcome has superseded."""
+        for key, report in tuple(self._leftovers.items()):
+            row = self._ledger.row(*key)
+            if row is None or row.outcome is not None:
+                del self._leftovers[key]
+            elif row.accept_answered:  # otherwise the owner would take it for the attempt's acceptance
+                yield report
 
     async def _send_reports(self, due: Sequence[PendingReport]) -> None:
         """Send fence requests and then the other reports, and store the answers. Raises RequestFailed."""
@@ -210,7 +229,9 @@ class Reporter:
             if answer.kind == "denied" and not isinstance(report, Accept):
                 _log.warning("denied", run_id=key[0], attempt=key[1], report=type(report).__name__, why=answer.reason)
                 self._not_before_mono_s[key] = self._clock.mono_s() + self._timing.denied_repeat_s
-            if report is self._extra_reports.get(key):
+            if report is self._leftovers.get(key):
+                del self._leftovers[key]
+            elif report is self._extra_reports.get(key):
                 self._extra_reports[key] = None if answer.kind in FINAL else self._extra_reports[key]
             elif (change := command_for_answer(report, answer)) is not None:
                 changes.append((key, change))

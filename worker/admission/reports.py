@@ -29,6 +29,7 @@ from fencepost.worker.protocol import (
     Phase,
     Quiet,
 )
+from fencepost.worker.protocol.leftover_work import LEFTOVER_WORK
 
 PendingReport = AnyReport | FenceRequest
 """A message that the worker repeats until it gets a final answer."""
@@ -91,6 +92,11 @@ def status_report(row: LedgerRow, status: str, node: str) -> Accept:
     """Return a repeated `Accept` for a pod. The owner adds `status` to the attempt's evidence, and records `node`."""
     (accept,) = _accept_reports(replace(row, accept_answered=False))
     return replace(accept, evidence=status[:MAX_EVIDENCE], host=node or UNSET)
+
+
+def leftover_report(row: LedgerRow, evidence: str) -> Accept:
+    """Return the report that a task waits for leftover work. Send it only after the attempt's own acceptance."""
+    return replace(status_report(row, evidence, node=""), execution_id=LEFTOVER_WORK)
 
 
 def command_for_answer(report: PendingReport, answer: Answer) -> Command | None:

@@ -39,6 +39,8 @@ _FORWARDERS: Final = (
     *("sentry_sdk.integrations.", "sentry_sdk.utils", "opentelemetry.instrumentation.", "ddtrace.contrib."),
 )
 """Modules that start work on their caller's behalf. The rest of a tracing library starts its own permanent threads."""
+_LOOP_MODULES: Final = frozenset({"asyncio.events", "asyncio.runners"})
+"""These call the loop's callbacks. The frames above them only started the loop."""
 _MAX_THREADS: Final = 1_000
 _WAITING_CALLS: Final = frozenset({("subprocess", "run"), ("subprocess", "call")})
 """These wait for their process, so it is never a library's long-lived helper. A timeout orphans its children."""
@@ -268,7 +270,10 @@ def _run_shell(tracker: Tracker, system: Original, /, *args: Any, **kwargs: Any)
 def _start_asyncio_process(
     tracker: Tracker, init: Original, process: Any, transport: Any, /, *args: Any, **kwargs: Any
 ) -> None:
-    """Initialize an asyncio subprocess and track it, unless it belongs to anyio's process pool."""
+    """Initialize an asyncio subprocess and track it, unless it belongs to anyio's process pool.
+
+    A library's is background work, because it may be a helper that later tasks share, such as Playwright's driver.
+    """
     init(process, transport, *args, **kwargs)
     # anyio keeps its pool workers for reuse, and itself kills and awaits one whose job is cancelled.
     if all(module != "anyio.to_process" for module, _ in _callers()):
@@ -276,7 +281,7 @@ def _start_asyncio_process(
         if not isinstance(transport, BaseSubprocessTransport):
             _wrap_native_signals()
         tracker.watch_exit(process.pid, process, tracker.before_process())
-        tracker.add_process(process.pid, process, background=False)
+        tracker.add_process(process.pid, process, background=_called_by_library(tracker))
 
 
 @cache
@@ -355,11 +360,20 @@ def _called_by_application(tracker: Tracker) -> bool:
     for module, code in _callers():
         if code is _call_for_application.__code__:
             return True
-        # A callback of the loop; the frames above it only started the loop.
-        if module in {"asyncio.events", "asyncio.runners"}:
+        if module in _LOOP_MODULES:
             break
         if not module.startswith(_FORWARDERS) and module != "subprocess":
             return is_application_code(module, code, tracker.package)
+    return False
+
+
+def _called_by_library(tracker: Tracker) -> bool:
+    """Return whether the nearest caller is known to be a library. A coroutine that is its own task has no caller."""
+    for module, code in _callers():
+        if module in _LOOP_MODULES:
+            break
+        if not module.startswith((*_FORWARDERS, "anyio.")):
+            return not is_application_code(module, code, tracker.package)
     return False
 
 

@@ -5,18 +5,18 @@ import json
 import os
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from contextlib import suppress
 from importlib import import_module
 from math import inf
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from fencepost.worker.engine.open_files import flush_open_files
 from fencepost.worker.engine.task_log import REPORTED_TO_TRACKER
 from fencepost.worker.engine.task_result import Result
 from fencepost.worker.engine.task_signals import is_stopped_by_keeper
-from fencepost.worker.task import Run, detached, stop_request
+from fencepost.worker.task import Run, detached, registered_lifespans, stop_request
 
 if TYPE_CHECKING:
     import asyncio
@@ -48,8 +48,15 @@ class TaskExit:
     thread forces the exit after a grace period.
     """
 
-    def __init__(self, folder: Path, run: Run, tracker: "Tracker | None" = None) -> None:
+    def __init__(
+        self,
+        folder: Path,
+        run: Run,
+        tracker: "Tracker | None" = None,
+        leave_lifespans: Callable[[], None] = lambda: None,
+    ) -> None:
         """`tracker` is None if the task could not be loaded."""
+        self._leave_lifespans = leave_lifespans
         self._folder, self._run, self._tracker = folder, run, tracker
         self._result = Result(succeeded=False)
         self._pid = os.getpid()
@@ -85,7 +92,7 @@ class TaskExit:
         if self._result.gave_up:
             _wait_while(tracker.is_work_in_flight, loop, _LEFTOVER_GRACE_S)
         if loop is not None:
-            _cancel_leftover_tasks(loop)
+            _cancel_leftover_tasks(loop, tracker.children if registered_lifespans() else None)
         if self._result.gave_up:
             self._store()
         _wait_while(lambda: tracker.delays_exit(processes=False), loop)
@@ -93,6 +100,8 @@ class TaskExit:
             import_module("multiprocessing.util").Finalize(None, self._store, exitpriority=_AFTER_JOINING)
         elif not is_final:
             self._store()
+        with detached():
+            self._leave_lifespans()  # last, so that it cannot decide the outcome
 
     def _exit_status(self) -> int:
         if self._result.possibly_completed:
@@ -178,11 +187,15 @@ def _wait_while(is_busy: Callable[[], bool], loop: "asyncio.AbstractEventLoop | 
             loop.run_forever()
 
 
-def _cancel_leftover_tasks(loop: "asyncio.AbstractEventLoop") -> None:
-    """Cancel the loop's tasks as `asyncio.run` does, and give them a grace period to clean up."""
+def _cancel_leftover_tasks(loop: "asyncio.AbstractEventLoop", only: "Collection[asyncio.Task[Any]] | None") -> None:
+    """Cancel the loop's tasks as `asyncio.run` does, and give them a grace period to clean up.
+
+    Args:
+        only: the attempt's tasks, if the loop also has those of lifespans.
+    """
     import asyncio  # noqa: PLC0415 - see `task_process._call`
 
-    leftovers = asyncio.all_tasks(loop)
+    leftovers = [each for each in asyncio.all_tasks(loop) if only is None or each in only]
     for each in leftovers:
         each.cancel()
     _wait_while(lambda: not all(each.done() for each in leftovers), loop, _LEFTOVER_GRACE_S)

@@ -16,7 +16,7 @@ from functools import partial
 from importlib import import_module
 from operator import attrgetter
 from pathlib import Path
-from typing import Final, NamedTuple, NoReturn, NotRequired, TypedDict
+from typing import TYPE_CHECKING, Final, NamedTuple, NoReturn, NotRequired, TypedDict
 
 from fencepost.worker.engine import forks, task_result
 from fencepost.worker.engine.signature import signatures
@@ -35,6 +35,9 @@ from fencepost.worker.task import (
     run_deferred_imports,
 )
 from fencepost.worker.withheld_secrets import CLIENT_VARIABLE, WITHHELD
+
+if TYPE_CHECKING:
+    import asyncio
 
 REQUEST: Final = "request.json"
 UNCALLED: Final = "uncalled"
@@ -161,21 +164,40 @@ def _call(call: _Call, run: Run, folder: Path, drain_s: float) -> int:
     """
     import asyncio  # noqa: PLC0415 - see above
 
+    from fencepost.worker.engine.isolated_lifespans import IsolatedLifespans  # noqa: PLC0415 - it imports asyncio
+
+    # Closing the runner waits for leftover asyncio tasks, which may ignore cancellation.
+    with asyncio.Runner() if call.is_async else nullcontext() as runner:
+        loop = None if runner is None else runner.get_loop()
+        lifespans = IsolatedLifespans(loop)
+        try:
+            lifespans.enter()
+        except Exception as fault:  # noqa: BLE001 - the task was not called
+            return TaskExit(folder, run).finish(task_result.from_exception(fault, run, called=False))
+        return _call_tracked(call, run, folder, drain_s, loop, lifespans.leave)
+
+
+def _call_tracked(
+    call: _Call,
+    run: Run,
+    folder: Path,
+    drain_s: float,
+    loop: "asyncio.AbstractEventLoop | None",
+    leave_lifespans: Callable[[], None],
+) -> int:
     from fencepost.worker.engine import instrumentation, reaped_children, tracking  # noqa: PLC0415 - they import asyncio
 
     instrumentation.install()
     tracker = tracking.Tracker(call.package)
     CURRENT_TRACKER.set(tracker)
-    ending = TaskExit(folder, run, tracker)
+    ending = TaskExit(folder, run, tracker, leave_lifespans)
     children = reaped_children.ReapedChildren()
     children.install()
     signals = TaskSignals(run, tracker, children, folder, drain_s)
-    if not call.is_async:
+    if loop is None:
         signals.install()
         return ending.finish(call_blocking(call.function, run, call.hooks))
-    with asyncio.Runner() as runner:  # closing it waits for leftover asyncio tasks, which may ignore cancellation
-        loop = runner.get_loop()
-        body = loop.create_task(call_async(call.function, run, call.hooks))
-        instrumentation.install_on_loop(loop)
-        signals.install(body)
-        return ending.finish(loop.run_until_complete(body), loop)
+    body = loop.create_task(call_async(call.function, run, call.hooks))
+    instrumentation.install_on_loop(loop)
+    signals.install(body)
+    return ending.finish(loop.run_until_complete(body), loop)

@@ -34,11 +34,11 @@ from fencepost.worker.engine.task_attempt import (
     task_outcome,
 )
 from fencepost.worker.engine.task_hooks import call_async, call_blocking, cancel_async, cancel_blocking
-from fencepost.worker.engine.task_result import Result, escape
+from fencepost.worker.engine.task_result import Result, escape, one_line
 from fencepost.worker.engine.tracking import Tracker
 from fencepost.worker.outcome import Outcome, Receipt, refused_outcome
 from fencepost.worker.ports import Clock
-from fencepost.worker.protocol import Claim, StreamName, TaskTarget
+from fencepost.worker.protocol import Claim, StreamName, TaskTarget, leftover_work
 from fencepost.worker.task import CURRENT_TRACKER, Run, registered_hooks, stop_request
 from fencepost.worker.task_registrations import log_once
 from fencepost.worker.task_warnings import task_warnings
@@ -47,6 +47,8 @@ STOP_GRACE_S: Final = Limits().stop_grace_s
 """How long after a timeout or cancellation leftover asyncio tasks are cancelled; they may have been shielded."""
 STOP_DEADLINE_S: Final = STOP_GRACE_S + 30.0
 """How long after a request a stop is unconfirmed. The owner's default for a cancellation is the same."""
+LEFTOVERS_AFTER_S: Final = 5.0
+"""How long a call waits for tracked work before it reports that to the cluster."""
 _FIRST_POLL_S: Final = 0.001
 _MAX_POLL_S: Final = 0.25
 _NOT_CALLED: Final = "the attempt was stopped, or its permit expired, before the task was called"
@@ -171,7 +173,11 @@ class TaskEngine:
 
 
 class Call:
-    """One call of a function: implements `base.Work`."""
+    """One call of a function: implements `base.Work`.
+
+    Attributes:
+        result: set if the function has finished, and the call has had to wait for tracked work.
+    """
 
     def __init__(
         self,
@@ -196,7 +202,9 @@ class Call:
         self.label = f"task {run.task}, run {run.id}, attempt {run.attempt}"
         self.pool = pool
         self.is_stuck = False
-        self._has_awaited_signal = False
+        self.result: Result | None = None
+        self._report_leftovers_at_s = float("inf")
+        self._has_reported_leftovers = self._has_awaited_signal = False
         self._note = note
         self.receipt = _receipt(clock)
         self._function = function
@@ -295,6 +303,8 @@ class Call:
         location = stuck_code.locate(self._tracker.busy_threads(), tasks, self._tracker.package)
         state = f"it is at {location}" if location else f"it waits for {self._tracker.running_work()}"
         why = f"the task has not stopped {STOP_DEADLINE_S:.0f} s after its {cause.value}; {state}"
+        if self.result is not None:
+            why += f"; {self._describe_wait(self.result)}"
         fix = 'restart this worker to stop it; set isolation="process" to have it killed in future'
         _log.error("task_did_not_stop", task=self._run.task, run_id=self._run.id, why=why, fix=fix)
         if cause is not StopCause.CANCEL and not self._next_report.done():
@@ -388,8 +398,26 @@ class Call:
         if self._clock.mono_s() >= self._grace_until_s and not completed:
             self._tracker.cancel_tasks()
         if poll_s < _MAX_POLL_S <= 2 * poll_s:
-            _log.warning("task_work_still_running", task=self._run.task, run_id=self._run.id, waiting_for=running)
+            task, fix = self._run.task, leftover_work.FIX
+            _log.warning("task_work_still_running", task=task, run_id=self._run.id, waiting_for=running, fix=fix)
+        if result is not None:
+            self._note_wait(result, is_lasting=poll_s >= _MAX_POLL_S)
         self._loop.call_later(poll_s, lambda: self._finish_when_idle(result, self._cause, min(2 * poll_s, _MAX_POLL_S)))
+
+    def _note_wait(self, result: Result, *, is_lasting: bool) -> None:
+        """Keep the result, and report the wait once: after a delay, or sooner if this process is about to exit."""
+        if self.result is None:
+            self.result, self._report_leftovers_at_s = result, self._clock.mono_s() + LEFTOVERS_AFTER_S
+        is_exiting = is_lasting and self._calls.is_worker_stopping() and self._cause is not None
+        if not self._has_reported_leftovers and (is_exiting or self._clock.mono_s() >= self._report_leftovers_at_s):
+            self._has_reported_leftovers = True
+            self._calls.report_leftovers(self.key, self._describe_wait(result))
+
+    def _describe_wait(self, result: Result) -> str:
+        evidence = result.evidence if result.called else f"was not called ({result.evidence})"
+        if result.succeeded and not evidence.startswith(("returned", "called")):  # it has only notes, if anything
+            evidence = f"returned ({evidence})" if evidence else "returned"
+        return leftover_work.describe_wait(evidence, one_line(self._tracker.running_work()))
 
     def _ending(self, result: Result) -> Ending:
         """Classify the function's result. Its tracked work can still see a stop request after it has returned."""

@@ -18,8 +18,10 @@ The *ledger* has a row per attempt. A row is *reserved* first, *consumed* once i
 workers that share a volume. Work is *hidden* if it may be running in a PID namespace other than this worker's.
 """
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from typing import Final
+
+from msgspec.structs import replace
 
 from fencepost.log import get_logger
 from fencepost.worker.engine.base import Engine, HostEngine, Liveness, Work, WorkRef
@@ -51,6 +53,10 @@ _IN_ANOTHER_CONTAINER: Final = Liveness(
 _OUTSIDE_CONTAINER: Final = Liveness("it is not running in this worker's container, but may be outside it", alive=False)
 TASK_ENDED: Final = (
     "stopped by a shutdown of its worker: the task ignored the stop request, so its threads and processes were killed"
+)
+_LEFTOVERS_ENDED: Final = (
+    "stopped by a shutdown of its worker: the function had {},"
+    " but work that it started was still running, and was killed"
 )
 
 _log = get_logger("worker.recovery")
@@ -217,13 +223,22 @@ def stuck_tasks(rows: Iterable[LedgerRow], incarnation: str) -> list[Key]:
 
 
 def interrupt_tasks(
-    keys: Iterable[Key], now_ms: int, evidence: str = TASK_ENDED
+    keys: Iterable[Key],
+    now_ms: int,
+    evidence: str = TASK_ENDED,
+    *,
+    returned: Collection[Key] = (),
+    raised: Collection[Key] = (),
 ) -> list[tuple[Key, StoreOutcome | MarkLost]]:
     """Return the commands that record `stuck_tasks` as interrupted: stopped, but neither succeeded nor failed.
 
     Each command is a proof of stop. The caller (`process/stuck_tasks.py`) has already destroyed the tasks' threads with
     execve(2) or SIGKILL, and confirmed that their processes are gone. A lost row denies the command while its last report
     is unacknowledged, so the caller sends that report and tries again.
+
+    Args:
+        returned: those whose function had returned, so that they may be complete.
+        raised: those whose function had raised. What their other work did is unknown, so they are not retried.
     """
     outcome = Outcome(
         succeeded=False,
@@ -234,7 +249,12 @@ def interrupt_tasks(
         before_stop=True,  # the shutdown ended the tasks, not a cancellation
         result=RESULTS[Ending.NO_RESULT],
     )
-    return [(key, outcome_command(outcome)) for key in keys]
+    after_return = replace(
+        outcome, evidence=_LEFTOVERS_ENDED.format("returned"), result=RESULTS[Ending.SUCCESS_AFTER_STOP]
+    )
+    after_raise = replace(outcome, evidence=_LEFTOVERS_ENDED.format("raised"))
+    finished = dict.fromkeys(returned, after_return) | dict.fromkeys(raised, after_raise)
+    return [(key, outcome_command(finished.get(key, outcome))) for key in keys]
 
 
 def recheck_lost(

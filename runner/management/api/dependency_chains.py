@@ -17,6 +17,7 @@ from fencepost.runner.management.api.request_kinds import (
     DiagnoseTarget,
 )
 from fencepost.runner.management.forms.blocked import blocked_form, describe_blocker
+from fencepost.runner.management.forms.leftover_work import leftovers_of_run
 from fencepost.runner.management.forms.occurrence_lists import schedule_name
 from fencepost.runner.params import default_target, has_required_params
 from fencepost.runner.schedule_spec import After, ScheduleSpec
@@ -100,6 +101,5 @@ def describe_slot_holder(db: sqlite3.Connection, row: Schedule) -> str | None:
     if holder is None:
         return None
     policy_applies = holder.backlog is None or holder.state in {RunState.UNKNOWN, RunState.CANCELLING}
-    if row.spec.overlap == "skip" and policy_applies:
-        return f"skipped if {describe_blocker(holder)}"
-    return str(describe_blocker(holder))
+    blocker = describe_blocker(holder, leftovers_of_run(db, holder, with_evidence=False))
+    return f"skipped if {blocker}" if row.spec.overlap == "skip" and policy_applies else str(blocker)

@@ -12,6 +12,7 @@ from fencepost.models.conditions import (
     ContradictedForm,
     FailingTaskForm,
     FailingWorkerForm,
+    LeftoverWorkForm,
     PastTimeoutForm,
     QuotaForm,
     SurveyForm,
@@ -22,14 +23,16 @@ from fencepost.models.conditions import (
 from fencepost.models.wording import MAX_NAMED
 from fencepost.runner.checkpoint.limits import MAX_DEFINITION_BYTES, MAX_DEFINITIONS
 from fencepost.runner.checkpoint.ops.job_ops import JobQuota
-from fencepost.runner.checkpoint.records import SkipRange
+from fencepost.runner.checkpoint.records import Attempt, Run, SkipRange
 from fencepost.runner.checkpoint.states.evidence import ALIVE, exception_class
 from fencepost.runner.checkpoint.states.outstanding import is_outstanding
 from fencepost.runner.checkpoint.tables import jobs, queries, resolved
 from fencepost.runner.checkpoint.tables.failures import Failures, find_failures
+from fencepost.runner.checkpoint.tables.open_attempts import AttemptsByWorker, all_attempts
 from fencepost.runner.checkpoint.tables.schema import ATTESTABLE, JOB_RUN, RUN_TASK
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.api.permissions import may_access, may_read_output, visible_error
+from fencepost.runner.management.forms.leftover_work import describe_leftovers
 from fencepost.runner.management.forms.lost_work import is_under_review, never_launched
 from fencepost.runner.management.forms.resolutions import resolution_form
 from fencepost.runner.owner.stranded import Survey
@@ -165,6 +168,20 @@ def past_timeout_forms(db: sqlite3.Connection, principal: Principal) -> Iterator
     for namespace, task, attempts, run_id, pools in db.execute(_PAST_TIMEOUT).fetchall():
         if may_access(principal, namespace):
             yield PastTimeoutForm(namespace, task, attempts, run_id, sorted(pools.split(",")))
+
+
+def leftover_work_forms(
+    db: sqlite3.Connection, open_attempts: AttemptsByWorker, principal: Principal
+) -> Iterator[LeftoverWorkForm]:
+    groups: dict[tuple[str, str], list[tuple[Run, Attempt]]] = {}
+    for attempt in all_attempts(open_attempts):
+        is_waiting = attempt.evidence and describe_leftovers(attempt, with_evidence=False)
+        if is_waiting and may_access(principal, attempt.namespace) and (run := queries.run(db, attempt.run_id)):
+            groups.setdefault((run.namespace, run.needs or ""), []).append((run, attempt))
+    for (namespace, task), members in sorted(groups.items()):
+        run, attempt = min(members, key=lambda each: (each[1].claimed_ms, each[1].run_id))
+        says = describe_leftovers(attempt, with_evidence=may_read_output(principal, run))
+        yield LeftoverWorkForm(namespace, task, len(members), run.run_id, says)
 
 
 def contradicted_forms(db: sqlite3.Connection, principal: Principal, limit: int) -> Iterator[ContradictedForm]:

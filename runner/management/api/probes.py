@@ -14,6 +14,7 @@ from fencepost.models.queries import MetricsQuery, NoQuery
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.job_ops import FIXED_QUOTA
 from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.management.api.measurements import leftover_work_forms
 from fencepost.runner.management.api.metrics import (
     CONTENT_TYPE,
     certificate_series,
@@ -113,6 +114,9 @@ def status_query(
         if troubled is not None:
             form = with_schedules(db, form, principal, wall_ms, troubled)
             form = with_outstanding(db, form, principal.namespaces, wall_ms)
+        form = replace(
+            form, leftover_work=list(leftover_work_forms(db, management.memory.open_attempts(db), principal))
+        )
         failures = management.failures.get(db, wall_ms, mono_s)
         quota_of = management.job_quotas.of if Feature.JOB_QUOTAS.is_in(form.cluster_version) else lambda _: FIXED_QUOTA
         limited = {name: quota_of(name) for name in management.bearers.scoped_namespaces("operator")}

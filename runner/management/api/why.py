@@ -24,6 +24,7 @@ from fencepost.runner.management.api.dependency_chains import Chain, DependencyC
 from fencepost.runner.management.api.permissions import may_read_output, visible_schedule
 from fencepost.runner.management.api.replies import refusal_problem
 from fencepost.runner.management.api.request_kinds import DiagnoseTarget, Read, Steps
+from fencepost.runner.management.forms.leftover_work import leftovers_of_run
 from fencepost.runner.management.forms.occurrence_lists import occurrence_forms, planned_until_ms, with_upstream_note
 from fencepost.runner.management.forms.why import (
     explain_before_dependency,
@@ -201,7 +202,7 @@ def _explain_all(
     shifted = calendar_evidence.shifted_occurrences(db, chain[-1], list(planned))
     rows: list[tuple[WhyForm, str | None]] = []
     for at_ms in times_ms:
-        form = _explain_one(db, head, chain, at_ms, planned.get(at_ms), blocked)
+        form = _explain_one(db, head, chain, at_ms, planned.get(at_ms), blocked, with_evidence=with_reasons)
         decided = _deciding_schedule(
             db, head, chain, at_ms, shifted=at_ms in shifted, reproduced=at_ms in calendar.reproduced
         )
@@ -235,22 +236,26 @@ def _explain_one(
     at_ms: int,
     form: ExplainedForm | None,
     blocked: BlockedForm | None,
+    *,
+    with_evidence: bool,
 ) -> WhyForm:
     """Explain one occurrence: by its run or skip, else by its upstream schedules, else as unplanned or to come."""
     row, found = chain[0], queries.run_or_skip_at(db, chain[0].schedule_id, at_ms)
+    leftovers = partial(leftovers_of_run, db, with_evidence=with_evidence)
     if isinstance(found, Run):
-        return explain_run(format_timestamp(at_ms), found, blocked, is_held=row.is_held)
+        return explain_run(format_timestamp(at_ms), found, blocked, is_held=row.is_held, leftovers=leftovers(found))
     form = form or ExplainedForm(format_timestamp(at_ms), "", None, None, None)
     if found is not None:
         blocker = None if found.blocked_by is None else queries.run(db, found.blocked_by)
-        return explain_skip(form, found, blocker, row.spec.delivery_endpoint)
+        return explain_skip(form, found, blocker, row.spec.delivery_endpoint, leftovers(blocker))
     upstream_records = (queries.run_or_skip_at(db, each.schedule_id, at_ms) for each in chain[1:])
     upstream_record = next((each for each in upstream_records if each is not None), None)
     is_awaited = isinstance(upstream_record, Run) and upstream_record.state not in TERMINAL
     if chain[1:] and at_ms <= row.watermark_ms and not is_awaited:
         return explain_before_dependency(form, row, chain[1])
     if upstream_record is not None:
-        return explain_dependent(form, upstream_record)
+        upstream_run = upstream_record if isinstance(upstream_record, Run) else None
+        return explain_dependent(form, upstream_record, leftovers(upstream_run))
     root = chain[-1]
     if at_ms <= root.watermark_ms:
         return explain_unplanned(form, root, at_ms)

@@ -95,14 +95,20 @@ def describe_problem(problem: TargetProblem) -> str:
     return f"{problem.message}; its runs wait for a compatible worker" if problem.waits else problem.message
 
 
-def describe_blocker(run: Run) -> Advice:
+def describe_blocker(run: Run, leftovers: str = "") -> Advice:
     """Describe a blocking run and the next step."""
-    state = describe_run(run)
+    state = describe_run(run, leftovers)
     return state._replace(summary=f"blocked by a run that {state.summary}")
 
 
-def describe_run(run: Run) -> Advice:
-    """Describe a run's state as a predicate ("is still running"), with the next command to run."""
+def describe_run(run: Run, leftovers: str = "") -> Advice:
+    """Describe a run's state as a predicate ("is still running"), with the next command to run.
+
+    Args:
+        leftovers: from `leftovers_of_run`. Cancelling such a run would not stop a thread or process.
+    """
+    if leftovers:
+        return Advice(f"{_STATES[run.state]}: {leftovers}")
     if run.state is RunState.ACTIVE:
         return Advice(_STATES[run.state], "to stop it, run {}", f"fencepost cancel {run.run_id}")
     state = _STATES_BY_REASON.get((run.state, run.reason), _STATES[run.state])

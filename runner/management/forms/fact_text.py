@@ -13,6 +13,7 @@ from fencepost.runner.checkpoint.states.evidence import decode_report, is_struct
 from fencepost.runner.checkpoint.tables.events import fact_of
 from fencepost.runner.checkpoint.text_template import fill
 from fencepost.runner.management.forms.param_text import describe_values
+from fencepost.worker.protocol.leftover_work import LEFTOVER_WORK
 
 LOSS_REASONS: Final = {
     "worker_out_of_contact": "its worker was out of contact",
@@ -144,6 +145,8 @@ def describe_report(report: Fact) -> Fact:
     text = loss_reason(report.reason) if report.code == "lost" else fill(_REPORTS.get(report.code, "report"), report)
     if report.code == "accepted" and report.message:
         text = "the worker reported the job's status"
+    if report.execution_id == LEFTOVER_WORK:
+        text = "the worker reported leftover work"
     if (report.code, report.reason) == ("quiet", "interrupted"):
         text = "the worker reported that the job was interrupted and has stopped"
     if report.attempt is not None and report.run_id is None:

@@ -55,14 +55,16 @@ _MAY_HAVE_RUN: Final = MappingProxyType(
 )
 
 
-def explain_run(at: str, run: Run, blocked: BlockedForm | None, *, is_held: bool) -> WhyForm:
+def explain_run(at: str, run: Run, blocked: BlockedForm | None, *, is_held: bool, leftovers: str = "") -> WhyForm:
     """Explain the occurrence `at` by its run's state or, if it waits for a hold or a compatible worker, by `blocked`."""
     if run.state is RunState.PENDING and blocked is not None and (is_held or blocked.why == "no_task"):
         return WhyForm(at, run.state.value, run.run_id, blocked.says)
-    return WhyForm(at, run.state.value, run.run_id, f"its run {describe_run(run)}")
+    return WhyForm(at, run.state.value, run.run_id, f"its run {describe_run(run, leftovers)}")
 
 
-def explain_skip(form: ExplainedForm, skip: SkipRange, blocker: Run | None, endpoint: str | None = None) -> WhyForm:
+def explain_skip(
+    form: ExplainedForm, skip: SkipRange, blocker: Run | None, endpoint: str | None = None, leftovers: str = ""
+) -> WhyForm:
     """Explain a skipped occurrence.
 
     Args:
@@ -70,7 +72,7 @@ def explain_skip(form: ExplainedForm, skip: SkipRange, blocker: Run | None, endp
         endpoint: the endpoint's name, for a webhook.
     """
     if skip.blocked_by is not None:
-        since = "has been pruned" if blocker is None else describe_run(blocker)
+        since = "has been pruned" if blocker is None else describe_run(blocker, leftovers)
         other = "another schedule" if blocker is None else f"{blocker.namespace}/{blocker.schedule}"
         if skip.reason == REDEFINED:
             waited = f"it waited for run {skip.blocked_by} of {other} when the schedule was edited"
@@ -101,7 +103,7 @@ def explain_before_dependency(form: ExplainedForm, row: Schedule, upstream: Sche
     return WhyForm(form.at, BEFORE_CREATION, None, message)
 
 
-def explain_dependent(form: ExplainedForm, upstream_record: Run | SkipRange) -> WhyForm:
+def explain_dependent(form: ExplainedForm, upstream_record: Run | SkipRange, leftovers: str = "") -> WhyForm:
     """Explain a dependent occurrence that has no run.
 
     Args:
@@ -112,9 +114,8 @@ def explain_dependent(form: ExplainedForm, upstream_record: Run | SkipRange) -> 
         message = f"{other} did not run; `fencepost why {other} --from {form.at} --to {form.at}` says why"
         return WhyForm(form.at, upstream_record.reason, None, message)
     if upstream_record.state not in TERMINAL:
-        return WhyForm(
-            form.at, "waits", upstream_record.run_id, f"waits for {other}: its run {describe_run(upstream_record)}"
-        )
+        state = describe_run(upstream_record, leftovers)
+        return WhyForm(form.at, "waits", upstream_record.run_id, f"waits for {other}: its run {state}")
     message = f"the schedule was disabled or had reached `max_runs` when the run of {other} finished"
     return WhyForm(form.at, "disabled", upstream_record.run_id, message)
 

@@ -19,8 +19,9 @@ from fencepost.runner.ids import job_name
 from fencepost.runner.management.api.metrics import load_series
 from fencepost.runner.management.api.pool_load import read_pool_load
 from fencepost.runner.schedule_spec import At, NamedDates, Retry
-from fencepost.worker.protocol import TaskTarget, WebhookTarget
+from fencepost.worker.protocol import Accept, TaskTarget, WebhookTarget
 from fencepost.worker.protocol.history import Witnessed
+from fencepost.worker.protocol.leftover_work import LEFTOVER_WORK, describe_wait
 from fencepost.worker.protocol.resources import Resources
 from fencepost.worker.protocol.task_form import Parameter, TaskForm
 from tests.support.clock import simulate
@@ -197,6 +198,26 @@ async def test_a_task_past_its_timeout(one, worker):
     await worker.report(worker.finish(claim))
     worker.drop(claim)
     assert alerts(await serve(worker, 90)) == [("resolve", "demo/past_timeout/mail")]
+
+
+@scenario
+async def test_a_task_that_waits_for_leftover_work(one, worker):
+    await submit(one, 1)
+    claim = await worker.launched()
+    evidence = describe_wait("raised KeyError: 'secret'", "thread metrics")
+    accept = Accept(**worker._of(claim.binding.run_id, 1), execution_id="process 1", started_ms=1)
+    await worker.report(accept)
+    await worker.report(structs.replace(accept, execution_id=LEFTOVER_WORK, evidence=evidence))
+    assert [each.says for each in status(one).leftover_work] == [evidence]
+    assert status(one, Principal("other", "operator", namespaces=frozenset({"other"}))).leftover_work == []
+    await fail_over(one, worker)
+    pages = await serve(worker, 400)
+    assert alerts(pages) == [("trigger", "demo/leftover_work/mail")]
+    assert "fencepost.lifespan" in str(pages)
+    assert "secret" not in str(pages)
+    await worker.report(worker.finish(claim))
+    worker.drop(claim)
+    assert alerts(await serve(worker, 90)) == [("resolve", "demo/leftover_work/mail")]
 
 
 @scenario

@@ -8,11 +8,21 @@ from fencepost.cli import schedule_text
 from fencepost.cli.output import plain
 from fencepost.client.decoding import decode
 from fencepost.models.schedules import ScheduleForm, WhyForm
-from fencepost.runner.checkpoint.ops.attempt_ops import CloseOp, LoseOp
+from fencepost.runner.checkpoint.ops.attempt_ops import CloseOp, LoseOp, ReportOp
 from fencepost.runner.checkpoint.ops.schedule_ops import Materialise
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.schedule_spec import Missed
-from tests.support.live_management import NAME, TICK, LiveOwner, change, live_cluster, trigger_and_admit
+from fencepost.worker.protocol import Accept
+from fencepost.worker.protocol.leftover_work import LEFTOVER_WORK, describe_wait
+from tests.support.live_management import (
+    NAME,
+    TICK,
+    LiveOwner,
+    change,
+    claim_and_admit,
+    live_cluster,
+    trigger_and_admit,
+)
 from tests.support.management import NOW_MS, TENANT, Voter, decoded
 
 HOUR_MS = 3_600_000
@@ -256,3 +266,22 @@ async def test_shadow_mode_is_reported_in_every_view() -> None:
     for dry_run in (True, False):
         refused = await change(owner, "/v1/backfill", {**NAME, **span, "dry_run": dry_run}, 2)
         assert (refused.status, "in shadow" in decoded(refused)["detail"]) == (409, True)
+
+
+async def test_a_run_that_waits_for_leftover_work_gives_the_result_and_no_advice_to_cancel() -> None:
+    owner, _, live = live_cluster()
+    schedule = {"namespace": "demo", "name": "tick", "cron": "0 * * * *", "call": {"task": "sync"}}
+    await change(owner, "/v1/apply", {"schedules": [schedule]}, 1)
+    plan(owner, live, 1)
+    (run,) = decoded(await owner.ask("GET", "/v1/runs"))
+    claim_and_admit(owner, live, run["run_id"])
+    evidence = describe_wait("raised ConnectionError: busy", "thread metrics")
+    identity = {"run_id": run["run_id"], "attempt": 1, "incarnation": "a4", "ledger": "l1", "started_ms": NOW_MS}
+    live.commit(ReportOp("w1", Accept(**identity, execution_id="process 1")))
+    live.commit(ReportOp("w1", Accept(**identity, execution_id=LEFTOVER_WORK, evidence=evidence)))
+    plan(owner, live, 2)
+    running, skipped, planned = await why(owner, "01:00:00", "03:00:00")
+    assert running["says"] == f"its run is still running: {evidence}"
+    assert skipped["says"].startswith(f"blocked by a run that is still running: {evidence}")
+    assert "fencepost.lifespan" in planned["says"]
+    assert queries.attempts(owner.db, run["run_id"])[0].execution_id == "process 1"

@@ -9,6 +9,7 @@ import subprocess
 import threading
 from importlib import import_module
 
+import anyio
 import anyio.to_process
 import pytest
 from anyio.to_thread import run_sync
@@ -163,7 +164,38 @@ async def test_a_process_that_a_library_starts_in_an_executor_is_not_awaited(tmp
     assert (await outcome_of(tmp_path, work)).reason == "raised"
 
 
-@pytest.mark.parametrize("handoff", [nested_executor, asyncio_subprocess])
+async def library_subprocess(job):
+    library = {"__name__": "browser", "asyncio": asyncio}
+    source = "async def launch(script): return await asyncio.create_subprocess_shell(script)"
+    exec(compile(source, "/venv/site-packages/browser.py", "exec"), library)
+    return await library["launch"](job.script)
+
+
+async def test_only_a_failure_waits_for_a_librarys_asyncio_subprocess(tmp_path, job):
+    started = []
+
+    async def work(_):
+        started.append(await library_subprocess(job))
+        if started[1:]:
+            raise ValueError
+
+    outcome = await outcome_of(tmp_path, work)
+    assert (outcome.succeeded, outcome.evidence) == (True, f"left running: process {started[0].pid}")
+    call, failure = await start(tmp_path, work)
+    await until(lambda: started[1:])
+    assert (await outcome_after_release(job, call, failure)).reason == "raised"
+    await asyncio.gather(*(each.wait() for each in started))
+
+
+async def subprocess_as_its_own_task(job):
+    await asyncio.create_task(asyncio.create_subprocess_shell(job.script))
+
+
+async def anyio_subprocess(job):
+    await anyio.open_process(job.script, stdin=None, stdout=None, stderr=None)
+
+
+@pytest.mark.parametrize("handoff", [nested_executor, asyncio_subprocess, subprocess_as_its_own_task, anyio_subprocess])
 async def test_success_waits_for_executor_jobs_and_asyncio_subprocesses(tmp_path, job, handoff):
     async def work(_):
         await handoff(job)
