@@ -204,6 +204,7 @@ def test_without_a_terminal_a_breakpoint_is_skipped(project):
 
 @pytest.mark.extended
 def test_on_macos_an_isolated_task_runs_in_process_and_a_command_blames_the_platform(project):
+    (project / "schedules.toml").write_text(COMMAND.format(folder=project).replace("365d", "5s"))
     with dev(project, "--tasks", "jobs", env=environment_of("Darwin")) as (_, output):
         wait_for_text(output, "console:")
         with client_of(project) as client:
@@ -211,6 +212,11 @@ def test_on_macos_an_isolated_task_runs_in_process_and_a_command_blames_the_plat
         assert pid_of(project, "isolated") == child_pids(project / ".fencepost")["worker"]
         reason = "commands need Linux, and worker worker1 runs on macOS"
         wait_for_text(output, reason)
-        for words in (["trigger", "demo/command"], ["why", "demo/command"], ["status"], ["doctor"]):
+        for words in (
+            ["trigger", "demo/command", "--overlap", "allow"],
+            ["why", "demo/command"],
+            ["status"],
+            ["doctor"],
+        ):
             assert reason in " ".join(cli(project, *words).split()), words
     assert output.read_text().count("isolated tasks run in process") == 1
