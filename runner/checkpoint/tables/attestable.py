@@ -11,6 +11,11 @@ from fencepost.runner.checkpoint.tables.events import newest_of_attempt_ms
 from fencepost.runner.checkpoint.tables.schema import ATTESTABLE, OPEN
 from fencepost.worker.protocol.kinds import TARGET_KINDS
 
+RUN_NAMESPACE: Final = (
+    "IFNULL(NULLIF(attempts.namespace, ''), (SELECT namespace FROM runs WHERE runs.run_id = attempts.run_id))"
+)
+"""SQL: the namespace of an attempt's run. The placeholder that a restore gives a Pending run stores none."""
+
 _ELSEWHERE: Final = ", ".join(f"'{kind}'" for kind, row in TARGET_KINDS.items() if row.runs_elsewhere)
 _KIND_WANTED: Final = f"NOT (? AND kind IN ({_ELSEWHERE}))"
 _IN_NAMESPACES: Final = "(? OR +namespace IN (SELECT value FROM json_each(?)))"
@@ -82,7 +87,8 @@ def iter_attestable(
     """
     filters = {column: json.dumps(list(values)) for column, values in among.items() if values is not None}
     # The plus sign keeps SQLite seeking by the cursor.
-    accepted = "".join(f" AND +{column} IN (SELECT value FROM json_each(?))" for column in filters)  # noqa: S608 -- keywords
+    operands = (RUN_NAMESPACE if column == "namespace" else f"+{column}" for column in filters)
+    accepted = "".join(f" AND {each} IN (SELECT value FROM json_each(?))" for each in operands)  # noqa: S608 -- keywords
     condition = f"{_AFTER}{accepted} ORDER BY worker, incarnation, run_id, n LIMIT ?"
     return queries.attempts_where(db, condition, (*after, *filters.values(), limit))
 

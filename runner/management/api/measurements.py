@@ -27,6 +27,7 @@ from fencepost.runner.checkpoint.records import Attempt, Run, SkipRange
 from fencepost.runner.checkpoint.states.evidence import ALIVE, exception_class
 from fencepost.runner.checkpoint.states.outstanding import is_outstanding
 from fencepost.runner.checkpoint.tables import jobs, queries, resolved
+from fencepost.runner.checkpoint.tables.attestable import RUN_NAMESPACE
 from fencepost.runner.checkpoint.tables.failures import Failures, find_failures
 from fencepost.runner.checkpoint.tables.open_attempts import AttemptsByWorker, all_attempts
 from fencepost.runner.checkpoint.tables.schema import ATTESTABLE, JOB_RUN, RUN_TASK
@@ -47,8 +48,8 @@ _WORK: Final = (
 )
 """SQL: an attempt's schedule, or the task of its one-off job, whose ID is a caller's text."""
 _UNRESOLVED: Final = (
-    f"SELECT namespace, host, worker, authority, COUNT(*), group_concat(DISTINCT {_WORK}), MAX(claimed_ms), run_id,"  # noqa: S608 -- the same
-    f" {_WORK} FROM attempts INDEXED BY attempts_attestable"
+    f"SELECT {RUN_NAMESPACE}, host, worker, authority, COUNT(*), group_concat(DISTINCT {_WORK}), MAX(claimed_ms),"  # noqa: S608 -- the same
+    f" run_id, {_WORK} FROM attempts INDEXED BY attempts_attestable"
     f" WHERE {ATTESTABLE} AND released = 0 AND NOT {_IS_PAST_TIMEOUT} GROUP BY 1, 2, 3, 4"
 )
 _PAST_TIMEOUT: Final = (

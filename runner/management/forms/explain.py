@@ -13,6 +13,7 @@ from fencepost.runner.checkpoint.states.attempt_commands import PROVED_STOPPED
 from fencepost.runner.checkpoint.states.completion import may_be_complete
 from fencepost.runner.checkpoint.states.evidence import ALIVE, GONE, reports_of
 from fencepost.runner.checkpoint.states.new_attempt import RESTORED
+from fencepost.runner.checkpoint.states.outstanding import is_outstanding
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.forms.advice import Advice
 from fencepost.runner.management.forms.blocked import pause_end
@@ -47,7 +48,8 @@ def explain_uncertainty(run: Run, attempts: Sequence[Attempt]) -> list[str]:
         ]
     if all(attempt.released for attempt in uncertain):
         source = "job" if run.is_job else "schedule"
-        impact = f"Its {source} releases Unknown runs, so it holds no slot and needs no action. It will not be retried."
+        action = "" if is_outstanding(run) else " and needs no action"
+        impact = f"Its {source} releases Unknown runs, so it holds no slot{action}. It will not be retried."
     else:
         slot = " and the schedule's overlap slot" if run.holds_slot else ""
         impact = f"Until this is resolved, the run keeps its slot in pool {run.pool}{slot}, and is not retried."
