@@ -5,19 +5,23 @@ never reruns work that has had another attempt since, and never replaces a resol
 """
 
 import asyncio
-from collections.abc import Mapping, Sequence
+import json
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any, Final
 
 from fencepost.client import api
-from fencepost.client.records import may_be_complete
+from fencepost.client.records import may_be_complete, schedule_of
 from fencepost.client.rerun_dependants import describe_starts, describe_warnings
-from fencepost.console.account import Account
+from fencepost.console.account import Account, Fetched
 from fencepost.console.actions import RERUN_RUN, RESOLVE_RUN, Action
 from fencepost.console.form_keys import FormKey
+from fencepost.console.jobs import split_job_name
 from fencepost.console.outcome import CONCURRENCY, Outcome, not_sent, perform
 from fencepost.console.sign_in import UNRECOGNIZED
 from fencepost.errors import Unauthenticated
+from fencepost.models.calls import Read
+from fencepost.models.jobs import JobForm
 from fencepost.models.resolutions import DONE, NOT_NEEDED
 from fencepost.models.runs import ShowForm
 from fencepost.models.uuid7 import derive_key
@@ -40,6 +44,7 @@ class Question:
         answer: a key of `ANSWERS`, or "" while there is none.
         outcome: of sending the answer; None if it was not sent, because it changes nothing.
         is_settled: the answer took effect or the run has moved on, so the question is not asked again.
+        job: None for a schedule's run, or if it could not be read.
     """
 
     run_id: str
@@ -48,6 +53,14 @@ class Question:
     answer: str = ""
     outcome: Outcome | None = None
     is_settled: bool = False
+    job: JobForm | None = None
+
+    @property
+    def call(self) -> str:
+        """The job's task, with its arguments if the user may read them; empty for other work."""
+        if self.job is None or self.job.call is None:
+            return (self.job and self.job.task) or ""
+        return f"{self.job.task} {json.dumps(self.job.call.args, ensure_ascii=False)}"
 
     @property
     def needs_override(self) -> bool:
@@ -64,6 +77,12 @@ class Question:
         if self.run.definition_changed:
             effects.append("it keeps its earlier definition; to use the current one, open the run")
         return [f"{each[0].upper()}{each[1:]}." for each in effects]
+
+
+async def with_job(question: Question, fetch: Callable[[Read[JobForm]], Awaitable[Fetched[JobForm]]]) -> Question:
+    """Add the job to an open question, because its ID alone may not show which effects to check."""
+    name = split_job_name(schedule_of(question.run)) if question.run and not question.is_settled else None
+    return question if name is None else replace(question, job=(await fetch(api.job(**name))).value)
 
 
 def is_open(run: ShowForm) -> bool:
@@ -97,7 +116,7 @@ class Submission:
 
         async def send_limited(run_id: str) -> Question:
             async with semaphore:
-                return await self._send_answer(run_id)
+                return await with_job(await self._send_answer(run_id), self.account.fetch)
 
         return await asyncio.gather(*map(send_limited, run_ids[:MAX_QUESTIONS]))
 

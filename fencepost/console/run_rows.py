@@ -34,7 +34,7 @@ SKIP_REASONS: Final = MappingProxyType(
         "excluded": "excluded by the schedule",
         "frozen": "edited while the cluster was frozen",
         "missed_window": "could not start in time, and was not caught up",
-        "not_succeeded": "its upstream did not succeed",
+        "not_succeeded": "its upstream had no recorded success",
         "overlap": "an earlier run had not finished",
         "queue_full": "the queue was full",
         "restored": "may have run before the cluster was restored",

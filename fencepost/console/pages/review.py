@@ -9,7 +9,7 @@ from fencepost.console.account import Fetched
 from fencepost.console.context import MAX_PAGES, PageContext
 from fencepost.console.filters import selection_filter
 from fencepost.console.pages.page import PageData
-from fencepost.console.review import ANSWERS, MAX_QUESTIONS, Question, is_open, version_of
+from fencepost.console.review import ANSWERS, MAX_QUESTIONS, Question, is_open, version_of, with_job
 
 
 async def review(ctx: PageContext) -> PageData:
@@ -23,10 +23,11 @@ async def review(ctx: PageContext) -> PageData:
     if failed := next((each for each in fetched if each.value is None), None):
         listed = Fetched(error=failed.error, forbidden=failed.forbidden)
     runs = [each.value for each in fetched if each.value and is_open(each.value) and not failed]
+    questions = [Question(run.run_id, version_of(run), run) for run in sorted(runs, key=lambda run: run.run_id)]
     return {
         "listed": listed,
         "answers": ANSWERS,
-        "questions": [Question(run.run_id, version_of(run), run) for run in sorted(runs, key=lambda run: run.run_id)],
+        "questions": await asyncio.gather(*(with_job(each, ctx.fetch) for each in questions)),
         "is_filtered": bool(filters or run_id),
         "older": listed.next_page and urlencode({**filters, "before": listed.next_page}),
     }

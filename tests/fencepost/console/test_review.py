@@ -11,7 +11,7 @@ from fencepost.runner.checkpoint.ops.management_ops import Rerun
 from fencepost.runner.checkpoint.states.resolution import resolution_of
 from fencepost.runner.checkpoint.tables import queries
 from tests.fencepost.console.test_bulk_actions import serve
-from tests.support.management import OPERATOR, RECOVERY, TOKENS, VIEWER
+from tests.support.management import OPERATOR, RECOVERY, TOKENS, VIEWER, decoded
 from tests.support.shop import Shop
 
 NAMES = ("paid", "unpaid", "obsolete", "unclear")
@@ -73,6 +73,27 @@ async def test_no_answer_is_preselected_and_an_unanswered_form_changes_nothing(s
         ) == (4, False)
         assert "0 of 4 runs settled" in await send(site, form_of(text))
     assert outcomes(shop) == UNTOUCHED
+
+
+@pytest.fixture
+def lost_payout():
+    shop = Shop()
+    call = {"task": "charge", "args": {"customer": "<b>7"}}
+    run_id = decoded(shop.post("/v1/jobs", {"namespace": "shop", "id": "c7/payout", "call": call}))["run_id"]
+    return shop, lose(shop, run_id)
+
+
+async def test_a_job_is_named_as_submitted_and_its_question_shows_its_call(lost_payout):
+    shop, attestation = lost_payout
+    async with serve(shop) as site:
+        await site.sign_in()
+        assert ">shop/c7/payout</a>" in await site.get("unknown")
+        assert ">shop/job:c7%2Fpayout<" not in await site.get("")
+        assert (await shop.owner.ask("POST", "/v1/attest", attestation, principal=RECOVERY)).status == 200
+        asked = await site.get("review")
+        for text in (asked, await send(site, form_of(asked))):
+            assert (">shop/c7/payout</a>" in text, "<b>7" in text) == (True, False)
+            assert 'charge {"customer": "<b>7"}' in html.unescape(text)
 
 
 async def test_an_operator_answers_with_one_credential_and_the_unknown_run_is_asked_again(shop):
