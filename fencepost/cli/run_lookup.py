@@ -63,7 +63,8 @@ def resolve_run_for_change(
         if key is not None:
             raise InputError(_KEY_NEEDS_ID)
         if shell.confirm is None:
-            raise InputError(f"the latest is {description}; use its ID, because a newer run may start")
+            others = f"`fencepost runs --schedule {schedule_of(run)}` lists the others"
+            raise InputError(f"the latest is {description}; use its ID, because a newer run may start; {others}")
         if not shell.confirm(f"The latest is {description}.\nUse this run? [y/N]"):
             raise Failure("nothing was changed")
     shell.warn(description)

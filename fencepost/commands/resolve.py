@@ -26,6 +26,7 @@ _DECISIONS: Final[dict[Decision, str]] = {
     NOT_NEEDED: "the work need not be done",
     UNDO: "remove a mistaken resolution",
 }
+_REASON_HINT: Final = "say how you know, such as --because 'paid by hand, ticket 4711'"
 
 
 def register(commands: Commands) -> None:
@@ -48,7 +49,10 @@ def _resolve(arguments: Namespace, shell: Shell) -> Exit:
     if len(decisions) != 1:
         raise InputError("give exactly one of --done, --not-needed and --undo")
     if arguments.because is None and not arguments.dry_run:
-        raise InputError("--because is required; say how you know, such as --because 'paid by hand, ticket 4711'")
+        raise InputError(f"--because is required; {_REASON_HINT}")
+    if arguments.because == "TEXT":
+        # The printed commands end in it, and one that is pasted unread would record unpaid work as done.
+        raise InputError(f"TEXT is a placeholder; {_REASON_HINT}")
     (decision,) = decisions
     if (arguments.first, arguments.last) != (None, None):
         return _resolve_range(decision, arguments, shell)

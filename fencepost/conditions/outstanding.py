@@ -7,13 +7,13 @@ from fencepost.conditions import health
 from fencepost.conditions.definition import SOON_S, Catalog, Finding
 from fencepost.models.cluster import StatusForm
 from fencepost.models.conditions import ConditionKey
-from fencepost.models.outstanding import OutstandingForm, OutstandingGroupForm
+from fencepost.models.outstanding import OutstandingGroupForm
 
 NAME: Final = "outstanding"
 _LIST: Final = "`fencepost runs --outstanding` lists the commands that run or resolve each."
 _CAUSES: Final = {
     "ended": "Required work is outstanding: {}.",
-    "upstream": "Required work is outstanding, because its upstream did not succeed: {}.",
+    "upstream": "Required work is outstanding, because its upstream has no recorded success: {}.",
     "unknown": "Required work is outstanding, and its outcome is unknown: {}.",
     "rerunning": "Required work is outstanding, and is being run again: {}.",
 }
@@ -41,13 +41,13 @@ def _outstanding(status: StatusForm) -> Iterator[Finding]:
         unit = "job" if group.schedule_id is None else "occurrence"
         is_running = group.stage == "rerunning" or group.upstream_problem == "running"
         yield Finding(
-            _CAUSES.get(group.stage, _CAUSES["ended"]),
+            _cause_of(group),
             group.name,
             group.namespace,
             label=f"{group.namespace}/{group.name} ({group.count:,} {unit}{'s' * (group.count != 1)})",
             count=group.count,
             explained_by=_causes(group, status),
-            detail=_describe_latest(group.latest),
+            detail=_describe_latest(group),
             run_id=group.latest.run_id,
             schedule_id=group.schedule_id,
             # One stage's cause must not silence the work at another.
@@ -60,6 +60,12 @@ def _outstanding(status: StatusForm) -> Iterator[Finding]:
         yield Finding("More schedules or tasks than these have outstanding work.", "*")
 
 
+def _cause_of(group: OutstandingGroupForm) -> str:
+    if group.stage == "upstream" and group.upstream is None:
+        return _CAUSES["ended"]  # the upstream may have succeeded or been resolved since
+    return _CAUSES.get(group.stage, _CAUSES["ended"])
+
+
 def _causes(group: OutstandingGroupForm, status: StatusForm) -> list[ConditionKey]:
     """Return the conditions that would already have paged for the group's latest occurrence."""
     if group.upstream is not None and group.upstream_problem == "outstanding":
@@ -69,12 +75,16 @@ def _causes(group: OutstandingGroupForm, status: StatusForm) -> list[ConditionKe
     return [health.unresolved_key(host) for host in status.unresolved_hosts if group.worker in host.workers]
 
 
-def _describe_latest(latest: OutstandingForm) -> str:
-    """Describe an occurrence for a page. A job's ID is a caller's text, so it is left out."""
+def _describe_latest(group: OutstandingGroupForm) -> str:
+    """Describe a group's latest occurrence for a page. A job's ID is a caller's text, so it is left out.
+
+    A page can list several groups and has the commands of only one, so this names it.
+    """
+    latest = group.latest
     reason = f" ({latest.reason.replace('_', ' ')})" if latest.reason else ""
     due = latest.at if latest.until is None else f"{latest.at} to {latest.until}"
     parts = (
-        f"The latest, due {due}, is {latest.state}{reason}.",
+        f"The latest of {group.namespace}/{group.name}, due {due}, is {latest.state}{reason}.",
         latest.note,
         latest.run_command and f"To run it: `{latest.run_command}`.",
         latest.resolve_command and f"If it was done: `{latest.resolve_command}`.",

@@ -137,6 +137,13 @@ def works_at_stage(db: sqlite3.Connection, namespace: str, stage: Stage) -> list
     return [work for (work,) in db.execute(query, (namespace, stage))]
 
 
+def count_of_work(db: sqlite3.Connection, namespace: str, work: str) -> int:
+    """Return how many occurrences of a schedule or task are outstanding."""
+    query = f"SELECT IFNULL(SUM(count), 0) FROM outstanding_totals WHERE {_OF_WORK}"
+    count: int = db.execute(query, (namespace, work)).fetchone()[0]
+    return count
+
+
 def count_kept_runs(db: sqlite3.Connection, namespace: str, schedule_id: str) -> int:
     """Return how many of a schedule's finished scheduled runs are outstanding."""
     query = f"SELECT IFNULL(SUM(kept_runs), 0) FROM outstanding_totals WHERE {_OF_WORK}"

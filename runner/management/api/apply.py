@@ -33,7 +33,12 @@ from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.api.apply_preview import preview
 from fencepost.runner.management.api.apply_review import find_other_namespaces, read_retiming, with_retiming
 from fencepost.runner.management.api.apply_revivals import repeated_revival_warnings, revival_warnings
-from fencepost.runner.management.api.apply_sources import reused_name_warnings, source_warnings, with_source
+from fencepost.runner.management.api.apply_sources import (
+    outstanding_warnings,
+    reused_name_warnings,
+    source_warnings,
+    with_source,
+)
 from fencepost.runner.management.api.apply_upstreams import require_planned_upstreams, upstreams_to_plan
 from fencepost.runner.management.api.dry_run import UNSENT
 from fencepost.runner.management.api.ended_schedules import stays_ended
@@ -146,6 +151,7 @@ def prepare(_: sqlite3.Connection, body: ApplyBody, principal: Principal, option
             *_check_calls(body, fleet, base64_args),
             *source_warnings(matched, plan, commit.now_ms),
             *reused_name_warnings(db, matched, plan),
+            *outstanding_warnings(db, plan),
         ]
         findings = tuple(map(Finding, find_other_namespaces(db, matched, plan, principal)))
         review = Review(commit.revision, is_strict=options.strict, findings=findings)

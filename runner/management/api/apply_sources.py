@@ -18,7 +18,7 @@ from fencepost.runner.checkpoint.apply.deployment.former_names import source_of
 from fencepost.runner.checkpoint.apply.deployment.plan import Deployment
 from fencepost.runner.checkpoint.apply.write_schedules import pause_after
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Origin, Pruning
-from fencepost.runner.checkpoint.tables import schedule_lists
+from fencepost.runner.checkpoint.tables import outstanding, schedule_lists
 from fencepost.runner.ids import NAME
 from fencepost.runner.management.api.permissions import require_access
 from fencepost.runner.management.forms.deployment_text import keep_command
@@ -132,6 +132,16 @@ def reused_name_warnings(db: sqlite3.Connection, op: Apply, found: Deployment) -
                     f"{namespace}/{name}: a new schedule under a former name of {namespace}/{row.spec.name},"
                     " which remains; if they do the same work, remove one with `fencepost delete`"
                 )
+
+
+def outstanding_warnings(db: sqlite3.Connection, found: Deployment) -> Iterator[str]:
+    """Yield a warning for each schedule that the apply deletes while it has outstanding work."""
+    for row in found.removed:
+        if count := outstanding.count_of_work(db, row.spec.namespace, row.schedule_id):
+            yield (
+                f"{row.spec.qualified_name}: its outstanding work ({count:,} in all) cannot run once it is deleted;"
+                " apply it again to run that work, or resolve it; see `fencepost runs --outstanding`"
+            )
 
 
 def _describe(source: AppliedBy) -> str:

@@ -25,6 +25,7 @@ from fencepost.runner.checkpoint.ops.management_ops import Rerun
 from fencepost.runner.checkpoint.records import Run, RunState, Schedule, SkipRange
 from fencepost.runner.checkpoint.states.attempt import was_launched
 from fencepost.runner.checkpoint.states.completion import HAS_SUCCEEDED, STILL_ALIVE
+from fencepost.runner.checkpoint.states.dependency import Upstream, is_followed
 from fencepost.runner.checkpoint.states.occurrence import NOT_SUCCEEDED, RESTORED, is_reproducible
 from fencepost.runner.checkpoint.states.outstanding import is_outstanding
 from fencepost.runner.checkpoint.states.run import MISSED_WINDOW, TERMINAL
@@ -206,9 +207,25 @@ def _advise_upstream(db: sqlite3.Connection, schedule: Schedule, skip: SkipRange
     name, advice = upstream.spec.qualified_name, _advise(db, upstream, record)
     if isinstance(record, Run) and record.state not in TERMINAL:
         return _Advice(f"It waits for run {record.run_id} of {name}.")
+    if not _is_started_by(db, schedule, upstream, skip.first_ms):
+        return _Advice(
+            f"It waits for {name} to succeed for this time; see `fencepost why {name}`. It then needs a backfill,"
+            " because its chain is paused or has changed."
+        )
     if advice.command is None or advice.may_have_run:
         return _Advice(f"It waits for {name} to succeed for this time; see `fencepost why {name}`.")
     return _Advice(f"It waits for {name} to succeed for this time, so the command runs that.", advice.command)
+
+
+def _is_started_by(db: sqlite3.Connection, dependant: Schedule, upstream: Schedule, at_ms: int) -> bool:
+    """Return whether a success of `upstream` for this time still passes down the chain to `dependant`."""
+    success = Upstream(run_id="", at_ms=at_ms, succeeded=True, is_backfilled=True)
+    link: Schedule | None = dependant
+    while link is not None and link.schedule_id != upstream.schedule_id:
+        if not link.enabled or not is_followed(link, success, VERSION):
+            return False
+        link = coverage.upstream_of(db, link)
+    return link is not None
 
 
 def _find_blocker(

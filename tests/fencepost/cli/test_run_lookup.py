@@ -59,7 +59,9 @@ def test_changing_the_latest_run_requires_confirmation(
     with ScriptedVoter(*[responds(ShowForm, RUN)] * 4) as voter:
         words = ["cancel", "ops/long", "--config", write_operator_config(tmp_path, voter.url)]
         assert main(words) == 2
-        assert f"the latest is run {RUN_ID} of ops/long, Active; use its ID" in capsys.readouterr().err
+        error = capsys.readouterr().err
+        assert f"the latest is run {RUN_ID} of ops/long, Active; use its ID" in error
+        assert "`fencepost runs --schedule ops/long` lists the others" in error
         at_a_terminal(monkeypatch, "\n")
         assert main(words) == 1
         at_a_terminal(monkeypatch, "y\n")

@@ -52,6 +52,8 @@ def test_a_range_is_previewed_and_a_backfill_says_that_it_passes_over_it(shop):
     daily = {"namespace": "shop", "name": "pay", "cron": "0 3 * * *", "command": {"argv": ["true"]}}
     shop.post("/v1/apply", {"schedules": [daily]})
     span = "shop/pay --from 2026-03-01 --to 2026-03-02"
+    one_day = "shop/pay --from 2026-03-01 --to 2026-03-01"
+    assert "a date alone means midnight UTC" in shop.cli(f"resolve {one_day} --done --dry-run")
     assert "filters select only runs" in shop.cli("resolve --schedule shop/pay --state Skipped --done --dry-run")
     assert shop.cli(f"resolve {span} --done --dry-run") == "would change: 2026-03-01T03:00:00Z (unrecorded)"
     assert shop.cli(f"resolve {span} --done --because cron") == "done\nchanged: 2026-03-01T03:00:00Z (unrecorded)"
@@ -66,6 +68,7 @@ def test_a_range_is_previewed_and_a_backfill_says_that_it_passes_over_it(shop):
         ("r1 --because x", "exactly one of --done"),
         ("r1 --done --not-needed --because x", "exactly one of --done"),
         ("r1 --done", "--because is required"),
+        ("r1 --done --because TEXT", "TEXT is a placeholder"),
         ("--done --because x", "RUN or a filter is required"),
         ("shop/pay --from 2026-03-01 --done --because x", "a range needs NS/NAME, --from and --to"),
         ("--schedule shop/pay --from 2026-03-01 --to 2026-03-02 --done --because x", "a range needs NS/NAME"),

@@ -10,6 +10,7 @@ import pytest
 from msgspec.structs import replace
 
 from bench.scenarios import outstanding as benchmark
+from fencepost.cluster.http.auth import Principal
 from fencepost.runner.checkpoint.apply import expired
 from fencepost.runner.checkpoint.apply.restore import Restore, restore
 from fencepost.runner.checkpoint.ops.attempt_ops import CloseOp, LoseOp
@@ -18,7 +19,9 @@ from fencepost.runner.checkpoint.ops.management_ops import AttestOp, Operation, 
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.records import RunState
 from fencepost.runner.checkpoint.states.outstanding import Effect, Outcome, decide
-from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables import attestable, queries
+from fencepost.runner.management.api.measurements import unresolved_forms
+from fencepost.runner.management.api.resources.recovery import list_attestable
 from fencepost.worker.protocol import ConfirmStopped
 from tests.support.management import decoded
 from tests.support.required import DAY_MS, MINUTE_MS, Site, schedule
@@ -227,6 +230,31 @@ async def test_a_restore_leaves_a_waiting_job_outstanding_and_excuses_a_paused_s
     assert (item["job_id"], item["state"], item["may_have_run"]) == ("j", "Unknown", True)
 
 
+async def test_a_restricted_credential_sees_its_runs_that_a_restore_found_waiting():
+    site = await site_with()
+    held = site.due(1)
+    released = (await site.post("/v1/jobs", JOB))["run_id"]
+    restore(site.db, Restore(2, site.clock.now_ms, "olga", "gone"))
+    site.live.machine.clear_caches()
+    for namespace, listed, reported in (("demo", {held, released}, [held]), ("other", set(), [])):
+        on_call = Principal("on-call", "recovery", frozenset({namespace}))
+        page = list_attestable(site.db, on_call, None, None, attestable.FIRST_CURSOR, 10)
+        assert {each.run_id for each in page.rows} == listed
+        assert [each.run_id for each in unresolved_forms(site.db, on_call)] == reported
+    assert "needs no action" not in (await site.get(f"/v1/runs/{released}"))["unknown_because"]
+
+
+async def test_pruning_a_schedule_warns_that_its_outstanding_work_cannot_run():
+    site = Site()
+    schedules = [schedule("kept"), schedule(), schedule("healthy")]
+    origin = {"set": "shop", "source": "file"}
+    await site.post("/v1/apply", {"schedules": schedules}, **origin)
+    site.fail(site.due(1))
+    site.skip(2, 3)
+    (warning,) = (await site.post("/v1/apply", {"schedules": schedules[:1]}, prune="true", **origin))["warnings"]
+    assert warning.startswith("demo/payout: its outstanding work (3 in all) cannot run once it is deleted")
+
+
 async def test_a_withdrawn_rerun_stays_outstanding_and_is_not_offered_again():
     site = await site_with()
     run_id = site.launch(site.due(1))
@@ -433,6 +461,34 @@ async def test_a_paused_dependant_is_excused_only_for_what_the_pause_stops():
     assert await site.summary() == [("payout", 1, 1, "not_succeeded")]
     await site.follow((await site.items())[0]["run_command"])
     assert site.work() == [("payout", 1)]
+
+
+@pytest.mark.parametrize("change", ["pause", "other upstream", "other upstream and back"])
+async def test_an_upstream_rerun_is_offered_for_a_dependant_only_if_it_starts_it(change):
+    site = await site_with(schedule("load", required=False), schedule("other"), schedule(after="load"))
+    failed = site.fail(site.due(1, "load"))
+    if change == "pause":
+        await site.named("/v1/disable")
+    else:
+        await site.apply(schedule(after="other"))
+    if change == "other upstream and back":
+        await site.apply(schedule(after="load"))
+    (item,) = await site.items()
+    assert (item["run_command"], "It then needs a backfill" in item["note"]) == (None, True)
+    await site.post("/v1/rerun", {"run_id": failed})
+    assert site.work() == [("load", 1)]
+    await site.named("/v1/enable")
+    await site.follow((await site.items())[0]["run_command"])
+    assert site.work() == [("payout", 1)]
+
+
+async def test_the_condition_of_a_dependant_blames_no_upstream_that_is_done():
+    site = await site_with(schedule("load"), schedule(after="load"))
+    failed = site.fail(site.due(1, "load"))
+    assert "its upstream has no recorded success" in str((await site.get("/v1/status"))["conditions"])
+    await site.post("/v1/resolve", {"run_id": failed, "outcome": "done"})
+    conditions = str((await site.get("/v1/status"))["conditions"])
+    assert ("demo/payout (1 occurrence)" in conditions, "its upstream" in conditions) == (True, False)
 
 
 async def test_a_chain_without_required_work_gets_no_copies():

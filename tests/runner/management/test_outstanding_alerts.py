@@ -58,6 +58,7 @@ async def test_one_failed_job_pages_with_its_commands_until_it_is_resolved(one, 
     (page,) = await serve(worker, 200, failing(worker))
     assert alerts([page]) == [("trigger", "demo/outstanding/pay")]
     assert f"fencepost rerun {run_id}" in str(page)
+    assert "The latest of demo/pay, due" in str(page)
     assert "secret-id" not in str(page)
     assert b'fencepost_outstanding_occurrences{namespace="demo"} 1.0' in cluster_series(status(one), (), (), 0)
     outsider = status(one, Principal("other", "operator", frozenset({"other"})))

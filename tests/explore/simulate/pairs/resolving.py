@@ -79,7 +79,7 @@ class Resolver:
             if row is None:
                 return True
             line, work = row["outstanding"]["resolve_command"], work_of(row)
-            outcome = await self._command(line.removeprefix("fencepost "))
+            outcome = await self._command(line.removeprefix("fencepost ").replace("TEXT", "checked"))
             self._scenario.resolved.check_nothing_started(history, await self._scenario.read_history())
             self._oracle.require(outcome.succeeded, f"invariant 29: a printed resolve failed: {line}")
             if not outcome.succeeded:
@@ -104,7 +104,7 @@ class Resolver:
             if item is None:
                 return
             tried.add(line := item["run_command"])
-            outcome = await self._command(line.removeprefix("fencepost "))
+            outcome = await self._command(line.removeprefix("fencepost ").replace("TEXT", "checked"))
             queued = self._queued_by(outcome, await self._scenario.read_history())
             is_waiting = self._scenario.is_waiting_for_workers()
             self._oracle.require(queued or is_waiting, f"invariant 29: a printed command ran nothing: {line}")
