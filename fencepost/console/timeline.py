@@ -13,6 +13,7 @@ from fencepost.console.times import duration
 from fencepost.models.resolutions import UNDO
 from fencepost.models.runs import AttemptInFull, EventForm, ShowForm
 from fencepost.runner.management.forms.fact_text import loss_reason
+from fencepost.worker.protocol.leftover_work import LEFTOVER_WORK
 
 MIN_SAMPLES: Final = 5
 _CREATIONS: Final = MappingProxyType(
@@ -130,7 +131,8 @@ def _current_step(run: ShowForm, pool_problem: str | None) -> Iterator[Step]:
         case "Pending":
             yield _waiting_step(run, pool_problem)
         case "Active" if attempt and attempt.state == "Accepted":
-            yield Step(None, "Running", state="active", worker=worker)
+            leftovers = (each.message or "" for each in attempt.reports if each.execution_id == LEFTOVER_WORK)
+            yield Step(None, "Running", quote=next(leftovers, ""), state="active", worker=worker)
         case "Active":
             yield Step(None, "Launch not confirmed", state="active", known=False, worker=worker)
         case "Cancelling" if not (attempt and attempt.unresolved):

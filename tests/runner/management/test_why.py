@@ -7,6 +7,8 @@ import pytest
 from fencepost.cli import schedule_text
 from fencepost.cli.output import plain
 from fencepost.client.decoding import decode
+from fencepost.console.timeline import timeline
+from fencepost.models.runs import ShowForm
 from fencepost.models.schedules import ScheduleForm, WhyForm
 from fencepost.runner.checkpoint.ops.attempt_ops import CloseOp, LoseOp, ReportOp
 from fencepost.runner.checkpoint.ops.schedule_ops import Materialise
@@ -285,3 +287,5 @@ async def test_a_run_that_waits_for_leftover_work_gives_the_result_and_no_advice
     assert skipped["says"].startswith(f"blocked by a run that is still running: {evidence}")
     assert "fencepost.lifespan" in planned["says"]
     assert queries.attempts(owner.db, run["run_id"])[0].execution_id == "process 1"
+    steps = timeline(decode(decoded(await owner.ask("GET", f"/v1/runs/{run['run_id']}")), ShowForm))
+    assert [(each.title, each.quote) for each in steps[-2:]] == [("Started", ""), ("Running", evidence)]
