@@ -38,6 +38,7 @@ from bench.scenarios import (
     second_namespace,
     soak,
     stalls,
+    stored_jobs,
     submit_cost,
     submit_many,
     submit_to_result,
@@ -72,7 +73,7 @@ TARGET_SCENARIOS = (
     "undelayed",
     "realistic",
 )
-SCALING_SCENARIOS = ("filtered-lists", "blocked-work", "submit-scaling", "large-burst", "outstanding")
+SCALING_SCENARIOS = ("filtered-lists", "blocked-work", "submit-scaling", "stored-jobs", "large-burst", "outstanding")
 SUBMISSION_SCENARIOS = ("submit-cost", "submit-many", "submit-to-result")
 OPTIONAL_SCENARIOS = (
     "submissions",
@@ -95,6 +96,7 @@ OPTIONAL_SCENARIOS = (
     "schedules",
     "listing",
     "cold-start",
+    "million-jobs",
     "worker-start",
     "soak",
     "retained",
@@ -169,7 +171,7 @@ def _add_target_arguments(parser: ArgumentParser) -> None:
         help="submit-cost, submit-to-*, *-slots, schedule-burst, undelayed: compare with this commit",
     )
     parser.add_argument(
-        "--build", metavar="COMMIT", help="targets, submit-*, large-burst, failover: measure this commit"
+        "--build", metavar="COMMIT", help="targets, submit-*, stored-jobs, large-burst, failover: measure this commit"
     )
     outages = [fault for fault in failover.Fault if fault is not failover.Fault.NONE]
     names = ", ".join(fault.value for fault in outages)
@@ -189,7 +191,8 @@ def _add_target_arguments(parser: ArgumentParser) -> None:
 
 def _add_submission_arguments(parser: ArgumentParser) -> None:
     calls = ("batch", "single")
-    parser.add_argument("--jobs", type=int, default=10_000, help="submissions, submit-scaling: jobs to submit")
+    parser.add_argument("--jobs", type=int, default=10_000, help="submissions, submit-scaling, stored-jobs: jobs")
+    parser.add_argument("--delayed", type=int, default=1_000_000, help="million-jobs: jobs to load")
     parser.add_argument("--calls", nargs="+", choices=calls, default=calls, help="submit-to-result: ways to submit")
     parser.add_argument("--clients", type=int, default=CLIENTS, help="submit-to-result: processes for single calls")
 
@@ -293,19 +296,23 @@ def _measure_targets(options: Namespace, folder: Path) -> None:
 
 
 def _measure_scaling(options: Namespace, folder: Path) -> None:
-    """Run those requested of `SCALING_SCENARIOS`, or all of them for `scaling`."""
+    """Run those requested of `SCALING_SCENARIOS`, or all of them for `scaling`; and million-jobs."""
     build, rounds = _builds(options)[0], options.rounds
     runs = {
         "filtered-lists": lambda: filtered_lists.run(folder, rounds),
         "outstanding": lambda: outstanding.run(folder, rounds, options.outstanding),
         "blocked-work": lambda: blocked_work.run(folder, rounds, options.blocked),
         "submit-scaling": lambda: submit_cost.run_scaling(folder, rounds, build, options.jobs),
+        "stored-jobs": lambda: stored_jobs.run(folder, rounds, build, options.jobs),
         "large-burst": lambda: schedule_burst.run_scaling(folder, rounds, build, options.burst),
     }
     for name in SCALING_SCENARIOS:
         if {name, "scaling"} & set(options.scenarios):
             print_line(f"\n## {name}: median (min-max) of {rounds} rounds\n")
             runs[name]()
+    if "million-jobs" in options.scenarios:
+        print_line("\n## Loading delayed jobs beside a one-second schedule\n")
+        stored_jobs.run_large_load(folder, options.delayed)
 
 
 def _measure_end_to_end(options: Namespace, folder: Path) -> None:

@@ -75,7 +75,7 @@ def measure(voters: Runners, runs: int) -> dict[str, str]:
         voters.start(name)
     voters.processes.wait_for("the first start", voters.settled, TIMEOUT_S, POLL_S)
     canary = Canary(voters)
-    cold_start_s = _time_cold_start(voters, canary)
+    cold_start_s = time_cold_start(voters, canary)
     cluster = Product(voters, LOAD, noop_tasks.WORKER, target=noop_tasks.TARGET)
     cluster.add_schedules(LOAD, every_s=1)
     time.sleep(SETTLE_S)
@@ -95,7 +95,7 @@ def measure(voters: Runners, runs: int) -> dict[str, str]:
     }
 
 
-def _time_cold_start(voters: Runners, canary: Canary) -> float:
+def time_cold_start(voters: Runners, canary: Canary) -> float:
     """Kill and restart all voters; return the seconds until a run that fell due after the kill has started."""
     voters.processes.kill(*voters.ports)
     killed_s = time.time()

@@ -55,7 +55,7 @@ def run_scaling(folder: Path, rounds: int, build: Build, jobs: int) -> None:
 
 def _measure_all_steps(folders: Iterator[Path], build: Build, jobs: int) -> Figures:
     singles = clients.Submission(max(1, round(SINGLE_SHARE * jobs)), batched=False, first=jobs)
-    with _settled_cluster(next(folders), runners.Setup(build)) as voters:
+    with settled_cluster(next(folders), runners.Setup(build)) as voters:
         figures = _submit(voters, BATCH, clients.Submission(jobs))
         figures |= _run_jobs(voters, jobs)
         figures |= _submit(voters, SINGLE, singles)
@@ -65,14 +65,14 @@ def _measure_all_steps(folders: Iterator[Path], build: Build, jobs: int) -> Figu
 
 def _measure_batch(folders: Iterator[Path], build: Build, jobs: int) -> Figures:
     # The default rate limit would pace only the larger batch.
-    with _settled_cluster(next(folders), runners.Setup(build, rate_limit=RATE_LIMIT)) as voters:
+    with settled_cluster(next(folders), runners.Setup(build, rate_limit=RATE_LIMIT)) as voters:
         figures = _submit(voters, BATCH, clients.Submission(jobs))
         voters.processes.kill(*voters.ports)
     return figures
 
 
 @contextmanager
-def _settled_cluster(folder: Path, setup: runners.Setup) -> Iterator[runners.Runners]:
+def settled_cluster(folder: Path, setup: runners.Setup) -> Iterator[runners.Runners]:
     """Start voters, and wait out their first comparison of the tables, which would add a full scan to some step."""
     with runners.running(folder, setup) as voters:
         time.sleep(COMPARE_SOON_S + 1)

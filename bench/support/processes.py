@@ -90,6 +90,11 @@ class Processes:
         """Return the cumulative CPU time of a process and its descendants."""
         return _cpu_s(self._running[name].pid)
 
+    def written_bytes(self, name: str) -> int:
+        """Return the bytes that a process has passed to `write` and `pwrite`. Python's sockets use neither."""
+        counters = Path(f"/proc/{self._running[name].pid}/io").read_text(encoding="ascii")
+        return int(counters.partition("wchar:")[2].split()[0])
+
     def wait_for(
         self, description: str, check: Callable[[], T | None], timeout_s: float = 60.0, every_s: float = POLL_S
     ) -> T:
