@@ -72,7 +72,8 @@ def rerun(commit: Commit, op: Rerun) -> OpResult:
 
 def _is_from_backup(commit: Commit, run: Run) -> bool:
     if commit.has(Feature.DUE_AFTER_REWIND):
-        return coverage.is_from_backup(commit.tables, commit.head, run)
+        # Not `commit.tables`: a flush for each run of a batch would take a third of its time.
+        return coverage.is_from_backup(commit.cache.db, commit.head, run, commit.cache.attempts(run.run_id))
     return commit.has(Feature.RERUN_CHECKS_RESTORE) and predates_restore(commit.head, run)
 
 

@@ -14,7 +14,7 @@ from fencepost.models.common import Launch
 from fencepost.models.schedules import REPLAYABLE
 from fencepost.runner.checkpoint.ops import VERSION
 from fencepost.runner.checkpoint.ops.features import Feature
-from fencepost.runner.checkpoint.records import Head, Run, RunState, Schedule, SkipRange
+from fencepost.runner.checkpoint.records import Attempt, Head, Run, RunState, Schedule, SkipRange
 from fencepost.runner.checkpoint.states import occurrence
 from fencepost.runner.checkpoint.states.attempt import was_launched
 from fencepost.runner.checkpoint.states.occurrence import (
@@ -136,11 +136,13 @@ def restore_revision(db: sqlite3.Connection) -> int:
     return revision
 
 
-def is_from_backup(db: sqlite3.Connection, head: Head, run: Run) -> bool:
+def is_from_backup(db: sqlite3.Connection, head: Head, run: Run, attempts: Sequence[Attempt] | None = None) -> bool:
     """Return whether a run's result comes from a backup, so that a later rerun may be missing from it.
 
     A run returns to such a result if its forced rerun never launches. An attestation does not make it current: the work
     may have succeeded after the backup, and a worker does not promptly repeat a report that was acknowledged.
+
+    `attempts`: the run's, from a caller whose cache may be ahead of the tables.
     """
     if head.restored_ms is None or run.ended_ms is None:
         return False
@@ -150,7 +152,9 @@ def is_from_backup(db: sqlite3.Connection, head: Head, run: Run) -> bool:
     is_forced = RESTORED in (run.overrides or "").split(",")
     if not is_forced and (run.is_delivery or run.state not in {RunState.QUIESCED, RunState.CANCELLED}):
         return False
-    launched = [each for each in queries.attempts(db, run.run_id) if was_launched(each)]
+    if attempts is None:
+        attempts = queries.attempts(db, run.run_id)
+    launched = [each for each in attempts if was_launched(each)]
     if is_forced and not any(each.n > run.reopened_after for each in launched):
         return True
     return bool(launched) and launched[-1].generation < head.generation

@@ -44,7 +44,7 @@ def rerun_warnings(commit: Commit, op: Rerun, diagnose: DiagnoseTarget) -> Rerun
 
 
 def _target_warnings(commit: Commit, run: Run, op: Rerun, diagnose: DiagnoseTarget) -> RerunWarnings:
-    db = commit.tables
+    db = commit.cache.db  # a flush would evict the run, and a preview has nothing to write
     schedule = commit.cache.schedule_of(run)
     pool = schedule.spec.pool
     if op.current:

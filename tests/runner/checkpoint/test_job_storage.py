@@ -7,7 +7,7 @@ from fencepost.models.jobs import key_in_batch
 from fencepost.runner.checkpoint.apply.idempotency import RESULT_RETENTION_MS
 from fencepost.runner.checkpoint.apply.jobs import OUTCOME_UNKNOWN
 from fencepost.runner.checkpoint.ops.job_ops import PruneJobs
-from fencepost.runner.checkpoint.ops.management_ops import ForgetOperations
+from fencepost.runner.checkpoint.ops.management_ops import ForgetOperations, Rerun
 from fencepost.runner.checkpoint.ops.schedule_ops import Delete
 from fencepost.runner.checkpoint.ops.versions import downgrade
 from fencepost.runner.checkpoint.tables import coverage, queries
@@ -177,3 +177,15 @@ def test_a_restore_keeps_the_targets_and_results_of_a_batch():
     driver.acquire()
     assert driver.do(in_batch(driver)).again
     assert target_of(driver, created.detail["run_id"]) == CHARGE
+
+
+def test_a_command_of_reruns_updates_its_runs_together():
+    driver = checkpoint()
+    run_ids = [submit(driver, str(n)).detail["run_id"] for n in range(5)]
+    for run_id in run_ids:
+        driver.cancel(run_id)
+    statements = []
+    driver.db.set_trace_callback(statements.append)
+    results = driver.send(*(Rerun(driver.operation(), each, succeeded=False) for each in run_ids)).results
+    assert [each.detail["state"] for each in results] == ["Pending"] * 5
+    assert 0 < sum("INTO tallies" in each for each in statements) <= 2, "one flush, for the old and the new state"
