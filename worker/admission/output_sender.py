@@ -8,6 +8,7 @@ from typing import Final
 from fencepost.log import get_logger
 from fencepost.worker.admission.client import Admission, RequestFailed
 from fencepost.worker.engine.base import HostEngine
+from fencepost.worker.engine.host import boot_id
 from fencepost.worker.engine.output import MERGED_STDERR
 from fencepost.worker.ledger.incarnation import Incarnation
 from fencepost.worker.ledger.ledger import Key, Ledger
@@ -94,4 +95,9 @@ class OutputSender:
         size = row.outcome.output_sizes[wanted.stream == "err"]
         start, last = self._engine.read_output(wanted.run_id, wanted.attempt, wanted.stream, LARGEST, 1, back=True)
         missing = size - start - len(last)
-        return f"{missing} bytes of std{wanted.stream} are no longer on the worker's disk" if missing > 0 else ""
+        if missing > 0:
+            return f"{missing} bytes of std{wanted.stream} are no longer on the worker's disk"
+        # Output is never synced, so its length can outlive its bytes. A job may also have printed the zeros.
+        if last == b"\0" and (row.host is None or row.host.boot != boot_id()):
+            return f"std{wanted.stream} ends in zeros, which a power failure can leave in place of output"
+        return ""

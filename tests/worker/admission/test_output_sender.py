@@ -5,6 +5,7 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 
 from fencepost.worker.admission.output_sender import OutputSender
+from fencepost.worker.engine.host import boot_id
 from fencepost.worker.ledger.row import RowState
 from fencepost.worker.outcome import Outcome
 from fencepost.worker.protocol import OutputWanted
@@ -13,8 +14,9 @@ from tests.support.commands import engine, output
 pytestmark = pytest.mark.usefixtures("kill_leftovers")
 
 
-def ended(**fields):
-    return Mock(state=RowState.ENDED, outcome=Outcome(succeeded=True, reason=None, exit_code=0, ended_ms=0, **fields))
+def ended(boot="an earlier boot", **fields):
+    outcome = Outcome(succeeded=True, reason=None, exit_code=0, ended_ms=0, **fields)
+    return Mock(state=RowState.ENDED, outcome=outcome, host=Mock(boot=boot))
 
 
 @pytest.mark.parametrize(
@@ -24,6 +26,12 @@ def ended(**fields):
         (ended(output_sizes=(5, 9)), b"paid\n", ""),
         (ended(output_sizes=(5, 0)), b"pa", "3 bytes of stdout are no longer on the worker's disk"),
         (ended(output_sizes=(5, 0)), None, "5 bytes of stdout are no longer on the worker's disk"),
+        (
+            ended(output_sizes=(5, 0)),
+            b"pa\0\0\0",
+            "stdout ends in zeros, which a power failure can leave in place of output",
+        ),
+        (ended(boot_id(), output_sizes=(5, 0)), b"paid\0", ""),
         (ended(output_sizes=(5, 0), output_loss="disk full"), b"pa", "disk full"),
         (
             Mock(state=RowState.LOST, outcome=None, kind="pod"),
