@@ -33,6 +33,14 @@ def is_host_shutting_down(environ: Mapping[str, str]) -> bool:
     return any(os.access(f"{folder}/{MARKER}", os.F_OK) for folder in folders)
 
 
+def has_temporary_ledger(environ: Mapping[str, str], data_dir: Path) -> bool:
+    """Return whether a systemd service keeps its ledger where a reboot, or with `PrivateTmp=` a restart, deletes it."""
+    if "INVOCATION_ID" not in environ:
+        return False
+    temporary = filter(None, (environ.get("TMPDIR"), "/tmp", "/var/tmp"))  # noqa: S108 - only compared
+    return any(data_dir.resolve().is_relative_to(Path(each).resolve()) for each in temporary)
+
+
 def stop_scope(*, hands_over: bool) -> Stopping:
     """Return what stops together with this process. Call it at startup, before the process can be orphaned."""
     if host.is_in_host_pid_namespace():

@@ -13,11 +13,12 @@ from secrets import SystemRandom
 
 from fencepost.cluster.errors import Unfit
 from fencepost.config.files import WorkerConfig
+from fencepost.config.worker_variables import DATA_VARIABLE
 from fencepost.log import get_logger
 from fencepost.process.accounts import root_warnings, user_to_switch_to
 from fencepost.process.adopted_workers import AdoptedWorkers
 from fencepost.process.certificates import open_admission
-from fencepost.process.host_shutdown import SHELL_WARNING, is_behind_shell
+from fencepost.process.host_shutdown import SHELL_WARNING, has_temporary_ledger, is_behind_shell
 from fencepost.process.other_systems import left_out
 from fencepost.process.system import SystemClock
 from fencepost.process.worker_health import HealthMonitor
@@ -122,6 +123,10 @@ def _log_warnings(setup: WorkerSetup) -> None:
         _log.warning("runs_as_root", why=warning)
     if setup.scope is Stopping.CONTAINER and is_behind_shell():
         _log.warning("sigterm_not_forwarded", why=SHELL_WARNING)
+    if has_temporary_ledger(os.environ, setup.folder):
+        why = "a reboot can delete this ledger, and with it unreported results and the proof that jobs have stopped"
+        fix = f"add StateDirectory=NAME and Environment={DATA_VARIABLE}=%S/NAME to the systemd unit"
+        _log.warning("temporary_ledger", folder=str(setup.folder), why=why, fix=fix)
     if setup.restart is None and setup.config.restart_limits != RestartLimits():
         why = "an embedded worker never exits its application, so it ignores exit_when_stuck and max_memory_mib"
         _log.warning("restart_limits_ignored", why=why, fix="run a separate worker")

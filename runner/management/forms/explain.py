@@ -4,6 +4,7 @@ import re
 from collections.abc import Sequence
 from typing import Final
 
+from fencepost.models.facts import Fact
 from fencepost.models.recovery_advice import COMMAND, IN_PROCESS, advice_for
 from fencepost.models.runs import WaitingForm
 from fencepost.runner.checkpoint.apply.freeze import Freeze
@@ -30,6 +31,8 @@ _REQUIREMENTS: Final = {
     "remote": "reaches remote engines, and ",
     "pod": "has a [kubernetes] table in its configuration, and ",
 }
+_REBOOTED: Final = "the host has rebooted"
+"""How workers word that proof. A report has no field for the kind of its proof."""
 _NEVER_LAUNCHED: Final = "Its worker's ledger shows that it never launched."
 
 
@@ -74,10 +77,14 @@ def why_uncertain(run: Run, attempt: Attempt) -> str:
     """Return why the outcome of an attempt cannot be confirmed, as a part of a sentence."""
     if is_reported_unlaunched(attempt):
         return "its worker stopped before it launched the job"
+    if any(_REBOOTED in (each.message or "") for each in _proofs_of_stop(attempt)):
+        return "its host rebooted, so the job has stopped and no report will come"
     if _ended_with_its_process(run, attempt):
         proof = " or, outside a container, a reboot of its host" if run.on_unknown == "prove" else ""
         resolved = "" if attempt.released else f": it needs an attestation{proof}"
         return f"its process is dead, and no report will come{resolved}"
+    if _is_proved_stopped(attempt):
+        return "the job has stopped without a result"
     alive_note = ", and the job was last reported alive" if attempt.reported_status == ALIVE else ""
     return loss_reason(attempt.reason) + alive_note
 
@@ -215,8 +222,13 @@ def _ended_with_its_process(run: Run, attempt: Attempt) -> bool:
 
 def _is_proved_stopped(attempt: Attempt) -> bool:
     """Return whether the attempt's own worker has proved its stop, by a reboot, an empty cgroup or a pod's status."""
-    proofs = (each for each in reports_of(attempt) if each.code == "quiet" and each.same_ledger is not False)
-    return attempt.reason != RESTORED and any(proofs)
+    return bool(_proofs_of_stop(attempt))
+
+
+def _proofs_of_stop(attempt: Attempt) -> list[Fact]:
+    if attempt.reason == RESTORED:
+        return []
+    return [each for each in reports_of(attempt) if each.code == "quiet" and each.same_ledger is not False]
 
 
 def _may_be_recovered(run: Run, attempt: Attempt) -> bool:

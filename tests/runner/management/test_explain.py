@@ -5,6 +5,7 @@ from fencepost.runner.checkpoint.records import Attempt, AttemptState, Pool, Run
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.management.forms.explain import unknown_because, waiting_reason
 from fencepost.runner.management.forms.fact_text import LOSS_REASONS
+from fencepost.worker.ledger import recovery
 from tests.support.inserted_rows import insert_attempt, insert_run, insert_schedule, spec
 from tests.support.management import NOW_MS, cluster
 
@@ -175,8 +176,15 @@ def test_no_report_resolves_an_attempt_left_open_by_a_restore() -> None:
 @pytest.mark.parametrize(("fields", "is_proof"), [("{}", True), ('{"same_ledger":false}', False)])
 def test_a_command_whose_host_rebooted_is_known_to_have_stopped(execution_id, fields, is_proof) -> None:
     run, attempt = unknown()
-    attempt = replace(attempt, execution_id=execution_id, evidence=f'[1,"quiet","the host has rebooted",{fields}]')
+    attempt = replace(attempt, execution_id=execution_id, evidence=f'[1,"quiet","{recovery._REBOOTED}",{fields}]')
     text = unknown_because(run, [attempt]) or ""
     assert ("Its host proved that the job has stopped" in text) is is_proof
+    assert ("is unknown: its host rebooted, so the job has stopped" in text) is is_proof
     for doubt in ("whether it is alive", "can still resolve this", "verify on the worker's host"):
         assert (doubt in text) is not is_proof
+
+
+def test_another_proof_of_stop_is_not_called_a_reboot():
+    run, attempt = unknown()
+    attempt = replace(attempt, reason="incarnation_replaced", evidence='[1,"quiet","its cgroup is empty",{}]')
+    assert "is unknown: the job has stopped without a result." in unknown_because(run, [attempt])
