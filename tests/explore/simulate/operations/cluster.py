@@ -14,6 +14,7 @@ from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.apply.restore import Restore, restore
 from fencepost.runner.ids import uuid7
 from fencepost.runner.management.api.ports import JoinConfig
+from fencepost.runner.management.api.replies import NEXT
 from fencepost.runner.management.api.routes import management_routes
 from fencepost.runner.management.api.service import Management
 from fencepost.runner.runner import Runner
@@ -100,6 +101,12 @@ class Cluster:
     async def get(self, path, **query):
         return await self._request("GET", path, query, b"", {})
 
+    async def list_runs(self, **query):
+        """Return the rows of every page of `GET /v1/runs`."""
+        reply = await self._handle("GET", "/v1/runs", query, b"", {})
+        rows, cursor = json.loads(reply.body), reply.headers.get(NEXT)
+        return rows if cursor is None else [*rows, *await self.list_runs(**query | {"before": cursor})]
+
     def new_key(self):
         """Return an idempotency key with the current time."""
         return uuid7(self.clock.wall_ms(), self._random)
@@ -114,12 +121,15 @@ class Cluster:
             await self.start()
         return await self._request(*request)
 
-    async def _request(self, method, path, query, body, headers):
+    async def _handle(self, method, path, query, body, headers):
         role = "recovery" if path == "/v1/attest" else "operator"
         route, params = self._routes.find(method, path)
         request = Request(method, path, params, query, headers, body, "application/json", Principal(role, role), path)
+        return await route.handler(request)
+
+    async def _request(self, *request):
         try:
-            reply = await route.handler(request)
+            reply = await self._handle(*request)
         except Problem as problem:
             return problem.status, json.loads(problem.body())
         return reply.status, json.loads(reply.body)

@@ -99,8 +99,8 @@ class PairScenario(Deployment):
         return await read_history(self.cluster, is_clock_wrong=self._is_clock_wrong)
 
     async def subscribe(self):
-        """Add the rule for conditions, as is done before any work is required."""
-        await self._require("apply", {"endpoints": [endpoint("pagerduty", pager.NAMESPACE)], "notify": [pager.RULE]})
+        """Add the rule for conditions, before any work is required. If the owner refuses it, it refuses that too."""
+        await self._post("apply", {"endpoints": [endpoint("pagerduty", pager.NAMESPACE)], "notify": [pager.RULE]})
         if not self.cluster.is_monitored:
             self.cluster.monitor()
 

@@ -124,7 +124,7 @@ async def _get(cluster, path, **query):
 
 async def _list_history(cluster, namespace=NAMESPACE):
     """Return the project's runs and skip ranges, oldest first, including those from a time that was rewound."""
-    rows = await _get(cluster, "/v1/runs", namespace=namespace, until="2100-01-01T00:00:00Z", limit="1000")
+    rows = await cluster.list_runs(namespace=namespace, until="2100-01-01T00:00:00Z", limit="1000")
     return rows[::-1]
 
 
@@ -134,7 +134,7 @@ async def list_runs(cluster):
 
 async def read_history(cluster, *, is_clock_wrong):
     rows = [*await _list_history(cluster), *await _list_history(cluster, WEBHOOK_NAMESPACE)]
-    outstanding = await _get(cluster, "/v1/runs", outstanding="true", limit="1000")
+    outstanding = await cluster.list_runs(outstanding="true", limit="1000")
     return History(rows, await _get(cluster, "/v1/jobs"), outstanding, is_clock_wrong=is_clock_wrong)
 
 
