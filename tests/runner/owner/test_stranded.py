@@ -134,6 +134,7 @@ def copy_job(db, copies):
     columns = ", ".join(changed.get(row[1], row[1]) for row in db.execute("PRAGMA table_info(schedules)"))
     numbers = "WITH RECURSIVE numbers (n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM numbers LIMIT ?)"
     db.execute(f"{numbers} INSERT INTO schedules SELECT {columns} FROM schedules, numbers", (copies,))
+    db.execute(f"{numbers} INSERT INTO job_payloads SELECT 'c' || n, target FROM job_payloads, numbers", (copies,))
 
 
 @pytest.mark.parametrize(
