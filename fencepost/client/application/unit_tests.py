@@ -1,7 +1,7 @@
 """Tells the real clients whether `fencepost.testing` is running a task, without importing that package."""
 
 import warnings
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from contextvars import ContextVar
 from typing import Final, Protocol, TypeVar
@@ -23,7 +23,8 @@ class InMemoryCluster(Protocol):
         """Return a test client of this cluster that is blocking if `other` is."""
 
 
-_CALLER: Final[ContextVar[InMemoryCluster | None]] = ContextVar("fencepost_test_cluster", default=None)
+_GET_CALLER: Final[ContextVar[Callable[[], InMemoryCluster] | None]] = ContextVar("fencepost_cluster", default=None)
+"""Holds a function, because the warning about mutable objects that attempts share would report the cluster itself."""
 _running: Final[list[InMemoryCluster]] = []
 """One entry for each task in progress, in any thread."""
 
@@ -31,13 +32,13 @@ _running: Final[list[InMemoryCluster]] = []
 @contextmanager
 def running_task(cluster: InMemoryCluster) -> Iterator[None]:
     """Mark a block in which a test's cluster calls a task."""
-    token = _CALLER.set(cluster)
+    token = _GET_CALLER.set(lambda: cluster)
     _running.append(cluster)
     try:
         yield
     finally:
         _running.remove(cluster)
-        _CALLER.reset(token)
+        _GET_CALLER.reset(token)
 
 
 def current_test_cluster() -> InMemoryCluster | None:
@@ -52,10 +53,12 @@ def current_test_cluster() -> InMemoryCluster | None:
 
 
 def _possible_clusters() -> set[InMemoryCluster]:
-    caller, running = _CALLER.get(), set(_running)
-    if caller is None:
+    get_caller = _GET_CALLER.get()
+    running = set(_running)
+    if get_caller is None:
         is_on_real_worker = CURRENT_RUN.get() is not None
         return set() if is_on_real_worker else running  # a task's threads do not inherit its context
+    caller = get_caller()
     if caller in running or not running:
         return {caller}
     return running  # a helper that an earlier test's task started now works for a later test
