@@ -119,12 +119,13 @@ async def test_cancel_all_confirms_the_number_of_matching_runs(
         fields = dict(re.findall(r'name="(\w+)" value="([^"]+)"', question))
         answer = await post_cancel_all(site, **fields, because="wrong rates")
         assert "Cancelled 2 of 2." in answer
-        asked = {op.run_id for op in voters[0].owner.ops}
+        _key_reservation, *cancellations = voters[0].owner.ops
+        asked = {op.run_id for op in cancellations}
         listed = decoded(await voters[0].ask("GET", "/v1/runs", schedule="media/transcode", state="Pending"))
         assert asked == {row["run_id"] for row in listed}
         keys = [op.operation.key for op in voters[0].owner.ops]
         await post_cancel_all(site, **fields, because="wrong rates")
-        assert [op.operation.key for op in voters[0].owner.ops[2:]] == keys, "who asks again asks for the same changes"
+        assert [op.operation.key for op in voters[0].owner.ops] == keys * 2, "a repeat requests the same changes"
 
 
 async def test_rerun_all_covers_failed_runs_except_webhooks() -> None:
@@ -142,7 +143,8 @@ async def test_rerun_all_covers_failed_runs_except_webhooks() -> None:
         assert "Rerun 2 matching runs?" in question
         fields = dict(re.findall(r'name="(\w+)" value="([^"]+)"', question))
         await site.post("act/rerun-all", **fields, because="the bank is back")
-        assert {op.run_id for op in voters[0].owner.ops} == {later, driver.runs["failed"]}
+        _key_reservation, *reruns = voters[0].owner.ops
+        assert {op.run_id for op in reruns} == {later, driver.runs["failed"]}
 
 
 async def test_the_last_hour_is_one_click_away(scenario: incident.IncidentDriver) -> None:

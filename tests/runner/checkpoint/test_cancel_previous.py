@@ -129,7 +129,8 @@ def test_a_trigger_supersedes_the_active_run_and_is_superseded_in_turn() -> None
     driver.now_ms = 1_500
     triggered = driver.do(Trigger(driver.operation("k"), "demo", "tick"))
     manual = triggered.detail["run_id"]
-    assert triggered.detail == {"run_id": manual, "state": "Pending", "reason": None, "cancelled": [first]}
+    pending = {"run_id": manual, "state": "Pending", "reason": None}
+    assert triggered.detail == {**pending, "cancelled": [first], "queued_behind": first}
     assert why(driver, first) == [("cancel", "Cancelling", "cancel_previous: triggered with key k")]
     assert rendered_events(driver.db, run_id=first, limit=1)[0].actor == "alice"
     result = due(driver, 2_000)
