@@ -232,6 +232,12 @@ def _backfill_hints(omitted: Sequence[LeftForm]) -> Iterator[str]:
     ):
         if count := sum(item.why in reasons for item in omitted):
             yield f"{plural(count, 'occurrence')} {hint} {'it' if count == 1 else 'them'}"
+    # The rest of a stopped backfill is among these, although it never launched.
+    if count := sum(item.why == "has_run" for item in omitted):
+        yield (
+            f"{plural(count, 'occurrence has', 'occurrences have')} a run, which may have failed or been cancelled;"
+            " see `fencepost why`, and use `fencepost rerun` for work that is missing"
+        )
 
 
 def redelivery_preview(preview: RedeliveryForm) -> Page:

@@ -300,7 +300,11 @@ class DependantForm(Struct, frozen=True):
         created = "created" if self.starts else "created or revived"
         newer = f"the dependant {self.schedule} was {created} after {occurrences}"
         if self.starts:
-            return f"{newer}, and will run for {them}; if that work is already done, disable the dependant for now"
+            # Without the resolution, `enable` would print a backfill of the work that the pause was to prevent.
+            return (
+                f"{newer}, and will run for {them}; if that work is already done, disable the dependant until the"
+                " rerun has finished, and resolve what it skipped as done before you enable it"
+            )
         return (
             f"{newer}, and will not run for {them}, because another schedule had its target;"
             " if the job's effects show that the work is missing, backfill the dependant with --force"

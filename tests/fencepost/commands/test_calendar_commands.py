@@ -66,6 +66,10 @@ def test_backfill_prints_one_line_per_occurrence(tmp_path: Path, capsys: pytest.
             "would create 2026-01-01T00:00:00Z",
             "would omit 2026-01-01T01:00:00Z (already has a run)",
             "would omit 2026-01-01T02:00:00Z (excluded)",
+            (
+                "1 occurrence has a run, which may have failed or been cancelled;"
+                " see `fencepost why`, and use `fencepost rerun` for work that is missing"
+            ),
             "",
         ]
         assert main([*words, "--dry-run", "--json"]) == 0

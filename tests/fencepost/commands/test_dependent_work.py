@@ -141,6 +141,33 @@ def test_rerun_names_its_dependants_and_warns_of_a_newer_one(site, options):
     assert "demo/check was created" not in output
 
 
+def test_the_advice_about_a_newer_dependant_does_not_repeat_its_work(site):
+    site.deploy(file=[LOAD])
+    attempt = site.block(1)
+    site.finish(attempt, succeeded=False)
+    site.advance(1.5)
+    site.deploy(file=[LOAD, PAYOUT])
+    assert "resolve what it skipped as done before you enable it" in site.cli(f"rerun {attempt[0]}")
+    site.cli("disable demo/payout")
+    site.drain()
+    site.cli(f"resolve demo/payout --from {at(1)} --to {at(1)} --done --because paid")
+    assert "to run them" not in site.cli("enable demo/payout")
+    site.advance(2, work=True)
+    assert paid(site) == [2]
+
+
+def test_repeating_a_stopped_backfill_points_to_its_cancelled_runs(site):
+    site.deploy(file=[hourly("payout")])
+    site.cli("disable demo/payout")
+    site.advance(2.5)
+    site.cli("enable demo/payout")
+    backfill = f"backfill demo/payout --from {at(1)} --to {at(2)}"
+    site.cli(backfill)
+    site.cli("cancel --schedule demo/payout --backfilled --pending")
+    assert "2 occurrences have a run, which may have failed or been cancelled" in site.cli(backfill)
+    assert paid(site) == []
+
+
 def test_a_replacement_with_another_timeout_does_not_pay_again(site):
     site.deploy(file=[LOAD, hourly("old", "payout", cron="0 * * * *")])
     site.advance(1)
