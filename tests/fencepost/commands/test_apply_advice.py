@@ -288,12 +288,15 @@ def test_before_cluster_version_5_a_new_schedule_for_an_omitted_ones_task_is_ref
     assert site.names() == ({"daily-payout", "payout"} if is_kept else {"daily-payout"})
 
 
-def test_routine_deployments_pass_strict_without_a_warning(site):
+def test_routine_deployments_pass_strict_and_warn_only_of_a_missed_occurrence(site):
     first, edited = hourly("pay"), hourly("pay", "pay-v2")
     renamed = hourly("payout", "pay-v3", renamed_from="pay")
     releases = [[first], [first], [edited, hourly("a")], [renamed, hourly("b")], [edited, hourly("a")], [renamed]]
     for hour, release in enumerate(releases, 1):
-        assert "warnings" not in site.deploy(file=release, options=STRICT)
+        warnings = [line for line in site.deploy(file=release, options=STRICT).splitlines() if "warnings" in line]
+        if hour == 5:  # the rollback revives `a`
+            assert "demo/a: it missed the occurrence of 2026-01-01T04:00:00Z while it was pruned" in warnings.pop()
+        assert warnings == []
         assert len(run_hour(site, hour)) == len(release)
 
 
