@@ -219,11 +219,15 @@ def _parse_json_line(root_parser: Parser, raw: bytes, aliases: StdinAliases | No
 def _send_recording(send: Send, reply: LineResponse, bearer: Mapping[str, str], request: Request) -> Response | None:
     """Send a request with `bearer`, and record its idempotency key and any error in `reply`."""
     before = reply.key, reply.problem
-    reply.key, reply.problem = request.headers.get("Idempotency-Key"), None
+    key = request.headers.get("Idempotency-Key")
+    # A command may read after its change, to word its advice. The reply still describes the change.
+    is_follow_up = key is None and reply.key is not None
+    reply.key = key or reply.key
+    reply.problem = reply.problem if is_follow_up else None
     response = send(replace(request, headers={**request.headers, **bearer}))
     if response is None or _confirms(response, before[1]):
         reply.key, reply.problem = before
-    else:
+    elif reply.problem is None:
         _record_error(reply, response)
     return response
 

@@ -45,7 +45,9 @@ def test_stdin_commands_work_end_to_end_and_are_atomic(tmp_path: Path) -> None:
 
         # On the owner's: an operator's commands, under no credential.
         cluster.apply(command_schedule("job", RECORD_LAUNCH, every="1h"))
-        run_id = ended_well(at_owner.ask('{"command": "trigger", "schedule": "test/job"}'))["run_id"]
+        triggered = at_owner.ask('{"command": "trigger", "schedule": "test/job"}')
+        run_id = ended_well(triggered)["run_id"]
+        assert triggered["key"], "the read that looks for a worker must not replace the trigger's key"
         assert run_in(at_other, "Pending", run_id), "there is no worker"
         assert ended_well(at_owner.ask("status"))["owner"] == owner
 
