@@ -216,7 +216,7 @@ def test_the_recovery_guide_works_as_written(tmp_path: Path, monkeypatch: pytest
         # "If an attested job reappears": the worker of the last part only hung.
         page.signal("worker", signal.SIGCONT)
         page.follow("console", END_OF_IT, [])
-        page.follow("console", "fencepost show $RUN", ["state  Quiesced", "… finish Failed"])
+        page.follow("console", "fencepost show $RUN", ["state  Quiesced", "… the worker reported a failure"])
         assert cluster.processes["worker"].poll() is None, "one attempt was attested, not its worker"
     finally:
         release_jobs(tmp_path)
