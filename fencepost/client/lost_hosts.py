@@ -71,7 +71,9 @@ def preview_host(host: str, rows: Iterable[UnknownForm], status: StatusForm | No
     if names := [each.name for each in workers if each.host == host]:
         warnings.append(
             f"A host named {host} is up: {', '.join(names)} {'is' if len(names) == 1 else 'are'} in contact from it."
-            " Attest only if it has been replaced or rebooted, or you found none of these jobs on it."
+            " That is expected after a worker restart, but jobs can outlive the worker process that started them."
+            f" Before you attest, check on {host} that no process of these jobs is still running,"
+            " or that it has been rebooted or replaced since they started."
         )
     return HostPreview(covered[:MAX_ATTESTED], warnings)
 

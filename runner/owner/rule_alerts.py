@@ -164,7 +164,7 @@ class RuleAlerts:
         is_resend_due |= alert.needs_resend
         changed, remaining, endings = list[AlertMember](), list[str](), Counter[Ending]()
         for before in alert.members:
-            if (member := self._updated(before, is_old=is_old)) != before:
+            if (member := self._updated(before, is_due=is_old or is_resend_due)) != before:
                 changed.append(member)
             if member.ending is None:
                 remaining.append(member.problem)
@@ -184,12 +184,13 @@ class RuleAlerts:
         problem = self.check.problems.get(name)
         return problem is not None and 0 < problem.absent_s < problem.clear_after_s
 
-    def _updated(self, member: AlertMember, *, is_old: bool) -> AlertMember:
+    def _updated(self, member: AlertMember, *, is_due: bool) -> AlertMember:
+        """Return a member's current state. If its alert `is_due` to be sent again, a later page of it supersedes it."""
         if member.ending is not None:
             return member
         if member in self.check.endings:
             return replace(member, ending=self.check.endings[member])
-        if is_old and any(each.seen_ms > member.seen_ms for each in self._announced[member.problem]):
+        if is_due and any(each.seen_ms > member.seen_ms for each in self._announced[member.problem]):
             return replace(member, ending="superseded")
         problem = self.check.problems.get(member.problem)
         return replace(member, size=problem.size) if member.size and problem and problem.size < member.size else member

@@ -4,6 +4,7 @@ import sqlite3
 from contextlib import closing
 
 import pytest
+from msgspec.structs import replace
 
 from fencepost.cluster.http.auth import Principal
 from fencepost.runner.checkpoint.apply.restore import Restore, restore
@@ -91,6 +92,17 @@ async def test_a_restore_sends_the_open_alerts_of_its_backup_again(one, worker):
             for alert in found.values()
         ]
     assert resent == [True]
+
+
+@scenario
+async def test_a_repaired_rule_gets_one_page_for_two_open_alerts_of_a_subject(one, worker):
+    for job_id in "ab":
+        await submit(one, job_id)
+        assert len(await serve(worker, 100, failing(worker))) == 1
+    repaired = replace(PAGER, spec=replace(PAGER.spec, url="https://pager.example/repaired"))
+    await one.apply(rule(), endpoints=(repaired,), key="repair")
+    sent = sorted(alerts(await serve(worker, 100)))
+    assert sent == [("resolve", "demo/outstanding/pay"), ("trigger", "demo/outstanding/pay#2")]
 
 
 @scenario
