@@ -4930,6 +4930,10 @@ components:
           type: array
           items:
             type: string
+        rerun_refusal:
+          description: present if the run is Quiesced, but a rerun without an override would be refused with this
+            code.
+          type: string
     AttestedAttempt:
       description: An attested attempt and its run's new state.
       type: object
@@ -4947,6 +4951,10 @@ components:
           enum:
           - Quiesced
         run_state:
+          type: string
+        rerun_refusal:
+          description: present if the run is Quiesced, but a rerun without an override would be refused with this
+            code.
           type: string
     AttestedBody:
       description: An attempt covered by an attestation, as listed by `GET /v1/unknown`.
@@ -5290,14 +5298,15 @@ components:
       properties:
         kind:
           description: '`inferred_rename`, `repeated_period`, `skipped_period`, `lost_restraint`, `moved_work`,
-            `possible_copy`, `other_namespace`, `overwritten`, `concurrent_retiming` or `redefined`. Later releases
-            may add kinds.'
+            `possible_copy`, `other_namespace`, `overwritten`, `concurrent_retiming`, `redefined` or `frozen_upstream`.
+            Later releases may add kinds.'
           type: string
         schedule:
           type: string
         other:
           description: the schedule that this one replaces or may copy; for `repeated_period`, the one that it runs
-            after; for `redefined`, the one whose unfinished run it stops waiting for.
+            after; for `redefined`, the one whose unfinished run it stops waiting for; for `frozen_upstream`, the
+            one whose due occurrences it leaves out.
           type:
           - string
           - 'null'

@@ -45,6 +45,7 @@ _OMITTED: Final = {
     "pruned": "its history was pruned, and it may have run",
     "earlier_definition": "an earlier definition covered this period, and it may have run",
     "restored": "it was due before a restore, and may have run",
+    "unknown_times": "a wrong clock skipped this period, and the times that were due in it are unknown",
     "has_succeeded": "a worker reported that its work succeeded",
     "still_alive": "a worker is still running it",
     "resolved_done": "resolved as done",
@@ -58,8 +59,14 @@ _UNLISTED: Final = (
     "dependants",
     "freed_pools",
     "may_have_run",
+    "rerun_refusal",
     "queued",
 )
+_REFUSED_RERUNS: Final = {
+    "may_have_run": "may have run after the backup from which the cluster was restored",
+    "has_succeeded": "reported success, so it may have run",
+    "still_alive": "may have run, and was last seen running",
+}
 _MAX_FOLLOW_UPS: Final = 20
 _NOT_CANCELLED: Final = frozenset({"Cancelling", "Succeeded", "Failed", "Quiesced"})
 """The states other than Cancelled that a cancellation returns. A rerun or a rescheduling returns none of them."""
@@ -121,15 +128,30 @@ def _dependant_hints(value: Struct | None) -> list[str]:
 def _follow_up_commands(value: Attested | IncarnationAttested | HostAttested) -> Iterator[str]:
     """Yield the commands that close each attested run, whichever way its work turns out."""
     attempts: Sequence[Attested | AttestedAttempt] = [value] if isinstance(value, Attested) else value.attested
-    run_ids = list(dict.fromkeys(each.run_id for each in attempts if each.run_state == "Quiesced"))
-    if not run_ids:
+    refusals = {each.run_id: each.rerun_refusal or None for each in attempts if each.run_state == "Quiesced"}
+    if not refusals:
         return
     yield "next: find out whether each run's work was done; a rerun needs an operator credential"
-    for run_id in run_ids if len(run_ids) <= _MAX_FOLLOW_UPS else ["RUN"]:
+    refused = {run_id: code for run_id, code in refusals.items() if code is not None}
+    is_listed = len(refusals) <= _MAX_FOLLOW_UPS
+    for run_id in refusals if is_listed else ["RUN"]:
         yield f"if it was: fencepost resolve {cell(run_id)} --done --because TEXT"
-        yield f"if it was not: fencepost rerun {cell(run_id)}"
-    if isinstance(value, HostAttested) and len(run_ids) > 1:
+        if run_id in refused:
+            yield f"if it was not: {_describe_refused_rerun(run_id, refused[run_id])}"
+        elif is_listed or len(refused) < len(refusals):
+            yield f"if it was not: fencepost rerun {cell(run_id)}"
+    for run_id, code in () if is_listed else refused.items():
+        yield f"no plain rerun: {_describe_refused_rerun(run_id, code)}"
+    if isinstance(value, HostAttested) and len(refusals) > 1 and not refused:
         yield f"to rerun all that you have not resolved: {rerun_command(value)}"
+
+
+def _describe_refused_rerun(run_id: str, code: str) -> str:
+    """Say why no rerun is offered. The override is left to the manual, because it can repeat the work."""
+    why = _REFUSED_RERUNS.get(code)
+    if why is None:
+        return f"run {cell(run_id)} may have run, and cannot be rerun ({cell(code)})"
+    return f"run {cell(run_id)} {why}; check its effects, then see `fencepost docs reference/overrides`"
 
 
 def _field_lines(result: Result[Struct]) -> Iterator[str]:

@@ -74,12 +74,17 @@ class AttestHostBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defau
 
 
 class AttestedAttempt(Struct):
-    """An attested attempt and its run's new state."""
+    """An attested attempt and its run's new state.
+
+    Attributes:
+        rerun_refusal: present if the run is Quiesced, but a rerun without an override would be refused with this code.
+    """
 
     run_id: str
     attempt: int
     state: Literal["Quiesced"]
     run_state: str
+    rerun_refusal: str | UnsetType = UNSET
 
 
 class SkippedMeanwhile(Struct, rename={"first": "from", "last": "to"}):
@@ -98,6 +103,7 @@ class Attested(Decided):
         attesting_does_not: caveats on the meaning of an attestation.
         queued: the runs that were waiting, and can now start.
         freed_pools: the full pools with Pending runs in which it freed a slot.
+        rerun_refusal: present if the run is Quiesced, but a rerun without an override would be refused with this code.
     """
 
     run_id: str
@@ -108,6 +114,7 @@ class Attested(Decided):
     skipped: list[SkippedMeanwhile] | UnsetType = UNSET
     queued: list[QueuedRuns] | UnsetType = UNSET
     freed_pools: list[str] | UnsetType = UNSET
+    rerun_refusal: str | UnsetType = UNSET
 
 
 class IncarnationAttested(Decided):

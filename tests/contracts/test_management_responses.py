@@ -407,6 +407,24 @@ async def replays(attestation):
     return at
 
 
+async def refused_reruns():
+    """Attest two runs of a deleted schedule, which cannot be rerun; return the rig."""
+    site = ScheduleDriver()
+    await site.apply(HOURLY | {"overlap": "allow", "max_concurrent": 2})
+    rows = []
+    for hour in (1, 2):
+        site.advance(hour)
+        run_id, _ = site.start()
+        site.live.commit(LoseOp(run_id, 1, "worker_out_of_contact"))
+        rows.append({"run_id": run_id, "attempt": 1, "row_revision": queries.attempts(site.db, run_id)[0].revision})
+    site.advance(2.5)
+    await site.post("delete", {"namespace": "demo", "name": "tick"})
+    async with serving(site.owner) as at:
+        await at.ask(200, "POST /v1/attest", STATEMENT | rows[0], key=site.key())
+        await at.ask(200, "POST /v1/attest/host", STATEMENT | {"host": "web-1", "attempts": rows[1:]}, key=site.key())
+    return at
+
+
 async def wait_after_restore():
     """Rerun a restored run while workers may still report; return the rig."""
     site = occurrences.ScheduleDriver()
@@ -527,7 +545,7 @@ async def test_every_status_of_every_path_matches_the_document(monkeypatch: pyte
     seen = at.seen | await without_room(owner)
     at.members |= (await cautions()).members | (await outdated_rerun()).members
     at.members |= (await wait_after_restore()).members
-    at.members |= (await required_work()).members
+    at.members |= (await required_work()).members | (await refused_reruns()).members
     resolved = await resolutions()
     at.members, seen = at.members | resolved.members, seen | resolved.seen
     for attestation in ("attest", "attest/incarnation", "attest/host"):

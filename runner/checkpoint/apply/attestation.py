@@ -12,9 +12,10 @@ from msgspec.structs import replace
 
 from fencepost.models.common import MAX_ATTESTED
 from fencepost.runner.checkpoint.apply.overlap import queued_behind
+from fencepost.runner.checkpoint.apply.reopen import check_rerun
 from fencepost.runner.checkpoint.apply.write_run import run_with_history, write_transition
 from fencepost.runner.checkpoint.ops.features import Feature
-from fencepost.runner.checkpoint.ops.management_ops import AttestHostOp, AttestIncarnationOp, AttestOp
+from fencepost.runner.checkpoint.ops.management_ops import AttestHostOp, AttestIncarnationOp, AttestOp, Rerun
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.records import Attempt, Run, RunState
 from fencepost.runner.checkpoint.states import attempt as attempt_states
@@ -58,6 +59,7 @@ def attest(commit: Commit, op: AttestOp) -> OpResult:
             detail["after"] = format_timestamp(permit_expiry_ms(attempt))
         return OpResult("refused", settled.reason.value, detail=detail)
     detail = {"run_id": op.run_id, "attempt": op.attempt, "state": "Quiesced", **queued}
+    detail |= _rerun_refusal(commit, op, op.run_id, settled)
     return OpResult("done", detail={**detail, "run_state": settled.value, **_skipped_while_open(commit, [run])})
 
 
@@ -130,8 +132,17 @@ def _quiesce_listed(commit: Commit, op: _GroupOp) -> dict[str, object]:
         settled = _quiesce(commit, run, history, op, attempt.revision, attempt)
         assert isinstance(settled, RunState), settled
         runs.append(run)
-        attested.append({"run_id": row.run_id, "attempt": row.attempt, "state": "Quiesced", "run_state": settled.value})
+        fields = {"run_id": row.run_id, "attempt": row.attempt, "state": "Quiesced", "run_state": settled.value}
+        attested.append(fields | _rerun_refusal(commit, op, row.run_id, settled))
     return {"attested": attested, **queued, **_skipped_while_open(commit, runs)}
+
+
+def _rerun_refusal(commit: Commit, op: _Op, run_id: str, state: RunState) -> dict[str, str]:
+    """Return the reply's `rerun_refusal` field for a run that has just been attested."""
+    if state is not RunState.QUIESCED or not commit.has(Feature.UNCERTAIN_HOLDERS):
+        return {}
+    refusal = check_rerun(commit, Rerun(op.operation, run_id, succeeded=False, despite=None))
+    return {} if refusal is None or refusal.reason is None else {"rerun_refusal": refusal.reason}
 
 
 def _queued_behind(commit: Commit, runs: Iterable[Run]) -> dict[str, object]:

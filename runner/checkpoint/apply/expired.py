@@ -1,7 +1,8 @@
 """Selects the runs and skip ranges that are past retention. The owner and the state machine share this code.
 
 Four kinds of run never expire: unfinished runs, outstanding runs, runs with an unreleased attempt of unknown outcome,
-and manual runs whose idempotency key is still accepted, because the row prevents a second launch.
+and manual runs whose idempotency key is still accepted, because the row prevents a second launch. Nor do the runs and
+skips that an outstanding dependant waits for.
 
 The scans by scheduled time pass over a bounded number of records, so outstanding work would stall them. Once a schedule
 has had such work, its records therefore have a `retained_from_ms`, and a second scan finds them by that alone.
@@ -13,7 +14,7 @@ import heapq
 import sqlite3
 from collections.abc import Generator, Iterable
 from contextlib import closing
-from itertools import chain
+from itertools import chain, islice
 from operator import itemgetter
 from typing import Any, Final
 
@@ -29,6 +30,7 @@ from fencepost.runner.checkpoint.states.attempt import TERMINAL
 from fencepost.runner.checkpoint.states.outstanding import KEPT
 from fencepost.runner.checkpoint.states.run import TERMINAL as FINISHED
 from fencepost.runner.checkpoint.tables import outstanding
+from fencepost.runner.checkpoint.tables.awaited import AwaitedRecords
 from fencepost.runner.checkpoint.tables.cursors import RunCursor
 from fencepost.runner.ids import NOTIFICATION_PREFIX
 
@@ -137,13 +139,15 @@ def expired_history(
         version: the cluster version whose rules apply.
     """
     cutoff_ms = min(before_ms, now_ms - schedule.spec.retention_s * 1_000)
-    planned, budget = _take_within_budget(_expired_scheduled(db, schedule, before_ms, cutoff_ms), max(limit, 0))
+    awaited = AwaitedRecords(db, schedule, version)
+    scheduled = _expired_scheduled(db, schedule, before_ms, cutoff_ms, awaited)
+    planned, budget = _take_within_budget(scheduled, max(limit, 0))
     manual, budget = _take_within_budget(_expired_manual(db, schedule, cutoff_ms, now_ms), budget)
     if Feature.NOTIFICATIONS_EXPIRE.is_in(version) and schedule.spec.is_rule:
         notifications, budget = _take_within_budget(_expired_notifications(db, schedule, cutoff_ms), budget)
         manual += notifications
     until_ms = max([cutoff_ms, *(run.at_ms for run in planned)])
-    skips = _expired_skips(db, schedule, until_ms, budget)
+    skips = _expired_skips(db, schedule, until_ms, budget, awaited)
     return ExpiredHistory(until_ms, planned, manual, skips, more=budget == len(skips))
 
 
@@ -161,13 +165,17 @@ def is_tombstone_expired(db: sqlite3.Connection, schedule: Schedule, now_ms: int
     return not found[0]
 
 
-def _expired_skips(db: sqlite3.Connection, schedule: Schedule, until_ms: int, limit: int) -> tuple[int, ...]:
+def _expired_skips(
+    db: sqlite3.Connection, schedule: Schedule, until_ms: int, limit: int, awaited: AwaitedRecords
+) -> tuple[int, ...]:
     """Return the start times of the skip ranges whose retention began by `until_ms`."""
+    examined = limit + MAX_PASSED_OVER
     if schedule.has_kept_work:
-        rows = db.execute(_SKIPS_OF_KEPT_WORK, {"id": schedule.schedule_id, "until": until_ms, "limit": limit})
+        rows = db.execute(_SKIPS_OF_KEPT_WORK, {"id": schedule.schedule_id, "until": until_ms, "limit": examined})
     else:
-        rows = db.execute(_SKIPS, (schedule.schedule_id, until_ms, until_ms, limit))
-    return tuple(first_ms for (first_ms,) in rows)
+        rows = db.execute(_SKIPS, (schedule.schedule_id, until_ms, until_ms, examined))
+    with closing(rows):
+        return tuple(islice((first_ms for (first_ms,) in rows if not awaited.includes(first_ms)), limit))
 
 
 def _take_within_budget(runs: Generator[ExpiredRun, None, None], budget: int) -> tuple[tuple[ExpiredRun, ...], int]:
@@ -186,7 +194,7 @@ def _take_within_budget(runs: Generator[ExpiredRun, None, None], budget: int) ->
 
 
 def _expired_scheduled(
-    db: sqlite3.Connection, schedule: Schedule, before_ms: int, cutoff_ms: int
+    db: sqlite3.Connection, schedule: Schedule, before_ms: int, cutoff_ms: int, awaited: AwaitedRecords
 ) -> Generator[ExpiredRun, None, None]:
     """Yield expired scheduled runs: first those beyond `keep`, then those past `retention`.
 
@@ -202,12 +210,17 @@ def _expired_scheduled(
         found = heapq.merge(unmarked, marked, key=itemgetter(0))
     else:
         found = db.execute(_PLANNED, (schedule.schedule_id, limit))
+    awaited_count = 0
     for n, (from_ms, run_id, state, digest, at_ms, ended_ms, attempts) in enumerate(found):
         latest_ms = before_ms if n < surplus else cutoff_ms
         if from_ms > latest_ms:
             return  # this run and all later ones finished too recently
-        if attempts is not None and max(at_ms, ended_ms) <= latest_ms:
+        if attempts is None or max(at_ms, ended_ms) > latest_ms:
+            continue
+        if not awaited.includes(at_ms, run_id):
             yield ExpiredRun(run_id, state, digest, at_ms, 1 + attempts)
+        elif (awaited_count := awaited_count + 1) >= MAX_PASSED_OVER:
+            return  # they are part of the surplus, so `limit` does not bound them
 
 
 def _runs_beyond_keep(db: sqlite3.Connection, schedule: Schedule, before_ms: int) -> int:

@@ -110,13 +110,15 @@ def marked_skip(commit: Commit, schedule: Schedule, skip: SkipRange, *, awaits_k
         revision = replaced.outstanding_revision
     if schedule.spec.required and not is_excused(schedule, skip):
         revision = commit.revision
-    if revision is None and not awaits_kept:
+    is_kept = revision is not None or awaits_kept
+    # Retention also keeps a skip for as long as an outstanding dependant waits for it.
+    if is_kept or has_required_dependant(commit, schedule):
+        was_proof = replaced is not None and replaced.outlives_pruning
+        skip = replace(skip, outlives_pruning=not is_pruned(schedule, skip.first_ms) or was_proof or None)
+    if not is_kept:
         return replace(skip, retained_from_ms=skip.last_ms) if schedule.has_kept_work else skip
     _note_kept_work(commit, schedule)
-    outlives_pruning = not is_pruned(schedule, skip.first_ms) or (replaced is not None and replaced.outlives_pruning)
-    return replace(
-        skip, outstanding_revision=revision, retained_from_ms=KEPT, outlives_pruning=outlives_pruning or None
-    )
+    return replace(skip, outstanding_revision=revision, retained_from_ms=KEPT)
 
 
 def is_excused(schedule: Schedule, skip: SkipRange) -> bool:

@@ -29,6 +29,7 @@ from fencepost.runner.checkpoint.tables.transaction import Cause, Commit, Handle
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.schedule_spec import After
 
+AWAITS_UPSTREAM: Final = "awaits_upstream"
 INDIVISIBLE: Final = "indivisible"
 """Only part of a skip range was requested, and the times inside it are unknown."""
 
@@ -105,6 +106,10 @@ def check_range(commit: Commit, op: ResolveRange) -> RangeSelection | OpResult:
     selection = RangeSelection(schedule)
     for skip in skips:
         _select_skip(selection, op, skip)
+    # A dependant's skip is split off as soon as its upstream has a run, so the first time stands for all.
+    for each in selection.skips:
+        if each.skip.resolution is None and coverage.is_upstream_running(db, schedule, each.part[0]):
+            return OpResult("refused", AWAITS_UPSTREAM, detail={"scheduled_for": format_timestamp(each.part[0])})
     for at_ms in op.instants:
         record = queries.run_or_skip_at(db, schedule.schedule_id, at_ms)
         if isinstance(record, Run):
@@ -134,7 +139,7 @@ def _request_refusal(commit: Commit, schedule: Schedule, op: ResolveRange, skip_
 def _undecided_reason(db: sqlite3.Connection, schedule: Schedule, op: ResolveRange, at_ms: int) -> str | None:
     """Return a reason code if an occurrence without a record is still to be planned or to follow its upstream."""
     if isinstance(schedule.spec.trigger, After):
-        return "awaits_upstream" if _awaits_upstream(db, schedule, at_ms) else None
+        return AWAITS_UPSTREAM if _awaits_upstream(db, schedule, at_ms) else None
     if at_ms <= schedule.watermark_ms:
         return None
     # The planner never looks behind the watermark, so it is moved past a resolved time. That must drop no other

@@ -16,8 +16,7 @@ from msgspec.structs import replace
 
 from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint.apply.new_runs import skip_ranges
-from fencepost.runner.checkpoint.apply.new_runs.inherited_skips import drop_copies, follow_skips
-from fencepost.runner.checkpoint.apply.new_runs.materialise import insert_skip
+from fencepost.runner.checkpoint.apply.new_runs.inherited_skips import all_copies, follow_skips
 from fencepost.runner.checkpoint.apply.outstanding import without_marks
 from fencepost.runner.checkpoint.apply.reopen import reopen_run
 from fencepost.runner.checkpoint.apply.write_run import run_with_history, write_transition
@@ -26,7 +25,7 @@ from fencepost.runner.checkpoint.ops.management_ops import PastSkips, RewindCloc
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.records import Schedule, SkipRange
 from fencepost.runner.checkpoint.states import run as run_states
-from fencepost.runner.checkpoint.states.occurrence import DELIBERATE, is_reproducible
+from fencepost.runner.checkpoint.states.occurrence import DELIBERATE, UNKNOWN_TIMES, is_reproducible
 from fencepost.runner.checkpoint.states.outstanding import is_outstanding
 from fencepost.runner.checkpoint.tables import coverage, time_jumps
 from fencepost.runner.checkpoint.tables.schedule_health import EXPECTED_MS
@@ -154,7 +153,7 @@ def rewind(commit: Commit, op: RewindClock) -> OpResult:
     for run_id in expired:
         _reopen_expired_job(commit, run_id, cause)
     for schedule_id in schedule_ids:
-        _rewind_schedule(commit, schedule_id, op.to_ms)
+        _rewind_schedule(commit, schedule_id, op.to_ms, cause)
     detail = {"before": format_timestamp(commit.now_ms), "now": format_timestamp(op.to_ms)}
     # A skipped run triggers its dependants after this operation, so that step is never the last.
     if waiting or MAX_PER_STEP in {len(expired), len(schedule_ids)}:
@@ -209,7 +208,7 @@ def _reopen_expired_job(commit: Commit, run_id: str, cause: Cause) -> None:
     commit.cache.put_run(without_marks(commit, replace(reopened, not_before_ms=run.not_before_ms)))
 
 
-def _rewind_schedule(commit: Commit, schedule_id: str, to_ms: int) -> None:
+def _rewind_schedule(commit: Commit, schedule_id: str, to_ms: int, cause: Cause) -> None:
     """Move a schedule's watermark back, delete the skips that only the wrong time caused, and add its early span."""
     schedule = commit.cache.schedule(schedule_id)
     assert schedule is not None, "it was listed a moment ago"
@@ -218,13 +217,16 @@ def _rewind_schedule(commit: Commit, schedule_id: str, to_ms: int) -> None:
     watermark_ms = min(schedule.watermark_ms, to_ms)
     for skip in skips:
         if _is_undone(skip) and (early_ms is None or skip.first_ms < early_ms):
-            commit.cache.drop_skip(skip)
-            drop_copies(commit, schedule, skip)
-            is_owed = is_outstanding(skip) and skip.first_ms <= to_ms
-            if _can_plan_again(commit, schedule, skip) and (schedule.enabled or not is_owed):
+            copies = list(all_copies(commit, schedule, skip))
+            is_owed = skip.first_ms <= to_ms and any(map(is_outstanding, (skip, *copies)))
+            is_planned_again = _can_plan_again(commit, schedule, skip) and (schedule.enabled or not is_owed)
+            if is_planned_again:
                 watermark_ms = min(watermark_ms, skip.first_ms - 1)
-            elif is_owed:
-                _keep_first_occurrence(commit, schedule, skip)
+            if is_owed and not is_planned_again:
+                for each in (skip, *copies):
+                    _keep_past_part(commit, each, to_ms, cause)
+            else:
+                _drop_with_copies(commit, skip, copies)
     obsolete_until_ms = watermark_ms
     if commit.has(Feature.LASTING_EARLY_SPANS):
         # Until pruning passes a span again, only the span keeps a backfill from repeating its pruned runs.
@@ -244,10 +246,31 @@ def _is_undone(skip: SkipRange) -> bool:
     return skip.reason in _UNDONE_SKIPS and skip.resolution is None
 
 
-def _keep_first_occurrence(commit: Commit, schedule: Schedule, skip: SkipRange) -> None:
-    """Record again the one time of an outstanding range that is known to be past, since planning will not."""
-    if not commit.cache.has_run(schedule.schedule_id, skip.first_ms):
-        insert_skip(commit, schedule, (skip.first_ms, skip.first_ms, 1), skip.reason)
+def _drop_with_copies(commit: Commit, skip: SkipRange, copies: list[SkipRange]) -> None:
+    """Delete a skip and its copies, so that the dependants wait for its occurrences again."""
+    commit.cache.drop_skip(skip)
+    for copy in copies:
+        commit.cache.drop_skip(copy)
+        commit.mark_changed(f"skip:{copy.schedule_id}.{copy.first_ms}")
+
+
+def _keep_past_part(commit: Commit, skip: SkipRange, to_ms: int, cause: Cause) -> None:
+    """Cut a range off at `to_ms`, although no calendar can locate the times inside it any more.
+
+    Its first time is known. The period after that becomes a range with `UNKNOWN_TIMES`, which a person must resolve.
+    """
+    has_run = commit.cache.has_run(skip.schedule_id, skip.first_ms)
+    skip_ranges.replace_range(commit, skip, [] if has_run else [(skip.first_ms, skip.first_ms, 1)], cause)
+    since_ms, until_ms = skip.first_ms + 1_000, to_ms // 1_000 * 1_000
+    inner_count = skip.count - (1 if has_run else 2)
+    if inner_count <= 0 or until_ms < since_ms:
+        return
+    # This assumes even spacing. Other calendars may have had an occurrence where that gives none.
+    estimate = (skip.count - 1) * (until_ms - skip.first_ms) // (skip.last_ms - skip.first_ms)
+    period = (since_ms, until_ms, max(estimate, 1))
+    # The new revision makes it page: the commands in any earlier page no longer apply.
+    revision = None if skip.outstanding_revision is None else commit.revision
+    skip_ranges.insert_part(commit, replace(skip, reason=UNKNOWN_TIMES, outstanding_revision=revision), period, cause)
 
 
 def _first_early_ms(commit: Commit, schedule: Schedule, skips: list[SkipRange], to_ms: int) -> int | None:

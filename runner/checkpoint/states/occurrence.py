@@ -52,6 +52,8 @@ NOT_SUCCEEDED: Final = "not_succeeded"
 REDEFINED: Final = "redefined"
 DISABLED: Final = "disabled"
 """The upstream run succeeded while a person had paused or removed the dependant."""
+UNKNOWN_TIMES: Final = "unknown_times"
+"""A period in which a former calendar may have missed occurrences. Its bounds are none, and its count is an estimate."""
 
 DELIBERATE: Final = ("excluded", "dst_gap", "shadow")
 """Skip reasons that no option overrides."""
@@ -144,7 +146,7 @@ def _classify_unresolved(head: Head, schedule: Schedule, at_ms: int, evidence: E
     record = evidence.record
     if isinstance(record, Run):
         return _classify_with_run(head, record, evidence)
-    if record is not None and record.reason in DELIBERATE:
+    if record is not None and record.reason in {*DELIBERATE, UNKNOWN_TIMES}:
         return Verdict(Launch.DECLINED, record.reason, record, forbidden=True)
 
     lacks_upstream_success = evidence.upstream_succeeded is False  # None means that it has no upstream

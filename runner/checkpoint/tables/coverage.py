@@ -166,6 +166,19 @@ def upstream_of(db: sqlite3.Connection, schedule: Schedule) -> Schedule | None:
     return queries.schedule_named(db, schedule.spec.namespace, trigger.schedule) if isinstance(trigger, After) else None
 
 
+def is_upstream_running(db: sqlite3.Connection, dependant: Schedule, at_ms: int) -> bool:
+    """Return whether an unfinished run up the chain, such as a rerun, may still start a dependant's skipped occurrence."""
+    schedule = dependant
+    while schedule.deleted_ms is None and (upstream := upstream_of(db, schedule)) is not None:
+        record = queries.run_or_skip_at(db, upstream.schedule_id, at_ms)
+        if isinstance(record, Run):
+            return record.ended_ms is None  # nothing waits for a released run
+        if record is not None and record.resolution is not None:
+            return False
+        schedule = upstream
+    return False
+
+
 def root_of(db: sqlite3.Connection, schedule: Schedule) -> Schedule:
     """Return the schedule whose calendar gives this one its times: itself, unless it is a dependant."""
     while (upstream := upstream_of(db, schedule)) is not None:
@@ -266,11 +279,14 @@ def left_by_pause_since(db: sqlite3.Connection, schedule_id: str, since_ms: int)
     return found
 
 
-def successes_since(db: sqlite3.Connection, schedule_id: str, first_ms: int, ended_ms: int, limit: int) -> list[Run]:
-    """Return the scheduled runs from `first_ms` on that succeeded at or after `ended_ms`, oldest first."""
+def successes_since(
+    db: sqlite3.Connection, schedule_id: str, first_ms: int, ended_ms: int, limit: int, *, newest: bool
+) -> list[Run]:
+    """Return the scheduled runs from `first_ms` on that succeeded at or after `ended_ms`, oldest or `newest` first."""
     query = (
         "SELECT run_id FROM runs INDEXED BY runs_of_schedule WHERE schedule_id = ? AND state = 'Succeeded'"
-        " AND run_id >= ? AND ended_ms >= ? AND scheduled_for_ms IS NOT NULL ORDER BY run_id LIMIT ?"
+        " AND run_id >= ? AND ended_ms >= ? AND scheduled_for_ms IS NOT NULL"
+        f" ORDER BY run_id {'DESC' if newest else 'ASC'} LIMIT ?"
     )
     values = (schedule_id, RunCursor(first_ms, 0, "").first_run_id, ended_ms, limit)
     runs = (queries.run(db, run_id) for (run_id,) in db.execute(query, values).fetchall())

@@ -39,7 +39,7 @@ from fencepost.runner.management.api.apply_sources import (
     source_warnings,
     with_source,
 )
-from fencepost.runner.management.api.apply_upstreams import require_planned_upstreams, upstreams_to_plan
+from fencepost.runner.management.api.apply_upstreams import check_frozen_upstreams, check_skip_limit, upstreams_to_plan
 from fencepost.runner.management.api.dry_run import UNSENT
 from fencepost.runner.management.api.ended_schedules import stays_ended
 from fencepost.runner.management.api.permissions import require_access
@@ -152,8 +152,13 @@ def prepare(_: sqlite3.Connection, body: ApplyBody, principal: Principal, option
             *source_warnings(matched, plan, commit.now_ms),
             *reused_name_warnings(db, matched, plan),
             *outstanding_warnings(db, plan),
+            *check_skip_limit(commit, matched, plan),
         ]
-        findings = tuple(map(Finding, find_other_namespaces(db, matched, plan, principal)))
+        cautions = (
+            *find_other_namespaces(db, matched, plan, principal),
+            *check_frozen_upstreams(commit, matched, plan),
+        )
+        findings = tuple(map(Finding, cautions))
         review = Review(commit.revision, is_strict=options.strict, findings=findings)
         finish = partial(preview, principal) if options.dry_run else _change
         checks = _Checks(matched, plan, frozenset(body.checked_tasks or ()), finish, warnings, review)
@@ -166,7 +171,7 @@ def _match(commit: Commit, op: Apply) -> tuple[Apply, Deployment]:
     """Return the operation to propose and its plan.
 
     Raises:
-        Problem: the refusal of a rename, a deletion or an edit of `after`.
+        Problem: the refusal of a rename or a deletion.
     """
     if not (commit.has(Feature.DEPLOYMENTS) or op.pruning):
         op = replace(op, origin=UNSET)
@@ -175,7 +180,6 @@ def _match(commit: Commit, op: Apply) -> tuple[Apply, Deployment]:
         raise refusal_problem(plan.reason or plan.kind, plan.detail)
     if not commit.has(Feature.DEPENDANTS_FOLLOW):
         _require_separate_rename(op, plan)
-    require_planned_upstreams(commit, op, plan)
     affected = (*plan.new_names, *(row.spec.full_name for row in plan.removed), *upstreams_to_plan(commit, op, plan))
     return replace(op, affected=affected or UNSET), plan
 

@@ -75,10 +75,15 @@ def _read_missed(commit: Commit, spec: ScheduleSpec, row: Schedule, deleted_ms: 
     if not isinstance(row.spec.trigger, After):
         return _missed_by_calendar(spec, row, max(resumed_ms - 1, row.watermark_ms), commit.now_ms)
     upstream = coverage.upstream_of(commit.tables, row)
-    runs = [] if upstream is None else list(missed_successes(commit, commit.tables, row, upstream))
-    if not runs:
+    if upstream is None:
         return None
-    return _Missed(scheduled_ms(runs[0]), scheduled_ms(runs[-1]), can_backfill=not isinstance(spec.trigger, Manual))
+    # The apply records only so many, but the warning names them all.
+    oldest = missed_successes(commit, commit.tables, row, upstream, commit.displace_budget)
+    newest = missed_successes(commit, commit.tables, row, upstream, 1, newest=True)
+    times_ms = [scheduled_ms(run) for run in (*oldest, *newest)]
+    if not times_ms:
+        return None
+    return _Missed(min(times_ms), max(times_ms), can_backfill=not isinstance(spec.trigger, Manual))
 
 
 def _missed_by_calendar(spec: ScheduleSpec, row: Schedule, after_ms: int, until_ms: int) -> _Missed | None:

@@ -26,7 +26,7 @@ from fencepost.runner.checkpoint.records import Run, RunState, Schedule, SkipRan
 from fencepost.runner.checkpoint.states.attempt import was_launched
 from fencepost.runner.checkpoint.states.completion import HAS_SUCCEEDED, STILL_ALIVE
 from fencepost.runner.checkpoint.states.dependency import Upstream, is_followed
-from fencepost.runner.checkpoint.states.occurrence import NOT_SUCCEEDED, RESTORED, is_reproducible
+from fencepost.runner.checkpoint.states.occurrence import NOT_SUCCEEDED, RESTORED, UNKNOWN_TIMES, is_reproducible
 from fencepost.runner.checkpoint.states.outstanding import is_outstanding
 from fencepost.runner.checkpoint.states.run import MISSED_WINDOW, TERMINAL
 from fencepost.runner.checkpoint.tables import coverage, outstanding, queries
@@ -47,6 +47,10 @@ _RESOLVE: Final = "--done --because TEXT"
 _CHECK_EFFECTS: Final = "It may have run: check its effects first."
 _OVERRIDES: Final = "If it was not done, `fencepost docs reference/overrides` explains how to run it."
 _DELETED: Final = "Its schedule was deleted, so it cannot run until that is applied again."
+_UNKNOWN_TIMES: Final = (
+    "A wrong clock skipped this period, and the schedule's times have changed since, so the count is an estimate."
+    " Do the work that its former times had in the period, for example with `fencepost trigger`, and then resolve it."
+)
 _REFUSED_RERUNS: Final = {
     HAS_SUCCEEDED: "Its work reported success, so it may have run: check its effects.",
     STILL_ALIVE: "Its work may have run, and was last seen running: check its host and its effects.",
@@ -91,7 +95,7 @@ def describe(db: sqlite3.Connection, record: Run | SkipRange) -> OutstandingForm
     """Describe an outstanding run or skip range."""
     schedule = _schedule_of(db, record)
     spec, advice = schedule.spec, _advise(db, schedule, record)
-    is_range = isinstance(record, SkipRange) and record.count > 1
+    is_range = isinstance(record, SkipRange) and record.first_ms < record.last_ms
     return OutstandingForm(
         namespace=spec.namespace,
         schedule=None if spec.is_job else spec.name,
@@ -113,7 +117,7 @@ def describe(db: sqlite3.Connection, record: Run | SkipRange) -> OutstandingForm
 def _resolve_command(db: sqlite3.Connection, schedule: Schedule, record: Run | SkipRange) -> str | None:
     if isinstance(record, Run):
         return f"fencepost resolve {record.run_id} {_RESOLVE}" if record.state in TERMINAL else None
-    if record.last_ms > queries.head(db).now_ms:
+    if record.last_ms > queries.head(db).now_ms or coverage.is_upstream_running(db, schedule, record.first_ms):
         return None
     return f"fencepost resolve {schedule.spec.qualified_name} {_span(record.first_ms, record.last_ms)} {_RESOLVE}"
 
@@ -154,6 +158,8 @@ def _advise_redelivery(db: sqlite3.Connection, run: Run) -> _Advice:
 
 
 def _advise_backfill(db: sqlite3.Connection, schedule: Schedule, skip: SkipRange) -> _Advice:
+    if skip.reason == UNKNOWN_TIMES:
+        return _Advice(_UNKNOWN_TIMES)
     head = queries.head(db)
     verdict = coverage.classify(db, head, schedule, skip.first_ms)
     if isinstance(verdict.record, Run):  # a range whose times are unknown keeps its bounds after a backfill

@@ -71,7 +71,7 @@ def _word_caution(caution: Caution) -> _Wording:
             wording = _Wording(problem, "apply again", f"compare them with the runs in `fencepost why {new}`")
         case "repeated_period":
             wording = _word_repeat(caution)
-        case "redefined":
+        case "redefined" | "frozen_upstream":
             wording = _word_redefined(caution)
         case _:
             wording = _word_gap(caution)
@@ -89,10 +89,16 @@ def _word_repeat(caution: Caution) -> _Wording:
 
 
 def _word_redefined(caution: Caution) -> _Wording:
+    after = f"if that work is needed, run `fencepost trigger {caution.schedule}` once {caution.other} has succeeded"
+    if caution.kind == "frozen_upstream":
+        problem = (
+            f"it leaves out the occurrences of {caution.other} from {caution.old_time} on, which the freeze holds back"
+        )
+        before = f"to keep that work, run `fencepost unfreeze`, and apply after {caution.other} has finished"
+        return _Wording(problem, before, after)
     is_single = caution.last_missed in {None, caution.old_time}
     times = caution.old_time if is_single else f"{caution.old_time} to {caution.last_missed}"
     problem = f"it no longer waits for {caution.other}, which is unfinished, and skips {times} (redefined)"
-    after = f"if that work is needed, run `fencepost trigger {caution.schedule}` once {caution.other} has succeeded"
     if caution.first_missed is not None:
         span = f"--from {caution.first_missed} --to {caution.last_missed}"
         after = (

@@ -21,6 +21,10 @@ CASES = {
     "keep": (("failed", TWO_PERIODS, "run as printed"), {"policies": {"keep": 1}}),
     "retention": (("failed", WEBHOOK, SWEEP, "run as printed"), DAILY | {"policies": {"retention": "1m"}}),
     "retiming": (("due later today", "retime earlier"), {}),
+    "retimed_under_a_wrong_clock": (
+        ("scheduled", Action(0, "wrong_clock", ()), TWO_PERIODS, TWO_PERIODS, "retime later", "clock rewind"),
+        {},
+    ),
     "cancelled_rerun": (("skipped", "drain", "run as printed", "cancel all"), {}),
     "cancelled_upstream": (("cancelled before its launch",), DAILY),
     "outage_in_a_chain": (("succeeded", "add a check", OUTAGE, "run as printed"), {"required": (DEPENDANT,)}),

@@ -7,10 +7,13 @@ from pathlib import Path
 from unittest.mock import patch
 
 import pytest
+from msgspec import convert
 from msgspec.structs import replace
 
 from bench.scenarios import outstanding as benchmark
+from fencepost.cli import change_text
 from fencepost.cluster.http.auth import Principal
+from fencepost.models.recovery import Attested
 from fencepost.runner.checkpoint.apply import expired
 from fencepost.runner.checkpoint.apply.restore import Restore, restore
 from fencepost.runner.checkpoint.ops.attempt_ops import CloseOp, LoseOp
@@ -20,6 +23,7 @@ from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.records import RunState
 from fencepost.runner.checkpoint.states.outstanding import Effect, Outcome, decide
 from fencepost.runner.checkpoint.tables import attestable, queries
+from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.management.api.measurements import unresolved_forms
 from fencepost.runner.management.api.resources.recovery import list_attestable
 from fencepost.worker.protocol import ConfirmStopped
@@ -27,6 +31,7 @@ from tests.support.management import decoded
 from tests.support.required import DAY_MS, MINUTE_MS, Site, schedule
 
 MANUAL = Path(__file__).parents[3] / "docs/reference/required-work.md"
+READ_ONLY = Commit.read_only
 JOB = {"namespace": "demo", "id": "j", "call": {"task": "pay"}, "required": True, "retention_s": 3_600}
 
 
@@ -39,7 +44,7 @@ async def site_with(*schedules, **more):
 def attest(site, run_id):
     revision = queries.attempts(site.db, run_id)[0].revision
     statement = {"attester": "Rita", "statement": "gone", "evidence": "seen", "row_revision": revision}
-    site.live.commit(AttestOp(operation=Operation("rita", "k", "d"), run_id=run_id, attempt=1, **statement))
+    return site.live.commit(AttestOp(operation=Operation("rita", "k", "d"), run_id=run_id, attempt=1, **statement))
 
 
 async def operation_for(site, path, body):
@@ -218,6 +223,25 @@ async def test_after_a_restore_it_may_have_run_and_no_command_runs_it():
     assert await site.items() == []
 
 
+@pytest.mark.parametrize("is_restored", [False, True])
+async def test_an_attestation_offers_only_a_rerun_that_is_accepted(is_restored):
+    site = await site_with()
+    run_id = site.launch(site.due(1))
+    if is_restored:
+        restore(site.db, Restore(2, site.clock.now_ms, "olga", "gone"))
+        site.live.machine.clear_caches()
+    else:
+        site.live.commit(LoseOp(run_id=run_id, attempt=1, why="worker_out_of_contact"))
+    site.clock.now_ms += DAY_MS
+    attested = convert(
+        attest(site, run_id).detail | {"attesting_does_not": [], "revision": 1, "again": False}, Attested
+    )
+    advice = list(change_text._follow_up_commands(attested))[-1]
+    is_accepted = (await site.send("/v1/rerun", {"run_id": run_id})).status == 200
+    assert is_accepted == ("fencepost rerun" in advice) == (not is_restored)
+    assert ("may have run" in advice, "--" in advice) == (is_restored, False)
+
+
 async def test_a_restore_leaves_a_waiting_job_outstanding_and_excuses_a_paused_schedule():
     site = await site_with(schedule(max_runs=10))
     await site.named("/v1/disable")
@@ -314,12 +338,75 @@ async def test_a_rewind_keeps_what_a_stopped_schedule_really_missed(stop):
     assert sorted(await site.summary()) == [("load", 1, 3, "missed_window"), ("payout", 1, 3, "not_succeeded")]
 
 
-async def test_a_rewind_keeps_the_first_missed_time_if_it_is_not_told_the_others():
-    site = await site_with()
-    site.skip(1, 100)
-    await site.named("/v1/disable")
-    rewind(site, site.at_ms(3) + 1)
-    assert await site.summary() == [("payout", 1, 1, "missed_window")]
+@pytest.mark.parametrize("is_paused", [False, True])
+@pytest.mark.parametrize("is_upstream_required", [False, True])
+async def test_a_rewind_keeps_the_period_that_a_retimed_schedule_missed(is_upstream_required, is_paused):
+    site = await site_with(schedule("load", required=is_upstream_required), schedule(after="load"))
+    site.skip(1, 100, name="load")
+    await site.apply(schedule("load", cron="*/2 * * * *", required=is_upstream_required))
+    if is_paused:
+        await site.named("/v1/disable", "load")
+    rewind(site, site.at_ms(5) + 30_000)
+    items = await site.items()
+    for name in ("payout", "load") if is_upstream_required else ("payout",):
+        first, rest = (each for each in items if each["schedule"] == name)
+        assert (first["at"], first["count"]) == (site.at(1), 1)
+        assert (rest["reason"], rest["count"], rest["run_command"]) == ("unknown_times", 4, None)
+        assert rest["at"] < site.at(2) < site.at(5) < rest["until"] < site.at(6)
+        assert "estimate" in rest["note"]
+        # Its bounds are no occurrences, so nothing may run them.
+        span = {"from": rest["at"], "to": rest["until"], "include_skipped": True, "force": True}
+        assert not decoded(await site.send("/v1/backfill", {"namespace": "demo", "name": name, **span})).get("runs")
+    for item in items:
+        await site.follow(item["resolve_command"])
+    assert (await site.items(), site.work()) == ([], [])
+
+
+async def test_an_edit_of_after_in_a_freeze_warns_of_the_occurrences_that_it_leaves_out():
+    site = await site_with(schedule("load"), schedule("other"), schedule(after="load", required=False))
+    moved = {"schedules": [schedule(after="other", required=False)]}
+    await site.post("/v1/freeze", {})
+    await site.post("/v1/apply", moved, strict="true", dry_run="true")
+    site.clock.now_ms = site.at_ms(2)
+    assert "fencepost unfreeze" in decoded(await site.send("/v1/apply", moved, strict="true"))["detail"]
+    (warning,) = (await site.post("/v1/apply", moved))["warnings"]
+    assert warning.startswith(f"demo/payout: it leaves out the occurrences of demo/load from {site.at(1)} on")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("required", [False, True])
+async def test_no_waiting_occurrence_beyond_the_limit_of_an_apply_is_dropped_silently(required):
+    def dependants(upstream):
+        return [schedule(f"d{n:02}", after=upstream, required=required) for n in range(25)]
+
+    site = await site_with(schedule("load", overlap="allow", max_concurrent=50), schedule("other"), *dependants("load"))
+    assert all(site.due(minute, "load") for minute in range(1, 51))
+    reply = await site.send("/v1/apply", {"schedules": dependants("other")})
+    if required:
+        assert (reply.status, decoded(reply)["detail"][:8]) == (409, "demo/d24")
+        await site.apply(*dependants("other")[:24])
+        await site.apply(*dependants("other"))
+    else:
+        assert [each[:8] for each in decoded(reply)["warnings"] if "have no record" in each] == ["demo/d24"]
+    assert site.db.execute("SELECT COUNT(*) FROM skips").fetchone() == (1_250 if required else 1_200,)
+
+
+async def test_a_revival_names_the_missed_occurrences_beyond_the_limit_of_an_apply():
+    site, origin = Site(), {"set": "shop", "source": "file"}
+    schedules = [schedule("load"), schedule(after="load")]
+    await site.post("/v1/apply", {"schedules": schedules}, **origin)
+    await site.post("/v1/apply", {"schedules": schedules[:1]}, prune="true", **origin)
+    for minute in range(1, 5):
+        site.succeed(site.due(minute, "load"))
+    with patch.object(Commit, "read_only", lambda *args: with_budget(READ_ONLY(*args), 2)):
+        unrecorded, missed = (await site.post("/v1/apply", {"schedules": schedules}, **origin))["warnings"]
+    assert f"have no record, such as {site.at(4)}" in unrecorded
+    assert f"from {site.at(1)} to {site.at(4)}" in missed
+
+
+def with_budget(commit, budget):
+    commit.displace_budget = budget
+    return commit
 
 
 async def test_a_freeze_refuses_to_move_required_work_away_from_unplanned_occurrences():
@@ -497,7 +584,44 @@ async def test_a_chain_without_required_work_gets_no_copies():
     assert site.db.execute("SELECT schedule FROM skips").fetchall() == [("load",)]
 
 
+@pytest.mark.parametrize("has_run", [False, True])
+async def test_a_dependant_cannot_be_resolved_while_its_upstream_runs_again(has_run):
+    site = await site_with(*chain())
+    if has_run:
+        site.fail(site.due(1, "load"))
+    else:
+        site.skip(1, 1, name="load")
+    (item,) = await site.items()
+    await site.follow(item["run_command"])
+    assert (await site.items())[0]["resolve_command"] is None
+    span = {"namespace": "demo", "name": "payout", "from": site.at(1), "to": site.at(1), "outcome": "done"}
+    assert decoded(await site.send("/v1/resolve/range", span))["code"] == "awaits_upstream"
+    site.fail(*site.run_ids())
+    await site.follow((await site.items())[0]["resolve_command"])
+    assert await site.items() == []
+
+
 # Retention
+
+
+@pytest.mark.parametrize("closes_with", ["run_command", "resolve_command"])
+async def test_upstream_records_are_kept_while_required_work_waits_for_them(closes_with):
+    site = await site_with(*chain(keep=1))
+    failed = site.fail(site.due(1, "load"))
+    site.skip(2, 3, name="load")
+    for minute in (4, 5):
+        newest = site.due(minute, "load")
+        site.work()
+    site.prune(1_000)
+    assert {each for each in site.run_ids() if queries.run(site.db, each).schedule == "load"} == {failed, newest}
+    site.prune(400 * DAY_MS)
+    assert site.run_ids() == {failed}
+    for item in await site.items():
+        await site.follow(item[closes_with])
+    paid = [minute for name, minute in site.work() if name == "payout"]
+    assert (sorted(paid), await site.items()) == ([1, 2, 3] if closes_with == "run_command" else [], [])
+    site.prune(400 * DAY_MS)
+    assert (site.run_ids(), site.db.execute("SELECT COUNT(*) FROM skips").fetchone()) == (set(), (0,))
 
 
 async def test_retention_counts_from_the_resolution():

@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator
 from dataclasses import replace
+from typing import NamedTuple
 
 from fencepost.models.definitions import Caution
 from fencepost.runner.checkpoint.apply.deployment import upstreams
@@ -9,10 +10,19 @@ from fencepost.runner.checkpoint.apply.deployment.plan import Deployment, strict
 from fencepost.runner.checkpoint.apply.new_runs.dependency_edits import may_leave_skips, read_handover, scheduled_ms
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply
+from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.tables import coverage
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import format_timestamp
-from fencepost.runner.schedule_spec import After, Manual
+from fencepost.runner.schedule_spec import After, Manual, ScheduleSpec
+
+
+class DependencyEdit(NamedTuple):
+    """A definition that revives a dependant or ends its dependency, with its stored row and its upstream so far."""
+
+    stored: Schedule
+    spec: ScheduleSpec
+    upstream: Schedule
 
 
 def check_waiting_work(commit: Commit, op: Apply, plan: Deployment) -> Deployment | OpResult:
@@ -23,7 +33,8 @@ def check_waiting_work(commit: Commit, op: Apply, plan: Deployment) -> Deploymen
     return replace(plan, cautions=cautions)
 
 
-def _find_redefined(commit: Commit, op: Apply, plan: Deployment) -> Iterator[Caution]:
+def find_dependency_edits(commit: Commit, op: Apply, plan: Deployment) -> Iterator[DependencyEdit]:
+    """Yield the edits of an apply that may leave skips, in its order."""
     # A shadow's occurrences are another scheduler's to run.
     rows = {name: row for name, row in plan.rows.items() if type(row.spec.trigger) is After and not row.spec.shadow}
     if not rows:
@@ -35,11 +46,14 @@ def _find_redefined(commit: Commit, op: Apply, plan: Deployment) -> Iterator[Cau
             continue
         compared = upstreams.row_to_compare(row, spec, renames)
         upstream = coverage.upstream_of(db, row) if may_leave_skips(commit, compared, spec) else None
-        if upstream is None:
-            continue
-        times = [
-            format_timestamp(scheduled_ms(run)) for run in read_handover(commit, db, compared, spec, upstream).waiting
-        ]
+        if upstream is not None:
+            yield DependencyEdit(compared, spec, upstream)
+
+
+def _find_redefined(commit: Commit, op: Apply, plan: Deployment) -> Iterator[Caution]:
+    for stored, spec, upstream in find_dependency_edits(commit, op, plan):
+        handover = read_handover(commit, commit.tables, stored, spec, upstream, commit.displace_budget)
+        times = [format_timestamp(scheduled_ms(run)) for run in handover.waiting]
         if not times:
             continue
         can_backfill = not (spec.shadow or isinstance(spec.trigger, Manual))

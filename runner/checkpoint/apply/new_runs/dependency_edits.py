@@ -22,7 +22,8 @@ from fencepost.runner.schedule_spec import After, ScheduleSpec
 class Handover(NamedTuple):
     """The upstream runs for which an edit records a skip.
 
-    One command records a bounded number; the rest count as covered by the earlier definition, and do not run.
+    One command records a bounded number; the rest count as covered by the earlier definition, and do not run. The owner
+    therefore checks an apply against that bound first (`api.apply_upstreams`).
 
     Attributes:
         missed: they succeeded while the dependant was stopped, and left no skip.
@@ -48,7 +49,7 @@ def record_handover(commit: Commit, db: sqlite3.Connection, stored: Schedule, sp
         # Release 0.5 fails this too, so it also keeps a command out of the log that would stop such a follower.
         assert stored.deleted_ms is not None, "a schedule stays while another one runs after it"
         return Handover()
-    handover = read_handover(commit, db, stored, spec, upstream)
+    handover = read_handover(commit, db, stored, spec, upstream, commit.displace_budget)
     waiting_reason = "shadow" if stored.spec.shadow else REDEFINED
     for reason, runs in ((DISABLED, handover.missed), (waiting_reason, handover.waiting)):
         for run in runs:
@@ -77,15 +78,15 @@ def _upstream_during_apply(db: sqlite3.Connection, stored: Schedule, spec: Sched
 
 
 def read_handover(
-    commit: Commit, db: sqlite3.Connection, stored: Schedule, spec: ScheduleSpec, upstream: Schedule
+    commit: Commit, db: sqlite3.Connection, stored: Schedule, spec: ScheduleSpec, upstream: Schedule, budget: int
 ) -> Handover:
-    """Return what an edit that `may_leave_skips` records. Writes nothing."""
-    missed = list(missed_successes(commit, db, stored, upstream))
+    """Return what an edit that `may_leave_skips` records, given a budget of skips. Writes nothing."""
+    missed = list(missed_successes(commit, db, stored, upstream, budget))
     if _has_same_dependency(spec, stored):
         return Handover(missed)
     has_recorded_pause = bool(missed) or _ends_with_pause(db, stored)
     served_until_ms = coverage_after(spec, stored, commit.now_ms, has_recorded_pause=has_recorded_pause).served_until_ms
-    limit = max(0, commit.displace_budget - len(missed))
+    limit = max(0, budget - len(missed))
     awaited_after_ms = -1 if commit.has(Feature.DEPENDANTS_FOLLOW) else stored.watermark_ms
     unfinished = queries.open_scheduled_runs(db, upstream.schedule_id, awaited_after_ms, limit)
     waiting = [run for run in unfinished if _is_waiting(commit, db, stored, scheduled_ms(run), served_until_ms)]
@@ -103,8 +104,10 @@ def _is_waiting(commit: Commit, db: sqlite3.Connection, stored: Schedule, at_ms:
     return not is_decided(coverage.classify(db, commit.head, stored, at_ms, version=commit.version))
 
 
-def missed_successes(commit: Commit, db: sqlite3.Connection, stored: Schedule, upstream: Schedule) -> Iterator[Run]:
-    """Yield the upstream runs that a stopped dependant left out without a skip.
+def missed_successes(
+    commit: Commit, db: sqlite3.Connection, stored: Schedule, upstream: Schedule, limit: int, *, newest: bool = False
+) -> Iterator[Run]:
+    """Yield the upstream runs that a stopped dependant left out without a skip, among the oldest or `newest` successes.
 
     It records none while it is deleted, and recorded none in a pause before cluster version 7.
     """
@@ -114,8 +117,7 @@ def missed_successes(commit: Commit, db: sqlite3.Connection, stored: Schedule, u
     stopped_ms = min(stop_times_ms)
     # A run that was in progress at that time has an earlier one.
     since_ms = min(stopped_ms, _newest_recorded_ms(db, stored) or coverage_of(stored).created_ms)
-    limit = max(0, commit.displace_budget)
-    for run in coverage.successes_since(db, upstream.schedule_id, since_ms, stopped_ms, limit):
+    for run in coverage.successes_since(db, upstream.schedule_id, since_ms, stopped_ms, max(0, limit), newest=newest):
         success = Upstream(run_id=run.run_id, at_ms=scheduled_ms(run), succeeded=True)
         verdict = coverage.classify(
             db, commit.head, stored, success.at_ms, version=commit.version, assumed_success=run.run_id

@@ -61,13 +61,12 @@ def _split_twins(commit: Commit, old: SkipRange) -> None:
             skip_ranges.replace_range(commit, twin, parts, Cause(commit.voter, "materialise"))
 
 
-def drop_copies(commit: Commit, schedule: Schedule, skip: SkipRange) -> None:
-    """Delete the copies of a skip that a clock rewind undoes, so that the dependants wait for its occurrences again."""
-    for dependant, copy in list(_copies_of(commit, schedule, skip)):
+def all_copies(commit: Commit, schedule: Schedule, skip: SkipRange) -> Iterator[SkipRange]:
+    """Yield the unresolved copies of a skip, down the whole chain."""
+    for dependant, copy in _copies_of(commit, schedule, skip):
         if copy.resolution is None:
-            commit.cache.drop_skip(copy)
-            commit.mark_changed(f"skip:{copy.schedule_id}.{copy.first_ms}")
-            drop_copies(commit, dependant, copy)
+            yield copy
+            yield from all_copies(commit, dependant, copy)
 
 
 def _twins_of(commit: Commit, schedule: Schedule, skip: SkipRange) -> Iterator[SkipRange]:

@@ -60,18 +60,24 @@ def replace_range(commit: Commit, skip: SkipRange, parts: Sequence[Part], cause:
     This also clears the schedule's `tail_skip_ms`, so that its next skip starts a new range.
     """
     commit.cache.drop_skip(skip, with_event=not parts)
-    for n, (first_ms, last_ms, count) in enumerate(parts):
-        rest = replace(skip, first_ms=first_ms, last_ms=last_ms, count=count, revision=commit.revision)
-        if n:
-            first = format_timestamp(first_ms)
-            fact = Fact("skipped", skip.reason, skip.namespace, skip.schedule, scheduled_for=first, count=count)
-            ordinal = commit.audit(replace(cause, fact=fact), to_state=RunState.SKIPPED.value)
-            rest = replace(rest, line_revision=commit.revision, line_ordinal=ordinal)
-        commit.cache.insert_skip(rest)
-        commit.mark_changed(f"skip:{skip.schedule_id}.{first_ms}")
+    for n, part in enumerate(parts):
+        insert_part(commit, skip, part, cause if n else None)
     # The next skip starts a new range, so that it cannot extend this one across the new runs.
     commit.cache.update_schedule(skip.schedule_id, tail_skip_ms=None, revision=commit.revision)
     commit.mark_changed(f"schedule:{skip.schedule_id}")
+
+
+def insert_part(commit: Commit, skip: SkipRange, part: Part, cause: Cause | None) -> None:
+    """Store a part of a deleted range, with its marks. Without a `cause`, it takes over that range's audit event."""
+    first_ms, last_ms, count = part
+    rest = replace(skip, first_ms=first_ms, last_ms=last_ms, count=count, revision=commit.revision)
+    if cause is not None:
+        first = format_timestamp(first_ms)
+        fact = Fact("skipped", skip.reason, skip.namespace, skip.schedule, scheduled_for=first, count=count)
+        ordinal = commit.audit(replace(cause, fact=fact), to_state=RunState.SKIPPED.value)
+        rest = replace(rest, line_revision=commit.revision, line_ordinal=ordinal)
+    commit.cache.insert_skip(rest)
+    commit.mark_changed(f"skip:{skip.schedule_id}.{first_ms}")
 
 
 def ranges_with_unknown_times(

@@ -108,9 +108,7 @@ class RequiredWork:
         accounts.is_calendar_unclear |= accounts.wrong_since_s is not None
         if (before.timetable, before.is_defined) != (after.timetable, after.is_defined):
             accounts.paused.clear()
-        if before.timetable != after.timetable and accounts.wrong_since_s is not None:
-            self._forget_times_inside_range(accounts.wrong_since_s + before.timetable.period_s)
-        elif before.timetable != after.timetable:
+        if before.timetable != after.timetable and accounts.wrong_since_s is None:
             self._count_day_left_out(before, after)
         # These changes stop, or cease to require, whatever has no outcome yet.
         released = set(before.required) - set(after.required)
@@ -128,16 +126,6 @@ class RequiredWork:
         had_occurrence = any(name != WEBHOOK_SCHEDULE and old.period_of(at_s or 0) == today for name, at_s in times)
         if new.due_s(today) < now_s < old.due_s(today) and not had_occurrence and not new.listed:
             self._fell_due(f"{SCHEDULE} {timestamp(new.due_s(today))}", after)
-
-    def _forget_times_inside_range(self, after_s):
-        """A retiming loses the times inside the wrong clock's skip range, so a rewind can keep only its first.
-
-        This is the one exception to the invariant (docs/reference/required-work.md, "Where the setting would be lost").
-        """
-        times = {work: occurrence_of(work) for work in self._accounts.due}
-        self._accounts.due -= {
-            work for work, (name, at_s) in times.items() if name != WEBHOOK_SCHEDULE and (at_s or 0) > after_s
-        }
 
     def resumed(self, *, catches_up):
         accounts = self._accounts
