@@ -10802,6 +10802,9 @@ components:
           type:
           - string
           - 'null'
+        stranded:
+          description: present with `no_worker` if no connected worker can run it, even with a free slot.
+          type: boolean
     WebhookTarget:
       description: An HTTP request to an endpoint.
       type: object

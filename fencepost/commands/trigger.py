@@ -48,7 +48,8 @@ def _warn_if_no_worker(run_id: str, shell: Shell) -> None:
     """Print why no worker can start a run, if that is so. The trigger is done, so nothing here may fail the command."""
     with suppress(Failure, KeyboardInterrupt):
         run = shell.client.read(api.run(run_id)).value
-        if run.waiting is not None and run.waiting.code == "no_worker":
+        # The code `no_worker` is not enough: every run has it in the moment before a healthy worker claims it.
+        if run.waiting is not None and run.waiting.stranded:
             shell.warn(f"the run waits for {run.waits_for}")
 
 

@@ -1,8 +1,10 @@
 """`fencepost why`."""
 
+import re
 from argparse import Namespace
 from contextlib import suppress
 from functools import partial
+from typing import Final
 
 from msgspec.structs import asdict
 
@@ -15,6 +17,8 @@ from fencepost.cli.shell import Shell, add_read
 from fencepost.client import api
 from fencepost.errors import Exit, Failure, InputError
 from fencepost.runner.ids import format_timestamp
+
+_RUN_ID: Final = re.compile(r"[0-9A-Fa-f-]{8,36}")
 
 
 def register(commands: Commands) -> None:
@@ -30,6 +34,8 @@ def register(commands: Commands) -> None:
 
 
 def _explain_outcomes(arguments: Namespace, shell: Shell) -> Exit:
+    if _RUN_ID.fullmatch(arguments.schedule):
+        raise InputError(f"why takes a schedule or job; for a run, use `fencepost show {arguments.schedule}`")
     now_ms = shell.now_ms()
     first = query_time(arguments.first, now_ms, "--from")
     last = query_time(arguments.last, now_ms, "--to") or format_timestamp(now_ms)

@@ -273,12 +273,14 @@ class WaitingForm(Struct, frozen=True):
         summary: completes "waiting for", without CLI advice.
         command: a CLI command that resolves or explains the wait.
         run_id: the run that must finish first.
+        stranded: present with `no_worker` if no connected worker can run it, even with a free slot.
     """
 
     code: str
     summary: str
     command: str | None = None
     run_id: str | None = None
+    stranded: bool | UnsetType = UNSET
 
 
 class DependantForm(Struct, frozen=True):

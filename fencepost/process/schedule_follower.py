@@ -4,6 +4,7 @@ from base64 import b64decode
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
 from datetime import datetime
+from itertools import islice
 from pathlib import Path
 from secrets import SystemRandom
 from typing import Final, TypeVar
@@ -19,7 +20,7 @@ from fencepost.client.sync import Client
 from fencepost.errors import Failure, InputError, Uncertain, Unprocessable
 from fencepost.models.calls import Change
 from fencepost.models.definitions import Applied, ApplyBody
-from fencepost.models.runs import RangeForm, RunForm
+from fencepost.models.runs import EventForm, RangeForm, RunForm
 from fencepost.models.schedules import DISABLE_SCHEDULE, ENABLE_SCHEDULE, DisableBody, EnableBody
 from fencepost.models.wording import abbreviate
 from fencepost.process.definitions import load_in_new_process
@@ -33,6 +34,8 @@ MAX_RUNS: Final = 200
 PENDING_PREFIX: Final = "+"
 """In the state file, marks a name whose apply has started but may not have completed."""
 
+_IN_PROCESS: Final = "process "
+"""Begins the execution ID of an in-process task."""
 _COMMAND_AT_STOP: Final = "keeps running, and the next start reattaches to it"
 _TASK_AT_STOP: Final = "is a task: if it runs in this worker's process, it is cancelled after the drain period"
 _WAY_OUT: Final = "if one hangs, press Ctrl-C twice to kill it, and start `fencepost dev` again"
@@ -95,7 +98,9 @@ class ScheduleFollower:
         self._file_versions: dict[Path, tuple[int, ...] | None] | None = None
         self._last_error = ""
         self._replaced_workers: set[str] | None = None
-        self._since = self._last_event_at = format_timestamp(now_ms())
+        self._since = format_timestamp(now_ms())
+        self._last_revision = -1
+        self._changed_runs: dict[str, None] = {}  # IDs that are yet to be fetched, oldest change first
         self._reported: set[str] = set()
         self._reported_unrunnable: set[str] = set()
 
@@ -262,19 +267,41 @@ class ScheduleFollower:
         """
         with suppress(Failure):  # retried at the next poll
             rows = self._client.read(api.runs(since=self._since, limit=MAX_RUNS)).value
-            events = self._client.read(api.events(limit=MAX_RUNS)).value
-            changed_ids = {row.run_id for row in events if row.run_id is not None and row.at >= self._last_event_at}
-            earlier = sorted(changed_ids - {row.run_id for row in rows})  # caught up, backfilled, or started earlier
-            fetched = [run for run in map(self._fetch_run, earlier) if run is not None]
-            for row in [*fetched, *reversed(rows)]:
-                key = f"{row.run_id or row.schedule_id + first_due(row)} {row.state}"
-                if row.state not in IN_PROGRESS and key not in self._reported:
-                    self._reported.add(key)
-                    self._write("\n".join([format_run(row), *self._fetch_output_lines(row, logged_runs)]))
-            self._last_event_at = max([self._last_event_at, *(row.at for row in events)])
+            self._queue_changed_runs()
+            # The list has only the newest runs: not a backfill, a run that started earlier, or most of a large batch.
+            for run_id in list(islice(self._changed_runs, MAX_RUNS)):  # bounded, so that a reload need not wait
+                if (run := self._fetch_run(run_id)) is not None:
+                    self._report_run(run, logged_runs)
+                del self._changed_runs[run_id]
+            for row in reversed(rows):
+                self._report_run(row, logged_runs)
+
+    def _queue_changed_runs(self) -> None:
+        """Read all events since the last call, and queue the runs that they finished or made Unknown. Raises Failure."""
+        events: list[EventForm] = []
+        call = api.events(limit=MAX_RUNS)
+        while True:
+            page = self._client.read(call)
+            new = [each for each in page.value if each.revision > self._last_revision and each.at >= self._since]
+            events += new
+            if page.next_page is None or len(new) < len(page.value):
+                break
+            call = call.with_query(before=page.next_page)
+        for event in reversed(events):
+            self._last_revision = event.revision
+            state = event.to_state if event.attempt is None else event.run_state
+            if event.run_id is not None and state is not None and state not in IN_PROGRESS:
+                self._changed_runs[event.run_id] = None
+
+    def _report_run(self, row: AnyRun, logged_runs: Collection[str]) -> None:
+        """Print a run with its output, unless it is in progress or was already printed in this state."""
+        key = f"{row.run_id or row.schedule_id + first_due(row)} {row.state}"
+        if row.state not in IN_PROGRESS and key not in self._reported:
+            self._reported.add(key)
+            self._write("\n".join([format_run(row), *self._fetch_output_lines(row, logged_runs)]))
 
     def report_unrunnable(self) -> None:
-        """Fetch and print the work that cannot start, once while the cause lasts; ignore API errors."""
+        """Fetch and print the work that cannot start or finish, once while the cause lasts; ignore API errors."""
         if self._replaced_workers is not None:  # nothing can start during a reload
             return
         with suppress(Failure):
@@ -282,6 +309,7 @@ class ScheduleFollower:
             messages = {f"{each.name} cannot run: {each.says}" for each in status.uncalled or ()}
             others = (each for each in status.stranded or () if each.cause in {"not_started", "user", "pool", "kind"})
             messages |= {f"{each.example} cannot run: {each.says}" for each in others}
+            messages |= {f"{each.task} cannot finish: {each.says}" for each in status.leftover_work or ()}
             for line in sorted(messages - self._reported_unrunnable):
                 self._write(cell(line))
             self._reported_unrunnable = messages
@@ -300,7 +328,9 @@ class ScheduleFollower:
         if isinstance(row, RangeForm) or not row.attempts:
             return
         wrote = False
-        for stream in () if row.endpoint else ("out", "err"):
+        # An in-process task has no stored output, because it prints to that of its worker.
+        is_in_process = (row.attempts[-1].execution_id or "").startswith(_IN_PROCESS)
+        for stream in () if row.endpoint or is_in_process else ("out", "err"):
             with suppress(Failure):
                 chunk = self._client.read(api.output(row.run_id, stream=stream)).value
                 lines = b64decode(chunk.data).decode(errors="replace").splitlines()
@@ -320,7 +350,7 @@ def _may_be_in_process(row: RunForm, incarnations: Collection[str]) -> bool:
     if last is None or last.incarnation not in incarnations:
         return False
     # A task that blocks the event loop can keep its worker from reporting the ID.
-    return last.execution_id is None or last.execution_id.startswith("process ")
+    return last.execution_id is None or last.execution_id.startswith(_IN_PROCESS)
 
 
 def plan_toggles(

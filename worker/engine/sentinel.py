@@ -8,6 +8,7 @@ import shutil
 import subprocess
 import sys
 import threading
+from pathlib import Path
 from typing import Final
 
 from fencepost.worker.task import detached
@@ -47,8 +48,12 @@ class Sentinels:
 
 def _start() -> "subprocess.Popen[bytes] | None":
     """Start a process that reads from a pipe, so that it also exits if this one crashes."""
-    cat = shutil.which("cat")
-    argv = [cat] if cat else [sys.executable, *_PYTHON_CAT]
+    if cat := shutil.which("cat"):
+        argv = [cat]
+    elif Path(sys.executable or "").name.startswith("python"):
+        argv = [sys.executable, *_PYTHON_CAT]
+    else:
+        return None  # under uWSGI or in a frozen application, `sys.executable` would start the application again
     try:
         with detached():
             return subprocess.Popen(  # noqa: S603 - a fixed command

@@ -4,6 +4,8 @@ import re
 from collections.abc import Sequence
 from typing import Final
 
+from msgspec import UNSET
+
 from fencepost.models.facts import Fact
 from fencepost.models.recovery_advice import COMMAND, IN_PROCESS, advice_for
 from fencepost.models.runs import WaitingForm
@@ -126,9 +128,9 @@ def waiting_reason(
     if pool is not None and pool.held >= pool.limit:
         return WaitingForm("pool_full", f"a slot in pool {pool.name}: {pool.held} of {pool.limit} are in use")
     elsewhere = "; for a limited time, a retry waits for one on which it has not failed" if is_retry else ""
-    return WaitingForm(
-        "no_worker", _describe_needed_worker(run, problem, shared=shared) + elsewhere, "fencepost status"
-    )
+    summary = _describe_needed_worker(run, problem, shared=shared) + elsewhere
+    is_stranded = problem is not None and problem.waits
+    return WaitingForm("no_worker", summary, "fencepost status", stranded=is_stranded or UNSET)
 
 
 def waiting_text(waiting: WaitingForm) -> str:

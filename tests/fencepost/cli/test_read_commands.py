@@ -10,6 +10,7 @@ import pytest
 
 from fencepost.main import main
 from fencepost.models.runs import EventForm, ShowForm
+from fencepost.models.schedules import Triggered
 from tests.support.responses import complete
 from tests.support.scripted_voter import (
     ScriptedVoter,
@@ -129,3 +130,18 @@ def test_show_schedule_mentions_the_latest_run_except_in_json(
         assert main([*words, config, "--json"]) == 0
     assert capsys.readouterr().err == ""
     assert [each.line.split()[1] for each in voter.requests][:2] == ["/v1/runs/ops%2Fbeat", "/v1/schedules/ops/beat"]
+
+
+def test_why_of_a_run_points_to_show(tmp_path, capsys):
+    with ScriptedVoter() as voter:
+        assert main(["why", "7fff4b20", "--config", write_operator_config(tmp_path, voter.url)]) == 2
+    assert "`fencepost show 7fff4b20`" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("more", [{}, {"stranded": True}])
+def test_trigger_warns_of_a_stranded_run_but_not_of_one_that_is_about_to_be_claimed(tmp_path, capsys, more):
+    run = {"waits_for": "a worker", "waiting": {"code": "no_worker", **more}}
+    triggered = responds(Triggered, {"run_id": "r1", "state": "Pending"})
+    with ScriptedVoter(triggered, responds(ShowForm, run)) as voter:
+        assert main(["trigger", "a/one", "--config", write_operator_config(tmp_path, voter.url)]) == 0
+    assert ("the run waits for a worker" in capsys.readouterr().err) is bool(more)

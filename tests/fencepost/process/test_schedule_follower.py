@@ -1,9 +1,11 @@
 """Following a schedule file applies its edits to the stored schedules."""
 
+import asyncio
 import json
 from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
+from urllib.parse import parse_qsl
 
 import pytest
 
@@ -14,8 +16,10 @@ from fencepost.models.cluster import StatusForm
 from fencepost.models.definitions import Applied
 from fencepost.models.runs import EventForm, RunForm, ShowForm
 from fencepost.models.schedules import ScheduleForm
+from fencepost.process import schedule_follower
 from fencepost.process.schedule_follower import ScheduleFollower, format_run, plan_toggles
 from tests.support.clients import client_of
+from tests.support.required import Site, schedule
 from tests.support.responses import build, complete
 from tests.support.scripted_voter import (
     ScriptedVoter,
@@ -27,6 +31,7 @@ from tests.support.scripted_voter import (
 )
 
 SCHEDULE = '[[schedule]]\nnamespace = "a"\nname = "one"\nevery = "1h"\ncommand = { argv = ["true"] }\n'
+FINISHED = {"run_id": "r1", "at": "1970-01-01T00:00:07.000000Z", "attempt": 1, "run_state": "Succeeded"}
 
 
 class Killed(BaseException):
@@ -115,7 +120,7 @@ def test_an_unrunnable_schedule_is_reported_once_per_episode(tmp_path: Path) -> 
 def test_a_backfilled_run_is_reported_when_it_finishes(tmp_path: Path) -> None:
     """It was caught up or backfilled, so that no list of what was planned since the start has it."""
     messages: list[str] = []
-    event = {"run_id": "r1", "at": "1970-01-01T00:00:07.000000Z"}
+    event = FINISHED
     run = {
         "run_id": "r1",
         "namespace": "a",
@@ -135,7 +140,6 @@ def test_a_backfilled_run_is_reported_when_it_finishes(tmp_path: Path) -> None:
         responds(ShowForm, run),
         none,
         events,
-        responds(ShowForm, run),
     ]
     with ScriptedVoter(*script) as voter:
         client = http_client(
@@ -147,12 +151,47 @@ def test_a_backfilled_run_is_reported_when_it_finishes(tmp_path: Path) -> None:
     assert [line.partition("  ")[2] for line in messages] == ["a/one Succeeded"]
 
 
+def test_every_result_of_a_batch_is_printed_once_although_it_exceeds_a_page(tmp_path, monkeypatch):
+    monkeypatch.setattr(schedule_follower, "MAX_RUNS", 2)
+    site, lines, names = Site(), [], [f"job{n}" for n in range(9)]
+
+    def answer(method, target, _body, _headers):
+        path, _, query = target.partition("?")
+        reply = asyncio.run(site.voter.ask(method, path, **dict(parse_qsl(query))))
+        return Response(reply.status, {name.lower(): value for name, value in dict(reply.headers).items()}, reply.body)
+
+    def cancel(run_id):
+        asyncio.run(site.post("/v1/cancel", {"run_id": run_id}))
+
+    client = client_of({"voter": answer})
+    follower = ScheduleFollower(None, tmp_path / "followed", client, lines.append, lambda: site.clock.now_ms)
+    asyncio.run(site.apply(*map(schedule, names)))
+    runs = [site.due(1, name) for name in names]
+    follower.report_runs()
+    for finish, run_id in zip([site.succeed, site.fail, cancel] * 3, runs, strict=True):
+        finish(run_id)
+    for _ in names:
+        follower.report_runs()
+    expected = [[f"demo/job{n}", ("Succeeded", "Failed", "Cancelled")[n % 3]] for n in range(9)]
+    assert sorted(line.split()[1:3] for line in lines) == expected
+
+
+def test_a_run_that_waits_for_leftover_work_is_reported_once(tmp_path):
+    lines = []
+    status = complete(StatusForm, {"leftover_work": [{"task": "close", "says": "the run waits for thread flusher"}]})
+    client = client_of({"voter": lambda *_: Response(200, {}, json.dumps(status).encode())})
+    follower = ScheduleFollower(None, tmp_path / "followed", client, lines.append, lambda: 0)
+    follower.report_unrunnable()
+    follower.report_unrunnable()
+    assert lines == ["close cannot finish: the run waits for thread flusher"]
+
+
 def test_a_job_that_is_not_due_does_not_hide_other_results(tmp_path):
     lines = []
     run = {"run_id": "r2", "namespace": "a", "schedule": "one", "state": "Succeeded", "reason": None, "attempts": []}
     script = [
         responds(list[RunForm], [run | {"scheduled_for": "1970-01-01T00:00:08Z"}]),
-        responds(list[EventForm], [{"run_id": "r1", "at": "1970-01-01T00:00:07.000000Z"}]),
+        responds(list[EventForm], [FINISHED]),
         responds_json(404, {"certainty": "not_done", "code": "no_such_run"}),
     ]
     with ScriptedVoter(*script) as voter:

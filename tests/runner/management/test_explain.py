@@ -5,6 +5,7 @@ from fencepost.runner.checkpoint.records import Attempt, AttemptState, Pool, Run
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.management.forms.explain import unknown_because, waiting_reason
 from fencepost.runner.management.forms.fact_text import LOSS_REASONS
+from fencepost.runner.workers.task_fit import TargetProblem
 from fencepost.worker.ledger import recovery
 from tests.support.inserted_rows import insert_attempt, insert_run, insert_schedule, spec
 from tests.support.management import NOW_MS, cluster
@@ -94,6 +95,14 @@ def test_the_waiting_reason_of_a_pending_run() -> None:
     later = replace(pending, not_before_ms=NOW_MS + 1_000)
     assert waits(later, pool=full) == "its next attempt, at 2026-01-01T00:00:01Z"
     assert waits(replace(pending, state=RunState.ACTIVE), slot="r0") == "nothing"
+
+
+@pytest.mark.parametrize("waits", [None, False, True])
+def test_a_run_is_stranded_only_if_no_worker_can_run_it(waits):
+    pending = replace(unknown()[0], state=RunState.PENDING, not_before_ms=NOW_MS)
+    problem = None if waits is None else TargetProblem("task", "close", "no worker has it", waits)
+    reason = waiting_reason(pending, slot_run_id="r1", first_queued="r1", pool=None, now_ms=NOW_MS, problem=problem)
+    assert (reason.code, bool(reason.stranded)) == ("no_worker", bool(waits))
 
 
 def test_an_attested_attempt_still_has_an_unknown_result() -> None:

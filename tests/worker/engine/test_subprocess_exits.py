@@ -169,6 +169,15 @@ def test_without_a_sentinel_an_embedded_worker_forgets_no_exit(monkeypatch, sent
     assert exits.may_have_been_signalled()
 
 
+@pytest.mark.parametrize("program", ["uwsgi", None])
+def test_without_cat_the_application_is_not_started_as_a_sentinel(monkeypatch, tmp_path, sentinels, program):
+    (tmp_path / "uwsgi").write_text("#!/bin/sh\n")
+    (tmp_path / "uwsgi").chmod(0o700)
+    monkeypatch.setenv("PATH", "")
+    monkeypatch.setattr(sentinel.sys, "executable", program and str(tmp_path / program))
+    assert sentinels.current() is None
+
+
 @pytest.mark.parametrize("has_cat", [True, False])
 def test_a_sentinel_exits_when_its_worker_does(monkeypatch, sentinels, has_cat):
     if not has_cat:
