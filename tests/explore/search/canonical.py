@@ -53,6 +53,8 @@ def rules_of(names: list[str], bounds: Bounds) -> list[Rule]:
     for at, name in (each for each in enumerate(names) if each[1] not in exact):
         if name in CLOSING:
             found.append((at, _deadline))
+        elif name == "outstanding_revision":  # None means that the work is not outstanding
+            found.append((at, _zero))
         elif name == "line_ordinal" or (
             name.endswith("revision") and name not in {"definition_revision", "schedule_revision"}
         ):
