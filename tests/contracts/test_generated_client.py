@@ -37,6 +37,7 @@ async def successes(monkeypatch):
         await scenario.oddities(rig, incident)
     for attestation in ("attest/incarnation", "attest/host"):
         await scenario.replays(attestation)
+    await scenario.resolutions()
     assert {operation.name for operation, _ in found} == {operation.name for operation in OPERATIONS.values()}
     return found
 
@@ -45,8 +46,11 @@ async def successes(monkeypatch):
 def test_the_shared_models_decode_every_success_without_loss(successes):
     for operation, response in successes:
         if operation.answer:
+            body = json.loads(response.body)
             answers = operation.answer if operation.listed else reversed(operation.answer)  # a preview comes first
-            model, body = reduce(or_, answers), json.loads(response.body)
+            if not operation.listed and "dry_run" not in body:
+                answers = [each for each in answers if "dry_run" not in getattr(each, "__struct_fields__", ())]
+            model = reduce(or_, answers)
             encoded = msgspec.json.encode(decode(body, list[model] if operation.listed else model))
             assert json.loads(encoded) == body, operation.name
 

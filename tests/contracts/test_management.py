@@ -135,10 +135,11 @@ def canonical(value, key=None):
 @pytest.mark.parametrize("path", list(BODIES))
 def test_server_and_document_agree_on_valid_bodies(path: str) -> None:
     asked = DOCUMENT["paths"][path]["post"]["requestBody"]["content"]["application/json"]["schema"]
-    assert refusal("POST", path, {}, json.dumps(BODIES[path]).encode()) is None
+    query = {"because": "checked"} if path.startswith("/v1/resolve") else {}
+    assert refusal("POST", path, query, json.dumps(BODIES[path]).encode()) is None
     refused = 0
     for body in [BODIES[path], *altered(BODIES[path])]:
-        error = refusal("POST", path, {}, json.dumps(body).encode()) or ""
+        error = refusal("POST", path, query, json.dumps(body).encode()) or ""
         is_taken = not error.startswith("Invalid request body: ")
         found = next(validation_errors(asked, canonical(body), DOCUMENT), None)
         assert is_taken == (not found), (body, error, found)
