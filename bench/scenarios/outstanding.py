@@ -44,6 +44,9 @@ def run(folder: Path, rounds: int, many: int) -> None:
         measurements, sizes = {}, {}
         for name, runs in (("many", many), ("few", FEW)):
             db = stack.enter_context(closing(open_writer(folder / f"outstanding-{name}.db", "NORMAL", create=True)))
+            # No voter empties the WAL here, and it would reach tens of gigabytes. Only reads are timed.
+            db.execute("PRAGMA wal_autocheckpoint = 1000")
+            db.execute("PRAGMA synchronous = OFF")
             sizes[name] = fill(db, runs)
             measurements[name] = partial(_time_reads_ms, db)
         slow, fast = (zip(*each, strict=True) for each in alternate(rounds, measurements).values())
