@@ -9,7 +9,19 @@ from importlib.util import cache_from_source
 from pathlib import Path
 
 ROOT = Path(__file__).parents[3]
-COPIED = ("cluster", "fencepost", "runner", "worker", "tests", "docs", "contracts", "deploy", "examples", "sdk")
+COPIED = (
+    "cluster",
+    "fencepost",
+    "runner",
+    "worker",
+    "tests",
+    "docs",
+    "contracts",
+    "deploy",
+    "examples",
+    "sdk",
+    "bench",
+)
 
 
 @dataclass(frozen=True)
