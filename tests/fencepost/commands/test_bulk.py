@@ -155,7 +155,7 @@ def test_a_host_attestation_prints_commands_that_resolve_and_rerun_exactly_its_r
     printed = "\n".join(format_outcome(Result(decoded(reply), HostAttested)))
     resolve_a, _, _ = re.findall(r"fencepost resolve .*", printed)
     *_, rerun_the_rest = re.findall(r"fencepost rerun .*", printed)
-    shop.cli(resolve_a)
+    shop.cli(resolve_a.replace("--because TEXT", "--because checked"))
     shop.cli(rerun_the_rest)
     assert (shop.ids("Pending"), shop.ids("Quiesced")) == (["b", "c"], ["a", "earlier"])
 

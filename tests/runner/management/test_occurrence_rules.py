@@ -34,7 +34,8 @@ async def test_skipped_occurrences_run_once_in_any_order_of_backfills(site):
     await site.apply(HOURLY | {"exclude": ["thu 07:00-08:00"]})
     site.finish(site.block(8))
     text = plain(change_text.format_outcome(Result(await site.backfill(1, 8), Backfilled))).splitlines()
-    assert (text[0], text[-1]) == ("no run was created", "6 occurrences skipped; add --include-skipped to run them")
+    assert text[0] == "no run was created"
+    assert "6 occurrences skipped; add --include-skipped to run them" in text
     await site.apply(HOURLY | FIXED)
     await site.backfill(4, 4, include_skipped=True)
     assert queries.counts_by_state(site.db)["Skipped"] == 6
