@@ -1,11 +1,12 @@
-"""The code map in CONTRIBUTING.md refers to existing definitions."""
+"""The code map and the recipes in CONTRIBUTING.md refer to existing definitions."""
 
 import ast
 import re
 from pathlib import Path
 
+import pytest
+
 ROOT = Path(__file__).parents[2]
-PAGE = (ROOT / "CONTRIBUTING.md").read_text()
 
 
 def definitions_in(body: list[ast.stmt], above: str = "") -> dict[str, ast.stmt]:
@@ -22,8 +23,9 @@ def definitions_in(body: list[ast.stmt], above: str = "") -> dict[str, ast.stmt]
     return found
 
 
-def test_every_entry_point_is_defined_in_its_file() -> None:
-    named = re.findall(r"`([\w/]+\.py)::([\w.]+)`", PAGE)
+@pytest.mark.parametrize("page", ["docs/internals/code-map.md", "CONTRIBUTING.md"])
+def test_every_entry_point_is_defined_in_its_file(page) -> None:
+    named = re.findall(r"`([\w/]+\.py)::([\w.]+)`", (ROOT / page).read_text())
     assert len(named) >= 20
     assert not [
         f"{path}::{name}"
