@@ -65,6 +65,7 @@ class Table:
         droppable: columns that a narrow terminal drops, in this order.
         empty: printed instead of the table if there are no rows.
         continues: `widest_cells` of the rows already printed. A pipe then gets no headings, and no column narrows.
+        hidden: columns that a terminal omits at any width. A pipe keeps them, because scripts count its columns.
     """
 
     headings: tuple[str, ...]
@@ -72,6 +73,7 @@ class Table:
     droppable: tuple[str, ...] = ()
     empty: str = ""
     continues: Sequence[str] = ()
+    hidden: tuple[str, ...] = ()
 
     def widest_cells(self) -> list[str]:
         """Return each column's longest text, including the headings or earlier pages' widest cells (`continues`)."""

@@ -317,7 +317,9 @@ def _attempts_table(attempts: Sequence[AttemptInFull]) -> Table:
         for each in attempts
     ]
     headings = ("N", "STATE", "WORKER", "HOST", "STARTED", "TOOK", "EXIT", "INCARNATION", "EPOCH", "PERMIT", "WHY")
-    return Table(headings, cells, droppable=("EPOCH", "INCARNATION", "PERMIT", "HOST"))
+    # The explanation of an uncertain attempt gives its permit, and only an attestation needs the incarnation.
+    hidden = ("EPOCH", "PERMIT") if any(map(is_attestable, attempts)) else ("EPOCH", "PERMIT", "INCARNATION")
+    return Table(headings, cells, droppable=("INCARNATION", "HOST"), hidden=hidden)
 
 
 def _attempt_state(attempt: AttemptInFull) -> str:

@@ -21,30 +21,21 @@ _NO_BACKUP: Final = f"No backup recorded. See {cite('docs/operate/backup.md')} t
 
 def status(view: StatusForm) -> Page:
     """Format a status response: owner, conditions, voters, workers, run counts and last backup."""
-    voters = [
-        (each.name, each.connected, _voting_cell(each), each.applied_index if each.connected else None, each.disk_id)
-        for each in view.voters
-    ]
     cap = max(view.runs.values()) if "runs" in view.truncated else None
     runs = ", ".join(
         f"{'at least ' * (count == cap)}{count} {state}" for state, count in sorted(view.runs.items()) if count
-    )
-    details = (
-        f"cluster id {view.cluster_id}, generation {view.generation}, cluster version {view.cluster_version},"
-        f" role {view.role}, epoch {view.epoch}, revision {view.revision}, term {view.term},"
-        f" applied index {view.applied_index}, tzdata {view.tzdata}"
     )
     return [
         *headline(view),
         *outstanding_text.status_section(view),
         "",
-        Table(("VOTER", "CONNECTED", "VOTING", "APPLIED INDEX", "DISK"), voters, droppable=("DISK",)),
+        _voters_table(view),
         "",
         *_workers_section(view),
         "",
         f"Recorded runs: {runs or 'none'}.",
         f"Last backup: {view.backup}." if view.backup else _NO_BACKUP,
-        f"Reported by {view.node}: {details}.",
+        _describe_reporter(view),
     ]
 
 
@@ -66,6 +57,36 @@ def headline(view: StatusForm) -> list[Part]:
         Warn("Some jobs did not succeed, but too few for an alert.") if has_failures else Good("No action needed.")
     )
     return [summary, *(problems or [verdict]), *notes]
+
+
+def _describe_reporter(view: StatusForm) -> str:
+    """Identify the responding voter. Without an owner, add its position in the history, to compare with the others'."""
+    details = [
+        f"cluster id {view.cluster_id}",
+        f"generation {view.generation}",
+        f"cluster version {view.cluster_version}",
+        f"role {view.role}",
+    ]
+    if view.owner is None:
+        details += [
+            f"epoch {view.epoch}",
+            f"revision {view.revision}",
+            f"term {view.term}",
+            f"applied index {view.applied_index}",
+        ]
+    return f"Reported by {view.node}: {', '.join(details)}, tzdata {view.tzdata}."
+
+
+def _voters_table(view: StatusForm) -> Table:
+    """Tabulate the voters. A terminal shows applied indexes only if there is no owner or a voter must catch up."""
+    rows = [
+        (each.name, each.connected, _voting_cell(each), each.applied_index if each.connected else None, each.disk_id)
+        for each in view.voters
+    ]
+    connected = sum(each.connected for each in view.voters)
+    is_in_step = view.owner is not None and health.quorum(view).available == connected
+    headings = ("VOTER", "CONNECTED", "VOTING", "APPLIED INDEX", "DISK")
+    return Table(headings, rows, droppable=("DISK",), hidden=("APPLIED INDEX",) if is_in_step else ())
 
 
 def _voting_cell(voter: VoterForm) -> str | None:

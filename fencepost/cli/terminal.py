@@ -119,8 +119,10 @@ class Terminal:
         for heading, column in zip(table.headings, columns, strict=bool(table.headings)):
             column.insert(0, Cell(heading, HEADING, cell_len(heading)))
         widest = {i: max(map(attrgetter("width"), column)) for i, column in enumerate(columns)}
+        for heading in table.hidden:
+            del widest[table.headings.index(heading)]
         for heading in table.droppable:
-            if _min_width(widest.values()) > self.console.width:
+            if heading not in table.hidden and _min_width(widest.values()) > self.console.width:
                 del widest[table.headings.index(heading)]
         rows = list(zip(*(columns[i] for i in widest), strict=True))
         between, total = list(widest.values())[1:-1], self.console.width

@@ -15,6 +15,7 @@ INTRODUCTION = """\
 `fencepost COMMAND --help` prints the same information, and `fencepost --version` prints the version.
 Client commands use the [HTTP API](http-api.md). A runner also accepts them on [standard input](stdin.md).
 Output has colors and relative times on a terminal, and plain columns in a pipe.
+A terminal omits columns that do not fit, and internal counters that explain no problem. A pipe gets every column, and `--json` every field.
 
 `NS/NAME` is a namespace and a name. `ISO` is an ISO 8601 timestamp. `RUN` is a run ID or its last 8 digits.
 If an abbreviation matches several runs, the command lists them and changes nothing.

@@ -170,6 +170,26 @@ def test_status_lists_voting_rights_and_unseen_workers():
     assert "Recorded runs: 10 Skipped, 5 Succeeded." in text
 
 
+@pytest.mark.parametrize(
+    ("owner", "peer", "has_indexes"),
+    [
+        ("node2", {}, False),
+        ("node2", {"connected": False, "suffrage": None}, False),
+        ("node2", {"behind": True}, True),
+        ("node2", {"suffrage": "catching_up"}, True),
+        ("node2", {"disk_full": True}, True),
+        (None, {}, True),
+    ],
+)
+def test_status_shows_raft_counters_only_where_they_explain_a_problem(owner, peer, has_indexes):
+    voters = [{"name": name, "connected": True, "suffrage": "voter"} for name in ("node1", "node2", "node3")]
+    voters[0] |= peer
+    page = status_text.status(build(StatusForm, STATUS | {"owner": owner, "voters": voters}))
+    assert ("APPLIED INDEX" in render_page(page, 200)) == has_indexes
+    assert ("epoch 3" in render_page(page, 200)) == (owner is None)
+    assert "APPLIED INDEX" in plain(page), "a pipe's columns are stable"
+
+
 def test_status_on_an_isolated_voter_does_not_claim_that_the_cluster_has_no_owner():
     voters = [{"name": name, "connected": name == "node2", "suffrage": "voter"} for name in ("node1", "node2", "node3")]
     text = plain(status_text.status(build(StatusForm, STATUS | {"node": "node2", "owner": None, "voters": voters})))
