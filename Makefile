@@ -11,7 +11,7 @@ NEWEST_PYTHON ?= /opt/newest-python/bin/python
 TEST_ENV := PYTHONHASHSEED=0 PYTHONDONTWRITEBYTECODE=
 # No test uses these plugins, which every pytest process would import.
 NO_PLUGINS := $(addprefix -p no:,anyio platformdirs schemathesis time_machine)
-PYTEST = $(VENV)/bin/python -m pytest -q -rfEs $(NO_PLUGINS) -n $(JOBS) $(addprefix --journal=,$(TEST_JOURNAL)) $(addprefix --without=,$(TEST_WITHOUT))
+PYTEST = $(VENV)/bin/python -m pytest -q -rfEs $(NO_PLUGINS) -n $(JOBS) $(addprefix --journal=,$(TEST_JOURNAL)) $(addprefix --without=,$(TEST_WITHOUT)) $(TEST_SAMPLE)
 HOST_PYTEST = $(TEST_ENV) PYTHONPATH=$(VENV)/host $(PYTEST) --dist loadgroup
 LOCK_FLAGS := --quiet --allow-unsafe --generate-hashes --strip-extras --no-emit-index-url --no-emit-find-links --no-emit-options --no-emit-trusted-host
 
@@ -22,7 +22,7 @@ help:
 	@echo "make test               Run the fast tests"
 	@echo "make test-integration   Run the rest of the CI gate: slow tests, real processes, upgrades (.ci/install installs what they need)"
 	@echo "make test-extended      Run the random and long tests (PART=one of: $(PARTS); needs .ci/install --extended)"
-	@echo "make release-check      Run the gate, every extended part, mutant and pair; resumes (PART=gate or others runs only those)"
+	@echo "make release-check      Run the gate and a sample of every extended part; resumes (FULL=1 runs everything; PART=gate or others only those)"
 	@echo "make check              Run ruff, mypy and import-linter"
 	@echo "make generate           Rewrite the generated files: references, tables, OpenAPI contracts and expected CLI output"
 	@echo "make docs               Build the manual as a site in build/site, which works offline"
@@ -105,7 +105,7 @@ option = $(if $(filter command line,$(origin $2)),$1 $($2))
 release-check:
 	@.ci/install --extended
 	@$(MAKE) --no-print-directory test-dependencies PYTHON=/usr/bin/python3
-	@$(VENV)/bin/python -m tests.release.check $(PARTS) $(call option,--only,PART) $(call option,--without,WITHOUT) $(call option,--pair-slice,PAIR_SLICE)
+	@$(VENV)/bin/python -m tests.release.check $(PARTS) $(call option,--only,PART) $(call option,--without,WITHOUT) $(call option,--pair-slice,PAIR_SLICE) $(call option,--full,FULL)
 
 check: $(READY)
 	$(VENV)/bin/ruff check .

@@ -20,7 +20,7 @@ import fencepost.main
 from tests.support.steady_loop import SteadyLoop
 from tests.support.tiers import EXTENDED, GATE, tier_of
 
-pytest_plugins = ["tests.release.journal"]
+pytest_plugins = ["tests.release.sampling", "tests.release.journal"]
 
 settings.register_profile("repeatable", deadline=None, derandomize=True, suppress_health_check=[HealthCheck.too_slow])
 settings.load_profile("repeatable")
@@ -33,7 +33,7 @@ fencepost.main.parser = fencepost.commands.parser = cache(fencepost.commands.par
 SINGLE_PROCESS = ("tests/deploy/", "tests/worker/pods/")  # they share build/ and dist/, or an API server
 SIMULATIONS = "tests/explore/simulate/"
 CALLER_VARIABLES = (
-    *("TEST_JOURNAL", "TEST_WITHOUT", "FENCEPOST_CONFIG", "NOTIFY_SOCKET", "COLUMNS", "LINES"),
+    *("TEST_JOURNAL", "TEST_WITHOUT", "TEST_SAMPLE", "FENCEPOST_CONFIG", "NOTIFY_SOCKET", "COLUMNS", "LINES"),
     *(f"FENCEPOST_{kind}_SECRET{suffix}" for kind in ("WORKER", "CLIENT") for suffix in ("", "_FILE")),
     *("FENCEPOST_SLOTS", "FENCEPOST_POOLS", "FENCEPOST_DATA_DIR", "FENCEPOST_TERMINATION_GRACE"),
     *("NO_COLOR", "FORCE_COLOR", "PYTHON_COLORS", "COLORTERM", "TTY_COMPATIBLE", "TTY_INTERACTIVE"),

@@ -55,7 +55,7 @@ jobs:
       - name: Release check without real Kubernetes nodes
         if: env.IS_RELEASE_CHECK == 'true'
         timeout-minutes: 340
-        run: make release-check WITHOUT=real_node
+        run: make release-check FULL=1 WITHOUT=real_node
       - uses: actions/cache/save@v4
         if: always() && env.IS_RELEASE_CHECK == 'true'
         with:

@@ -1,6 +1,7 @@
-"""`make release-check`: runs the gate and every extended part on one commit, with every mutant and every pair.
+"""`make release-check`: runs the gate and every extended part on one commit. Long parts are sampled.
 
-Each part keeps a journal in build/release-check, so repeating the command resumes it and retries what did not pass.
+Each part keeps a journal in build/release-check, so repeating the command resumes it, retries what did not pass, and
+extends each sample.
 """
 
 import argparse
@@ -12,11 +13,14 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from tests.release.journal import left_out_reason, read_outcomes
+from tests.release.sampling import NOT_SAMPLED
 
 ROOT = Path(__file__).parents[2]
 GATE = "gate"
 PAIRS = "pairs"
 ALL = "all"
+SAMPLE_MINUTES = {"seeds": 4, "pairs": 8, "mutants": 5, "model": 2, "host": 8, "python": 2, "lowest": 2}
+"""How long each pytest session of a part starts unchanged tests. `host` has two sessions, and `python` three."""
 
 
 @dataclass(frozen=True)
@@ -39,7 +43,7 @@ def load_part(folder, name):
     return Part(name, outcomes=read_outcomes(folder / f"{name}.jsonl"), **stored)
 
 
-def run_part(folder, name, commit, command, *, without="", pair_slice=ALL):
+def run_part(folder, name, commit, command, *, without="", pair_slice=ALL, sample_s=None):
     """Run a part, unless it has passed. Results from another commit or another slice of the pairs are discarded."""
     if name != PAIRS:
         pair_slice = ALL
@@ -47,7 +51,7 @@ def run_part(folder, name, commit, command, *, without="", pair_slice=ALL):
     journal = folder / f"{name}.jsonl"
     if earlier.commit != commit or earlier.pair_slice != pair_slice:
         journal.unlink(missing_ok=True)
-    elif earlier.exit_code == 0 and not earlier.tests("skipped"):
+    elif earlier.exit_code == 0 and not earlier.tests("skipped") and not earlier.tests(NOT_SAMPLED):
         return
 
     def store(exit_code):
@@ -60,6 +64,7 @@ def run_part(folder, name, commit, command, *, without="", pair_slice=ALL):
         **os.environ,
         "TEST_JOURNAL": str(journal),
         "TEST_WITHOUT": without,
+        "TEST_SAMPLE": "" if sample_s is None else f"--sample-for={sample_s} --sample-seed={commit}",
         "MUTANT_SLICE": ALL,
         "PAIR_SLICE": pair_slice,
         "MAKEFLAGS": "",
@@ -70,8 +75,8 @@ def run_part(folder, name, commit, command, *, without="", pair_slice=ALL):
 def summarize(parts, commit, without=""):
     """Return the report's lines, and whether every part has passed.
 
-    A skipped test fails the check, unless it has the marker `without` or another part passed it, as the newest Python
-    does for its own features.
+    A skipped test fails the check, unless it was not sampled, has the marker `without`, or another part passed it, as
+    the newest Python does for its own features.
     """
     passed = {test for part in parts for test in part.tests("passed")}
     passed |= {test.partition("::")[0] for test in passed}  # a module that was skipped whole, and has since run
@@ -94,6 +99,8 @@ def summarize(parts, commit, without=""):
         verdict = "The release check did not pass."
     elif left_out:
         verdict = "A partial check passed. It does not cover the tests marked LEFT OUT."
+    elif any(part.tests(NOT_SAMPLED) for part in parts):
+        verdict = "The release check passed, on the samples above. Repeat it to extend them, or add FULL=1."
     else:
         verdict = "The release check passed."
     return [*lines, *left_out, *problems, verdict], not problems
@@ -101,6 +108,9 @@ def summarize(parts, commit, without=""):
 
 def describe_totals(part, commit):
     totals = ", ".join(f"{len(part.tests(outcome)):,} {outcome}" for outcome in ("passed", "failed", "skipped"))
+    if omitted := len(part.tests(NOT_SAMPLED)):
+        total = len(part.outcomes)
+        totals += f"; sampled {total - omitted:,} of {total:,} ({100 * (total - omitted) // total}%)"
     earlier = f", at the earlier commit {part.commit}" if part.commit not in {None, commit} else ""
     return f"{part.name:<8} {totals}{earlier}"
 
@@ -122,6 +132,7 @@ def main():
     parser.add_argument("--only", nargs="*", help="run only these parts, and report the stored results of the others")
     parser.add_argument("--without", default="", choices=["real_node"], help="leave out the tests with this marker")
     parser.add_argument("--pair-slice", default=ALL, choices=[ALL, "0", "1", "2"], help="run this third of the pairs")
+    parser.add_argument("--full", type=int, choices=[0, 1], default=0, help="1 runs every test instead of samples")
     options = parser.parse_args()
     names = [GATE, *options.extended]
     if unknown := set(options.only or ()) - set(names):
@@ -137,7 +148,11 @@ def main():
     try:
         for name in options.only or names:
             command = [".ci/run"] if name == GATE else ["make", f"extended-{name}"]
-            run_part(folder, name, commit, command, without=options.without, pair_slice=options.pair_slice)
+            is_sampled = name in SAMPLE_MINUTES and not options.full
+            sample_s = 60 * SAMPLE_MINUTES[name] if is_sampled else None
+            run_part(
+                folder, name, commit, command, without=options.without, pair_slice=options.pair_slice, sample_s=sample_s
+            )
     except KeyboardInterrupt:
         print("Interrupted. Repeat the command to resume.")
     lines, has_passed = summarize([load_part(folder, name) for name in names], commit, options.without)

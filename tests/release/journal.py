@@ -6,6 +6,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.release.sampling import NOT_SAMPLED
+
 
 def read_outcomes(path: Path) -> dict[str, tuple[str, str]]:
     """Return the latest outcome of each test, with the reason for a skip."""
@@ -13,7 +15,11 @@ def read_outcomes(path: Path) -> dict[str, tuple[str, str]]:
     for line in path.read_text().splitlines() if path.exists() else ():
         with suppress(ValueError):  # an interruption cut the line short, so its test runs again
             test, outcome, reason = json.loads(line)
-            outcomes[test] = outcome, reason
+            if reason == NOT_SAMPLED:
+                # A later sample that omits a test must not erase its failure.
+                outcomes.setdefault(test, (NOT_SAMPLED, ""))
+            else:
+                outcomes[test] = outcome, reason
     return outcomes
 
 

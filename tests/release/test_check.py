@@ -9,8 +9,10 @@ import sys
 import pytest
 import yaml
 
+from tests.release.changes import changed_functions, released_text
 from tests.release.check import ROOT, Part, load_part, run_part, summarize
 from tests.release.journal import read_outcomes
+from tests.support.releases import PREVIOUS
 
 SUITE = """
 import os
@@ -49,6 +51,17 @@ def test_plain(): pass
 @pytest.mark.real_node
 def test_pod(node): pass
 """
+SAMPLED_SUITE = """
+from pathlib import Path
+import pytest
+
+@pytest.mark.always_sampled(False)
+@pytest.mark.parametrize("number", range(3))
+def test_old(number):
+    assert number or not Path(__file__).with_name("broken").exists()
+
+def test_new(): pass
+"""
 PARTIAL = "A partial check passed. It does not cover the tests marked LEFT OUT."
 PASSED, FAILED, SKIPPED = ("passed", ""), ("failed", ""), ("skipped", "needs root")
 
@@ -56,10 +69,11 @@ PASSED, FAILED, SKIPPED = ("passed", ""), ("failed", ""), ("skipped", "needs roo
 def suite_command(folder, suite, workers=0):
     """Write a test file, and return a command that runs it with the options that the Makefile passes."""
     (folder / "test_suite.py").write_text(suite)
-    plugins = "--disable-plugin-autoload -p xdist.plugin -p tests.release.journal -p no:cacheprovider"
+    plugins = "--disable-plugin-autoload -p xdist.plugin -p no:cacheprovider"
+    plugins += " -p tests.release.sampling -p tests.release.journal"
     options = f'-n {workers} --rootdir {folder} -c /dev/null --journal="$TEST_JOURNAL" --without="$TEST_WITHOUT"'
     paths = f"--confcutdir {folder} --basetemp {folder}/temp {folder}"
-    return ["sh", "-c", f"{sys.executable} -m pytest {plugins} {options} {paths}"]
+    return ["sh", "-c", f"{sys.executable} -m pytest {plugins} {options} $TEST_SAMPLE {paths}"]
 
 
 def dry_run(command, **variables):
@@ -149,10 +163,46 @@ def test_a_third_of_the_pairs_is_reported_and_never_counts_as_all(tmp_path, monk
     assert run() == ["slice all", "The release check passed."]
 
 
+@pytest.mark.slow
+def test_a_sample_has_the_new_tests_reports_its_share_and_hides_no_failure(tmp_path):
+    command = suite_command(tmp_path, SAMPLED_SUITE)
+
+    def run(sample_s):
+        run_part(tmp_path, "host", "a", command, sample_s=sample_s)
+        return summarize([load_part(tmp_path, "host")], "a")[0][1:]
+
+    totals, verdict = run(0)
+    assert totals == "host     1 passed, 0 failed, 0 skipped; sampled 1 of 4 (25%)"
+    assert verdict.startswith("The release check passed, on the samples above.")
+    (tmp_path / "broken").touch()
+    assert run(3_600)[:2] == ["host     3 passed, 1 failed, 0 skipped", "host: FAILED test_suite.py::test_old[0]"]
+    assert run(0)[1:] == ["host: FAILED test_suite.py::test_old[0]", "The release check did not pass."]
+
+
+@pytest.mark.parametrize(
+    ("after", "changed"),
+    [
+        ("def test_a():\n    assert (1)  # why", set()),
+        ("@mark.slow\ndef test_a(): assert 1", set()),
+        ("@mark.parametrize('n', [1])\ndef test_a(): assert 1", {"test_a"}),
+        ("def test_a(): assert 2", {"test_a"}),
+        ("def test_a(): assert 1\nasync def test_b(): assert 1", {"test_b"}),
+    ],
+)
+def test_a_test_has_changed_if_its_code_or_parameters_have(after, changed):
+    assert changed_functions("def test_a(): assert 1", after) == changed
+
+
+@pytest.mark.slow
+def test_files_are_read_from_the_last_release():
+    assert f'version = "{PREVIOUS}"' in released_text(ROOT / "pyproject.toml")
+    assert released_text(ROOT / "absent.py") == ""
+
+
 def test_the_scheduled_job_leaves_out_real_nodes():
     steps = yaml.safe_load((ROOT / ".github/workflows/ci.yml").read_text())["jobs"]["test"]["steps"]
     (command,) = [step["run"] for step in steps if "release-check" in step.get("run", "")]
-    assert dry_run(command).split()[-2:] == ["--without", "real_node"]
+    assert dry_run(command).split()[-4:] == ["--without", "real_node", "--full", "1"]
     assert "--without=real_node" in dry_run("make extended-host", TEST_WITHOUT="real_node")
 
 

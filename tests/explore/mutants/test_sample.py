@@ -9,12 +9,14 @@ import pytest
 from tests.explore.mutants.checkout import temporary_checkout
 from tests.explore.mutants.faults import Edit, Fault, read_faults
 from tests.explore.mutants.run import run_mutant
+from tests.release.changes import released_text
 
 pytestmark = [pytest.mark.host, pytest.mark.timeout(600)]
 
 SLICES = 30
 SLICE = os.environ.get("MUTANT_SLICE")
-MUTANTS = [(package, fault) for package in ("cluster", "product") for fault in read_faults(package)]
+PACKAGES = ("cluster", "product")
+MUTANTS = [(package, fault) for package in PACKAGES for fault in read_faults(package)]
 HARMLESS = Fault(
     "none",
     "adds a comment",
@@ -30,11 +32,16 @@ def checkout():
         yield copy
 
 
-@pytest.mark.parametrize(
-    "row",
-    range(0, len(MUTANTS), 1 if SLICE == "all" else SLICES),
-    ids=[fault.name for _, fault in MUTANTS] if SLICE == "all" else None,
-)
+def every_row():
+    """Return a parameter for each mutant. The release check always runs those that are new or edited."""
+    released = {fault for package in PACKAGES for fault in read_faults(package, released_text)}
+    return [
+        pytest.param(row, id=fault.name, marks=pytest.mark.always_sampled(fault not in released))
+        for row, (_, fault) in enumerate(MUTANTS)
+    ]
+
+
+@pytest.mark.parametrize("row", every_row() if SLICE == "all" else range(0, len(MUTANTS), SLICES))
 def test_a_sampled_mutant_is_killed(row, checkout):
     offset = 0 if SLICE == "all" else int(SLICE or time.time() // 86_400) % SLICES
     package, fault = MUTANTS[(row + offset) % len(MUTANTS)]

@@ -11,12 +11,15 @@ import pytest
 from tests.explore.simulate import simulate
 
 ROOT = Path(__file__).parents[3]
+BATCHES = [pytest.param(batch, marks=pytest.mark.always_sampled(batch == 0)) for batch in range(4)]
+"""The seeds of each kind run in batches, of which the release check always has the first."""
 
 
 @pytest.mark.extended
 @pytest.mark.timeout(900)
+@pytest.mark.parametrize("batch", BATCHES)
 @pytest.mark.parametrize(
-    ("kind", "seeds"),
+    ("kind", "total"),
     [
         ("faults", 20),
         ("operations", 60),
@@ -28,10 +31,11 @@ ROOT = Path(__file__).parents[3]
         ("pairs", 400),
         ("adoption", 20),
         ("volumes", 60),
-        ("overload", 2),
+        ("overload", 4),
     ],
 )
-def test_fresh_seeds_violate_nothing(record_property, kind, seeds):
+def test_fresh_seeds_violate_nothing(record_property, kind, total, batch):
+    seeds = len(range(batch, total, len(BATCHES)))
     first = SystemRandom().randrange(10**9)
     record_property("fresh seeds", f"{seeds} {kind} seeds from {first}")
     options = (str(seeds), str(first), f"--kind={kind}", "--jobs=1")

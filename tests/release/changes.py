@@ -1,0 +1,36 @@
+"""What the checkout has changed since the last release."""
+
+import ast
+import subprocess
+from functools import cache
+from pathlib import Path
+
+from tests.support.releases import COMMITS, PREVIOUS, ROOT
+
+
+def released_text(path: Path) -> str:
+    """Return a file as the last release had it. It is empty if the release lacked the file."""
+    if not path.is_relative_to(ROOT):
+        return ""
+    name = f"{COMMITS[PREVIOUS]}:{path.relative_to(ROOT)}"
+    return subprocess.run(["git", "show", name], cwd=ROOT, capture_output=True, text=True, check=False).stdout
+
+
+def changed_functions(before: str, after: str) -> set[str]:
+    """Return the functions of a module that are new or edited. Formatting, comments and plain markers do not count."""
+    return {name for name, _ in _functions(after) - _functions(before)}
+
+
+@cache
+def functions_changed_since_release(path: Path) -> set[str]:
+    return changed_functions(released_text(path), path.read_text())
+
+
+def _functions(source: str) -> set[tuple[str, str]]:
+    found = set()
+    for node in ast.walk(ast.parse(source)):
+        if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef):
+            # A move to another tier changes nothing that the test checks, but a new parameter does.
+            node.decorator_list = [each for each in node.decorator_list if isinstance(each, ast.Call)]
+            found.add((node.name, ast.dump(node)))
+    return found
