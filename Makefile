@@ -4,7 +4,7 @@ VENV := .venv
 READY := $(VENV)/.ready
 # Integration tests often wait for the processes that they start.
 JOBS ?= $(if $(filter test-integration,$@),4,3)
-PARTS := seeds pairs mutants storms model host python lowest
+PARTS := seeds pairs mutants storms model host vm python lowest
 PART ?= $(PARTS)
 NEWEST_PYTHON ?= /opt/newest-python/bin/python
 # Without bytecode on disk, every process that a test starts would compile the whole program again.
@@ -72,7 +72,7 @@ test-integration: $(VENV)/host
 
 test-extended: $(addprefix extended-,$(PART))
 
-extended-seeds extended-pairs extended-mutants extended-storms extended-model: extended-%: $(VENV)/host
+extended-seeds extended-pairs extended-mutants extended-storms extended-model extended-vm: extended-%: $(VENV)/host
 	$(HOST_PYTEST) --tier $*
 
 # The exclusive tests run even if another has failed, so that one run reports every failure.

@@ -37,6 +37,7 @@ def test_the_gate_and_the_extended_parts_run_each_tier_once():
         ("tests/test_a.py::test_a", {"host", "gate"}, "integration"),
         ("tests/test_a.py::test_a", {"host", "processes"}, "host"),
         ("tests/test_a.py::test_a", {"extended", "slow"}, "host"),
+        ("tests/test_a.py::test_a", {"vm", "host", "processes"}, "vm"),
         ("tests/explore/storms/test_storms.py::test_a", {"processes"}, "storms"),
         ("tests/explore/mutants/test_sample.py::test_a", {"host"}, "mutants"),
     ],

@@ -21,6 +21,7 @@ PAIRS = "pairs"
 ALL = "all"
 SAMPLE_MINUTES = {"seeds": 4, "pairs": 8, "mutants": 5, "model": 2, "host": 8, "python": 2, "lowest": 2}
 """How long each pytest session of a part starts unchanged tests. `host` has two sessions, and `python` three."""
+OPTIONAL_MARKERS = ("real_node", "vm")
 
 
 @dataclass(frozen=True)
@@ -75,23 +76,24 @@ def run_part(folder, name, commit, command, *, without="", pair_slice=ALL, sampl
 def summarize(parts, commit, without=""):
     """Return the report's lines, and whether every part has passed.
 
-    A skipped test fails the check, unless it was not sampled, has the marker `without`, or another part passed it, as
+    A skipped test fails the check, unless it was not sampled, has a marker in `without`, or another part passed it, as
     the newest Python does for its own features.
     """
     passed = {test for part in parts for test in part.tests("passed")}
     passed |= {test.partition("::")[0] for test in passed}  # a module that was skipped whole, and has since run
     lines = [f"commit {commit}"]
+    left_out_reasons = set(map(left_out_reason, without.split(",")))
     left_out = []
     problems = []
     for part in parts:
         lines.append(describe_totals(part, commit))
-        problems += [f"{part.name}: {each}" for each in find_failures(part)]
+        problems += [f"{part.name}: {each}" for each in find_failures(part, left_out_reasons)]
         if part.pair_slice != ALL:
             left_out.append(f"{part.name}: LEFT OUT two thirds of the pairs (PAIR_SLICE={part.pair_slice})")
         for test, reason in part.tests("skipped").items():
             if test in passed:
                 continue
-            if reason == left_out_reason(without):
+            if reason in left_out_reasons:
                 left_out.append(f"{part.name}: LEFT OUT {test}")
             else:
                 problems.append(f"{part.name}: SKIPPED {test}: {reason}")
@@ -115,13 +117,13 @@ def describe_totals(part, commit):
     return f"{part.name:<8} {totals}{earlier}"
 
 
-def find_failures(part):
+def find_failures(part, left_out_reasons):
     failures = [f"FAILED {test}" for test in part.tests("failed")]
     if part.exit_code is None:
         failures.append("not finished" if part.commit else "not run")
     elif part.exit_code != 0:
         failures.append(f"exit code {part.exit_code}")
-    elif not part.tests("passed"):
+    elif not part.tests("passed") and left_out_reasons.isdisjoint(part.tests("skipped").values()):
         failures.append("no test passed")
     return failures
 
@@ -130,13 +132,15 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("extended", nargs="+", help="every part of `make test-extended`")
     parser.add_argument("--only", nargs="*", help="run only these parts, and report the stored results of the others")
-    parser.add_argument("--without", default="", choices=["real_node"], help="leave out the tests with this marker")
+    parser.add_argument("--without", default="", help="leave out the tests with these markers, separated by commas")
     parser.add_argument("--pair-slice", default=ALL, choices=[ALL, "0", "1", "2"], help="run this third of the pairs")
     parser.add_argument("--full", type=int, choices=[0, 1], default=0, help="1 runs every test instead of samples")
     options = parser.parse_args()
     names = [GATE, *options.extended]
     if unknown := set(options.only or ()) - set(names):
         parser.error(f"no part is called {min(unknown)}; choose from: {' '.join(names)}")
+    if unknown := set(options.without.split(",")) - {"", *OPTIONAL_MARKERS}:
+        parser.error(f"{min(unknown)} cannot be left out; choose from: {','.join(OPTIONAL_MARKERS)}")
 
     def git(*words):
         return subprocess.check_output(["git", *words], cwd=ROOT, text=True).strip()

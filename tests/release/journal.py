@@ -31,15 +31,18 @@ def left_out_reason(marker: str) -> str:
 def pytest_addoption(parser):
     parser.addoption("--journal", type=Path, help="record outcomes in this file, and resume from it")
     parser.addoption(
-        "--without", metavar="MARKER", help="skip the tests with this marker, and build no fixture for them"
+        "--without",
+        metavar="MARKER,...",
+        default="",
+        help="skip the tests with these markers, and build no fixture for them",
     )
 
 
 def pytest_itemcollected(item):
     # Skipped rather than deselected, so that the journal lists them.
-    marker = item.config.getoption("without")
-    if marker and item.get_closest_marker(marker):
-        item.add_marker(pytest.mark.skip(reason=left_out_reason(marker)))
+    for marker in item.config.getoption("without").split(","):
+        if item.get_closest_marker(marker):
+            item.add_marker(pytest.mark.skip(reason=left_out_reason(marker)))
 
 
 def pytest_configure(config):

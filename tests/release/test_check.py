@@ -148,6 +148,13 @@ def test_tests_that_are_left_out_are_listed_and_fail_a_full_check(tmp_path, work
     assert report() == ([f"{skipped}: needs cgroup v1", "The release check did not pass."], False)
 
 
+@pytest.mark.parametrize(("without", "has_passed"), [("vm", True), ("real_node,vm", True), ("real_node", False)])
+def test_a_whole_part_can_be_left_out(without, has_passed):
+    part = Part("vm", "a", 0, {"t": ("skipped", "left out by WITHOUT=vm")})
+    lines, result = summarize([part], "a", without)
+    assert (result, lines[2:] == ["vm: LEFT OUT t", PARTIAL]) == (has_passed, has_passed)
+
+
 def test_a_third_of_the_pairs_is_reported_and_never_counts_as_all(tmp_path, monkeypatch):
     monkeypatch.setenv("PAIR_SLICE", "2")
     line = shlex.quote(json.dumps(["slice %s", *PASSED]) + "\n")

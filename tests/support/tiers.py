@@ -4,7 +4,7 @@ from collections.abc import Set as AbstractSet
 
 GATE = ("fast", "integration")
 """The tiers that `.ci/run` runs."""
-EXTENDED = ("seeds", "pairs", "mutants", "storms", "model", "host")
+EXTENDED = ("seeds", "pairs", "mutants", "storms", "model", "host", "vm")
 """The tiers that `make test-extended` runs, each as a part of the same name."""
 
 TIERS_BY_PATH = {
@@ -20,6 +20,8 @@ TIERS_BY_PATH = {
 def tier_of(node_id: str, markers: AbstractSet[str]) -> str:
     """Return a test's tier, or raise ValueError if its markers ask for two."""
     part = next((tier for prefix, tier in TIERS_BY_PATH.items() if node_id.startswith(prefix)), None)
+    if "vm" in markers:
+        part = "vm"
     extended = part or ("host" if "extended" in markers else None)
     asked = {
         "fast": "smoke" in markers,
