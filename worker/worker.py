@@ -144,6 +144,11 @@ class Worker:
     def is_draining(self) -> bool:
         return self._drain_requested.is_set()
 
+    @property
+    def is_ready(self) -> bool:
+        """Whether the cluster has accepted this worker, and it is not shutting down. Any thread may read it."""
+        return self._poller.is_accepted and not self.is_draining
+
     async def wait_draining(self) -> None:
         await self._drain_requested.wait()
 

@@ -135,6 +135,7 @@ class WorkerConfig:
         host_id: the host that is recorded with its attempts; None if the machine has no usable name.
         secrets: the folder of secret files, as NAMESPACE/NAME.
         networks: private networks that webhooks and remote jobs may connect to.
+        probes: the listener for health checks; None if disabled.
         credential: the file or secret that `token` was read from.
         tls: None for plain HTTP, or HTTPS with the system's CAs.
     """
@@ -159,6 +160,7 @@ class WorkerConfig:
     proxy: Proxy | None = None
     kubernetes: KubernetesSettings | None = None
     tls: WorkerTls | None = None
+    probes: Address | None = None
     credential: Path | SecretSource
 
     def current_token(self) -> bytes:
@@ -180,6 +182,7 @@ class WorkerOverrides:
     pools: list[str] | None = None
     data_dir: Path | None = None
     termination_grace_s: float | None = None
+    probes: Address | None = None
 
 
 class _ListenForm(Struct, forbid_unknown_fields=True):
@@ -227,6 +230,10 @@ class _NodeForm(Struct, forbid_unknown_fields=True):
     remote_access: RemoteAccessForm | None = None
 
 
+class _WorkerListenForm(Struct, forbid_unknown_fields=True):
+    probes: str
+
+
 class _WorkerForm(Struct, forbid_unknown_fields=True):
     name: str
     slots: int | SlotsForm
@@ -250,6 +257,7 @@ class _WorkerForm(Struct, forbid_unknown_fields=True):
     kubernetes: KubernetesForm | None = None
     timing: dict[str, float | str] = {}
     tls: WorkerTlsForm | None = None
+    listen: _WorkerListenForm | None = None
 
 
 def load_node(path: Path) -> NodeConfig:
@@ -331,6 +339,7 @@ def load_worker(path: Path, overrides: WorkerOverrides | None = None) -> WorkerC
         raise file.error_at(("timing", "grant_expiry_s"), message)
     credential = resolve_path(file, ("credential",), form.credential)
     urls = parse_urls(file, ("admission_urls",), form.admission_urls)
+    probes = None if form.listen is None else _parse_address(file, "probes", form.listen.probes)
     return WorkerConfig(
         name=form.name,
         pools=None if form.pools is None else frozenset(form.pools),
@@ -353,6 +362,7 @@ def load_worker(path: Path, overrides: WorkerOverrides | None = None) -> WorkerC
         proxy=None if form.proxy is None else load_proxy(file, form.proxy),
         kubernetes=None if form.kubernetes is None else load_kubernetes(file, form.kubernetes),
         tls=_load_worker_tls(file, form, urls),
+        probes=overrides.probes or probes,
     )
 
 
@@ -417,6 +427,13 @@ def _parse_network(file: TomlFile, keys: Keys, text: str) -> Network:
         raise file.error_at(keys, message) from None
 
 
+def _parse_address(file: TomlFile, name: str, text: str) -> Address:
+    try:
+        return parse_listen_address(text)
+    except BadAddress as error:
+        raise file.error_at(("listen", name), f"listen.{name}: {error}") from None
+
+
 def _parse_listen(file: TomlFile, form: _ListenForm) -> Listen:
     """Parse the [listen] table; raise InputError for an invalid entry or a management address off loopback."""
     texts = {
@@ -425,14 +442,7 @@ def _parse_listen(file: TomlFile, form: _ListenForm) -> Listen:
         "management": form.management,
         "probes": form.probes,
     }
-    addresses = {}
-    for name, text in texts.items():
-        if text is None:
-            continue
-        try:
-            addresses[name] = parse_listen_address(text)
-        except BadAddress as error:
-            raise file.error_at(("listen", name), f"listen.{name}: {error}") from None
+    addresses = {name: _parse_address(file, name, text) for name, text in texts.items() if text is not None}
     if not is_loopback(addresses["management"].host):
         raise file.error_at(
             ("listen", "management"),

@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Final
 
 from fencepost.cluster.errors import Unfit
+from fencepost.config.address import Address, BadAddress, parse_listen_address
 from fencepost.config.files import WorkerConfig, WorkerOverrides, load_worker
 from fencepost.config.host_id import choose_host_id
 from fencepost.config.layout import SLOTS
@@ -36,7 +37,16 @@ DATA_VARIABLE: Final = "FENCEPOST_DATA_DIR"
 GRACE_VARIABLE: Final = "FENCEPOST_TERMINATION_GRACE"
 STUCK_VARIABLE: Final = "FENCEPOST_EXIT_WHEN_STUCK"
 MEMORY_VARIABLE: Final = "FENCEPOST_MAX_MEMORY_MIB"
-OVERRIDES: Final = (SLOTS_VARIABLE, POOLS_VARIABLE, DATA_VARIABLE, GRACE_VARIABLE, STUCK_VARIABLE, MEMORY_VARIABLE)
+PROBES_VARIABLE: Final = "FENCEPOST_LISTEN_PROBES"
+OVERRIDES: Final = (
+    SLOTS_VARIABLE,
+    POOLS_VARIABLE,
+    DATA_VARIABLE,
+    GRACE_VARIABLE,
+    PROBES_VARIABLE,
+    STUCK_VARIABLE,
+    MEMORY_VARIABLE,
+)
 _BOOLEANS: Final = {"true": True, "1": True, "false": False, "0": False}
 
 
@@ -93,6 +103,7 @@ def load_secret_worker(source: SecretSource, environ: Mapping[str, str]) -> Work
         copies=True,
         restart_limits=_override_restart_limits(RestartLimits(), environ),
         host_id=host_id,
+        probes=overrides.probes,
         tls=None if secret.ca is None else WorkerTls(secret.ca.encode(), None, certificate),
     )
 
@@ -142,7 +153,7 @@ def _create_folder(folder: Path) -> os.stat_result:
 
 def _parse_overrides(environ: Mapping[str, str]) -> WorkerOverrides:
     """Validate the variables; an empty one counts as unset. Raises InputError."""
-    slots, pools, data_dir, grace, *_ = (environ.get(name, "").strip() for name in OVERRIDES)
+    slots, pools, data_dir, grace, probes, *_ = (environ.get(name, "").strip() for name in OVERRIDES)
     for name in OVERRIDES:
         refuse_secret_as(name, environ.get(name, ""))
     return WorkerOverrides(
@@ -150,6 +161,7 @@ def _parse_overrides(environ: Mapping[str, str]) -> WorkerOverrides:
         pools=_parse_pools(pools) if pools else None,
         data_dir=Path(data_dir).absolute() if data_dir else None,
         termination_grace_s=_parse_grace_s(grace) if grace else None,
+        probes=_parse_probes(probes) if probes else None,
     )
 
 
@@ -178,6 +190,13 @@ def _parse_pools(text: str) -> list[str]:
             f"{POOLS_VARIABLE}={quoted(text)} is not a list of up to {MAX_POOLS} names, separated by commas: {NAME_FORM}"
         )
     return pools
+
+
+def _parse_probes(text: str) -> Address:
+    try:
+        return parse_listen_address(text)
+    except BadAddress as error:
+        raise InputError(f"{PROBES_VARIABLE}: {error}") from None
 
 
 def _parse_grace_s(text: str) -> float:

@@ -36,6 +36,7 @@ from fencepost.process.stuck_tasks import LastReport, end_stuck_tasks
 from fencepost.process.system import SystemClock, log_to_stderr, raise_gc_threshold
 from fencepost.process.task_modules import discover_tasks, warn_if_django_is_not_set_up
 from fencepost.process.worker_health import resident_mib
+from fencepost.process.worker_probes import WorkerProbes
 from fencepost.process.worker_startup import WorkerSetup, open_worker
 from fencepost.startup_signal import remember_sigterm, seconds_since_sigterm
 from fencepost.worker import errors
@@ -84,8 +85,8 @@ def run(
 
     Raises:
         InputError: a module cannot be imported.
-        Unfit: the data folder or a task is unusable, resource limits are too low, or the cgroup is not delegated;
-            nothing on disk was changed.
+        Unfit: the data folder, a task or the probes' address is unusable, resource limits are too low, or the cgroup is
+            not delegated; nothing on disk was changed.
     """
     remember_sigterm()
     notify_systemd(os.environ, b"READY=1")  # for units with Type=notify: the signal is no longer fatal
@@ -100,25 +101,30 @@ def run(
     check_accounts(config, os.geteuid())
     this_host = identify_host(_enter_own_cgroup() if own_cgroup else None)
     clock, randomness = SystemClock(), SystemRandom()
-    if config.kubernetes is not None:
-        asyncio.run(check_kubernetes_client(config.kubernetes, clock))
-    try:
-        with refusing_late_patches():
-            tasks = supported_tasks(discover_tasks(modules)) if config.serves is None or "task" in config.serves else {}
-        _check_memory_limit(config)
-        if not _await_ledger_upgrade(config, clock):
-            return 0
-        check_importable(tasks)
-        ledger, folder = _open_ledger(config, clock, randomness)
-    except errors.Unfit as error:
-        raise Unfit(str(error)) from error
-    warn_if_django_is_not_set_up()
-    if not tasks:  # user code may rely on the collector to close connections and files
-        raise_gc_threshold()
-    return _serve(WorkerSetup(config, tasks, ledger, folder, this_host, clock, scope, hands_over), file_to_reload)
+    probes = WorkerProbes()
+    with probes.listening(config.probes):
+        if config.kubernetes is not None:
+            asyncio.run(check_kubernetes_client(config.kubernetes, clock))
+        try:
+            with refusing_late_patches():
+                tasks = (
+                    supported_tasks(discover_tasks(modules)) if config.serves is None or "task" in config.serves else {}
+                )
+            _check_memory_limit(config)
+            if not _await_ledger_upgrade(config, clock):
+                return 0
+            check_importable(tasks)
+            ledger, folder = _open_ledger(config, clock, randomness)
+        except errors.Unfit as error:
+            raise Unfit(str(error)) from error
+        warn_if_django_is_not_set_up()
+        if not tasks:  # user code may rely on the collector to close connections and files
+            raise_gc_threshold()
+        setup = WorkerSetup(config, tasks, ledger, folder, this_host, clock, scope, hands_over)
+        return _serve(setup, file_to_reload, probes)
 
 
-def _serve(setup: WorkerSetup, file_to_reload: str | None) -> int:
+def _serve(setup: WorkerSetup, file_to_reload: str | None, probes: WorkerProbes) -> int:
     """Run the worker, close its ledger and return the exit code."""
     is_restarting = False
 
@@ -129,7 +135,7 @@ def _serve(setup: WorkerSetup, file_to_reload: str | None) -> int:
         worker.drain(setup.scope)
 
     try:
-        asyncio.run(_run_worker(replace(setup, restart=restart), file_to_reload))
+        asyncio.run(_run_worker(replace(setup, restart=restart), file_to_reload, probes))
         signal.signal(signal.SIGTERM, signal.SIG_IGN)  # closing the event loop made a repeated signal fatal
     except BaseExceptionGroup as error_group:
         log_failures(error_group)
@@ -203,7 +209,7 @@ def _open_ledger(config: WorkerConfig, clock: SystemClock, randomness: SystemRan
     return ledger, config.data_dir
 
 
-async def _run_worker(setup: WorkerSetup, file_to_reload: str | None) -> None:
+async def _run_worker(setup: WorkerSetup, file_to_reload: str | None, probes: WorkerProbes) -> None:
     """Run the worker until it is drained. Exit the process if the ledger breaks or tasks do not stop."""
     config, ledger, clock = setup.config, setup.ledger, setup.clock
     if (setup.tasks or os.getpid() == 1) and not adopt_orphans():
@@ -222,6 +228,7 @@ async def _run_worker(setup: WorkerSetup, file_to_reload: str | None) -> None:
             others["pod"] = pods
         async with open_worker(setup, task_engine, others, pods, is_stopping=_is_stop_requested) as worker:
             _drain_on_signal(worker, config, setup.scope)
+            probes.worker = worker
             _log.info("working", incarnation=worker.incarnation, host=config.host_id, slots=config.slots.total)
             await exit_on(run_until_reload(worker, setup, task_engine.calls), LedgerBroken)
     exit_soon_under_dev()

@@ -1,6 +1,7 @@
 """The interface through which a worker calls the owner, and its errors."""
 
 from collections.abc import Sequence
+from http import HTTPStatus
 from typing import Protocol
 
 from fencepost.worker.protocol import Answer, Fences, Outputs, Permits, Poll, PollReply, Reports
@@ -18,6 +19,10 @@ class RequestFailed(Exception):
         super().__init__(why)
         self.retry_after_s = retry_after_s
         self.status = status
+
+    @property
+    def rejects_credential(self) -> bool:
+        return self.status in {HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN}
 
 
 class Unreachable(RequestFailed):

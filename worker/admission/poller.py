@@ -125,6 +125,7 @@ class Poller:
 
     Attributes:
         window: delays polls and reports while short runs are finishing.
+        is_accepted: an owner has answered a poll, and none has rejected the credential since. An outage changes nothing.
     """
 
     def __init__(
@@ -165,6 +166,7 @@ class Poller:
         self.window = BatchWindow(occupied, clock)
         self._closing, self._is_adopting = asyncio.Event(), False
         self._in_contact = True
+        self.is_accepted = False
         self.local_problem: str | None = None
         self._poll_timeout: asyncio.Timeout | None = None
         self._stated: Capacity | None = None  # the newest that the owner has, or is about to receive in a poll
@@ -271,6 +273,7 @@ class Poller:
             except RequestFailed as fault:
                 self._listing.restart()
                 self._owner_reads_updates = False  # the next owner may be older, or not know this worker yet
+                self.is_accepted = self.is_accepted and not fault.rejects_credential
                 self._log_contact(answered=False, why=str(fault))
                 await self._back_off(message, fault.retry_after_s or 0.0)
                 continue
@@ -413,6 +416,7 @@ class Poller:
         self._incarnation.adopt_epoch_and_lineage(reply)
         if reply.retired:
             self._handler.retire()
+        self.is_accepted = True
         if self._adopter is not None:  # before the stop requests, which need the rows
             if adopted := [each for each in reply.adopted if self._is_addressed_here(each.binding)]:
                 self._handler.resume_adopted(await self._adopter.store(adopted))

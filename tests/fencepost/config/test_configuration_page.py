@@ -26,6 +26,7 @@ FORMS = {
     "### `[job_quota]`": files.JobQuotaForm,
     "## `worker.toml`": files._WorkerForm,
     "### Worker `slots`": files.SlotsForm,
+    "### Worker `[listen]`": files._WorkerListenForm,
     "### Worker `tls`": files.WorkerTlsForm,
     "### Worker `[proxy]`": files.ProxyForm,
     "### Worker `[kubernetes]`": files.KubernetesForm,
