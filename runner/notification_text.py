@@ -14,6 +14,7 @@ from fencepost.runner.checkpoint.tables.event_queue import SUBJECT_TYPES, Entry,
 from fencepost.runner.checkpoint.tables.notifications import Draft
 from fencepost.runner.ids import format_timestamp, is_job
 from fencepost.runner.schedule_spec import CONDITION, STRANDED
+from fencepost.worker.protocol.worker_pod import WorkerPod
 
 TYPES: Final[dict[str, str]] = {
     "failed": "schedule.run.failed",
@@ -44,7 +45,7 @@ _TEXTS: Final = {
     "recovered:resolved": ("{name} recovered: the work scheduled for {at} was resolved by a person", ""),
     "succeeded": ("{name} succeeded: run scheduled for {at}", ""),
     "unknown": (
-        "{name} has an unknown outcome{cause}{on_host}: run scheduled for {at}",
+        "{name} has an unknown outcome{cause}{where}: run scheduled for {at}",
         "It will not be retried automatically. See `fencepost show {run_id}` for evidence and next steps.",
     ),
     "missed": ("{name} missed {runs}: the catch-up policy did not allow a late start", "See `fencepost why {name}`."),
@@ -281,9 +282,7 @@ def _headline_and_advice(event: NotificationEvent, exception: str | None) -> tup
     headline, advice = _TEXTS.get(f"{event.kind}:{variant}", _TEXTS[event.kind])
     name = _shortened(event.subject, _NAME_CHARS)
     fields = {"name": name, "cause": _cause_suffix(event, exception), "at": at, "runs": runs, "run_id": event.run_id}
-    fields["on_host"] = (
-        f" on host `{event.host}`" if event.host else ""
-    )  # as code, so that chat services do not link it
+    fields["where"] = _location_suffix(event)
     if event.kind == STRANDED:
         cause, _, subject = event.of.partition("/")
         obstacle = _OBSTACLES.get(cause, "{}").format(subject)
@@ -305,6 +304,13 @@ def _condition_text(event: NotificationEvent) -> tuple[str, str]:
     text = text.replace("://", ":\N{ZERO WIDTH SPACE}//")  # a worker chooses the name of its host
     headline, _, advice = " ".join(text.split()).translate(_NO_MENTIONS).partition(". ")
     return headline.removesuffix("."), advice
+
+
+def _location_suffix(event: NotificationEvent) -> str:
+    """Name the pod and host of an Unknown run. They are formatted as code, so that chat services do not link them."""
+    in_pod = f" in pod `{WorkerPod.decode(event.worker_pod).label}`" if event.worker_pod else ""
+    on_host = f" on host `{event.host}`" if event.host else ""
+    return in_pod + on_host
 
 
 def _cause_suffix(event: NotificationEvent, exception: str | None) -> str:

@@ -36,6 +36,7 @@ from fencepost.worker.protocol.kinds import TARGET_KINDS, Kind
 from fencepost.worker.protocol.left_out import LeftOut
 from fencepost.worker.protocol.slots import MAX_SLOTS, NOTIFICATION_RESERVE, Occupancy, Places
 from fencepost.worker.protocol.task_form import TaskForm
+from fencepost.worker.protocol.worker_pod import WorkerPod
 from fencepost.worker.shutdown_plan import DEFAULT_GRACE_S, Stopping, plan_shutdown
 from fencepost.worker.timing import Timing
 from fencepost.worker.unused_instances import UnusedInstances
@@ -86,6 +87,7 @@ class Worker:
         users: Collection[str] = (),
         code_version: str = "",
         host_id: str | None = None,
+        own_pod: WorkerPod | None = None,
         left_out: LeftOut | None = None,
         hands_over: bool = False,
         host: Host | None = None,
@@ -115,7 +117,7 @@ class Worker:
         self._pods = PodReconciler(pods, ledger, admission, me, clock, timing, self._adopter) if pods else None
         self._poller = Poller(
             occupied=self._occupied,
-            offer=Offer(pools, serves, tasks, users, code_version, host_id, left_out),
+            offer=Offer(pools, serves, tasks, users, code_version, host_id, left_out, own_pod),
             ledger=ledger,
             admission=admission,
             incarnation=me,

@@ -1850,6 +1850,9 @@ components:
         left_out:
           description: present if it runs outside Linux.
           $ref: '#/components/schemas/LeftOut'
+        pod:
+          description: present if it runs in Kubernetes.
+          $ref: '#/components/schemas/WorkerPod'
     PollReply:
       description: 'Level-triggered: *all* open claims of this incarnation that the poll does not list, and *all*
         stops of this worker.'
@@ -2439,6 +2442,34 @@ components:
           - $ref: '#/components/schemas/RollbackProof'
           - type: 'null'
           default: null
+    WorkerPod:
+      description: The pod and container in which a worker runs.
+      type: object
+      required:
+      - namespace
+      - name
+      - uid
+      - container
+      properties:
+        namespace:
+          description: the Kubernetes namespace; empty if the worker cannot find it.
+          type: string
+          maxLength: 64
+          pattern: ^([a-z0-9][a-z0-9-]*)?$(?!\n)
+        name:
+          description: the pod's host name, which by default is its name; empty on the host's network.
+          type: string
+          maxLength: 64
+          pattern: ^([a-z0-9][a-z0-9-]*)?$(?!\n)
+        uid:
+          description: identifies the pod on its node, even after the pod object is deleted.
+          type: string
+          maxLength: 64
+          pattern: ^([a-z0-9][a-z0-9-]*)?$(?!\n)
+        container:
+          type: string
+          maxLength: 64
+          pattern: ^([a-z0-9][a-z0-9-]*)?$(?!\n)
     Problem:
       description: RFC 9457.
       type: object

@@ -4750,6 +4750,9 @@ components:
           description: present if its reason is `permanent` because `retry_on` does not list the failure, and not
             because of a `PermanentError`.
           type: boolean
+        worker_pod:
+          description: present for a command or task whose worker runs in Kubernetes.
+          $ref: '#/components/schemas/WorkerPod'
     AttestBody:
       description: 'Body of POST /v1/attest: a named person''s statement and evidence that an attempt has stopped.'
       type: object
@@ -10491,6 +10494,9 @@ components:
         never_launched:
           description: present if its worker's ledger shows that no attempt of the run launched.
           type: boolean
+        worker_pod:
+          description: present for a command or task whose worker runs in Kubernetes.
+          $ref: '#/components/schemas/WorkerPod'
     UnresolvedForm:
       description: Skipped occurrences between two times that cannot be replayed because their original times are
         unknown.
@@ -10521,6 +10527,7 @@ components:
       - claimed_at
       - work
       - more_work
+      - worker_pods
       properties:
         host:
           type:
@@ -10555,6 +10562,11 @@ components:
         more_work:
           description: how many others there are.
           type: integer
+        worker_pods:
+          description: the Kubernetes pods of their workers, as `NAMESPACE/NAME`.
+          type: array
+          items:
+            type: string
     UnsuccessfulJobsForm:
       description: The one-off jobs of a task that had one outcome in the last 24 hours, and were not rerun.
       type: object
@@ -10964,6 +10976,34 @@ components:
           - 'null'
           items:
             type: string
+    WorkerPod:
+      description: The pod and container in which a worker runs.
+      type: object
+      required:
+      - namespace
+      - name
+      - uid
+      - container
+      properties:
+        namespace:
+          description: the Kubernetes namespace; empty if the worker cannot find it.
+          type: string
+          maxLength: 64
+          pattern: ^([a-z0-9][a-z0-9-]*)?$(?!\n)
+        name:
+          description: the pod's host name, which by default is its name; empty on the host's network.
+          type: string
+          maxLength: 64
+          pattern: ^([a-z0-9][a-z0-9-]*)?$(?!\n)
+        uid:
+          description: identifies the pod on its node, even after the pod object is deleted.
+          type: string
+          maxLength: 64
+          pattern: ^([a-z0-9][a-z0-9-]*)?$(?!\n)
+        container:
+          type: string
+          maxLength: 64
+          pattern: ^([a-z0-9][a-z0-9-]*)?$(?!\n)
     WorkerPoolsBody:
       description: Body of POST /v1/credentials/pools; `pools` replaces the pools that the worker `name` may serve.
       type: object

@@ -4,6 +4,7 @@
 """
 
 import json
+from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import Final
 
@@ -13,8 +14,11 @@ from fencepost.client.formatting import cell, format_duration, plural
 from fencepost.client.lost_hosts import (
     attested_rows,
     format_row,
+    group_by_pod_worker,
     has_exited,
+    has_proof_of_stop,
     is_proved_stopped,
+    pod_to_check,
     recovery_advice,
     runs_elsewhere,
 )
@@ -39,10 +43,11 @@ from fencepost.models.cluster import StatusForm
 from fencepost.models.common import MAX_ATTESTED
 from fencepost.models.definitions import RetryBody
 from fencepost.models.jobs import JobForm
-from fencepost.models.recovery_advice import RecoveryAdvice
+from fencepost.models.recovery_advice import RecoveryAdvice, pod_checks
 from fencepost.models.resolutions import DONE
 from fencepost.models.runs import AttemptForm, AttemptInFull, EventForm, RangeForm, ShowForm, UnknownForm
 from fencepost.models.wording import abbreviate
+from fencepost.worker.protocol.worker_pod import WorkerPod
 
 MAX_COMMANDS: Final = 20
 RUN_HEADINGS: Final = ("SCHEDULE", "PLANNED FOR", "STATE", "TOOK", "RUN", "WHY")
@@ -119,7 +124,7 @@ def unknown(rows: Sequence[UnknownForm], recovery_config: str | None = None, sta
             *(f"{row.namespace}/{row.schedule}", row.run_id, row.attempt),
             f"{row.state}, released" if row.released else state(row.state, stuck=True),
             *(row.since and RelativeTime(row.since), row.worker, row.incarnation, row.row_revision),
-            *(row.host, row.why),
+            *(row.host, f"pod {row.worker_pod.label}: {row.why}" if row.worker_pod else row.why),
         )
         for row in rows
     ]
@@ -127,21 +132,29 @@ def unknown(rows: Sequence[UnknownForm], recovery_config: str | None = None, sta
     page: list[Part] = [Table(headings, cells, droppable=("REVISION", "INCARNATION"), empty="No unconfirmed attempts.")]
     if not rows:
         return page
+    listed = rows
     if queued := list(preview_queues(rows)):
         page += ["", *queued]
     if unlaunched := [row for row in rows if row.never_launched]:
         page += ["", f"{plural(len(unlaunched), 'run')} never launched, and had no effect. Attest, then rerun:"]
-        page += list(_proved_commands(unlaunched, recovery_config))[:MAX_COMMANDS]
+        page += list(_proved_commands(unlaunched, listed, recovery_config))[:MAX_COMMANDS]
     rows = [row for row in rows if not row.never_launched]
     if proved := list(filter(is_proved_stopped, rows)):
         page += [
             "",
             f"{plural(len(proved), 'attempt')} proved stopped, with no result. Check the effects, then attest:",
         ]
-        page += list(_proved_commands(proved, recovery_config))[:MAX_COMMANDS]
+        page += list(_proved_commands(proved, listed, recovery_config))[:MAX_COMMANDS]
     if not (rows := [row for row in rows if not is_proved_stopped(row)]):
         return page
     page += ["", *_advice_by_engine(rows)]
+    for group in group_by_pod_worker(rows)[:MAX_COMMANDS]:
+        page += _pod_checks(group[0].worker_pod or None, group[0].host)
+        page += ["Then attest:", *list(_attest_commands(group, recovery_config, status))[:MAX_COMMANDS]]
+    if any(map(pod_to_check, rows)):
+        page.append("")
+    if not (rows := [row for row in rows if not pod_to_check(row)]):
+        return [*page, "See `fencepost show RUN` for an attempt's start and the evidence."]
     page.append("See `fencepost show RUN` for the evidence. After verifying that the work has stopped, attest it:")
     return [*page, *list(_attest_commands(rows, recovery_config, status))[:MAX_COMMANDS]]
 
@@ -162,19 +175,35 @@ def _advice_by_engine(rows: Sequence[UnknownForm]) -> Iterator[str]:
         yield " ".join([*sentences, f"Before you attest, {advice.verification}"])
 
 
-def _proved_commands(rows: Sequence[UnknownForm], recovery_config: str | None) -> Iterator[ShellCommand]:
-    """Yield one command per host. It lists its attempts, so that it covers none without a proof."""
-    by_host: dict[str | None, list[UnknownForm]] = {}
+def _pod_checks(pod: WorkerPod | None, host: str | None) -> Iterator[Part]:
+    """Yield a paragraph with the commands that show whether a worker's container has exited."""
+    if pod is None:
+        return
+    yield from ("", f"Check pod {pod.label}.")
+    for check in pod_checks(pod, host):
+        yield from (cell(check.instruction), ShellCommand(f"  {check.command}"))
+
+
+def _proved_commands(
+    rows: Sequence[UnknownForm], listed: Sequence[UnknownForm], recovery_config: str | None
+) -> Iterator[ShellCommand]:
+    """Yield one command per host or pod's worker. It lists its attempts, so that it covers none without a proof.
+
+    Args:
+        listed: all unconfirmed attempts. An incarnation can only be attested with all of its own.
+    """
+    totals = Counter(map(_group_selector, listed))
+    groups: dict[str | None, list[UnknownForm]] = {}
     for row in rows:
-        by_host.setdefault(row.host, []).append(row)
-    for host, group in by_host.items():
-        if host is None or len(group) == 1:
+        groups.setdefault(_group_selector(row) if row.host and not row.restored else None, []).append(row)
+    for selector, group in groups.items():
+        is_partial = bool(group[0].worker_pod) and totals[selector] > min(len(group), MAX_ATTESTED)
+        if selector is None or len(group) == 1 or is_partial:
             yield from (attest_command(row.run_id, row.attempt, row.row_revision, recovery_config) for row in group)
             continue
         options = [f"--row {cell(format_row(row))}" for row in attested_rows(group)]
         for first in range(0, len(options), MAX_ATTESTED):
-            listed = " ".join(options[first : first + MAX_ATTESTED])
-            yield _attest_command_hint(f"--host {cell(host)} {listed}", recovery_config)
+            yield _attest_command_hint(" ".join([selector, *options[first : first + MAX_ATTESTED]]), recovery_config)
 
 
 def _attest_commands(
@@ -199,7 +228,8 @@ def _attest_commands(
 
 def _group_selector(row: UnknownForm) -> str | None:
     """Return the options of `attest` for the widest group that includes the attempt, if any."""
-    if row.host is not None and not row.restored:
+    # A worker's pod usually dies on a healthy node, where other workers may only be cut off.
+    if row.host is not None and not row.restored and not row.worker_pod:
         return f"--host {cell(row.host)}"
     return None if runs_elsewhere(row) else f"--worker {cell(row.worker)} --incarnation {cell(row.incarnation)}"
 
@@ -267,6 +297,8 @@ def run(details: ShowForm, recovery_config: str | None = None, job: JobForm | No
     if queued := list(preview_queues([details])):
         page += ["", *queued]
     for attempt in filter(is_attestable, details.attempts):
+        if attempt.reason != "restored" and not has_proof_of_stop(attempt):
+            page += _pod_checks(attempt.worker_pod or None, attempt.host)
         page += ["", f"After verifying that attempt {attempt.n} has stopped:"]
         page += [attest_command(details.run_id, attempt.n, attempt.row_revision, recovery_config)]
     return [*page, "", f"History: `fencepost events --run {cell(details.run_id)}`"]
@@ -297,6 +329,7 @@ def _properties(details: ShowForm, job: JobForm | None) -> Iterator[tuple[str, o
         if details.resolution.because:
             yield "because", details.resolution.because
     yield ("triggered" if is_manual(details) else "planned for"), first_due(details)
+    yield from (("worker pod", Verbatim(last.worker_pod.label)) for last in details.attempts[-1:] if last.worker_pod)
     if details.caught_up:
         yield "caught up", f"{format_duration(details.late_s or 0)} late, under policy {details.caught_up}"
     if details.endpoint:

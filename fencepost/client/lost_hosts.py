@@ -11,8 +11,10 @@ from fencepost.models.cluster import StatusForm
 from fencepost.models.common import MAX_ATTESTED
 from fencepost.models.recovery import AttestedBody, HostAttested
 from fencepost.models.recovery_advice import RecoveryAdvice, advice_for
-from fencepost.models.runs import UnknownForm
+from fencepost.models.runs import AttemptInFull, UnknownForm
+from fencepost.models.wording import abbreviate
 from fencepost.worker.protocol.kinds import TARGET_KINDS
+from fencepost.worker.protocol.worker_pod import WorkerPod
 
 _RUN_ELSEWHERE: Final = frozenset(kind for kind, row in TARGET_KINDS.items() if row.runs_elsewhere)
 
@@ -35,12 +37,29 @@ def runs_elsewhere(row: UnknownForm) -> bool:
 
 
 def recovery_advice(row: UnknownForm) -> RecoveryAdvice:
-    return advice_for(row.engine or row.kind, is_restored=row.restored)
+    return advice_for(row.engine or row.kind, is_restored=row.restored, in_pod=bool(row.worker_pod))
+
+
+def pod_to_check(row: UnknownForm) -> WorkerPod | None:
+    """Return the pod whose container's exit shows that the run has stopped. After a restore, no single pod does."""
+    return None if row.restored else row.worker_pod or None
+
+
+def group_by_pod_worker(rows: Iterable[UnknownForm]) -> list[list[UnknownForm]]:
+    """Group the attempts that ran in pods by worker process. A pod's restarted container needs a check of its own."""
+    groups: dict[tuple[str | None, str | None], list[UnknownForm]] = {}
+    for row in filter(pod_to_check, rows):
+        groups.setdefault((row.worker, row.incarnation), []).append(row)
+    return list(groups.values())
 
 
 def is_proved_stopped(row: UnknownForm) -> bool:
     """Return whether the attempt's own ledger has reported a proof of its stop, and no restore hides a later attempt."""
-    return not row.restored and any(each.code == "quiet" and each.same_ledger is not False for each in row.reports)
+    return not row.restored and has_proof_of_stop(row)
+
+
+def has_proof_of_stop(attempt: UnknownForm | AttemptInFull) -> bool:
+    return any(each.code == "quiet" and each.same_ledger is not False for each in attempt.reports)
 
 
 def has_exited(row: UnknownForm, status: StatusForm | None) -> bool:
@@ -68,7 +87,13 @@ def preview_host(host: str, rows: Iterable[UnknownForm], status: StatusForm | No
         (max(len(covered) - MAX_ATTESTED, 0), f"beyond the limit of {MAX_ATTESTED}; repeat for the rest"),
     )
     warnings = [f"Not covered: {plural(count, 'attempt')} {why}." for count, why in omitted if count]
-    if names := [each.name for each in workers if each.host == host]:
+    names = [each.name for each in workers if each.host == host]
+    if names and covered and all(map(pod_to_check, covered)):
+        pods = abbreviate(sorted({row.worker_pod.label for row in covered if row.worker_pod}))
+        warnings.append(
+            f"Node {host} is up. Before you attest, check that the worker's container has exited in {pods}."
+        )
+    elif names:
         warnings.append(
             f"A host named {host} is up: {', '.join(names)} {'is' if len(names) == 1 else 'are'} in contact from it."
             " That is expected after a worker restart, but jobs can outlive the worker process that started them."

@@ -337,4 +337,5 @@ def _fetch_unconfirmed(worker: str, incarnation: str, shell: Shell) -> Sequence[
 
 def _describe_attempt(row: UnknownForm) -> str:
     since = f" since {row.since}" if row.since is not None else ""
-    return f"attempt {row.attempt} of run {row.run_id} ({row.namespace}/{row.schedule}), {row.state}{since}"
+    in_pod = f" in pod {row.worker_pod.label}" if row.worker_pod else ""
+    return f"attempt {row.attempt} of run {row.run_id} ({row.namespace}/{row.schedule}){in_pod}, {row.state}{since}"

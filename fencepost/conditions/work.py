@@ -129,6 +129,8 @@ def _unresolved(status: StatusForm) -> Iterator[Finding]:
         runs, place = plural(each.attempts, "run"), each.host or each.workers[0]
         next_step = each.host and f"See `fencepost unknown --host {each.host}`."
         on_place = f" on {place}" if place else ""  # a restore's placeholders have neither host nor worker
+        if pods := each.worker_pods:
+            on_place = f" in {'pod' if len(pods) == 1 else 'pods'} {abbreviate(pods)}{on_place}"
         work = ", ".join(each.work) + (f" and {each.more_work} more" if each.more_work else "")
         workers = abbreviate([name for name in each.workers if name])
         yield Finding(

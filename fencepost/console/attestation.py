@@ -25,12 +25,18 @@ GROUNDS: Final = (
     "its process has exited, and I found no other process of the run",
 )
 """Sufficient grounds for an attestation, from docs/recovery.md."""
+WORKER_POD_GROUNDS: Final = (
+    "the worker's container has exited",
+    "the node is destroyed, or off and fenced",
+    "the node has rebooted since",
+)
 GROUNDS_BY_KIND: Final[Mapping[str | None, tuple[str, ...]]] = {
     IN_PROCESS: (
         "its worker's container has exited",
         "its worker's process has exited, and so has everything that it started",
         *GROUNDS[:2],
     ),
+    "worker_pod": WORKER_POD_GROUNDS,
     "pod": (
         "the kubelet confirmed that the pod has stopped",
         "the pod is deleted, and had no node",
@@ -39,7 +45,7 @@ GROUNDS_BY_KIND: Final[Mapping[str | None, tuple[str, ...]]] = {
     ),
     "remote": ("the service that received the job confirms that it has stopped and cannot start",),
 }
-"""The grounds for work that a search for the run's processes cannot find, by `UnknownForm.engine`."""
+"""The grounds for work that a search for the run's processes cannot find, by `UnknownForm.engine` or `worker_pod`."""
 HOST_GROUNDS: Final = (
     "the host is destroyed, or off and fenced",
     "the host has rebooted since",
@@ -57,21 +63,31 @@ async def load_attempt(ctx: PageContext) -> Mapping[str, object]:
 
 
 async def load_host(ctx: PageContext) -> Mapping[str, object]:
-    """Fetch the preview. The form lists its attempts, so that the attestation covers no others."""
-    host = ctx.params["host"]
-    listed, status, workers = await asyncio.gather(
-        ctx.fetch(api.unknown(host=host, limit=MAX_ATTESTED)), ctx.fetch(api.status()), ctx.fetch(api.workers())
-    )
+    """Fetch the preview. The form lists its attempts, so that the attestation covers no others.
+
+    The parameter `incarnation` narrows it to the worker of one pod.
+    """
+    host, incarnation = ctx.params["host"], ctx.param("incarnation")
+    call = api.unknown(host=host, incarnation=incarnation, limit=MAX_ATTESTED)
+    listed, status, workers = await asyncio.gather(ctx.fetch(call), ctx.fetch(api.status()), ctx.fetch(api.workers()))
     preview = preview_host(host, listed.rows, status.value and health.with_workers(status.value, workers.value))
     return {
         "fields": {"host": host, "rows": ",".join(map(format_row, attested_rows(preview.covered)))},
         "preview": preview,
         "count": len(preview.covered),
         "error": listed.error,
-        "grounds": NODE_GROUNDS if any(row.kind == "pod" for row in preview.covered) else HOST_GROUNDS,
+        "grounds": _host_grounds(preview.covered),
+        "pod": preview.covered[0].worker_pod if incarnation and preview.covered else None,
         **_statement(HOST_STATEMENT),
         **_queued_runs(preview.covered),
     }
+
+
+def _host_grounds(covered: Sequence[UnknownForm]) -> tuple[str, ...]:
+    if any(row.kind == "pod" for row in covered):
+        return NODE_GROUNDS
+    is_one_worker = len({row.incarnation for row in covered}) == 1
+    return WORKER_POD_GROUNDS if is_one_worker and covered[0].worker_pod else HOST_GROUNDS
 
 
 def _queued_runs(attested: Sequence[ShowForm | UnknownForm]) -> dict[str, object]:

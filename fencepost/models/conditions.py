@@ -166,6 +166,7 @@ class UnresolvedHostForm(Struct, frozen=True):
         claimed_at: when that was.
         work: the first of their schedules, and of the tasks of one-off jobs, as `NAMESPACE/NAME`.
         more_work: how many others there are.
+        worker_pods: the Kubernetes pods of their workers, as `NAMESPACE/NAME`.
     """
 
     host: str | None
@@ -176,6 +177,7 @@ class UnresolvedHostForm(Struct, frozen=True):
     claimed_at: str | None = None
     work: list[str] = []
     more_work: int = 0
+    worker_pods: list[str] = []
 
 
 class PastTimeoutForm(Struct, frozen=True):

@@ -2,6 +2,8 @@
 
 from typing import Final, NamedTuple
 
+from fencepost.worker.protocol.worker_pod import WorkerPod
+
 COMMAND: Final = "command"
 IN_PROCESS: Final = "in_process"
 
@@ -45,6 +47,11 @@ _BY_ENGINE: Final = {
         "verify with the service that received the job that it has stopped.",
     ),
 }
+_IN_POD: Final = RecoveryAdvice(
+    "Tasks and commands stop with their worker's container, which can outlive a deleted pod.",
+    "confirm that this container has exited. A running replacement does not show that.",
+    restart_resolves=False,
+)
 _RESTORED_TASK: Final = RecoveryAdvice(
     "After a restore, any worker may be running the task.",
     "check that every worker is in contact or has exited, and that no process started by the task is left.",
@@ -52,8 +59,38 @@ _RESTORED_TASK: Final = RecoveryAdvice(
 )
 
 
-def advice_for(engine: str | None, *, is_restored: bool) -> RecoveryAdvice:
+def advice_for(engine: str | None, *, is_restored: bool, in_pod: bool) -> RecoveryAdvice:
     """Return the advice for an `UnknownForm.engine` or, from an older voter, for its `kind`."""
     if is_restored and engine in {IN_PROCESS, "task"}:
         return _RESTORED_TASK
+    if in_pod and not is_restored:
+        return _IN_POD
     return _BY_ENGINE.get(engine or COMMAND, _BY_ENGINE[COMMAND])
+
+
+class PodCheck(NamedTuple):
+    """A shell command, and a sentence on how to read its output."""
+
+    instruction: str
+    command: str
+
+
+def pod_checks(pod: WorkerPod, host: str | None) -> list[PodCheck]:
+    """Return the ways to confirm that a worker's container has exited. One of them is enough."""
+    checks = []
+    if pod.namespace and pod.name:
+        instruction = (
+            f"If the pod still exists, the State or Last State of container {pod.container} must be Terminated, with"
+            " times that span the attempt's start. Its Reason, such as OOMKilled, is the cause. NotFound proves nothing:"
+        )
+        checks.append(PodCheck(instruction, f"kubectl describe pod -n {pod.namespace} {pod.name}"))
+    # Without FENCEPOST_HOST_ID, the recorded host is only the pod's own name.
+    is_node = host is not None and host.partition(".")[0] != pod.name
+    node = f"node {host}" if is_node else "the pod's node (or on every node, as it is not recorded)"
+    instruction = (
+        f"{'Otherwise, as' if checks else 'As'} root on {node}, this must list no container that is older than the"
+        " attempt. A node that is destroyed, or off and fenced, needs no check:"
+    )
+    # By UID: a name can be reused or differ from the host name, and a wrong one would list nothing.
+    labels = f"--label io.kubernetes.pod.uid={pod.uid} --label io.kubernetes.container.name={pod.container}"
+    return [*checks, PodCheck(instruction, f"crictl ps {labels}")]

@@ -13,6 +13,7 @@ from fencepost.models.definitions import RetryBody
 from fencepost.models.facts import Fact
 from fencepost.models.outstanding import OutstandingForm
 from fencepost.models.resolutions import ResolutionForm
+from fencepost.worker.protocol.worker_pod import WorkerPod
 
 
 class AttemptForm(Struct, frozen=True, kw_only=True):
@@ -55,6 +56,7 @@ class AttemptInFull(AttemptForm, frozen=True, kw_only=True):
         row_revision: revision that an attestation must match, which rejects attestations of stale data.
         retry_excluded: present if its reason is `permanent` because `retry_on` does not list the failure, and not
             because of a `PermanentError`.
+        worker_pod: present for a command or task whose worker runs in Kubernetes.
     """
 
     reason: str | None
@@ -68,6 +70,7 @@ class AttemptInFull(AttemptForm, frozen=True, kw_only=True):
     row_revision: int
     reports: list[Fact] = []
     retry_excluded: bool | UnsetType = UNSET
+    worker_pod: WorkerPod | UnsetType = UNSET
 
 
 class RunFields(Struct, frozen=True, kw_only=True):
@@ -231,6 +234,7 @@ class UnknownForm(Struct, frozen=True, kw_only=True):
         kind: of the target: `command`, `task`, `pod` or `remote`. The last two do not stop with their worker's host.
         restored: it predates a restore, so a later attempt of the run may be running on any host.
         engine: as `kind`, but a task whose start was reported is `in_process` or, if it is isolated, `command`.
+        worker_pod: present for a command or task whose worker runs in Kubernetes.
         queued: present if runs wait for it.
         pool_queue: present if runs wait for its slot in a full pool.
         never_launched: present if its worker's ledger shows that no attempt of the run launched.
@@ -262,6 +266,7 @@ class UnknownForm(Struct, frozen=True, kw_only=True):
     queued: QueuedRuns | UnsetType = UNSET
     pool_queue: PoolQueue | UnsetType = UNSET
     never_launched: bool | UnsetType = UNSET
+    worker_pod: WorkerPod | UnsetType = UNSET
 
 
 class WaitingForm(Struct, frozen=True):

@@ -3,6 +3,7 @@
 import asyncio
 import io
 import os
+import socket
 import sys
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sized
 from contextlib import asynccontextmanager, contextmanager, suppress
@@ -29,6 +30,7 @@ from fencepost.worker.engine.command import CommandEngine
 from fencepost.worker.engine.engines import ISOLATED_TASK, Engines
 from fencepost.worker.engine.isolated_tasks import IsolatedTaskEngine, isolated_names
 from fencepost.worker.engine.lifespans import LifespanFailed, Lifespans
+from fencepost.worker.engine.own_pod import find_own_pod
 from fencepost.worker.engine.pods.engine import PodEngine
 from fencepost.worker.engine.secret_files import SecretFiles
 from fencepost.worker.engine.signature import Signature
@@ -200,6 +202,7 @@ def _assemble(setup: WorkerSetup, engine: HostEngine, admission: HttpAdmission, 
         users=config.users,
         code_version=code_version() if setup.tasks else "",
         host_id=config.host_id,
+        own_pod=find_own_pod(socket.gethostname()),
         left_out=left_out(),
         hands_over=setup.hands_over,
         host=setup.host,

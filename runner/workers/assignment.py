@@ -319,4 +319,5 @@ def _claim_op(candidate: Claimable, contact: Contact) -> ClaimOp:
         authorities=tuple(sorted(pools)),
         namespaces=None if contact.namespaces is None else tuple(sorted(contact.namespaces)),
         host=UNSET if contact.host is None or TARGET_KINDS[candidate.kind].runs_elsewhere else contact.host,
+        worker_pod=contact.pod.encoded() if contact.pod and TARGET_KINDS[candidate.kind].runs_on_host else UNSET,
     )

@@ -10,6 +10,7 @@ from fencepost.worker.protocol.left_out import LeftOut
 from fencepost.worker.protocol.resources import Resources
 from fencepost.worker.protocol.slots import Occupancy, Places, SlotGroup, Taken
 from fencepost.worker.protocol.task_form import TaskForm
+from fencepost.worker.protocol.worker_pod import WorkerPod
 
 _IMPLIED_KINDS: Final = ("command", "webhook", "task", "remote")
 """The kinds served by a worker that lists none. Such workers are old, so this never grows."""
@@ -43,7 +44,7 @@ class Contact:
         omitted_pools: pools that its credential names but that restriction excludes.
         users: the users that it allows; None if it does not list them.
         code_version: as in its poll, or else its incarnation.
-        host: as in its poll.
+        host, pod: as in its poll.
         left_out: as in its poll; None on Linux.
         adopting: the attempts that its poll asks to adopt; None if it cannot adopt any.
         update_number: the number of the later message that set `slots`, `reserve` and `taken`; 0 if the poll did.
@@ -79,6 +80,7 @@ class Contact:
     users: frozenset[str] | None = None
     code_version: str = ""
     host: str | None = None
+    pod: WorkerPod | None = None
     left_out: LeftOut | None = None
     resources: Resources | None = None
     adopting: frozenset[AttemptKey] | None = None

@@ -218,6 +218,7 @@ class WorkerRegistry:
             users=None if poll.users is None else frozenset(poll.users),
             code_version=poll.code_version or poll.incarnation,
             host=poll.host,
+            pod=poll.pod or None,
             left_out=poll.left_out or None,
             resources=poll.resources,
             adopting=_adopting(poll),

@@ -3,6 +3,7 @@
 from fencepost.runner.checkpoint.ops.management_ops import AttestedRow
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.worker.protocol import PodTarget, RemoteTarget
+from fencepost.worker.protocol.worker_pod import WorkerPod
 from tests.support.checkpoint import owned_checkpoint, spec
 from tests.support.live_management import live_cluster
 from tests.support.management import bearers_with_workers
@@ -33,6 +34,25 @@ def lost_host(still_running=()):
         assert driver.admit(runs[name], worker=worker.partition("/")[0]).kind == "granted"
         if name not in still_running:
             driver.lose(runs[name])
+    driver.now_ms = 80_000
+    return driver, runs
+
+
+def worker_pod(name):
+    return WorkerPod("apps", f"shop-{name}", f"uid-{name}", "worker")
+
+
+def lost_pods(**workers):
+    """Like `lost_host`, given each schedule's worker. Every incarnation has its own pod on the node `node-1`."""
+    driver, runs = owned_checkpoint(), {}
+    assert driver.apply(*(spec(name, schedule_id=name) for name in workers)).kind == "done"
+    driver.now_ms = 1_000
+    for name, worker in workers.items():
+        credential, incarnation = worker.split("/")
+        (runs[name],) = driver.materialise(1_000, name=name).detail["runs"]
+        driver.claim(runs[name], worker=worker, host="node-1", worker_pod=worker_pod(incarnation).encoded())
+        assert driver.admit(runs[name], worker=credential).kind == "granted"
+        driver.lose(runs[name])
     driver.now_ms = 80_000
     return driver, runs
 

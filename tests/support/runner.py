@@ -6,6 +6,8 @@ from collections.abc import AsyncIterator
 from dataclasses import dataclass, field, replace
 from typing import Any, Protocol
 
+from msgspec import UNSET
+
 from fencepost.cluster.http.auth import Principal
 from fencepost.runner import schedule_spec
 from fencepost.runner.admission.service import Admission
@@ -35,6 +37,7 @@ from fencepost.worker.protocol import (
 from fencepost.worker.protocol.kinds import Kind
 from fencepost.worker.protocol.targets import supported_extensions
 from fencepost.worker.protocol.task_form import TaskForm
+from fencepost.worker.protocol.worker_pod import WorkerPod
 from tests.support.clock import VirtualClock
 from tests.support.fake_node import FakeLog, FakeNode
 from tests.support.history import read_history
@@ -160,6 +163,7 @@ class FakeWorker:
     users: list[str] | None = None
     code_version: str = ""
     host: str | None = None
+    pod: WorkerPod | None = None
     sightings: list[Sighting] | None = None
 
     @property
@@ -191,6 +195,7 @@ class FakeWorker:
             users=self.users,
             code_version=self.code_version,
             host=self.host,
+            pod=self.pod or UNSET,
             sightings=self.sightings,
         )
 

@@ -39,6 +39,7 @@ from fencepost.worker.protocol.left_out import LeftOut
 from fencepost.worker.protocol.slots import MAX_SLOTS, Occupancy, SlotGroup
 from fencepost.worker.protocol.targets import supported_extensions
 from fencepost.worker.protocol.task_form import TaskForm
+from fencepost.worker.protocol.worker_pod import WorkerPod
 from fencepost.worker.timing import Timing
 
 _log = get_logger("worker.polling")
@@ -100,6 +101,7 @@ class Offer(NamedTuple):
     code_version: str
     host: str | None = None
     left_out: LeftOut | None = None
+    pod: WorkerPod | None = None
 
 
 class Capacity(NamedTuple):
@@ -143,7 +145,7 @@ class Poller:
         adopter: Adopter | None = None,
     ) -> None:
         """Subscribe to ledger changes; polling starts with `run`."""
-        pools, serves, tasks, users, code_version, self._host, self._left_out = offer
+        pools, serves, tasks, users, code_version, self._host, self._left_out, self._pod = offer
         self._occupied = occupied
         self._pools = None if pools is None else sorted(pools)
         # Always listed explicitly, because a newer owner may know more kinds.
@@ -384,6 +386,7 @@ class Poller:
             host=self._host,
             sightings=sightings,
             left_out=self._left_out or UNSET,
+            pod=self._pod or UNSET,
         )
 
     def _max_offered(self) -> int:

@@ -14,14 +14,14 @@ from fencepost.worker.engine import host
 from fencepost.worker.engine.container import Container
 
 _OWN_NAMESPACES: Final = ("cgroup", "ipc", "mnt", "net", "user", "uts")
-_KUBELET_MOUNT: Final = re.compile(r"/pods/([0-9a-f-]{32,36}/containers/[a-z0-9-]+)/([0-9a-f]+) /dev/termination-log ")
+KUBELET_MOUNT: Final = re.compile(r"/pods/([0-9a-f-]{32,36}/containers/[a-z0-9-]+)/([0-9a-f]+) /dev/termination-log ")
 
 
 def current_container() -> Container | None:
     """Return this process's container; None on a host, or if /proc does not describe it reliably."""
     with suppress(OSError):
         if not host.is_in_host_pid_namespace() and _is_proc_reliable():
-            mount = _KUBELET_MOUNT.search(Path("/proc/1/mountinfo").read_text(errors="replace"))
+            mount = KUBELET_MOUNT.search(Path("/proc/1/mountinfo").read_text(errors="replace"))
             name, instance = mount.groups() if mount else (None, None)
             return Container(_inode("pid"), host.key_of(1)[1], host.key_of(os.getpid())[1], name, instance)
     return None

@@ -37,6 +37,7 @@ from fencepost.worker.protocol.targets import TaskTarget as TaskTarget
 from fencepost.worker.protocol.targets import Value as Value
 from fencepost.worker.protocol.targets import WebhookTarget as WebhookTarget
 from fencepost.worker.protocol.task_form import TaskForm
+from fencepost.worker.protocol.worker_pod import WorkerPod
 from fencepost.worker.task_policy import MAX_RETRY_IN_MS
 
 VERSION: Final = 1
@@ -116,6 +117,7 @@ class Poll(Struct, frozen=True):
         host: the name or instance ID of its host; None if it is too old to report one.
         sightings: other workers' pods and remote jobs that it has found; None if it cannot adopt any.
         left_out: present if it runs outside Linux.
+        pod: present if it runs in Kubernetes.
     """
 
     version: Count
@@ -145,6 +147,7 @@ class Poll(Struct, frozen=True):
     resources: Resources | None = None
     sightings: Annotated[list[Sighting], Meta(max_length=MAX_ADOPTIONS)] | None = None
     left_out: LeftOut | UnsetType = UNSET
+    pod: WorkerPod | UnsetType = UNSET
 
 
 class Stop(Struct, frozen=True):

@@ -6,13 +6,20 @@ from datetime import timedelta
 from typing import Final
 
 from fencepost.client import api
-from fencepost.client.lost_hosts import recovery_advice, runs_elsewhere
+from fencepost.client.lost_hosts import (
+    group_by_pod_worker,
+    is_proved_stopped,
+    pod_to_check,
+    recovery_advice,
+    runs_elsewhere,
+)
 from fencepost.client.records import schedule_of
 from fencepost.conditions import health
 from fencepost.conditions.health import RESTORE_WARNING
 from fencepost.console.context import SLOW_REFRESH_S, PageContext
 from fencepost.console.timeline import timeline
 from fencepost.models.cluster import StatusForm
+from fencepost.models.recovery_advice import pod_checks
 from fencepost.models.runs import UnknownForm
 
 ROWS: Final = 500
@@ -30,13 +37,19 @@ async def unknown(ctx: PageContext) -> Mapping[str, object]:
     run_id, attempt = _requested_attempt(ctx.params)
     chosen = _find_attempt(run_id, attempt, rows)
     details = chosen and (await ctx.read(api.run(chosen.run_id))).value
+    pod = pod_to_check(chosen) if chosen else None
+    blocking = [row for row in rows if row.host and not row.released and not row.restored]
+    pod_workers = [group for group in group_by_pod_worker(blocking) if len(group) > 1][:MAX_HOSTS]
     data: dict[str, object] = {
         "fetched": fetched,
         "held": [row for row in rows if not row.released],
         "released": [row for row in rows if row.released],
         "gone": await _load_unlisted(ctx, run_id) if run_id and not chosen and fetched.value is not None else None,
         "restore_warning": RESTORE_WARNING if status and status.generation > 1 else None,
-        "lost_hosts": _lost_hosts(rows),
+        "lost_hosts": _lost_hosts(blocking, pod_workers),
+        "pod_workers": pod_workers,
+        "pod": pod,
+        "pod_checks": pod_checks(pod, chosen.host) if chosen and pod and not is_proved_stopped(chosen) else [],
         "has_questions": await _has_questions(ctx, status),
         "chosen": chosen,
         "is_elsewhere": chosen is not None and runs_elsewhere(chosen),
@@ -57,10 +70,13 @@ async def _has_questions(ctx: PageContext, status: StatusForm | None) -> bool:
     return any(not each.resolution for each in stopped.rows)
 
 
-def _lost_hosts(rows: list[UnknownForm]) -> list[tuple[str, int]]:
-    """Return the hosts with several blocking attempts and their counts, largest first."""
-    counts = Counter(row.host for row in rows if row.host and not row.released and not row.restored)
-    return [(host, count) for host, count in counts.most_common(MAX_HOSTS) if count > 1]
+def _lost_hosts(blocking: list[UnknownForm], pod_workers: list[list[UnknownForm]]) -> list[tuple[str, int]]:
+    """Return the hosts with several blocking attempts and their counts, largest first, unless one pod had them all."""
+    counts = Counter(row.host for row in blocking if row.host)
+    in_one_pod = {(group[0].host, len(group)) for group in pod_workers}
+    return [
+        (host, count) for host, count in counts.most_common(MAX_HOSTS) if count > 1 and (host, count) not in in_one_pod
+    ]
 
 
 async def _load_unlisted(ctx: PageContext, run_id: str) -> Mapping[str, object]:

@@ -168,6 +168,7 @@ def _claim_command(commit: Commit, run: Run, op: ClaimOp, endpoint: Endpoint | N
         kind=run.kind,
         exempt=_is_exempt(commit, run),
         host=op.host or None,  # UNSET unless the work runs on the worker's host
+        worker_pod=op.worker_pod or None,
     )
 
 

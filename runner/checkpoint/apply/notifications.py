@@ -363,10 +363,13 @@ def _run_event(commit: Commit, run: Run, attempts: Sequence[Attempt], kind: Even
     at_ms = run.triggered_ms if run.scheduled_for_ms is None else run.scheduled_for_ms
     outcome = (None, None, "") if last is None or kind != "failed" else (last.exit_code, last.http_status, last.tail)
     reason = FROZEN if kind == "missed" and commit.head.frozen else run.reason
-    host = last.host if last is not None and kind == "unknown" else None  # none is stored before `Feature.HOSTS`
-    return NotificationEvent(
-        kind, run.namespace, run.schedule, commit.now_ms, run.run_id, at_ms, None, 1, reason, *outcome, host=host
+    event = NotificationEvent(
+        kind, run.namespace, run.schedule, commit.now_ms, run.run_id, at_ms, None, 1, reason, *outcome
     )
+    if last is None or kind != "unknown":
+        return event
+    # Attempts store neither before `Feature.HOSTS` and `Feature.WORKER_PODS`.
+    return replace(event, host=last.host, worker_pod=last.worker_pod)
 
 
 def _mark_unhealthy(commit: Commit, schedule: Schedule, event: NotificationEvent) -> None:

@@ -30,6 +30,7 @@ class ClaimOp(Struct, frozen=True, gc=False, tag="claim"):
         notification: required for the first claim of a notification, from cluster version 2.
         host: the worker's host, if the work will run there.
         without_unset: set only by an owner of release 0.5: the attempt is bound to the call without its `unset`.
+        worker_pod: the worker's encoded `WorkerPod`, if the work will run in it.
     """
 
     run_id: str
@@ -42,6 +43,7 @@ class ClaimOp(Struct, frozen=True, gc=False, tag="claim"):
     notification: RenderedNotification | UnsetType = UNSET
     host: str | UnsetType = UNSET
     without_unset: bool | UnsetType = UNSET
+    worker_pod: str | UnsetType = UNSET
 
 
 class AdmitOp(Struct, frozen=True, gc=False, tag="admit"):

@@ -199,6 +199,8 @@ class Feature(Enum):
     """The overlap policy applies behind an Unknown or Cancelling rerun, and triggers and attestations report queued runs."""
     RESTRICTED_ATTESTATIONS = 7
     """A credential that is limited to some namespaces can attest their attempts on a host or incarnation at once."""
+    WORKER_PODS = 7
+    """An attempt records the Kubernetes pod of the worker that runs it."""
     REPAIRED_RULES = 7
     """When a notification rule gets another target or pool, its waiting notifications and open alerts follow."""
     RESOLUTIONS = 7

@@ -53,6 +53,7 @@ class NotificationEvent(Struct, frozen=True, omit_defaults=True):
         is_over: a cluster problem has ended.
         detail: set when a condition begins and, from cluster version 5, when it ends.
         host: where the work of an Unknown run was running, if that is recorded.
+        worker_pod: likewise, as in `Attempt.worker_pod`.
     """
 
     kind: str
@@ -70,6 +71,7 @@ class NotificationEvent(Struct, frozen=True, omit_defaults=True):
     is_over: bool = False
     detail: ConditionDetail | None = None
     host: str | None = None
+    worker_pod: str | None = None
 
     @property
     def subject(self) -> str:

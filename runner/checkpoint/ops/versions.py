@@ -120,6 +120,7 @@ SINCE: Final[Mapping[type[Struct] | tuple[type[Struct], str], Feature]] = {
     (SetEnabled, "hold"): Feature.HELD_RUNS,
     (CancelOp, "only_pending"): Feature.CANCEL_IF_PENDING,
     (CancelJob, "only_pending"): Feature.CANCEL_JOB_IF_PENDING,
+    (ClaimOp, "worker_pod"): Feature.WORKER_PODS,
     (ClaimOp, "host"): Feature.HOSTS,
     **{(report, "host"): Feature.HOSTS for report in get_args(AnyReport)},
     (Finish, "retry_in_ms"): Feature.TASK_RETRIES,
@@ -153,7 +154,7 @@ ROLES_SINCE: Final[Mapping[str, Feature]] = {"inspector": Feature.INSPECTORS}
 """The feature that introduced each role. An older owner could not revoke such a credential."""
 _DISPENSABLE: Final[Mapping[type[Struct], tuple[str, ...]]] = {
     ReportOp: ("rejected_by",),
-    ClaimOp: ("host",),
+    ClaimOp: ("host", "worker_pod"),
     SubmitJob: ("quota", "in_batch"),
     ForgetOperations: ("events",),
     Rerun: ("unless_resolved",),  # earlier versions have no resolutions

@@ -68,6 +68,7 @@ class Claim(Struct, frozen=True, gc=False):
     kind: Kind = "command"
     exempt: bool = False
     host: str | None = None
+    worker_pod: str | None = None
 
 
 class Admit(Struct, frozen=True, gc=False):

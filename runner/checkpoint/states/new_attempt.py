@@ -37,6 +37,7 @@ def claimed_attempt(claim: Claim, now_ms: int) -> Attempt:
         # Exempt from the pool's limit. Never False: queries test for NULL, and voters compare digests of their rows.
         exempt=True if claim.exempt else None,
         host=claim.host,
+        worker_pod=claim.worker_pod,
     )
 
 

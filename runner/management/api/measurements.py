@@ -37,6 +37,7 @@ from fencepost.runner.management.forms.leftover_work import describe_leftovers
 from fencepost.runner.management.forms.lost_work import is_under_review, never_launched
 from fencepost.runner.management.forms.resolutions import resolution_form
 from fencepost.runner.owner.stranded import Survey
+from fencepost.worker.protocol.worker_pod import WorkerPod
 
 REUSE_S_PER_ROW: Final = 0.000_3
 """About a hundred times the cost of reading a row, so that searching for failures takes 1% of a voter's time."""
@@ -48,8 +49,8 @@ _WORK: Final = (
 )
 """SQL: an attempt's schedule, or the task of its one-off job, whose ID is a caller's text."""
 _UNRESOLVED: Final = (
-    f"SELECT {RUN_NAMESPACE}, host, worker, authority, COUNT(*), group_concat(DISTINCT {_WORK}), MAX(claimed_ms),"  # noqa: S608 -- the same
-    f" run_id, {_WORK} FROM attempts INDEXED BY attempts_attestable"
+    f"SELECT {RUN_NAMESPACE}, host, worker, authority, COUNT(*), group_concat(DISTINCT {_WORK}),"  # noqa: S608 -- the same
+    f" group_concat(DISTINCT worker_pod), MAX(claimed_ms), run_id, {_WORK} FROM attempts INDEXED BY attempts_attestable"
     f" WHERE {ATTESTABLE} AND released = 0 AND NOT {_IS_PAST_TIMEOUT} GROUP BY 1, 2, 3, 4"
 )
 _PAST_TIMEOUT: Final = (
@@ -68,6 +69,7 @@ class _UnresolvedRow(NamedTuple):
     pool: str
     attempts: int
     all_work: str
+    all_pods: str | None
     claimed_ms: int
     run_id: str
     work: str
@@ -153,6 +155,7 @@ def _unresolved_form(rows: list[_UnresolvedRow]) -> UnresolvedHostForm:
     others = {name for row in rows for name in row.all_work.split(",")} - {latest.work}
     # The latest goes first, because it is the reason for a repeated page.
     work = [latest.work, *sorted(others)]
+    pods = {WorkerPod.decode(each).label for row in rows if row.all_pods for each in row.all_pods.split(",")}
     return UnresolvedHostForm(
         host=latest.host,
         workers=sorted({row.worker for row in rows}),
@@ -162,6 +165,7 @@ def _unresolved_form(rows: list[_UnresolvedRow]) -> UnresolvedHostForm:
         claimed_at=format_timestamp(latest.claimed_ms),
         work=work[:MAX_NAMED],
         more_work=len(work[MAX_NAMED:]),
+        worker_pods=sorted(pods),
     )
 
 

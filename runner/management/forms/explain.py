@@ -25,6 +25,7 @@ from fencepost.runner.management.forms.lost_work import is_reported_unlaunched
 from fencepost.runner.workers.task_fit import TargetProblem
 from fencepost.worker.protocol import INTERRUPTED
 from fencepost.worker.protocol.kinds import TARGET_KINDS
+from fencepost.worker.protocol.worker_pod import WorkerPod
 
 FIRST_ELECTION: Final = "the first election of a new cluster needs all its voters, later ones a majority"
 _REQUIREMENTS: Final = {
@@ -202,11 +203,12 @@ def _describe_next_step(run: Run, uncertain: Sequence[Attempt]) -> str:
 
 def _advise_verification(run: Run, uncertain: Sequence[Attempt]) -> str:
     """Return the next step for attempts that may still be running."""
-    advice = advice_for(engine_of(run, uncertain[-1]), is_restored=uncertain[-1].reason == RESTORED)
+    last = uncertain[-1]
+    advice = advice_for(engine_of(run, last), is_restored=last.reason == RESTORED, in_pod=last.worker_pod is not None)
     verification = advice.verification
     if all(attempt.reason == RESTORED for attempt in uncertain):
         return f"After a restore, worker reports are kept as evidence but cannot resolve the run: {verification}"
-    if all(_may_be_recovered(run, attempt) for attempt in uncertain):
+    if advice.restart_resolves and all(_may_be_recovered(run, attempt) for attempt in uncertain):
         return f"If its worker is down, restart it first: its report usually resolves this. Otherwise, {verification}"
     if not advice.restart_resolves:
         return f"{advice.fate} A worker that is still running can report the result. Otherwise, {verification}"
@@ -260,6 +262,8 @@ def _describe_attempt(run: Run, attempt: Attempt) -> list[str]:
         "was cancelled, and its stop is not confirmed" if attempt.state is AttemptState.CANCELLING else "is unknown"
     )
     where = f" on worker {attempt.worker}" if attempt.incarnation else ""
+    if attempt.worker_pod is not None:
+        where += f" in pod {WorkerPod.decode(attempt.worker_pod).label}"
     if attempt.host is not None:
         where += f", {'node' if attempt.kind == 'pod' else 'host'} {attempt.host},"
     return [

@@ -39,6 +39,7 @@ from fencepost.runner.management.forms.fact_text import describe_event, describe
 from fencepost.runner.management.forms.resolutions import resolution_form
 from fencepost.runner.management.forms.schedules import retry_body
 from fencepost.runner.schedule_spec import Retry
+from fencepost.worker.protocol.worker_pod import WorkerPod
 
 
 class _RunFields(TypedDict):
@@ -150,6 +151,7 @@ def unknown_form(run: Run, attempt: Attempt, since_ms: int | None, timezone: str
         kind=run.kind,
         restored=attempt.generation < generation,
         engine=engine_of(run, attempt),
+        worker_pod=_worker_pod(attempt),
     )
 
 
@@ -239,7 +241,12 @@ def _attempt_details(attempt: Attempt) -> AttemptInFull:
         reports=describe_reports(attempt),
         row_revision=attempt.revision,
         retry_excluded=bool(attempt.retry_excluded) or UNSET,
+        worker_pod=_worker_pod(attempt),
     )
+
+
+def _worker_pod(attempt: Attempt) -> WorkerPod | UnsetType:
+    return UNSET if attempt.worker_pod is None else WorkerPod.decode(attempt.worker_pod)
 
 
 def _optional_timestamp(ms: int | None) -> str | None:

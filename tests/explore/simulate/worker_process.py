@@ -17,6 +17,7 @@ from fencepost.worker.ledger.ledger import Ledger
 from fencepost.worker.ledger.lineage import Host
 from fencepost.worker.protocol.kinds import TARGET_KINDS
 from fencepost.worker.protocol.slots import Places
+from fencepost.worker.protocol.worker_pod import WorkerPod
 from fencepost.worker.shutdown_plan import Stopping
 from fencepost.worker.worker import Worker
 from tests import promises
@@ -139,6 +140,7 @@ class WorkerProcess:
             timing=world.timing.worker,
             hands_over=Random(f"{world.plan.seed} {host_name} hands over {self.ledger.life}").random() < HANDS_OVER,
             host_id=host_id_of(world.plan.seed, name),
+            own_pod=WorkerPod("apps", "worker", "0" * 32, "worker") if world.plan.seed % 2 else None,
             host=self._host(),
         )
         host = world.network.hosts[host_name]

@@ -1,6 +1,7 @@
 """`fencepost unknown` and `fencepost attest` after the loss of a host, against the real API and state machine."""
 
 import re
+from dataclasses import replace
 from unittest.mock import patch
 
 import pytest
@@ -8,10 +9,12 @@ import pytest
 from fencepost.cli.shell import Shell
 from fencepost.commands import parser
 from fencepost.errors import Failure, InputError
+from fencepost.runner.checkpoint.ops.attempt_ops import ReportOp
 from fencepost.runner.workers.registry import WorkerContact
+from fencepost.worker.protocol import Quiet
 from tests.support import incident
-from tests.support.lost_hosts import ON_WEB_1, lost_host, quiesced, served
-from tests.support.management import RECOVERY
+from tests.support.lost_hosts import ON_WEB_1, lost_host, lost_pods, quiesced, served
+from tests.support.management import RECOVERY, TOKENS, bearers_with_workers
 
 WORDS = "--attester Ada --statement burnt --evidence OPS-7"
 
@@ -19,8 +22,9 @@ WORDS = "--attester Ada --statement burnt --evidence OPS-7"
 class Desk:
     """Runs commands as recovery staff, and keeps what they print and ask."""
 
-    def __init__(self, *contacts):
-        driver, self.runs = lost_host()
+    def __init__(self, *contacts, lost=None, caller=RECOVERY):
+        driver, self.runs = lost or lost_host()
+        self.caller = caller
         self.owner, _ = served(driver, *contacts)
         self.screen = []
 
@@ -40,7 +44,7 @@ class Desk:
             deprecated=self.screen.append,
         )
         arguments = parser().parse_words(line.split())
-        with patch.object(incident, "OPERATOR", RECOVERY):
+        with patch.object(incident, "OPERATOR", self.caller):
             arguments.do(arguments, shell)
         return "\n".join(self.screen)
 
@@ -131,3 +135,34 @@ def test_revoking_an_older_token_asks_first_if_instances_in_contact_share_it(wor
         desk.run("credential revoke fleet --older", answer=False)
     with pytest.raises(Failure, match="no such shared credential"):
         desk.run("credential revoke fleet --older --yes")
+
+
+def test_the_advice_for_a_pod_checks_its_container_and_attests_only_its_worker(monkeypatch):
+    on_call = replace(RECOVERY, name="on-call", namespaces=frozenset({"demo"}))
+    monkeypatch.setitem(TOKENS, on_call, b"on-call-token-00009")
+    monkeypatch.setattr(incident, "BEARERS", bearers_with_workers())
+    desk = Desk(lost=lost_pods(close="fleet/a", report="fleet/a", sync="spare/b"), caller=on_call)
+    assert "in pods apps/shop-a, apps/shop-b on node-1" in desk.run("status")
+    for text in (desk.run(f"show {desk.runs['close']}"), desk.run("unknown")):
+        assert "kubectl describe pod -n apps shop-a\n" in text
+        assert "crictl ps --label io.kubernetes.pod.uid=uid-a --label io.kubernetes.container.name=worker\n" in text
+        assert "as root on node node-1" in text
+        assert "--host" not in text
+    command = re.search(r"(?s)uid=uid-a.*?fencepost (attest .*?) --config", text)[1]
+    assert "in pod apps/shop-a" in desk.run(f"{command} {WORDS}", answer=True)
+    assert desk.quiesced() == {"close", "report"}
+
+
+@pytest.mark.parametrize(("proved", "count"), [({"close", "report"}, 2), ({"close", "report", "sync"}, 1)])
+def test_the_commands_for_a_pods_proved_attempts_cover_exactly_those(proved, count):
+    driver, runs = lost_pods(close="fleet/a", report="fleet/a", sync="fleet/a")
+    for name in sorted(proved):
+        driver.do(
+            ReportOp(worker="fleet", report=Quiet(run_id=runs[name], attempt=1, incarnation="a", ledger="fleet-disk"))
+        )
+    desk = Desk(lost=(driver, runs))
+    commands = re.findall(r"fencepost (attest .*?) --config", desk.run("unknown").partition("Check pod")[0])
+    for command in commands:
+        assert "--host" not in command
+        desk.run(f"{command} {WORDS}")
+    assert (desk.quiesced(), len(commands)) == (proved, count)

@@ -8,12 +8,21 @@ import pytest
 from fencepost.console.attestation import HOST_STATEMENT
 from tests.support.browser import accessibility_violations, browser, page
 from tests.support.console import console
-from tests.support.lost_hosts import ON_WEB_1, lost_host, quiesced, served
+from tests.support.lost_hosts import ON_WEB_1, lost_host, lost_pods, quiesced, served
 from tests.support.management import OPERATOR, RECOVERY, TOKENS
 
 
 async def dialog(site, path, action):
     return await site.get(unescape(re.search(rf'hx-get="[^"]*?(act/{action}\?[^"]+)"', await site.get(path))[1]))
+
+
+async def attest(site, form):
+    fields = dict(re.findall(r'<input type="hidden" name="([^"]+)" value="([^"]*)"', form))
+    fields |= {"ground": "it is destroyed", "evidence": "OPS-9", "statement": HOST_STATEMENT, "attester": "Rita"}
+    fields["credential"] = TOKENS[RECOVERY].decode()
+    headers = {"Sec-Fetch-Site": "same-origin"}
+    async with site.http.post(f"{site.url}act/attest-host", data=fields, headers=headers) as reply:
+        return await reply.text()
 
 
 async def test_one_dialog_previews_and_attests_the_hosts_runs():
@@ -24,12 +33,7 @@ async def test_one_dialog_previews_and_attests_the_hosts_runs():
         assert "4 runs were on host web-1" in await site.get("unknown")
         form = await dialog(site, "unknown", "attest-host")
         assert set(re.findall(r"<li>demo/(\S+)", form)) == set(ON_WEB_1)
-        fields = dict(re.findall(r'<input type="hidden" name="([^"]+)" value="([^"]*)"', form))
-        fields |= {"ground": "it is destroyed", "evidence": "OPS-9", "statement": HOST_STATEMENT, "attester": "Rita"}
-        fields["credential"] = TOKENS[RECOVERY].decode()
-        headers = {"Sec-Fetch-Site": "same-origin"}
-        async with site.http.post(f"{site.url}act/attest-host", data=fields, headers=headers) as reply:
-            assert "recorded for 4 attempts on web-1" in await reply.text()
+        assert "recorded for 4 attempts on web-1" in await attest(site, form)
         assert quiesced(voters[0], runs) == set(ON_WEB_1)
         assert "There is nothing to attest for web-1" in await site.get("act/attest-host?host=web-1")
 
@@ -71,3 +75,21 @@ async def test_attesting_a_host_in_a_browser():
         await window.click("dialog >> button:has-text('Attest 4')")
         await window.wait_for_selector("dialog h2:has-text('Done.')")
     assert quiesced(voters[0], runs) == set(ON_WEB_1)
+
+
+@pytest.mark.parametrize("others", [{}, {"sync": "spare/b"}])
+async def test_a_pod_is_checked_and_attested_without_its_node(others):
+    driver, runs = lost_pods(close="fleet/a", report="fleet/a", **others)
+    voters = served(driver)
+    async with console(voters) as site:
+        await site.sign_in()
+        path = f"unknown?run={runs['close']}"
+        text = await site.get(path)
+        assert "<pre>crictl ps --label io.kubernetes.pod.uid=uid-a " in text
+        assert ("Review and attest node-1" in text) is bool(others)
+        assert "<dd>apps/shop-a</dd>" in await site.get(f"runs/{runs['close']}")
+        assert "container has exited" in await dialog(site, path, "attest")
+        form = await dialog(site, path, "attest-host")
+        assert "2 runs in pod apps/shop-a have stopped" in form
+        await attest(site, form)
+    assert quiesced(voters[0], runs) == {"close", "report"}

@@ -11,6 +11,7 @@ from fencepost.runner.schedule_spec import OnEvents
 from fencepost.worker.protocol import CommandTarget, PodTarget, RemoteTarget
 from tests.support.clock import simulate
 from tests.support.fake_node import FakeLog
+from tests.support.lost_hosts import worker_pod
 from tests.support.rows import endpoint, webhook
 from tests.support.runner import FakeWorker, operation, running, tick, trigger_run, voter
 
@@ -89,5 +90,24 @@ def test_the_log_and_the_notification_of_an_unknown_run_name_its_host():
             assert [each["host"] for each in lines if each["event"] == "unknown"] == ["web-1"]
             (event,) = json.loads((await worker.claim()).target.body)["events"]
             assert (event["host"], "on host `web-1`" in event["text"]) == ("web-1", True)
+
+    simulate(scenario)
+
+
+@pytest.mark.parametrize(
+    ("target", "version", "is_named"), [(COMMAND, 7, True), (COMMAND, 6, False), (RemoteTarget("ledger"), 7, False)]
+)
+def test_the_notification_names_the_workers_pod_if_the_work_ran_in_it(target, version, is_named):
+    async def scenario():
+        one = voter()
+        one.node.cluster_version = version
+        async with running(one):
+            rule = webhook("on-call", trigger=OnEvents(("unknown",), body="events"))
+            await one.apply(tick(every_s=3_600, target=target), rule, endpoints=(endpoint(),))
+            await trigger_run(one)
+            worker = FakeWorker(one, host="node-1", pod=worker_pod("a"))
+            await worker.report(worker.cannot_tell(await worker.launched()))
+            (event,) = json.loads((await worker.claim()).target.body)["events"]
+            assert ("in pod `apps/shop-a`" in event["text"]) is is_named
 
     simulate(scenario)

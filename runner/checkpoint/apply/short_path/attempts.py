@@ -46,6 +46,7 @@ def claim(commit: Commit, op: ClaimOp) -> OpResult | None:
         epoch=head.epoch,
         kind=run.kind,
         host=op.host or None,
+        worker_pod=op.worker_pod or None,
         revision=commit.revision,
     )
     cache.put_attempt(attempt)
