@@ -15,6 +15,9 @@ SCHEDULE = """
 namespace = "test"
 name = "tick"
 every = "1s"
+# Killing the worker can leave a run Unknown, which must not block the later ones.
+overlap = "allow"
+max_concurrent = 100
 command = {{ argv = ["sh", "-c", "echo $FENCEPOST_RUN_ID >> {log}"] }}
 """
 

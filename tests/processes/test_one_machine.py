@@ -117,7 +117,8 @@ def test_a_dead_worker_is_restarted_while_the_voter_is_unresponsive(
     monkeypatch.setenv("PYTHONPATH", ENVIRON["PYTHONPATH"])
     monkeypatch.setattr(one_machine, "BASE_PORTS", [free_base_port(1)])
     monkeypatch.setattr(operator_calls, "READ_TIMEOUT_S", 3_600.0)
-    (tmp_path / "schedules.toml").write_text(SCHEDULE.format(name="hello", code=0))
+    # Killing the worker can leave a run Unknown, which must not block the later ones.
+    (tmp_path / "schedules.toml").write_text(SCHEDULE.format(name="hello", code=0) + 'overlap = "allow"\n')
     began, messages = dict[str, int](), list[str]()
 
     def say(text: str) -> None:
