@@ -31,6 +31,7 @@ from fencepost.worker.engine.engines import ISOLATED_TASK, Engines
 from fencepost.worker.engine.isolated_tasks import IsolatedTaskEngine, isolated_names
 from fencepost.worker.engine.lifespans import LifespanFailed, Lifespans
 from fencepost.worker.engine.own_pod import find_own_pod
+from fencepost.worker.engine.pid_namespace import sidecars_prevent_proof
 from fencepost.worker.engine.pods.engine import PodEngine
 from fencepost.worker.engine.secret_files import SecretFiles
 from fencepost.worker.engine.signature import Signature
@@ -125,6 +126,10 @@ def _log_warnings(setup: WorkerSetup) -> None:
         _log.warning("runs_as_root", why=warning)
     if setup.scope is Stopping.CONTAINER and is_behind_shell():
         _log.warning("sigterm_not_forwarded", why=SHELL_WARNING)
+    if setup.host.container is not None and sidecars_prevent_proof(setup.host.container):
+        why = 'jobs could enter the other containers of this pod, so a sidecar prevents on_unknown = "prove"'
+        fix = "drop the container's capability SYS_ADMIN, or the pod's shareProcessNamespace"
+        _log.warning("sidecars_prevent_proof", why=why, fix=fix)
     if has_temporary_ledger(os.environ, setup.folder):
         why = "a reboot can delete this ledger, and with it unreported results and the proof that jobs have stopped"
         fix = f"add StateDirectory=NAME and Environment={DATA_VARIABLE}=%S/NAME to the systemd unit"

@@ -30,6 +30,22 @@ sys.exit(os.waitstatus_to_exitcode(child[1]))
 """Like `docker run --init`: forwards SIGTERM, reaps orphans and exits with its child."""
 
 
+_KUBELET_MOUNTS = """
+mkdir -p "${0%/*}" dev/shm && touch "$0" dev/null dev/urandom dev/termination-log
+for each in null urandom; do mount --bind /dev/$each dev/$each; done
+mount --bind "$0" dev/termination-log
+mount --rbind dev /dev
+exec "$@"
+"""
+
+
+def in_kubelet_container(start, argv, *, privileged=False):
+    """Return a command that runs `argv` with the kubelet's mount for `start`, given as CONTAINER/HEX."""
+    source = f"pods/{'0' * 32}/containers/{start}"
+    confine = [] if privileged else ["setpriv", "--bounding-set=-sys_admin,-sys_ptrace", "--inh-caps=-all"]
+    return ["unshare", "--mount", "sh", "-ec", _KUBELET_MOUNTS, source, *confine, *argv]
+
+
 def require_pid_namespaces():
     if subprocess.run([*UNSHARE, "true"], capture_output=True, check=False).returncode:
         pytest.skip("PID namespaces need root")

@@ -13,6 +13,8 @@ class Container:
         worker_ticks: when the worker started, in clock ticks since boot.
         name: the pod UID and container name, if the namespace belongs to one Kubernetes container.
         instance: distinguishes the starts of that container.
+        mount: if a pod's containers share the namespace, the kubelet's mount for this start of the worker's container.
+            None if its processes could enter another container.
     """
 
     namespace: int
@@ -20,6 +22,7 @@ class Container:
     worker_ticks: int
     name: str | None = None
     instance: str | None = None
+    mount: str | None = None
 
     def shares_namespace_with(self, other: "Container") -> bool:
         """Return whether both are one PID namespace, and not merely one inode number that was reused."""

@@ -45,6 +45,7 @@ _CGROUP_EMPTY: Final = "the previous worker's cgroup is empty, so the job is not
 _CGROUP_EMPTY_WITHOUT_PROOF: Final = (
     "; the previous worker's cgroup is empty, which is no proof: a process can leave it, for example with su or sudo -i"
 )
+_NAMESPACE_NOT_CLEAR: Final = "; there is no proof of its stop while another process in this PID namespace, such as a sidecar's, could be part of it"
 _SENDER_EXITED: Final = "the sending worker exited, so the request is no longer in flight and cannot start"
 _IN_ANOTHER_CONTAINER: Final = Liveness(
     "it ran in another container, whose processes this worker cannot see; it stops when that container exits",
@@ -109,6 +110,8 @@ def _mark_lost(row: LedgerRow, engine: HostEngine, host: Host | None, *, is_hidd
     if proof is not None:
         return _mark_stopped(proof, loss.evidence)
     evidence = loss.evidence + _cgroup_note(row, engine, host)
+    if not loss.quiet and _ran_in_this_container(row, host):
+        evidence += _NAMESPACE_NOT_CLEAR
     # An engine sets `quiet` only for an in-process task without a receipt. Tasks are called only once that is durable.
     return MarkLost(evidence, alive=loss.alive, quiet=loss.quiet)
 
@@ -161,6 +164,16 @@ def _is_in_another_container(row: LedgerRow, host: Host | None) -> bool:
     if host.container is None:
         return True  # the host sees the container's processes, but under other PIDs
     return not row.host.container.shares_namespace_with(host.container)
+
+
+def _ran_in_this_container(row: LedgerRow, host: Host | None) -> bool:
+    """Return whether a command or task ran in the PID namespace of this worker's container."""
+    if row.kind not in _RUNS_ON_HOST or row.host is None or host is None:
+        return False
+    earlier, current = row.host.container, host.container
+    if earlier is None or current is None:
+        return False
+    return host.boot == row.host.boot and earlier.shares_namespace_with(current)
 
 
 def _is_hidden(row: LedgerRow, engine: HostEngine, host: Host | None) -> bool:

@@ -11,7 +11,7 @@ import pytest
 
 from fencepost.worker.engine import host
 from tests.processes.containers.harness import ENGINES, PROGRAMS, engines_of, running_site
-from tests.support.pid_namespaces import children
+from tests.support.pid_namespaces import children, in_kubelet_container
 from tests.support.processes import HANG_S, wait_for
 from tests.support.side_effects import release_jobs
 
@@ -110,6 +110,13 @@ def wait_for_rechecks(site):
     wait_for("a check of the lost attempts", checked.exists)
 
 
+def kill_orphans(pod):
+    for orphan in children(pod.init):
+        for pid in (orphan, *(each.pid for each in host.descendants(host.key_of(orphan)))):
+            with suppress(ProcessLookupError):
+                os.kill(pid, signal.SIGKILL)
+
+
 def kill_and_restart_in_pod(folder, program):
     """Kill the worker in a PID namespace that outlives it, and only later its other processes."""
     with running_site(folder) as site, site.container(PAUSE) as pod:
@@ -119,10 +126,7 @@ def kill_and_restart_in_pod(folder, program):
             site.wait_for_state("blocking", "Unknown", "Quiesced")
             wait_for_rechecks(site)
             assert site.run("blocking")["state"] == "Unknown", "the daemon that it started is still running"
-            for orphan in children(pod.init):
-                for pid in (orphan, *(each.pid for each in host.descendants(host.key_of(orphan)))):
-                    with suppress(ProcessLookupError):
-                        os.kill(pid, signal.SIGKILL)
+            kill_orphans(pod)
             return results(site, program, "Quiesced")
 
 
@@ -160,3 +164,27 @@ def test_each_engine(tmp_path, event, program):
     if expected is AFTER_STOP and program == "embedded":
         expected = {**expected, "blocking": UNKNOWN}  # it cannot end its application's threads
     assert scenario(tmp_path, program) == {each: expected[each] for each in engines_of(program)}
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("privileged", [False, True])
+def test_a_sidecar_prevents_a_proof_only_if_a_job_could_have_entered_it(tmp_path, privileged):
+    def start(name, argv):
+        return site.container(in_kubelet_container(name, argv, privileged=privileged), pod)
+
+    with running_site(tmp_path) as site, site.container(PAUSE) as pod:
+        with start("worker/aa", PROGRAMS["pid-1"]):
+            site.start_jobs(["blocking"])
+        with start("proxy/cc", ["setpriv", "--reuid=65534", "sleep", "600"]), start("worker/bb", PROGRAMS["pid-1"]):
+            site.wait_for_state("blocking", "Unknown", "Quiesced")
+            wait_for_rechecks(site)
+            (attempt,) = site.run("blocking")["attempts"]
+            assert attempt["state"] == "Unknown", "the daemon that it started is still running"
+            assert "such as a sidecar" in attempt["evidence"]
+            assert attempt["worker_pod"]["container"] == "worker"
+            kill_orphans(pod)
+            if privileged:
+                wait_for_rechecks(site)
+                wait_for_rechecks(site)
+            site.wait_for_state("blocking", "Unknown" if privileged else "Quiesced")
+        assert ("sidecars_prevent_proof" in site.cluster.log("worker").read_text()) is privileged

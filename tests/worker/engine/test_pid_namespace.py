@@ -4,6 +4,7 @@ from pathlib import Path
 
 import pytest
 
+from fencepost.worker.engine import host, pid_namespace
 from fencepost.worker.engine.container import Container
 from fencepost.worker.engine.pid_namespace import proof_of_end
 
@@ -37,3 +38,19 @@ def test_a_namespace_of_another_kind_may_have_the_number():
 
 def test_other_processes_in_the_same_namespace_prevent_a_proof():
     assert proof_of_end(Container(1, 0, 0), Container(1, 0, 21)) is None
+
+
+@pytest.mark.parametrize(
+    ("earlier", "found", "may_be_survivor"),
+    [
+        ("app/aa", "proxy/cc", False),
+        ("app/aa", "app/bb", False),
+        ("app/aa", "app/aa", True),
+        ("app/aa", None, True),
+        (None, "proxy/cc", True),
+    ],
+)
+def test_only_another_containers_mount_rules_a_process_out(monkeypatch, earlier, found, may_be_survivor):
+    monkeypatch.setattr(host, "unrelated_processes", lambda _: [host.Process(7, 0, 7, 7, 12, "S", alive=True)])
+    monkeypatch.setattr(pid_namespace, "_mount_of", lambda _: found)
+    assert pid_namespace._finds_possible_survivor(Container(1, 10, 11, mount=earlier)) is may_be_survivor
