@@ -11,6 +11,7 @@ from typing import Final
 
 from fencepost.config.files import WorkerConfig
 from fencepost.log import LogThrottle, get_logger
+from fencepost.worker.engine.survived_kills import SurvivedKills
 from fencepost.worker.engine.tasks import Call
 from fencepost.worker.restart_limits import find_blocked_pools
 from fencepost.worker.stuck_slots import StuckSlots, write_stuck_slots
@@ -45,12 +46,15 @@ class Starvation:
 class HealthMonitor:
     """Checks a worker once in each `INTERVAL_S`."""
 
-    def __init__(self, worker: Worker, config: WorkerConfig, folder: Path, calls: set[Call]) -> None:
-        """`folder` holds the ledger, and `calls` is the live set of in-process tasks."""
+    def __init__(
+        self, worker: Worker, config: WorkerConfig, folder: Path, calls: set[Call], oom_kills: SurvivedKills | None
+    ) -> None:
+        """`folder` holds the ledger, and `calls` is the live set of in-process tasks. Only those need `oom_kills`."""
         self._worker = worker
         self._config = config
         self._folder = folder.absolute()
         self._calls = calls
+        self._oom_kills = oom_kills
         self._starvation = Starvation()
         self._throttle = LogThrottle(_LOG_EVERY_S)
         self._may_have_file = True  # from an earlier incarnation
@@ -61,6 +65,8 @@ class HealthMonitor:
             while True:
                 for each in self._calls:
                     each.poll_subprocesses()
+                if self._oom_kills is not None:
+                    self._oom_kills.update()
                 blocked_pools = self._publish_stuck_slots()
                 if restart is not None and not self._worker.is_draining:
                     limits = self._config.restart_limits
@@ -69,6 +75,8 @@ class HealthMonitor:
                         restart(self._worker, why)
                 await self._sleep_and_check_starvation()
         finally:
+            if self._oom_kills is not None:
+                self._oom_kills.clear()
             write_stuck_slots(self._folder, None)
 
     def _publish_stuck_slots(self) -> list[str]:

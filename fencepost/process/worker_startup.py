@@ -103,7 +103,8 @@ async def open_worker(
             setup.lifespans.on_crash = partial(_stop_after_crash, setup, worker)
             if setup.tasks:
                 await setup.lifespans.enter(is_stopping)
-            monitor = HealthMonitor(worker, setup.config, setup.folder, in_process.calls)
+            oom_kills = in_process.oom_kills if setup.tasks else None
+            monitor = HealthMonitor(worker, setup.config, setup.folder, in_process.calls, oom_kills)
             monitoring = asyncio.get_running_loop().create_task(monitor.run(setup.restart))
             try:
                 yield worker

@@ -10,7 +10,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-_PREFIX: Final = "fencepost-"
+from fencepost.worker.engine.oom_kills import OWN_CGROUP_PREFIX
+
 _HOST_NAMESPACE: Final = "cgroup:[4026531835]"  # the kernel's fixed ID for the host's namespace
 
 
@@ -25,10 +26,10 @@ def enter_new_cgroup() -> str:
         OSError: the current cgroup is not delegated, or contains other processes.
     """
     unit = _current_cgroup()
-    for stale in unit.glob(f"{_PREFIX}*"):
+    for stale in unit.glob(f"{OWN_CGROUP_PREFIX}*"):
         with suppress(OSError):  # it still has processes
             stale.rmdir()
-    own = tempfile.mkdtemp(prefix=_PREFIX, dir=unit)
+    own = tempfile.mkdtemp(prefix=OWN_CGROUP_PREFIX, dir=unit)
     Path(own, "cgroup.procs").write_text("0")
     others = Path(unit, "cgroup.procs").read_text().split()
     if others:
@@ -66,7 +67,7 @@ def is_empty(earlier: str) -> bool:
         unit = _current_cgroup().parent
         if cgroup.parent != unit or Path(unit, "cgroup.procs").read_text() or (os.geteuid() and _has_user_manager()):
             return False
-        unrelated = [each for each in unit.iterdir() if each.is_dir() and not each.name.startswith(_PREFIX)]
+        unrelated = [each for each in unit.iterdir() if each.is_dir() and not each.name.startswith(OWN_CGROUP_PREFIX)]
         return not any(map(_is_populated, (cgroup, *unrelated)))
     except OSError:
         return False

@@ -45,6 +45,7 @@ _SCAN_INTERVAL_S: Final = 0.25
 _START_TIMEOUT_S: Final = 10.0  # how long to retry a start while the host is out of resources
 _RETRY_S: Final = 0.25
 _STOP_CAUSES: Final[Mapping[str | None, StopCause]] = {"stopped": StopCause.CANCEL, "timed_out": StopCause.TIMEOUT}
+_OUT_OF_MEMORY: Final = "it probably ran out of memory: it died of SIGKILL when the kernel's out-of-memory killer killed a process in its cgroup"
 _SHUTDOWN_EVIDENCE: Final[Mapping[str | None, str]] = {
     "stopped": "stopped by a shutdown of its host or container: it was still running when the worker had to stop",
     "exited": "stopped by the init system with SIGTERM, as at a shutdown of its host",
@@ -368,6 +369,7 @@ def command_outcome(record: Record) -> Outcome:
     success = Ending.COMPLETED if cause is None else Ending.SUCCESS_AFTER_STOP
     output_loss = not_stored_warning(record.output_error)
     shutdown = _SHUTDOWN_EVIDENCE[record.cause] if record.shutdown else ""
+    memory = _OUT_OF_MEMORY if record.out_of_memory else ""
     observed = Outcome(
         succeeded=False,
         reason="exit",
@@ -375,7 +377,7 @@ def command_outcome(record: Record) -> Outcome:
         ended_ms=record.ended_ms,
         tail=record.tail,
         evidence="; ".join(
-            filter(None, (shutdown, leftover_warning(record.ended) if record.ended else "", output_loss))
+            filter(None, (shutdown, memory, leftover_warning(record.ended) if record.ended else "", output_loss))
         ),
         output_sizes=record.output_sizes,
         output_loss=output_loss,

@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Final
 
 from fencepost.worker.engine import host
+from fencepost.worker.engine.oom_kills import SAMPLE_S, RecentKills
 from fencepost.worker.engine.output import Stream, tail_text
 from fencepost.worker.engine.record import MAX_MESSAGE_CHARS, UNSTOPPED, Job, Limits, Record
 from fencepost.worker.engine.script_hints import script_hint
@@ -46,6 +47,7 @@ class CommandTree:
         *,
         limits: Limits,
         job: Job,
+        oom_kills: RecentKills,
         publish: Callable[[], None],
     ) -> None:
         """Supervise a command that has just started.
@@ -59,6 +61,7 @@ class CommandTree:
         self._open_streams = {stream.source: stream for stream in streams}
         self._limits = limits
         self._job = job
+        self._oom_kills = oom_kills
         self._timeout_mono_s = _NEVER if job.timeout_s is None else time.monotonic() + job.timeout_s
         self._publish = publish
         self._stop_mono_s = self._stop_ticks = _NEVER  # when termination began
@@ -85,8 +88,11 @@ class CommandTree:
         now_s = time.monotonic()
         if self._record.cause is None:
             self._record_cause(now_s, stop_requested=stop_requested)
+        if not empty and self._record.cause is None:
+            self._oom_kills.sample(now_s)
+            return min(self._timeout_mono_s - now_s, SAMPLE_S)
         if not empty:
-            return self._terminate(now_s) if self._record.cause is not None else self._timeout_mono_s - now_s
+            return self._terminate(now_s)
         self._emptied_mono_s = min(self._emptied_mono_s, now_s)
         if self._open_streams:
             return self._check_output_timeout(now_s)
@@ -126,6 +132,7 @@ class CommandTree:
         """Record why the tree must terminate, if it must: exit, stop request or timeout, in that order."""
         if self._record.exit_code is not None:
             self._record.cause, self._record.shutdown = "exited", _was_terminated_by_init()
+            self._record.out_of_memory = self._oom_kills.explain(self._record.exit_code)
         elif stop_requested:
             self._record.cause = "stopped"
         elif now_s >= self._timeout_mono_s:

@@ -28,6 +28,7 @@ from fencepost.worker.engine import host
 from fencepost.worker.engine.command_tree import CommandTree
 from fencepost.worker.engine.deadline import KillTimer
 from fencepost.worker.engine.masking import mask_text
+from fencepost.worker.engine.oom_kills import RecentKills, count_kills, find_counter
 from fencepost.worker.engine.output import Stream
 from fencepost.worker.engine.record import MAX_JOB_BYTES, MAX_MESSAGE_CHARS, RECORD_BYTES, STOP, Job, Limits, Record
 from fencepost.worker.engine.script_hints import script_hint
@@ -96,6 +97,7 @@ class Keeper:
         self._boot, self._key = host.boot_id(), host.key_of(os.getpid())
         self._spawn, self._start_timer = start, KillTimer()
         self._stop_requested = False
+        self._count_oom_kills = partial(count_kills, find_counter())
         self._wakeup_fd, wakeup_write_fd = os.pipe2(os.O_CLOEXEC | os.O_NONBLOCK)
         signal.set_wakeup_fd(wakeup_write_fd, warn_on_full_buffer=False)
         signal.signal(signal.SIGCHLD, lambda *_: None)  # only wakes the poll
@@ -116,6 +118,7 @@ class Keeper:
         """
         record = Record(job.run_id, job.attempt, self._boot, self._key, job.started_ms)
         streams: list[Stream] = []
+        oom_kills = RecentKills(self._count_oom_kills, time.monotonic())
         try:
             os.pwrite(self._file, record.encoded().ljust(RECORD_BYTES, b"\0"), 0)  # erases the previous job's tail
             self._check_may_start(job)
@@ -141,7 +144,7 @@ class Keeper:
             stream.close_write_end()
             self._events.register(stream.source, select.POLLIN)
         publish = partial(self._publish, record)
-        tree = CommandTree(record, streams, limits=self._limits, job=job, publish=publish)
+        tree = CommandTree(record, streams, limits=self._limits, job=job, oom_kills=oom_kills, publish=publish)
         while (timeout_s := tree.supervise(stop_requested=self._stop_requested)) is not None:
             self._wait_and_drain_output(tree, timeout_s)
         signal.pthread_sigmask(signal.SIG_UNBLOCK, [signal.SIGTERM])

@@ -104,6 +104,7 @@ class Record:
         output_error: why output could not be stored. It is published as soon as it happens.
         shutdown: a shutdown stopped the command. The keeper sets it if the init system's SIGTERM preceded the exit, and
             the worker if its own stop request was not a cancellation.
+        out_of_memory: the command died of SIGKILL when its cgroup counted an out-of-memory kill.
     """
 
     run_id: str
@@ -126,6 +127,7 @@ class Record:
     output_sizes: tuple[int, int] = (0, 0)
     output_error: str = ""
     shutdown: bool = False
+    out_of_memory: bool = False
 
     @property
     def is_final(self) -> bool:

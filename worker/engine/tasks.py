@@ -18,6 +18,7 @@ from fencepost.worker.engine.cgroup import is_empty
 from fencepost.worker.engine.container import Container
 from fencepost.worker.engine.disk_space import DiskSpace
 from fencepost.worker.engine.loop_watchdog import LoopWatchdog
+from fencepost.worker.engine.oom_kills import find_counter
 from fencepost.worker.engine.open_files import flush_at_exit
 from fencepost.worker.engine.outcome_table import Ending, StopCause, apply_verdict
 from fencepost.worker.engine.pid_namespace import proof_of_end
@@ -26,6 +27,7 @@ from fencepost.worker.engine.running_calls import RunningCalls
 from fencepost.worker.engine.sentinel import Sentinels
 from fencepost.worker.engine.signature import Signature
 from fencepost.worker.engine.subprocess_exits import SubprocessExits
+from fencepost.worker.engine.survived_kills import SurvivedKills
 from fencepost.worker.engine.task_attempt import (
     accept_arguments,
     build_run,
@@ -67,6 +69,7 @@ class TaskEngine:
 
     Attributes:
         calls: the calls whose function or tracked work is still running.
+        oom_kills: shows the next worker whether this one, and so its calls, ran out of memory.
     """
 
     def __init__(
@@ -77,6 +80,7 @@ class TaskEngine:
         self._tasks = tasks
         self._clock = clock
         self._disk = DiskSpace(data_dir)
+        self.oom_kills = SurvivedKills(data_dir, find_counter())
         self.calls = RunningCalls[Call](clock)
         loop = asyncio.get_running_loop()
         self._watchdog = LoopWatchdog(loop, self.calls, self._report_blocked)
@@ -140,8 +144,14 @@ class TaskEngine:
         if ref.execution_id is None:
             return Liveness("the task was never called: no receipt was stored", alive=False, quiet=True)
         process = ref.execution_id.removeprefix("process ")
+        cause = ""
+        if process == str(self.oom_kills.killed_pid):
+            cause = (
+                "; it probably ran out of memory: since it last ran, the kernel's out-of-memory killer has killed"
+                " a process in its cgroup"
+            )
         return Liveness(
-            f"process {process} exited, which stopped the task; work that the task started in other processes"
+            f"process {process} exited, which stopped the task{cause}; work that the task started in other processes"
             " or over the network may still be running",
             alive=False,
         )
