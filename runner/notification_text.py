@@ -161,7 +161,8 @@ def _with_link(event: NotificationEvent, console_url: str) -> NotificationEvent:
     if event.kind == CONDITION:
         return event
     path = f"runs/{event.run_id}" if event.run_id else _CONSOLE_PAGES.get(event.kind, "").format(event.subject)
-    return replace(event, detail=ConditionDetail("", "", f"{console_url.rstrip('/')}/{path}"))
+    detail = event.detail or ConditionDetail("", "")
+    return replace(event, detail=replace(detail, link=f"{console_url.rstrip('/')}/{path}"))
 
 
 def _webhook_body(draft: Draft) -> dict[str, object]:
@@ -308,7 +309,8 @@ def _condition_text(event: NotificationEvent) -> tuple[str, str]:
 
 def _location_suffix(event: NotificationEvent) -> str:
     """Name the pod and host of an Unknown run. They are formatted as code, so that chat services do not link them."""
-    in_pod = f" in pod `{WorkerPod.decode(event.worker_pod).label}`" if event.worker_pod else ""
+    pod = event.detail.worker_pod if event.detail else None
+    in_pod = f" in pod `{WorkerPod.decode(pod).label}`" if pod else ""
     on_host = f" on host `{event.host}`" if event.host else ""
     return in_pod + on_host
 

@@ -24,6 +24,7 @@ class ConditionDetail(Struct, frozen=True, omit_defaults=True):
 
     Attributes:
         names: in an ending, those of the alert's page.
+        worker_pod: the only field that is stored for an Unknown run; as in `Attempt`.
     """
 
     severity: str
@@ -31,6 +32,7 @@ class ConditionDetail(Struct, frozen=True, omit_defaults=True):
     link: str | None = None
     ending: str | None = None
     names: str | None = None
+    worker_pod: str | None = None
 
 
 class NotificationEvent(Struct, frozen=True, omit_defaults=True):
@@ -51,9 +53,8 @@ class NotificationEvent(Struct, frozen=True, omit_defaults=True):
         http_status: of the endpoint's last response.
         output: the tail of a failed job's output.
         is_over: a cluster problem has ended.
-        detail: set when a condition begins and, from cluster version 5, when it ends.
+        detail: set when a condition begins and, from cluster version 5, when it ends. Also for an Unknown run in a pod.
         host: where the work of an Unknown run was running, if that is recorded.
-        worker_pod: likewise, as in `Attempt.worker_pod`.
     """
 
     kind: str
@@ -71,7 +72,6 @@ class NotificationEvent(Struct, frozen=True, omit_defaults=True):
     is_over: bool = False
     detail: ConditionDetail | None = None
     host: str | None = None
-    worker_pod: str | None = None
 
     @property
     def subject(self) -> str:
