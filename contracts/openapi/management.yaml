@@ -6155,7 +6155,7 @@ components:
           - integer
           - 'null'
         key:
-          description: idempotency key of a manual trigger.
+          description: idempotency key of a manual trigger, or of the apply that pruned a definition.
           type:
           - string
           - 'null'

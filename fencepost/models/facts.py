@@ -36,7 +36,7 @@ class Fact(Struct, frozen=True, omit_defaults=True):
         changes: the values that changed, if they were recorded.
         limits: the new limit of each pool.
         run_id: the run that caused or blocked the change.
-        key: idempotency key of a manual trigger.
+        key: idempotency key of a manual trigger, or of the apply that pruned a definition.
         token: fencing token.
         index: Raft log index.
         consumed: the worker had consumed the launch permit.

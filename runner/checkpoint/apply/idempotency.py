@@ -8,7 +8,6 @@ from msgspec.structs import replace
 
 from fencepost.models.uuid7 import derive_key
 from fencepost.runner.checkpoint.ops import Change
-from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.management_ops import ForgetOperations, Refuse, ReserveKey
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.records import Head
@@ -54,24 +53,14 @@ def apply_once(commit: Commit, op: Change, change: Callable[[], OpResult]) -> Op
     # If the client's clock is ahead, retention counts from the key's own timestamp.
     kept_from_ms = max(commit.now_ms, minted_ms)
     if result.kind == "partial":  # its key stays unused until the last step
-        _record_start(commit, operation.key, kept_from_ms)
         return result
     commit.cache.insert_result(ResultRow(row_keys[0], operation.digest, _encoder.encode(result), kept_from_ms))
     return result
 
 
 def start_key(key: str) -> str:
-    """Return the key whose result shows that a change of several commands has begun under `key`."""
+    """Return the key whose result shows that a bulk action has begun under `key`."""
     return derive_key(key, "start")
-
-
-def _record_start(commit: Commit, key: str, kept_from_ms: int) -> None:
-    """Record that a step took effect, so that the refusal of a later step is not reported as not done."""
-    if not commit.has(Feature.STORED_REFUSALS):
-        return
-    if queries.stored_result(commit.cache.db, start_key(key)) is None:
-        begun = _encoder.encode(OpResult("done"))
-        commit.cache.insert_result(ResultRow(start_key(key), START_DIGEST, begun, kept_from_ms))
 
 
 def lost_result_reason(head: Head, minted_ms: int) -> str | None:

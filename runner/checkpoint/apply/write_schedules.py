@@ -220,6 +220,9 @@ def audit_deletion(commit: Commit, row: Schedule, principal: str, reason: str | 
     namespace, name = row.spec.full_name
     commit.mark_changed(f"schedule:{row.schedule_id}")
     fact = Fact("schedule", reason, namespace, name)
+    if reason == "pruned" and commit.operation is not None and commit.has(Feature.STORED_REFUSALS):
+        # If a later step of this apply is refused, the key shows that a part of it took effect.
+        fact = msgspec.structs.replace(fact, key=commit.operation.key)
     # Deletions are indexed by the name in `why`.
     commit.audit(Cause(principal, "delete", f"{namespace}/{name}", fact=fact), to_state="deleted")
 

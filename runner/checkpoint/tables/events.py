@@ -73,6 +73,15 @@ def pause_event(db: sqlite3.Connection, row: Schedule) -> Event | None:
     return max(current, key=lambda each: (each.evidence is not None, each.revision), default=None)
 
 
+def count_pruned_by_key(db: sqlite3.Connection, *, since_ms: int) -> dict[str | None, int]:
+    """Return how many definitions were pruned since this time, by the idempotency key of their apply."""
+    counts = (
+        "SELECT json_extract(fact, '$.key'), COUNT(*) FROM events INDEXED BY events_of_deletions"
+        " WHERE op = 'delete' AND at_ms >= ? AND json_extract(fact, '$.reason') = 'pruned' GROUP BY 1"
+    )
+    return dict(db.execute(counts, (since_ms,)))
+
+
 def delete_of_runs(db: sqlite3.Connection, run_ids: Sequence[str]) -> None:
     """Delete all events of these runs."""
     keys = [key for key in map(run_key, run_ids) if key is not None]

@@ -95,10 +95,10 @@ def result_problem(result: OpResult) -> Problem:
     return refusal_problem(reason, {**result.detail, "reason": reason, "again": result.again})
 
 
-def partly_applied(refusal: OpResult) -> Problem:
+def partly_applied(refusal: OpResult, effect: str) -> Problem:
     """Return the error for an apply that was refused after it had pruned. It is final, so it is not a 503."""
     problem = result_problem(refusal)
-    summary = "Earlier steps of this apply pruned definitions, but the rest was not applied."
+    summary = f"{effect}, but the rest was not applied."
     detail = f"{summary} {problem.detail}"
     fields = {**problem.fields, "summary": summary}
     return Problem(CONFLICT, "Outcome Unknown", detail, "unknown", code=problem.code, fields=fields)

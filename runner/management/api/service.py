@@ -24,7 +24,7 @@ from fencepost.cluster.ports import Clock, Randomness
 from fencepost.log import get_logger
 from fencepost.models.consoles import ConsoleForm
 from fencepost.models.jobs import SUBMIT_JOB, SUBMIT_JOBS
-from fencepost.runner.checkpoint.apply.idempotency import start_key
+from fencepost.models.queries import ApplyQuery
 from fencepost.runner.checkpoint.ops import Op
 from fencepost.runner.checkpoint.ops.job_ops import SubmitJob
 from fencepost.runner.checkpoint.ops.management_ops import Operation
@@ -41,7 +41,8 @@ from fencepost.runner.management.api.idempotency_key import (
     reject_lost_key,
 )
 from fencepost.runner.management.api.measurements import FailureCache
-from fencepost.runner.management.api.parameters import resolve_relative_times
+from fencepost.runner.management.api.parameters import decode_query, resolve_relative_times
+from fencepost.runner.management.api.partial_apply import reject_partial_apply
 from fencepost.runner.management.api.permissions import LOCAL
 from fencepost.runner.management.api.ports import JoinConfig, Member, Owner
 from fencepost.runner.management.api.reader import Reader
@@ -50,7 +51,6 @@ from fencepost.runner.management.api.replies import (
     STALE,
     not_applied,
     outcome_unknown,
-    partly_applied,
     require_tables,
     result_reply,
     unavailable,
@@ -279,8 +279,8 @@ class Management:
         log.info("change decided", kind=result.kind, reason=result.reason, again=result.again)
         if result.kind == "refused" and (review := change.review_refusal) is not None:
             result = await self.node.read(lambda db: review(db, result, self.owner.fleet()))
-        if isinstance(op, Apply) and await self._is_partly_applied(operation, result):
-            raise partly_applied(result)
+        if result.kind == "refused" and isinstance(op, Apply) and decode_query(request, ApplyQuery).prune:
+            await self.node.read(partial(reject_partial_apply, key=operation.key, refusal=result))
         fields = {**change.extra_fields, **change.result_fields(result.detail), **join_fields}
         if change.warnings is not None and (warnings := change.warnings(result.detail, self.owner.fleet())):
             fields["warnings"] = warnings
@@ -319,15 +319,6 @@ class Management:
         deleted = {"deleted": [*pruned, *result.detail.get("deleted", ())]}
         more = deleted if result.kind == "done" else {"already_pruned": len(pruned)}
         return structs.replace(result, detail=result.detail | more)
-
-    async def _is_partly_applied(self, operation: Operation, result: OpResult) -> bool:
-        """Return whether an apply was refused after this try or an earlier one had pruned definitions."""
-        if result.kind != "refused" or result.reason == "key_reused":
-            return False
-        if "already_pruned" in result.detail:
-            return True
-        start = await self.node.read(lambda db: queries.stored_result(db, start_key(operation.key)))
-        return start is not None and start[1].kind == "done"
 
     def enforce_rate_limit(self, principal: Principal, *, jobs: int = 0) -> int:
         """Charge submitted jobs, or else one change, to a credential; return how many it allows, or raise a 429.

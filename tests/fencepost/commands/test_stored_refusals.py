@@ -17,6 +17,8 @@ from fencepost.runner.checkpoint.apply.deployment import pruning
 from fencepost.runner.checkpoint.ops.management_ops import Refuse, ReserveKey
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.ids import format_timestamp, uuid7
+from fencepost.runner.management.api import partial_apply
+from fencepost.runner.management.api.idempotency_key import SKEW_MS
 from fencepost.stdin.line_commands import Line, LineCommands
 from tests.support import incident
 from tests.support.live_management import NAME, TICK
@@ -203,7 +205,11 @@ def test_another_credential_cannot_refuse_an_action_that_began(shop):
     assert (refusal["status"], "again" in refusal) == (404, False)
 
 
-def test_an_apply_that_pruned_before_it_was_refused_is_never_not_done(shop, monkeypatch):
+@pytest.mark.parametrize(("pruned_under", "refused_under"), [(6, 6), (6, 7), (7, 7)])
+def test_an_apply_that_pruned_before_it_was_refused_is_never_not_done(shop, monkeypatch, pruned_under, refused_under):
+    shop.live.version = pruned_under
+    shop.key = uuid7(shop.owner.clock.now_ms + 60_000, shop.random)  # the client's clock is ahead
+    monkeypatch.setattr(partial_apply, "MIN_STEP", 2)
     monkeypatch.setattr(pruning, "MAX_ROWS", 3)
     monkeypatch.setattr(pruning, "DELETIONS_PER_STEP", 2)
     for name in "abcde":
@@ -220,13 +226,27 @@ def test_an_apply_that_pruned_before_it_was_refused_is_never_not_done(shop, monk
 
     monkeypatch.setattr(shop.live, "submit", lose_ownership)
     assert shop.post("/v1/apply", {}, shop.key, **prune).status == 503
+    shop.live.version = refused_under
     monkeypatch.setattr(shop.live, "submit", overtaken)
     unstored = decoded(shop.post("/v1/apply", {}, shop.key, **prune, max_deletions="1"))
     assert (unstored["status"], "again" in unstored) == (409, False)
     for again in (False, True):
         stored = decoded(shop.post("/v1/apply", {}, shop.key, **prune))
         assert (stored["status"], stored["certainty"], stored["again"]) == (409, "unknown", again)
+    if pruned_under == 6:
+        shop.owner.clock.now_ms += SKEW_MS + 1_000
     assert decoded(shop.post("/v1/apply", {}, **prune))["certainty"] == "not_done"
+
+
+def test_a_small_prune_under_cluster_version_6_leaves_the_next_refusal_not_done(shop):
+    shop.live.version = 6
+    prune = {"source": "file", "set": "old", "prune": "true"}
+    for names in ("ab", "b"):
+        schedules = [TICK | {"name": name, "command": {"argv": [name]}} for name in names]
+        applied = decoded(shop.post("/v1/apply", {"schedules": schedules}, **prune))
+    assert [each["name"] for each in applied["deleted"]] == ["a"]
+    refusal = decoded(shop.post("/v1/apply", {"schedules": [schedules[0] | {"pool": "none"}]}, **prune))
+    assert (refusal["certainty"], refusal["again"]) == ("not_done", False)
 
 
 def test_a_key_from_before_a_restore_is_not_reported_as_unused(shop):
