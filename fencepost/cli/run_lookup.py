@@ -18,6 +18,8 @@ from fencepost.models.jobs import JobForm
 from fencepost.runner.ids import job_ids_meant_by
 
 RUN_HELP: Final = "run ID, its last 8 digits, or NS/NAME for a one-off job or a schedule's latest run"
+NO_RUN: Final = "none"
+"""No run has this ID, so the only effect of a request for it is the refusal that its key stores."""
 _KEY_NEEDS_ID: Final = "--key requires the full run ID, as printed by the first try"
 _MAX_RUN_ID_CHARS: Final = 64
 _SHORT: Final = re.compile(r"[0-9A-Fa-f-]{8,35}|.*/.*")

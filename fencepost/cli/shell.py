@@ -148,7 +148,7 @@ class Shell:
         """Raise the error of a lookup that did not find a name. Under `--key`, first have the owner store a refusal.
 
         Args:
-            call: the command's request for that name, which cannot take effect.
+            call: a request that the owner refuses for an unknown schedule or run, and that cannot take effect.
 
         Raises:
             Uncertain: no such refusal is stored, so an earlier try may have found the name and taken effect.

@@ -9,7 +9,7 @@ from typing import Final
 from fencepost import deprecated
 from fencepost.cli.parser import Commands, Parser, between, text_argument
 from fencepost.cli.restore_wait import send_after_reports
-from fencepost.cli.run_lookup import RUN_HELP, resolve_run_for_change
+from fencepost.cli.run_lookup import NO_RUN, RUN_HELP, resolve_run_for_change
 from fencepost.cli.shell import PAGE, Shell, add_change
 from fencepost.client import api
 from fencepost.client.formatting import cell, plural
@@ -36,6 +36,10 @@ from fencepost.runner.management.api.plain_line import is_one_plain_line
 MAX_STATEMENT_CHARS: Final = 1_024
 MAX_REVISION: Final = 2**53  # the largest integer that every JSON parser preserves
 _USAGE: Final = "specify RUN N, --host H, or --worker W --incarnation I (see `fencepost attest --help`)"
+
+
+class _NothingToAttest(Failure):
+    """The cluster has no attestable attempt that matches the arguments."""
 
 
 def register(commands: Commands) -> None:
@@ -127,7 +131,12 @@ _ROW_NUMBERS: Final = ((1, MAX_ATTEMPT), (0, MAX_REVISION))
 
 def _attest(arguments: Namespace, shell: Shell) -> Exit:
     """Build the attestation, asking for confirmation if needed, then submit it and print the result."""
-    attestation = _prepare_attestation(arguments, shell)
+    try:
+        attestation = _prepare_attestation(arguments, shell)
+    except Failure as error:
+        if not isinstance(error, _NothingToAttest) and error.code not in {"no_such_schedule", "no_such_run"}:
+            raise
+        shell.settle_lookup(error, _attempt_request(arguments, NO_RUN, attempt=1, row_revision=0), arguments)
     if attestation.summary:
         shell.write("\n".join(f"attesting {cell(line)}" for line in attestation.summary), None)
     try:
@@ -193,22 +202,26 @@ def _prepare_for_attempt(arguments: Namespace, shell: Shell) -> Attestation:
         run = shell.read(api.run(run_id))
         row = _find_attempt(run, arguments.attempt)
         if not is_attestable(row):
-            raise Failure(f"attempt {row.n} of run {run_id} is {row.state}: there is nothing to attest")
+            raise _NothingToAttest(f"attempt {row.n} of run {run_id} is {row.state}: there is nothing to attest")
         row_revision = row.row_revision
         evidence = "; ".join(row.evidence.splitlines()) or "no evidence recorded"
         line = f"attempt {row.n} of run {run_id} on worker {row.worker} is {row.state}: {evidence}"
         _confirm_current_revisions(arguments, shell, [line], f"--row-revision {row_revision}", [run])
+    retry_options = {"row_revision": [row_revision]} if arguments.row_revision is None else {}
+    return Attestation(_attempt_request(arguments, run_id, arguments.attempt, row_revision), (), retry_options)
+
+
+def _attempt_request(arguments: Namespace, run_id: str, attempt: int, row_revision: int) -> Change[Decided]:
     body = AttestBody(
         run_id=run_id,
-        attempt=arguments.attempt,
+        attempt=attempt,
         attester=arguments.attester,
         statement=arguments.statement,
         evidence=arguments.evidence,
         row_revision=row_revision,
         despite_evidence=arguments.despite,
     )
-    retry_options = {"row_revision": [row_revision]} if arguments.row_revision is None else {}
-    return Attestation(ATTEST.call(body), (), retry_options)
+    return ATTEST.call(body)
 
 
 def _prepare_for_incarnation(arguments: Namespace, shell: Shell) -> Attestation:
@@ -262,7 +275,7 @@ def _confirm_host(host: str, shell: Shell) -> tuple[AttestedBody, ...]:
         problem = f"host {host} has no attempts to attest; see `fencepost unknown`"
         if not rows:
             problem += ". If it has only just been lost, repeat this once `fencepost status` shows it as out of contact"
-        raise Failure(". ".join((problem, *(each.removesuffix(".") for each in preview.warnings))))
+        raise _NothingToAttest(". ".join((problem, *(each.removesuffix(".") for each in preview.warnings))))
     listed, count = attested_rows(preview.covered), plural(len(preview.covered), "attempt")
     lines = [
         f"This attestation covers {count} on host {host}, and no pod or remote job that runs elsewhere:",
@@ -318,7 +331,7 @@ def _find_attempt(run: ShowForm, n: int) -> AttemptInFull:
     for attempt in run.attempts:
         if attempt.n == n:
             return attempt
-    raise Failure(f"run {quoted(run.run_id)} has no attempt {n}; see `fencepost show`")
+    raise _NothingToAttest(f"run {quoted(run.run_id)} has no attempt {n}; see `fencepost show`")
 
 
 def _fetch_unconfirmed(worker: str, incarnation: str, shell: Shell) -> Sequence[UnknownForm]:
@@ -331,7 +344,7 @@ def _fetch_unconfirmed(worker: str, incarnation: str, shell: Shell) -> Sequence[
         )
     if not (rows := [row for row in rows if not runs_elsewhere(row)]):
         subject = f"incarnation {quoted(incarnation)} of worker {quoted(worker)}"
-        raise Failure(f"{subject} has no attempts to attest; see `fencepost unknown`")
+        raise _NothingToAttest(f"{subject} has no attempts to attest; see `fencepost unknown`")
     return rows
 
 

@@ -179,13 +179,13 @@ class BusyOwner(FakeOwner):
         ]
 
 
-def client(voter: Voter) -> Client:
-    """Return an operator client connected to one voter."""
+def client(voter: Voter, principal=None) -> Client:
+    """Return a client, by default the operator's, connected to one voter."""
     handler = StdinHandler(voter.management, BEARERS)
 
     def exchange(method: str, target: str, body: bytes, headers: Mapping[str, str]) -> Response:
-        """Handle a request in memory as the operator, on a new event loop."""
-        sent = {"authorization": f"Bearer {TOKENS[OPERATOR].decode()}"}
+        """Handle a request in memory, on a new event loop."""
+        sent = {"authorization": f"Bearer {TOKENS[principal or OPERATOR].decode()}"}
         sent |= {name.lower(): value for name, value in headers.items()}
         reply = asyncio.run(handler.answer(method, target, body, sent))
         return Response(reply.status, {name.lower(): value for name, value in reply.headers.items()}, reply.body)

@@ -14,6 +14,7 @@ from fencepost.commands import parser
 from fencepost.errors import Exit, Failure, Uncertain
 from fencepost.models.uuid7 import uuid7_ms
 from fencepost.runner.checkpoint.apply.deployment import pruning
+from fencepost.runner.checkpoint.ops.attempt_ops import LoseOp
 from fencepost.runner.checkpoint.ops.management_ops import Refuse, ReserveKey
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.ids import format_timestamp, uuid7
@@ -22,7 +23,7 @@ from fencepost.runner.management.api.idempotency_key import SKEW_MS
 from fencepost.stdin.line_commands import Line, LineCommands
 from tests.support import incident
 from tests.support.live_management import NAME, TICK
-from tests.support.management import RECOVERY, decoded
+from tests.support.management import OPERATOR, RECOVERY, decoded
 from tests.support.shop import Shop
 
 PAST, NOW, FUTURE = (format_timestamp(incident.NOW_MS + offset_ms) for offset_ms in (-600_000, 0, 600_000))
@@ -39,14 +40,21 @@ UNKNOWN_SELECTIONS = {
     "cancel --schedule demo/tock": "no schedule 'demo/tock'",
     "resolve --schedule demo/tock --done --because paid": "no schedule 'demo/tock'",
 }
-UNKNOWN_JOBS = {
+ATTEST = "attest --attester Rita --statement gone --evidence seen"
+FAILED_LOOKUPS = {
+    f"{ATTEST} demo/Order-9 1": "Order-9",
+    f"{ATTEST} 01900000-0000-7000-8000-000000000000 1": "no run '0190",
+    f"{ATTEST} --host web-9": "web-9 has no attempts",
+    f"{ATTEST} --worker w9 --incarnation a4": '"w9" has no attempts',
+    "notify test demo/tock": "demo/tock",
+    "notify test demo/tick": "not a notification rule",
     "resolve demo/Order-9 --done --because paid": "Order-9",
     "rerun demo/Order-9": "Order-9",
     "cancel demo/Order-9": "Order-9",
     "redeliver demo/Order-9": "Order-9",
 }
 """The state machine refuses these, at every cluster version."""
-REFUSED = REFUSED_BY_THE_OWNER | UNKNOWN_SELECTIONS | UNKNOWN_JOBS
+REFUSED = REFUSED_BY_THE_OWNER | UNKNOWN_SELECTIONS | FAILED_LOOKUPS
 
 
 @pytest.fixture
@@ -60,7 +68,7 @@ def shop():
 
 def run_with_key(shop, line):
     shell = Shell(
-        connect=lambda: incident.client(shop.owner),
+        connect=lambda: incident.client(shop.owner, RECOVERY if line.startswith("attest") else OPERATOR),
         write=lambda *_: None,
         write_error=lambda _: None,
         warn=lambda _: None,
@@ -196,6 +204,18 @@ def test_a_rerun_stays_unknown_after_its_job_is_gone(shop):
     assert shop.post("/v1/rerun", {"run_id": fail_a_run(shop)}, shop.key).status == 200
     with pytest.raises(Uncertain):
         run_with_key(shop, "rerun demo/Order-9")
+
+
+def test_an_attestation_that_took_effect_stays_unknown_when_nothing_is_left_to_attest(shop):
+    run_id = shop.submit("demo/Order-9")
+    shop.start(run_id)
+    shop.live.commit(LoseOp(run_id=run_id, attempt=1, why="worker_out_of_contact"))
+    revision = queries.attempts(shop.owner.db, run_id)[0].revision
+    shop.owner.clock.now_ms += 600_000  # the permit has expired
+    assert run_with_key(shop, f"{ATTEST} --host web-1 --row {run_id}:1:{revision}") == Exit.DONE
+    for selector in ("--host web-1", f"{run_id} 1"):
+        with pytest.raises(Uncertain):
+            run_with_key(shop, f"{ATTEST} {selector}")
 
 
 def test_another_credential_cannot_refuse_an_action_that_began(shop):
