@@ -1,5 +1,6 @@
 """Loads app.toml, operator.toml, recovery.toml or a client secret. Applications import this, so it needs no server code."""
 
+import os
 import shlex
 import ssl
 from collections.abc import Mapping
@@ -26,6 +27,8 @@ LOCAL_CONFIG_VARIABLE: Final = "FENCEPOST_LOCAL_CONFIG"
 FENCEPOST_CONFIG would hide or conflict with the variables of `load_dotenv`, and give a task's `fencepost` commands a
 credential that they did not have.
 """
+TEST_PROCESS_VARIABLE: Final = "FENCEPOST_TEST_PID"
+"""The ID of the process in which `fencepost.testing` is running a task. That task's subprocesses inherit it."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -50,8 +53,14 @@ class _ClientForm(Struct, forbid_unknown_fields=True):
 def find_client_source(environ: Mapping[str, str]) -> ClientSource | None:
     """Return the client secret or the file that the environment selects, or None.
 
-    Raises InputError if it selects both, which may belong to different clusters.
+    Raises InputError if it selects both, which may belong to different clusters, and in a subprocess of a unit test's
+    task, whose environment may name the production cluster.
     """
+    if environ.get(TEST_PROCESS_VARIABLE) not in {None, str(os.getpid())}:
+        raise InputError(
+            "a task that fencepost.testing runs started this process, which cannot reach the test's cluster;"
+            " patch the subprocess in the test, or select a real cluster with --config or Client.from_config"
+        )
     secret, path = find_secret(ClientSecret, environ), environ.get("FENCEPOST_CONFIG")
     if path and secret is not None and (secret.text or secret.path):
         raise InputError(f"both FENCEPOST_CONFIG and {secret.variable} are set; unset one")

@@ -1,5 +1,7 @@
 """Tells the real clients whether `fencepost.testing` is running a task, without importing that package."""
 
+import os
+import threading
 import warnings
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
@@ -8,6 +10,7 @@ from typing import Final, Protocol, TypeVar
 
 from fencepost.client.application.arguments import Duration
 from fencepost.client.application.errors import ConfigError
+from fencepost.config.client_file import TEST_PROCESS_VARIABLE
 from fencepost.worker.task import CURRENT_RUN
 
 C = TypeVar("C")
@@ -27,17 +30,25 @@ _GET_CALLER: Final[ContextVar[Callable[[], InMemoryCluster] | None]] = ContextVa
 """Holds a function, because the warning about mutable objects that attempts share would report the cluster itself."""
 _running: Final[list[InMemoryCluster]] = []
 """One entry for each task in progress, in any thread."""
+_running_lock: Final = threading.Lock()
+_INHERITED_PID: Final = os.environ.get(TEST_PROCESS_VARIABLE)
+"""Set if this process is itself a subprocess of a test's task, which it stays for life."""
 
 
 @contextmanager
 def running_task(cluster: InMemoryCluster) -> Iterator[None]:
-    """Mark a block in which a test's cluster calls a task."""
+    """Mark a block in which a test's cluster calls a task, for this process and any that it starts meanwhile."""
     token = _GET_CALLER.set(lambda: cluster)
-    _running.append(cluster)
+    with _running_lock:
+        _running.append(cluster)
+        os.environ[TEST_PROCESS_VARIABLE] = _INHERITED_PID or str(os.getpid())
     try:
         yield
     finally:
-        _running.remove(cluster)
+        with _running_lock:
+            _running.remove(cluster)
+            if not _running and _INHERITED_PID is None:
+                os.environ.pop(TEST_PROCESS_VARIABLE, None)
         _GET_CALLER.reset(token)
 
 

@@ -1,6 +1,8 @@
 """A task under test submits to the test's cluster, whichever real cluster the environment names."""
 
 import asyncio
+import subprocess
+import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextvars import copy_context
@@ -156,3 +158,26 @@ def test_outside_tasks_a_cached_client_leaves_the_test_cluster_but_its_job_handl
     with get_client() as client, pytest.warns(RuntimeWarning, match="no such task is running now"):
         submit_child(client)
     assert len(real.requests) == 1
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "arguments",
+    [
+        ["-c", "import fencepost; fencepost.Client.from_env().submit('child', namespace='shop', id='child')"],
+        ["-m", "fencepost", "job", "cancel", "shop/child"],
+    ],
+    ids=["client", "command"],
+)
+def test_a_subprocess_reaches_the_real_cluster_only_outside_a_task(real, arguments):
+    results = []
+
+    @fencepost.task("parent")
+    def start_subprocess():
+        results.append(subprocess.run([sys.executable, *arguments], capture_output=True, text=True, check=False))
+
+    run_test()
+    assert real.requests == []
+    assert "cannot reach the test's cluster" in results[0].stderr
+    start_subprocess()
+    assert (results[1].returncode, len(real.requests)) == (0, 1)
