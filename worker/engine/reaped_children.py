@@ -40,7 +40,7 @@ class ReapedChildren:
             self._check()
             return status
 
-        asyncio.subprocess.Process.wait = wait_and_check  # type: ignore[method-assign,assignment]
+        asyncio.subprocess.Process.wait = wait_and_check  # type: ignore[method-assign,assignment]  # no hook exists
 
     def may_have_been_signalled(self) -> bool:
         """Return whether a subprocess may have been running when the signal that is being handled was sent."""
