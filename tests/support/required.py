@@ -2,10 +2,13 @@
 
 import shlex
 from itertools import count
+from unittest.mock import patch
 
 from fencepost.runner.checkpoint.apply.admission import binding_of
 from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp, ClaimOp, ReportOp
 from fencepost.runner.checkpoint.ops.job_ops import PruneJobs
+from fencepost.runner.checkpoint.ops.management_ops import AttestOp, Operation
+from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Materialise, Prune
 from fencepost.runner.checkpoint.states.attempt_numbers import next_attempt_number
 from fencepost.runner.checkpoint.tables import queries
@@ -18,6 +21,7 @@ from tests.support.management import decoded
 MINUTE_MS = 60_000
 DAY_MS = 86_400_000
 COMMAND = {"command": {"argv": ["true"]}}
+JOB = {"namespace": "demo", "id": "j", "call": {"task": "pay"}, "required": True, "retention_s": 3_600}
 
 
 def schedule(name="payout", **settings):
@@ -167,3 +171,30 @@ class Site:
                 fields = {"from": first, "to": last, "include_skipped": True}
                 return await self.named("/v1/backfill", name.removeprefix("demo/"), **fields)
         raise AssertionError(f"unexpected command: {command}")
+
+
+async def site_with(*schedules, **more):
+    site = Site()
+    await site.apply(*(schedules or [schedule()]), **more)
+    return site
+
+
+def attest(site, run_id):
+    revision = queries.attempts(site.db, run_id)[0].revision
+    statement = {"attester": "Rita", "statement": "gone", "evidence": "seen", "row_revision": revision}
+    return site.live.commit(AttestOp(operation=Operation("rita", "k", "d"), run_id=run_id, attempt=1, **statement))
+
+
+def chain(**load):
+    return (
+        schedule("load", **{"required": False} | load),
+        schedule("check", after="load", required=False),
+        schedule(after="check"),
+    )
+
+
+async def operation_for(site, path, body):
+    """Return the operation that a request proposes, without committing it."""
+    with patch.object(site.live, "submit", return_value=OpResult("refused", "clock_not_behind")) as submit:
+        await site.send(path, body)
+    return submit.call_args.args[0]
