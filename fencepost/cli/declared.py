@@ -30,8 +30,8 @@ _POSITIONALS: Final = {
 }
 """Name, metavar and help. The names are public, as JSON arguments on standard input and in MCP."""
 
-Warnings: TypeAlias = Callable[[Namespace, Any], Iterable[str]]
-"""Returns the warnings to print after a change, given its arguments and its response."""
+Warnings: TypeAlias = Callable[[Namespace, Any, Shell], Iterable[str]]
+"""Returns the warnings to print after a change, given its arguments, its response and the shell."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -93,7 +93,7 @@ def _send_mutation(
             value = _future_time(value, option.flag, uuid7_ms(key) or shell.now_ms())
         fields[option.field] = value
     code, result = shell.submit(Namespace(**{**vars(arguments), "key": key}), mutation.call(mutation.body(**fields)))
-    for line in () if result.value_or_none is None else warnings(arguments, result.value):
+    for line in () if result.value_or_none is None else warnings(arguments, result.value, shell):
         shell.warn(line)
     return code
 

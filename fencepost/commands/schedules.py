@@ -2,13 +2,14 @@
 
 from argparse import Namespace
 from collections.abc import Iterator
+from contextlib import suppress
 
 from fencepost.cli import change_text, schedule_text
 from fencepost.cli.declared import Option, add_mutation
 from fencepost.cli.parser import Commands
 from fencepost.cli.shell import Shell, add_read
 from fencepost.client import api
-from fencepost.errors import Exit
+from fencepost.errors import Exit, Failure
 from fencepost.models.schedules import (
     DELETE_SCHEDULE,
     DISABLE_SCHEDULE,
@@ -34,11 +35,24 @@ def register(commands: Commands) -> None:
     )
     add_mutation(commands, "disable", DISABLE_SCHEDULE, description, until, hold, warnings=_unfinished_runs)
     description = "Delete a schedule. Unfinished runs continue. Applying the same name restores the schedule."
-    add_mutation(commands, "delete", DELETE_SCHEDULE, description, warnings=_unfinished_runs)
+    add_mutation(commands, "delete", DELETE_SCHEDULE, description, warnings=_surviving_work)
 
 
-def _unfinished_runs(arguments: Namespace, result: ScheduleSwitched | ScheduleDeleted) -> Iterator[str]:
+def _unfinished_runs(arguments: Namespace, result: ScheduleSwitched, _: Shell) -> Iterator[str]:
     return change_text.unfinished_runs(arguments.schedule, result)
+
+
+def _surviving_work(arguments: Namespace, result: ScheduleDeleted, shell: Shell) -> Iterator[str]:
+    """Yield warnings about the unfinished runs and the outstanding work of a deleted schedule."""
+    name = arguments.schedule
+    yield from change_text.unfinished_runs(name, result)
+    # The deletion is done, whatever happens to this read. Voters before 0.7 reject its filter.
+    with suppress(Failure, KeyboardInterrupt):
+        if shell.client.read(api.runs(schedule=name, outstanding=True, limit=1)).value:
+            yield (
+                "its outstanding work remains, and cannot run now; apply the schedule again to run that work, or"
+                f" resolve it; to list it: fencepost runs --outstanding --schedule {name}"
+            )
 
 
 def _list_schedules(arguments: Namespace, shell: Shell) -> Exit:
