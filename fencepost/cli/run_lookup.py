@@ -10,7 +10,7 @@ from fencepost.cli.arguments import parse_job_name
 from fencepost.cli.shell import Shell
 from fencepost.client import api
 from fencepost.client.bulk import NO_SUCH_SCHEDULE
-from fencepost.client.records import is_of_job, schedule_of
+from fencepost.client.records import is_of_job, printed_name
 from fencepost.client.results import Result
 from fencepost.errors import Failure, InputError
 from fencepost.models.calls import Change
@@ -60,12 +60,12 @@ def resolve_run_for_change(
         if error.code != NO_SUCH_SCHEDULE or request_for is None:
             raise
         shell.settle_lookup(error, request_for(reference[:_MAX_RUN_ID_CHARS]), arguments)
-    description = f"run {run.run_id} of {schedule_of(run)}, {run.state}"
+    description = f"run {run.run_id} of {printed_name(run)}, {run.state}"
     if "/" in reference and not is_of_job(run):
         if key is not None:
             raise InputError(_KEY_NEEDS_ID)
         if shell.confirm is None:
-            others = f"`fencepost runs --schedule {schedule_of(run)}` lists the others"
+            others = f"`fencepost runs --schedule {printed_name(run)}` lists the others"
             raise InputError(f"the latest is {description}; use its ID, because a newer run may start; {others}")
         if not shell.confirm(f"The latest is {description}.\nUse this run? [y/N]"):
             raise Failure("nothing was changed")

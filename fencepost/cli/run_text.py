@@ -35,7 +35,7 @@ from fencepost.client.records import (
     last_attempt,
     may_be_complete,
     parameter_assignments,
-    schedule_of,
+    printed_name,
     unconfirmed_host,
     value_changes,
 )
@@ -62,7 +62,7 @@ def runs(rows: Sequence[AnyRun], *, is_filtered: bool = True) -> Page:
 def run_row(row: AnyRun) -> tuple[object, ...]:
     """Return the cells for `RUN_HEADINGS`."""
     return (
-        schedule_of(row),
+        printed_name(row),
         first_due(row),
         _styled_state(row),
         _duration(last_attempt(row)),
@@ -121,7 +121,7 @@ def unknown(rows: Sequence[UnknownForm], recovery_config: str | None = None, sta
     """Format a table of unconfirmed attempts, recovery advice and up to `MAX_COMMANDS` commands that attest them."""
     cells = [
         (
-            *(f"{row.namespace}/{row.schedule}", row.run_id, row.attempt),
+            *(printed_name(row), row.run_id, row.attempt),
             f"{row.state}, released" if row.released else state(row.state, stuck=True),
             *(row.since and RelativeTime(row.since), row.worker, row.incarnation, row.row_revision),
             *(row.host, f"pod {row.worker_pod.label}: {row.why}" if row.worker_pod else row.why),
@@ -165,7 +165,7 @@ def _advice_by_engine(rows: Sequence[UnknownForm]) -> Iterator[str]:
     for row in rows:
         groups.setdefault(recovery_advice(row), []).append(row)
     for advice, group in groups.items():
-        names = abbreviate(sorted({f"{row.namespace}/{row.schedule}" for row in group}))
+        names = abbreviate(sorted({printed_name(row) for row in group}))
         sentences = [f"{cell(names)}: {advice.fate}" if len(groups) > 1 else advice.fate]
         silent = [row for row in group if row.reason == "worker_out_of_contact" and not row.restored]
         if silent and advice.restart_resolves:
@@ -312,7 +312,7 @@ def _evidence_text(attempt: AttemptInFull) -> str:
 
 def _properties(details: ShowForm, job: JobForm | None) -> Iterator[tuple[str, object]]:
     """Yield the (label, value) rows that summarize a run."""
-    yield "schedule", schedule_of(details)
+    yield "schedule", printed_name(details)
     if job is not None and job.task is not None:
         yield "task", job.task
     if job is not None and job.call is not None:  # the server omits it for a caller who may not read arguments

@@ -6,6 +6,7 @@ from typing import Final
 
 from fencepost.cli.change_text import NO_OCCURRENCES
 from fencepost.cli.output import Bad, Page, Part, RelativeTime, Table, state
+from fencepost.client.records import printed_name
 from fencepost.duration import format_duration
 from fencepost.models.definitions import TriggerBody
 from fencepost.models.deliveries import EndpointForm, NotifyForm
@@ -122,7 +123,7 @@ def _problem_lines(rows: Sequence[EndpointForm | NotifyForm]) -> list[Part]:
 def deliveries(rows: Sequence[DeliveryOrRange]) -> Page:
     cells = [
         (
-            *(f"{row.namespace}/{row.schedule}", row.scheduled_for, row.endpoint, state(row.state), row.tries),
+            *(printed_name(row), row.scheduled_for, row.endpoint, state(row.state), row.tries),
             *(row.next_try and RelativeTime(row.next_try), row.run_id, "; ".join(_delivery_notes(row))),
         )
         for row in rows

@@ -14,6 +14,7 @@ from fencepost.cli.shell import Shell, add_output_options
 from fencepost.client import api, bulk, rerun_dependants
 from fencepost.client.bulk import BulkResult
 from fencepost.client.formatting import plural
+from fencepost.client.records import printed_name
 from fencepost.errors import Exit, Failure, InputError, OutputError, Uncertain
 from fencepost.models.bulk import DEFAULT_STATES, MAX_BATCH, STATES, BatchResult, BulkAction, MatchesForm, MatchForm
 from fencepost.models.calls import Change, Read
@@ -239,7 +240,7 @@ def _warn_of_live_runs(matches: Sequence[MatchForm], result: BulkResult, verb: s
     live = [each.run for each in matches if each.delayed and each.run is not None and each.run.run_id in changed]
     for run in live[:MAX_WARNINGS]:
         origin = f"due {run.scheduled_for}" if run.scheduled_for else f"triggered {run.triggered_at}"
-        subject = f"run {run.run_id} ({run.namespace}/{run.schedule}, {origin})"
+        subject = f"run {run.run_id} ({printed_name(run)}, {origin})"
         shell.warn(f"{verb} {subject}, which is not a backfill or rerun; {advice}")
     if len(live) > MAX_WARNINGS:
         shell.warn(f"{verb} {plural(len(live) - MAX_WARNINGS, 'more such run')}")

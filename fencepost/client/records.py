@@ -5,8 +5,9 @@ from datetime import datetime
 from typing import Final, TypeAlias
 
 from fencepost.models.common import JOB_PREFIX
+from fencepost.models.deliveries import DeliveryForm
 from fencepost.models.facts import ValueChange
-from fencepost.models.runs import AttemptForm, AttemptInFull, EventForm, RangeForm, RunForm, ShowForm
+from fencepost.models.runs import AttemptForm, AttemptInFull, EventForm, RangeForm, RunForm, ShowForm, UnknownForm
 
 AnyRun: TypeAlias = RunForm | ShowForm | RangeForm
 
@@ -16,6 +17,14 @@ IN_PROGRESS: Final = frozenset({"Pending", "Active", "Cancelling"})
 def schedule_of(run: AnyRun) -> str:
     """Return the schedule's `NAMESPACE/NAME`."""
     return f"{run.namespace}/{run.schedule}"
+
+
+def printed_name(row: AnyRun | UnknownForm | DeliveryForm) -> str:
+    """Return `NAMESPACE/NAME` with the slashes of a job's ID, which commands accept too.
+
+    Other characters stay percent-encoded, so that the name is one word for a shell and for awk.
+    """
+    return f"{row.namespace}/{row.schedule}".replace("%2F", "/")
 
 
 def is_of_job(run: AnyRun) -> bool:

@@ -15,7 +15,7 @@ from fencepost.client import api
 from fencepost.client.formatting import cell, plural
 from fencepost.client.lost_hosts import attested_rows, format_row, preview_host, runs_elsewhere
 from fencepost.client.queued_runs import preview_queues
-from fencepost.client.records import is_attestable
+from fencepost.client.records import is_attestable, printed_name
 from fencepost.config.host_id import HOST_FORM, is_host_id
 from fencepost.config.nearest import quoted
 from fencepost.errors import Exit, Failure, Forbidden, InputError, Uncertain
@@ -351,4 +351,4 @@ def _fetch_unconfirmed(worker: str, incarnation: str, shell: Shell) -> Sequence[
 def _describe_attempt(row: UnknownForm) -> str:
     since = f" since {row.since}" if row.since is not None else ""
     in_pod = f" in pod {row.worker_pod.label}" if row.worker_pod else ""
-    return f"attempt {row.attempt} of run {row.run_id} ({row.namespace}/{row.schedule}){in_pod}, {row.state}{since}"
+    return f"attempt {row.attempt} of run {row.run_id} ({printed_name(row)}){in_pod}, {row.state}{since}"

@@ -10,6 +10,7 @@ from fencepost.cli.parser import Commands, text_argument
 from fencepost.cli.shell import PAGE, Shell, add_change
 from fencepost.client import api
 from fencepost.client.formatting import cell, plural
+from fencepost.client.records import printed_name
 from fencepost.commands.logs import sleep_for_wait
 from fencepost.config.nearest import quoted
 from fencepost.duration import BadDuration, parse_duration_ms
@@ -131,7 +132,7 @@ def _open_attempts(worker: str, shell: Shell) -> list[_OpenAttempt]:
     found = {(each.run_id, each.n): each for each in _attempts_in_progress(worker, shell)}
     for each in shell.client.read_all(api.unknown(limit=PAGE)).value:
         if each.worker is not None and is_worker_listed(each.worker, {worker}):
-            schedule = f"{each.namespace}/{each.schedule}"
+            schedule = printed_name(each)
             found[each.run_id, each.attempt] = _OpenAttempt(
                 each.run_id, each.attempt, schedule, each.state, unresolved=True
             )
@@ -146,7 +147,7 @@ def _attempts_in_progress(worker: str, shell: Shell) -> Iterator[_OpenAttempt]:
             for run in page.value:
                 for each in run.attempts:
                     if run.run_id is not None and each.ended_at is None and is_worker_listed(each.worker, {worker}):
-                        yield _OpenAttempt(run.run_id, each.n, f"{run.namespace}/{run.schedule}", each.state)
+                        yield _OpenAttempt(run.run_id, each.n, printed_name(run), each.state)
             if (before := page.next_page) is None:
                 break
 

@@ -13,7 +13,7 @@ from fencepost.cli.shell import Shell, add_api_command
 from fencepost.cli.status_text import headline
 from fencepost.client import api
 from fencepost.client.formatting import format_duration
-from fencepost.client.records import AnyRun, last_attempt, last_due, schedule_of
+from fencepost.client.records import AnyRun, last_attempt, last_due, printed_name
 from fencepost.client.results import Result
 from fencepost.client.sync import Client
 from fencepost.errors import Exit, Failure, InputError
@@ -113,7 +113,7 @@ def _tables(snapshot: Snapshot, from_ms: int) -> Iterator[Table]:
 def _active_row(run: AnyRun) -> tuple[object, ...]:
     attempt = last_attempt(run)
     since = attempt and attempt.started_at and RelativeTime(attempt.started_at)
-    return schedule_of(run), since, attempt and attempt.worker, run.run_id
+    return printed_name(run), since, attempt and attempt.worker, run.run_id
 
 
 def _finished_at(run: AnyRun) -> datetime:

@@ -11,6 +11,7 @@ from jinja2 import Environment, PackageLoader, StrictUndefined
 from markupsafe import Markup
 
 from fencepost.client.formatting import plural, replay_command
+from fencepost.client.records import printed_name
 from fencepost.console.causes import run_time
 from fencepost.console.jobs import job_arguments, job_note, job_url, split_job_name, work_name
 from fencepost.console.output import plain
@@ -60,6 +61,7 @@ class Renderer:
         )
         self._templates.globals.update(task_bars=task_bars, task_url=task_url, contradiction=describe_contradiction)
         self._templates.globals.update(run_button=run_button, skip_reason=describe_skip)
+        self._templates.filters["printed_name"] = printed_name
         self._templates.filters["work_name"] = work_name
         self._templates.filters["plain"] = plain
         self._templates.tests["job"] = is_job

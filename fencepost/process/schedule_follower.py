@@ -14,7 +14,15 @@ from msgspec.structs import replace
 
 from fencepost.client import api
 from fencepost.client.formatting import cell, format_duration
-from fencepost.client.records import IN_PROGRESS, AnyRun, duration_s, first_due, is_of_job, last_attempt, schedule_of
+from fencepost.client.records import (
+    IN_PROGRESS,
+    AnyRun,
+    duration_s,
+    first_due,
+    is_of_job,
+    last_attempt,
+    printed_name,
+)
 from fencepost.client.results import Result
 from fencepost.client.sync import Client
 from fencepost.errors import Failure, InputError, Uncertain, Unprocessable
@@ -122,7 +130,7 @@ class ScheduleFollower:
             unfinished = self._fetch_runs("Active", "Cancelling", "Unknown")
             rows = [row for row in unfinished if _may_be_in_process(row, current)]
             tasks = self._fetch_task_names(rows)
-            if names := sorted({f"{tasks[row.run_id]} ({schedule_of(row)})" for row in rows if row.run_id in tasks}):
+            if names := sorted({f"{tasks[row.run_id]} ({printed_name(row)})" for row in rows if row.run_id in tasks}):
                 self._write(cell(f"the reload waits for in-process tasks to finish: {abbreviate(names)}; {_WAY_OUT}"))
 
     def _fetch_runs(self, *states: str) -> list[RunForm]:
@@ -250,7 +258,7 @@ class ScheduleFollower:
             active = self._fetch_runs("Active")
             tasks = self._fetch_task_names(active)
             return [
-                f"{schedule_of(row)} {_TASK_AT_STOP if row.run_id in tasks else _COMMAND_AT_STOP};"
+                f"{printed_name(row)} {_TASK_AT_STOP if row.run_id in tasks else _COMMAND_AT_STOP};"
                 f" its run is {row.run_id}"
                 for row in active
             ]
@@ -378,7 +386,7 @@ def format_run(row: AnyRun) -> str:
     last = last_attempt(row)
     at = (last and last.ended_at) or first_due(row)
     clock = datetime.fromisoformat(at).astimezone().strftime("%H:%M:%S")
-    parts = [f"{row.namespace}/{row.schedule}", row.state]
+    parts = [printed_name(row), row.state]
     if (seconds := duration_s(last)) is not None:
         parts.append(f"in {format_duration(seconds)}")
     # A timeout's exit code is that of a signal, which reads as if the kernel had sent it.

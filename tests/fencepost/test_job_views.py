@@ -97,3 +97,15 @@ def test_run_commands_accept_the_case_sensitive_name_of_a_job():
     assert lower in incident.cli_output(owner, ["show", "ops/job:a/1"])
     assert upper in incident.cli_output(owner, ["runs", "--schedule", "ops/job:A/1", "--json"])
     assert "has not started" in incident.cli_output(owner, ["logs", "ops/job:A%2F1"])
+
+
+@pytest.mark.parametrize("table", ["runs", "unknown"])
+def test_tables_print_slashes_in_a_name_that_commands_accept(table):
+    driver = incident.build_incident()
+    run_id = submit(driver, "c7/pay %2F", namespace="ops").detail["run_id"]
+    driver.restore()
+    owner, _ = incident.voters(driver.db)
+    name = "ops/job:c7/pay%20%252F"
+    assert name in incident.cli_output(owner, [table]).split()
+    for command in (["show"], ["why"], ["runs", "--schedule"]):
+        assert run_id in incident.cli_output(owner, [*command, name])
