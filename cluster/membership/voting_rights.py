@@ -50,23 +50,34 @@ def has_voting_rights(disk: VoterDisk | None, *, disk_id: str, applied_index: in
         disk_id: the disk to check.
         applied_index: that disk's applied index. If it covers the assignment, the other voters have committed it.
     """
-    return disk is not None and disk.disk_id == disk_id and disk.since <= applied_index
+    # Any other disk knows nothing of the votes and acknowledgements that the assigned one gave in this voter's name.
+    if disk is None or disk.disk_id != disk_id:
+        return False
+    # Until it has applied its assignment, it may lack entries that the lost disk helped to commit. It could then elect
+    # a candidate that lacks them too.
+    return disk.since <= applied_index
 
 
 class VotingRights:
     """The voting rights of every voter's disk, as one voter knows them from its log, its checkpoint and its links."""
 
     def __init__(self, identity: Identity, log: Log, checkpoint: Applied) -> None:
-        self._identity, self._log, self._checkpoint = identity, log, checkpoint
+        self._identity = identity
+        self._log = log
+        self._checkpoint = checkpoint
         self._peer_disks: dict[str, PeerDisk] = {}
 
     @property
     def configuration(self) -> Configuration:
         """The applied configuration, updated with the log's unapplied configuration entries."""
-        configuration, applied_index = self._checkpoint.configuration, self._checkpoint.applied_index
+        configuration = self._checkpoint.configuration
+        applied_index = self._checkpoint.applied_index
+        # An entry may be committed without this voter's knowledge. If it took effect only once applied, this voter
+        # could still count the old disk while others counted the new one.
         for entry in self._log.config_entries:
             if entry.index > applied_index:
-                configuration = configuration.with_change(entry.index, decode_change(entry.command[len(CONFIGURE) :]))
+                change = decode_change(entry.command[len(CONFIGURE) :])
+                configuration = configuration.with_change(entry.index, change)
         return configuration
 
     @property
@@ -78,6 +89,7 @@ class VotingRights:
     def record_peer_disk(self, peer: str, disk_id: str) -> bool:
         """Record a connected peer's disk and reset its applied index; return whether the disk is new or changed."""
         known = self._peer_disks.get(peer)
+        # The peer may have restarted with older data, so its reports over an earlier link no longer count.
         self._peer_disks[peer] = PeerDisk(disk_id)
         return known is None or known.disk_id != disk_id
 
@@ -92,31 +104,36 @@ class VotingRights:
 
         A disk never votes before it has applied its own assignment.
         """
-        disk, linked = self.configuration.disk(peer), self._peer_disks.get(peer)
+        disk = self.configuration.disk(peer)
+        linked = self._peer_disks.get(peer)
         return disk is not None and linked is not None and disk.disk_id == linked.disk_id
 
     def counts_for_commit(self, peer: str) -> bool:
         """Whether a peer uses its assigned disk and has applied that assignment, so its acknowledgements count."""
         linked = self._peer_disks.get(peer)
-        return linked is not None and has_voting_rights(
-            self.configuration.disk(peer), disk_id=linked.disk_id, applied_index=linked.applied_index
-        )
+        if linked is None:
+            return False
+        disk = self.configuration.disk(peer)
+        # The peer's own applied index decides, as it does for its vote. If the peer counted sooner, an entry could
+        # commit with its help, and the next election need a vote that it may not cast.
+        return has_voting_rights(disk, disk_id=linked.disk_id, applied_index=linked.applied_index)
 
     def voting_status(self, name: str, disk_id: str) -> str:
         """Classify our own or a connected peer's disk: `voter`, `catching_up`, `not_accepted` or `retired`.
 
         A replacement disk learns all assignments from the entry that assigns it. Until then, a peer may be `unknown`.
         """
-        configuration, applied_index = self.configuration, self._checkpoint.applied_index
+        configuration = self.configuration
+        is_own = name == self._identity.name
         if configuration.is_retired(name, disk_id):
             return "retired"
         disk = configuration.disk(name)
         if disk is None or disk.disk_id != disk_id:
             own = configuration.disk(self._identity.name)
             is_informed = own is not None and own.disk_id == self._identity.disk_id
-            return "not_accepted" if is_informed or name == self._identity.name else "unknown"
-        applied = applied_index if name == self._identity.name else self._peer_disks[name].applied_index
-        return "voter" if disk.since <= applied else "catching_up"
+            return "not_accepted" if is_informed or is_own else "unknown"
+        applied_index = self._checkpoint.applied_index if is_own else self._peer_disks[name].applied_index
+        return "voter" if disk.since <= applied_index else "catching_up"
 
     def retired_disk_error(self, name: str, disk_id: str) -> str | None:
         """Return why a connection from this disk is rejected, or None.
@@ -136,7 +153,8 @@ class VotingRights:
         """Why this voter has no voting rights, for operators; None if it has them."""
         if self.may_vote:
             return None
-        name, disk_id = self._identity.name, self._identity.disk_id
+        name = self._identity.name
+        disk_id = self._identity.disk_id
         disk = self.configuration.disk(name)
         if self.configuration.is_retired(name, disk_id):
             return f"this disk of {name} was replaced by another one; stop this voter and delete its data directory"

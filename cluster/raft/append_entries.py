@@ -35,28 +35,42 @@ def check_append(append: Append, log: LogStore) -> Accepted | Conflict:
     Raises:
         FailStop: the leader contradicts an entry that is committed here.
     """
+    # Appending here would leave a gap. The leader continues from the end of this log.
     if append.prev_index > log.last_index:
         return Conflict(log.last_index + 1)
     append = _without_compacted(append, log)
-    if append.prev_index < log.first_index:  # compacted entries are committed, so they match
-        return Accepted(None, (), append.prev_index + len(append.entries), log.commit_index)
+    # Entries after the batch may be a deposed leader's. If they were acknowledged, this leader would count them as
+    # copies of its own.
+    matched = append.prev_index + len(append.entries)
+
+    # The whole batch was compacted here. Compacted entries are committed, so they match.
+    if append.prev_index < log.first_index:
+        return Accepted(truncate_from=None, new_entries=(), matched=matched, commit_index=log.commit_index)
+
+    # Two logs that agree on an entry's term agree on everything before it (Raft, 5.3). Appending after an entry of
+    # another term would break that, and voters would apply different commands at one index.
     if log.entry(append.prev_index).term != append.prev_term:
         if append.prev_index <= log.commit_index:
             raise FailStop(f"the leader contradicts committed entry {append.prev_index}")
         return Conflict(_start_of_term(log, append.prev_index))
+
+    # A batch may repeat entries and end before this log does. Truncating after it would drop entries that the leader
+    # has already counted, so only an entry of another term is a conflict.
     present = _count_present(append, log)
     first_new = append.prev_index + 1 + present
     new_entries = tuple(
         Entry(command, index, term) for index, (term, command) in enumerate(append.entries[present:], start=first_new)
     )
     conflicts = bool(new_entries) and first_new <= log.last_index
+    # Every leader has all committed entries, so the history has diverged. Overwriting the entry would hide that.
     if conflicts and first_new <= log.commit_index:
         raise FailStop(f"the leader contradicts committed entry {first_new}")
-    matched = append.prev_index + len(append.entries)
+
     return Accepted(
         truncate_from=first_new if conflicts else None,
         new_entries=new_entries,
         matched=matched,
+        # The leader's commit index describes its own log. Beyond `matched`, it could commit a deposed leader's entries.
         commit_index=min(append.commit_index, matched),
     )
 

@@ -1,7 +1,14 @@
 """Decides when a voter campaigns and which candidate gets its vote.
 
-Pre-vote stops a voter that cannot win from raising the term, and stickiness protects a healthy leader. Decisions are
-based on a `VoterView`; `cluster/raft/voter.py` executes them.
+Decisions are based on a `VoterView`; `cluster/raft/voter.py` executes them. Safety rests on `decide_vote`, `count_vote`
+and the first check of `tick`. The other rules only avoid needless elections, or shorten a needed one.
+
+Terms:
+    pre-vote: a poll of whether a majority would vote for this voter. It changes no term or vote, so a voter that
+        cannot win never deposes a leader by raising the term.
+    stickiness: a voter that is in contact with a leader ignores candidates.
+    fast failover: an election before the timeout, because the leader's host refuses connections.
+    transfer: the leader asks a follower, with `TimeoutNow`, to campaign at once.
 """
 
 from collections.abc import Callable, Collection
@@ -61,7 +68,10 @@ class Elections:
         self, name: str, members: Collection[str], timing: Timing, timeout_s: Callable[[], float], now_s: float
     ) -> None:
         """`members` includes this voter, and `timeout_s` returns a random election timeout."""
-        self._name, self._members, self._timing, self._timeout_s = name, tuple(sorted(members)), timing, timeout_s
+        self._name = name
+        self._members = tuple(sorted(members))
+        self._timing = timing
+        self._timeout_s = timeout_s
         self._majority = len(self._members) // 2 + 1
         self._votes: set[str] = set()
         self._votes_term = 0  # the term of this voter's latest candidacy
@@ -77,7 +87,11 @@ class Elections:
 
     def record_leader_contact(self, leader: str, now_s: float) -> None:
         """Record contact with the current leader, and cancel any pre-vote."""
-        self._leader, self._leader_contact_s, self._leader_gone_s, self._pre_vote_term = leader, now_s, None, None
+        self._leader = leader
+        self._leader_contact_s = now_s
+        self._leader_gone_s = None
+        # Otherwise a late `WouldVote` could start a candidacy against this leader.
+        self._pre_vote_term = None
 
     def record_leader_gone(self, peer: str, view: VoterView) -> float | None:
         """If a peer that refuses connections is the leader, record it as gone, which ends leader stickiness.
@@ -89,8 +103,8 @@ class Elections:
         if peer != self._leader or view.role == "leader":
             return None
         self._leader_gone_s = view.now_s
-        before = sum(member < self._name for member in self._members if member != peer)
-        return min(view.deadline_s, view.now_s + before * STAGGER_S)
+        voters_before = sum(member < self._name for member in self._members if member != peer)
+        return min(view.deadline_s, view.now_s + voters_before * STAGGER_S)
 
     def handle_message(
         self, view: VoterView, peer: str, term: int, message: ElectionMessage
@@ -100,11 +114,14 @@ class Elections:
             case PreVote():
                 return self._answer_pre_vote(view, term + 1, message)
             case WouldVote(term=asked_term):
+                # A grant for another term does not show that this voter could win the next one.
                 if asked_term == self._pre_vote_term == view.term + 1:
                     self._pre_votes.add(peer)
             case TimeoutNow():
+                # A transfer bypasses pre-vote and stickiness, so a deposed leader's request would depose its successor.
                 follows = view.role == "follower" and (peer, term) == (self._leader, view.term)
-                if follows and view.may_vote:  # a transfer does not wait for voting rights
+                # A request that waited for voting rights could start an election that the leader no longer wants.
+                if follows and view.may_vote:
                     self._transfer_term = term
         return ()
 
@@ -119,19 +136,31 @@ class Elections:
         Returns:
             `Vote` to grant it, `Alive` to deny it, or None to ignore it because of leader stickiness.
         """
+        # Even a denial would adopt the candidate's term, and so depose a working leader.
         if term > view.term and not request.by_leader_transfer and self.has_live_leader(view):
             return None
+        # A new or rolled-back disk has forgotten votes and entries, on which the checks below rely.
+        if not view.may_vote:
+            return Alive()
+        # Only the current term's vote is stored, so a vote in an earlier term could be a second one.
+        if term < view.term:
+            return Alive()
+        # Two votes in one term could elect two leaders.
         already_voted = term == view.term and voted_for not in {None, candidate}
-        granted = view.may_vote and term >= view.term and not already_voted and not _is_log_behind(request, view)
-        return Vote() if granted else Alive()
+        if already_voted:
+            return Alive()
+        # The candidate may lack a committed entry, which it would overwrite as leader.
+        if _is_log_behind(request, view):
+            return Alive()
+        return Vote()
 
     def count_vote(self, voter: str, term: int) -> bool:
-        """Count a vote once, however often it arrives (hazard C); return whether a majority has voted.
-
-        This voter's own vote is implied. A different `term` discards the earlier votes.
-        """
+        """Count a vote, and return whether a majority has voted. This voter's own vote is implied."""
+        # A voter that supported an earlier candidacy is free to vote for a rival in this term.
         if term != self._votes_term:
-            self._votes_term, self._votes = term, set()
+            self._votes_term = term
+            self._votes = set()
+        # If a repeated vote counted twice, a minority could elect a leader (hazard C).
         self._votes.add(voter)
         return 1 + len(self._votes) >= self._majority
 
@@ -145,6 +174,7 @@ class Elections:
         """
         since_s = view.now_s - self._timing.raft_min_s
         if view.role == "leader":
+            # A leader without a majority cannot commit, and must not block the election of one that can.
             return 1 + sum(answered_s > since_s for answered_s in view.answered_s) >= self._majority
         return view.role == "follower" and self._leader_gone_s is None and self._leader_contact_s > since_s
 
@@ -158,26 +188,41 @@ class Elections:
             may_campaign: whether this voter may campaign at all.
             interval_s: the planned interval since the last tick, used to detect stalls.
         """
-        stalled = view.now_s - self._last_tick_s - interval_s > self._timing.raft_min_s / 2
+        late_s = view.now_s - self._last_tick_s - interval_s
         self._last_tick_s = view.now_s
+        deadline_s = view.deadline_s
+
+        # A candidate votes for itself. Without voting rights, that vote could elect a log that lacks committed entries.
         if not may_campaign or not view.may_vote:
-            self._transfer_term = self._pre_vote_term = None
-            passed = view.deadline_s <= view.now_s and view.role != "leader"
-            return ElectionStep(view.now_s + self._timeout_s() if passed else view.deadline_s)
-        # After a stall, read pending messages first: they may include a heartbeat.
-        deadline_s = max(view.deadline_s, view.now_s + self._timeout_s() / 2) if stalled else view.deadline_s
+            self._clear_pre_vote_and_transfer()
+            # A deadline in the past would make every next tick due at once.
+            if deadline_s <= view.now_s and view.role != "leader":
+                deadline_s = view.now_s + self._timeout_s()
+            return ElectionStep(deadline_s)
+
+        # After a stall of this process, the leader's heartbeats may be waiting unread. Its silence proves nothing.
+        stalled = late_s > self._timing.raft_min_s / 2
+        if stalled:
+            deadline_s = max(deadline_s, view.now_s + self._timeout_s() / 2)
+
         if view.role == "leader":
             self._pre_vote_term = None  # it may have started a pre-vote just before winning
             return ElectionStep(deadline_s)
+
         pre_vote = None
         if deadline_s <= view.now_s and not self._may_become_candidate(view):
             pre_vote = PreVote(view.last_index, view.last_term)
             deadline_s = self._start_pre_vote(view)
+        # An isolated voter would otherwise raise its term at each timeout, and depose the leader on its return.
         if not self._may_become_candidate(view):
             return ElectionStep(deadline_s, pre_vote)
         by_leader_transfer = self._transfer_term == view.term
-        self._transfer_term = self._pre_vote_term = None
+        self._clear_pre_vote_and_transfer()
         return ElectionStep(CAMPAIGN_NOW, pre_vote, by_leader_transfer)
+
+    def _clear_pre_vote_and_transfer(self) -> None:
+        self._pre_vote_term = None
+        self._transfer_term = None
 
     def _may_become_candidate(self, view: VoterView) -> bool:
         """Return whether a majority granted pre-votes for the next term, or the leader asked for a transfer."""
@@ -191,14 +236,19 @@ class Elections:
         is_fast_failover = (
             self._leader_gone_s is not None and view.now_s < self._leader_gone_s + self._timing.raft_max_s
         )
-        return view.now_s + (PRE_VOTE_RETRY_S if is_fast_failover else self._timeout_s())
+        if is_fast_failover:
+            return view.now_s + PRE_VOTE_RETRY_S
+        return view.now_s + self._timeout_s()
 
     def _answer_pre_vote(self, view: VoterView, asked_term: int, request: PreVote) -> tuple[WouldVote | Alive, ...]:
         """Return the reply to send: Alive for a stale term, WouldVote to grant the pre-vote, none to deny it."""
+        # The sender must learn the newer term, or it would keep asking for one that it cannot win.
         if asked_term <= view.term:
-            return (Alive(),)  # informs the sender of our newer term
-        granted = view.may_vote and not (_is_log_behind(request, view) or self.has_live_leader(view))
-        return (WouldVote(asked_term),) if granted else ()
+            return (Alive(),)
+        # In each of these cases, `decide_vote` would withhold the vote after the sender had raised its term.
+        if not view.may_vote or _is_log_behind(request, view) or self.has_live_leader(view):
+            return ()
+        return (WouldVote(asked_term),)
 
 
 def _is_log_behind(request: PreVote | RequestVote, view: VoterView) -> bool:

@@ -40,10 +40,18 @@ class LogSync:
         clock: Clock,
         timing: Timing,
     ) -> None:
-        self._log, self._checkpoint, self._voter, self._proposals = log, checkpoint, voter, proposals
-        self._now_s, self._transfer_s = clock.mono_s, 2 * timing.raft_max_s
-        self._ahead_since_s = self._flush_began_s = self._resign_at_s = math.inf
-        self._was_collected, self._patience_s = False, PATIENCE_S
+        self._log = log
+        self._checkpoint = checkpoint
+        self._voter = voter
+        self._proposals = proposals
+        self._now_s = clock.mono_s
+        self._transfer_timeout_s = 2 * timing.raft_max_s
+        self._patience_s = PATIENCE_S
+        self._was_collected = False  # the last tick collected a detached flush
+        # Each of these times is infinite while it does not apply.
+        self._flush_began_s = math.inf  # the start of the flush that is detached now
+        self._ahead_since_s = math.inf  # the start of the first in a series of detached flushes
+        self._resign_at_s = math.inf  # when to give up the transfer of leadership
 
     @property
     def patience_s(self) -> float:
@@ -53,12 +61,22 @@ class LogSync:
     @property
     def may_detach(self) -> bool:
         """Whether this voter can work without its disk for a while."""
-        return self._voter.role == "leader" and not self._log.alone and not self._log.term_or_vote_unsynced
+        # A follower's acknowledgement would count toward a commit before the entries were on its disk.
+        if self._voter.role != "leader":
+            return False
+        # A single voter has no other disk on which to commit.
+        if self._log.alone:
+            return False
+        # Every message carries the term. A voter that forgot it in a crash could vote in it again.
+        return not self._log.term_or_vote_unsynced
 
     @property
     def needs_tick(self) -> bool:
         """Whether a detached flush has finished or failed, or the leader has yet to count what it synced."""
-        return self._was_collected or (self._log.detached is not None and self._log.detached.is_done)
+        if self._was_collected:
+            return True
+        detached = self._log.detached
+        return detached is not None and detached.is_done
 
     @property
     def is_ahead_of_disk(self) -> bool:
@@ -68,71 +86,98 @@ class LogSync:
     def deadlines(self) -> tuple[float, ...]:
         """Return when to begin a transfer of leadership, and when to give it up."""
         now_s = self._now_s()
+        transfer_at_s = self._flush_began_s + TRANSFER_AFTER_S
         # A transfer can become due between ticks, when responses show that the followers can commit alone.
-        is_due = self._resign_at_s == math.inf and self._should_transfer(now_s)
-        return now_s if is_due else self._flush_began_s + TRANSFER_AFTER_S, self._resign_at_s
+        if self._should_begin_transfer(now_s):
+            transfer_at_s = now_s
+        return transfer_at_s, self._resign_at_s
 
     def before_tick(self) -> None:
         """Bound how far a leader gets ahead of its disk, and give up leadership after a long stall."""
-        now_s, voter, self._was_collected = self._now_s(), self._voter, False
+        now_s = self._now_s()
+        self._was_collected = False
+
+        # On a disk that is always slow, new entries would keep a flush detached, and the tables would never be saved.
         is_far_ahead = now_s >= self._ahead_since_s + MAX_AHEAD_S or self._checkpoint.unsaved_bytes >= MAX_AHEAD_BYTES
         self._proposals.paused = self._log.detached is not None and is_far_ahead
-        if voter.role != "leader":
+
+        if self._voter.role != "leader":
             self._resign_at_s = math.inf
         elif now_s >= self._resign_at_s:
-            voter.resign()
-        elif self._resign_at_s == math.inf and self._should_transfer(now_s):
+            # A leader refuses proposals during a transfer, so one that never finished would stop the cluster.
+            self._voter.resign()
+        elif self._should_begin_transfer(now_s):
             why = f"a sync has not finished after {TRANSFER_AFTER_S:g} s; if this recurs, check the disk"
             _log.warning("disk stalled; transferring leadership", why=why)
-            voter.leader_transfer.begin()
-            self._resign_at_s = now_s + self._transfer_s
+            self._voter.leader_transfer.begin()
+            self._resign_at_s = now_s + self._transfer_timeout_s
 
-    def _should_transfer(self, now_s: float) -> bool:
-        """Whether the stall is long and the followers commit without this disk.
-
-        Followers that cannot commit alone could not elect a successor either.
-        """
-        is_long = now_s >= self._flush_began_s + TRANSFER_AFTER_S and not self.needs_tick
-        return is_long and self._log.commit_index > self._log.synced_index
+    def _should_begin_transfer(self, now_s: float) -> bool:
+        """Whether the stall is long, the followers commit without this disk, and no transfer has begun."""
+        if self._resign_at_s != math.inf:
+            return False
+        if now_s < self._flush_began_s + TRANSFER_AFTER_S:
+            return False
+        # A flush has just finished, so the stall may be over.
+        if self.needs_tick:
+            return False
+        # Followers that cannot commit alone could not elect a successor either.
+        return self._log.commit_index > self._log.synced_index
 
     def run_job(self, job: DiskJob, patience_s: float = PATIENCE_S) -> Generator[DiskJob, None, bool]:
         """Yield a leader's job at the start of a tick; return whether it finished, or else detach it like a flush."""
         assert self._log.detached is None, "the flush thread is busy"
-        began_s, self._patience_s = self._now_s(), patience_s
+        began_s = self._now_s()
+        self._patience_s = patience_s
         yield job
         self._patience_s = PATIENCE_S
         if job.is_done:
             job.raise_if_failed()
             return True
-        self._log.detached, self._checkpoint.may_commit = job, False
-        self._flush_began_s = self._ahead_since_s = began_s
+        self._log.detached = job
+        # The log is not written until the job finishes, so saved tables could get ahead of it.
+        self._checkpoint.may_commit = False
+        self._flush_began_s = began_s
+        self._ahead_since_s = began_s
         return False
 
     def sync(self, *, is_full: bool) -> Iterator[DiskJob]:
-        """Write the log's changes and yield their flush, after any detached one; see `Replica.step`.
-
-        On a full disk, only entries that were held back by a detached flush are written, into the reserve.
-        """
-        log, detached = self._log, self._log.detached
+        """Write the log's changes and yield their flush, after any detached one; see `Replica.step`."""
+        detached = self._log.detached
         if detached is not None:
             if not detached.is_done:
                 if self.may_detach:
                     return
-                self._proposals.deliver_outcomes()  # a deposed leader's callers need not wait for its disk
+                # This voter was deposed, so its messages now promise durability and must wait. Its callers need not.
+                self._proposals.deliver_outcomes()
                 yield detached
-            log.collect_detached()
+            self._log.collect_detached()
+            # The synced entries may complete a majority. Without another tick, they would wait for the next event.
             self._was_collected = True
         self._flush_began_s = math.inf
-        if (not is_full or detached is not None) and log.write():
-            flush, began_s = log.prepare_flush(), self._now_s()
-            yield flush
-            if flush.is_done:
-                flush.raise_if_failed()
-                log.mark_flushed()
-            else:
-                assert self.may_detach, "the tick was resumed before its flush had finished"
-                log.detach(flush)
-                self._flush_began_s, self._ahead_since_s = began_s, min(self._ahead_since_s, began_s)
-        self._checkpoint.may_commit = log.detached is None
-        if log.detached is None:
+
+        # Entries that a detached flush held back may be applied already. They are written even on a full disk, into its
+        # reserve, or the tables would stay ahead of the log.
+        may_write = not is_full or detached is not None
+        if may_write and self._log.write():
+            yield from self._flush()
+
+        # After a crash, tables that were saved ahead of the log would keep this voter from starting.
+        has_caught_up = self._log.detached is None
+        self._checkpoint.may_commit = has_caught_up
+        if has_caught_up:
             self._ahead_since_s = math.inf
+
+    def _flush(self) -> Iterator[DiskJob]:
+        """Yield the flush of what was just written, and detach it if the tick resumes before it has finished."""
+        flush = self._log.prepare_flush()
+        began_s = self._now_s()
+        yield flush
+        if flush.is_done:
+            flush.raise_if_failed()
+            self._log.mark_flushed()
+            return
+        assert self.may_detach, "the tick was resumed before its flush had finished"
+        self._log.detach(flush)
+        self._flush_began_s = began_s
+        self._ahead_since_s = min(self._ahead_since_s, began_s)

@@ -82,29 +82,25 @@ class Replica:
         """
         recover_stores(log, checkpoint, alone=len(identity.members) == 1)
         self.identity: Final = identity
-        self.urgent, self.refused_frames = False, 0
-        self._log, self._checkpoint, self._clock, self._randomness = log, checkpoint, clock, randomness
+        self.urgent = False
+        self.refused_frames = 0
+        self._log = log
+        self._checkpoint = checkpoint
+        self._clock = clock
+        self._randomness = randomness
         self._inbox: deque[Callable[[], None]] = deque()
         self._rights = VotingRights(identity, log, checkpoint)
         self._peers = Peers([member for member in identity.members if member != identity.name], tzdata)
         self._outbox = Outbox(self._peers.links, clock)
-        self._proposals, self._disk_space = Proposals(), DiskSpace(free_bytes, checkpoint.reusable_bytes)
+        self._proposals = Proposals()
+        self._disk_space = DiskSpace(free_bytes, checkpoint.reusable_bytes)
         self._integrity = IntegrityMonitor(identity, log, checkpoint, clock, executor)
         self._status_due_mono_s = clock.mono_s()
-        self._interrupted = self._flushing = self._closed = False
+        self._interrupted = False  # set during each tick, so it stays set if one raises or is abandoned
+        self._flushing = False  # the tick is only waiting for a flush
+        self._closed = False
         self._fatal_error: FailStop | None = None
-        with patched_library(clock, randomness, JournalAdapter(log)):
-            self._voter = Voter(
-                name=identity.name,
-                members=sorted(identity.members),
-                log=log,
-                checkpoint=checkpoint,
-                voting_rights=self._rights,
-                proposals=self._proposals,
-                post=self._outbox.post,
-                clock=clock,
-                timing=timing,
-            )
+        self._voter = self._create_voter(timing)
         self.log_sync = LogSync(log, checkpoint, self._voter, self._proposals, clock, timing)
         self._maintenance = Maintenance(
             identity,
@@ -122,6 +118,20 @@ class Replica:
         )
         self._timer = TickTimer(timing, clock.mono_s())
 
+    def _create_voter(self, timing: Timing) -> Voter:
+        with patched_library(self._clock, self._randomness, JournalAdapter(self._log)):
+            return Voter(
+                name=self.identity.name,
+                members=sorted(self.identity.members),
+                log=self._log,
+                checkpoint=self._checkpoint,
+                voting_rights=self._rights,
+                proposals=self._proposals,
+                post=self._outbox.post,
+                clock=self._clock,
+                timing=timing,
+            )
+
     # ---- events, which queue for the next tick
 
     def connected(self, link: Link) -> None:
@@ -137,7 +147,8 @@ class Replica:
             return
         received_s = self._clock.mono_s()
         self._inbox.append(lambda: self._handle_frame(link, decoded, received_s))
-        self.urgent = self.urgent or not self._voter.is_idle_ack(link.peer, decoded)
+        if not self.urgent:
+            self.urgent = not self._voter.is_idle_ack(link.peer, decoded)
 
     def disconnected(self, link: Link) -> None:
         """Queue the removal of a closed link for the next tick."""
@@ -145,7 +156,7 @@ class Replica:
 
     def on_connection_refused(self, peer: str) -> None:
         """Report a refused TCP connection; the next tick starts a fast failover if `peer` is the unlinked leader."""
-        self._queue_event(lambda: None if peer in self._peers.links else self._voter.on_connection_refused(peer))
+        self._queue_event(lambda: self._handle_refused_connection(peer))
 
     def mark_corrupt(self, why: str) -> None:
         """Mark this voter's tables as corrupt at the next tick. Operators see `why`."""
@@ -200,13 +211,15 @@ class Replica:
             NotApplied: as for `propose`, or the disk cannot be replaced now.
         """
         self._require_leader()
-        change = replacement_entry(name, disk_id, self.leader_view(queued=self._proposals.has_queued_replacement))
+        view = self.leader_view(queued=self._proposals.has_queued_replacement)
+        change = replacement_entry(name, disk_id, view)
         self._proposals.enqueue(change, callback, self._clock.mono_s() + within_s, CONFIGURE)
         self.urgent = True
 
     def _require_leader(self) -> None:
         """Raise `NotApplied` if this voter is closed, out of disk space or not the leader."""
-        if self._closed or (self._interrupted and not self._flushing):
+        has_failed = self._interrupted and not self._flushing
+        if self._closed or has_failed:
             raise NotApplied(NotAppliedReason.CLOSED, "the voter is closed")
         if self._disk_space.full:
             raise NotApplied(NotAppliedReason.STORE_FULL, str(self._disk_space.problem))
@@ -218,8 +231,11 @@ class Replica:
     @property
     def due_mono_s(self) -> float:
         """When the next tick is due; a past time means immediately."""
-        unfinished = (self._voter.needs_tick and not self._disk_space.full) or self.log_sync.needs_tick
-        return float("-inf") if self.urgent or self._proposals.has_ready or unfinished else self._timer.until_mono_s
+        # Raft is not ticked on a full disk, so its pending work would make the loop spin.
+        voter_needs_tick = self._voter.needs_tick and not self._disk_space.full
+        if self.urgent or voter_needs_tick or self.log_sync.needs_tick or self._proposals.has_ready:
+            return -math.inf
+        return self._timer.until_mono_s
 
     def tick(self) -> None:
         """Run `step` to completion, flushing inline."""
@@ -238,9 +254,15 @@ class Replica:
         """
         if self._fatal_error is not None:
             raise self._fatal_error
-        if self._interrupted or self._closed:
-            raise FailStop("an earlier tick was interrupted" if self._interrupted else "the voter is closed")
-        self._interrupted, self.urgent, began_s = True, False, self._clock.mono_s()
+        # Memory may be ahead of the disk, and a sync that is retried can report success for writes that were lost.
+        if self._interrupted:
+            raise FailStop("an earlier tick was interrupted")
+        if self._closed:
+            raise FailStop("the voter is closed")
+        self._interrupted = True
+        self.urgent = False
+        began_s = self._clock.mono_s()
+
         with fail_stop_on_error("tick"):
             self._disk_space.refresh()
             yield from self._hand_out(self._maintenance.before_tick())
@@ -251,6 +273,9 @@ class Replica:
                 self._run_periodic_tasks()
                 self.log_sync.before_tick()
                 self._tick_voter()
+
+            # A leader's entries promise nothing about its disk, so followers may sync them in parallel. Its term must
+            # be durable: otherwise it could lead that term again after a crash, with other entries at the same indices.
             if not self._log.term_or_vote_unsynced:
                 self._outbox.send_appends_early(self._checkpoint.applied_index)
             full = self._disk_space.full
@@ -259,13 +284,19 @@ class Replica:
             self._maintenance.after_commit()
             if self._checkpoint.idle_requested:
                 self._checkpoint.request_idle()  # clears `idle_requested` once no trial is open
+
+            # Votes and acknowledgements leave only after the sync. A crash could otherwise erase a vote that elected a
+            # leader, or a copy that committed an entry.
             self._outbox.send_all(self._checkpoint.applied_index)
+
         self._interrupted = False
         self._timer.schedule(began_s, self._deadlines())
+        # Callbacks run last, so that one which raises or proposes cannot leave a tick half done.
         with fail_stop_on_error("answering"):
             self._proposals.deliver_outcomes()
 
     def _hand_out(self, flushes: Iterator[T]) -> Iterator[T]:
+        """Yield each flush, and accept proposals while the tick waits for it."""
         for flush in flushes:
             self._flushing = True
             yield flush
@@ -281,24 +312,32 @@ class Replica:
 
     def _tick_voter(self) -> None:
         """Tick the voter, resigning first if its tables are corrupt; on a full disk, resign and reject proposals."""
+        # Leading and campaigning need writes, and a write that fails stops the process.
         if self._disk_space.full:
             self._voter.resign()  # Raft is not ticked; on recovery, the stall guard postpones the election
             self._proposals.reject_queued(NotAppliedReason.STORE_FULL)
-        else:
-            if self._integrity.must_not_lead:
-                self._voter.resign()
-            ready = self._peers.may_campaign(self._log.term, self._log.last_index, self._rights.is_on_assigned_disk)
-            may_campaign = ready and not self._integrity.must_not_lead
-            successors = self._peers.transfer_targets
-            self._voter.tick(may_campaign=may_campaign, successors=successors, interval_s=self._timer.interval_s)
+            return
+        # A leader answers from its own tables, so corrupt ones would give its callers false results.
+        if self._integrity.must_not_lead:
+            self._voter.resign()
+        # The first election waits for every voter, or a majority of empty disks could outvote the one with the history.
+        ready = self._peers.may_campaign(self._log.term, self._log.last_index, self._rights.is_on_assigned_disk)
+        may_campaign = ready and not self._integrity.must_not_lead
+        successors = self._peers.transfer_targets
+        self._voter.tick(may_campaign=may_campaign, successors=successors, interval_s=self._timer.interval_s)
 
     def _accept_link(self, link: Link) -> None:
         """Register the link in place of any older one and send our status; close it if its peer or disk is refused."""
-        not_member = None if self._peers.is_member(link) else f"{link.peer} is not a member of this cluster"
-        if (why := not_member or self._rights.retired_disk_error(link.peer, link.disk_id)) is not None:
-            link.close(why)
+        if not self._peers.is_member(link):
+            link.close(f"{link.peer} is not a member of this cluster")
             return
-        if (older := self._peers.links.get(link.peer)) is not None:
+        # The disk may have been retired since its handshake, and would displace the link of its replacement.
+        rejection = self._rights.retired_disk_error(link.peer, link.disk_id)
+        if rejection is not None:
+            link.close(rejection)
+            return
+        older = self._peers.links.get(link.peer)
+        if older is not None:
             self._drop_link(older)
         self._peers.link_up(link)
         self._voter.connected(link.peer, link.disk_id)
@@ -313,20 +352,32 @@ class Replica:
         self._voter.disconnected(link.peer)
         self._maintenance.link_down(link.peer)
 
+    def _handle_refused_connection(self, peer: str) -> None:
+        # A peer with an open link may be running, and a fast failover could depose a working leader.
+        if peer not in self._peers.links:
+            self._voter.on_connection_refused(peer)
+
     def _handle_frame(self, link: Link, frame: Frame, mono_s: float) -> None:
         """Record peer status and dispatch a frame, unless its link is stale. An impossible frame closes the link."""
+        # An acknowledgement over an earlier link may describe a disk that has since been rolled back or replaced.
         if not self._peers.is_current(link):
             return
-        if why := implausible_frame_reason(frame, self._voter.term, self._voter.role, self._log.last_index):
+        why = implausible_frame_reason(frame, self._voter.term, self._voter.role, self._log.last_index)
+        if why is not None:
             self._drop_link(link)
             link.close(f"{link.peer} {why}")
             return
+
         self._peers.record_frame(link.peer, frame, mono_s)
         self._peers.compare_logs(link.peer, frame, self._log.last_index, self._checkpoint.applied_index)
-        if frame.term <= self._voter.term:  # under a later leader it may have applied entries that this log lacks
+        # Under a later leader, the peer may have applied other entries than this log has. Its index would then give a
+        # new disk voting rights by an assignment that was never committed.
+        if frame.term <= self._voter.term:
             self._rights.record_applied_index(link.peer, frame.applied_index)
+        # An unaccepted disk must not complete a majority that declares a voter's tables corrupt.
         if isinstance(frame.message, Digests) and self._rights.is_on_assigned_disk(link.peer):
             self._integrity.compare(link.peer, frame.message, self._voter.leader)
+
         if self._disk_space.full:
             self._decline_on_full_disk(link.peer, frame)
         elif isinstance(frame.message, Consensus):
@@ -337,12 +388,15 @@ class Replica:
     def _decline_on_full_disk(self, peer: str, frame: Frame) -> None:
         """On a full disk, track the leader and respond to its appends with `Full`; ignore all other frames."""
         if isinstance(frame.message, Append) and frame.term >= self._voter.term:
+            # A voter that forgot its leader would support an election as soon as it had space again.
             self._voter.record_leader_contact(peer)
+            # `Full` does not count as contact, so a leader whose followers cannot write steps down.
             self._outbox.post(peer, self._voter.term, Full())
 
     def _run_periodic_tasks(self) -> None:
         """Each second: check digests, send status, drop retired disks; a leader proposes upgrades and table checks."""
-        if (now_s := self._clock.mono_s()) < self._status_due_mono_s:
+        now_s = self._clock.mono_s()
+        if now_s < self._status_due_mono_s:
             return
         self._status_due_mono_s = now_s + STATUS_PERIOD_S
         self._disk_space.measure_tables(self._checkpoint.path)
@@ -351,7 +405,8 @@ class Replica:
             propose_version_raise(self._proposals, self._checkpoint, self._peers, self._voter.followers.voting_peers)
             self._integrity.propose_comparison(self._proposals)
         for link in list(self._peers.links.values()):
-            if (why := self._rights.retired_disk_error(link.peer, link.disk_id)) is not None:
+            why = self._rights.retired_disk_error(link.peer, link.disk_id)
+            if why is not None:
                 self._drop_link(link)
                 link.close(why)
             else:
@@ -376,8 +431,11 @@ class Replica:
 
     def read_must_wait(self, index: int) -> bool:
         """Whether `index` is unapplied or a trial is open. Always False if the voter is closed or its disk is full."""
-        waits = self._checkpoint.applied_index < index or self._checkpoint.entries_in_trial > 0
-        return waits and not (self._closed or self._disk_space.full)
+        # Such a voter applies nothing, so the wait might never end.
+        if self._closed or self._disk_space.full:
+            return False
+        # A trial leaves rows in the tables that are not committed, and may never be.
+        return self._checkpoint.applied_index < index or self._checkpoint.entries_in_trial > 0
 
     def read(self, query: Callable[[sqlite3.Connection], T]) -> T:
         """Flush cached rows, then query a consistent view of the committed state, which may lag the log.
@@ -392,7 +450,8 @@ class Replica:
                 self._checkpoint.write()
             return self._checkpoint.read(query)
         except FailStop as broken:
-            self._fatal_error, self.urgent = broken, True
+            self._fatal_error = broken
+            self.urgent = True
             raise NotApplied(NotAppliedReason.CLOSED, str(broken)) from broken
 
     def copy(self) -> Future[OpenCopy]:
@@ -408,11 +467,13 @@ class Replica:
             return
         self._closed = True
         if self._interrupted or self._fatal_error is not None:
+            # The tables may be half written and the outcomes may rest on a failed write, so neither is kept.
             self._proposals.mark_all_unknown()
         else:
             self._proposals.mark_pending_unknown()
             with suppress(FailStop):  # the next startup replays unsaved entries
                 self._checkpoint.roll_back_trial()
+                # Tables that were saved ahead of the log would keep this voter from starting.
                 if not self._disk_space.full and self._checkpoint.may_commit:
                     self._checkpoint.commit()
         self._proposals.reject_queued(NotAppliedReason.CLOSED)
@@ -458,16 +519,18 @@ class Replica:
         )
 
     def hello_rejection(self, hello: Hello) -> str | None:
-        """Return why the sender of a hello is rejected, for both voters' logs, or None.
-
-        An unassigned disk may connect and replicate, but never displaces the assigned disk's link.
-        """
+        """Return why the sender of a hello is rejected, for both voters' logs, or None."""
         why = check_hello(self.identity, hello) or self._rights.retired_disk_error(hello.name, hello.disk_id)
-        links = self._peers.links
-        linked_disk = links[hello.name].disk_id if hello.name in links else hello.disk_id
-        if why is None and linked_disk != hello.disk_id and self._rights.is_on_assigned_disk(hello.name):
-            why = f"{hello.name} is already connected from its assigned disk {linked_disk}; stop one of the two"
-        return why
+        if why is not None:
+            return why
+        link = self._peers.links.get(hello.name)
+        if link is None or link.disk_id == hello.disk_id:
+            return None
+        # An unassigned disk may connect and replicate. But in place of the assigned disk, it would cost the quorum a
+        # vote.
+        if self._rights.is_on_assigned_disk(hello.name):
+            return f"{hello.name} is already connected from its assigned disk {link.disk_id}; stop one of the two"
+        return None
 
     def leader_view(self, *, queued: bool) -> LeaderView:
         """Return the state needed to validate a disk replacement. `queued` means that another one is waiting."""

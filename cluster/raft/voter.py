@@ -50,23 +50,28 @@ class CommitNotifier:
     def __init__(self, max_delay_s: float) -> None:
         """A new commit index is delayed by at most `max_delay_s`."""
         self._max_delay_s = max_delay_s
-        self._sent = (0, 0)
+        self._sent_last_index = 0
+        self._sent_commit_index = 0
         self.due_mono_s = _NEVER
 
     def force_send(self) -> None:
         """Force a send in this tick, because a peer needs different entries."""
-        self._sent = (0, 0)
+        self._sent_last_index = 0
+        self._sent_commit_index = 0
 
     def record_sent(self, last_index: int, commit_index: int) -> None:
         """Record the indices sent to all followers, and cancel the delayed commit notification."""
-        self._sent, self.due_mono_s = (last_index, commit_index), _NEVER
+        self._sent_last_index = last_index
+        self._sent_commit_index = commit_index
+        self.due_mono_s = _NEVER
 
     def should_send(self, last_index: int, commit_index: int, now_s: float) -> bool:
         """Return whether the leader sends now, starting the delay for a new commit index. Call it once per tick."""
-        if self._sent == (last_index, commit_index):
+        has_entries = last_index != self._sent_last_index
+        if not has_entries and commit_index == self._sent_commit_index:
             return False
         self.due_mono_s = min(self.due_mono_s, now_s + self._max_delay_s)
-        return self._sent[0] != last_index or now_s >= self.due_mono_s
+        return has_entries or now_s >= self.due_mono_s
 
 
 class Voter(RaftCore):
@@ -89,21 +94,26 @@ class Voter(RaftCore):
         clock: Clock,
         timing: Timing,
     ) -> None:
-        """Set up Raft over the stores. Call this inside `pysyncobj_shim.patched_library`, which supplies the log.
-
-        Advances the log's commit index to the checkpoint's applied index if it is behind.
-        """
-        self._log, self._checkpoint, self._rights = log, checkpoint, voting_rights
-        self._proposals, self._post = proposals, post
-        self._now_s, self._timing = clock.mono_s, timing
+        """Set up Raft over the stores. Call this inside `pysyncobj_shim.patched_library`, which supplies the log."""
+        self._log = log
+        self._checkpoint = checkpoint
+        self._rights = voting_rights
+        self._proposals = proposals
+        self._post = post
+        self._now_s = clock.mono_s
+        self._timing = timing
         self._nodes = {member: PeerNode(member, rank) for rank, member in enumerate(sorted(members))}
-        own, peers = self._nodes.pop(name), list(self._nodes.values())
+        own = self._nodes.pop(name)
+        peers = list(self._nodes.values())
         self._elections = Elections(name, members, timing, self._draw_timeout_s, clock.mono_s())
         self.leader_transfer = LeaderTransfer(len(members), timing)
         self.followers = Followers(list(self._nodes), voting_rights)
         self._notifier = CommitNotifier(timing.commit_delay_s)
+        # Followers that applied their backlogs at the same moment would all be slow to acknowledge.
         deferral_factor = 1 - 0.5 * own.rank / len(members)
         self.apply_scheduler = ApplyScheduler(log, checkpoint, clock.mono_s, deferral_factor, alone=not peers)
+        # The stored commit index can lag the tables, which hold only committed entries. Nothing later is known to be
+        # committed: the next leader may overwrite it.
         log.set_commit(max(log.commit_index, checkpoint.applied_index))
         super().__init__(own, peers, timing, post)
         self.applied_index = checkpoint.applied_index
@@ -122,13 +132,18 @@ class Voter(RaftCore):
 
     def is_idle_ack(self, peer: str, frame: Frame) -> bool:
         """Whether a frame can wait for the next tick: a voter acknowledges a heartbeat, or entries already committed."""
-        last_index, followers = self._log.last_index, self.followers
-        if (self.role, self.term, Matched(last_index)) != ("leader", frame.term, frame.message):
+        if self.role != "leader" or frame.term != self.term:
             return False
-        progress = followers[peer]
+        last_index = self._log.last_index
+        if frame.message != Matched(last_index):
+            return False
+        progress = self.followers[peer]
+        if progress.next_index != last_index + 1 or not self.followers.counts_for_commit(peer):
+            return False
+        is_repeated = progress.matched == last_index
+        # A new acknowledgement cannot wait if it is the link's first, or if a commit or a transfer may depend on it.
         is_late = progress.matched > 0 and self.commit_index == last_index and not self.leader_transfer.active
-        is_redundant = progress.matched == last_index or is_late
-        return is_redundant and progress.next_index == last_index + 1 and followers.counts_for_commit(peer)
+        return is_repeated or is_late
 
     def deadlines(self) -> tuple[float, ...]:
         """Return the deadlines at which a tick is needed even without an event.
@@ -139,7 +154,10 @@ class Voter(RaftCore):
         if self.role != "leader":
             return max(self.election_deadline_s, self._now_s()), self.apply_scheduler.due_mono_s
         answered_s = sorted(self.answered_s.values())
-        step_down_s = answered_s[len(answered_s) // 2] + quorum_timeout_s(self._timing) if answered_s else float("inf")
+        step_down_s = _NEVER  # a single voter is its own majority
+        if answered_s:
+            majority_answered_s = answered_s[len(answered_s) // 2]
+            step_down_s = majority_answered_s + quorum_timeout_s(self._timing)
         return self.heartbeat_due_s, self._notifier.due_mono_s, step_down_s, self.leader_transfer.due_mono_s
 
     def tick(self, *, may_campaign: bool, successors: Callable[[], Collection[str]], interval_s: float) -> None:
@@ -152,10 +170,14 @@ class Voter(RaftCore):
         """
         self._tick_elections(may_campaign=may_campaign, interval_s=interval_s)
         if self.role == "leader":
-            # The library counts its leader's whole log, synced or not, so give it only what a majority has on disk.
+            # The leader's unsynced entries do not count: a power loss would leave them on too few disks.
             on_disk = sorted((self._log.synced_index, *self.followers.quorum_match_indices().values()))
+            # An entry on fewer than a majority of disks could be missing from every voter that elects the next leader.
+            majority_index = on_disk[(len(on_disk) - 1) // 2]
+            # The library counts its leader's whole log, synced or not, so it gets this index for every peer. It commits
+            # only up to an entry of the current term: an older one can be overwritten even on a majority (Raft, 5.4.2).
             for peer in self._nodes.values():
-                self.match_index[peer] = on_disk[(len(on_disk) - 1) // 2]
+                self.match_index[peer] = majority_index
         self._tick_library()
         self._send_if_due()
         if self.leader_transfer.active:
@@ -172,12 +194,15 @@ class Voter(RaftCore):
     def disconnected(self, name: str) -> None:
         """Record that the link to peer `name` is down, in PySyncObj and in the follower progress."""
         self._link_down(self._nodes[name])
+        # The peer may return with a rolled-back log, so its acknowledgements stop counting.
         self.followers.link_down(name)
 
     def on_connection_refused(self, name: str) -> None:
         """Start a fast failover if the disconnected peer that refuses connections is the leader."""
-        if (campaign_at_s := self._elections.record_leader_gone(name, self._view)) is not None:
-            self.leader_node, self.election_deadline_s = None, campaign_at_s
+        campaign_at_s = self._elections.record_leader_gone(name, self._view)
+        if campaign_at_s is not None:
+            self.leader_node = None
+            self.election_deadline_s = campaign_at_s
 
     def deliver(self, name: str, term: int, message: Consensus) -> None:
         """Dispatch a peer's Raft message and queue any reply. Ignore votes and pre-votes from unassigned disks."""
@@ -192,7 +217,7 @@ class Voter(RaftCore):
             case Matched() | Conflict() | Alive():
                 self._on_append_response(peer, term, message)
             case WouldVote() if not self._rights.is_on_assigned_disk(name):
-                pass
+                pass  # its vote would not count, so the candidacy could raise the term in vain
             case _:
                 for answer in self._elections.handle_message(self._view, name, term, message):
                     self._send(peer, answer)
@@ -204,6 +229,7 @@ class Voter(RaftCore):
 
         Conflicting entries are truncated. Raises `FailStop` if this voter leads in the same term.
         """
+        # A deposed leader could overwrite entries that its successor has counted.
         if term < self.term:
             self._send(leader, Alive())  # its frame carries our term, so the stale leader steps down
             return
@@ -213,13 +239,16 @@ class Voter(RaftCore):
             raise FailStop(f"two leaders in term {term}: {leader.id} and this voter")
         self._become_follower()
         self.record_leader_contact(leader.id)
+
         verdict = check_append(append, self._log)
         if isinstance(verdict, Conflict):
             self._send(leader, verdict)
             return
         self._log.append_from_leader(verdict.new_entries, verdict.truncate_from)
         self._log.clear_floor_if_recovered(term, verdict.matched, append.commit_index)
+        # The leader counts this as a copy on disk, so `Replica.step` holds it until the sync.
         self._send(leader, Matched(verdict.matched))
+        # A new leader's commit index, or the end of a repeated batch, can be below what is committed here.
         self.commit_index = max(verdict.commit_index, self.commit_index)
         self._log.set_commit(self.commit_index)
 
@@ -231,6 +260,7 @@ class Voter(RaftCore):
         if term > self.term:
             self._adopt_term(term)
         if isinstance(verdict, Vote):
+            # The vote is synced before it is sent. Otherwise a restarted voter could vote again in this term.
             self._set_term(term, candidate.id)
             self._postpone_election()
         self._send(candidate, verdict)
@@ -239,24 +269,35 @@ class Voter(RaftCore):
 
     def _on_vote(self, voter: PeerNode, term: int) -> None:
         """Count an eligible vote for the current candidacy, and become leader on a majority."""
-        is_candidate = self.role == "candidate" and term == self.term
-        if is_candidate and self._rights.is_on_assigned_disk(voter.id) and self._elections.count_vote(voter.id, term):
+        # A vote in an earlier term leaves its sender free to elect a rival in this one.
+        if self.role != "candidate" or term != self.term:
+            return
+        # A replaced disk may not know of its replacement. Counting both would give one voter two votes.
+        if not self._rights.is_on_assigned_disk(voter.id):
+            return
+        has_majority = self._elections.count_vote(voter.id, term)
+        if has_majority:
             self._become_leader()
 
     def _on_append_response(self, peer: PeerNode, term: int, answer: Matched | Conflict | Alive) -> None:
         """Step down on a newer term; as leader, record the follower's progress and schedule any missing entries."""
         if term > self.term:
             self._adopt_term(term)
+        # Entries that were acknowledged in an earlier term may have been overwritten since (hazard B).
         if self.role != "leader" or term != self.term:
-            return  # hazard B: it answers an earlier leadership
-        if self.followers.record_response(peer.id, answer):
+            return
+        has_voting_rights = self.followers.record_response(peer.id, answer)
+        # Responses from other disks would keep a leader that cannot commit from stepping down.
+        if has_voting_rights:
             self.answered_s[peer] = self._now_s()
+        # A peer whose next entry is compacted needs a snapshot. Sending at once would only provoke its next conflict.
         log_has_next = self._log.first_index < self.followers[peer.id].next_index <= self._log.last_index
-        if log_has_next and not isinstance(answer, Alive):  # else the peer needs a snapshot, or nothing
+        if log_has_next and not isinstance(answer, Alive):
             self._notifier.force_send()
 
     def _become_leader(self) -> None:
         """Reset follower progress, take the leader role, and sync the log with the new term's no-op entry."""
+        # Another leader may have overwritten what the followers acknowledged when this voter last led.
         self.followers.reset(self._log.last_index)
         super()._become_leader()
         self._log.sync()  # hazard D: the library counts its leader at once, so what it counts must be on disk
@@ -276,6 +317,7 @@ class Voter(RaftCore):
 
     def _append_proposals(self) -> None:
         """Append queued proposals; refuse them during a transfer or if not leader, never forwarding (hazard I)."""
+        # A successor needs the whole log, and might never catch up with one that keeps growing.
         if self.role != "leader" or self.leader_transfer.active:
             self._proposals.reject_queued(NotAppliedReason.NOT_LEADER)
         else:
@@ -291,7 +333,10 @@ class Voter(RaftCore):
 
     def _leadership_ended(self) -> None:
         """Postpone the next election, undo speculative changes, and mark appended proposals' outcomes as unknown."""
+        # The deadline dates from before this leadership, and would start a pre-vote at once.
         self._postpone_election()
+        # The next leader may commit the pending entries or overwrite them. Their effects must not stay in the tables,
+        # and their callers can be promised neither outcome.
         self._checkpoint.roll_back_trial()
         self._proposals.mark_pending_unknown()
 
@@ -302,14 +347,23 @@ class Voter(RaftCore):
     @property
     def _view(self) -> VoterView:
         """The current role, term, log end, timers and voting right, as input to election decisions."""
-        deadline_s, answered_s = self.election_deadline_s, tuple(self.answered_s.values())
-        end, may_vote = (self._log.last_term, self._log.last_index), self._log.may_vote and self._rights.may_vote
-        return VoterView(self.role, self.term, *end, self._now_s(), deadline_s, answered_s, may_vote)
+        return VoterView(
+            role=self.role,
+            term=self.term,
+            last_term=self._log.last_term,
+            last_index=self._log.last_index,
+            now_s=self._now_s(),
+            deadline_s=self.election_deadline_s,
+            answered_s=tuple(self.answered_s.values()),
+            # Both a rolled-back log and a new disk may lack entries that this voter has acknowledged.
+            may_vote=self._log.may_vote and self._rights.may_vote,
+        )
 
     def _tick_elections(self, *, may_campaign: bool, interval_s: float) -> None:
         """Update the election deadline; if a pre-vote is due, clear the known leader and broadcast it."""
         step = self._elections.tick(self._view, may_campaign=may_campaign, interval_s=interval_s)
-        self.election_deadline_s, self._transport.by_leader_transfer = step.deadline_s, step.by_leader_transfer
+        self.election_deadline_s = step.deadline_s
+        self._transport.by_leader_transfer = step.by_leader_transfer
         if step.pre_vote is not None:
             self.leader_node = None
             for peer in self._nodes.values():
@@ -330,7 +384,9 @@ class Voter(RaftCore):
 
     def _transfer_leadership(self, successors: Collection[str]) -> None:
         """Send `TimeoutNow` to a successor among `successors` once one is ready, or resign if there is no quorum."""
-        matched = {name: self.followers[name].matched for name in self.followers.voting_peers.intersection(successors)}
+        # A peer without voting rights would ignore the request.
+        eligible = self.followers.voting_peers.intersection(successors)
+        matched = {name: self.followers[name].matched for name in eligible}
         target = self.leader_transfer.choose_target(self._view, matched, applied_index=self.applied_index)
         if target is NO_QUORUM:
             self.resign()

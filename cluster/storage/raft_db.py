@@ -48,9 +48,13 @@ class LogStore:
         Raises:
             Unfit: a file cannot be read or synced, or the log is invalid.
         """
+        # A killed process can leave a transaction that is readable but not durable. This one would acknowledge it, and
+        # lose it in a power loss.
         wal.sync_leftover(path)
         self._db = open_writer(path, "NORMAL", any_thread=True)  # a commit reaches the WAL, `flush` makes it durable
-        self.path, self._wal_flush, self.restart_guard = path, WalFlush(path), wal.RestartGuard(path)
+        self.path = path
+        self._wal_flush = WalFlush(path)
+        self.restart_guard = wal.RestartGuard(path)
         try:
             stored = raft_db_schema.read_raft_state(path, self._db)
             term, voted_for, self.commit_index, self._syncs, self.corruption = stored
@@ -62,19 +66,29 @@ class LogStore:
         except BaseException:
             self._db.close()
             raise
-        mark, syncs = self._mark.newest, self._syncs
+
+        mark = self._mark.newest
+        syncs = self._syncs
+        # Checksums cannot show that the last rows are gone. The voter would vote without entries that it acknowledged.
         if mark.syncs == syncs and mark.last_index != self.last_index:
             self.close()
             raise Unfit(f"{path}: the end of the log is missing; {REPLACE_DISK}")
         state = rollback.state_at_start(mark, syncs=syncs, term=term, voted_for=voted_for, name=identity.name)
-        self.term, self.voted_for, self.floor = state.term, state.voted_for, state.floor
+        self.term = state.term
+        self.voted_for = state.voted_for
+        self.floor = state.floor
+
         self.config_entries = [entry for entry in self.entries if entry.command[:1] == CONFIGURE]
-        self.synced_index, self.synced_term = self.last_index, self.term
+        self.synced_index = self.last_index
+        self.synced_term = self.term
         self.detached: DiskJob | None = None
-        self._written_index = self.last_index
-        self._truncated_from: int | None = None
-        self._compacted = False
-        self._unsynced = self._term_or_vote_unsynced = rollback.was_rolled_back(mark, syncs)
+        self._written_index = self.last_index  # above `synced_index` only while a flush is detached
+        self._truncated_from: int | None = None  # the next write deletes the rows from this index on
+        self._compacted = False  # the next write deletes the rows before `first_index`
+        # After a rollback, the file lacks the term and vote that were derived from the mark.
+        was_rolled_back = rollback.was_rolled_back(mark, syncs)
+        self._unsynced = was_rolled_back
+        self._term_or_vote_unsynced = was_rolled_back
 
     def drop_corrupt_entries(self, applied_index: int, applied_term: int) -> None:
         """Drop corrupt entries from memory. Call `persist_startup_state()` next.
@@ -105,11 +119,11 @@ class LogStore:
                 self._mark.put(self._current_mark(), durably=True)
             return
         mark = self._mark.newest
+        # The floor must be durable first. Once raft.db has caught up with the mark's count, nothing else shows the
+        # loss, and a restart would restore this voter's voting rights.
         with fail_stop_on_error("writing raft.mark"):
             self._mark.put(replace(mark, floor=self.floor), durably=True)
-        self._syncs = max(
-            mark.syncs, self._syncs
-        )  # until the floor is durable, a restart must detect the rollback again
+        self._syncs = max(mark.syncs, self._syncs)
         self.sync()
 
     # ---- reads, served from memory
@@ -166,10 +180,16 @@ class LogStore:
         Raises:
             FailStop: it would leave a gap, or its term is below the last one.
         """
-        if index != self.last_index + 1 or term < self.last_term or term > self.term:
+        # Entries are found by their offset, so a gap would return the wrong ones.
+        is_next = index == self.last_index + 1
+        # Elections compare logs by their last term, which must therefore be their highest.
+        is_term_in_order = self.last_term <= term <= self.term
+        if not (is_next and is_term_in_order):
             raise FailStop(f"entry {index} of term {term} does not follow {self.last_index} of term {self.last_term}")
-        self.entries.append(Entry(command, index, term))
-        self.config_entries += self.entries[-1:] if command[:1] == CONFIGURE else ()
+        entry = Entry(command, index, term)
+        self.entries.append(entry)
+        if command[:1] == CONFIGURE:
+            self.config_entries.append(entry)
         self._unsynced = True
 
     def truncate_from(self, index: int) -> None:
@@ -181,10 +201,14 @@ class LogStore:
         if index <= self.commit_index:
             raise FailStop(f"truncating from {index} would drop committed entries (up to {self.commit_index})")
         del self.entries[self._offset_of(index) :]
+        # A disk assignment takes effect when it is appended, and would otherwise outlive its entry.
         self.config_entries = [entry for entry in self.config_entries if entry.index < index]
+        # The rows of a detached flush are in the file too, although they do not count as synced yet.
         if index <= self._written_index:
-            self._truncated_from = index if self._truncated_from is None else min(self._truncated_from, index)
-            self._written_index, self.synced_index = index - 1, min(self.synced_index, index - 1)
+            if self._truncated_from is None or index < self._truncated_from:
+                self._truncated_from = index
+            self._written_index = index - 1
+            self.synced_index = min(self.synced_index, index - 1)
             self._unsynced = True
 
     def append_from_leader(self, new_entries: Iterable[Entry], truncate_from: int | None) -> None:
@@ -211,7 +235,9 @@ class LogStore:
         if rollback.has_recovered(
             self.floor, leader_term=leader_term, matched=matched, matched_term=matched_term, committed=committed
         ):
-            self.floor, self._unsynced = None, True
+            self.floor = None
+            # Without a sync, a restart would find the floor again and take the voting rights back.
+            self._unsynced = True
 
     def set_term(self, term: int, voted_for: str | None) -> None:
         """Set the term and the vote in it, in memory until `sync()`.
@@ -219,28 +245,36 @@ class LogStore:
         Raises:
             FailStop: the term goes back, or the one vote of a term would change.
         """
-        if term < self.term or (term == self.term and self.voted_for not in {None, voted_for}):
+        # Either would allow two votes in one term, and so two leaders. This backs up `Elections.decide_vote`.
+        lowers_term = term < self.term
+        changes_vote = term == self.term and self.voted_for not in {None, voted_for}
+        if lowers_term or changes_vote:
             raise FailStop(f"term {self.term} (vote {self.voted_for}) cannot become {term} (vote {voted_for})")
         if (term, voted_for) != (self.term, self.voted_for):
-            self.term, self.voted_for = term, voted_for
-            self._unsynced = self._term_or_vote_unsynced = True
+            self.term = term
+            self.voted_for = voted_for
+            self._unsynced = True
+            self._term_or_vote_unsynced = True
 
     def set_corruption(self, why: str | None) -> None:
         """Record why checkpoint.db is considered corrupt, or None once it is replaced. Durable after `sync()`."""
         if why != self.corruption:
-            self.corruption, self._unsynced = why, True
+            self.corruption = why
+            self._unsynced = True
 
     def set_commit(self, index: int) -> None:
         """Set the commit index; it is saved by the next sync.
-
-        Committing a configuration entry forces a sync in this tick, because the new disk may vote from then on.
 
         Raises:
             FailStop: the index decreases or is beyond the log.
         """
         if not self.commit_index <= index <= self.last_index:
             raise FailStop(f"commit index {self.commit_index} cannot become {index} in a log of {self.last_index}")
-        self._unsynced |= any(self.commit_index < entry.index <= index for entry in self.config_entries)
+        # A lost commit index is normally learned again from the next leader. But a new disk's voting rights depend on
+        # it, and electing that leader may need the disk's vote.
+        commits_assignment = any(self.commit_index < entry.index <= index for entry in self.config_entries)
+        if commits_assignment:
+            self._unsynced = True
         self.commit_index = index
 
     def compact_to(self, index: int) -> None:
@@ -267,23 +301,26 @@ class LogStore:
         Raises:
             FailStop: the checkpoint predates the log or contradicts a committed entry, or the write failed.
         """
-        holds = self.first_index <= index <= self.last_index and self.entry(index).term == term
-        if index < self.first_index or term > self.term or (not holds and index <= self.commit_index):
+        has_entry = self.first_index <= index <= self.last_index and self.entry(index).term == term
+        contradicts_commit = not has_entry and index <= self.commit_index
+        if index < self.first_index or term > self.term or contradicts_commit:
             raise FailStop(f"a snapshot of {index}, term {term}, contradicts the log (committed {self.commit_index})")
-        kept = self.entries[self._offset_of(index) + 1 :] if holds else []
+        # Entries after a matching one may have been counted toward a commit. After any other, they cannot be committed.
+        kept = self.entries[self._offset_of(index) + 1 :] if has_entry else []
         self.entries[:] = [Entry(NO_OP, index, term), *kept]
         self.config_entries = [entry for entry in kept if entry.command[:1] == CONFIGURE]
         self.commit_index = max(self.commit_index, index)
         with fail_stop_on_error("writing raft.db"):
             self._db.execute("BEGIN IMMEDIATE")
-            self._db.execute("DELETE FROM log WHERE idx <= ? OR ?", (index, not holds))
+            self._db.execute("DELETE FROM log WHERE idx <= ? OR ?", (index, not has_entry))
             self._db.execute(
                 "INSERT INTO log VALUES (?, ?, ?, ?)", (index, term, NO_OP, entry_checksum(index, term, NO_OP))
             )
             self._db.execute("DELETE FROM installing")
             self._commit()
         self.flush()
-        self.synced_index = self._written_index = self.last_index
+        self.synced_index = self.last_index
+        self._written_index = self.last_index
 
     def record_install_intent(self, index: int, term: int) -> None:
         """Durably record the intent to install a snapshot.
@@ -341,6 +378,8 @@ class LogStore:
         assert self.detached is None, "the flush would be credited with changes that it does not cover"
         if not self._unsynced:
             return False
+        # One transaction, so that a crash cannot separate a truncation from its new entries, or leave a commit index
+        # beyond the log's end.
         with fail_stop_on_error("writing raft.db"):
             self._db.execute("BEGIN IMMEDIATE")
             if self._truncated_from is not None:
@@ -359,12 +398,18 @@ class LogStore:
 
     def prepare_flush(self) -> DiskJob:
         """Return the flush of what was just written. It syncs the mark too if the term, vote or floor changed."""
+        # After a rollback, the mark is the only record of the last term and the floor. If it lost the term, this voter
+        # could vote twice. Its index may lag (see `rollback.py`), which spares most ticks a second fsync.
         durably = self._term_or_vote_unsynced or self.floor != self._mark.newest.floor
-        return DiskJob(partial(flush_log, self._wal_flush, self._mark, self._current_mark(), durably=durably))
+        # The log can grow during a detached flush, and the mark must not describe entries that the flush does not
+        # cover.
+        mark = self._current_mark()
+        return DiskJob(partial(flush_log, self._wal_flush, self._mark, mark, durably=durably))
 
     def mark_flushed(self) -> None:
         """Mark the in-memory state as durable. It must not have changed since `write`."""
-        self.synced_index, self.synced_term = self.last_index, self.term
+        self.synced_index = self.last_index
+        self.synced_term = self.term
         self._mark_written()
         self._term_or_vote_unsynced = False
 
@@ -378,16 +423,21 @@ class LogStore:
         assert self.detached is not None, "no flush is detached"
         assert self.detached.is_done, "the tick was resumed before its flush had finished"
         self.detached.raise_if_failed()
-        self.detached, self.synced_index = None, self._written_index
+        self.detached = None
+        # Entries that were appended during the flush are only in memory, and must not count toward a commit.
+        self.synced_index = self._written_index
 
     def _mark_written(self) -> None:
         self._written_index = self.last_index
         self._truncated_from = None
-        self._compacted = self._unsynced = False
+        self._compacted = False
+        self._unsynced = False
 
     def _commit(self) -> None:
         """Store the term, vote, commit index, corruption flag and next sync count, and commit without an fsync."""
         self._syncs += 1
+        # A voter that forgot its vote could elect a second leader in the term. One that forgot its term could follow a
+        # deposed leader.
         row = (self.term, self.voted_for, self.commit_index, self._syncs, self.corruption)
         self._db.execute(_SET_STATE, (*row, state_checksum(row)))
         self._db.execute("COMMIT")
