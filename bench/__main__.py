@@ -47,6 +47,7 @@ from bench.scenarios import (
     tls,
     waiting,
     webhooks,
+    worker_kills,
     worker_start,
 )
 from bench.support import builds, host, rig
@@ -83,6 +84,7 @@ OPTIONAL_SCENARIOS = (
     "targets",
     *TARGET_SCENARIOS,
     "failover",
+    "worker-kills",
     "path",
     "overload",
     "backlog",
@@ -168,7 +170,7 @@ def _add_target_arguments(parser: ArgumentParser) -> None:
     parser.add_argument(
         "--against",
         metavar="COMMIT",
-        help="submit-cost, submit-to-*, *-slots, schedule-burst, undelayed: compare with this commit",
+        help="submit-cost, submit-to-*, *-slots, schedule-burst, undelayed, worker-kills: compare with this commit",
     )
     parser.add_argument(
         "--build", metavar="COMMIT", help="targets, submit-*, stored-jobs, large-burst, failover: measure this commit"
@@ -251,6 +253,9 @@ def _measure_failover(options: Namespace, folder: Path) -> None:
     if "failover" in options.scenarios:
         print_line("\n## Failover: the longest delays that users see, in seconds\n")
         failover.run(folder, _builds(options)[0], options.outages)
+    if "worker-kills" in options.scenarios:
+        print_line("\n## Unknown runs after worker kills\n")
+        worker_kills.run(folder, _builds(options))
 
 
 def _measure_submissions(options: Namespace, folder: Path) -> None:

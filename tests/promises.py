@@ -391,6 +391,18 @@ def check_slots(usage: Mapping[str, tuple[int, int]]) -> Iterator[str]:
             yield f"invariant 20: {count} {name} at once, and there are {limit} places"
 
 
+def check_permits(permits: int, slots: int) -> Iterator[str]:
+    """Yield a violation if a worker process has more open permits than slots."""
+    if permits > slots:
+        yield f"invariant 30: {permits} open permits on {slots} slots"
+
+
+def check_offer(*, has_effect: bool, effect: str) -> Iterator[str]:
+    """Yield a violation if an offer that its worker did not use had an effect on the run."""
+    if has_effect:
+        yield f"invariant 31: an unused offer {effect}"
+
+
 def check_views(answers: Mapping[str, object]) -> Iterator[str]:
     """Yield a violation if the sources in `answers` disagree about one fact."""
     if any(one != other for one, other in pairwise(answers.values())):

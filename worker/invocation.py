@@ -26,6 +26,8 @@ from dataclasses import dataclass
 from functools import cached_property
 from typing import cast
 
+from msgspec import UNSET
+
 from fencepost.log import get_logger
 from fencepost.worker.admission.permit_requests import PermitRequests
 from fencepost.worker.capability import LaunchCapability
@@ -112,6 +114,8 @@ class Invocation:
     only if the ledger accepted `reservation`, so a claim that arrives twice is driven by one invocation.
     """
 
+    _is_offered = False
+
     def __init__(self, claim: Claim, context: InvocationContext) -> None:
         """Prepare an attempt. Nothing is stored or launched yet."""
         self._run_id = claim.binding.run_id
@@ -151,6 +155,7 @@ class Invocation:
             host=self._context.host,
             claim=claim_to_store(self._claim),
             isolated_task=self._is_isolated,
+            offered=self._is_offered,
         )
 
     @property
@@ -246,7 +251,9 @@ class Invocation:
 
         None does not mean that no permit exists. The caller fences the row, and the reporter then asks the owner.
         """
-        request = PermitRequest(binding=self._claim.binding, reservation=self._reservation)
+        request = PermitRequest(
+            binding=self._claim.binding, reservation=self._reservation, offered=self._is_offered or UNSET
+        )
         try:
             async with asyncio.timeout(self._context.timing.grant_expiry_s):
                 return await self._context.permits.request(request)

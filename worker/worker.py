@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import Callable, Collection, KeysView, Sequence
 from contextlib import suppress
 from dataclasses import replace
-from functools import partial
+from functools import cached_property, partial
 from typing import Final, Protocol
 
 from fencepost.log import get_logger
@@ -12,9 +12,10 @@ from fencepost.worker.admission.adopter import Adopter
 from fencepost.worker.admission.backoff import Backoff
 from fencepost.worker.admission.client import Admission
 from fencepost.worker.admission.output_sender import OutputSender
+from fencepost.worker.admission.permit_limit import PermitLimit
 from fencepost.worker.admission.permit_requests import PermitRequests
 from fencepost.worker.admission.pod_reconciler import PodReconciler
-from fencepost.worker.admission.poller import Offer, Poller
+from fencepost.worker.admission.poller import Abilities, Poller
 from fencepost.worker.admission.pruning import LedgerPruner
 from fencepost.worker.admission.reporter import Reporter
 from fencepost.worker.engine.base import HostEngine, Locator
@@ -37,6 +38,7 @@ from fencepost.worker.protocol.left_out import LeftOut
 from fencepost.worker.protocol.slots import MAX_SLOTS, NOTIFICATION_RESERVE, Occupancy, Places
 from fencepost.worker.protocol.task_form import TaskForm
 from fencepost.worker.protocol.worker_pod import WorkerPod
+from fencepost.worker.reserved_offers import ReservedOffers
 from fencepost.worker.shutdown_plan import DEFAULT_GRACE_S, Stopping, plan_shutdown
 from fencepost.worker.timing import Timing
 from fencepost.worker.unused_instances import UnusedInstances
@@ -69,6 +71,7 @@ class Worker:
     _adopted_by: "Worker | None" = None  # set by `run_adopted`
     _stopping = Stopping.PROCESS  # set by `drain`
     _signal_age_s = 0.0
+    _reserving = 0  # claims that will take a slot once their reservations are durable
 
     def __init__(
         self,
@@ -110,14 +113,15 @@ class Worker:
         self.plan, self._siblings = plan_shutdown(timing, Stopping.PROCESS, hands_over=hands_over), siblings
         self._hands_over, self._output_log, self._output_retention = hands_over, output_log, output_retention
         backoff = partial(Backoff, randomness, first_s=timing.backoff_first_s, max_s=timing.backoff_most_s)
-        self._permits, self._tasks = PermitRequests(admission, me, backoff()), set[asyncio.Task[object]]()
+        self._permit_limit, self._tasks = PermitLimit(self._occupied), set[asyncio.Task[object]]()
+        self._permits = PermitRequests(admission, me, backoff(), self._permit_limit)
         self._pruner = LedgerPruner(ledger, admission, me, clock=clock, timing=timing, delete_files=self._delete_files)
         self._outputs = OutputSender(ledger, engine, admission, me, pods.refresh_log if pods else None)
         self._adopter = Adopter(engine, ledger) if isinstance(engine, Locator) else None
         self._pods = PodReconciler(pods, ledger, admission, me, clock, timing, self._adopter) if pods else None
         self._poller = Poller(
             occupied=self._occupied,
-            offer=Offer(pools, serves, tasks, users, code_version, host_id, left_out, own_pod),
+            abilities=Abilities(pools, serves, tasks, users, code_version, host_id, left_out, own_pod),
             ledger=ledger,
             admission=admission,
             incarnation=me,
@@ -127,11 +131,32 @@ class Worker:
             handler=self,
             adopter=self._adopter,
         )
-        self._reporter = Reporter(ledger, admission, me, self._poller, backoff=backoff(), clock=clock, timing=timing)
-        self._lost_work, self._unused = LostWorkMonitor(ledger, engine, host, self._reporter.wake, siblings), unused
         self._context = InvocationContext(
-            me, ledger, engine, self._permits, clock, randomness, timing, self._reporter.wake, host, isolated_tasks
+            me, ledger, engine, self._permits, clock, randomness, timing, self._wake_reporter, host, isolated_tasks
         )
+        self._reporter = self._create_reporter(admission, backoff())
+        self._lost_work, self._unused = LostWorkMonitor(ledger, engine, host, self._reporter.wake, siblings), unused
+
+    @cached_property
+    def _offers(self) -> ReservedOffers:
+        slots = self._occupied.places.total
+        return ReservedOffers(self._context, slots, start_if_fits=self._start_offer, on_granted=self._on_offer_granted)
+
+    def _create_reporter(self, admission: Admission, backoff: Backoff) -> Reporter:
+        return Reporter(
+            self._ledger,
+            admission,
+            self._context.incarnation,
+            self._poller,
+            self._permits,
+            self._offers,
+            backoff=backoff,
+            clock=self._context.clock,
+            timing=self._timing,
+        )
+
+    def _wake_reporter(self) -> None:
+        self._reporter.wake()
 
     @property
     def live(self) -> KeysView[Key]:
@@ -264,7 +289,11 @@ class Worker:
         """
         assert self._group is not None, "claims arrive only while the worker runs"
         invocations = [Invocation(claim, self._context) for claim in claims]
-        decisions = await self._ledger.steps([each.reservation for each in invocations])
+        discards = self._offers.give_up(claim.binding.run_id for claim in claims)
+        self._reserving = len(invocations)
+        decisions = await self._ledger.steps([*discards, *(each.reservation for each in invocations)])
+        self._reserving = 0
+        del decisions[: len(discards)]
         fresh = [
             each for each, decision in zip(invocations, decisions, strict=True) if not isinstance(decision, Denied)
         ]
@@ -278,6 +307,24 @@ class Worker:
                 self._output_log.follow(each.claim)
             self._track_task(self._group.create_task(self._run_and_free_slot(each)))
         return bool(fresh)
+
+    def _start_offer(self, offer: Invocation) -> bool:
+        """Give a reserved offer a slot and let it request its permit; return False if no slot is free for it."""
+        assert self._group is not None, "offers arrive only while the worker runs"
+        if self._occupied.free(offer.kind, offer.pool) <= self._reserving:
+            return False
+        self._occupy_slot(offer)
+        self._poller.on_offer_started(offer.key)
+        self._track_task(self._group.create_task(self._run_and_free_slot(offer)))
+        return True
+
+    def _on_offer_granted(self, offer: Invocation) -> None:
+        self._poller.window.on_offer_granted(offer.key)
+        if self._output_log is not None:
+            self._output_log.follow(offer.claim)
+
+    async def wait_offers_answered(self) -> None:
+        await self._offers.wait_answered()
 
     def stop(self, stop: Stop) -> None:
         """Start stopping an attempt of any incarnation in the background, or report what is known of it.
@@ -387,8 +434,14 @@ class Worker:
                 self._in_reserve.remove(active.key)
             else:
                 self._occupied.add(active.kind, active.pool, -1)
+                if self._ledger.unanswered_row(active.key) is not None:
+                    self._permit_limit.hold(active.key)
             row = self._ledger.row(*active.key)
-            self._poller.window.on_finished(active.key, row)
+            self._offers.on_finished(active.key)
+            if row is None:
+                self._poller.on_offer_discarded(active.key)
+            else:
+                self._poller.window.on_finished(active.key, row)
             if row is not None and row.state is RowState.LOST:
                 self._poller.on_attempt_lost()
             self._attempt_finished.set()
@@ -435,7 +488,7 @@ class Worker:
         now_s = asyncio.get_running_loop().time
         signalled_s = now_s() - self._signal_age_s
         fencing = [group.create_task(active.fence_if_unlaunched(_STOPPING)) for active in list(self._live.values())]
-        for task in fencing:
+        for task in (*fencing, group.create_task(self._offers.close())):
             self._track_task(task)
         if self._hands_over and fencing:
             await asyncio.wait(fencing, timeout=self.plan.flush_s)

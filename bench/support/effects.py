@@ -41,6 +41,12 @@ class Effects:
         """Return the Unix time of the last effect."""
         return self._path.stat().st_mtime
 
+    def check_none_ran_twice(self) -> None:
+        """Raise `Failed` if a job has more than one effect."""
+        lines = self._path.read_bytes().split()
+        if extra := len(lines) - len(set(lines)):
+            raise Failed(f"no job may run twice; extra runs: {extra}")
+
     def check_each_ran_once(self, jobs: int) -> None:
         """Raise `Failed` unless the effects are exactly those of the jobs 0 to `jobs` - 1."""
         found = Counter(map(int, self._path.read_bytes().split()))

@@ -31,6 +31,7 @@ from fencepost.worker.ledger.ledger import Ledger
 from fencepost.worker.protocol import (
     Accept,
     Answer,
+    Answers,
     Binding,
     Claim,
     Endpoint,
@@ -101,6 +102,10 @@ class StubOwner:
         if self._unaccepted == 0:
             self.all_accepted.set()
         return [Answer("recorded") for _ in message.items]
+
+    async def exchange(self, message: Reports) -> Answers:
+        """Acknowledge all reports, and make no offers."""
+        return Answers(list(await self.reports(message)))
 
     async def outputs(self, message: Outputs) -> Sequence[Answer]:
         """Acknowledge and discard the output."""

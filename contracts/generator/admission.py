@@ -84,7 +84,11 @@ OPERATIONS: Final = {
         Reports,
         Answers,
         "Report attempt outcomes",
-        ("`recorded`, `evidence` and `no_such_run` are final. After `denied`, send the report again later."),
+        (
+            "`recorded`, `evidence` and `no_such_run` are final. After `denied`, send the report again later."
+            " If a poll's reply had `makes_offers`, the message may also ask for offers, which are uncommitted claims,"
+            " and request the permits of earlier ones."
+        ),
     ),
 }
 

@@ -252,7 +252,9 @@ paths:
     post:
       operationId: reports
       summary: Report attempt outcomes
-      description: '`recorded`, `evidence` and `no_such_run` are final. After `denied`, send the report again later.'
+      description: '`recorded`, `evidence` and `no_such_run` are final. After `denied`, send the report again later.
+        If a poll''s reply had `makes_offers`, the message may also ask for offers, which are uncommitted claims,
+        and request the permits of earlier ones.'
       parameters:
       - name: Fencepost-Copy
         in: header
@@ -615,6 +617,28 @@ components:
           type: array
           items:
             $ref: '#/components/schemas/Answer'
+        permits:
+          description: the answers to `Reports.permits`. An owner before release 0.7 ignores those requests.
+          type: array
+          items:
+            $ref: '#/components/schemas/Answer'
+        offers:
+          description: the reply to `Reports.offers`.
+          $ref: '#/components/schemas/Offers'
+    AttemptRef:
+      description: Names an attempt.
+      type: object
+      required:
+      - run_id
+      - attempt
+      properties:
+        run_id:
+          type: string
+          maxLength: 64
+        attempt:
+          type: integer
+          minimum: 1
+          maximum: 9007199254740991
     Binding:
       description: The values that a claim binds an attempt to. A permit requires an exact match with the stored
         binding. The numbers need no upper bound, because any mismatch is denied.
@@ -1301,6 +1325,42 @@ components:
           type: array
           items:
             type: string
+    OfferRequest:
+      description: Asks for the claims that are likely to follow those which this message's slot update allows.
+      type: object
+      required:
+      - count
+      properties:
+        count:
+          description: how many offers the worker wants to hold.
+          type: integer
+          minimum: 1
+          maximum: 10000
+        reserved:
+          description: the runs of the offers that it still holds. Their claims are not sent again.
+          type: array
+          items:
+            type: string
+            maxLength: 64
+          maxItems: 32
+          default: []
+    Offers:
+      description: Replaces all of a worker's earlier offers.
+      type: object
+      required: []
+      properties:
+        run_ids:
+          description: in the order in which they are likely to be claimed.
+          type: array
+          items:
+            type: string
+          default: []
+        claims:
+          description: the uncommitted claims of those that the worker has not reserved yet.
+          type: array
+          items:
+            $ref: '#/components/schemas/Claim'
+          default: []
     Orphan:
       description: A permitted attempt whose worker is lost. It gives no right to launch.
       type: object
@@ -1517,6 +1577,9 @@ components:
         reservation:
           type: string
           maxLength: 64
+        offered:
+          description: the binding is from an offer, so the attempt may not exist, or may be another worker's.
+          type: boolean
     Permits:
       description: Body of POST /v1/permits; `cluster_id` and `generation` as in a poll.
       type: object
@@ -1941,6 +2004,10 @@ components:
             instead.
           type: number
           default: 0.0
+        makes_offers:
+          description: this owner acts on `Reports.offers` and `Reports.permits`.
+          type: boolean
+          default: false
     Quiet:
       description: The host proves that the work is not running and cannot start; its result is unknown.
       type: object
@@ -2063,6 +2130,16 @@ components:
         slot_update:
           description: lets the command that records these results also claim runs for the slots that they freed.
           $ref: '#/components/schemas/SlotUpdate'
+        permits:
+          description: requests for offers, in slots that `slot_update` counts as free. That command grants those
+            that it claims.
+          type: array
+          items:
+            $ref: '#/components/schemas/PermitRequest'
+          maxItems: 32
+        offers:
+          description: asks for the next offers.
+          $ref: '#/components/schemas/OfferRequest'
     Resources:
       description: A worker's remaining resources, for warnings only. Each is null if it is unknown or unlimited.
       type: object
@@ -2208,6 +2285,12 @@ components:
           type: array
           items:
             $ref: '#/components/schemas/Taken'
+          maxItems: 1000
+        unlisted:
+          description: attempts that are counted in `taken`, but that no poll has listed yet.
+          type: array
+          items:
+            $ref: '#/components/schemas/AttemptRef'
           maxItems: 1000
     Stop:
       description: A request to stop a Cancelling attempt and confirm that it has stopped.

@@ -93,6 +93,7 @@ class Listing:
             relist=relist,
             urls=list(urls),
             reads_slot_updates=True,
+            makes_offers=True,
         )
 
 

@@ -16,9 +16,11 @@ from fencepost.cluster.ports import Clock
 from fencepost.runner.admission.adoption import NOTHING, Adoptions
 from fencepost.runner.admission.lineage import LineageRefused, WorkerMessage, check_lineage
 from fencepost.runner.admission.listing import Listing, poll_hold_s, read_listing
+from fencepost.runner.admission.offers import renew_offers
 from fencepost.runner.admission.operations import fence_op, permit_op, report_op, to_answers
 from fencepost.runner.admission.witnesses import Witnesses, note_halt
 from fencepost.runner.checkpoint.ops.attempt_ops import ResumeOp
+from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.ids import fencing_token
 from fencepost.runner.owner.owned_epoch import OwnedEpoch
@@ -39,11 +41,13 @@ from fencepost.worker.protocol import (
     NotOwner,
     Outputs,
     OutputWanted,
+    PermitRequest,
     Permits,
     Poll,
     PollReply,
     Reports,
 )
+from fencepost.worker.protocol.offers import SUPERSEDED
 
 HELD_POLL_SHARE: Final = 0.75
 """The share of the listener's connections that polls may hold. The rest stay available for permits and reports.
@@ -245,40 +249,67 @@ class Admission:
         if owned is None:
             return self._not_owner()
         await self._check_lineage(message)
-        if principal.name in owned.history.reports and not all(each.binding.is_notification for each in message.items):
-            return Answers([Answer("denied", "rollback")] * len(message.items))
+        if (denial := _screen_permits(owned, principal.name, message.number, message.items)) is not None:
+            return Answers([denial] * len(message.items))
         with self._reserve_queue(principal, len(message.items)):
             if len(owned.workers.permit_requests) + len(message.items) > MAX_PERMIT_REQUESTS:
                 raise self._overload_error(principal, "too many outstanding permit requests")
             for item in message.items:
                 key = (item.binding.run_id, item.binding.attempt)
                 request = PermitRequestSeen(item.binding.incarnation, message.number, owned.served.served_s)
-                if item.binding.worker == principal.name:
+                if item.binding.worker == principal.name and not item.offered:  # see `record_offered_requests`
                     owned.workers.record_permit_request(key, request)
             results = await self._runner.submit_all([permit_op(principal, item) for item in message.items])
+        return self._permit_answers(owned, results)
+
+    def _permit_answers(self, owned: OwnedEpoch, results: Sequence[OpResult]) -> Answers:
         token = max((result.token or 0 for result in results), default=0)
         return to_answers(results, refused="denied", mark=self._witnesses.sign(owned, token) if token else None)
 
     async def fences(self, principal: Principal, message: Fences) -> Answers | NotOwner:
         """Rule out permits for the listed attempts, unless granted. Idempotent; raises as `Runner.submit_all`."""
-        if not self._runner.is_owner:
+        owned = self._runner.owned
+        if owned is None:
             return self._not_owner()
         await self._check_lineage(message)
+        owned.workers.record_offer_message(principal.name, message.number, (each.binding for each in message.items))
         with self._reserve_queue(principal, len(message.items)):
             results = await self._runner.submit_all([fence_op(principal.name, item) for item in message.items])
         return to_answers(results, refused="denied")
 
     async def reports(self, principal: Principal, message: Reports) -> Answers | NotOwner:
-        """Record a worker's reports and free slots. Blocks and raises as `Runner.submit_all`. Idempotent."""
+        """Record a worker's reports and free slots, then decide its permit requests and make offers.
+
+        Blocks and raises as `Runner.submit_all`. Idempotent.
+        """
         owned = self._runner.owned
         if owned is None:
             return self._not_owner()
         await self._check_lineage(message)
-        with self._reserve_queue(principal, len(message.items)):
+        requests = message.permits or []
+        denial = _screen_permits(owned, principal.name, message.number, requests)
+        reports = [report_op(principal.name, item) for item in message.items]
+        permits = [permit_op(principal, item) for item in requests] if denial is None else []
+        with (
+            self._reserve_queue(principal, len(reports) + len(permits)),
+            owned.workers.offers.requested(principal.name, message.offers.count if message.offers else 0),
+        ):
             if principal.name not in owned.history.reports:  # it gets no work after reporting a rollback
                 owned.workers.record_reports(principal.name, message)
-            results = await self._runner.submit_all([report_op(principal.name, item) for item in message.items])
-        return to_answers(results, refused="evidence")
+            results = await self._runner.submit_all([*reports, *permits])
+        reply = to_answers(results[: len(reports)], refused="evidence")
+        if denial is not None:
+            return replace(reply, permits=[denial] * len(requests))
+        if not requests and not owned.workers.offers.offered_to(principal.name):
+            return reply
+        reply = replace(reply, permits=self._permit_answers(owned, results[len(reports) :]).items)
+        try:
+            offers = await self._node.read(
+                lambda db: renew_offers(db, self._memory, owned.workers, principal.name, message)
+            )
+        except NotApplied:
+            return reply  # the voter is closing, but the decisions above are committed
+        return replace(reply, offers=offers)
 
     async def outputs(self, principal: Principal, message: Outputs) -> Answers | NotOwner:
         """Deliver job output to the waiting readers. Idempotent."""
@@ -380,3 +411,13 @@ class Admission:
     def _not_owner(self) -> NotOwner:
         """Build the reply that redirects a worker: the known owner and the voters' URLs."""
         return NotOwner(owner=self._runner.owner(), urls=list(self._urls))
+
+
+def _screen_permits(owned: OwnedEpoch, worker: str, number: int, requests: Sequence[PermitRequest]) -> Answer | None:
+    """Record a message's permit requests for offers; return the denial of all its requests, or None to propose them."""
+    if worker in owned.history.reports and not all(each.binding.is_notification for each in requests):
+        return Answer("denied", "rollback")
+    # The answer to a later message may have made the worker discard the offer. Nobody would use or return its permit.
+    if not owned.workers.record_offer_message(worker, number, (each.binding for each in requests if each.offered)):
+        return Answer("denied", SUPERSEDED)
+    return None

@@ -323,7 +323,7 @@ class Loop:
             for event in result.news:
                 _log_event(event)
         owned.backlogs.record_turn(now_ms, batch.unplanned, batch.unclaimed)
-        owned.record_claims(batch.claimed)
+        owned.record_claims(batch.claimed, batch.requesters)
         owned.turnover.stop_pacing(batch.unpaced)
         # The claim for a duplicate submission is denied, which leaves its slot to another run.
         # Undraining a worker frees slots too, without marking a row as changed.

@@ -288,12 +288,19 @@ class OwnedEpoch:
         """Whether planning a schedule is temporarily suppressed."""
         return self.quarantine.contains(plan_key(schedule_id), self.served.served_s)
 
-    def record_claims(self, claims: Sequence[Assignment]) -> None:
-        """Move the claims' namespaces, in order, to the back of the claim rotation, and track their launches."""
+    def rotation_after(self, claims: Sequence[Assignment]) -> dict[str, int]:
+        """Return `last_claims` with the claims' namespaces moved, in order, to the back of the rotation."""
+        first = max(self.last_claims.values(), default=0) + 1
+        return self.last_claims | {claim.namespace: number for number, claim in enumerate(claims, first)}
+
+    def record_claims(self, claims: Sequence[Assignment], requesters: Mapping[str, str]) -> None:
+        """Advance the claim rotation, and track the launches whose permits the same turn has not requested."""
         self.turnover.record_claims((claim.namespace for claim in claims), self.now_ms)
-        for number, claim in enumerate(claims, max(self.last_claims.values(), default=0) + 1):
-            self.last_claims[claim.namespace] = number
+        self.last_claims = self.rotation_after(claims)
+        for claim in claims:
             self.backlogs.record_claim(claim.namespace, claim.op.run_id, self.now_ms)
+            if requesters.get(claim.op.run_id) == claim.op.worker:
+                self.backlogs.launching.pop(claim.op.run_id, None)
 
     def record_rollback_report(self, worker: str, report: RollbackReport | None) -> None:
         """Store or clear the evidence in a worker's latest poll, and drop that of evicted workers."""

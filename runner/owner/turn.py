@@ -35,6 +35,12 @@ from fencepost.runner.owner.owned_epoch import MIN_BATCH_OPS, OwnedEpoch
 from fencepost.runner.owner.pacing import with_unusable_slots
 from fencepost.runner.owner.proposer import BatchItem
 from fencepost.runner.owner.quarantine import claim_key, plan_key, prune_key, quarantine_key
+from fencepost.runner.owner.turn_offers import (
+    permit_requesters,
+    predict_offers,
+    record_offered_requests,
+    with_permits_after_claims,
+)
 from fencepost.runner.owner.turn_view import MAX_LISTED, MAX_OWNER_OPS, TurnQuery, TurnView
 from fencepost.runner.planning import due_schedules
 from fencepost.runner.planning.due_schedules import (
@@ -88,6 +94,7 @@ def build_query(owned: OwnedEpoch, entries: Sequence[QueuedOp], now_ms: int, tim
         due_by_need=lambda namespace: owned.fire_times.due_by_need(namespace, now_ms, owned.is_plan_quarantined),
         budget=budget,
         quarantined_claims=owned.quarantine.count(ClaimOp, served_s),
+        lookahead=owned.workers.offers.lookahead,
         available_workers=owned.workers.available(),
         served_s=served_s,
         poll_s=timing.poll_s,
@@ -202,6 +209,7 @@ class TurnBatch:
         toggles_freeze: the batch starts or lifts a freeze, so later edits wait for the next turn.
         fire_times: each planned schedule's next occurrence.
         claimed: the claims, in order.
+        requesters: the workers that request permits, by run ID.
         unplanned: namespaces left with due schedules or many postponed ones.
         unclaimed: namespaces left with ready runs when the budget ran out.
         unpaced: namespaces whose planning should no longer wait for free slots.
@@ -213,6 +221,7 @@ class TurnBatch:
     toggles_freeze: bool = False
     fire_times: dict[str, NextFireTime] = field(default_factory=dict)
     claimed: list[Assignment] = field(default_factory=list)
+    requesters: Mapping[str, str] = field(default_factory=dict)
     unplanned: set[str] = field(default_factory=set)
     unclaimed: set[str] = field(default_factory=set)
     unpaced: set[str] = field(default_factory=set)
@@ -246,7 +255,7 @@ def plan_turn(
 ) -> TurnBatch:
     """Choose this turn's operations, without I/O.
 
-    This also updates the jobs' turns in `owned`. Edits that must wait are returned in `put_back`.
+    This also updates the jobs' turns, offers and permit requests in `owned`. Edits that must wait go into `put_back`.
 
     Args:
         entries: callers' operations, in queue order.
@@ -275,6 +284,8 @@ def plan_turn(
         _unquarantined(deadlines, owned), context.budget
     )  # separate, so that they cannot starve launches
     batch.items += _unquarantined(_owner_ops(batch, view, owned, caught_up, context, timing), owned)
+    record_offered_requests(owned, batch.items, batch.claimed, view.by_worker)
+    batch.items = with_permits_after_claims(batch.items, batch.claimed)
     batch.items = with_notifications(batch.items, view.drafts, context.console_url)
     return batch
 
@@ -465,9 +476,18 @@ def _claim_ready(
     if not offered:
         return []
     limit = max(context.budget - len({op.schedule_id for op in planned}), context.budget // 2)
+    batch.requesters = permit_requesters(batch.items)
     batch.claimed = assign_runs(
-        offered, view.capacities, view.pools, owned.last_claims, view.demand(), limit=limit, overtakers=owned.overtakers
+        offered,
+        view.capacities,
+        view.pools,
+        owned.last_claims,
+        view.demand(),
+        limit=limit,
+        overtakers=owned.overtakers,
+        requesters=batch.requesters,
     )
+    predict_offers(owned, offered, batch.claimed, view.pools)
     batch.unpaced = with_unusable_slots(view.paced, created, len(batch.claimed))
     if len(batch.claimed) == limit:
         taken = {each.op.run_id for each in batch.claimed}

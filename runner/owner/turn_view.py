@@ -86,6 +86,7 @@ class TurnQuery:
         attested_runs: runs that queued operations attest or rerun, or whose rerun they may permit.
         budget: the limit on the owner's own operations, and so on the claimable runs worth reading.
         quarantined_claims: how many of those runs may be unusable.
+        lookahead: how many further runs to read, for offers.
         connected: latest polls of all workers in contact.
         awaits_workers: others may not have polled this owner yet.
         retry_overdue_ms: retries that were due by then no longer wait for another worker.
@@ -113,6 +114,7 @@ class TurnQuery:
     cluster_version: int = 1
     budget: int = MAX_OWNER_OPS
     quarantined_claims: int = 0
+    lookahead: int = 0
     enabled_after: str = ""
     notification_cursors: NotificationCursors = (ScanCursor(), None)
     connected: Collection[Contact] = ()
@@ -336,8 +338,9 @@ def _demand(
     reservations: Reservations | None = None,
 ) -> Demand:
     takers = support.takers(free.kinds, reservations, exempt=exempt)
+    spare = query.quarantined_claims + query.lookahead
     # One run more than the budget shows that the budget was the limit.
-    return Demand(free.served, free.capabilities, takers, lanes, query.budget + 1, query.quarantined_claims)
+    return Demand(free.served, free.capabilities, takers, lanes, query.budget + 1, spare)
 
 
 def _find_notifications(

@@ -1,7 +1,7 @@
 """Pure functions that assign claimable runs to workers with free slots."""
 
 from collections import Counter, deque
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from msgspec import UNSET, Struct
@@ -199,6 +199,7 @@ def assign_runs(
     *,
     limit: int | None = None,
     overtakers: Overtakers | None = None,
+    requesters: Mapping[str, str] | None = None,
 ) -> list[Assignment]:
     """Assign runs, round-robin by namespace, to the eligible workers with the most free slots.
 
@@ -212,6 +213,7 @@ def assign_runs(
         demand: the namespaces with scheduled or running work.
         limit: the maximum number of claims, if any.
         overtakers: the state of the jobs' turns, which this updates.
+        requesters: by run ID, a worker that has reserved the run as an offer. It is preferred if it has a slot.
     """
     remaining = [each.copy() for each in capacities]
     workers, pool_capacity = WorkerSlotHolders(demand), pool_slots(pools, demand)
@@ -224,7 +226,8 @@ def assign_runs(
             return False
         if run.endpoint_slots is not None and sending[run.namespace, run.endpoint] >= run.endpoint_slots:
             return False
-        if (chosen := _choose_worker(run, remaining, workers)) is None:
+        requester = requesters.get(run.run_id) if requesters and run.attempt == 1 else None
+        if (chosen := _choose_preferring(requester, run, remaining, workers)) is None:
             return False
         chosen.occupy_slot(run.kind, run.pool, exempt=run.exempt)
         sending[run.namespace, run.endpoint] += 1
@@ -245,6 +248,17 @@ def assign_runs(
                 queue.record_claim(claimed)
                 rotation.append(queue)
     return assignments
+
+
+def _choose_preferring(
+    preferred: str | None, candidate: Claimable, remaining: Sequence[WorkerCapacity], workers: WorkerSlotHolders
+) -> WorkerCapacity | None:
+    """Return the preferred worker if the run would get it even as the only worker; otherwise choose among all."""
+    if preferred is not None:
+        alone = [each for each in remaining if each.contact.worker == preferred]
+        if (chosen := _choose_worker(candidate, alone, workers)) is not None:
+            return chosen
+    return _choose_worker(candidate, remaining, workers)
 
 
 def _choose_worker(

@@ -48,7 +48,7 @@ class Contact:
         left_out: as in its poll; None on Linux.
         adopting: the attempts that its poll asks to adopt; None if it cannot adopt any.
         update_number: the number of the later message that set `slots`, `reserve` and `taken`; 0 if the poll did.
-        reported: the attempts in that message. Like those in `held`, they are accounted for in `slots`.
+        reported: the attempts that this message names. Like those in `held`, they are accounted for in `slots`.
     """
 
     worker: str

@@ -17,10 +17,11 @@ from fencepost.runner.checkpoint.records import Attempt, AttemptState
 from fencepost.runner.checkpoint.tables.open_attempts import HeldAttempts
 from fencepost.runner.workers.contact import AttemptKey, Contact
 from fencepost.runner.workers.held_polls import HeldPolls
+from fencepost.runner.workers.offers import OfferBook
 from fencepost.runner.workers.worker_groups import ConnectedWorkers, WorkerGroup, WorkerGroups
-from fencepost.worker.protocol import MAX_ITEMS, Accept, Held, Poll, Reports, SlotUpdate
+from fencepost.worker.protocol import MAX_ITEMS, Accept, Binding, Held, Poll, Reports, SlotUpdate
 from fencepost.worker.protocol.resources import Resources
-from fencepost.worker.protocol.slots import Places, Taken
+from fencepost.worker.protocol.slots import Occupancy, Places, Taken
 from fencepost.worker.protocol.targets import supported_extensions
 from fencepost.worker.protocol.task_form import TaskForm
 
@@ -110,6 +111,7 @@ class WorkerRegistry:
         self._by_credential: dict[str, dict[str, Contact]] = {}
         self._groups = WorkerGroups()
         self.polls = HeldPolls()
+        self.offers = OfferBook()
         self._last_sent: dict[str, frozenset[PollItem]] = {}
         self.permit_requests: dict[AttemptKey, PermitRequestSeen] = {}
 
@@ -249,15 +251,45 @@ class WorkerRegistry:
             if contact.offers_last_slot and any(row is not None and row.phase != "ended" for row in ended):
                 self.polls.wake(worker, answer=True)
         elif _is_same_process(contact, update) and message.number > max(contact.number, contact.update_number):
+            reported = frozenset((each.run_id, each.attempt) for each in message.items)
+            unlisted = {(each.run_id, each.attempt) for each in update.unlisted or ()}
+            if reported & unlisted:
+                self.polls.wake(worker, answer=True)  # an offer's run has proved long, so the next poll should list it
             updated = replace(
                 contact,
                 slots=update.slots,
                 reserve=update.reserve,
                 taken=update.taken,
                 update_number=message.number,
-                reported=frozenset((each.run_id, each.attempt) for each in message.items),
+                reported=reported | unlisted,
             )
             self._store(updated)
+
+    def record_started_offers(self, worker: str, number: int, started: Sequence[Attempt]) -> None:
+        """Count the slots that message `number` gave as free, and that its own permit requests have taken."""
+        contact = self._contacts.get(worker)
+        if contact is None or contact.update_number != number or contact.places is None:
+            return
+        occupied = Occupancy(contact.places, contact.taken)
+        for attempt in started:
+            occupied.add(attempt.kind, attempt.authority)
+        slots = max(contact.slots - len(started), 0)
+        reported = contact.reported.union((attempt.run_id, attempt.n) for attempt in started)
+        self._store(replace(contact, slots=slots, taken=occupied.taken, reported=reported))
+
+    def record_offer_message(self, worker: str, number: int, bindings: Iterable[Binding]) -> bool:
+        """Record a message that may concern offers; return False if a later one of the same process came first."""
+        contact = self._contacts.get(worker)
+        if contact is None or not any(_is_same_process(contact, binding) for binding in bindings):
+            return True  # only the connected process can still get the claims of its offers
+        return self.offers.record_message(worker, number)
+
+    def record_offered_request(self, worker: str, key: AttemptKey, served_s: float) -> None:
+        """Record a permit request as part of the worker's latest message about offers, unless a later one is known."""
+        request = PermitRequestSeen(self._contacts[worker].incarnation, self.offers.latest_number(worker), served_s)
+        known = self.permit_requests.get(key)
+        if known is None or known.incarnation != request.incarnation or known.number < request.number:
+            self.permit_requests[key] = request
 
     def _checked_held(self, worker: str, same: Contact | None, poll: Poll) -> tuple[dict[AttemptKey, Held], bool]:
         """Return `_merge_held`'s result; raise NotApplied if it grows beyond the credential's quota."""
@@ -269,6 +301,7 @@ class WorkerRegistry:
     def _forget_process(self, worker: str) -> None:
         """Drop the last response to a worker's previous process, and release its held poll."""
         self._last_sent.pop(worker, None)
+        self.offers.forget(worker)
         self.polls.wake(worker, answer=True)
 
     def request_polls(self, credential: str) -> None:
@@ -327,6 +360,7 @@ class WorkerRegistry:
         del self._contacts[worker]
         del self._by_credential[credential_of(worker)][worker]
         self._groups.discard(worker)
+        self.offers.forget(worker)
         self._last_sent.pop(worker, None)
 
     def last_answer(self, worker: str) -> frozenset[PollItem]:
@@ -429,7 +463,7 @@ def _served_pools(pools: frozenset[str] | None, poll: Poll) -> frozenset[str] | 
     return frozenset(poll.pools) if pools is None else pools.intersection(poll.pools)
 
 
-def _is_same_process(previous: Contact, message: Poll | SlotUpdate) -> bool:
+def _is_same_process(previous: Contact, message: Poll | SlotUpdate | Binding) -> bool:
     """Whether a message is from the known incarnation. Incarnation IDs are public, so the ledger ID must match too."""
     return (message.incarnation, message.ledger) == (previous.incarnation, previous.ledger)
 

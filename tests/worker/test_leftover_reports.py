@@ -20,7 +20,9 @@ def test_it_follows_the_acceptance_and_an_outcome_supersedes_it():
         binding=binding, reservation="x", reserved_ms=0, state=RowState.ACCEPTED, receipt=Receipt("process 1", 0)
     )
     ledger = Mock(subscribe=set, unanswered=tuple, row=lambda *_: row)
-    reporter = Reporter(ledger, Mock(), Mock(), Mock(), backoff=Mock(), clock=HostClock(), timing=Mock())
+    reporter = Reporter(
+        ledger, Mock(), Mock(), Mock(), Mock(), Mock(), backoff=Mock(), clock=HostClock(), timing=Mock()
+    )
 
     def due():
         return [(each.execution_id, each.evidence) for each in reporter._collect_due_reports()[0]]

@@ -44,6 +44,12 @@ class BatchWindow:
         if self._runs_are_short and self._occupied.total_free == 0:
             self._open(now_s + PERMIT_S)
 
+    def on_offer_granted(self, key: Key) -> None:
+        """Record an attempt that got its claim and its permit together. Earlier results wait for it, to rejoin it."""
+        now_s = self._claimed_mono_s[key] = self._clock.mono_s()
+        if self._runs_are_short:
+            self._open(now_s)
+
     def on_finished(self, key: Key, row: LedgerRow | None) -> None:
         """Open or close the window, after the attempt's slot has been freed."""
         self._claimed_mono_s.pop(key, None)

@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from http import HTTPStatus
 from typing import Protocol
 
-from fencepost.worker.protocol import Answer, Fences, Outputs, Permits, Poll, PollReply, Reports
+from fencepost.worker.protocol import Answer, Answers, Fences, Outputs, Permits, Poll, PollReply, Reports
 
 
 class RequestFailed(Exception):
@@ -57,6 +57,10 @@ class Admission(Protocol):
 
     async def reports(self, message: Reports) -> Sequence[Answer]:
         """Report the progress or outcome of attempts."""
+        ...
+
+    async def exchange(self, message: Reports) -> Answers:
+        """Like `reports`, with permit requests and a request for offers. The reply may leave both unanswered."""
         ...
 
     async def outputs(self, message: Outputs) -> Sequence[Answer]:

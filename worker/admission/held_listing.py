@@ -1,9 +1,9 @@
 """Builds each poll's list of held attempts: first all of them, then only changes, in bounded batches."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Container
 
 from fencepost.worker.ledger.ledger import Key, Ledger
-from fencepost.worker.ledger.row import LedgerRow
+from fencepost.worker.ledger.row import LedgerRow, RowState
 from fencepost.worker.protocol import MAX_ITEMS, Held
 
 
@@ -16,8 +16,9 @@ class HeldListing:
         since: the number of the last acknowledged poll; 0 if the next poll starts a full list.
     """
 
-    def __init__(self, ledger: Ledger, to_entry: Callable[[LedgerRow], Held]) -> None:
-        """Subscribe to the ledger's changes and begin a full listing."""
+    def __init__(self, ledger: Ledger, to_entry: Callable[[LedgerRow], Held], live: Container[Key] = ()) -> None:
+        """Subscribe to the ledger's changes and begin a full listing. `live` is a view of the attempts with a slot."""
+        self._live = live
         self._ledger = ledger
         self._to_entry = to_entry
         self._changed = ledger.subscribe()
@@ -35,6 +36,21 @@ class HeldListing:
         self._listed.clear()
         self._due = dict.fromkeys((row.binding.run_id, row.binding.attempt) for row in self._ledger.unanswered())
 
+    def add(self, key: Key) -> None:
+        """List an offer from now on, because it has got a slot and may get a permit."""
+        self._changed.add(key)
+
+    def is_listed(self, key: Key) -> bool:
+        """Return whether the owner may believe that an attempt is held."""
+        return key in self._listed
+
+    def _held_row(self, key: Key) -> LedgerRow | None:
+        """Return a row to list. A waiting offer is left out, or the owner would withhold its run's real claim."""
+        row = self._ledger.unanswered_row(key)
+        if row is not None and row.offered and row.state is RowState.RESERVED and key not in self._live:
+            return None
+        return row
+
     def next_entries(self) -> list[Held]:
         """Return the attempts changed since the last acknowledged poll, and remember them for `acknowledge`.
 
@@ -45,7 +61,7 @@ class HeldListing:
         self._sent.clear()
         found: list[Held] = []
         for key in tuple(self._due):
-            row = self._ledger.unanswered_row(key)
+            row = self._held_row(key)
             if row is not None:
                 found.append(self._to_entry(row))
                 self._listed.add(key)
@@ -65,6 +81,6 @@ class HeldListing:
         for key in self._sent:
             if key not in self._changed:
                 del self._due[key]
-                if self._ledger.unanswered_row(key) is None:
+                if self._held_row(key) is None:
                     self._listed.discard(key)
         self._sent.clear()

@@ -20,7 +20,7 @@ from fencepost.worker.admission.addresses import MAX_URLS, UrlOrder
 from fencepost.worker.admission.client import Rejected, ReplyLost, RequestFailed, Unreachable
 from fencepost.worker.admission.connect_timeout import TIMEOUTS_S, ConnectTimeout
 from fencepost.worker.admission.owner_finder import OwnerFinder
-from fencepost.worker.admission.poll_replies import read_poll_reply
+from fencepost.worker.admission.poll_replies import read_answers, read_poll_reply
 from fencepost.worker.engine.address_filter import unfiltered_resolver
 from fencepost.worker.protocol import (
     COPY_HEADER,
@@ -50,7 +50,6 @@ _OK: Final = 200
 _SERVER_FAULT: Final = 500
 _MAX_DETAIL_CHARS: Final = 400
 
-_read_answers: Final = msgspec.json.Decoder(Answers).decode
 
 T = TypeVar("T")
 
@@ -151,6 +150,17 @@ class HttpAdmission:
         """Send attempt reports and return one answer per item; raise RequestFailed on failure."""
         return await self._send_batch("/v1/reports", message)
 
+    async def exchange(self, message: Reports) -> Answers:
+        """Send reports with their permit requests, or alone if that exceeds the body limit. Raises RequestFailed."""
+        body = msgspec.json.encode(message)
+        if len(body) > MAX_BODY_BYTES:
+            alone = replace(message, permits=msgspec.UNSET, offers=msgspec.UNSET)
+            return Answers(list(await self.reports(alone)))
+        answers = await self._send_body("/v1/reports", body, len(message.items))
+        if answers.permits and len(answers.permits) != len(message.permits or ()):
+            raise ReplyLost("/v1/reports: the answers do not match the permit requests")
+        return answers
+
     async def outputs(self, message: Outputs) -> Sequence[Answer]:
         """Send requested job output and return one answer per item; raise RequestFailed on failure."""
         return await self._send_batch("/v1/outputs", message)
@@ -176,14 +186,18 @@ class HttpAdmission:
             first, second = message.items[: count // 2], message.items[count // 2 :]
             answered = await self._send_batch(path, replace(message, items=first))
             return [*answered, *await self._send_batch(path, replace(message, items=second))]
+        return (await self._send_body(path, body, count)).items
+
+    async def _send_body(self, path: str, body: bytes, count: int) -> Answers:
+        """Send an encoded batch of `count` items, and return its reply or raise RequestFailed."""
 
         async def send_at(url: str) -> Answers:
-            return _decode(url, await self._post(url, path, body, _REPLY_S), _read_answers)
+            return _decode(url, await self._post(url, path, body, _REPLY_S), read_answers)
 
         answers = await self._send(send_at)
         if len(answers.items) != count:
             raise ReplyLost(f"{path}: received {len(answers.items)} answers for {count} items")
-        return answers.items
+        return answers
 
     async def _send(self, send_at: Callable[[str], Awaitable[T]], failure: str = "no owner found") -> T:
         """Send a request to the selector's candidates, one at a time, for as long as it has certainly had no effect.

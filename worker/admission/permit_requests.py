@@ -1,11 +1,13 @@
 """Batches permit requests and retries them until they are answered."""
 
 import asyncio
-from collections.abc import Mapping
+from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
+from contextlib import asynccontextmanager
 
 from fencepost.worker.admission.backoff import Backoff
 from fencepost.worker.admission.batch import Batches
 from fencepost.worker.admission.client import Admission, RequestFailed
+from fencepost.worker.admission.permit_limit import PermitLimit
 from fencepost.worker.admission.reports import RETRYABLE_DENIALS
 from fencepost.worker.ledger.incarnation import Incarnation
 from fencepost.worker.ledger.ledger import Key
@@ -15,7 +17,8 @@ from fencepost.worker.protocol import VERSION, Answer, PermitRequest, Permits
 class PermitRequests:
     """The pending permit requests. Retrying is safe: the same reservation always gets the same permit."""
 
-    def __init__(self, admission: Admission, incarnation: Incarnation, backoff: Backoff) -> None:
+    def __init__(self, admission: Admission, incarnation: Incarnation, backoff: Backoff, limit: PermitLimit) -> None:
+        self._limit = limit
         self._admission = admission
         self._incarnation = incarnation
         self._backoff = backoff
@@ -42,6 +45,25 @@ class PermitRequests:
         if key in self._pending:
             self._resolve_request(key, None)
 
+    def on_reported(self, keys: Iterable[Key]) -> None:
+        """Send the requests that were waiting for the final reports of these attempts."""
+        self._limit.release(keys)
+        self._wakeup.set()
+
+    @asynccontextmanager
+    async def sent_elsewhere(self, keys: Sequence[Key]) -> AsyncIterator[list[PermitRequest]]:
+        """Yield the requests of attempts whose tasks were just created, for another message to carry.
+
+        Those that `deliver` has not answered by the end of the block are sent in the usual way.
+        """
+        self._batches.in_flight.update(keys)
+        try:
+            await asyncio.sleep(0)  # the tasks run up to their requests
+            yield [self._pending[key][0] for key in keys if key in self._pending]
+        finally:
+            self._batches.in_flight.difference_update(keys)
+            self._wakeup.set()
+
     async def run(self) -> None:
         """Send pending requests until cancelled, retrying with backoff and shrinking the batch after a failure."""
         async with asyncio.TaskGroup() as group:
@@ -58,6 +80,10 @@ class PermitRequests:
             return {}
         sent = self._batches.in_flight
         unsent = [(key, each) for key, (each, answer) in self._pending.items() if key not in sent and not answer.done()]
+        if excess := self._limit.excess:
+            work = [key for key, each in unsent if not each.binding.is_notification]
+            withheld = set(work[-excess:])
+            unsent = [(key, each) for key, each in unsent if key not in withheld]
         return dict(unsent[: self._batches.room_for(len(unsent))])
 
     async def _send_and_back_off(self, batch: Mapping[Key, PermitRequest]) -> None:
@@ -80,13 +106,23 @@ class PermitRequests:
         message = Permits(VERSION, self._incarnation.next_number(), requests, lineage.cluster_id, lineage.generation)
         answers = await self._admission.permits(message)
         self._batches.grow()
+        return self.deliver(requests, answers)
+
+    def deliver(self, requests: Sequence[PermitRequest], answers: Sequence[Answer]) -> bool:
+        """Pass final answers to the waiting requests; return whether all were final."""
         waiting = False
         for request, answer in zip(requests, answers, strict=True):
             if answer.kind == "denied" and answer.reason in RETRYABLE_DENIALS:
                 waiting = True
             else:
-                self._resolve_request((request.binding.run_id, request.binding.attempt), answer)
+                self._resolve_if_current(request, answer)
         return not waiting
+
+    def _resolve_if_current(self, request: PermitRequest, answer: Answer) -> None:
+        """Ignore the late answer for a discarded offer, whose attempt may since have another reservation."""
+        key = (request.binding.run_id, request.binding.attempt)
+        if key in self._pending and self._pending[key][0] is request:
+            self._resolve_request(key, answer)
 
     def _resolve_request(self, key: Key, answer: Answer | None) -> None:
         """Pass the answer to the attempt's waiting request, if it is still open."""

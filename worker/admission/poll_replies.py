@@ -1,4 +1,4 @@
-"""Decodes poll replies. An item from a newer release does not affect the other items."""
+"""Decodes the replies that carry claims. An item from a newer release does not affect the other items."""
 
 from collections.abc import Iterator, Mapping
 from typing import Any, Final
@@ -6,7 +6,7 @@ from typing import Any, Final
 import msgspec
 
 from fencepost.log import get_logger
-from fencepost.worker.protocol import Claim, Orphan, OutputWanted, PollReply, Stop
+from fencepost.worker.protocol import Answers, Claim, Orphan, OutputWanted, PollReply, Stop
 from fencepost.worker.protocol.frozen_target import UNREADABLE
 
 _ITEMS: Final[Mapping[str, type]] = {
@@ -18,6 +18,7 @@ _ITEMS: Final[Mapping[str, type]] = {
 }
 
 _reply_decoder: Final = msgspec.json.Decoder(PollReply)
+_answers_decoder: Final = msgspec.json.Decoder(Answers)
 _log = get_logger("worker.polling")
 
 
@@ -35,6 +36,16 @@ def read_poll_reply(raw: bytes) -> PollReply:
         fields = msgspec.json.decode(raw, type=dict[str, Any])
         items = {name: list(_readable_items(fields.get(name), item_type)) for name, item_type in _ITEMS.items()}
         return msgspec.convert({**fields, **items}, PollReply)
+
+
+def read_answers(raw: bytes) -> Answers:
+    """Decode the reply to a batch, without its offers if this release cannot read them. Raises as `read_poll_reply`."""
+    try:
+        return _answers_decoder.decode(raw)
+    except msgspec.ValidationError:
+        fields = msgspec.json.decode(raw, type=dict[str, Any])
+        fields.pop("offers", None)
+        return msgspec.convert(fields, Answers)
 
 
 def _readable_items(items: object, item_type: type) -> Iterator[object]:

@@ -14,7 +14,7 @@ from fencepost.worker.admission.backoff import Backoff
 from fencepost.worker.admission.batch_window import BatchWindow
 from fencepost.worker.admission.client import Admission, RequestFailed
 from fencepost.worker.admission.held_listing import HeldListing
-from fencepost.worker.admission.reports import poll_entry
+from fencepost.worker.admission.reports import is_abandoned_offer, poll_entry
 from fencepost.worker.admission.witness import Witness
 from fencepost.worker.ledger.incarnation import Incarnation, lineage_of
 from fencepost.worker.ledger.ledger import Key, Ledger
@@ -24,6 +24,7 @@ from fencepost.worker.ports import Clock
 from fencepost.worker.protocol import (
     MAX_ITEMS,
     VERSION,
+    AttemptRef,
     Binding,
     Claim,
     Held,
@@ -36,6 +37,7 @@ from fencepost.worker.protocol import (
 )
 from fencepost.worker.protocol.kinds import DEFAULT_KINDS, Kind
 from fencepost.worker.protocol.left_out import LeftOut
+from fencepost.worker.protocol.offers import MAX_OFFERS
 from fencepost.worker.protocol.slots import MAX_SLOTS, Occupancy, SlotGroup
 from fencepost.worker.protocol.targets import supported_extensions
 from fencepost.worker.protocol.task_form import TaskForm
@@ -66,6 +68,10 @@ class ClaimHandler(Protocol):
         """Durably reserve claims and start handling them; return whether any was started."""
         ...
 
+    async def wait_offers_answered(self) -> None:
+        """Wait briefly until no slot is held by an offer that may yet be denied."""
+        ...
+
     def resume_adopted(self, rows: Sequence[LedgerRow]) -> None:
         """Start following the work of newly adopted attempts."""
         ...
@@ -91,7 +97,7 @@ class ClaimHandler(Protocol):
         ...
 
 
-class Offer(NamedTuple):
+class Abilities(NamedTuple):
     """The work that a worker can take, as in `Poll`. None for `pools` or `serves` means all."""
 
     pools: Collection[str] | None
@@ -128,13 +134,14 @@ class Poller:
     Attributes:
         window: delays polls and reports while short runs are finishing.
         is_accepted: an owner has answered a poll, and none has rejected the credential since. An outage changes nothing.
+        owner_makes_offers: as the last poll's reply stated.
     """
 
     def __init__(
         self,
         *,
         occupied: Occupancy,
-        offer: Offer,
+        abilities: Abilities,
         ledger: Ledger,
         admission: Admission,
         incarnation: Incarnation,
@@ -145,7 +152,7 @@ class Poller:
         adopter: Adopter | None = None,
     ) -> None:
         """Subscribe to ledger changes; polling starts with `run`."""
-        pools, serves, tasks, users, code_version, self._host, self._left_out, self._pod = offer
+        pools, serves, tasks, users, code_version, self._host, self._left_out, self._pod = abilities
         self._occupied = occupied
         self._pools = None if pools is None else sorted(pools)
         # Always listed explicitly, because a newer owner may know more kinds.
@@ -155,7 +162,9 @@ class Poller:
             sorted(each for each in users if len(each) <= _MAX_USER_CHARS) if len(users) <= MAX_ITEMS else None
         )
         self._ledger = ledger
-        self._listing = HeldListing(ledger, self._poll_entry)
+        self._listing = HeldListing(ledger, self._poll_entry, handler.live)
+        self._inherited_offers = [row for row in ledger.unanswered() if row.offered]
+        self.owner_makes_offers = False
         self._witness = Witness(ledger, admission, incarnation, clock)
         self._admission = admission
         self._incarnation = incarnation
@@ -224,8 +233,31 @@ class Poller:
         """Return the free slots, for the message with this number."""
         me, at_most = self._incarnation, self._max_offered()
         slots = 0 if self._witness.is_stopped else min(self._occupied.total_free, at_most)
+        if self._has_inherited_offers():
+            slots = 0  # their rows would block new claims of the same runs, and their fences would close those
         update = SlotUpdate(me.id, me.ledger, slots, min(self._handler.free_reserve, at_most), self._occupied.taken)
+        if self.owner_makes_offers and self._occupied.places.total <= MAX_OFFERS:
+            # No poll follows the start of an offer, so the owner would count its slot a second time.
+            unlisted = [AttemptRef(*key) for key in self._handler.live if not self._listing.is_listed(key)]
+            update = replace(update, unlisted=unlisted[:MAX_ITEMS])
         return Capacity(number, update, self._occupied.free_by_group)
+
+    def _has_inherited_offers(self) -> bool:
+        """Return whether an earlier incarnation left offers that the reporter has yet to settle."""
+        rows = (
+            self._ledger.unanswered_row((row.binding.run_id, row.binding.attempt)) for row in self._inherited_offers
+        )
+        self._inherited_offers = [row for row in rows if row is not None and is_abandoned_offer(row)]
+        return bool(self._inherited_offers)
+
+    def on_offer_started(self, key: Key) -> None:
+        """List an offer that has got a slot in every later poll, or the owner would declare its attempt lost."""
+        self._listing.add(key)
+
+    def on_offer_discarded(self, key: Key) -> None:
+        """Restart the current poll if it lists the offer, because the owner withholds the claim of a listed attempt."""
+        if self._listing.is_listed(key):
+            self._interrupt_poll()
 
     def on_update_delivered(self, capacity: Capacity) -> None:
         """Record that the owner has answered the reports that carried this capacity."""
@@ -282,6 +314,7 @@ class Poller:
             if reply is None:
                 continue  # interrupted
             self._owner_reads_updates = reply.reads_slot_updates
+            self.owner_makes_offers = reply.makes_offers
             relation = self._incarnation.classify_reply(reply, self._ledger.witnessed.epoch)
             if relation is LineageRelation.FOREIGN or reply.relist:
                 self._listing.restart()
@@ -428,10 +461,20 @@ class Poller:
             self._handler.stop(stop)
         if reply.wanted:
             self._handler.send_output(reply.wanted)
-        claims = await self._witness.admit_claims(reply, [claim for claim in reply.claims if self._should_take(claim)])
+        if self._may_conflict_with_offers(reply.claims):
+            await self._handler.wait_offers_answered()
+        claims = await self._witness.admit_claims(reply, [claim for claim in reply.claims if self.should_take(claim)])
         if not self._closing.is_set():  # during shutdown, all claims are taken in order to fence them
             claims = self._claims_that_fit(claims)
         return bool(claims) and await self._handler.start_claims(claims)
+
+    def _may_conflict_with_offers(self, claims: Sequence[Claim]) -> bool:
+        """Return whether a claim lacks a slot or is live, as when it overtakes the denial of the offer that it replaces."""
+        if self._occupied.places.total > MAX_OFFERS:
+            return False
+        if any((claim.binding.run_id, claim.binding.attempt) in self._handler.live for claim in claims):
+            return True
+        return len(self._claims_that_fit(claims)) < len(claims)
 
     def _claims_that_fit(self, claims: Sequence[Claim]) -> list[Claim]:
         """Return the claims that fit into the free slots. The owner resends the others."""
@@ -446,7 +489,7 @@ class Poller:
                 found.append(claim)
         return found
 
-    def _should_take(self, claim: Claim) -> bool:
+    def should_take(self, claim: Claim) -> bool:
         """Return whether a claim is valid, for this incarnation and not yet handled."""
         binding = claim.binding
         return (binding.run_id, binding.attempt) not in self._handler.live and self._is_addressed_here(binding)

@@ -1,18 +1,22 @@
 """Sends the ledger's pending reports and retries each until it gets a final answer."""
 
 import asyncio
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 
 from fencepost.log import get_logger
+from fencepost.worker.admission.abandoned_offers import settle_offers
 from fencepost.worker.admission.backoff import Backoff
 from fencepost.worker.admission.batch import Batches
 from fencepost.worker.admission.client import Admission, RequestFailed
+from fencepost.worker.admission.offer_exchange import OfferExchange, OfferHolder
+from fencepost.worker.admission.permit_requests import PermitRequests
 from fencepost.worker.admission.poller import Poller
 from fencepost.worker.admission.reports import (
     FINAL,
     PendingReport,
     command_for_answer,
+    is_abandoned_offer,
     key_of,
     leftover_report,
     pending_reports,
@@ -20,7 +24,7 @@ from fencepost.worker.admission.reports import (
 )
 from fencepost.worker.ledger.incarnation import Incarnation
 from fencepost.worker.ledger.ledger import Key, Ledger
-from fencepost.worker.ledger.row import Command
+from fencepost.worker.ledger.row import Command, LedgerRow
 from fencepost.worker.ports import Clock
 from fencepost.worker.protocol import (
     VERSION,
@@ -46,6 +50,8 @@ class Reporter:
         admission: Admission,
         incarnation: Incarnation,
         poller: Poller,
+        permits: PermitRequests,
+        offers: OfferHolder,
         *,
         backoff: Backoff,
         clock: Clock,
@@ -59,6 +65,9 @@ class Reporter:
         self._clock = clock
         self._timing = timing
         self._poller = poller
+        self._permits = permits
+        self._exchange = OfferExchange(admission, permits, poller, offers)
+        self._is_exchanging = False
         self._batches = Batches()
         self._backoff_until_mono_s = 0.0
         self._wakeup = asyncio.Event()
@@ -135,6 +144,8 @@ class Reporter:
 
     async def _start_batch(self, group: asyncio.TaskGroup) -> float | None:
         """Start sending the due reports, if allowed; return the seconds until the next check (None: until woken)."""
+        if self._is_exchanging:
+            return None  # a later slot update would take back the slots that its permit requests are for
         in_flight = len(self._batches.in_flight)
         if in_flight and not self._batches.room_for(len(self._pending) + len(self._changed) - in_flight):
             return None
@@ -144,6 +155,9 @@ class Reporter:
             return backoff_s
         due, delay_s = self._collect_due_reports()
         if batch := due[: self._batches.room_for(len(due))]:
+            # A permit must not overtake the result that freed its slot, so no result may be left out or in flight.
+            has_all_results = len(batch) == len(due) and not self._batches.in_flight
+            self._is_exchanging = has_all_results and self._exchange.is_worthwhile(batch)
             self._batches.start(map(key_of, batch))
             group.create_task(self._send_batch(batch))
         elif not self._batches.in_flight:
@@ -159,6 +173,7 @@ class Reporter:
         except RequestFailed as fault:
             _log.debug("request_failed", why=str(fault), items=len(batch))
             self._batches.shrink()
+            await self._exchange.discard_offers()
             self._poller.restart_if_outdated()
             await asyncio.sleep(fault.retry_after_s or 0.0)  # `wake` must not shorten Retry-After
             self._backoff_until_mono_s = self._clock.mono_s() + self._backoff.next_delay_s()
@@ -166,6 +181,7 @@ class Reporter:
             self._batches.grow()
             self._backoff.reset()
         self._batches.finish(map(key_of, batch))
+        self._is_exchanging = False
         self._wakeup.set()
 
     def _collect_due_reports(self) -> tuple[list[PendingReport], float | None]:
@@ -209,6 +225,9 @@ class Reporter:
     async def _send_reports(self, due: Sequence[PendingReport]) -> None:
         """Send fence requests and then the other reports, and store the answers. Raises RequestFailed."""
         fences = [report for report in due if isinstance(report, FenceRequest)]
+        if abandoned := self._abandoned_offers(fences):
+            fences = [fence for fence in fences if key_of(fence) not in abandoned]
+            await self._settle_offers(abandoned)
         reports = [report for report in due if not isinstance(report, FenceRequest)]
         lineage = (self._incarnation.lineage.cluster_id, self._incarnation.lineage.generation)
         if fences:
@@ -217,9 +236,35 @@ class Reporter:
         if reports:
             capacity = self._poller.capacity(self._incarnation.next_number())
             batch = Reports(VERSION, capacity.number, reports, *lineage, capacity.update)
-            answers = await self._admission.reports(batch)
-            self._poller.on_update_delivered(capacity)
-            await self._store_answers(reports, answers)
+
+            async def store(answers: Sequence[Answer]) -> None:
+                self._poller.on_update_delivered(capacity)
+                await self._store_answers(reports, answers)
+
+            if self._is_exchanging and capacity.update.slots > 0:
+                await self._exchange.send(batch, store)
+            else:
+                await store(await self._admission.reports(batch))
+                await self._exchange.discard_offers()
+
+    def _abandoned_offers(self, fences: Iterable[FenceRequest]) -> dict[Key, LedgerRow]:
+        rows = {key: self._ledger.unanswered_row(key) for key in map(key_of, fences)}
+        return {key: row for key, row in rows.items() if row is not None and is_abandoned_offer(row)}
+
+    async def _settle_offers(self, rows: Mapping[Key, LedgerRow]) -> None:
+        """Discard the abandoned offers that have no permit, and make the others reportable. Raises RequestFailed."""
+        commands = await settle_offers(list(rows.values()), self._admission, self._incarnation)
+        changes: list[tuple[Key, Command]] = []
+        for key, command in zip(rows, commands, strict=True):
+            if command is None:
+                self._not_before_mono_s[key] = self._clock.mono_s() + self._timing.denied_repeat_s
+            else:
+                changes.append((key, command))
+        await self._ledger.steps(changes)
+        for key in rows:
+            if self._ledger.unanswered_row(key) is None:
+                self._poller.on_offer_discarded(key)
+        self._release_permits(rows)
 
     async def _store_answers(self, due: Sequence[PendingReport], answers: Sequence[Answer]) -> None:
         """Record the owner's answers in the ledger, delay repeats of denied reports and notify the poller."""
@@ -236,4 +281,11 @@ class Reporter:
             elif (change := command_for_answer(report, answer)) is not None:
                 changes.append((key, change))
         await self._ledger.steps(changes)
+        self._release_permits(map(key_of, due))
         self._poller.on_slot_freed()
+
+    def _release_permits(self, answered: Iterable[Key]) -> None:
+        """Stop counting the permits of settled attempts. A report that the owner denies must not block a slot either."""
+        self._permits.on_reported(
+            key for key in answered if self._ledger.unanswered_row(key) is None or key in self._not_before_mono_s
+        )

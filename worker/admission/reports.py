@@ -30,6 +30,7 @@ from fencepost.worker.protocol import (
     Quiet,
 )
 from fencepost.worker.protocol.leftover_work import LEFTOVER_WORK
+from fencepost.worker.protocol.offers import SUPERSEDED
 
 PendingReport = AnyReport | FenceRequest
 """A message that the worker repeats until it gets a final answer."""
@@ -37,7 +38,7 @@ PendingReport = AnyReport | FenceRequest
 FINAL: Final = frozenset({"recorded", "evidence", "no_such_run"})
 SHORT_RUN_MS: Final = 100
 """Work that finishes within this time needs one report, which includes the acceptance."""
-RETRYABLE_DENIALS: Final = frozenset({"not_due", "frozen"})  # a permit denied for these may be granted later
+RETRYABLE_DENIALS: Final = frozenset({"not_due", "frozen", SUPERSEDED})  # such a permit may be granted later
 
 
 def key_of(report: PendingReport) -> tuple[str, int]:
@@ -56,8 +57,14 @@ def pending_reports(row: LedgerRow) -> tuple[PendingReport, ...]:
     """
     if row.answer is not None:
         return ()
+    if is_abandoned_offer(row):
+        return (FenceRequest(row.binding),)
+    return _reports_by_state(row)
+
+
+def _reports_by_state(row: LedgerRow) -> tuple[PendingReport, ...]:
     match row.state:
-        case RowState.RESERVED | RowState.CONSUMED:
+        case RowState.RESERVED | RowState.CONSUMED | RowState.DISCARDED:
             return ()
         case RowState.ACCEPTED:
             return _accept_reports(row)
@@ -72,6 +79,18 @@ def pending_reports(row: LedgerRow) -> tuple[PendingReport, ...]:
             else:
                 lost = CannotTell(**_report_identity(row), evidence=_with_history(row.evidence, row), alive=row.alive)
             return (*_accept_reports(row), lost)
+
+
+def is_abandoned_offer(row: LedgerRow) -> bool:
+    """Return whether an offer will never launch, but may have a permit (`abandoned_offers`)."""
+    return row.offered and row.state is not RowState.RESERVED
+
+
+def is_short_run(report: PendingReport) -> bool:
+    """Return whether a report gives the result of work that took at most `SHORT_RUN_MS`."""
+    if type(report) is not Finish or report.accepted is None:
+        return False
+    return report.ended_ms - report.accepted.started_ms <= SHORT_RUN_MS
 
 
 def report_delay_s(row: LedgerRow, now_ms: int) -> float:

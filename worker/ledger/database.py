@@ -86,6 +86,11 @@ class LedgerDatabase:
             # A row is missing from the file after all. Insert it, or its change would be lost without an error.
         self.connection.executemany(_UPSERT, rows)
 
+    def delete_full_rows(self, keys: Sequence[Key]) -> None:
+        """Delete full rows. Call it inside `transaction`."""
+        if keys:
+            self.connection.executemany("DELETE FROM attempt WHERE run_id = ? AND attempt = ?", keys)
+
     def select_rows(
         self, query: str, values: tuple[object, ...], decode: Callable[[Any], list[LedgerRow]] = decode_valid_rows
     ) -> list[LedgerRow]:

@@ -463,7 +463,9 @@ class Ledger:
             compacted = [compact.encode(row) for row in rows.values() if row.is_compact]
             if compacted:
                 db.executemany(compact.PUT, compacted)
-            full = [encode_row(run_id, attempt, row) for (run_id, attempt), row in rows.items() if not row.is_compact]
+            discarded = [key for key, row in rows.items() if row.state is RowState.DISCARDED]
+            self._db.delete_full_rows(discarded)
+            full = [encode_row(*key, row) for key, row in rows.items() if not row.is_compact and key not in discarded]
             self._db.put_full_rows(full, stay_unanswered=self._stay_unanswered(rows))
         self._stored_lineage = self.lineage
         self._stored_witnessed = self.witnessed
@@ -493,7 +495,7 @@ class Ledger:
             self._lost.pop(key, None)
             if row.state is RowState.LOST:
                 self._lost[key] = row
-            if row.answered_ms is None:
+            if row.answered_ms is None and row.state is not RowState.DISCARDED:
                 self._unanswered[key] = row
             else:
                 self._unanswered.pop(key, None)

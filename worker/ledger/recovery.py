@@ -90,7 +90,8 @@ def recover_rows(
         if work is None:
             loss = _mark_lost(row, engine, host, is_hidden=is_hidden)
             commands.append((_key(row), loss))
-            _log.warning("attempt_lost", run_id=binding.run_id, attempt=binding.attempt, evidence=loss.evidence)
+            log = _log.debug if row.offered else _log.warning  # most offers have no attempt to lose
+            log("attempt_lost", run_id=binding.run_id, attempt=binding.attempt, evidence=loss.evidence)
             continue
         resumed.append((row, work))
         if row.receipt is None and work.receipt is not None:

@@ -8,6 +8,8 @@ it at most one *permit* to launch. The worker records each step in the attempt's
 Work is launched only after the step from `reserved` to `consumed` is durable. No transition leads back to `reserved`,
 so that step happens at most once. A row that will never launch is `fenced`, and one without a known result is `lost`.
 
+The row of an *offer* is reserved before the cluster has its attempt. It is `discarded` if the owner makes no such claim.
+
 The worker derives its reports from the row, and repeats them until the row is *acknowledged*: it holds the owner's
 final answer. The functions here are pure; `ledger.py` loads and stores the rows. The failure model assumes that a
 ledger is never reverted, and that copies never run concurrently: either could show launched work as `reserved`.
@@ -49,6 +51,7 @@ class RowState(Enum):
     ENDED = "ended"  # a definite result is stored
     FENCED = "fenced"  # never consumed, and never will be
     LOST = "lost"  # the result is unknown: it cannot be observed any more, or the work was interrupted
+    DISCARDED = "discarded"  # an unused offer; never stored, because committing it deletes the row
 
 
 class LedgerRow(Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -74,6 +77,7 @@ class LedgerRow(Struct, frozen=True, kw_only=True, omit_defaults=True):
             ignores this field, resumes it instead of reporting it dead.
         history: observations that a pod's final status may no longer show, by subject. Reported if it has no result.
         fingerprint: only in a compact row, a checksum of the original binding.
+        offered: it was reserved for an offer, and the cluster is not known to have a permit for it.
     """
 
     binding: Binding
@@ -98,6 +102,7 @@ class LedgerRow(Struct, frozen=True, kw_only=True, omit_defaults=True):
     isolated_task: bool = False
     history: dict[str, str] | None = None
     fingerprint: int | None = None
+    offered: bool = False
 
     @property
     def is_compact(self) -> bool:
@@ -114,6 +119,19 @@ class Reserve(Struct, frozen=True):
     host: Host | None = None
     claim: Claim | None = None
     isolated_task: bool = False
+    offered: bool = False
+
+
+class DiscardOffer(Struct, frozen=True):
+    """Delete the row of an offer that has no permit, so that the attempt can be reserved under a real claim."""
+
+    reservation: str
+
+
+class ConfirmOffer(Struct, frozen=True):
+    """The cluster has a permit for this fenced or lost offer, so its row is reported like any other."""
+
+    reservation: str
 
 
 class Adopt(Struct, frozen=True):
@@ -215,6 +233,8 @@ class RecordEviction(Struct, frozen=True):
 
 Command = (
     Reserve
+    | DiscardOffer
+    | ConfirmOffer
     | Adopt
     | Consume
     | Fence
@@ -238,6 +258,7 @@ class Reason(Enum):
     OTHER_INCARNATION = "other_incarnation"  # another process reserved the attempt
     GRANT_EXPIRED = "grant_expired"  # the permit is too old to use
     SETTLED = "settled"  # the row is already acknowledged
+    NOT_OFFERED = "not_offered"  # the row has a permit, or belongs to another reservation
 
 
 class Done(Struct, frozen=True):
@@ -257,7 +278,7 @@ Decision = Done | Denied
 TRANSITIONS: Final = MappingProxyType[tuple[RowState | None, type[Command]], RowState](
     {
         # Only an attempt without a row can be reserved, so an assignment that arrives twice starts nothing new.
-        # A row is deleted only once the cluster no longer has its attempt (`retention.py`).
+        # A consumed row is deleted only once the cluster no longer has its attempt (`retention.py`).
         (None, Reserve): RowState.RESERVED,
         # Another worker submitted adopted work. Its row starts past `Consume`, so this worker cannot launch it again.
         (None, Adopt): RowState.ACCEPTED,
@@ -293,6 +314,12 @@ TRANSITIONS: Final = MappingProxyType[tuple[RowState | None, type[Command]], Row
         (RowState.LOST, Acknowledge): RowState.LOST,
         (RowState.LOST, ExtendRetention): RowState.LOST,
         (RowState.LOST, RecordEviction): RowState.LOST,
+        # These apply only while the row is `offered`, which `Consume` clears. So no launch is ever forgotten.
+        (RowState.RESERVED, DiscardOffer): RowState.DISCARDED,
+        (RowState.FENCED, DiscardOffer): RowState.DISCARDED,
+        (RowState.LOST, DiscardOffer): RowState.DISCARDED,
+        (RowState.FENCED, ConfirmOffer): RowState.FENCED,
+        (RowState.LOST, ConfirmOffer): RowState.LOST,
     }
 )
 
@@ -302,15 +329,15 @@ def step(row: LedgerRow | None, command: Command, *, now_ms: int) -> tuple[Ledge
 
     A denied command leaves the row unchanged.
     """
-    state = row.state if row is not None else None
+    state = None if row is None or row.state is RowState.DISCARDED else row.state
     next_state = TRANSITIONS.get((state, type(command)))
     if next_state is None:
         return row, Denied(Reason.ILLEGAL_MOVE, state)
-    if row is None:
+    if row is None or state is None:
         assert isinstance(command, Reserve | Adopt), "only Reserve and Adopt create a row"
         return _new_row(command, next_state, now_ms), Done()
 
-    reason = _denial_reason(row, command)
+    reason = _offer_denial_reason(row, command) or _denial_reason(row, command)
     if reason is not None:
         return row, Denied(reason, state)
     if state is RowState.LOST and isinstance(command, StoreOutcome | MarkLost):
@@ -345,8 +372,8 @@ def must_sync(row: LedgerRow | None, command: Command) -> bool:
         # next incarnation continues from the row: a missing pod without a receipt is reported as never started.
         # An in-process task's receipt must be durable too, and is, because it shares the commit of its `Consume`.
         return row is None or row.kind not in _ENDS_WITH_HOST
-    # If a power loss undoes an acknowledgement, the worker repeats the report, which has no effect.
-    return not isinstance(command, Acknowledge | AcknowledgeAccept)
+    # If a power loss undoes one of these, the worker repeats a report or a fence, which has no effect.
+    return not isinstance(command, Acknowledge | AcknowledgeAccept | DiscardOffer)
 
 
 def _new_row(command: Reserve | Adopt, state: RowState, now_ms: int) -> LedgerRow:
@@ -355,10 +382,24 @@ def _new_row(command: Reserve | Adopt, state: RowState, now_ms: int) -> LedgerRo
         binding=command.binding, reservation="", reserved_ms=now_ms, kind=command.kind, claim=command.claim, state=state
     )
     if isinstance(command, Reserve):
-        return replace(row, reservation=command.reservation, host=command.host, isolated_task=command.isolated_task)
+        return replace(
+            row,
+            reservation=command.reservation,
+            host=command.host,
+            isolated_task=command.isolated_task,
+            offered=command.offered,
+        )
     # Another worker consumed the permit and launched the work. Only its result is left to report.
     receipt = command.receipt
     return replace(row, permit_known=True, consumed_ms=receipt.started_ms, receipt=receipt, accept_answered=True)
+
+
+def _offer_denial_reason(row: LedgerRow, command: Command) -> Reason | None:
+    """Deny a command about an offer unless the row is still that offer. A lost row may otherwise have launched."""
+    if type(command) is not DiscardOffer and type(command) is not ConfirmOffer:
+        return None
+    is_that_offer = row.offered and row.reservation == command.reservation
+    return None if is_that_offer else Reason.NOT_OFFERED
 
 
 def _denial_reason(row: LedgerRow, command: Command) -> Reason | None:
@@ -404,7 +445,7 @@ def _update_fields(row: LedgerRow, command: Command, now_ms: int) -> LedgerRow: 
     """Copy a command's data into the row. `step` has already allowed the command and set the new state."""
     match command:  # the steps of a normal run come first, because cases are tried in order
         case Consume():
-            return replace(row, token=command.token, permit_known=True, consumed_ms=now_ms)
+            return replace(row, token=command.token, permit_known=True, consumed_ms=now_ms, offered=False)
         case StoreReceipt():
             return replace(row, receipt=command.receipt)
         case StoreOutcome():
@@ -416,14 +457,19 @@ def _update_fields(row: LedgerRow, command: Command, now_ms: int) -> LedgerRow: 
         case Reserve() | Adopt():
             raise AssertionError("Reserve and Adopt never apply to an existing row")
         case Fence():
-            return replace(row, evidence=command.why[:MAX_EVIDENCE], permit_known=command.permit_known)
+            offered = row.offered and not command.permit_known
+            return replace(row, evidence=command.why[:MAX_EVIDENCE], permit_known=command.permit_known, offered=offered)
+        case DiscardOffer():
+            return row
+        case ConfirmOffer():
+            return replace(row, permit_known=True, offered=False)
         case RecordPermit():
             # This only selects the next report. The row is fenced, so neither value allows a launch.
             return replace(row, permit_known=command.exists)
         case RecordStop():
             if row.stop_noted_ms is not None:
                 return row  # the owner repeats a stop request until it is confirmed; keep the time of the first
-            return replace(row, stop_noted_ms=now_ms)
+            return replace(row, stop_noted_ms=now_ms, offered=False)  # only a permitted attempt gets a stop request
         case MarkLost():
             # This overwrites `quiet`, so callers must preserve a proof of stop. `recovery.recheck_lost` sends nothing
             # weaker for a quiet row, and callers that repeat a report keep the flag. A concurrent `MarkLost` is denied,

@@ -19,6 +19,7 @@ from fencepost.worker.protocol.claims import Id as Id
 from fencepost.worker.protocol.history import HistoryMark, Witnessed
 from fencepost.worker.protocol.kinds import kind_of as kind_of
 from fencepost.worker.protocol.left_out import LeftOut
+from fencepost.worker.protocol.offers import MAX_OFFERS, OfferRequest, Offers
 from fencepost.worker.protocol.resources import Resources
 from fencepost.worker.protocol.slots import MAX_POOLS, MAX_SLOTS, KindName, Places, Taken
 from fencepost.worker.protocol.targets import LARGEST as LARGEST
@@ -190,6 +191,7 @@ class PollReply(Struct, frozen=True):
         resolved: those of the poll's sightings whose attempt is finished or attested, so that the pod may be deleted.
         reads_slot_updates: this owner acts on `Reports.slot_update`, so a freed slot needs no new poll.
         pause_s: the owner has too few connections to hold this poll. Without new work, wait up to this long instead.
+        makes_offers: this owner acts on `Reports.offers` and `Reports.permits`.
     """
 
     version: int
@@ -210,13 +212,19 @@ class PollReply(Struct, frozen=True):
     resolved: list[Sighting] = []
     reads_slot_updates: bool = False
     pause_s: float = 0.0
+    makes_offers: bool = False
 
 
 class PermitRequest(Struct, frozen=True, gc=False):
-    """Ask for the one permit of an attempt, after it was reserved durably under `reservation`."""
+    """Ask for the one permit of an attempt, after it was reserved durably under `reservation`.
+
+    Attributes:
+        offered: the binding is from an offer, so the attempt may not exist, or may be another worker's.
+    """
 
     binding: Binding
     reservation: Id
+    offered: bool | UnsetType = UNSET
 
 
 class Permits(Struct, frozen=True):
@@ -389,14 +397,26 @@ class Quiet(Report, frozen=True, tag="quiet", kw_only=True):
 AnyReport = Accept | Finish | ConfirmStopped | Forfeit | HandOver | CannotTell | Quiet
 
 
+class AttemptRef(Struct, frozen=True, gc=False):
+    """Names an attempt."""
+
+    run_id: Id
+    attempt: Ordinal
+
+
 class SlotUpdate(Struct, frozen=True):
-    """A worker's free capacity, with fields as in `Poll`. It supersedes that of every message with a lower number."""
+    """A worker's free capacity, with fields as in `Poll`. It supersedes that of every message with a lower number.
+
+    Attributes:
+        unlisted: attempts that are counted in `taken`, but that no poll has listed yet.
+    """
 
     incarnation: Id
     ledger: Id
     slots: Annotated[int, Meta(ge=0, le=MAX_SLOTS)]
     reserve: Annotated[int, Meta(ge=0, le=MAX_SLOTS)]
     taken: Annotated[list[Taken], Meta(max_length=MAX_ITEMS)]
+    unlisted: Annotated[list[AttemptRef], Meta(max_length=MAX_ITEMS)] | UnsetType = UNSET
 
 
 class Reports(Struct, frozen=True):
@@ -404,6 +424,8 @@ class Reports(Struct, frozen=True):
 
     Attributes:
         slot_update: lets the command that records these results also claim runs for the slots that they freed.
+        permits: requests for offers, in slots that `slot_update` counts as free. That command grants those that it claims.
+        offers: asks for the next offers.
     """
 
     version: Count
@@ -412,6 +434,8 @@ class Reports(Struct, frozen=True):
     cluster_id: Id = ""
     generation: Count = 0
     slot_update: SlotUpdate | UnsetType = UNSET
+    permits: Annotated[list[PermitRequest], Meta(max_length=MAX_OFFERS)] | UnsetType = UNSET
+    offers: OfferRequest | UnsetType = UNSET
 
 
 class OutputPiece(Struct, frozen=True):
@@ -462,9 +486,16 @@ class Answer(Struct, frozen=True, gc=False):
 
 
 class Answers(Struct, frozen=True):
-    """Reply to permits, fences and reports: one answer per item, in order."""
+    """Reply to permits, fences and reports: one answer per item, in order.
+
+    Attributes:
+        permits: the answers to `Reports.permits`. An owner before release 0.7 ignores those requests.
+        offers: the reply to `Reports.offers`.
+    """
 
     items: list[Answer]
+    permits: list[Answer] | UnsetType = UNSET
+    offers: Offers | UnsetType = UNSET
 
 
 class NotOwner(Struct, frozen=True):

@@ -185,7 +185,7 @@ class Demand:
         served: only pools with capacity.
         capabilities: the `Run.needs` values that any of the workers satisfies.
         limit: the most runs that are of use, in each lane of a pool and namespace.
-        spare: further concurrent runs, because the oldest may be quarantined.
+        spare: further concurrent runs, because the oldest may be quarantined, or to predict the next claims.
     """
 
     served: ServedScopes

@@ -54,6 +54,7 @@ class ActionRunner:
             "rot": faults.corrupt_tables,
             "apply": operators.apply,
             APPLY: operators.apply_elsewhere,
+            "burst": operators.trigger_burst,
             "trigger": operators.trigger,
             "cancel": operators.cancel,
             "cancel adopted": self._cancel_adopted,
@@ -103,6 +104,7 @@ class ActionRunner:
         """Return the coroutine for an action of the second tenant's operators."""
         handlers: dict[str, Callable[..., Coroutine[Any, Any, None]]] = {
             "apply": self.neighbours.apply,
+            "burst": self.neighbours.trigger_burst,
             "trigger": self.neighbours.trigger,
             "cancel": self.neighbours.cancel,
             "attest": self.neighbours.attest_unverified,

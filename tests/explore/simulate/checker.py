@@ -20,6 +20,7 @@ from fencepost.worker.engine.outcome_table import StopCause
 from fencepost.worker.protocol import Claim
 from tests import promises
 from tests.explore.simulate.attestations import AttestationChecker
+from tests.explore.simulate.bursts.checker import OfferChecker
 from tests.explore.simulate.causes import CauseChecker
 from tests.explore.simulate.client_history import ClientHistory
 from tests.explore.simulate.crash_rows import CrashTableChecker
@@ -55,6 +56,7 @@ class Checker:
         self.linear = ClientHistory(world)
         self.causes = CauseChecker(world)
         self.views = ViewChecker(world)
+        self.offers = OfferChecker(world)
         self.statements = AttestationChecker(world)
         self.stored: dict[str, list[set[Key]]] = defaultdict(list)  # by ledger, what each incarnation wrote
         self.submissions: dict[Key, list[str]] = defaultdict(list)  # hosts whose engine was asked
@@ -190,9 +192,11 @@ class Checker:
             self.expect(not polled["rollback"] and "proof" not in seen, f"false alarm of a rollback: {seen}")
             self.crashes.polled(polled, reply)
             return
-        asked, answers = msgspec.json.decode(call.body)["items"], msgspec.json.decode(reply.body)["items"]
+        message, response = msgspec.json.decode(call.body), msgspec.json.decode(reply.body)
+        self.offers.answered(principal.name, message, response)
+        asked, answers = (each["items"] + each.get("permits", []) for each in (message, response))
         for item, answer in zip(asked, answers, strict=True):
-            if call.path == "/v1/reports":
+            if "binding" not in item:
                 self.answers.reported(item, answer)
                 if answer["kind"] in {"recorded", "evidence"}:
                     self.statements.reported(item)
@@ -200,7 +204,7 @@ class Checker:
                 continue
             key = (item["binding"]["run_id"], item["binding"]["attempt"])
             row = self.rows.attempts.get(key, {})
-            if call.path == "/v1/permits":
+            if "reservation" in item:
                 self.crashes.on_permit_answered(key, item["reservation"], answer, reply)
             if answer["kind"] == "granted":
                 self.granted[key].add((answer["token"], item["reservation"], principal.name))
@@ -235,7 +239,13 @@ class Checker:
         self.crashes.command(command, result, before)
         results = result.get("results", ())
         changed = [name for each in results for name in each.get("changed", ())]
+        self.rows.claimed = {
+            (op["run_id"], op["attempt"])
+            for op, each in zip(command["ops"] if fits else (), results, strict=True)
+            if each["kind"] == "claimed"
+        }
         self.rows.observe_command(voter.checkpoint._db._db, changed)  # bypass crash injection
+        self.offers.command_applied()
         prunes = [op["type"] == "prune" for op in command["ops"]]
         if fits and any(prunes):
             others = (each for each, is_prune in zip(result["results"], prunes, strict=True) if not is_prune)
@@ -306,6 +316,7 @@ class Checker:
             if state == "Cancelled" and is_done and work.reported and reason != "proved_quiet":
                 self._completed_after_cancel.add(key)
         self.crashes.attempt_moved(key, before, row)
+        self.offers.attempt_moved(key, before, row)
         self._world.attempt_moved(state, row["worker"])
 
     def run_moved(self, run_id: str, before: Row | None, row: Row) -> None:

@@ -131,13 +131,13 @@ class ClientHistory:
 
     # ---- attempts
 
-    def record_requests(self, path: str, items: list[dict[str, Any]]) -> list[Pending]:
+    def record_requests(self, items: list[dict[str, Any]]) -> list[Pending]:
         """Record a batch of permit or fence requests, and return their pending calls."""
         now_s = self._world.loop.now_s
         sent = [
             Pending(
                 (item["binding"]["run_id"], item["binding"]["attempt"]),
-                RequestPermit(item["reservation"]) if path == "/v1/permits" else Fence(),
+                RequestPermit(item["reservation"]) if "reservation" in item else Fence(),
                 now_s,
             )
             for item in items

@@ -4,6 +4,7 @@ from collections import Counter
 from typing import TYPE_CHECKING, Any, Final
 
 from fencepost.cluster.http.listener import Reply
+from fencepost.worker.ledger.row import LedgerRow
 from tests.explore.simulate.rows import Key, Row
 
 if TYPE_CHECKING:
@@ -54,6 +55,7 @@ class CrashTableChecker:
         self._asked: set[Key] = set()
         self._never_asked: set[str] = set()
         self.at_death: dict[Key, str] = {}  # each attempt's ledger state when its worker died
+        self._offered_at_death: dict[tuple[Key, str], str] = {}
         self.dead: set[str] = set()  # incarnations
         self.wiped: set[str] = set()  # ledgers
         self._stopping: dict[str, float] = {}
@@ -65,10 +67,14 @@ class CrashTableChecker:
 
     # ---- processes
 
-    def worker_died(self, process: "WorkerProcess", rows: dict[Key, str]) -> None:
+    def worker_died(self, process: "WorkerProcess", rows: dict[Key, LedgerRow]) -> None:
         """Record a dead incarnation and the states of its open ledger rows."""
         self.dead.add(process.worker.incarnation)
-        self.at_death.update(rows)
+        for key, row in rows.items():
+            if row.offered:  # another process may get this attempt
+                self._offered_at_death[key, row.binding.incarnation] = row.state.value
+            else:
+                self.at_death[key] = row.state.value
 
     def stopping(self, voter: "Voter", *, healthy: bool) -> None:
         """Start timing a handover if the owner is stopping and is `healthy`: the other voters form a quorum."""
@@ -170,7 +176,7 @@ class CrashTableChecker:
             self._hit(NEVER_ASKED)
         if state == "Failed" and row["reason"] == "not_consumed":
             self._hit(FORFEITED)
-        phase = self.at_death.get(key)
+        phase = self.at_death.get(key) or self._offered_at_death.get((key, row["incarnation"]))
         if phase is None or not permitted or before is None or row["timeout_ms"] is not None:
             return  # a delivery attempt dies with its worker and is retried
         work = self._world.work_of(key)

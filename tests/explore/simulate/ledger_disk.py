@@ -6,6 +6,7 @@ import sys
 from pathlib import Path
 from random import Random
 
+from fencepost.worker.ledger.file import COLUMNS, decode_valid_rows
 from tests.explore.raft_faults.power import zero_filled
 from tests.explore.simulate.hosts import CrashInjector, Killed
 from tests.explore.simulate.loop import Incarnation, Loop
@@ -17,18 +18,23 @@ STALL_S = (0.2, 1.5)
 WAL_BYTES = (64 << 10, 512 << 10)
 
 
+def open_rows(db: sqlite3.Connection):
+    return decode_valid_rows(db.execute(f"SELECT {COLUMNS} FROM attempt WHERE answered_ms IS NULL"))
+
+
 class LedgerDisk:
     """Implements `DiskRunner` for an open ledger. A job takes effect at the end of its virtual duration.
 
     Attributes:
-        reserved, consumed: the attempts that a completed sync has found in that state.
+        reservations: the IDs of those that a completed sync has found.
+        consumed: the attempts that a completed sync has found in that state.
     """
 
     def __init__(self, loop: Loop, life: Incarnation, fuse: CrashInjector, folder: Path, random: Random, may_stall):
         self._loop, self._life, self._fuse, self._folder, self._random = loop, life, fuse, folder, random
         self._may_stall = may_stall
         self._sync_s = random.choice(SYNC_S)
-        self.reserved, self.consumed = set(), set()
+        self.reservations, self.consumed = set(), set()
 
     def attach(self, db: sqlite3.Connection) -> None:
         """Start tracking a ledger that was just opened, and so is durable."""
@@ -38,7 +44,7 @@ class LedgerDisk:
     def start(self, job, on_done) -> None:
         stalls = self._random.random() < STALLS and self._may_stall()
         duration_s = self._random.uniform(*STALL_S) if stalls else self._sync_s * self._random.uniform(0.5, 1.5)
-        rows = self._db.execute("SELECT run_id, attempt, state FROM attempt WHERE answered_ms IS NULL").fetchall()
+        rows = open_rows(self._db)
         self._loop.after(duration_s, self._life, self._finish, job, on_done, self._wal_position(), rows)
 
     def _finish(self, job, on_done, started_at: tuple[bytes, int], rows) -> None:
@@ -52,8 +58,10 @@ class LedgerDisk:
             job()
             salt, frames = self._wal_position()
             self._durable_frames = started_at[1] if salt == started_at[0] else frames
-            self.reserved.update(row[:2] for row in rows if row[2] == "reserved")
-            self.consumed.update(row[:2] for row in rows if row[2] == "consumed")
+            self.reservations.update(row.reservation for row in rows)
+            self.consumed.update(
+                (row.binding.run_id, row.binding.attempt) for row in rows if row.state.value == "consumed"
+            )
             self._fuse.crash_point()
             on_done(None)
         except Killed:

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any
 from fencepost.cluster.http.listener import Reply
 from fencepost.runner.ids import uuid7
 from tests.explore.simulate.adoption.plans import elsewhere_file, has_pods
+from tests.explore.simulate.bursts.plans import BURST, burst_file
 from tests.explore.simulate.loop import Incarnation
 from tests.explore.simulate.network import Call, NoConnection, ResponseLost
 from tests.explore.simulate.schedule_files import (
@@ -79,6 +80,11 @@ class Operators:
     async def trigger_concurrent(self, name: str) -> None:
         """Trigger a manual run that bypasses the overlap policy."""
         await self.change("/v1/trigger", {"namespace": self._namespace, "name": name, "overlap": "allow"})
+
+    async def trigger_burst(self, runs: int) -> None:
+        """Trigger many short runs at once."""
+        await self.change("/v1/apply", burst_file(self._namespace))
+        await asyncio.gather(*(self.trigger_concurrent(BURST) for _ in range(runs)))
 
     async def set_enabled(self, name: str, enabled: bool) -> None:
         await self.change("/v1/enable" if enabled else "/v1/disable", {"namespace": self._namespace, "name": name})

@@ -43,6 +43,7 @@ class Rows:
         self.tokens: dict[int, Key] = {}
         self.forgotten: set[str] = set()  # runs that were pruned
         self.lost: set[str] = set()  # runs that became Unknown while a notification rule was active
+        self.claimed: set[Key] = set()  # by the latest command, which may also have permitted them
         self.newest_token = 0
         self._generation = 1  # before the command
         self._frozen = False  # before the command, and after it
@@ -57,7 +58,7 @@ class Rows:
 
     def restored(self, db: sqlite3.Connection, newest_token: int) -> None:
         """Observe the rows that a restore changed. Later fencing tokens must exceed `newest_token`."""
-        self.newest_token = newest_token
+        self.newest_token, self.claimed = newest_token, set()
         revision = _fetch_row(db, "SELECT revision FROM head")["revision"]
         changed = [
             f"{kind}:{name}"
@@ -95,7 +96,7 @@ class Rows:
                 schedule_id, _fetch_row(db, "SELECT * FROM schedules WHERE schedule_id = ?", schedule_id)
             )
         attempts = [(name.rpartition(".")[0], int(name.rpartition(".")[2])) for name in fresh.get("attempt", ())]
-        for key in dict.fromkeys(attempts):
+        for key in _in_order_of_permits(attempts, self.claimed):
             self._observe_attempt(key, _fetch_row(db, "SELECT * FROM attempts WHERE run_id = ? AND n = ?", *key))
         for run_id in dict.fromkeys(fresh.get("run", ())):
             self._observe_run(run_id, _fetch_row(db, "SELECT * FROM runs WHERE run_id = ?", run_id))
@@ -210,7 +211,8 @@ class Rows:
             token = row["token"]
             self._expect(token not in self.tokens, f"{key} and {self.tokens.get(token)} have one token")
             self._expect(token > self.newest_token, f"the token of {key} is not larger than those before")
-            self._expect(before is not None and before["state"] == "Claimed", f"{key} is permitted while {before}")
+            was_claimed = key in self.claimed if before is None else before["state"] == "Claimed"
+            self._expect(was_claimed, f"{key} is permitted while {before}")
             self._expect(self._freeze_allows(key), f"{key} is permitted while everything is frozen")
             self.tokens[token], self.newest_token = key, max(token, self.newest_token)
 
@@ -230,7 +232,7 @@ class Rows:
         row = self.attempts[key]
         is_notification = self.runs[key[0]]["occurrence"].startswith("notice/")
         self._expect(is_notification or not row["exempt"], f"{key} is exempt from its pool, but is no notification")
-        if row["state"] == "Claimed" and row["revision"] == self.head["revision"] and not row["exempt"]:
+        if key in self.claimed and not row["exempt"]:
             pool = row["authority"]
             held = sum(
                 each["authority"] == pool and each["state"] in HOLDING and not (each["released"] or each["exempt"])
@@ -315,6 +317,15 @@ class Rows:
             and any(each["n"] > run.get("reopened_after", 0) for each in self.attempts_of(run["run_id"]))
         ]
         self._expect(len(under_way) <= 1, f"{len(under_way)} runs of {row['schedule']} are under way: {under_way}")
+
+
+def _in_order_of_permits(changes: list[Key], claimed: set[Key]) -> list[Key]:
+    """Return each attempt at its first change, or at its second if the first was only its claim."""
+    changes = list(changes)
+    for key in claimed:
+        if changes.count(key) > 1:
+            changes.remove(key)
+    return list(dict.fromkeys(changes))
 
 
 def _fetch_row(db: sqlite3.Connection, sql: str, *values: object) -> Row:

@@ -19,6 +19,7 @@ from tests.explore.simulate.alerts.plans import draw_alerts
 from tests.explore.simulate.alerts.scenario import AlertScenario
 from tests.explore.simulate.backlog.plans import draw_backlog
 from tests.explore.simulate.backlog.scenario import BacklogScenario
+from tests.explore.simulate.bursts.plans import draw_bursts
 from tests.explore.simulate.edits.plans import draw_edits
 from tests.explore.simulate.edits.scenario import EditScenario
 from tests.explore.simulate.healing import Healing
@@ -50,6 +51,7 @@ DRAW = {
     "reverts": draw_reverts,
     "pairs": lambda seed: with_cache_size(draw_pairs(seed)),
     "adoption": draw_adoption,
+    "bursts": draw_bursts,
     "volumes": lambda seed: with_cache_size(draw_volumes(seed)),
     "overload": draw_overload,
 }

@@ -38,6 +38,7 @@ def run_one(kind, seed):
         checker, seen = result.world.checker, result.world.coverage
         totals = {
             "submissions": len(checker.submissions),
+            **checker.offers.counts,
             "adopted attempts": sum(bool(row["adopted_from"]) for row in checker.rows.attempts.values()),
             "operations checked for linearizability": checker.linear.count(),
             "virtual seconds": round(result.world.loop.now_s - 1000),

@@ -30,6 +30,7 @@ BATCHES = [pytest.param(batch, marks=pytest.mark.always_sampled(batch == 0)) for
         ("reverts", 60),
         ("pairs", 400),
         ("adoption", 20),
+        ("bursts", 20),
         ("volumes", 60),
         ("overload", 4),
     ],

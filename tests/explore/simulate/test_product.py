@@ -24,7 +24,7 @@ from tests.explore.simulate.shrink import kind_of, shrink
 from tests.explore.simulate.volumes.oracle import Oracle as VolumeOracle
 
 SEEDS = (2, pytest.param(10, marks=pytest.mark.slow), pytest.param(49, marks=pytest.mark.extended))
-LONG = ("backlog", "alerts", "overload")
+LONG = ("bursts", "backlog", "alerts", "overload")
 PLANTED_IN = {
     "operations": OperationsOracle,
     "jobs": JobOracle,
@@ -60,7 +60,7 @@ def test_saved_plans_violate_nothing(path: Path) -> None:
 @pytest.mark.parametrize("kind", [pytest.param(kind, marks=[pytest.mark.extended] * (kind in LONG)) for kind in DRAW])
 @pytest.mark.slow
 def test_a_failing_seed_is_saved_as_a_plan_that_fails_the_same_way(kind, tmp_path, monkeypatch, capsys):
-    if kind in {"faults", "adoption"}:
+    if kind in {"faults", "adoption", "bursts"}:
         monkeypatch.setattr(promises, "check_slots", lambda usage: [f"planted at {usage}"])
     elif kind == "overload":
         monkeypatch.setattr(overload, "RECOVERY_S", 0)

@@ -15,6 +15,7 @@ from fencepost.worker.engine.container import Container
 from fencepost.worker.errors import LedgerBroken
 from fencepost.worker.ledger.ledger import Ledger
 from fencepost.worker.ledger.lineage import Host
+from fencepost.worker.ledger.row import LedgerRow
 from fencepost.worker.protocol.kinds import TARGET_KINDS
 from fencepost.worker.protocol.slots import Places
 from fencepost.worker.protocol.worker_pod import WorkerPod
@@ -25,7 +26,7 @@ from tests.explore.simulate.adoption.engines import engines_with_pods
 from tests.explore.simulate.adoption.plans import has_pods
 from tests.explore.simulate.engine import SimulatedEngine
 from tests.explore.simulate.hosts import CrashInjector
-from tests.explore.simulate.ledger_disk import WAL_BYTES, LedgerDisk
+from tests.explore.simulate.ledger_disk import WAL_BYTES, LedgerDisk, open_rows
 from tests.explore.simulate.loop import Incarnation
 from tests.explore.simulate.network import Call, NoConnection, ResponseLost
 from tests.explore.simulate.plan import Plan
@@ -35,6 +36,7 @@ if TYPE_CHECKING:
     from tests.explore.simulate.world import World
 
 _log = structlog.get_logger("simulation.worker")
+_REQUESTS_IN = {"/v1/permits": "items", "/v1/fences": "items", "/v1/reports": "permits"}
 
 
 class LedgerFile:
@@ -74,10 +76,10 @@ class SimulatedHttp(HttpAdmission):
         process = self._process
         headers = {"authorization": self._bearer}
         call = Call(process.host_name, "admission", "GET" if body is None else "POST", path, headers, body or b"")
-        linear, asks = process.world.checker.linear, path in {"/v1/permits", "/v1/fences"}
-        sent = linear.record_requests(path, msgspec.json.decode(body)["items"]) if asks else []
-        if path == "/v1/permits":
-            process.check_reservations(msgspec.json.decode(body)["items"])
+        linear, field = process.world.checker.linear, _REQUESTS_IN.get(path)
+        requests = msgspec.json.decode(body).get(field, []) if field else []
+        sent = linear.record_requests(requests)
+        process.check_reservations(each for each in requests if "reservation" in each)
         timing = process.world.timing
         limit_s = min(within_s, timing.reply_s + (timing.worker.poll_wait_s if path == "/v1/poll" else 0.0))
         try:
@@ -90,8 +92,8 @@ class SimulatedHttp(HttpAdmission):
             raise Unreachable(str(fault)) from None
         except ResponseLost as fault:
             raise ReplyLost(str(fault)) from None
-        if reply.status == 200 and asks:
-            linear.record_answers(sent, msgspec.json.decode(reply.body)["items"])
+        if reply.status == 200 and sent:
+            linear.record_answers(sent, msgspec.json.decode(reply.body)[field])
         elif reply.status == 421 or b'"unknown"' not in reply.body:
             for pending in sent:
                 pending.mark_not_done()
@@ -163,9 +165,11 @@ class WorkerProcess:
 
     def check_reservations(self, requests: Iterable[dict[str, Any]]) -> None:
         """Check that this incarnation requests its permits only for durable reservations."""
-        for binding in (each["binding"] for each in requests):
+        for request in requests:
+            binding = request["binding"]
             key, is_own = (binding["run_id"], binding["attempt"]), binding["incarnation"] == self.worker.incarnation
-            self.world.checker.expect(not is_own or key in self.disk.reserved, f"{key} has no durable reservation")
+            is_durable = request["reservation"] in self.disk.reservations
+            self.world.checker.expect(not is_own or is_durable, f"{key} has no durable reservation")
 
     def _host(self) -> Host:
         machine = self.machine
@@ -211,12 +215,11 @@ class WorkerProcess:
         self.world.checker.report_all(self.host_name, promises.check_stop_cause(causes))
         self.world.kill_worker(self.host_name, power=self.is_host_shutdown)
 
-    def open_ledger_rows(self) -> dict[tuple[str, int], str]:
-        """After a crash, roll back any transaction and return the state of each unacknowledged ledger row."""
+    def open_ledger_rows(self) -> dict[tuple[str, int], LedgerRow]:
+        """After a crash, roll back any transaction and return each unacknowledged ledger row."""
         if self._db.in_transaction:
             self._db.execute("ROLLBACK")
-        rows = self._db.execute("SELECT run_id, attempt, state FROM attempt WHERE answered_ms IS NULL")
-        return {(run_id, attempt): state for run_id, attempt, state in rows}
+        return {(row.binding.run_id, row.binding.attempt): row for row in open_rows(self._db)}
 
     def close(self, surviving_files: dict[str, bytes]) -> None:
         """Close the ledger, bypassing crash injection, and replace its files with those that a power loss has left."""

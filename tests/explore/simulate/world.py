@@ -17,6 +17,7 @@ from tests.explore.raft_faults.disk import Disk
 from tests.explore.raft_faults.recording import History
 from tests.explore.simulate.adoption.kubernetes import ELSEWHERE, Kubernetes
 from tests.explore.simulate.backups import Backups
+from tests.explore.simulate.bursts.plans import BURST
 from tests.explore.simulate.checker import Checker
 from tests.explore.simulate.conditions import ConditionChecker
 from tests.explore.simulate.coverage import Coverage
@@ -123,6 +124,9 @@ class World:
         if claim.schedule == FRESH:
             return Behaviour()
         binding = claim.binding
+        if claim.schedule == BURST:
+            lasts_s = Random(binding.run_id).choices((0.001, 0.03, 0.3), (94, 4, 2))[0]
+            return Behaviour(submit_s=0.0, lasts_s=lasts_s, dies_with_worker=True)
         what = f"{self.plan.seed} {claim.schedule} {binding.occurrence.partition('/')[0]} {binding.attempt}"
         return draw_behaviour(Random(what), wild=self.plan.wild)
 

@@ -82,6 +82,7 @@ async def test_an_oversized_list_is_split_across_requests() -> None:
     async def handle(request: web.BaseRequest) -> web.StreamResponse:
         body = await request.read()
         sizes.append(len(body))
+        assert b"permits" not in body
         items = msgspec.json.decode(body, type=Reports).items
         return web.Response(
             body=msgspec.json.encode(Answers([Answer("recorded", reason=each.run_id) for each in items]))
@@ -93,7 +94,9 @@ async def test_an_oversized_list_is_split_across_requests() -> None:
         short = await admission.reports(Reports(1, 1, words[:100]))
         assert (len(short), len(sizes)) == (100, 1)
         answers = await admission.reports(Reports(1, 2, words))
+        exchanged = await admission.exchange(Reports(1, 3, words, permits=PERMITS.items))
     assert [answer.reason for answer in answers] == [word.run_id for word in words]
+    assert exchanged == Answers(answers), "the permit requests are left for a later message"
     assert max(sizes) <= MAX_BODY_BYTES
     assert len(sizes) < 20
 

@@ -3,7 +3,7 @@
 import msgspec
 import pytest
 
-from fencepost.worker.admission.poll_replies import read_poll_reply
+from fencepost.worker.admission.poll_replies import read_answers, read_poll_reply
 from fencepost.worker.protocol import OutputWanted, PollReply, Stop
 from fencepost.worker.protocol.frozen_target import UNREADABLE, target_digest
 from tests.support.clock import VirtualLoop
@@ -76,3 +76,10 @@ def test_a_worker_returns_unreadable_claims_with_a_reason_and_launches_the_rest(
     assert (known.state, strange.state, strange.reason) == ("Succeeded", "Failed", "not_started")
     assert "too old" in strange.reports[-1].tail
     assert world.submitted["strange", 1] == 0
+
+
+def test_unreadable_offers_do_not_affect_the_answers():
+    raw = b'{"items": [{"kind": "recorded"}], "permits": [{"kind": "granted"}], "offers": {"claims": [{"new": 1}]}}'
+    reply = read_answers(raw)
+    assert [each.kind for each in (*reply.items, *reply.permits)] == ["recorded", "granted"]
+    assert not reply.offers

@@ -9,8 +9,10 @@ from fencepost.worker.ledger.row import (
     AcknowledgeAccept,
     Adopt,
     Command,
+    ConfirmOffer,
     Consume,
     Denied,
+    DiscardOffer,
     Done,
     ExtendRetention,
     Fence,
@@ -37,6 +39,8 @@ COMMANDS: list[Command] = [
     Reserve(BINDING, "x1"),
     Adopt(BINDING, "pod", RECEIPT),
     Consume("i1", 7, 1.0, 60.0),
+    DiscardOffer("x1"),
+    ConfirmOffer("x1"),
     Fence("why"),
     RecordPermit(exists=True),
     StoreReceipt(RECEIPT),
@@ -50,17 +54,20 @@ COMMANDS: list[Command] = [
     ExtendRetention(),
 ]
 ROW = LedgerRow(binding=BINDING, reservation="x1", reserved_ms=1)
-ROWS: list[LedgerRow | None] = [None, *(replace(ROW, state=state) for state in RowState)]
+ROWS: list[LedgerRow | None] = [
+    None,
+    *(replace(ROW, state=state, offered=True) for state in RowState if state is not RowState.DISCARDED),
+]
 
 # Written out a second time, by hand: what each state lets happen.
 ALLOWED = {
     None: "Reserve>reserved Adopt>accepted",
-    RowState.RESERVED: "Consume>consumed Fence>fenced RecordStop>fenced MarkLost>lost",
+    RowState.RESERVED: "Consume>consumed Fence>fenced RecordStop>fenced MarkLost>lost DiscardOffer>discarded",
     RowState.CONSUMED: "StoreReceipt>accepted StoreOutcome>ended RecordStop>consumed MarkLost>lost",
     RowState.ACCEPTED: "AcknowledgeAccept>accepted StoreOutcome>ended RecordStop>accepted RecordHistory>accepted MarkLost>lost",
     RowState.ENDED: "AcknowledgeAccept>ended Acknowledge>ended",
-    RowState.FENCED: "RecordStop>fenced RecordPermit>fenced Acknowledge>fenced",
-    RowState.LOST: "AcknowledgeAccept>lost Acknowledge>lost",
+    RowState.FENCED: "RecordStop>fenced RecordPermit>fenced Acknowledge>fenced ConfirmOffer>fenced DiscardOffer>discarded",
+    RowState.LOST: "AcknowledgeAccept>lost Acknowledge>lost ConfirmOffer>lost DiscardOffer>discarded",
 }
 NEWS = "StoreOutcome>ended MarkLost>lost"
 """What may be said of a lost attempt once what was said of it before is answered."""
@@ -90,6 +97,24 @@ def test_a_permit_is_consumed_only_once_and_only_from_a_reservation() -> None:
     assert into == {RowState.RESERVED}
     back = {state for (state, _), target in TRANSITIONS.items() if target is RowState.RESERVED}
     assert back == {None}, "no existing row may return to the reserved state"
+
+
+@pytest.mark.parametrize(
+    "history",
+    [
+        [Consume("i1", 7, 1.0, 60.0), MarkLost("gone")],
+        [Fence("why", permit_known=True)],
+        [RecordStop()],
+        [MarkLost("gone"), ConfirmOffer("x1")],
+        [DiscardOffer("x1"), Reserve(BINDING, "x2", offered=True)],
+    ],
+)
+def test_only_the_named_offer_without_a_permit_is_discarded(history):
+    row = replace(ROW, offered=True)
+    for command in history:
+        row, decision = step(row, command, now_ms=5)
+        assert decision == Done()
+    assert step(row, DiscardOffer("x1"), now_ms=6) == (row, Denied(Reason.NOT_OFFERED, row.state))
 
 
 def test_another_incarnation_never_consumes() -> None:

@@ -51,6 +51,13 @@ def deterministic_engines():
         yield
 
 
+def permit_requests(method, message):
+    """Return the permit requests in a message to any of the owner's handlers."""
+    if method == "reports":
+        return message.permits or ()
+    return message.items if method == "permits" else ()
+
+
 class DirectAdmission:
     """Implements `client.Admission`. Handlers run outside the worker's process, so that they survive its death."""
 
@@ -74,14 +81,17 @@ class DirectAdmission:
     reports = partialmethod(_send_batch, "reports")
     outputs = partialmethod(_send_batch, "outputs")
 
+    async def exchange(self, message):
+        return await self._reply(asyncio.shield(self._spawn("reports", message)))
+
     def _spawn(self, method, message):
         return asyncio.get_running_loop().create_task(self._handle(method, message), context=self._context.copy())
 
     async def _handle(self, method, message):
-        if method != "permits":
+        if not permit_requests(method, message):
             return await getattr(self._cluster.admission, method)(self._principal, message)
         async with self._cluster.acting:  # the oracle must know of every action that precedes a launch
-            return await self._cluster.admission.permits(self._principal, message)
+            return await getattr(self._cluster.admission, method)(self._principal, message)
 
     async def _reply(self, handling):
         try:

@@ -6,6 +6,7 @@ from fencepost.cluster.http.auth import Principal
 from fencepost.runner.management.api.condition_monitor import monitor_conditions
 from fencepost.worker.protocol import Answers, ConfirmStopped, Finish, NotOwner, Quiet
 from tests.explore.simulate.jobs.work import Application
+from tests.explore.simulate.jobs.worker_host import permit_requests
 from tests.explore.simulate.operations.cluster import Cluster
 from tests.explore.simulate.operations.timetable import seconds, timestamp
 from tests.explore.simulate.pairs.history import History
@@ -70,7 +71,7 @@ class _Listener:
     async def _deliver(self, method, principal, message):
         for row in message.held if method == "poll" else ():
             self._oracle.listed(row.run_id, row.attempt)
-        for request in message.items if method == "permits" else ():
+        for request in permit_requests(method, message):
             self._oracle.permit_requested(request.binding.run_id)
         reply = await getattr(self._admission, method)(principal, message)
         for report in message.items if method == "reports" and isinstance(reply, Answers) else ():

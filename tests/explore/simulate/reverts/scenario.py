@@ -35,7 +35,7 @@ class Listener:
                 message = structs.replace(message, witnessed=None, wait_s=min(message.wait_s, MAX_POLL_S))
             reply = await getattr(self._admission, method)(principal, message)
             if is_old and isinstance(reply, PollReply):
-                return structs.replace(reply, mark=None)
+                return structs.replace(reply, mark=None, makes_offers=False)
             if is_old and isinstance(reply, Answers):
                 return Answers([structs.replace(each, mark=UNSET) for each in reply.items])
             return reply

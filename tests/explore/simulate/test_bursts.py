@@ -1,0 +1,34 @@
+"""Plans in which faults strike workers that hold offers."""
+
+import pytest
+
+from tests.explore.simulate.bursts.plans import draw_bursts
+from tests.explore.simulate.plan import Action, Plan
+from tests.explore.simulate.quiet import logs_silenced
+from tests.explore.simulate.scenario import run_plan
+
+pytestmark = pytest.mark.slow
+
+
+def used_offers(plan):
+    """Run a plan, which must violate nothing."""
+    with logs_silenced():
+        ended = run_plan(plan)
+    assert not ended.violations, plan.to_json()
+    return ended.world.checker.offers.counts["permits in the command of their claim"]
+
+
+def test_offers_survive_lost_replies_a_crash_and_a_failover():
+    actions = (
+        Action(1.5, "burst", (80,)),
+        Action(1.7, "kill worker", ("worker1", "now", 1, 0.2)),
+        Action(1.8, "lose", ("/v1/reports", 1)),
+        Action(2.1, "kill voter", ("owner", "now", 1, 0.5)),
+    )
+    assert used_offers(Plan(1, workers=2, slots=2, actions=actions)) > 0
+
+
+@pytest.mark.extended
+@pytest.mark.timeout(900)
+def test_fixed_seeds_violate_nothing():
+    assert sum(used_offers(draw_bursts(seed)) for seed in range(20)) > 100
