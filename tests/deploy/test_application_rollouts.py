@@ -1,19 +1,17 @@
 """The how-to for an application's worker, followed on a real kubelet with its Dockerfile."""
 
 import json
-import os
 import re
 import shutil
-import subprocess
 import sys
 from pathlib import Path
 
 import pytest
 import yaml
 
+from tests.support.node_release import build, build_application_image
 from tests.support.processes import HANG_S, ROOT, STABLE_OWNER, wait_for
 from tests.support.real_node import HOST_MOUNT, running_node
-from tests.support.system_calls import skip_unless_ci
 
 pytestmark = [pytest.mark.host, pytest.mark.real_node, pytest.mark.timeout(3600)]
 
@@ -29,22 +27,10 @@ LONG_S = 5 * HANG_S
 @pytest.fixture(scope="module")
 def image(tmp_path_factory):
     """Build the documented image with the long tasks of the container tests, and return its archive."""
-    if os.geteuid() != 0 or not (shutil.which("buildah") and shutil.which("mmdebstrap")):
-        skip_unless_ci("needs root, buildah and mmdebstrap; run .ci/install --extended")
+    build("make wheel; deploy/container/build-local.sh --base-only")
     folder = tmp_path_factory.mktemp("application")
-    (folder / "Dockerfile").write_text(FILES["Dockerfile"])
     shutil.copy(ROOT / "tests/processes/containers/jobs.py", folder / "jobs.py")
-    build = f"""
-        make wheel && cp dist/fencepost-*.whl {folder}
-        deploy/container/build-local.sh --base-only
-        buildah build --isolation chroot --pull-never --volume /etc/ssl/certs:/etc/ssl/certs:ro \\
-          --build-arg BASE=localhost/fencepost-base --tag {IMAGE} {folder}
-        buildah push --quiet {IMAGE} docker-archive:{folder}/image.tar:{IMAGE}
-        buildah rmi {IMAGE}
-    """
-    done = subprocess.run(["nice", "sh", "-ec", build], cwd=ROOT, capture_output=True, text=True, check=False)
-    assert done.returncode == 0, done.stdout[-3000:] + done.stderr[-3000:]
-    yield folder / "image.tar"
+    yield build_application_image(folder, IMAGE)
     shutil.rmtree(folder)
 
 
@@ -142,7 +128,7 @@ def shop(image, tmp_path_factory):
         node.control("import", image)
         shop = Shop(node, tmp_path_factory.mktemp("shop"))
         shop.start_voter()
-        shop.run_documented("worker add", "create secret")
+        shop.run_documented("worker add", "generic shop-worker")
         yield shop
 
 
@@ -163,7 +149,7 @@ def test_rollouts_under_long_jobs_need_no_attestation_and_repeat_nothing(shop):
     shop.start_jobs("rolled")
     for rollout in range(1, ROLLOUTS + 1):
         if rollout == ROLLOUTS // 2:
-            shop.run_documented("credential rotate shop |", "create secret")
+            shop.run_documented("credential rotate shop |", "generic shop-worker")
         shop.run_documented("rollout restart")
         shop.wait_for_rollout()
         shop.wait_for_starts(rollout + 1)

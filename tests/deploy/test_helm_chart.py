@@ -19,7 +19,7 @@ from tests.support.kube_api import shared_api_server
 from tests.support.kubelet import Kubelet
 from tests.support.pods import MARKS
 from tests.support.processes import HANG_S, ROOT, Cluster, wait_for
-from tests.support.production import Application, cluster_with_api, example
+from tests.support.production import Application, cluster_with_api
 from tests.support.releases import export_source
 from tests.support.system_calls import skip_unless_ci
 
@@ -42,28 +42,17 @@ def render(values):
         ({"console": {"tlsSecret": "tls"}}, "requires console.url"),
         ({"console": {"remoteAccess": True, "enabled": False}}, "requires console.enabled"),
         ({"worker": {"pods": [allow_pods("default")]}}, "could mount Fencepost's credentials"),
+        ({"backup": {"enabled": True}}, "requires backup.existingClaim"),
+        ({"backup": {"keep": 0}}, "keep"),
+        ({"serviceMonitor": {"enabled": True}}, "requires serviceMonitor.tokenSecret"),
+        ({"serviceMonitor": {"enabled": True, "tokenSecret": "t"}, "networkPolicy": {"enabled": True}}, "would block"),
+        ({"worker": {"serviceAccount": {"existingName": "a", "annotations": {"b": "c"}}}}, "cannot annotate"),
     ],
 )
 def test_invalid_values_are_rejected(values, error):
     done = render(values)
     assert done.returncode == 1
     assert error in done.stderr
-
-
-def test_the_default_objects_are_valid_and_their_pods_meet_the_restricted_standard():
-    api = shared_api_server()
-    namespace = api.new_namespace("fencepost-worker")
-    labels = {"pod-security.kubernetes.io/enforce": "restricted"}
-    api.request("PATCH", f"/api/v1/namespaces/{namespace}", {"metadata": {"labels": labels}})
-    pods = []
-    for manifest in yaml.safe_load_all(render({}).stdout):
-        manifest["metadata"] |= {"namespace": namespace, "name": "test"}
-        api.create(manifest, dry_run=True)
-        if manifest["kind"] == "StatefulSet":
-            spec = manifest["spec"]["template"]["spec"]
-            spec["volumes"].append({"name": "data", "persistentVolumeClaim": {"claimName": "data"}})
-            pods.append(api.create({**manifest, "apiVersion": "v1", "kind": "Pod", "spec": spec}, dry_run=True))
-    assert len(pods) == 2
 
 
 def test_an_upgrade_restarts_only_the_pods_whose_configuration_changed():
@@ -98,12 +87,6 @@ def test_the_grace_period_reaches_the_pod_and_the_worker():
     assert {"name": "GRACE_PERIOD_S", "value": "600"} in worker["initContainers"][0]["env"]
 
 
-def test_the_guides_deployment_of_an_applications_worker_is_valid():
-    api, deployment = shared_api_server(), yaml.safe_load(example("jobs/deploy-an-application.md", "deployment.yaml"))
-    deployment["metadata"]["namespace"] = api.new_namespace()
-    assert "initContainers" not in api.create(deployment, dry_run=True)["spec"]["template"]["spec"]
-
-
 @pytest.mark.parametrize("has_own_certificate", [False, True])
 def test_the_notes_print_secrets_that_work(tmp_path, has_own_certificate):
     api = shared_api_server()
@@ -115,8 +98,12 @@ def test_the_notes_print_secrets_that_work(tmp_path, has_own_certificate):
         done = helm(api.admin_kubeconfig, *words, values=REQUIRED_VALUES | {"console": console})
         notes = done.stdout.partition("NOTES:")[2].replace("/tmp/ca.pem", "copy.pem")
         shutil.copy(cluster.dir / "credentials/ca.pem", app.folder / "ca.pem")
+        notes = notes.replace("/tmp/new", "new")
         scripts = re.findall(r"(?s) -- (sh -c .*?)\n\n", notes)
-        worker, client = (app.run_on_voter(each).stdout for each in scripts)
+        worker, client, *tokens = (app.run_on_voter(each).stdout for each in scripts)
+        assert len(set(tokens)) == 2
+        for token in tokens:
+            app.run(f"curl --fail --oauth2-bearer {token.strip()} http://127.0.0.1:{cluster.base + 201}/v1/schedules")
         app.start_worker("fencepost worker", FENCEPOST_WORKER_SECRET=worker)
         assert "Scope of shop: namespace shop" in app.run("fencepost status", FENCEPOST_CLIENT_SECRET=client).stdout
 

@@ -52,7 +52,8 @@ class ApiClient:
             f"/namespaces/{namespace}" if namespace else ""
         )
         query = "fieldValidation=Strict" + ("&dryRun=All" if dry_run else "")
-        return self.request("POST", f"{path}/{manifest['kind'].lower()}s?{query}", manifest, token=token)
+        plural = f"{manifest['kind'].lower()}s".replace("policys", "policies")
+        return self.request("POST", f"{path}/{plural}?{query}", manifest, token=token)
 
     def ensure(self, manifest):
         """Create an object unless it exists."""

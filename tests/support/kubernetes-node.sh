@@ -71,6 +71,8 @@ create_cgroups() {
     [ -d "$parent" ] || continue
     mkdir -p "$parent/$CGROUP"
     echo "$parent/$CGROUP" >>"$NODE_DIR/cgroups"
+    # By default, all of the node's processes together would get the CPU time of one process on a busy host.
+    [ ! -e "$parent/$CGROUP/cpu.shares" ] || echo 3072 >"$parent/$CGROUP/cpu.shares"
     if [ "$controllers" = cpuset ]; then
       cat "$parent/cpuset.cpus" >"$parent/$CGROUP/cpuset.cpus"
       cat "$parent/cpuset.mems" >"$parent/$CGROUP/cpuset.mems"

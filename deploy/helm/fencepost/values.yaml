@@ -1,4 +1,4 @@
-# See `fencepost docs operate/kubernetes`.
+# See `fencepost docs operate/kubernetes` and `fencepost docs reference/helm-chart`.
 
 # Required: your build of deploy/container/Containerfile, with a tag or digest.
 image: ""
@@ -10,9 +10,13 @@ credentialsSecret: fencepost-credentials
 clusterDomain: cluster.local
 # Use "[::]" on IPv6 clusters.
 listenHost: 0.0.0.0
+# Labels for every object and pod.
+commonLabels: {}
+# Leave out the fixed user and group IDs, for a platform that assigns them, such as OpenShift.
+platformAssignsIds: false
 
 voter:
-  # Kubernetes does not allow changing these after installation. An empty className selects the default class.
+  # An upgrade alone cannot change these; see "Grow a volume". An empty className selects the default class.
   storage: {size: 10Gi, className: ""}
   # No two voters share a value of this node label. Empty allows a single-node trial.
   antiAffinityKey: kubernetes.io/hostname
@@ -22,6 +26,11 @@ voter:
   nodeSelector: {}
   tolerations: []
   podAnnotations: {}
+  podLabels: {}
+  extraEnv: []
+  podSecurityContext: {}
+  securityContext: {}
+  serviceAccount: {existingName: "", annotations: {}}
   priorityClassName: ""
   # TOML added to each voter's configuration, such as `log_url` or a [timing] table.
   extraConfig: ""
@@ -33,6 +42,8 @@ worker:
   spreadKey: kubernetes.io/hostname
   # The time in which a stopping worker finishes or stops its commands, tasks and webhooks. Job pods keep running.
   terminationGracePeriodSeconds: 40
+  # Health checks, so that an upgrade stops at a worker that cannot connect. Needs an image of 0.7.0 or newer.
+  probes: false
   # These two apply to each worker.
   storage: {size: 5Gi, className: ""}
   slots: 100
@@ -44,6 +55,8 @@ worker:
   pods: []
   # Add a PodDisruptionBudget to each of those namespaces, so that a node drain waits for running jobs.
   # Turn it off if they have one already: Kubernetes refuses to evict a pod that has two.
+  # It also keeps a spot node's termination handler from evicting jobs, which then die with the node and need an
+  # attestation. And it is never met, so the alert KubePdbNotEnoughHealthyPods always fires for it.
   protectPods: true
   # Let workers read nodes, to show an out-of-service taint as evidence. This needs a ClusterRole.
   readNodes: true
@@ -54,6 +67,11 @@ worker:
   nodeSelector: {}
   tolerations: []
   podAnnotations: {}
+  podLabels: {}
+  extraEnv: []
+  podSecurityContext: {}
+  securityContext: {}
+  serviceAccount: {existingName: "", annotations: {}}
   priorityClassName: ""
   # TOML added to worker.toml, such as `networks` for webhooks to services in the cluster.
   extraConfig: ""
@@ -72,3 +90,42 @@ console:
   api: false
   resources:
     requests: {cpu: 10m, memory: 96Mi}
+  extraEnv: []
+  securityContext: {}
+
+backup:
+  enabled: false
+  # Required: a PersistentVolumeClaim in the release's namespace.
+  existingClaim: ""
+  # In UTC.
+  schedule: "30 2 * * *"
+  # How many backups to keep. Older ones are deleted only after a new one is verified.
+  keep: 14
+  resources:
+    requests: {cpu: 100m, memory: 128Mi}
+  nodeSelector: {}
+  tolerations: []
+  podAnnotations: {}
+  podLabels: {}
+  extraEnv: []
+  podSecurityContext: {}
+  securityContext: {}
+  serviceAccount: {existingName: "", annotations: {}}
+  priorityClassName: ""
+
+# Needs the Prometheus Operator.
+serviceMonitor:
+  enabled: false
+  # Required: an existing Secret with a viewer's token under the key `token`.
+  tokenSecret: ""
+  # The labels by which your Prometheus selects ServiceMonitors.
+  labels: {}
+
+# Admits only the release's own pods and the NetworkPolicy peers listed here, such as:
+#   - namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: shop}}
+networkPolicy:
+  enabled: false
+  # Applications, their workers and any ingress controller.
+  clients: []
+  # Prometheus.
+  monitoring: []

@@ -1,5 +1,9 @@
 {{- $voter := list $ "voter" -}}
 {{- $issued := include "fencepost.issuedCertificate" . -}}
+{{- /* Voters need no account of their own. The namespace's default one may carry its image pull secrets. */}}
+{{- $hasAccount := or (.Values.voter.serviceAccount).existingName (.Values.voter.serviceAccount).annotations }}
+{{- if $hasAccount }}{{ include "fencepost.serviceAccount" $voter }}{{ end }}
+---
 apiVersion: v1
 kind: Service
 metadata: {{- include "fencepost.metadata" $voter | nindent 2 }}
@@ -37,13 +41,21 @@ spec:
   volumeClaimTemplates: {{- include "fencepost.claim" .Values.voter.storage | nindent 4 }}
   template:
     metadata:
-      labels: {{- include "fencepost.labels" $voter | nindent 8 }}
+      labels: {{- include "fencepost.objectLabels" (append $voter .Values.voter.podLabels) | nindent 8 }}
       annotations:
         kubectl.kubernetes.io/default-container: voter
         checksum/config: {{ include (print .Template.BasePath "/voter-config.yaml") . | sha256sum | quote }}
         {{- with .Values.voter.podAnnotations }}{{ toYaml . | nindent 8 }}{{ end }}
     spec:
       {{- include "fencepost.pod" (list $ .Values.voter) | nindent 6 }}
+      {{- $voterUser := coalesce (.Values.voter.securityContext).runAsUser (.Values.voter.podSecurityContext).runAsUser 7100 }}
+      {{- $consoleUser := coalesce (.Values.console.securityContext).runAsUser 7101 }}
+      # Makes the pause container PID 1, so that signals work during startup. It is off if the console may have the
+      # voter's UID, with which it could read the voter's keys through /proc.
+      shareProcessNamespace: {{ and (not .Values.platformAssignsIds) (ne (int $voterUser) (int $consoleUser)) }}
+      {{- if $hasAccount }}
+      serviceAccountName: {{ include "fencepost.serviceAccountName" $voter }}
+      {{- end }}
       automountServiceAccountToken: false
       {{- with .Values.voter.antiAffinityKey }}
       affinity:
@@ -55,7 +67,7 @@ spec:
       {{- end }}
       initContainers:
         - name: setup
-          {{- include "fencepost.container" (list $ .Values.voter 7100) | nindent 10 }}
+          {{- include "fencepost.container" (list $ .Values.voter) | nindent 10 }}
           command: [python3, /mnt/chart/volumes.py, voter]
           env:
             - name: POD_NAME
@@ -68,8 +80,11 @@ spec:
             - {name: tmp, mountPath: /tmp}
       containers:
         - name: voter
-          {{- include "fencepost.container" (list $ .Values.voter 7100) | nindent 10 }}
+          {{- include "fencepost.container" (list $ .Values.voter) | nindent 10 }}
           command: [fencepost, runner, --config, /etc/fencepost/node.toml]
+          {{- with .Values.voter.extraEnv }}
+          env: {{ toJson . }}
+          {{- end }}
           # For recovery commands through kubectl attach.
           stdin: true
           ports:
@@ -100,12 +115,15 @@ spec:
         {{- if .Values.console.enabled }}
         # A sidecar, because the management listener is loopback only. Its own UID keeps it out of the voter's /proc.
         - name: console
-          {{- include "fencepost.container" (list $ .Values.console 7101) | nindent 10 }}
+          {{- include "fencepost.container" (list $ .Values.console (dict "runAsUser" 7101)) | nindent 10 }}
           {{- if $issued }}
           # The voter writes the first certificate when it has started.
           command: [sh, -c, "until test -r {{ $issued }}; do sleep 1; done; exec fencepost console --config /mnt/chart/console.toml"]
           {{- else }}
           command: [fencepost, console, --config, /mnt/chart/console.toml]
+          {{- end }}
+          {{- with .Values.console.extraEnv }}
+          env: {{ toJson . }}
           {{- end }}
           volumeMounts:
             - {name: chart, mountPath: /mnt/chart}

@@ -25,13 +25,15 @@ spec:
   volumeClaimTemplates: {{- include "fencepost.claim" .Values.worker.storage | nindent 4 }}
   template:
     metadata:
-      labels: {{- include "fencepost.labels" $worker | nindent 8 }}
+      labels: {{- include "fencepost.objectLabels" (append $worker .Values.worker.podLabels) | nindent 8 }}
       annotations:
         checksum/config: {{ include (print .Template.BasePath "/worker-config.yaml") . | sha256sum | quote }}
         {{- with .Values.worker.podAnnotations }}{{ toYaml . | nindent 8 }}{{ end }}
     spec:
       {{- include "fencepost.pod" (list $ .Values.worker) | nindent 6 }}
-      serviceAccountName: {{ .Release.Name }}-worker
+      # Makes the pause container PID 1, so that orphans are reaped and signals work during startup.
+      shareProcessNamespace: true
+      serviceAccountName: {{ include "fencepost.serviceAccountName" $worker }}
       automountServiceAccountToken: {{ not (empty .Values.worker.pods) }}
       {{- with dig "spreadKey" "kubernetes.io/hostname" .Values.worker }}
       # Unlike anti-affinity, this also schedules more workers than there are nodes.
@@ -45,7 +47,7 @@ spec:
       {{- end }}
       initContainers:
         - name: setup
-          {{- include "fencepost.container" (list $ .Values.worker 7100) | nindent 10 }}
+          {{- include "fencepost.container" (list $ .Values.worker) | nindent 10 }}
           command: [python3, /mnt/chart/volumes.py, worker]
           env:
             - name: POD_NAME
@@ -62,10 +64,26 @@ spec:
             {{- end }}
       containers:
         - name: worker
-          {{- include "fencepost.container" (list $ .Values.worker 7100) | nindent 10 }}
+          {{- include "fencepost.container" (list $ .Values.worker) | nindent 10 }}
           command: [fencepost, worker, --config, /etc/fencepost/worker.toml]
           # Pods and remote jobs outlive the container. Commands and tasks are stopped within the grace period.
           args: [--hand-over]
+          {{- $env := .Values.worker.extraEnv | default list }}
+          {{- if .Values.worker.probes }}
+          {{- $env = prepend $env (dict "name" "FENCEPOST_LISTEN_PROBES" "value" (printf "%s:7401" .Values.listenHost)) }}
+          readinessProbe:
+            httpGet: {port: 7401, path: /readyz}
+            periodSeconds: 5
+            timeoutSeconds: 5
+          # Waits five minutes, because a kill leaves the worker's commands and tasks Unknown.
+          livenessProbe:
+            httpGet: {port: 7401, path: /healthz}
+            timeoutSeconds: 5
+            failureThreshold: 30
+          {{- end }}
+          {{- with $env }}
+          env: {{ toJson . }}
+          {{- end }}
           volumeMounts:
             - {name: config, mountPath: /etc/fencepost, readOnly: true}
             - {name: data, mountPath: /var/lib/fencepost}
