@@ -92,5 +92,5 @@ def remove_wal_and_checksums(path: Path) -> None:
 
     SQLite would otherwise replay the WAL into the new file.
     """
-    for name in (f"{path.name}-wal", f"{path.name}-shm", f"{path.stem}.sums"):
+    for name in (f"{path.name}-wal", f"{path.name}-shm", f"{path.stem}.sums", f"{path.stem}.mark"):
         path.with_name(name).unlink(missing_ok=True)

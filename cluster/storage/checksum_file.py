@@ -1,11 +1,14 @@
-"""The format of checkpoint.sums, and the order of its writes.
+"""The formats of checkpoint.sums and checkpoint.mark, and the order of their writes.
 
-The file holds a base record, two copies of the *synced length*, and then a record per commit. Commits are appended
-without a sync, so a power loss can leave zeros or torn records at the end. Damage can look the same, but may have taken
-records that the database already reflects. The synced length tells the two apart: only damage ends the valid records
-before it.
+checkpoint.sums holds a base record, and then a record per commit. Commits are appended without a sync, so a power loss
+can leave zeros or torn records at the end. Damage can look the same, and an older copy of the file looks intact, but
+both may lack records that the database already reflects.
 
-Releases before 0.7.0 write no synced length, and read it as a commit that changes nothing.
+checkpoint.mark tells these apart. It identifies the *synced prefix* of checkpoint.sums, which a power loss always
+leaves. It is a file of its own because an older checkpoint.sums would bring its own mark along, and because damage to
+the database must not be able to switch off the check.
+
+Releases before 0.7.0 neither read nor write the mark.
 """
 
 import struct
@@ -24,8 +27,21 @@ ORIGIN: Final = 3  # header integers: the WAL salt (two), and the commit's last 
 _MAGIC: Final = b"FPS1"
 _RECORD: Final = struct.Struct("<II")  # how many numbers follow, and their CRC-32
 _SMALLEST_COMMIT: Final = ORIGIN + 2
-_LENGTH_SALT: Final = array("I", b"syncedto")  # marks the record that holds the synced length in place of a frame
-_LENGTH_BYTES: Final = _RECORD.size + 4 * _SMALLEST_COMMIT
+_MARK_NUMBERS: Final = 4  # two prefixes, which differ only around a replacement of the file
+_MARK_BYTES: Final = _RECORD.size + 4 * _MARK_NUMBERS
+
+
+class Prefix(NamedTuple):
+    """Identifies the first `length` bytes of a checksum file by their CRC-32."""
+
+    length: int = 0
+    crc: int = 0
+
+    def followed_by(self, content: bytes) -> "Prefix":
+        return Prefix(self.length + len(content), zlib.crc32(content, self.crc))
+
+    def is_start_of(self, content: bytes) -> bool:
+        return self == Prefix().followed_by(content[: self.length])
 
 
 class Contents(NamedTuple):
@@ -33,46 +49,51 @@ class Contents(NamedTuple):
 
     Attributes:
         records: the base record and the commits, up to the first invalid record.
-        end: the offset after them.
-        synced_length: None if an earlier release wrote the file, or both copies are damaged.
+        valid: the bytes that hold them.
         is_complete: no synced record is missing, so a sound database matches one of the `records`.
     """
 
     records: list[Checksums]
-    end: int
-    synced_length: int | None
+    valid: Prefix
     is_complete: bool
 
 
-def decode(content: bytes) -> Contents:
-    """Return the valid part of a file's content."""
+def read_file(path: Path) -> Contents:
+    """Return the valid part of a checksum file, which may be missing or in use. May raise `OSError`."""
+    synced = _read_mark(path)
+    content = _read_if_present(path)
+    synced += _read_mark(path)  # another thread may have replaced the file in between
+    return _decode(content, synced)
+
+
+def _decode(content: bytes, synced: list[Prefix]) -> Contents:
     base = _decode_record(content, len(_MAGIC), min_count=1)
     if base is None or not content.startswith(_MAGIC):
-        return Contents([], 0, None, is_complete=False)
-    records, end = [base], _end_of_base(base)
-    synced_length = _decode_length(content, end) or _decode_length(content, end + _LENGTH_BYTES)
-    if synced_length is not None:
-        end += 2 * _LENGTH_BYTES
+        return Contents([], Prefix(), is_complete=False)
+    records = [base]
+    end = len(_MAGIC) + _RECORD.size + 4 * len(base)
     while (commit := _decode_record(content, end, _SMALLEST_COMMIT)) is not None:
         records.append(commit)
         end += _RECORD.size + 4 * len(commit)
-    if synced_length is not None:
-        return Contents(records, end, synced_length, is_complete=end >= synced_length)
-    has_commits = len(records) > 1  # a lone base record may be a file that was cut off before its synced length
-    return Contents(records, end, None, is_complete=has_commits and end == len(content))
+    valid = Prefix().followed_by(content[:end])
+    if not synced:  # an earlier release wrote the file, or the mark is lost
+        return Contents(records, valid, is_complete=end == len(content))
+    is_complete = any(prefix.is_start_of(content) for prefix in synced)
+    return Contents(records, valid, is_complete)
 
 
 class ChecksumWriter:
-    """Appends to a checksum file after its valid records. Every method may raise `OSError`."""
+    """Appends to a checksum file after its valid records. Every method may raise `OSError`.
 
-    def __init__(self, path: Path, contents: Contents, *, is_synced: bool = False) -> None:
+    Attributes:
+        synced: the prefix that is known to be durable; None for a file that a killed process may not have synced.
+    """
+
+    def __init__(self, path: Path, valid: Prefix, *, is_synced: bool = False) -> None:
         self._path, self._lock = path, Lock()
-        self._end = contents.end
-        self._has_tail = path.stat().st_size > contents.end
-        self._synced_end = contents.end if is_synced else 0  # a process that was killed may not have synced the file
-        self._stored_length = contents.synced_length
-        base = contents.records[0]
-        self._length_offset, self._first_checksum = _end_of_base(base), base[0]
+        self._written = valid
+        self._has_tail = path.stat().st_size > valid.length
+        self.synced = valid if is_synced else None
 
     def append(self, commits: list[Checksums]) -> None:
         """Remove any torn tail, and append records without syncing them. A call that fails can be repeated."""
@@ -81,43 +102,64 @@ class ChecksumWriter:
         content = b"".join(map(_encode_record, commits))
         with self._path.open("r+b") as file:
             if self._has_tail:
-                file.truncate(self._end)
-            file.seek(self._end)  # if the file was cut short meanwhile, this leaves a hole that `decode` detects
+                file.truncate(self._written.length)
+            file.seek(self._written.length)
             file.write(content)
-        self._end, self._has_tail = self._end + len(content), False
+        self._written = self._written.followed_by(content)
+        self._has_tail = False
 
     def sync(self) -> None:
-        """Make the appended records durable, and then their length; from any thread."""
+        """Make the appended records durable, and then their mark; from any thread."""
         with self._lock:
-            end = self._end
-            if end == self._synced_end:
+            written = self._written
+            if written == self.synced:
                 return
-            fsync.sync_file(self._path)  # first, or a power loss could leave a length whose records are torn
-            if self._stored_length not in {None, end}:
-                self._store_length(end)
-            self._synced_end = end
-
-    def _store_length(self, length: int) -> None:
-        with self._path.open("r+b") as file:
-            file.seek(self._length_offset)
-            file.write(_encode_length(length, self._first_checksum))
-        fsync.sync_file(self._path)
-        self._stored_length = length
+            fsync.sync_file(self._path)  # first, or a power loss could leave a mark whose records are torn
+            _write_mark(self._path, written)
+            self.synced = written
 
 
-def replace_file(path: Path, base: Checksums) -> ChecksumWriter:
-    """Atomically and durably replace the file with a base record, and return its writer. May raise `OSError`."""
-    end = _end_of_base(base) + 2 * _LENGTH_BYTES
+def replace_file(path: Path, base: Checksums, replaced: Prefix | None) -> ChecksumWriter:
+    """Atomically and durably replace the file with a base record, and return its writer. May raise `OSError`.
+
+    Args:
+        replaced: the synced prefix of the old file, if that describes the database too.
+    """
+    content = _MAGIC + _encode_record(base)
+    prefix = Prefix().followed_by(content)
     temporary = path.with_name(f"{path.name}.new")
-    temporary.write_bytes(_MAGIC + _encode_record(base) + _encode_length(end, base[0]))
+    temporary.write_bytes(content)
     fsync.sync_file(temporary)
+    # A crash may leave either file. The next sync drops the old one from the mark, before the database changes.
+    _write_mark(path, prefix, replaced)
     temporary.replace(path)
     fsync.sync_folder(path.parent)  # the old file would lack the commits that follow
-    return ChecksumWriter(path, Contents([base], end, end, is_complete=True), is_synced=True)
+    return ChecksumWriter(path, prefix, is_synced=True)
 
 
-def _end_of_base(base: Checksums) -> int:
-    return len(_MAGIC) + _RECORD.size + 4 * len(base)
+def _write_mark(path: Path, synced: Prefix, alternative: Prefix | None = None) -> None:
+    """Durably overwrite the mark of the checksum file at `path`; in place, so that a full disk does not prevent it."""
+    mark = path.with_suffix(".mark")
+    record = _encode_record(array("I", (*synced, *(alternative or synced))))
+    with mark.open("r+b" if mark.exists() else "wb") as file:
+        file.write(2 * record)  # a write that tears leaves one valid copy
+    fsync.sync_file(mark)
+
+
+def _read_mark(path: Path) -> list[Prefix]:
+    """Return the prefixes that the checksum file at `path` may start with; none if its mark is missing or damaged."""
+    content = _read_if_present(path.with_suffix(".mark"))
+    for offset in (0, _MARK_BYTES):
+        if numbers := _decode_record(content, offset, _MARK_NUMBERS):
+            return [Prefix(*numbers[:2]), Prefix(*numbers[2:4])]
+    return []
+
+
+def _read_if_present(path: Path) -> bytes:
+    try:
+        return path.read_bytes()
+    except FileNotFoundError:
+        return b""
 
 
 def _encode_record(numbers: Checksums) -> bytes:
@@ -135,13 +177,3 @@ def _decode_record(content: bytes, offset: int, min_count: int) -> "Checksums | 
     body = content[start : start + 4 * count]
     is_valid = count >= min_count and len(body) == 4 * count and zlib.crc32(body) == checksum
     return array("I", body) if is_valid else None
-
-
-def _encode_length(length: int, first_checksum: int) -> bytes:
-    """Encode the synced length as a commit that rewrites the first page unchanged; twice, in case the write tears."""
-    return 2 * _encode_record(_LENGTH_SALT + array("I", (length, 0, first_checksum)))
-
-
-def _decode_length(content: bytes, offset: int) -> int | None:
-    record = _decode_record(content, offset, _SMALLEST_COMMIT)
-    return record[2] if record is not None and record[:2] == _LENGTH_SALT else None

@@ -5,7 +5,7 @@ and these are synced before the pages are copied. At startup, all pages must the
 verifies the WAL itself.
 
 The file has a base record, written at startup or after a WAL checkpoint, then one record per commit. Records that a
-power loss took before their sync are computed again from the WAL. If the file is missing or has lost synced records,
+power loss took before their sync are computed again from the WAL. If the file is missing or lacks synced records,
 checkpoint.db cannot be verified and the checksums are regenerated from it.
 """
 
@@ -18,7 +18,7 @@ from typing import Final, NamedTuple
 
 import structlog
 
-from fencepost.cluster.storage.checksum_file import ORIGIN, Checksums, ChecksumWriter, Contents, decode, replace_file
+from fencepost.cluster.storage.checksum_file import ORIGIN, Checksums, ChecksumWriter, Contents, read_file, replace_file
 
 PAGE_BYTES: Final = 4096  # SQLite's default
 LOCK_PAGE: Final = (1 << 30) // PAGE_BYTES  # SQLite never writes the page at 1 GiB
@@ -54,13 +54,13 @@ class PageChecksums:
         self._appended_pages = 0
         self._page_count: int | None = None  # as of the last commit read from the WAL
         self._unwritten: list[Checksums] = []  # commits that were read from the WAL, but are not in the file
-        contents = self._read_file()
+        contents = read_file(self.path)
         newest = contents.records[1:][-1:]
         self._salt, self._frames = (newest[0][:2].tobytes(), newest[0][2]) if newest else (b"", 0)
         wal_has_the_rest = bool(newest) and self._salt == self._read_wal_salt()
         # Appending after a gap would make the file look complete, and a sound database corrupt.
         can_resume = contents.is_complete or wal_has_the_rest
-        self._writer = ChecksumWriter(self.path, contents) if can_resume else None
+        self._writer = ChecksumWriter(self.path, contents.valid) if can_resume else None
 
     def check(self, known: "Checksums | None" = None) -> bool:
         """Return whether all pages are intact, and if so write a new base record.
@@ -92,7 +92,7 @@ class PageChecksums:
         if self._writer is None:
             self.path.unlink(missing_ok=True)  # the next startup regenerates them
             return
-        self._newest, *commits = self._read_file().records
+        self._newest, *commits = read_file(self.path).records
         for commit in commits:
             self._apply_commit(commit)
 
@@ -112,21 +112,21 @@ class PageChecksums:
         Raises:
             OSError: a file cannot be read.
         """
-        contents = self._read_file()
+        contents = read_file(self.path)
         found = read_page_checksums(copy)
         is_match = _matches_any_commit(found, contents, self._read_new_commits(), skip_page=0)
         return is_match or not self._can_prove_corruption(contents)
 
     def _matches(self, found: Checksums) -> bool:
         """Return whether `found` matches the checksums of a recorded commit; True if that commit's may be lost."""
-        contents = self._read_file()
+        contents = read_file(self.path)
         is_match = len(found) >= _declared_pages(self._db) and _matches_any_commit(found, contents, self._unwritten)
         return is_match or not self._can_prove_corruption(contents)
 
     def _can_prove_corruption(self, contents: Contents) -> bool:
         """Return whether a mismatch is the database's fault; log a warning if it may be the checksum file's."""
         if not contents.is_complete and self.path.exists():
-            _log.warning("checkpoint.sums is corrupt; using checkpoint.db without verification")
+            _log.warning("checkpoint.sums is corrupt or outdated; using checkpoint.db without verification")
         return contents.is_complete
 
     def last_commit(self) -> LastCommit:
@@ -172,7 +172,8 @@ class PageChecksums:
 
     def _write_base_record(self) -> None:
         """Replace the file with one record of all current checksums, and reset the append state."""
-        self._writer = replace_file(self.path, self._newest)
+        replaced = self._writer.synced if self._writer else None
+        self._writer = replace_file(self.path, self._newest, replaced)
         self._appended_pages, self._unwritten = 0, []
 
     def _read_wal_salt(self) -> bytes:
@@ -203,9 +204,6 @@ class PageChecksums:
                     self._frames, self._page_count = self._frames + len(sums) // 2, pages
                     yield array("I", salt) + array("I", [self._frames]) + _without_pages_from(pages, sums)
                     sums = array("I")
-
-    def _read_file(self) -> Contents:
-        return decode(self.path.read_bytes() if self.path.exists() else b"")
 
 
 def read_page_checksums(path: Path, limit: int | None = None) -> Checksums:

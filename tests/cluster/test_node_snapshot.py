@@ -80,7 +80,7 @@ async def test_a_lagging_voter_gets_a_snapshot_while_the_others_keep_working(tmp
         for node in nodes.values():
             await node.close()
     left = {file.name for name in NAMES for file in (tmp_path / name).iterdir()}
-    assert left == {"raft.db", "raft.mark", "checkpoint.db", "checkpoint.sums", "lock"}
+    assert left == {"raft.db", "raft.mark", "checkpoint.db", "checkpoint.sums", "checkpoint.mark", "lock"}
 
 
 async def test_closing_in_the_middle_of_a_copy_waits_for_its_thread(tmp_path: Path) -> None:

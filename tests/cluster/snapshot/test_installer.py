@@ -129,7 +129,8 @@ def test_c72_each_step_is_on_disk_before_the_next_begins(
 
     def noted(what: str, act: object) -> object:
         def call(*args: object, **kwargs: object) -> object:
-            if (what != "unlink" or str(args[0]).endswith("-wal")) and ".sums" not in str(args[0]):
+            is_checksums = ".sums" in str(args[0]) or "checkpoint.mark" in str(args[0])
+            if (what != "unlink" or str(args[0]).endswith("-wal")) and not is_checksums:
                 done.append(what)
             return act(*args, **kwargs)
 

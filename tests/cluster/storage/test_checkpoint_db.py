@@ -9,6 +9,7 @@ from fencepost.cluster.entry import NO_OP, Entry, encode_version_raise
 from fencepost.cluster.errors import FailStop, Unfit
 from fencepost.cluster.storage import wal
 from fencepost.cluster.storage.checkpoint_db import CheckpointStore
+from fencepost.cluster.storage.checksum_file import read_file
 from fencepost.cluster.storage.page_checksums import PAGE_BYTES, PageChecksums, _page_checksums
 from tests.support.raft import identity
 from tests.support.state_machine import AppendMachine, appended
@@ -171,7 +172,7 @@ def test_a_background_wal_copy_includes_only_checksummed_pages(path: Path, monke
     backfill, known = wal.backfill, {crc32(bytes(PAGE_BYTES))}  # a page that is not copied yet may be a hole
 
     def while_the_loop_goes_on(what: Path) -> None:
-        known.update(chain.from_iterable(PageChecksums(path)._read_file().records))
+        known.update(chain.from_iterable(read_file(PageChecksums(path).path).records))
         store.apply(entry(3, "b"))
         store.commit()
         backfill(what)

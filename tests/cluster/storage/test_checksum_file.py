@@ -1,9 +1,7 @@
 """What a power loss or damage leaves of checkpoint.sums neither condemns a sound database nor hides a corrupt one."""
 
 import shutil
-import struct
 from contextlib import closing
-from itertools import pairwise
 
 import pytest
 from structlog.testing import capture_logs
@@ -19,6 +17,7 @@ from tests.support.releases import release_build, run_python
 from tests.support.state_machine import AppendMachine
 
 DB, WAL, SUMS = "checkpoint.db", "checkpoint.db-wal", "checkpoint.sums"
+MARK = "checkpoint.mark"
 
 
 def commit(store, text="row"):
@@ -41,7 +40,7 @@ def store(tmp_path, monkeypatch):
 
 
 def files_of(store):
-    return {name: store.path.with_name(name).read_bytes() for name in (DB, WAL, SUMS)}
+    return {name: store.path.with_name(name).read_bytes() for name in (DB, WAL, SUMS, MARK)}
 
 
 def corrupted(files):
@@ -67,10 +66,8 @@ def start(path):
         return store.is_corrupt, len(logs)
 
 
-def as_earlier_release(sums):
-    """Remove the two 28-byte records of the synced length, which follow the base record."""
-    end = 12 + 4 * struct.unpack_from("<I", sums, 4)[0]
-    return sums[:end] + sums[end + 56 :]
+def as_earlier_release(files):
+    return {name: content for name, content in files.items() if name != MARK}
 
 
 TAILS = {
@@ -140,19 +137,98 @@ def test_a_file_that_is_cut_short_while_in_use_does_not_condemn_the_database(sto
     assert start(store.path) == (False, 1)
 
 
-def test_a_power_loss_during_a_sync_keeps_the_check(store, write, monkeypatch):
-    states = [files_of(store)[SUMS]]
+def copy_a_commit(store):
     commit(store)
-    files = corrupted(files_of(store))
+    store.finish_wal()
+
+
+def compact(store):
+    commit(store, "y" * 100_000)
+    store.finish_wal()
+    store._checksums._write_base_record()
+
+
+def change_pages_without_an_entry(store):
+    store._db.execute("CREATE TABLE added_by_an_upgrade (a)")
+    store.finish_wal()
+
+
+@pytest.mark.parametrize("change", [copy_a_commit, compact, change_pages_without_an_entry])
+@pytest.mark.parametrize("has_wal", [False, True])
+def test_older_checksums_are_reported_once_and_regenerated(store, write, change, has_wal):
+    older = files_of(store)[SUMS]
+    change(store)
+    if has_wal:
+        store._db.execute("PRAGMA user_version = 0")
+    path = write({**files_of(store), SUMS: older})
+    assert [start(path), start(path)] == [(False, 1), (False, 0)]
+    path.write_bytes(path.read_bytes().replace(b"untouched", b"Untouched"))
+    assert start(path) == (True, 0)
+
+
+def test_older_checksums_that_the_wal_completes_keep_the_check(store, write):
+    commit(store)
+    older = files_of(store)[SUMS]
+    commit(store)
+    store.copy_wal()
+    files = {**files_of(store), SUMS: older}
+    assert [start(write(files)), start(write(corrupted(files)))] == [(False, 0), (True, 0)]
+
+
+def test_longer_checksums_from_before_a_restart_do_not_condemn_the_database(store):
+    older = files_of(store)[SUMS]
+    store.close()
+    with closing(CheckpointStore(store.path, identity(), AppendMachine())) as again:
+        commit(again)
+    path = store.path.with_name(SUMS)
+    assert path.stat().st_size < len(older)
+    path.write_bytes(older)
+    assert start(store.path) == (False, 1)
+
+
+def test_a_database_that_is_older_than_its_checksums_is_corrupt(store, write):
+    older = files_of(store)[DB]
+    compact(store)
+    assert start(write({**files_of(store), DB: older})) == (True, 0)
+
+
+def test_damage_to_the_mark_alone_changes_no_verdict(store, write):
+    files = files_of(store)
+    mark = files[MARK]
+    for image, is_sound in ((files, True), (corrupted(files), False)):
+        path = write(image)
+        for at in range(0, len(mark), 3):
+            flipped = mark[:at] + bytes([mark[at] ^ 16]) + mark[at + 1 :]
+            for damaged in (flipped, mark[:at], zero_filled(at, mark)):
+                path.with_name(MARK).write_bytes(damaged)
+                assert PageChecksums(path).matches_file() == is_sound, at
+
+
+def test_a_power_loss_during_a_sync_keeps_the_check(store, write, monkeypatch):
+    durable = corrupted(files_of(store))
+    commit(store)
+    syncs = []
     with monkeypatch.context() as patch:
-        patch.setattr(fsync, "sync_file", lambda path: states.append(path.read_bytes()))
+        patch.setattr(fsync, "sync_file", lambda path: syncs.append((path.name, path.read_bytes())))
         store.copy_wal()
-    assert len(states) > 1
-    path = write(files)
-    for synced, written in pairwise(states):
-        for at in range(len(written)):
-            path.with_name(SUMS).write_bytes(up_to(at, synced, written))
-            assert not PageChecksums(path).matches_file(), at
+    assert [name for name, _ in syncs] == [SUMS, MARK]
+    path = write(durable)
+    for name, written in syncs:
+        for at in range(len(written) + 1):
+            # The zeros are a later commit, which another thread appended meanwhile.
+            tail = bytes(40) if name == SUMS else b""
+            path.with_name(name).write_bytes(up_to(at, durable[name], written) + tail)
+            assert not PageChecksums(path).matches_file(), (name, at)
+
+
+def test_a_crash_during_compaction_keeps_the_check(store, write, monkeypatch):
+    images = []
+    with monkeypatch.context() as patch:
+        patch.setattr(fsync, "_sync", lambda *_: images.append(files_of(store)))
+        store._checksums._write_base_record()
+    assert len({files[SUMS] for files in images}) == 2
+    for files in images:
+        assert [start(write(files)), start(write(corrupted(files)))] == [(False, 0), (True, 0)]
 
 
 def test_a_refused_startup_does_not_copy_unrecorded_commits(store, write):
@@ -177,8 +253,7 @@ def test_checksums_that_failed_to_be_written_are_written_on_close(store, monkeyp
 
 
 def test_a_file_of_an_earlier_release_is_verified(store, write):
-    files = files_of(store)
-    files[SUMS] = as_earlier_release(files[SUMS])
+    files = as_earlier_release(files_of(store))
     assert [start(write(files)), start(write(corrupted(files)))] == [(False, 0), (True, 0)]
 
 
@@ -186,17 +261,17 @@ def test_a_torn_tail_left_by_an_earlier_release_keeps_the_check(store, write):
     commit(store)
     recorded = len(files_of(store)[SUMS])
     commit(store)
-    files = files_of(store)
-    files[SUMS] = as_earlier_release(zero_filled(recorded, files[SUMS])) + bytes(500)
+    files = as_earlier_release(files_of(store))
+    files[SUMS] = zero_filled(recorded, files[SUMS]) + bytes(500)
     assert [start(write(files)), start(write(corrupted(files)))] == [(False, 0), (True, 0)]
 
 
 def test_a_lone_base_record_of_an_earlier_release_causes_no_warning(store, write):
     store.close()
     with closing(CheckpointStore(store.path, identity(), AppendMachine())) as again:
-        base = as_earlier_release(files_of(again)[SUMS])
+        base = files_of(again)[SUMS]
         commit(again)
-        assert start(write({**files_of(again), SUMS: base})) == (False, 0)
+        assert start(write(as_earlier_release({**files_of(again), SUMS: base}))) == (False, 0)
 
 
 @pytest.mark.slow

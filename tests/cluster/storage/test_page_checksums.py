@@ -152,7 +152,7 @@ def test_checksums_left_by_a_killed_process_are_synced_before_the_wal_is_copied(
     sums = PageChecksums(path)
     sums.record_commits()
     sums.sync()
-    assert set(synced) == {sums.path}
+    assert synced == [sums.path, path.with_suffix(".mark")]
 
 
 def test_the_checksum_file_stays_bounded_under_writes(file: File) -> None:

@@ -12,6 +12,7 @@ from fencepost.cluster.snapshot.installer import recover_stores
 from fencepost.cluster.storage.checkpoint_db import CheckpointStore
 from fencepost.cluster.storage.raft_db import LogStore
 from tests.explore.raft_faults.disk import Disk
+from tests.explore.raft_faults.recording import SUMS_MARK
 from tests.support.state_machine import AppendMachine
 
 LOG, WAL, STATE, SUMS = "raft.db", "raft.db-wal", "checkpoint.db", "checkpoint.sums"
@@ -31,7 +32,7 @@ def restore_files(folder: Path, earlier: Path, *, wal: bool = True, state: bool 
     Closing a dead voter's connections makes SQLite checkpoint the WAL, which invalidates the stored checksums.
     """
     folded = not (earlier / f"{STATE}-wal").exists()
-    for name in (LOG, STATE, SUMS) if state else (LOG,):
+    for name in (LOG, STATE, SUMS, SUMS_MARK) if state else (LOG,):
         for each, with_it in ((name, name != SUMS or not folded), (f"{name}-wal", wal or name == STATE)):
             (folder / each).unlink(missing_ok=True)
             if with_it and (earlier / each).exists():

@@ -32,6 +32,7 @@ from tests.explore.raft_faults.recording import (
     RAFT,
     RAFT_WAL,
     SUMS,
+    SUMS_MARK,
     Event,
     FileSynced,
     FolderSynced,
@@ -166,8 +167,8 @@ class CrashChecker:
                 yield from self._torn_commit(before, now, CHECKPOINT_WAL)
             case FileSynced(name=name) if name in {RAFT, CHECKPOINT}:
                 yield from self._torn_checkpoint(before, now, name)
-            case FileSynced(name=name) if name == SUMS and name in before:
-                yield "power loss within it", {**now, SUMS: torn_write(self._random, before[SUMS], now[SUMS])}
+            case FileSynced(name=name) if name in {SUMS, SUMS_MARK} and name in before:
+                yield "power loss within it", {**now, name: torn_write(self._random, before[name], now[name])}
             case _:
                 pass
 

@@ -23,6 +23,7 @@ from tests.explore.raft_faults.recording import (
     RAFT,
     RAFT_WAL,
     SUMS,
+    SUMS_MARK,
     WATCHED,
     EntryApplied,
     Event,
@@ -41,7 +42,7 @@ from tests.explore.raft_faults.recording import (
     state_view,
 )
 
-FILES = (RAFT, RAFT_WAL, MARK, CHECKPOINT, CHECKPOINT_WAL, INCOMING, SUMS, f"{SUMS}.new", QUARANTINE_FILE)
+FILES = (RAFT, RAFT_WAL, MARK, CHECKPOINT, CHECKPOINT_WAL, INCOMING, SUMS, f"{SUMS}.new", SUMS_MARK, QUARANTINE_FILE)
 WRITES_NOTHING = ("SELECT", "PRAGMA", "ROLLBACK")
 
 

@@ -18,6 +18,7 @@ CHECKPOINT, CHECKPOINT_WAL = "checkpoint.db", "checkpoint.db-wal"
 INCOMING: Final = "checkpoint.db.incoming"
 MARK: Final = "raft.mark"
 SUMS: Final = "checkpoint.sums"
+SUMS_MARK: Final = "checkpoint.mark"
 
 
 @dataclass(frozen=True, slots=True)

@@ -66,7 +66,7 @@ def may_start(folder: Path) -> dict[str, int]:
 
 def names_in(folder: Path) -> set[str]:
     """Return what a folder holds, without what a voter's start makes."""
-    passing = ("-wal", "-shm", ".sums")
+    passing = ("-wal", "-shm", ".sums", "checkpoint.mark")
     return {str(path.relative_to(folder)) for path in folder.rglob("*") if not path.name.endswith(passing)}
 
 
