@@ -5,7 +5,7 @@ from datetime import datetime
 from typing import Final, TypeAlias
 
 from fencepost.models.common import JOB_PREFIX
-from fencepost.models.deliveries import DeliveryForm
+from fencepost.models.deliveries import DeliveryForm, MissedRangeForm
 from fencepost.models.facts import ValueChange
 from fencepost.models.runs import AttemptForm, AttemptInFull, EventForm, RangeForm, RunForm, ShowForm, UnknownForm
 
@@ -19,7 +19,7 @@ def schedule_of(run: AnyRun) -> str:
     return f"{run.namespace}/{run.schedule}"
 
 
-def printed_name(row: AnyRun | UnknownForm | DeliveryForm) -> str:
+def printed_name(row: AnyRun | UnknownForm | DeliveryForm | MissedRangeForm) -> str:
     """Return `NAMESPACE/NAME` with the slashes of a job's ID, which commands accept too.
 
     Other characters stay percent-encoded, so that the name is one word for a shell and for awk.
