@@ -140,7 +140,7 @@ def test_a_queued_rerun_is_withdrawn_when_its_host_returns(shop, has_finished):
     (row,) = shop.json("unknown")
     attestation = ("--host", row["host"], "--row", f"{run_id}:1:{row['row_revision']}", *STATEMENT)
     printed = shop.do(shlex.join(("attest", *attestation)), "recovery.toml")
-    assert "queued 1 rerun" in shop.do(re.search(r"fencepost rerun .*", printed)[0])
+    assert "state: Pending" in shop.do(re.search(r"fencepost rerun .*", printed)[0])
     shop.start_worker()
     shop.wait_for_run(run_id, "Quiesced")
     assert "Its rerun was withdrawn" in shop.do(f"show {run_id}")
