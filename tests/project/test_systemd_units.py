@@ -12,6 +12,7 @@ from fencepost.process.host_shutdown import EXIT_S
 from fencepost.process.supervised_process import STOP_TIMEOUT_S
 from fencepost.worker.shutdown_plan import Stopping, plan_shutdown
 from fencepost.worker.timing import Timing
+from tests.support.production import PAGE, example
 
 UNITS = sorted((Path(__file__).parents[2] / "deploy" / "systemd").glob("*.service"))
 
@@ -69,6 +70,14 @@ def test_the_single_machine_unit_leaves_jobs_running_on_restart() -> None:
         assert up[key] == worker[key], key
     assert int(up["TimeoutStopSec"]) > 2 * STOP_TIMEOUT_S, "`up` waits so long for its worker, and for its voter"
     assert "Delegate" not in up, "its worker shares the cgroup with it, and divides none"
+
+
+def test_the_unit_in_the_manual_stops_and_restarts_like_the_packaged_one():
+    (packaged,) = (unit.read_text() for unit in UNITS if "worker" in unit.stem)
+    documented = example(PAGE, "shop-worker.service").replace("%N", "fencepost-worker")
+    missing = set(packaged.splitlines()) - set(documented.splitlines())
+    keys = {line.partition("=")[0] for line in missing if not line.startswith("#")}
+    assert keys == {"Description", "Documentation", "ExecStart", "User", "Delegate"}
 
 
 def test_jobs_keep_the_default_hard_limit_of_open_files():
