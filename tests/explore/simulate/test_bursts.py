@@ -32,3 +32,21 @@ def test_offers_survive_lost_replies_a_crash_and_a_failover():
 @pytest.mark.timeout(900)
 def test_fixed_seeds_violate_nothing():
     assert sum(used_offers(draw_bursts(seed)) for seed in range(20)) > 100
+
+
+@pytest.mark.extended
+@pytest.mark.timeout(900)
+@pytest.mark.parametrize(
+    ("guard", "broken", "fault", "invariant"),
+    [
+        ("permit_limit.PermitLimit.excess", 0, ("loss", 0.3, 5.0), 30),
+        ("abandoned_offers._NO_PERMIT", (), ("kill worker", "worker1", "now", 1, 0.05), 31),
+    ],
+)
+def test_the_invariants_fail_without_their_guards(monkeypatch, guard, broken, fault, invariant):
+    monkeypatch.setattr(f"fencepost.worker.admission.{guard}", broken)
+    kind, *args = fault
+    actions = (Action(1.5, "burst", (80,)), *(Action(at_s, kind, tuple(args)) for at_s in (1.75, 2.0, 2.25, 2.5)))
+    with logs_silenced():
+        results = (run_plan(Plan(seed, actions=actions)) for seed in range(5))
+        assert any(f"invariant {invariant}:" in str(each.violations) for each in results)

@@ -125,7 +125,7 @@ class World:
             return Behaviour()
         binding = claim.binding
         if claim.schedule == BURST:
-            lasts_s = Random(binding.run_id).choices((0.001, 0.03, 0.3), (94, 4, 2))[0]
+            lasts_s = Random(binding.run_id).choices((0.001, 0.03, 0.3), (58, 40, 2))[0]
             return Behaviour(submit_s=0.0, lasts_s=lasts_s, dies_with_worker=True)
         what = f"{self.plan.seed} {claim.schedule} {binding.occurrence.partition('/')[0]} {binding.attempt}"
         return draw_behaviour(Random(what), wild=self.plan.wild)

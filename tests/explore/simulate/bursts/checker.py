@@ -28,7 +28,10 @@ class OfferChecker:
         for report in message["items"]:
             if (report.get("run_id"), report.get("incarnation")) in self._offered and self._is_first_generation:
                 row = checker.rows.attempts.get((report["run_id"], report["attempt"]), {})
-                self._check(report["run_id"], row.get("worker") != worker, "is reported as an attempt")
+                is_own = row.get("incarnation") == report["incarnation"]
+                # A worker cannot tell its permit from that of a second host with its name. Such a report has no effect.
+                is_of_twin = row.get("worker") == worker and row["ledger"] != report["ledger"]
+                self._check(report["run_id"], not (is_own or is_of_twin), "is reported as an attempt")
 
     @property
     def _is_first_generation(self):
@@ -61,6 +64,7 @@ class OfferChecker:
         for incarnation in sorted(self._permitted_now):
             held = {key for key in self._permits[incarnation] if rows.attempts.get(key, {}).get("state") in _RUNNING}
             self._permits[incarnation] = held
-            permits = sum(rows.attempts[key]["kind"] != "webhook" for key in held)
+            own = [rows.attempts[key] for key in held if not rows.attempts[key]["adopted_from"]]
+            permits = sum(row["kind"] != "webhook" for row in own)
             self._world.checker.report_all(incarnation, promises.check_permits(permits, plan.slots + plan.webhooks))
         self._permitted_now.clear()

@@ -20,7 +20,7 @@ def draw_bursts(seed: int) -> Plan:
             actions.append(Action(at_s, "neighbour", ("burst", runs // 2)))
         for _ in range(random.randint(1, 2)):
             kind, *args = _fault(random, f"worker{random.randint(1, plan.workers)}")
-            actions.append(Action(round(at_s + random.uniform(0.08, 0.3), 3), kind, tuple(args)))
+            actions.append(Action(round(at_s + random.uniform(0.1, 0.4), 3), kind, tuple(args)))
     return replace(plan, wild=0.1, actions=tuple(sorted(actions, key=lambda action: action.at_s)))
 
 
