@@ -1,0 +1,305 @@
+"""The Kubernetes guides' own files and commands, through a series of incidents on a real kubelet under `restricted`.
+
+The application's Deployment gains only a sidecar, a memory limit and a volume on which its tasks record their effects.
+"""
+
+import json
+import re
+import shutil
+from collections import Counter
+
+import pytest
+import yaml
+
+from tests.support.node_release import LONG_S, Release, build, build_application_image, build_chart_image
+from tests.support.processes import ROOT, STABLE_OWNER, wait_for
+from tests.support.production import PAGE, commands, example
+from tests.support.real_node import IMAGE, running_node
+
+pytestmark = [pytest.mark.host, pytest.mark.real_node, pytest.mark.timeout(3600)]
+
+CLUSTER, APPLICATION, REFERENCE = "operate/kubernetes.md", "jobs/deploy-an-application.md", "reference/helm-chart.md"
+GOOD, BROKEN = "registry.example.org/shop:1", "registry.example.org/shop:2"
+ON_VOTER = "kubectl -n fencepost exec -i fencepost-voter-1 --"
+INVOICES = """
+import pathlib
+import time
+
+DATA = pathlib.Path("/data")
+
+def record(effect):
+    with (DATA / "effects").open("a") as file:
+        file.write(f"{effect}\\n")
+
+def unsent_invoices():
+    return sorted(each.name for each in DATA.glob("invoice-*"))
+
+def mark_sent(invoice):
+    (DATA / invoice).unlink()
+
+def send(invoice):
+    record(invoice)
+    if invoice.endswith("hangs"):
+        time.sleep(3600)
+"""
+MORE_JOBS = """
+from shop.invoices import record
+
+@fencepost.task("shop.tick")
+def tick(run):
+    record(f"tick {run.instant.timestamp():.0f}")
+
+@fencepost.task("shop.leak")
+def leak():
+    record("leak")
+    return len(b"x" * (1 << 30))
+
+fencepost.schedule("shop/tick", fencepost.call(tick), every="10s", on_unknown="release")
+fencepost.schedule("shop/leak", fencepost.call(leak), manual=True, on_unknown="prove")
+"""
+
+
+def build_images(folder):
+    """Return archives of the chart's image, the application, and a release of it that lacks a module."""
+    archives = build_chart_image(folder, 1)
+    # The documented time of day must not arrive during the test.
+    jobs = example(PAGE, "jobs.py").replace('cron="0 6 * * *"', "manual=True") + MORE_JOBS
+    source = folder / "source"
+    (source / "shop").mkdir(parents=True)
+    (source / "shop/invoices.py").write_text(INVOICES)
+    (source / "jobs.py").write_text(jobs)
+    good = build_application_image(source, GOOD)
+    build(f"""
+        container=$(buildah from --quiet docker-archive:{good})
+        trap 'buildah rm $container; buildah rmi {GOOD}' EXIT
+        rm "$(buildah mount $container)/app/shop/invoices.py"
+        buildah commit --quiet $container docker-archive:{folder}/broken.tar:{BROKEN}
+    """)
+    return [*archives, good, folder / "broken.tar"]
+
+
+class Shop(Release):
+    """The chart, and the application in the namespace `default`."""
+
+    def read(self, command):
+        return json.loads(wait_for(command, lambda: self.cli(f"{command} --json"), LONG_S))
+
+    def run_deploy_step(self, fragment, prefix=""):
+        (command,) = (each for each in commands(APPLICATION, "Deploy") if fragment in each)
+        return self.run(prefix + command)
+
+    def run_as(self, name, command):
+        """Run a command in a voter's pod with one of the on-call tokens."""
+        config = 'management_urls = ["http://127.0.0.1:7301"]\ncredential = "own.token"\n'
+        self.run(f"{ON_VOTER} install --mode 600 /dev/stdin /tmp/own.token < {name}.token")
+        self.run(f"echo '{config}' | {ON_VOTER} tee /tmp/own.toml")
+        return self.run(f"{ON_VOTER} {command} --config /tmp/own.toml")
+
+    def running_containers(self, labels):
+        """Ask containerd for what `crictl ps --label` lists. Debian 12 has no crictl."""
+        selector = ",".join('labels."{}"=="{}"'.format(*each.split("=")) for each in labels)
+        matching = self.run(f"ctr --namespace k8s.io containers list --quiet '{selector}'").split()
+        return set(matching) & set(self.run("ctr --namespace k8s.io tasks list --quiet").split())
+
+    def effects(self):
+        return (self.folder / "shop-data/effects").read_text().splitlines()
+
+    def wait_for_ticks(self):
+        count = len(self.effects())
+        wait_for("two more occurrences", lambda: len(self.effects()) >= count + 2, LONG_S)
+
+    def wait_for_state(self, schedule, state):
+        """Return a schedule's latest run once it is in this state."""
+
+        def probe():
+            run = self.read(f"runs --schedule {schedule}")[0]
+            return run["state"] == state and run
+
+        return wait_for(f"{schedule} to be {state}", probe, LONG_S)
+
+    def workers(self):
+        """Return the status of each application worker's container, by pod name."""
+        pods = self.node.request("GET", "/api/v1/namespaces/default/pods?labelSelector=app%3Dshop-worker")["items"]
+        return {
+            pod["metadata"]["name"]: each
+            for pod in pods
+            for each in pod["status"].get("containerStatuses", ())
+            if each["name"] == "worker"
+        }
+
+    def add_claim(self, name, namespace):
+        """Create the guide's claim under this name, on a volume in the directory of the same name."""
+        self.add_volume(name)
+        (self.folder / "backups.yaml").write_text(example(CLUSTER, "backups.yaml").replace("fencepost-backups", name))
+        self.run(f"kubectl -n {namespace} apply -f backups.yaml")
+        self.run(f"kubectl -n {namespace} wait pvc/{name} --for jsonpath={{.spec.volumeName}}={name} --timeout 5m")
+
+    def backups(self):
+        return sorted((self.folder / "fencepost-backups").glob("*.backup"))
+
+    def schedule_backups(self, schedule):
+        values = yaml.safe_load((self.folder / "values.yaml").read_text())
+        values["backup"] = {"enabled": True, "existingClaim": "fencepost-backups", "schedule": schedule, "keep": 2}
+        (self.folder / "values.yaml").write_text(yaml.safe_dump(values))
+        self.run_documented("helm upgrade")
+
+
+def install_the_chart(shop):
+    timing = "".join(f"timing.{key} = {value}\n" for key, value in STABLE_OWNER.items())
+    voter = {"antiAffinityKey": "", "extraConfig": timing}
+    shop.more_values = yaml.safe_dump({"voter": voter, "console": {"remoteAccess": True}})
+    shop.install()
+    shop.add_claim("fencepost-backups", "fencepost")
+    shop.schedule_backups("* * * * *")
+    shop.run_documented("create job first-backup", "wait job/first-backup")
+    assert shop.read("status")["backup"]
+    may_exec = "kubectl -n fencepost auth can-i create pods/fencepost-voter-1 --subresource exec"
+    assert shop.run(f"{may_exec} --as system:serviceaccount:fencepost:fencepost-backup || true") == "no\n"
+
+
+def deploy_the_application(shop):
+    shop.run("kubectl label namespace default pod-security.kubernetes.io/enforce=restricted")
+    for issue, name in zip(commands(PAGE, "1. Issue the secrets"), ("worker", "client"), strict=True):
+        shop.run_deploy_step(f"generic shop-{name}", prefix=f"{ON_VOTER} sh -c '{issue}' | ")
+    for name in ("shop-recovery", "shop-on-call"):
+        (shop.folder / f"{name}.token").write_text(shop.run_documented(f"credential add {name}"))
+    shop.add_claim("shop-data", "default")
+    shop.run("install --mode 666 /dev/null shop-data/effects")
+
+    deployment = yaml.safe_load(example(APPLICATION, "deployment.yaml"))
+    pod = deployment["spec"]["template"]["spec"]
+    (worker,) = pod["containers"]
+    sidecar = {"name": "proxy", "image": IMAGE, "command": ["sh", "-c", "while sleep 1; do :; done"]}
+    pod["containers"].append(sidecar | {"securityContext": worker["securityContext"]})
+    pod["volumes"].append({"name": "data", "persistentVolumeClaim": {"claimName": "shop-data"}})
+    worker["volumeMounts"].append({"name": "data", "mountPath": "/data"})
+    worker["resources"] = {"limits": {"memory": "300Mi"}}
+    (shop.folder / "deployment.yaml").write_text(json.dumps(deployment))
+    (shop.folder / "release.yaml").write_text(example(APPLICATION, "release.yaml"))
+    shop.run_deploy_step("apply -f deployment.yaml")
+    shop.run_deploy_step("rollout status")
+    assert "shop/invoices" in shop.run("\n".join(commands(APPLICATION, "Apply the schedules with a Job")))
+    shop.wait_for_ticks()
+
+
+def roll_out_a_broken_release(shop):
+    old = shop.workers()
+    shop.run(f"kubectl set image deployment/shop-worker worker={BROKEN}")
+    with pytest.raises(AssertionError, match="exceeded its progress deadline"):
+        shop.run_deploy_step("rollout status")
+    broken, _ = shop.workers().keys() - old.keys()
+    wait_for("the cause", lambda: "shop.invoices" in shop.run(f"kubectl logs {broken} -c worker || true"))
+    assert {name: shop.workers()[name]["state"] for name in old} == {name: old[name]["state"] for name in old}
+    shop.wait_for_ticks()
+    ticks = sorted(int(each.split()[1]) for each in shop.effects())
+    assert ticks == list(range(ticks[0], ticks[-1] + 1, 10))
+    shop.run_deploy_step("rollout undo")
+    wait_for("the broken pods' removal", lambda: shop.workers().keys() == old.keys(), LONG_S)
+
+
+def run_out_of_memory(shop):
+    assert shop.cli("trigger shop/leak")
+    shop.wait_for_state("shop/leak", "Quiesced")
+    assert "OOMKilled" in str([each["lastState"] for each in shop.workers().values()])
+    shop.wait_for_ticks()
+
+
+def container_labels(pod):
+    return [f"io.kubernetes.pod.uid={pod['uid']}", f"io.kubernetes.container.name={pod['container']}"]
+
+
+def force_delete_a_busy_worker(shop):
+    shop.run("touch shop-data/invoice-1 shop-data/invoice-2-hangs shop-data/invoice-3")
+    assert shop.cli("trigger shop/invoices")
+    wait_for("the task", lambda: "invoice-2-hangs" in shop.effects(), LONG_S)
+    run_id = shop.wait_for_state("shop/invoices", "Active")["run_id"]
+    pod = shop.read(f"show {run_id}")["attempts"][0]["worker_pod"]
+    assert len(shop.running_containers(container_labels(pod))) == 1
+    shop.run(f"kubectl delete pod -n {pod['namespace']} {pod['name']} --force")
+
+
+def follow_the_recovery_advice(shop):
+    run_id = shop.wait_for_state("shop/invoices", "Unknown")["run_id"]
+    pod = shop.read(f"show {run_id}")["attempts"][0]["worker_pod"]
+    advice = shop.cli("unknown").partition(f"Check pod default/{pod['name']}")[2]
+    describe, crictl, attest = re.findall(r"(?m)^  ((?:kubectl|crictl|fencepost attest) .*)", advice)[:3]
+    assert "NotFound" in shop.run(f"{describe} 2>&1 || true")
+    assert re.findall(r"--label (\S+)", crictl) == container_labels(pod)
+    wait_for("the container's exit", lambda: not shop.running_containers(container_labels(pod)), LONG_S)
+
+    assert run_id in attest
+    attest = attest.replace("NAME", "On-call").replace("TEXT", "'The container has exited'")
+    attested = shop.run_as("shop-recovery", attest.replace("--config /etc/fencepost/recovery.toml", ""))
+    shop.run_as("shop-on-call", re.search(r"fencepost rerun \S+", attested)[0])
+    shop.wait_for_state("shop/invoices", "Succeeded")
+
+
+def scrape_as_the_service_monitor_does(shop):
+    """Send each endpoint's request to its pod's address, with the Secrets and the server name that it gives."""
+    shop.run(*commands(REFERENCE, "ServiceMonitor"))
+    values = re.search(r"(?s)```yaml\n(serviceMonitor:.*?)```", (ROOT / "docs" / REFERENCE).read_text())[1]
+    (shop.folder / "monitor.yaml").write_text(values)
+    render = "helm template fencepost deploy/helm/fencepost -n fencepost -f values.yaml -f monitor.yaml"
+    monitor = yaml.safe_load(shop.run(f"{render} --show-only templates/service-monitor.yaml"))
+    addresses = {pod["metadata"]["name"]: pod["status"].get("podIP") for pod in shop.pods()}
+    read_secret = """kubectl -n fencepost get secret %(name)s --template '{{index .data "%(key)s" | base64decode}}'"""
+    assert len(monitor["spec"]["endpoints"]) == 3
+    for endpoint in monitor["spec"]["endpoints"]:
+        tls, address = endpoint["tlsConfig"], addresses[endpoint["relabelings"][0]["regex"]]
+        (shop.folder / "ca.pem").write_text(shop.run(read_secret % tls["ca"]["secret"]))
+        token = shop.run(read_secret % endpoint["authorization"]["credentials"])
+        options = f"--fail --cacert ca.pem --oauth2-bearer {token} --connect-to ::{address}:"
+        assert "fencepost_owner" in shop.run(f"curl {options} https://{tls['serverName']}:7401/metrics")
+
+
+def lose_the_voters_after_a_scheduled_backup(shop):
+    earlier = set(shop.backups())
+    wait_for("two scheduled backups to replace the others", lambda: earlier.isdisjoint(shop.backups()), LONG_S)
+    shop.schedule_backups("0 0 29 2 *")
+    running = "kubectl -n fencepost get cronjob fencepost-backup -o jsonpath={.status.active}"
+    wait_for("the last backup", lambda: not shop.run(running), LONG_S)
+    kept = shop.backups()
+    assert len(kept) == 2
+    shop.wait_for_ticks()  # effects that no backup records
+
+    shop.run("kubectl -n fencepost delete pvc data-fencepost-voter-{1,2,3} --wait=false")
+    shop.run("kubectl -n fencepost delete pod fencepost-voter-{1,2,3}")
+    shop.run("kubectl -n fencepost create job no-voters --from cronjob/fencepost-backup")
+    shop.run("kubectl -n fencepost wait job/no-voters --for condition=Failed --timeout 10m")
+    assert "cannot reach fencepost-voter-1" in shop.run("kubectl -n fencepost logs job/no-voters")
+    assert shop.backups() == kept
+
+
+def restore(shop):
+    section = (ROOT / "docs" / CLUSTER).read_text().partition("### Restore from a backup")[2]
+    shop.run("\n".join(re.findall(r"(?m)^\$ (.*)", section)))
+    for n in range(3):
+        shop.add_volume(f"restored{n}")
+    shop.load_voters()
+    shop.wait_for_ticks()
+    assert "restored" in shop.cli("runs --schedule shop/tick --state Skipped")
+    assert shop.read("runs --schedule shop/invoices")[0]["state"] == "Succeeded"
+
+
+def test_no_incident_repeats_an_effect(tmp_path, tmp_path_factory):
+    images = tmp_path_factory.mktemp("images")
+    archives = build_images(images)
+    with running_node() as node:
+        for archive in archives:
+            node.control("import", archive)
+        shutil.rmtree(images)
+        shop = Shop(node, tmp_path)
+        install_the_chart(shop)
+        deploy_the_application(shop)
+        scrape_as_the_service_monitor_does(shop)
+        roll_out_a_broken_release(shop)
+        run_out_of_memory(shop)
+        force_delete_a_busy_worker(shop)
+        follow_the_recovery_advice(shop)
+        containers = {each["containerID"] for each in shop.workers().values()}
+        lose_the_voters_after_a_scheduled_backup(shop)
+        restore(shop)
+        assert {each["containerID"] for each in shop.workers().values()} == containers
+    effects = Counter(shop.effects())
+    assert {"leak", "invoice-1", "invoice-2-hangs", "invoice-3"} < effects.keys()
+    assert [effect for effect, count in effects.items() if count > 1] == []
