@@ -90,24 +90,33 @@ def _start_thread(function: Callable[[], None]) -> Thread | None:
 
 
 class WatchedSocket:
-    """The part of a socket that `http.client` uses. It waits in short slices, and consults a `Watch` between them."""
+    """The part of a socket that `http.client` uses. It waits in short slices, and consults a `Watch` between them.
+
+    `http.client` writes the headers and the body separately, which would cost both sides a second packet and wake-up.
+    A request is therefore sent when its response is first read, and errors of sending are raised there.
+    """
 
     def __init__(self, sock: socket.socket, watch: Watch, timeout_s: float) -> None:
         sock.settimeout(min(CHECK_INTERVAL_S, timeout_s))
         self._sock = sock
         self._watch = watch
         self._timeout_s = timeout_s
+        self._unsent = b""
 
     def sendall(self, data: bytes) -> None:
-        unsent = memoryview(data)
-        while unsent:
-            unsent = unsent[self._transfer(self._sock.send, unsent) :]
+        self._unsent += data
 
     def makefile(self, _mode: str) -> io.BufferedIOBase:
-        return io.BufferedReader(_Reader(self._sock, partial(self._transfer, self._sock.recv_into)))
+        return io.BufferedReader(_Reader(self._sock, self._receive_into))
 
     def close(self) -> None:
         self._sock.close()
+
+    def _receive_into(self, buffer: memoryview) -> int:
+        while self._unsent:
+            sent = self._transfer(self._sock.send, memoryview(self._unsent))
+            self._unsent = self._unsent[sent:]
+        return self._transfer(self._sock.recv_into, buffer)
 
     def _transfer(self, operation: Callable[[memoryview], int], buffer: memoryview) -> int:
         deadline_s = time.monotonic() + self._timeout_s

@@ -18,6 +18,9 @@ from fencepost.failover.selector import VoterSelector
 MAX_IDLE_CONNECTIONS: Final = 32
 """Per address."""
 
+# For one check, `poll` takes one system call and the default `epoll` four. Windows has only `select`.
+_Selector: Final = getattr(selectors, "PollSelector", selectors.SelectSelector)
+
 
 class _Idle(NamedTuple):
     """An unused connection, with the process that opened it and the monotonic time of its last response."""
@@ -30,7 +33,7 @@ class _Idle(NamedTuple):
         """Return whether the connection is this process's own, recent, and not closed by the server."""
         if self.pid != os.getpid() or time.monotonic() - self.since_s > MAX_IDLE_S:
             return False
-        with selectors.DefaultSelector() as selector:
+        with _Selector() as selector:
             selector.register(self.connection.sock, selectors.EVENT_READ)
             return not selector.select(0)
 
