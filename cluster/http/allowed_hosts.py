@@ -56,6 +56,7 @@ def _is_ip_address(host: str) -> bool:
     return True
 
 
+@lru_cache(maxsize=64)  # parsed on every request
 def host_of(url: str) -> str:
     """Return the host of a URL in lower case, without brackets, port or a dot at its end; "" if there is none."""
     try:

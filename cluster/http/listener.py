@@ -10,7 +10,7 @@ import socket as sockets
 import ssl
 import traceback
 from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from dataclasses import dataclass, field
 from http import HTTPStatus
 from typing import BinaryIO, ClassVar, Final, NoReturn
@@ -48,16 +48,17 @@ async def read_body(request: web.BaseRequest, max_bytes: int) -> bytes:
     Raises:
         Problem: 413 if it is too long, 408 on timeout, 400 if it is truncated.
     """
-    too_large = Problem(413, "Content Too Large", f"The body is longer than {max_bytes} bytes.", "not_done")
     if (request.content_length or 0) > max_bytes:
-        raise too_large
+        raise _too_large(max_bytes)
     body = bytearray()
+    # Most bodies arrive with their headers, and need no timer.
+    deadline = nullcontext() if request.content.is_eof() else asyncio.timeout(BODY_TIMEOUT_S)
     try:
-        async with asyncio.timeout(BODY_TIMEOUT_S):
+        async with deadline:
             while chunk := await request.content.readany():
                 body += chunk
                 if len(body) > max_bytes:
-                    raise too_large
+                    raise _too_large(max_bytes)
     except TimeoutError:
         raise Problem(
             408, "Request Timeout", f"The body did not arrive within {BODY_TIMEOUT_S:g} s.", "not_done"
@@ -65,6 +66,10 @@ async def read_body(request: web.BaseRequest, max_bytes: int) -> bytes:
     except (web.RequestPayloadError, ConnectionError):
         raise Problem(400, "Bad Request", "The body is truncated or incorrectly framed.", "not_done") from None
     return bytes(body)
+
+
+def _too_large(max_bytes: int) -> Problem:
+    return Problem(413, "Content Too Large", f"The body is longer than {max_bytes} bytes.", "not_done")
 
 
 def parse_query(request: web.BaseRequest) -> Mapping[str, str]:

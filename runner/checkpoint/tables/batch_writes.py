@@ -21,8 +21,8 @@ from msgspec.structs import astuple, fields
 T = TypeVar("T", bound=Struct)
 
 _STATEMENTS_KEPT: Final = 256
-_ROWS_PER_STATEMENT: Final = (100, 20, 4, 1)
-"""Each size is another statement to compile and cache, so there are only a few."""
+_ROWS_PER_STATEMENT: Final = (100, 20, 16, 12, 8, 4, 2, 1)
+"""Each size is another statement to compile and cache. These write a typical commit's rows in one to three."""
 _Names = tuple[str, ...]
 _Mask = tuple[bool, ...]
 """Whether a statement writes each field of a record."""

@@ -267,16 +267,18 @@ class Management:
             if refused is not None:
                 return result_reply(refused, model)
         join_fields = change.join_fields(self.join_config)
-        log = _log.bind(principal=request.principal.name, path=request.path, key=operation.key)
+        context = {"principal": request.principal.name, "path": request.path, "key": operation.key}
         try:
             result = await self._submit_in_steps(op)
         except NotApplied as error:
-            log.info("change not done", why=error.why.value)
+            _log.info("change not done", **context, why=error.why.value)
             raise not_applied(error) from error
         except OutcomeUnknown as error:
-            log.warning("change outcome unknown")
+            _log.warning("change outcome unknown", **context)
             raise outcome_unknown("Leadership was lost while the change was pending") from error
-        log.info("change decided", kind=result.kind, reason=result.reason, again=result.again)
+        is_accepted_job = type(op) is SubmitJob and result.kind == "done"
+        if not is_accepted_job:  # those come by the thousand, and each is in the audit log
+            _log.info("change decided", **context, kind=result.kind, reason=result.reason, again=result.again)
         if result.kind == "refused" and (review := change.review_refusal) is not None:
             result = await self.node.read(lambda db: review(db, result, self.owner.fleet()))
         if result.kind == "refused" and isinstance(op, Apply) and decode_query(request, ApplyQuery).prune:
