@@ -5,14 +5,15 @@ limit or pattern, needs a cluster version.
 """
 
 import re
-from collections.abc import Iterator, Mapping
-from itertools import takewhile
-from operator import eq
+from collections.abc import Mapping
+from functools import lru_cache
+from itertools import compress, takewhile
+from operator import eq, ne
 from typing import Final
 
 import msgspec
 from msgspec import UNSET, Struct
-from msgspec.structs import asdict
+from msgspec.structs import asdict, astuple
 
 from fencepost.models.facts import ValueChange
 from fencepost.runner.checkpoint.limits import NO_POOL_LIMIT
@@ -62,13 +63,14 @@ def of_schedule(
     old: ScheduleSpec, new: ScheduleSpec, *, has_new_target: bool, hides_logins: bool
 ) -> tuple[ValueChange, ...]:
     """Compare two versions of a schedule or notification rule."""
-    fields = [
-        name
-        for name in ScheduleSpec.__struct_fields__
-        if name != "schedule_id" and (getattr(old, name) != getattr(new, name) or (name == "target" and has_new_target))
-    ]
-    before = {key: value for name in fields for key, value in _settings(old, name)}
-    after = {key: value for name in fields for key, value in _settings(new, name)}
+    differs = map(ne, astuple(old), astuple(new))
+    fields = set(compress(ScheduleSpec.__struct_fields__, differs))
+    before: dict[str, object] = {}
+    after: dict[str, object] = {}
+    for name in ScheduleSpec.__struct_fields__:
+        if (name in fields and name != "schedule_id") or (name == "target" and has_new_target):
+            before |= _settings(old, name)
+            after |= _settings(new, name)
     return compare(before, after, hides_logins=hides_logins)
 
 
@@ -84,7 +86,7 @@ def of_endpoint(old: Endpoint, new: EndpointSpec) -> tuple[ValueChange, ...]:
 
     def settings(row: Endpoint | EndpointSpec) -> dict[str, object]:
         origin = _ORIGIN.match(row.spec.url) if isinstance(row.spec.url, str) else None
-        return dict(_flatten(asdict(row.spec) | {"origin": origin and origin[0], "places": row.places}))
+        return _flatten(asdict(row.spec) | {"origin": origin and origin[0], "places": row.places})
 
     return compare(settings(old), settings(new))
 
@@ -101,21 +103,35 @@ def compare(
     old: Mapping[str, object], new: Mapping[str, object], *, hides_logins: bool = False
 ) -> tuple[ValueChange, ...]:
     """Return the values that differ, by key. A last entry with the key `ELLIPSIS` stands for those over the limit."""
+    old_json, new_json = _encode_values(old), _encode_values(new)
+    keys = sorted([key for key in old_json | new_json if old_json.get(key) != new_json.get(key)])
     changes: list[ValueChange] = []
-    for key in sorted(old.keys() | new.keys()):
-        before, after = (_encoder.encode(side[key]).decode() if key in side else None for side in (old, new))
-        if before == after:
-            continue
-        if len(changes) == MAX_CHANGES:
-            return *changes, ValueChange(ELLIPSIS, hidden=True)
-        is_literal = any(key in side and not isinstance(side[key], SecretName) for side in (old, new))
-        is_suspect = _ARGUMENTS.match(key) and _SECRET_HINT.search(f"{key} {before} {after}")
-        has_login = hides_logins and hide_login(ValueChange(key, before, after)).hidden
-        if is_suspect or has_login or (is_literal and _NEVER_STORED.match(key)):
+    for key in keys[:MAX_CHANGES]:
+        before, after = old_json.get(key), new_json.get(key)
+        is_hidden = False
+        if _may_hold_secret(key):
+            is_literal = any(key in side and not isinstance(side[key], SecretName) for side in (old, new))
+            is_suspect = _ARGUMENTS.match(key) and _SECRET_HINT.search(f"{key} {before} {after}")
+            has_login = hides_logins and hide_login(ValueChange(key, before, after)).hidden
+            is_hidden = bool(is_suspect or has_login or (is_literal and _NEVER_STORED.match(key)))
+        if is_hidden:
             changes.append(ValueChange(key[:MAX_KEY_CHARS], hidden=True))
         else:
             changes.append(ValueChange(key[:MAX_KEY_CHARS], _excerpt(before, after), _excerpt(after, before)))
+    if len(keys) > MAX_CHANGES:
+        changes.append(ValueChange(ELLIPSIS, hidden=True))
     return tuple(changes)
+
+
+def _encode_values(settings: Mapping[str, object]) -> dict[str, str]:
+    """Return each value as JSON, in which `1`, `1.0` and `true` differ. One call encodes them all."""
+    lines = _encoder.encode_lines(settings.values()).decode().split("\n")
+    return dict(zip(settings, lines[:-1], strict=True))
+
+
+@lru_cache(maxsize=256)  # the schedules of a large apply tend to have the same keys
+def _may_hold_secret(key: str) -> bool:
+    return bool(_ARGUMENTS.match(key) or _NEVER_STORED.match(key))
 
 
 def _excerpt(text: str | None, other: str | None) -> str | None:
@@ -128,8 +144,8 @@ def _excerpt(text: str | None, other: str | None) -> str | None:
     return f"{ELLIPSIS * (start > 0)}{text[start:end]}{ELLIPSIS * (end < len(text))}"
 
 
-def _settings(spec: ScheduleSpec, name: str) -> Iterator[tuple[str, object]]:
-    """Yield the dotted keys and the values that one field of a definition holds."""
+def _settings(spec: ScheduleSpec, name: str) -> dict[str, object]:
+    """Return the dotted keys and the values that one field of a definition holds."""
     value = getattr(spec, name)
     match name:
         case "trigger":
@@ -162,12 +178,18 @@ def _trigger_settings(trigger: TriggerSpec) -> dict[str, object]:  # noqa: PLR09
             return {"on" if name == "kinds" else name: value for name, value in asdict(trigger).items()}
 
 
-def _flatten(fields: Mapping[str, object], prefix: str = "") -> Iterator[tuple[str, object]]:
-    """Yield the fields that are set, expanding nested structs and the first level of tables."""
+def _flatten(fields: Mapping[str, object], prefix: str = "") -> dict[str, object]:
+    """Return the fields that are set, expanding nested structs and the first level of tables."""
+    flat: dict[str, object] = {}
     for name, value in fields.items():
         if isinstance(value, dict):
-            yield from ((f"{prefix}{name}.{key}", each) for key, each in value.items())
+            table = f"{prefix}{name}."
+            for key, each in value.items():
+                flat[table + key] = each
+        elif value in _EMPTY:
+            continue
         elif isinstance(value, Struct) and not isinstance(value, SecretName):
-            yield from _flatten(asdict(value), f"{prefix}{name}.")
-        elif value not in _EMPTY:
-            yield prefix + name, value
+            flat |= _flatten(asdict(value), f"{prefix}{name}.")
+        else:
+            flat[prefix + name] = value
+    return flat
