@@ -72,6 +72,7 @@ TARGET_SCENARIOS = (
     "many-slots",
     "schedule-burst",
     "undelayed",
+    "apply-stall",
     "realistic",
 )
 SCALING_SCENARIOS = ("filtered-lists", "blocked-work", "submit-scaling", "stored-jobs", "large-burst", "outstanding")
@@ -170,10 +171,13 @@ def _add_target_arguments(parser: ArgumentParser) -> None:
     parser.add_argument(
         "--against",
         metavar="COMMIT",
-        help="submit-cost, submit-to-*, *-slots, schedule-burst, undelayed, worker-kills: compare with this commit",
+        help="compare with this commit in submit-cost, submit-to-*, *-slots, schedule-burst, undelayed, worker-kills,"
+        " apply-stall, bulk and overload",
     )
     parser.add_argument(
-        "--build", metavar="COMMIT", help="targets, submit-*, stored-jobs, large-burst, failover: measure this commit"
+        "--build",
+        metavar="COMMIT",
+        help="targets, submit-*, stored-jobs, large-burst, failover, bulk, overload: measure this commit",
     )
     outages = [fault for fault in failover.Fault if fault is not failover.Fault.NONE]
     names = ", ".join(fault.value for fault in outages)
@@ -223,7 +227,7 @@ def measure(options: Namespace, folder: Path) -> None:
         election.run(folder, options.faults, with_etcd=with_etcd)
     if "bulk" in scenarios:
         print_line("\n## Bulk cancellation and rerun\n")
-        bulk.run(folder, options.matches)
+        bulk.run(folder, _builds(options), options.matches)
     if "restart" in scenarios:
         print_line("\n## Restart with a large state")
         restart.run(folder, options.rows, options.restarts, options.warm, options.seconds)
@@ -292,6 +296,7 @@ def _measure_targets(options: Namespace, folder: Path) -> None:
         "many-slots": lambda: against.run_slots(folder, rounds, compared, rig.MANY_SLOTS),
         "schedule-burst": lambda: schedule_burst.run(folder, rounds, compared, options.burst),
         "undelayed": lambda: against.run_undelayed(folder, rounds, compared),
+        "apply-stall": lambda: stalls.run_with_parameters(folder, rounds, compared),
         "realistic": lambda: realistic.run(folder, rounds, build, options.conditions),
     }
     for name in TARGET_SCENARIOS:
@@ -332,7 +337,7 @@ def _measure_end_to_end(options: Namespace, folder: Path) -> None:
         path.run(folder, options.rounds, workload, peers, with_tasks=options.tasks)
     if "overload" in scenarios:
         print_line(f"\n## Overload: {options.duration} s per load\n")
-        overload.run(folder, options.loads, options.duration, options.slots or TASK_SLOTS)
+        overload.run(folder, _builds(options), options.loads, options.duration, options.slots or TASK_SLOTS)
     if "listing" in scenarios:
         print_line(f"\n## Listing {options.listed:,} schedules: median (min-max) of {options.rounds}\n")
         listing.run(folder, options.listed, options.rounds)

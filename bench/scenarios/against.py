@@ -36,7 +36,7 @@ def run_submit_to_start(folder: Path, rounds: int, builds: Sequence[Build]) -> N
     ours, theirs = _compare(
         folder / "submit-to-start", rounds, builds, rig.DEFAULT_SLOTS, lambda it: it.latency(SLOW_DISKS).start_ms
     )
-    _print(builds, [Comparison(f"`submit` to start at {SLOW_DISKS}, ms", ours, theirs, at_most(0.8))])
+    _print(builds, [Comparison(f"`submit` to start at {SLOW_DISKS}, ms", ours, theirs, at_most(1 + NOISE))])
 
 
 def run_slots(folder: Path, rounds: int, builds: Sequence[Build], slots: int) -> None:

@@ -3,17 +3,20 @@
 import math
 import time
 from collections.abc import Sequence
+from itertools import count
 from pathlib import Path
 from typing import Final
 
 import msgspec
 
 from bench.support import noop_tasks, runners
+from bench.support.builds import Build
 from bench.support.canary import Canary
 from bench.support.figures import quantile
 from bench.support.jobs import Steady
 from bench.support.product import POLL_S, Product, sleep_until
-from bench.support.table import table
+from bench.support.rounds import NOISE, Comparison, at_least, at_most, print_comparisons
+from bench.support.table import print_line, table
 
 WARM_S: Final = 5
 RECOVERY_TIMEOUT_S: Final = 60
@@ -35,13 +38,34 @@ class Result(msgspec.Struct, frozen=True):
     owner_changed: bool
 
 
-def run(folder: Path, loads: Sequence[int], seconds: int, slots: int) -> None:
-    """Measure each number of one-second schedules for `seconds` on a new cluster, and print one column for each."""
-    results = [_measure(folder / f"overload{n}", load, seconds, slots) for n, load in enumerate(loads)]
+def run(folder: Path, builds: Sequence[Build], loads: Sequence[int], seconds: int, slots: int) -> None:
+    """Measure each number of one-second schedules for `seconds` on a new cluster, and print a table for each build."""
+    folders = (folder / f"overload{n}" for n in count())
+    by_load = [[_measure(next(folders), build, load, seconds, slots) for build in builds] for load in loads]
+    for number, build in enumerate(builds):
+        _print_build(build, loads, [results[number] for results in by_load], seconds)
+        print_line("")
+    if len(builds) > 1:
+        rows = []
+        for load, (ours, theirs) in zip(loads, by_load, strict=True):
+            rows += _compare(load, ours, theirs)
+        print_comparisons(builds[0].title, builds[1].title, rows)
+
+
+def _compare(load: int, ours: Result, theirs: Result) -> list[Comparison]:
+    no_lower, no_higher = at_least(1 - NOISE), at_most(1 + NOISE)
+    return [
+        Comparison(f"{load:,}: runs/s", [ours.steady.jobs_per_s], [theirs.steady.jobs_per_s], no_lower),
+        Comparison(f"{load:,}: canary runs", [len(ours.canary_ms)], [len(theirs.canary_ms)], at_least(1)),
+        Comparison(f"{load:,}: peak voter memory, MiB", [ours.voter_mib], [theirs.voter_mib], no_higher),
+    ]
+
+
+def _print_build(build: Build, loads: Sequence[int], results: Sequence[Result], seconds: int) -> None:
     peak_per_s = max(result.steady.jobs_per_s for result in results)
     columns = [format_column(result, seconds, peak_per_s) for result in results]
     table(
-        ["one-second schedules", *(f"{load:,}" for load in loads)],
+        [f"one-second schedules, {build.title}", *(f"{load:,}" for load in loads)],
         [[metric, *(column[metric] for column in columns)] for metric in columns[0]],
     )
 
@@ -61,12 +85,12 @@ def format_column(result: Result, seconds: int, peak_per_s: float) -> dict[str, 
     }
 
 
-def _measure(folder: Path, schedules: int, seconds: int, slots: int) -> Result:
+def _measure(folder: Path, build: Build, schedules: int, seconds: int, slots: int) -> Result:
     """Start a cluster with a canary, load it for `WARM_S` plus `seconds`, and wait for it to recover.
 
     Returns throughput and canary delays after the warm-up, recovery time, peak memory and whether the owner changed.
     """
-    with runners.running(folder, runners.Setup(with_canary=True)) as voters:
+    with runners.running(folder, runners.Setup(build, with_canary=True)) as voters:
         cluster = Product(voters, slots, noop_tasks.WORKER, target=noop_tasks.TARGET)
         cluster.add_catch_all_rule()
         canary = Canary(voters)

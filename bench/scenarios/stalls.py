@@ -5,13 +5,17 @@ import hashlib
 import secrets
 import time
 from collections.abc import Iterator, Mapping, Sequence
+from functools import partial
+from itertools import count
 from pathlib import Path
 from typing import Final
 
 from bench.support import runners
+from bench.support.builds import Build
 from bench.support.figures import spread
 from bench.support.member import leader_of
 from bench.support.product import timestamp
+from bench.support.rounds import Figures, alternate, at_most, print_figures
 from bench.support.table import print_line, print_progress, table
 from fencepost.models.common import MAX_SCHEDULES
 from fencepost.runner.checkpoint.limits import MAX_WAITING
@@ -24,6 +28,9 @@ PAST_SCHEDULES: Final = 40
 """With `MAX_WAITING` times each, these fill a request body."""
 BACKFILLS: Final = 60
 DEPLOY: Final = "/v1/apply?source=code&set=billing&prune=true"
+PROBE: Final = "bench.support.probed_runner"
+PARAMETERS: Final = 24
+LONGEST: Final = "The owner's longest stall, ms"
 
 Request = tuple[str, object]
 """A path and a body."""
@@ -33,7 +40,7 @@ def run(folder: Path, rounds: int) -> None:
     """Send each case to a new cluster in every round, and print the longest stalls and the number of elections."""
     results: dict[str, list[tuple[int, int, int]]] = {}
     for n in range(rounds):
-        with runners.running(folder / f"stalls{n}", runners.Setup(probe="bench.support.probed_runner")) as voters:
+        with runners.running(folder / f"stalls{n}", runners.Setup(probe=PROBE)) as voters:
             token = _application_token(voters)
             for label, requests in _cases(voters):
                 results.setdefault(label, []).append(_measure(voters, token, requests))
@@ -50,6 +57,38 @@ def run(folder: Path, rounds: int) -> None:
     table(("request", "owner, ms", "followers, ms", "elections"), rows)
     longest_ms = max(max(each[:2]) for found in results.values() for each in found)
     print_line(f"\nLongest stall: {longest_ms} ms. The target is under {TARGET_MS} ms.")
+
+
+def run_with_parameters(folder: Path, rounds: int, builds: Sequence[Build]) -> None:
+    """Print each build's stalls while it applies schedules with many parameters. The target is against 0.6.0."""
+    folders = (folder / f"apply-stall{n}" for n in count())
+    measurements = {build.title: partial(_measure_with_parameters, folders, build) for build in builds}
+    print_figures(alternate(rounds, measurements), {LONGEST: at_most(0.5)})
+
+
+def _measure_with_parameters(folders: Iterator[Path], build: Build) -> Figures:
+    cases = {
+        "Create them, ms": _with_parameters(changed=0),
+        "Apply them unchanged, ms": _with_parameters(changed=0),
+        "Edit one default of each, ms": _with_parameters(changed=1),
+        "Edit all other defaults, ms": _with_parameters(changed=PARAMETERS),
+    }
+    figures: Figures = {}
+    with runners.running(next(folders), runners.Setup(build, probe=PROBE)) as voters:
+        token = _application_token(voters)
+        for label, body in cases.items():
+            figures[label], _, _ = _measure(voters, token, [(DEPLOY, body)])
+        voters.processes.kill(*voters.ports)
+    return figures | {LONGEST: max(figures.values())}
+
+
+def _with_parameters(changed: int) -> dict[str, object]:
+    """Return an apply body with the most schedules allowed. Each has its own defaults; `changed` of them are new."""
+    schedules = []
+    for n in range(MAX_SCHEDULES):
+        params = {f"option_{i}": {"default": f"{'new' if i < changed else 'old'}-{n}"} for i in range(PARAMETERS)}
+        schedules.append(_schedule(f"s{n}", n, {"cron": f"{n % 60} {n // 60} * * *"}) | {"params": params})
+    return {"schedules": schedules}
 
 
 def _cases(voters: runners.Runners) -> Iterator[tuple[str, Sequence[Request]]]:

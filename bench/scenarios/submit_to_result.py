@@ -16,12 +16,19 @@ from bench.support.delays import THREE_ZONES
 from bench.support.figures import spread
 from bench.support.job_queue import JobQueue, Result
 from bench.support.product import Product
-from bench.support.rig import MANY_SLOTS
-from bench.support.rounds import Comparison, Target, alternate, at_least, print_comparisons
+from bench.support.rig import DEFAULT_SLOTS, MANY_SLOTS
+from bench.support.rounds import NOISE, Comparison, Target, alternate, at_least, print_comparisons
 from bench.support.table import print_line, print_progress, table
 
 TRIAL_SHARE: Final = 0.15
 """The size of a tuning trial, relative to a measurement."""
+TARGETS: Final = {
+    ("Fencepost", "batch", DEFAULT_SLOTS): at_least(1.5),
+    ("Procrastinate", "batch", DEFAULT_SLOTS): at_least(1),
+    ("Fencepost", "single", MANY_SLOTS): at_least(1.2),
+    ("Fencepost", "batch", MANY_SLOTS): at_least(1 - NOISE),
+}
+"""By compared system, kind of call and slots. Those for Fencepost are against 0.6.0."""
 
 
 class Systems(NamedTuple):
@@ -93,8 +100,5 @@ def _print_results(results: Mapping[str, Sequence[Result]], submission: Submissi
 
 
 def _target(title: str, submission: Submission, slots: int) -> Target | None:
-    if slots != MANY_SLOTS:
-        return None
-    if not submission.batched:
-        return at_least(1)
-    return at_least(3) if title.startswith("Procrastinate") else None
+    system = title.partition(",")[0]
+    return TARGETS.get((system, "batch" if submission.batched else "single", slots))
