@@ -18,7 +18,6 @@ from fencepost.runner.checkpoint.ops.job_ops import SubmitJob
 from fencepost.runner.checkpoint.ops.management_ops import Note, Redeliver, Refuse, Rerun, SetDrained
 from fencepost.runner.checkpoint.ops.results import NotificationEvent, OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Backfill, SetEnabled, Trigger
-from fencepost.runner.owner.commit_delay import CommitDelay
 from fencepost.runner.owner.op_queue import MAX_OP_BYTES, OpQueue, QueuedOp, answer_all, await_results
 from fencepost.runner.owner.overload import LOOKAHEAD_MS
 from fencepost.runner.owner.owned_epoch import Overtaken, OwnedEpoch, next_batch_size
@@ -81,7 +80,6 @@ class Loop:
         self._console_url = console_url
         self._proposer = Proposer(node=node, name=name, timing=timing, before_each=self._record_progress)
         self._queue = OpQueue()
-        self._commit_delay = CommitDelay(clock)
         self._wake = asyncio.Event()
         self._quiet_permit_queued = asyncio.Event()
         self._owned: OwnedEpoch | None = None
@@ -160,8 +158,7 @@ class Loop:
         if launching and any(type(op) is AdmitOp and op.binding.run_id in launching for op in batch):
             self._quiet_permit_queued.set()
         self._wake.set()
-        with self._commit_delay.counting(batch):
-            return await await_results(entries)
+        return await await_results(entries)
 
     async def run_epoch(self, owned: OwnedEpoch) -> None:
         """Open the queue and run turns until the epoch is over. On any exit, end it and fail the queued operations.
@@ -183,8 +180,6 @@ class Loop:
                     self._wake.set()
                 await asyncio.sleep(0)  # a turn without a proposal has not yielded
                 await self._pause_for_quiet_launch(owned)
-                if not (owned.ended or owned.backlogs.is_any_busy):  # a backlog fills every commit
-                    await self._commit_delay.wait(len(self._queue))
         finally:
             self._owned = None
             owned.end()
@@ -323,7 +318,6 @@ class Loop:
         self._in_turn = True
         took_s, cpu_s = self._clock.mono_s() - began_mono_s, self._cpu_s() - began_cpu_s
         owned.batch_limit = next_batch_size(owned.batch_limit, len(done), took_s, cpu_s)
-        self._commit_delay.record_commit(took_s)
         for op, result in done:
             owned.on_committed(op, result, batch.fire_times)
             for event in result.news:
