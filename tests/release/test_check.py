@@ -218,13 +218,14 @@ def test_the_environment_does_not_narrow_the_check():
     assert narrowed == dry_run("make release-check")
 
 
-def test_exactly_the_files_that_start_a_node_have_its_marker():
+def test_exactly_the_files_that_need_cgroup_v1_have_the_node_marker():
     for path in (ROOT / "tests").rglob("test_*.py"):
         if path.samefile(__file__):
             continue
         text = path.read_text()
         starts_node = path.parent.name == "real_node" or "running_node(" in text
-        assert ("pytest.mark.real_node" in text) == starts_node, path
+        limits_memory = "memory.limit_in_bytes" in text
+        assert ("pytest.mark.real_node" in text) == (starts_node or limits_memory), path
 
 
 def test_a_line_that_was_cut_short_is_ignored(tmp_path):
