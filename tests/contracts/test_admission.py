@@ -318,6 +318,7 @@ async def refusals(at: Rig, path: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(at.one.admission, name, real.__get__(at.one.admission))
 
 
+@pytest.mark.slow
 async def test_every_status_of_every_path_matches_the_document(monkeypatch: pytest.MonkeyPatch) -> None:
     async with rig() as at:
         await a_day(at)

@@ -41,6 +41,7 @@ def test_the_clients_result_separates_cancelled_from_cancelling(shop):
     assert found == [[shop.runs["waiting"]], [shop.runs["running"]], list(shop.runs.values())]
 
 
+@pytest.mark.slow
 async def test_the_console_counts_only_cancelled_runs(shop):
     async with serve(shop) as site:
         await site.sign_in()

@@ -118,6 +118,7 @@ def test_any_backup_record(content):
         list(image.read(io.BytesIO(backup(TABLE, content))))
 
 
+@pytest.mark.slow
 @given(joined("1|30|0|.5| |h|m|M|min|ms|d|P|T|,|-|\u017f", 6))
 def test_any_duration_is_rejected_or_round_trips(text):
     try:
@@ -136,12 +137,14 @@ def test_any_timestamp_is_rejected_or_round_trips(local, offset):
     assert parse_timestamp_ms(format_timestamp(parsed), "UTC") == parsed
 
 
+@pytest.mark.slow
 @given(st.lists(joined("*|?|0|1|7|6-2|/2|,|L|W|#1|H|H(1-3)|~|mon|2027", 2), min_size=5, max_size=7))
 def test_any_cron_expression_is_rejected_or_matches_a_day(fields):
     with suppress(BadExpression):
         assert any(parse(" ".join(fields)).days)
 
 
+@pytest.mark.slow
 @given(joined("\"|'|\\|#|\n|=1|.a|[[[[[[[[[[[[[[[[[", 8), st.sampled_from(['"', "'", '"""', "'''"]))
 def test_string_content_never_affects_the_toml_scanner(content, quote):
     for value in (quote + content + quote, json.dumps(content)):
@@ -173,6 +176,7 @@ VALUES = [
 ]
 
 
+@pytest.mark.slow
 @settings(max_examples=200)
 @given(st.sampled_from(KEYS), st.sampled_from(VALUES))
 def test_any_value_is_rejected_with_its_line_or_survives_the_wire(key, value):

@@ -45,6 +45,7 @@ def printed(command, reply, folder, capsys):
     return capsys.readouterr().out
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("stop", "started", "result", "in_cli", "in_console"),
     [

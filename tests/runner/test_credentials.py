@@ -174,6 +174,7 @@ def test_a_revoked_stolen_token_does_not_lock_out_the_real_worker(ledger: str, l
     simulate(scenario)
 
 
+@pytest.mark.slow
 def test_revoking_the_previous_token_does_not_disturb_a_running_worker() -> None:
     async def scenario() -> None:
         one = voter()

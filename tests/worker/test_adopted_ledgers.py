@@ -103,6 +103,7 @@ def test_only_an_unlocked_ledger_of_this_credential_and_cluster_is_adopted(loop,
         assert copies.read_unused([volume.other], "web") is None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("has_work", [False, True])
 def test_one_of_300_instances_scans_rarely_until_it_finds_work(loop, volume, monkeypatch, has_work):
     for n in range(298):  # a scan treats a directory without a ledger like a locked one

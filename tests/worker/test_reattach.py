@@ -96,6 +96,7 @@ def test_a_stop_recorded_by_an_earlier_incarnation_is_resent_to_the_engine(loop:
     check_invariants(world)
 
 
+@pytest.mark.slow
 def test_work_survives_any_number_of_worker_crashes(loop: VirtualLoop, world: World) -> None:
     remote(world, work_s=300.0)
     crash_when_accepted(loop, world)
@@ -290,6 +291,7 @@ def test_a_disk_moved_to_another_machine_proves_nothing_after_a_reboot(loop: Vir
     assert report_types(world)[-1] is CannotTell
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("cancelled", [False, True])
 def test_every_crash_after_the_receipt_yields_the_real_result(folder: Path, *, cancelled: bool) -> None:
     loop = VirtualLoop()

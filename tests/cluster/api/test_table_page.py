@@ -74,6 +74,7 @@ def test_an_invalid_cursor_is_rejected(db: sqlite3.Connection, cursor: str) -> N
         read_page(db, "plain", after=cursor, limit=1)
 
 
+@pytest.mark.slow
 @given(st.text(max_size=40))
 def test_no_text_breaks_the_reader(cursor: str) -> None:
     db = sqlite3.connect(":memory:")

@@ -246,6 +246,7 @@ async def test_incomplete_request_bodies_do_not_block_any_credential(socket: soc
         assert [await until_cut(reader) for reader in readers[:14]] == [b""] * 14
 
 
+@pytest.mark.slow
 async def test_unread_responses_are_bounded_per_credential(socket: sockets.socket) -> None:
     server = Server()
     server.let_go.set()

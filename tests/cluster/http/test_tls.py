@@ -122,6 +122,7 @@ async def test_a_new_certificate_applies_to_new_connections_and_keeps_open_ones(
             assert (await reader.readline()).startswith(b"HTTP/1.1 200")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("caller", "words"),
     [

@@ -84,6 +84,7 @@ def test_a_restart_resumes_from_the_compacted_log(harness: ReplicaHarness) -> No
     harness.replica.close()
 
 
+@pytest.mark.slow
 def test_wals_of_a_busy_voter_stay_bounded(tmp_path: Path) -> None:
     harness = ReplicaHarness(tmp_path, bounds=Bounds(wal_bytes=200_000, every_entries=1 << 40))
     harness.link("node2", "s2")

@@ -117,6 +117,7 @@ def test_a_changed_byte_anywhere_is_noticed(source: sqlite3.Connection) -> None:
             assert fault(bytes(changed))
 
 
+@pytest.mark.slow
 def test_a_truncated_extended_or_spliced_image_is_rejected(source: sqlite3.Connection) -> None:
     source.execute("DELETE FROM deep WHERE size > ?", (3 - (1 << 62),))
     content = written(source)

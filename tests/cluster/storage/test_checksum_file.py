@@ -204,6 +204,7 @@ def test_damage_to_the_mark_alone_changes_no_verdict(store, write):
                 assert PageChecksums(path).matches_file() == is_sound, at
 
 
+@pytest.mark.slow
 def test_a_power_loss_during_a_sync_keeps_the_check(store, write, monkeypatch):
     durable = corrupted(files_of(store))
     commit(store)

@@ -120,6 +120,7 @@ def test_corrupt_checksums_cause_no_false_alarm(file: File) -> None:
         assert PageChecksums(path).matches_file()
 
 
+@pytest.mark.slow
 def test_a_torn_wal_causes_no_false_alarm_and_does_not_block_startup(file: File) -> None:
     """A power loss may leave zeros for any sector, and a disk may turn any bit; SQLite reads up to there."""
     file.commit(0)

@@ -409,6 +409,7 @@ async def test_nothing_is_delivered_after_a_link_is_closed() -> None:
     assert one.notes.empty()
 
 
+@pytest.mark.slow
 async def test_the_handshake_timeout_does_not_apply_to_an_established_link() -> None:
     one, two = FakeVoter("node1"), FakeVoter("node2")
     clock = asyncio.get_running_loop().time

@@ -67,6 +67,7 @@ def test_c70_a_full_power_cut_loses_nothing_in_any_restart_order(tmp_path: Path,
     assert set(state[25:]) <= set(late)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(4))
 def test_c70_a_voter_that_loses_power_just_after_it_voted_still_knows_its_vote(tmp_path: Path, seed: int) -> None:
     world, leader = working(tmp_path, seed)
@@ -155,6 +156,7 @@ SPOILT: dict[str, tuple[Callable[[Path], object], dict[str, object], str]] = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("what", SPOILT)
 def test_c76_a_failed_start_reports_why_and_changes_no_file(tmp_path: Path, what: str) -> None:
     """The folder is as a crash has left it: what was written last stands in the WALs only."""

@@ -30,6 +30,7 @@ VERSION_1_DEFECTS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(5))
 def test_fixed_seed(seed):
     with logs_silenced():
@@ -38,6 +39,7 @@ def test_fixed_seed(seed):
     assert result.oracle.launches()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", VERSION_1_DEFECTS)
 def test_oracle_detects_defect_of_version_1(name, monkeypatch):
     monkeypatch.setattr("fencepost.runner.management.api.resources.runs.VERSION", 1)  # the API's own check of a rerun
@@ -47,6 +49,7 @@ def test_oracle_detects_defect_of_version_1(name, monkeypatch):
     assert "\n".join(violations).startswith(VERSION_1_DEFECTS[name])
 
 
+@pytest.mark.slow
 def test_oracle_detects_a_second_launch(monkeypatch):
     execute = Worker._execute
 
@@ -75,6 +78,7 @@ def held_backfill():
     return Plan(0, kind="operations", actions=tuple(Action(at_s, kind, tuple(args)) for at_s, kind, *args in steps))
 
 
+@pytest.mark.slow
 def test_a_held_backfill_resumes_after_the_hold():
     with logs_silenced():
         result = run_plan(held_backfill())
@@ -117,6 +121,7 @@ def changed_upstream(stop, version=None):
     return Plan(0, kind="operations", version=version, actions=actions)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("stop", ["delete", "disable"])
 def test_a_stopped_dependant_that_changes_its_upstream_loses_no_occurrence(stop):
     with logs_silenced():
@@ -146,6 +151,7 @@ def test_a_run_that_a_retiming_left_out_can_be_backfilled():
     assert [each.scheduled_s - timetable.START_S for each in result.oracle.launches()][:3] == [360, 600, 1_200]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("old_minute", "edited_s"), [(6, 1_000), (1, 700), (9, 700)], ids=["ran later", "ran just after", "ran just before"]
 )

@@ -267,6 +267,7 @@ def test_routine_deployments_give_no_warning_that_would_excuse_them(interface):
     assert warnings("edit", "rename and edit", "roll back", "deploy others", "prune", "apply") == warnings()
 
 
+@pytest.mark.slow
 def test_oracle_detects_a_lost_hold(monkeypatch):
     monkeypatch.setattr(pause, "_SET_ENABLED", pause._SET_ENABLED.replace("held_ms = ?", "held_ms = ? + NULL"))
     violations = run(pair_plan("awaiting a retry", "pause --hold")).violations

@@ -67,6 +67,7 @@ def test_a_read_with_unwritable_output_exits_1_with_one_line() -> None:
     assert ended.stderr == b"fencepost: the output could not be written: No space left on device\n"
 
 
+@pytest.mark.slow
 def test_init_succeeds_even_if_output_fails(tmp_path: Path) -> None:
     ended = in_shell(f"{fencepost('init', str(tmp_path / 'c'))} >/dev/full")
     assert ended.returncode == 0

@@ -217,6 +217,7 @@ def test_a_batch_that_is_applied_in_part_is_not_reported_as_not_done(shop):
     assert decoded(shop.post("/v1/rerun/batch", {"run_ids": run_ids}))["certainty"] == "not_done"
 
 
+@pytest.mark.slow
 def test_a_credential_reaches_only_its_namespaces_and_targets(shop, monkeypatch):
     app = Principal("app", "operator", namespaces=frozenset({"shop"}), targets=("task:charge",))
     monkeypatch.setitem(TOKENS, app, b"app-token-00000000")

@@ -188,6 +188,7 @@ def test_a_misspelled_schedule_is_an_error(queue):
     assert "no schedule" in queue.cli("cancel --schedule demo/tock")
 
 
+@pytest.mark.slow
 def test_the_console_reports_unfinished_runs_and_holds_them_until_the_same_time(queue):
     async def submit(site, action, query, **more):
         dialog = await site.get(f"act/{action}?{query}")

@@ -175,6 +175,7 @@ BODIES = st.builds(
 )  # fmt: skip
 
 
+@pytest.mark.slow
 @settings(max_examples=100, suppress_health_check=[HealthCheck.function_scoped_fixture])
 @given(BODIES)
 def test_a_file_text_is_read_back_as_the_same_body(tmp_path: Path, body: ApplyBody) -> None:

@@ -104,6 +104,7 @@ entries = st.sampled_from(
 RESTS: list[Keys] = [(), ("k",), ("j", 1), ("c",), ("e", "x"), ("c", "k"), ("d", 1), ("d", 0, "k"), ("u",), ("w",)]
 
 
+@pytest.mark.slow
 @given(st.lists(entries, max_size=30), st.integers(0, 5), st.sampled_from(RESTS))
 def test_the_line_is_that_of_the_shortest_prefix_that_parses_and_holds_the_path(
     parts: list[str], index: int, rest: Keys

@@ -93,6 +93,7 @@ def outage(shop):
         shop.run(shop.submit(f"shop/{n}"))
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("outage")
 async def test_the_overview_links_a_mass_failure_to_the_page_that_reruns_it(shop):
     async with serve(shop) as site:

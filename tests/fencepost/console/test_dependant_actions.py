@@ -7,6 +7,7 @@ from tests.support.live_management import NAME
 from tests.support.occurrences import HOURLY, REPORT, ScheduleDriver, at
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("dialog", ["rerun?run_id={}", "rerun-all?state=Failed"])
 async def test_a_rerun_dialog_names_a_dependant_and_warns_that_it_is_newer(dialog):
     driver = ScheduleDriver()

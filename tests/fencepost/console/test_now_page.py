@@ -39,6 +39,7 @@ def test_a_timeline_span_shows_both_unknown_and_failed_runs() -> None:
     assert both == {"unknown", "failed"}
 
 
+@pytest.mark.slow
 async def test_active_runs_appear_on_all_relevant_pages() -> None:
     async with console(incident.voters(incident.build_incident().db)) as site:
         await site.sign_in()

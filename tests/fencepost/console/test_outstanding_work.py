@@ -35,6 +35,7 @@ def buttons(text):
     return [tuple(html.unescape(each).split("?")) for each in re.findall(r'hx-get="[./]*act/([^"]+)"', listed(text))]
 
 
+@pytest.mark.slow
 async def test_a_later_success_does_not_hide_it_and_its_buttons_close_it(work):
     async with serve(work) as site:
         await site.sign_in()
@@ -52,6 +53,7 @@ async def test_a_later_success_does_not_hide_it_and_its_buttons_close_it(work):
         assert not re.search("are outstanding|is outstanding|Outstanding", await site.get())
 
 
+@pytest.mark.slow
 async def test_a_missed_range_is_resolved_from_the_overview(work):
     async with serve(work) as site:
         await site.sign_in()

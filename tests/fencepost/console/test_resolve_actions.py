@@ -2,6 +2,8 @@
 
 import re
 
+import pytest
+
 from fencepost.runner.checkpoint.states.resolution import resolution_of
 from fencepost.runner.checkpoint.tables import queries
 from tests.fencepost.console.test_bulk_actions import hidden_fields, serve, shop  # noqa: F401 - a fixture
@@ -25,6 +27,7 @@ async def act(site, name, query, **fields):
     return dialog, text
 
 
+@pytest.mark.slow
 async def test_a_resolution_is_shown_everywhere_and_can_be_corrected_and_removed(shop):
     run_id = shop.failed[0]
     shop.owner.clock.now_ms += 60_000
@@ -45,6 +48,7 @@ async def test_a_resolution_is_shown_everywhere_and_can_be_corrected_and_removed
     assert queries.run(shop.owner.db, run_id).state.value == "Failed"
 
 
+@pytest.mark.slow
 async def test_a_selection_is_previewed_and_keeps_an_earlier_resolution(shop):
     query = "state=Failed&namespace=shop&task=charge"
     async with serve(shop) as site:
@@ -58,6 +62,7 @@ async def test_a_selection_is_previewed_and_keeps_an_earlier_resolution(shop):
     assert [outcome(shop, each) for each in (*shop.failed, *shop.others)] == ["done", *["not_needed"] * 4, None, None]
 
 
+@pytest.mark.slow
 async def test_recovery_staff_cannot_resolve_a_failure_and_rerun_it_with_an_operator_credential(shop):
     run_id = shop.failed[0]
     async with serve(shop) as site:

@@ -31,6 +31,7 @@ def rows(text: str) -> list[str]:
     return [" ".join(re.sub(r"<[^>]+>", " ", row).split()) for row in body.split("</tr>")[:-1]]
 
 
+@pytest.mark.slow
 async def test_the_newest_come_first_each_with_its_reason(scenario: incident.IncidentDriver) -> None:
     async with console(incident.voters(scenario.db)) as site:
         await site.sign_in()
@@ -107,6 +108,7 @@ async def test_newer_runs_are_offered_without_shifting_the_list(scenario: incide
         assert re.search(r'id="newer"><a href="[^"]+">4 newer</a>', text)
 
 
+@pytest.mark.slow
 async def test_cancel_all_confirms_the_number_of_matching_runs(
     scenario: incident.IncidentDriver,
 ) -> None:
@@ -128,6 +130,7 @@ async def test_cancel_all_confirms_the_number_of_matching_runs(
         assert [op.operation.key for op in voters[0].owner.ops] == keys * 2, "a repeat requests the same changes"
 
 
+@pytest.mark.slow
 async def test_rerun_all_covers_failed_runs_except_webhooks() -> None:
     driver = incident.build_incident()
     later = driver.run_occurrence(incident.LONG_NAME, "17T03:12:38", 1, succeeded=False, exit_code=1)
@@ -158,6 +161,7 @@ async def test_the_last_hour_is_one_click_away(scenario: incident.IncidentDriver
         assert 'name="since" value="2026-12-17T02:12"' in await site.get(unescape(links["1 h"]))
 
 
+@pytest.mark.slow
 async def test_bulk_actions_are_not_offered_without_matches_or_permission(scenario: incident.IncidentDriver) -> None:
     async with console(incident.voters(scenario.db)) as site:
         await site.sign_in()

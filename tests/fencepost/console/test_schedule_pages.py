@@ -65,6 +65,7 @@ def test_a_trigger_shows_its_time_zone_when_relevant() -> None:
     assert describe_trigger(build(ScheduleForm, RULE | {"after": "job2", "timezone": "Europe/Berlin"})) == "After job2"
 
 
+@pytest.mark.slow
 async def test_unhealthy_schedules_come_first(scenario: incident.IncidentDriver) -> None:
     async with console(incident.voters(scenario.db)) as site:
         await site.sign_in()
@@ -77,6 +78,7 @@ async def test_unhealthy_schedules_come_first(scenario: incident.IncidentDriver)
         assert "disabled" in text(await site.get("schedules?match=reindex"), "schedules")
 
 
+@pytest.mark.slow
 async def test_only_one_page_of_ten_thousand_schedules_is_fetched() -> None:
     voters = cluster()
     for n in range(250):
@@ -109,6 +111,7 @@ async def test_the_schedule_page_explains_past_and_upcoming_skips(
         assert "alice created it" in text(backup, "edits")
 
 
+@pytest.mark.slow
 async def test_an_unknown_run_is_not_described_as_held(scenario: incident.IncidentDriver) -> None:
     """The word is reserved for `disable --hold`."""
     async with console(incident.voters(scenario.db)) as site:
@@ -119,6 +122,7 @@ async def test_an_unknown_run_is_not_described_as_held(scenario: incident.Incide
             assert not re.search(r"\bheld\b", visible, re.IGNORECASE), path
 
 
+@pytest.mark.slow
 async def test_an_attested_run_shows_an_unknown_result_and_unblocks_its_schedule() -> None:
     driver = incident.build_incident()
     driver.attest(driver.runs["unknown"])
@@ -133,6 +137,7 @@ async def test_an_attested_run_shows_an_unknown_result_and_unblocks_its_schedule
         )
 
 
+@pytest.mark.slow
 async def test_a_viewer_sees_no_command_and_no_buttons(scenario: incident.IncidentDriver) -> None:
     async with console(incident.voters(scenario.db)) as site:
         await site.sign_in(VIEWER)
@@ -155,6 +160,7 @@ async def test_a_backfill_previews_its_runs(scenario: incident.IncidentDriver) -
         assert "swap them" in await site.get("act/backfill?schedule=ops/ping&from=2026-12-17T03:00&to=2026-12-17T02:00")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("act", "sent"),
     [("trigger", "/v1/trigger"), ("disable", "/v1/disable"), ("enable", "/v1/enable")],
@@ -230,6 +236,7 @@ async def post_action(site: Console, act: str, **fields: str) -> str:
         return await answer.text()
 
 
+@pytest.mark.slow
 async def test_the_duration_chart_scales_finished_runs_to_the_longest() -> None:
     scenario = incident.build_incident()
     scenario.attest(scenario.runs["unknown"])

@@ -52,6 +52,7 @@ def asked_for(site: Console) -> dict[str, object]:
     return {**json.loads(offer.body), "key": offer.headers["Idempotency-Key"]}
 
 
+@pytest.mark.slow
 async def test_the_oldest_case_comes_first_with_evidence_and_advice(scenario: incident.IncidentDriver) -> None:
     async with console(incident.voters(scenario.db)) as site:
         await site.sign_in()
@@ -63,6 +64,7 @@ async def test_the_oldest_case_comes_first_with_evidence_and_advice(scenario: in
         assert f"FENCEPOST_RUN_ID={scenario.runs['stuck']}" in await site.get(f"unknown?run={scenario.runs['stuck']}")
 
 
+@pytest.mark.slow
 async def test_the_process_search_command_reports_none_only_after_a_full_scan(
     scenario: incident.IncidentDriver, tmp_path: Path
 ) -> None:
@@ -118,6 +120,7 @@ async def test_the_attest_statement_is_case_insensitive(scenario: incident.Incid
     assert re.fullmatch(pattern[1], "this run has not stopped") is None
 
 
+@pytest.mark.slow
 async def test_an_attestation_binds_the_displayed_row_revision(scenario: incident.IncidentDriver) -> None:
     run_id = scenario.runs["unknown"]
     read = queries.attempts(scenario.db, run_id)[-1]
@@ -136,6 +139,7 @@ async def test_an_attestation_binds_the_displayed_row_revision(scenario: inciden
         }
 
 
+@pytest.mark.slow
 async def test_an_attestation_always_names_its_attester(
     scenario: incident.IncidentDriver,
 ) -> None:
@@ -149,6 +153,7 @@ async def test_an_attestation_always_names_its_attester(
         assert "by Ann Op (rita)" in await site.get(f"runs/{run_id}")
 
 
+@pytest.mark.slow
 async def test_an_operator_supplies_a_recovery_credential_for_one_attestation(
     scenario: incident.IncidentDriver,
 ) -> None:
@@ -182,6 +187,7 @@ async def test_a_run_that_was_settled_meanwhile_says_so(scenario: incident.Incid
         assert "This run is Failed." in await site.get(f"unknown?run={scenario.runs['failed']}")
 
 
+@pytest.mark.slow
 async def test_a_run_within_its_stop_deadline_is_neither_resolved_nor_attestable(
     scenario: incident.IncidentDriver,
 ) -> None:
@@ -240,6 +246,7 @@ async def test_attesting_in_a_browser_closes_the_case(scenario: incident.Inciden
         assert asked_for(site)["run_id"] == run_id
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("last_contact_s", "advice"), [(1.0, "worker2 is in contact"), (600.0, "Restart worker worker2")]
 )
@@ -251,6 +258,7 @@ async def test_advice_depends_on_the_workers_last_contact(scenario, last_contact
         assert advice in await site.get(f"unknown?run={scenario.runs['unknown']}")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("generation", "warns"), [(1, False), (2, True)])
 async def test_a_restored_cluster_warns_about_unlisted_jobs(scenario, generation, warns):
     scenario.db.execute("UPDATE head SET generation = ?", (generation,))
@@ -259,6 +267,7 @@ async def test_a_restored_cluster_warns_about_unlisted_jobs(scenario, generation
         assert ("between the backup and the restore are not listed" in await site.get("unknown")) is warns
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("execution_id", "is_isolated"),
     [("process 7", False), (None, False), ("3b0c5a52-6f0e-4c1d-9a57-0e2f6d1c8b44/71/905", True)],

@@ -57,6 +57,7 @@ def kubernetes_findings(folder, capsys):
     ]
 
 
+@pytest.mark.slow
 def test_a_missing_kubeconfig_is_named(folder, capsys):
     (folder / "kubeconfig").unlink()
     [(verdict, message)] = kubernetes_findings(folder, capsys)

@@ -63,6 +63,7 @@ def test_a_voter_behind_nat_is_local(folder):
     assert one_machine._local_voter_names(folder) == ["node2"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_own", [True, False])
 async def test_doctor_distinguishes_a_wrong_advertised_address_from_a_taken_port(tmp_path, monkeypatch, is_own):
     async def status(_):

@@ -102,6 +102,7 @@ def test_a_guide_precedes_a_generated_entry_unless_the_query_is_its_name():
     assert [hit.location for hit in search(manual, "Job.cancel", 5)] == [entry, guide]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("words", "page"),
     [
@@ -138,6 +139,7 @@ def citing_strings():
                     yield path, node.value, isinstance(parent, ast.Call) and ast.unparse(parent.func) == "cite"
 
 
+@pytest.mark.slow
 def test_every_message_cites_a_page_that_the_command_opens():
     found = list(citing_strings())
     assert [f"{path.name}: {text}" for path, text, is_cited in found if not is_cited] == [], "use fencepost.manual.cite"

@@ -279,6 +279,7 @@ async def test_every_path_and_role_matches_the_authorization_table(house: Server
     assert answers == {}
 
 
+@pytest.mark.slow
 async def test_the_probes_listener_serves_only_health_and_metrics(house: Server) -> None:
     assert await house.ask("probes", "GET", "/healthz", None) == (200, '{"healthy":true}')
     assert await house.ask("probes", "GET", "/readyz", None) == (200, '{"ready":true}')
@@ -287,6 +288,7 @@ async def test_the_probes_listener_serves_only_health_and_metrics(house: Server)
     assert (await house.ask("probes", "GET", "/v1/status", house.tokens["viewer"]))[0] == 404
 
 
+@pytest.mark.slow
 async def test_a_valid_token_with_a_foreign_host_or_origin_changes_nothing(house: Server) -> None:
     url = f"http://127.0.0.1:{house.base + OFFSETS['management']}/v1/freeze"
     keyed = {"Authorization": f"Bearer {house.tokens['operator']}", "Idempotency-Key": fresh_key()}
@@ -300,6 +302,7 @@ async def test_a_valid_token_with_a_foreign_host_or_origin_changes_nothing(house
         assert reply.status == 403
 
 
+@pytest.mark.slow
 async def test_rejected_requests_appear_in_the_audit_log_within_scope(
     house: Server, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -364,6 +367,7 @@ async def test_c81_every_invalid_token_gets_the_same_response_on_every_path(
     assert not [each for each in (MARK.decode(), right.decode()[-16:]) if each in printed]
 
 
+@pytest.mark.slow
 async def test_c84_only_definitions_and_backups_expose_schedule_content(house: Server) -> None:
     showing = set()
     for listener, method, path, access in rows():
@@ -375,6 +379,7 @@ async def test_c84_only_definitions_and_backups_expose_schedule_content(house: S
     assert showing == {"/v1/schedules/{namespace}/{name}", "/v1/backup"}
 
 
+@pytest.mark.slow
 async def test_a_worker_gets_work_only_from_its_namespaces_and_pools(house: Server) -> None:
     poll = {"epoch": 0, "slots": 4, "held": []}
     (claim,) = (await house.say("/v1/poll", f"worker-{BOUND}", 1, wait_s=5.0, **poll))["claims"]

@@ -69,6 +69,7 @@ def test_a_generated_argument_arrives_equal_unless_its_set_fields_exceed_the_lim
         assert describe(received) == describe([value])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("as_schedule", [False, True])
 def test_defaults_take_no_byte_of_the_limit(as_schedule):
     call = {"kind": "task", "task": "patch", "args": {"rows": {"id": 1, "name": ""}}, "timeout_ms": None}
@@ -79,6 +80,7 @@ def test_defaults_take_no_byte_of_the_limit(as_schedule):
         deliver(SUBMITTER.patch(id=1, name="x" * (room + 1)), SUBMITTER.patch, as_schedule=as_schedule)
 
 
+@pytest.mark.slow
 def test_defaults_that_are_longer_in_msgpack_than_in_json_still_fit():
     model = pydantic.create_model("Weights", weights=(list[float], [0.5] * 8_000))
     assert describe(deliver(model(), model)) == describe([model()])

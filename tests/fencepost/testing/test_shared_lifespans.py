@@ -61,6 +61,7 @@ async def test_so_does_an_async_client(app):
     assert app.events == ["enter", "leave"]
 
 
+@pytest.mark.slow
 def test_those_of_an_unclosed_client_are_left_before_the_next_test_enters(app):
     async def in_async_test():
         job = await testing.AsyncClient().submit("fetch", namespace="shop", id="a")

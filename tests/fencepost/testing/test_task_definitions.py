@@ -223,6 +223,7 @@ def test_retry_on_without_attempts_is_reported(client, load, caplog, capsys):
         assert f"warning: {words}" in printed
 
 
+@pytest.mark.slow
 def test_retry_later_does_not_lengthen_the_backoff_of_real_failures(client):
     errors, times = [OSError(), *[fencepost.RetryLater("1s")] * 12, OSError(), OSError()], []
 

@@ -131,6 +131,7 @@ def test_a_cron_schedule_follows_daylight_saving_time_and_resumes_after_a_pause(
     assert [each / 3600 for each in seen] == [5, 24 + 4, 96 + 4]
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("seen")
 def test_skipping_idle_time_equals_a_turn_every_second():
     def history(step_s):
@@ -315,6 +316,7 @@ def test_a_one_shot_of_an_earlier_release_does_not_run_again_once_its_bytes_are_
     assert raised.value.code == "already_ran"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("method", ["submit", "put_schedule", "apply"])
 @pytest.mark.parametrize("has_imported_task", [True, False])
 def test_bytes_arrive_equal_or_are_refused(client, monkeypatch, has_imported_task, method):
@@ -347,6 +349,7 @@ async def test_clients_share_a_cluster_only_if_asked(client, shop):
         Client.from_config("absent.toml").job("a", namespace="shop").status()
 
 
+@pytest.mark.slow
 async def test_a_discarded_cluster_is_freed_when_the_next_one_starts():
     machine = weakref.ref(Client()._worker.voter._node)
     gc.collect()

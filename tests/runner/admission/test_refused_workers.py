@@ -156,6 +156,7 @@ async def turn_connections_away(one, seconds, *workers):
         await keep_polling(2, *workers)
 
 
+@pytest.mark.slow
 def test_silence_makes_no_run_unknown_while_the_owner_turns_connections_away():
     async def scenario():
         one = voter()

@@ -210,6 +210,7 @@ def test_intervals_have_bounds(interval_s: int) -> None:
     assert caught.value.key == "every"
 
 
+@pytest.mark.slow
 @given(st.text(alphabet="0123456789*/-,#LWjanmofri @\t\n\0é", max_size=40), st.text(max_size=20))
 def test_any_text_is_accepted_or_refused_and_nothing_else(expression: str, zone: str) -> None:
     try:

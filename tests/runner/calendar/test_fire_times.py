@@ -33,6 +33,7 @@ CHANGES = {  # a zone and a day (UTC) in whose neighbourhood its clock changes
 }
 
 
+@pytest.mark.slow
 @settings(max_examples=60)
 @given(
     st.sampled_from([(name, day) for name, days in CHANGES.items() for day in days]),

@@ -101,6 +101,7 @@ def test_the_catch_up_limit_does_not_count_excluded_occurrences() -> None:
     assert one.missed == (found.missed[0], excluded, missed(NOON + 40 * MINUTE, NOON + 40 * MINUTE, 1))
 
 
+@pytest.mark.slow
 def test_catch_up_across_several_calls_runs_only_the_newest_occurrences() -> None:
     """A union is walked over: of two weeks of minutes within the window, only the last ones run."""
     union = Timing(AnyOf((MINUTELY, Cron("*/2 * * * *"))), "UTC")

@@ -122,6 +122,7 @@ def test_a_run_costs_few_statements_and_bytes(made: Callable[[], CheckpointDrive
     assert reads <= 3, "only the head is read; the schedule is cached"
 
 
+@pytest.mark.slow
 def test_the_rows_of_a_run_cost_sqlite_few_steps() -> None:
     driver = owned_checkpoint(*many(RUNS, every_s=1))
     cost_of_runs(driver, 1_000)

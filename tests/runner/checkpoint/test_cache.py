@@ -35,6 +35,7 @@ def test_scenario_results_do_not_depend_on_the_cache(path: Path, monkeypatch: py
     assert find_divergence(CLUSTER, commands_of(path, monkeypatch)) is None
 
 
+@pytest.mark.slow
 def test_the_cache_is_bounded_without_affecting_results(monkeypatch: pytest.MonkeyPatch) -> None:
     stories = [commands_of(path, monkeypatch) for path in SCENARIO_FILES[-3:]]
     monkeypatch.setattr(cache, "MAX_CACHED", 2)

@@ -227,6 +227,7 @@ DEFINITIONS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("case", DEFINITIONS)
 def test_both_paths_agree_in_each_state_of_a_run(case):
     driver = cluster(*DEFINITIONS[case])

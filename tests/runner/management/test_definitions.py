@@ -130,6 +130,7 @@ async def test_an_invalid_calendar_is_rejected(calendars: object, words: str) ->
     assert words in decoded(reply)["detail"]
 
 
+@pytest.mark.slow
 async def test_calendar_dates_per_apply_are_bounded() -> None:
     voter, _ = cluster()
     days = [f"{year}-01-01" for year in range(2000, 9000)]

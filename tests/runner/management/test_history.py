@@ -32,6 +32,7 @@ async def test_counts_are_the_same_when_runs_are_read_in_batches(monkeypatch: py
     assert await asked() == whole
 
 
+@pytest.mark.slow
 async def test_a_scoped_credential_sees_only_its_namespaces() -> None:
     assert not any(await asked(principal=TENANT))
 

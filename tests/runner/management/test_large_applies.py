@@ -35,6 +35,7 @@ def hourly(count, argument):
     return [HOURLY | {"name": f"s{n}", "command": {"argv": [argument, str(n)]}} for n in range(count)]
 
 
+@pytest.mark.slow
 async def test_schedules_are_read_and_written_in_batches():
     site = ScheduleDriver()
     await site.apply(*hourly(150, "old"))

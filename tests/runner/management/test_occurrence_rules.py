@@ -161,6 +161,7 @@ async def test_dependants_follow_a_backfill_and_replay_their_own_gaps(site):
     assert site.launched["report"] == [-2, -1, 0, 1]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("version", [1, 2])
 async def test_periods_of_an_earlier_trigger_need_the_override(site, version):
     site.live.version = version

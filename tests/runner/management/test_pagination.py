@@ -191,6 +191,7 @@ def test_a_bare_revision_is_a_valid_event_cursor() -> None:
     assert EventCursor.parse("7") == EventCursor(7, 0)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("path", ["/v1/status", "/metrics", "/v1/notify"])
 async def test_monitoring_endpoints_cost_the_same_for_any_number_of_schedules(path: str) -> None:
     async def steps(schedules: int) -> int:

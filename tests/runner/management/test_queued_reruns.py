@@ -125,6 +125,7 @@ def test_the_cli_offers_the_current_definition(site):
     assert (site.drain(), site.commands) == ([1, 2], ["fixed", "fixed"])
 
 
+@pytest.mark.slow
 async def test_the_console_offers_the_current_definition(site):
     await site.apply(HOURLY)
     first, _ = fail(site, 1, 2)

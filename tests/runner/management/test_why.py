@@ -164,6 +164,7 @@ async def test_no_backfill_is_suggested_in_shadow_mode() -> None:
     assert [row["says"] for row in await why(owner, "01:00:00", "01:00:00")] == ["the schedule was disabled then"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("trigger", [{"cron": "* * * * *"}, {"cron": "* * * * * *"}])
 async def test_occurrences_before_the_definition_collapse_into_one_row(trigger: dict[str, Any]) -> None:
     owner, _, _ = live_cluster()

@@ -192,6 +192,7 @@ def test_lanes_share_the_limit_of_their_endpoint():
     simulate(scenario)
 
 
+@pytest.mark.slow
 def test_a_notification_that_keeps_failing_does_not_keep_a_circuit_breaker_open():
     async def scenario():
         async with cluster(rule("webhook")) as one:

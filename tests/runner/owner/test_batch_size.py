@@ -81,6 +81,7 @@ def test_a_thousand_reports_do_not_cost_a_slow_owner_its_leadership() -> None:
     simulate(scenario)
 
 
+@pytest.mark.slow
 def test_an_edit_of_many_due_schedules_is_one_command_after_those_of_its_plans() -> None:
     count = MAX_COMMAND_ROWS + 50
 

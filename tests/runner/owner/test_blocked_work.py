@@ -320,6 +320,7 @@ def test_a_backlog_for_a_reserved_slot_hides_nothing_from_an_idle_worker():
     on_site(scenario)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_job", [True, False])
 @pytest.mark.parametrize(
     ("task", "pool", "passes"), [("video", "default", True), ("mail", "narrow", True), ("mail", "default", False)]

@@ -153,6 +153,7 @@ def with_slow_owner(monkeypatch, during_backlog, *others):
     return plans
 
 
+@pytest.mark.slow
 def test_the_owners_backlog_makes_no_occurrence_a_misfire(monkeypatch):
     async def disable_the_last(one):
         await one.runner.submit(SetEnabled(operation("k2"), "demo", "s99", enabled=False))
@@ -161,6 +162,7 @@ def test_the_owners_backlog_makes_no_occurrence_a_misfire(monkeypatch):
     assert [(op.due, op.missed, op.caught_up) for op in plans] == [((DUE_MS,), (), 0)] * 200
 
 
+@pytest.mark.slow
 def test_a_backlog_does_not_excuse_a_pause(monkeypatch):
     async def enable(one):
         await one.runner.submit(SetEnabled(operation("k2"), "demo", "paused", enabled=True, catch_up=True))

@@ -5,6 +5,8 @@ import contextlib
 from collections.abc import Callable
 from typing import Any
 
+import pytest
+
 from fencepost.runner import schedule_spec
 from fencepost.runner.checkpoint.ops.schedule_ops import SetEnabled
 from fencepost.runner.checkpoint.tables import queries
@@ -156,6 +158,7 @@ def test_a_burst_of_deliveries_respects_the_endpoint_concurrency_limit() -> None
     story_of(scenario)
 
 
+@pytest.mark.slow
 def test_an_unresponsive_endpoint_does_not_delay_others() -> None:
     healthy = [f"e{n}" for n in range(10)]
 

@@ -89,6 +89,7 @@ def test_a_refusal_is_final_at_once_if_all_workers_have_one_version():
     assert found == ("Failed", [("a", "refused")])
 
 
+@pytest.mark.slow
 def test_a_rejected_run_waits_for_a_busy_version_and_fails_once_that_is_gone():
     async def scenario():
         one = voter()
@@ -164,6 +165,7 @@ def test_a_lasting_cause_leaves_bounded_rows_and_the_run_starts_once_it_is_fixed
     simulate(scenario)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("every_s", [1, 86_400], ids=["claimed when planned", "claimed later"])
 def test_a_command_goes_only_to_a_worker_that_allows_its_user(every_s):
     async def scenario():

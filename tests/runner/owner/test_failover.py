@@ -60,6 +60,7 @@ def run_states(one: Voter) -> list[tuple[int | None, str]]:
     return rows
 
 
+@pytest.mark.slow
 def test_c34_a_new_owner_does_not_overlap_an_active_run() -> None:
     async def scenario() -> None:
         one, two = voter(log := FakeLog()), voter(log, name="node2")
@@ -84,6 +85,7 @@ def test_c34_a_new_owner_does_not_overlap_an_active_run() -> None:
     simulate(scenario)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("restarted", [False, True])
 def test_a_run_that_finished_during_failover_blocks_no_occurrence(*, restarted: bool) -> None:
     """Its worker tells the new owner a moment after that has looked at what is due."""
@@ -113,6 +115,7 @@ def test_a_run_that_finished_during_failover_blocks_no_occurrence(*, restarted: 
     simulate(scenario)
 
 
+@pytest.mark.slow
 def test_an_occurrence_waits_a_bounded_time_for_an_unreachable_worker() -> None:
     async def scenario() -> None:
         one, two = voter(log := FakeLog()), voter(log, name="node2")
@@ -199,6 +202,7 @@ def test_c40_skewed_clocks_fire_an_occurrence_once_under_any_leader() -> None:
     simulate(scenario)
 
 
+@pytest.mark.slow
 def test_c43_a_clock_set_back_is_reported_and_fires_nothing_twice() -> None:
     """Our policy is the high-water mark: nothing before the clocks reach what is committed, and `status` says why."""
 

@@ -2,6 +2,8 @@
 
 import asyncio
 
+import pytest
+
 from fencepost.runner import schedule_spec
 from fencepost.runner.checkpoint.ops.schedule_ops import Trigger
 from fencepost.runner.checkpoint.tables.claimable import ScanCursor
@@ -54,6 +56,7 @@ def test_one_slot_rotates_among_namespaces_regardless_of_backlog() -> None:
     simulate(scenario)
 
 
+@pytest.mark.slow
 def test_hung_work_of_one_namespace_does_not_block_another() -> None:
     """Across a takeover too: the next owner knows from the checkpoint whose work is open."""
 

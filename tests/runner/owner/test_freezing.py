@@ -2,6 +2,8 @@
 
 import asyncio
 
+import pytest
+
 from fencepost.runner.checkpoint.ops.management_ops import SetFrozen
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply
 from fencepost.runner.checkpoint.records import RunState, SkipRange
@@ -40,6 +42,7 @@ def test_a_frozen_owner_plans_and_claims_nothing_and_proposes_nothing_that_would
     simulate(scenario)
 
 
+@pytest.mark.slow
 def test_occurrences_due_during_a_freeze_follow_the_catch_up_policy() -> None:
     async def scenario() -> None:
         one = voter()

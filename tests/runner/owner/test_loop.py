@@ -127,6 +127,7 @@ def test_an_edit_first_records_the_occurrences_due_before_it(edit: ops.Op) -> No
     simulate(scenario)
 
 
+@pytest.mark.slow
 def test_an_edit_after_a_long_gap_waits_until_catch_up_is_recorded() -> None:
     async def scenario() -> None:
         log = FakeLog()

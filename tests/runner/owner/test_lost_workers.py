@@ -80,6 +80,7 @@ def test_an_owner_stall_does_not_count_as_worker_silence() -> None:
     simulate(scenario)
 
 
+@pytest.mark.slow
 def test_time_without_commits_does_not_count_as_worker_silence() -> None:
     async def scenario() -> None:
         one = voter()

@@ -58,6 +58,7 @@ def test_only_the_caller_of_a_failing_operation_gets_an_error() -> None:
     simulate(scenario)
 
 
+@pytest.mark.slow
 def test_a_failing_owner_operation_is_logged_once_and_quarantined() -> None:
     async def scenario() -> None:
         one = voter()

@@ -50,6 +50,7 @@ async def rerun_while_cut_off(cluster, run_id, **overrides):
     return worker, claim
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("overrides", "answer", "state"), [({}, "denied", "Quiesced"), ({"despite_evidence": "ps"}, "granted", "Active")]
 )

@@ -26,6 +26,7 @@ def prunes(commands: list[ops.Command]) -> list[Prune]:
     return [op for command in commands for op in command.ops if isinstance(op, Prune)]
 
 
+@pytest.mark.slow
 def test_old_runs_are_pruned_while_new_ones_launch() -> None:
     async def scenario() -> None:
         one = voter()

@@ -77,6 +77,7 @@ def test_a_worker_that_dies_after_reattaching_is_lost_under_the_next_owner() -> 
     simulate(scenario)
 
 
+@pytest.mark.slow
 def test_a_stop_deadline_restarts_when_a_handed_over_worker_returns() -> None:
     async def scenario() -> None:
         one = voter()

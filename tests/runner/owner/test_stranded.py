@@ -137,6 +137,7 @@ def copy_job(db, copies):
     db.execute(f"{numbers} INSERT INTO job_payloads SELECT 'c' || n, target FROM job_payloads, numbers", (copies,))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("jobs", "slice_rows"), [(3_000, 4), pytest.param(10**6, stranded.SLICE_ROWS, marks=pytest.mark.extended)]
 )
@@ -163,6 +164,7 @@ def test_conditions_stay_current_beside_future_jobs(monkeypatch, jobs, slice_row
     scenario(check)()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("slice_keys", [3, 100])
 def test_jobs_without_their_task_are_counted_before_the_slow_survey_reaches_them(monkeypatch, slice_keys):
     monkeypatch.setattr(stranded, "SLICE_ROWS", 4)
@@ -300,6 +302,7 @@ def test_stranded_work_is_notified_once_after_five_minutes(watching, expected):
     scenario(check)()
 
 
+@pytest.mark.slow
 def test_a_new_owner_neither_repeats_nor_resolves_a_notification():
     async def check():
         first = voter()

@@ -52,6 +52,7 @@ def test_a_turn_reads_the_same_with_thousands_of_waiting_runs() -> None:
     assert steps_of_a_look(500) <= steps_of_a_look(20) + 10 * A_CALL
 
 
+@pytest.mark.slow
 def test_a_slice_of_the_survey_reads_the_same_however_much_work_there_is():
     def steps(jobs, source):
         driver = CheckpointDriver()

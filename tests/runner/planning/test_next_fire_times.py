@@ -79,6 +79,7 @@ def _batches(rows: list[Schedule]) -> list[tuple[Schedule, ...]]:
     return [tuple(rows[at : at + MAX_COMPUTED]) for at in range(0, len(rows), MAX_COMPUTED)]
 
 
+@pytest.mark.slow
 def test_a_pulse_touches_only_due_schedules(monkeypatch: pytest.MonkeyPatch) -> None:
     touched: list[object] = []
 
@@ -116,6 +117,7 @@ def test_a_plans_quarantine_key_is_its_schedules_plan_key() -> None:
     assert quarantine_key(plan) == plan_key("s1")
 
 
+@pytest.mark.slow
 def test_stale_heap_entries_are_bounded() -> None:
     fire_times = NextFireTimes()
     for n in range(5_000):
@@ -206,6 +208,7 @@ def test_a_new_owner_computes_fire_times_in_slices_while_serving(looks: list[Non
     simulate(story)
 
 
+@pytest.mark.slow
 def test_the_event_loop_runs_between_slices(looks: list[None]) -> None:
     async def story() -> None:
         log = FakeLog()
@@ -246,6 +249,7 @@ def test_an_occurrence_due_before_fire_times_are_computed_is_not_missed(looks: l
     simulate(story)
 
 
+@pytest.mark.slow
 def test_a_bulk_edit_after_a_takeover_waits_for_fire_times(looks: list[None]) -> None:
     async def story() -> None:
         log = FakeLog()

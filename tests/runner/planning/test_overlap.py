@@ -86,6 +86,7 @@ class AtWork(FakeWorker):
         self.drop(claim)
 
 
+@pytest.mark.slow
 def test_c24_skip_runs_when_the_slot_is_free_and_records_the_rest() -> None:
     async def scenario(one: Voter) -> None:
         await one.apply(spec(trigger=MINUTELY))
@@ -97,6 +98,7 @@ def test_c24_skip_runs_when_the_slot_is_free_and_records_the_rest() -> None:
     story_of(scenario)
 
 
+@pytest.mark.slow
 def test_c24_cancel_previous_starts_only_after_the_stop_is_confirmed() -> None:
     async def scenario(one: Voter) -> None:
         await one.apply(spec(trigger=MINUTELY, overlap="cancel_previous"))
@@ -111,6 +113,7 @@ def test_c24_cancel_previous_starts_only_after_the_stop_is_confirmed() -> None:
     story_of(scenario)
 
 
+@pytest.mark.slow
 def test_c24_cancel_previous_waits_for_an_unconfirmed_stop() -> None:
     async def scenario(one: Voter) -> None:
         await one.apply(spec(trigger=MINUTELY, overlap="cancel_previous"))
@@ -179,6 +182,7 @@ def test_c24_allow_runs_concurrently_up_to_its_limit(limit: int, skipped: list[i
     story_of(scenario)
 
 
+@pytest.mark.slow
 def test_c24_a_run_that_waits_past_its_window_is_missed() -> None:
     async def scenario(one: Voter) -> None:
         catch_up = schedule_spec.CatchUp(window_s=70)

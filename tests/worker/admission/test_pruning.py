@@ -197,6 +197,7 @@ def test_the_prune_check_resends_the_last_report(
     assert place.rows() == ["r1"]
 
 
+@pytest.mark.slow
 def test_rows_are_pruned_in_batches(place: Place) -> None:
     for n in range(2 * BATCH + 1):
         place.put(f"r{n:04d}", CONSUME, RECEIPT, ENDED)

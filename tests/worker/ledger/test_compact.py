@@ -83,6 +83,7 @@ def test_a_later_attempt_of_a_compact_row_runs_only_if_the_cluster_remembers_it(
     assert world.submitted.total() == launches
 
 
+@pytest.mark.slow
 def test_a_compact_row_takes_under_80_bytes_and_a_corrupt_one_is_ignored(loop, world):
     runs = run_ids(3_000)
     with closing(world.open()) as ledger:

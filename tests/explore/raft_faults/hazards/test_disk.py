@@ -211,6 +211,7 @@ def test_hazard_08_d_ours_votes_at_most_once_per_term(make_cluster: NewOurs) -> 
     assert rig.violations == set()
 
 
+@pytest.mark.slow
 def test_hazard_08_d_ours_syncs_a_vote_before_sending_it(make_cluster: NewOurs) -> None:
     rig = make_cluster()
     rig.begin()

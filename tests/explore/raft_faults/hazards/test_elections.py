@@ -2,6 +2,8 @@
 
 from collections.abc import Callable
 
+import pytest
+
 from tests.explore.raft_faults.hazards.rig import ScriptedCluster
 
 NewOurs = Callable[..., ScriptedCluster]
@@ -58,6 +60,7 @@ def comes_back_after_a_long_time(rig: ScriptedCluster) -> int:
     return term
 
 
+@pytest.mark.slow
 def test_hazard_22_g_ours_keeps_its_leader_when_a_voter_returns(make_cluster: NewOurs) -> None:
     rig = make_cluster()
     term = comes_back_after_a_long_time(rig)

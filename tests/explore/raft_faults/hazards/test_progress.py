@@ -79,6 +79,7 @@ def test_hazard_18_f_ours_sends_a_lagging_follower_one_message_per_heartbeat(mak
         assert rig.network.sent - before <= 4 + 4 * beats
 
 
+@pytest.mark.slow
 def test_hazard_18_f_ours_bounds_bytes_in_flight_to_the_window(
     make_cluster: NewOurs, monkeypatch: pytest.MonkeyPatch
 ) -> None:

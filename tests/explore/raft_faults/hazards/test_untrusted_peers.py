@@ -139,6 +139,7 @@ def test_hazard_21_sec_ours_unpickles_nothing_and_opens_none_of_the_librarys_soc
     assert rig.violations == set()
 
 
+@pytest.mark.slow
 def test_hazard_21_sec_ours_imports_nothing_that_unpickles() -> None:
     imported: set[str] = set()
     for path in (Path(__file__).parents[4] / "cluster").rglob("*.py"):

@@ -208,6 +208,7 @@ def test_the_clients_need_no_server_or_unix_only_code(server, tmp_path):
     assert others == {"errors", "manual", "cluster", "cluster.errors", "cluster.token_file", *tasks}
 
 
+@pytest.mark.slow
 @both
 def test_both_clients_accept_a_response_of_17_mib(kind):
     with ScriptedVoter(responds(JobChanged, {"id": "x" * (17 << 20)})) as voter:

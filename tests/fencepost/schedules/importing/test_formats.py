@@ -82,6 +82,7 @@ async def test_voter_accepts_the_output(tmp_path: Path, form: str) -> None:
     assert decoded(await change(owner, "/v1/apply", body, 1))["schedules"][0]["outcome"] == "created"
 
 
+@pytest.mark.slow
 def test_output_is_always_utf_8(tmp_path: Path) -> None:
     (tmp_path / "crontab").write_text("0 0 * * * /usr/bin/grüße\n")
     env = {**ENVIRON, "PYTHONIOENCODING": "ascii"}

@@ -55,6 +55,7 @@ def test_mutated_input_never_crashes(tmp_path, name):
     assert not [each for each in errors if "\n" in each]
 
 
+@pytest.mark.slow
 @given(st.lists(st.text("a@:,+%é文 '\"\\;$(#"), min_size=1, max_size=4))
 def test_quoted_dkron_arguments_round_trip(argv):
     raw = {"name": "a", "schedule": "@daily", "executor": "shell", "executor_config": {"command": shlex.join(argv)}}
