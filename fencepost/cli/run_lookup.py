@@ -12,10 +12,10 @@ from fencepost.client import api
 from fencepost.client.bulk import NO_SUCH_SCHEDULE
 from fencepost.client.records import is_of_job, printed_name
 from fencepost.client.results import Result
-from fencepost.errors import Failure, InputError
+from fencepost.errors import Failure, InputError, NoResponse
 from fencepost.models.calls import Change
-from fencepost.models.jobs import JobForm
-from fencepost.runner.ids import job_ids_meant_by
+from fencepost.models.jobs import JobForm, JobName
+from fencepost.runner.ids import is_job, job_id, job_ids_meant_by
 
 RUN_HELP: Final = "run ID, its last 8 digits, or NS/NAME for a one-off job or a schedule's latest run"
 NO_RUN: Final = "none"
@@ -81,3 +81,30 @@ def read_job(reference: str, shell: Shell) -> Result[JobForm]:
         with suppress(Failure):
             return shell.client.read(call)
     return shell.client.read(last)
+
+
+def resolve_job_name(reference: str, shell: Shell) -> JobName:
+    """Return the job that `NS/ID` names, or that `NS/job:ID` does as tables of runs print it.
+
+    An ID may itself begin with `job:`, so the printed form applies only if the cluster has no job with the literal ID.
+
+    Raises:
+        InputError: the name is malformed.
+        NoResponse: the cluster could not tell which job is meant.
+    """
+    literal = parse_job_name(reference)
+    if not is_job(literal.id):
+        return literal
+    printed = JobName(literal.namespace, job_id(literal.id))
+    return printed if _has_job(literal, shell) is False and _has_job(printed, shell) else literal
+
+
+def _has_job(name: JobName, shell: Shell) -> bool | None:
+    """Return whether a job exists, or None if the lookup is refused. Raises NoResponse."""
+    try:
+        shell.client.read(api.job(namespace=name.namespace, id=name.id))
+    except NoResponse:
+        raise  # a guess could send another request than the earlier try with the same key
+    except Failure as error:
+        return False if error.code == "no_such_job" else None
+    return True

@@ -6,10 +6,10 @@ from typing import get_args
 from msgspec.structs import asdict
 
 from fencepost.cli import selection
-from fencepost.cli.arguments import parse_job_name
 from fencepost.cli.declared import Option, add_mutation, add_subject
 from fencepost.cli.job_text import job_fields, job_table
 from fencepost.cli.parser import Commands, add_command
+from fencepost.cli.run_lookup import resolve_job_name
 from fencepost.cli.shell import Shell, add_read
 from fencepost.client import api
 from fencepost.errors import Exit
@@ -40,5 +40,5 @@ def _list_jobs(arguments: Namespace, shell: Shell) -> Exit:
 
 
 def _show_job(arguments: Namespace, shell: Shell) -> Exit:
-    name = parse_job_name(arguments.job)
+    name = resolve_job_name(arguments.job, shell)
     return shell.show(arguments, shell.client.read(api.job(**asdict(name))), job_fields)

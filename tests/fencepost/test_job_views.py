@@ -4,15 +4,19 @@ import json
 import shlex
 import subprocess
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
+from fencepost.cli.run_lookup import resolve_job_name
 from fencepost.console.pages.now import ROWS
-from fencepost.errors import InputError
+from fencepost.errors import Forbidden, InputError, NoResponse
+from fencepost.models.jobs import JobName
 from tests.support import incident
 from tests.support.console import console
 from tests.support.jobs import submit
 from tests.support.management import VIEWER
+from tests.support.shop import Shop
 
 
 def test_cli_finds_jobs_by_the_callers_id():
@@ -109,3 +113,39 @@ def test_tables_print_slashes_in_a_name_that_commands_accept(table):
     assert name in incident.cli_output(owner, [table]).split()
     for command in (["show"], ["why"], ["runs", "--schedule"]):
         assert run_id in incident.cli_output(owner, [*command, name])
+
+
+@pytest.mark.parametrize("name", ["shop/job:c7/pay%20%252F", "shop/job:c7%2Fpay%20%252F"])
+def test_job_commands_accept_the_name_that_tables_print(name):
+    shop = Shop()
+    shop.submit("shop/c7/pay %2F", delay_ms=60_000)
+    before = shop.cli("job show 'shop/c7/pay %2F'")
+    assert shop.cli(f"job show {name}") == before
+    shop.cli(f"job reschedule {name} --at 2040-01-01T00:00Z")
+    assert "2040-01-01" in shop.cli(f"job show {name}")
+    shop.cli(f"job cancel {name}")
+    assert shop.ids("Cancelled") == ["c7/pay %2F"]
+
+
+def test_job_commands_prefer_an_id_that_begins_with_the_prefix():
+    shop = Shop()
+    for name in ("shop/42", "shop/job:42"):
+        shop.submit(name, delay_ms=60_000)
+    for name in ("shop/job:42", "shop/job:job:42"):
+        assert json.loads(shop.cli(f"job show {name} --json"))["id"] == "job:42"
+    shop.cli("job cancel shop/job:42")
+    assert (shop.ids("Cancelled"), shop.ids("Scheduled")) == (["job:42"], ["42"])
+
+
+@pytest.mark.parametrize("name", ["shop/job:43", "shop/job:", "shop/job:%FF%00"])
+def test_job_show_reports_an_unknown_name_as_it_was_typed(name):
+    assert f"no job {name!r}" in Shop().cli(f"job show {name}")
+
+
+def test_a_job_is_not_guessed_if_its_literal_id_cannot_be_looked_up():
+    shell = Mock()
+    shell.client.read.side_effect = [Forbidden("the role may not read jobs"), Mock()]
+    assert resolve_job_name("shop/job:42", shell) == JobName("shop", "job:42")
+    shell.client.read.side_effect = NoResponse("no voter responded")
+    with pytest.raises(NoResponse):
+        resolve_job_name("shop/job:42", shell)
