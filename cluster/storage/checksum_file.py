@@ -44,6 +44,10 @@ class Prefix(NamedTuple):
         return self == Prefix().followed_by(content[: self.length])
 
 
+_NO_PREFIX: Final = Prefix(length=0, crc=1)
+"""No file starts with this, because the CRC-32 of no bytes is 0."""
+
+
 class Contents(NamedTuple):
     """The valid part of a checksum file.
 
@@ -117,6 +121,12 @@ class ChecksumWriter:
             fsync.sync_file(self._path)  # first, or a power loss could leave a mark whose records are torn
             _write_mark(self._path, written)
             self.synced = written
+
+    def abandon(self) -> None:
+        """Durably mark a file that has gone missing as outdated. If it were put back, it would lack later commits."""
+        with self._lock:
+            _write_mark(self._path, _NO_PREFIX)
+            self.synced = self._written  # so that a waiting `sync` leaves the mark alone
 
 
 def replace_file(path: Path, base: Checksums, replaced: Prefix | None) -> ChecksumWriter:

@@ -144,6 +144,8 @@ class PageChecksums:
             del self._newest[self._page_count :]
             self._unwritten.append(commit)
         if not self.path.exists():
+            if self._writer is not None:
+                self._writer.abandon()
             self._writer, self._unwritten = None, []
         elif self._writer is not None:
             self._writer.append(self._unwritten)

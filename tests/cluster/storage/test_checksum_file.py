@@ -137,6 +137,15 @@ def test_a_file_that_is_cut_short_while_in_use_does_not_condemn_the_database(sto
     assert start(store.path) == (False, 1)
 
 
+def test_a_file_that_is_moved_away_and_back_while_in_use_does_not_condemn_the_database(store):
+    path = store.path.with_name(SUMS)
+    aside = path.rename(path.with_name("aside"))
+    commit(store)
+    aside.rename(path)
+    store.close()
+    assert [start(store.path), start(store.path)] == [(False, 1), (False, 0)]
+
+
 def copy_a_commit(store):
     commit(store)
     store.finish_wal()
