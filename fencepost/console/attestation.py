@@ -71,13 +71,15 @@ async def load_host(ctx: PageContext) -> Mapping[str, object]:
     call = api.unknown(host=host, incarnation=incarnation, limit=MAX_ATTESTED)
     listed, status, workers = await asyncio.gather(ctx.fetch(call), ctx.fetch(api.status()), ctx.fetch(api.workers()))
     preview = preview_host(host, listed.rows, status.value and health.with_workers(status.value, workers.value))
+    pod = preview.covered[0].worker_pod if incarnation and preview.covered else None
+    fields = {"host": host, "rows": ",".join(map(format_row, attested_rows(preview.covered)))}
     return {
-        "fields": {"host": host, "rows": ",".join(map(format_row, attested_rows(preview.covered)))},
+        "fields": fields | {"pod": pod.label} if pod else fields,
         "preview": preview,
         "count": len(preview.covered),
         "error": listed.error,
         "grounds": _host_grounds(preview.covered),
-        "pod": preview.covered[0].worker_pod if incarnation and preview.covered else None,
+        "pod": pod,
         **_statement(HOST_STATEMENT),
         **_queued_runs(preview.covered),
     }
@@ -115,13 +117,17 @@ def attempt_body(form: Mapping[str, str]) -> AttestBody:
 
 
 def host_body(form: Mapping[str, str]) -> AttestHostBody:
-    """Like `attempt_body`, for the previewed attempts in `rows`."""
+    """Like `attempt_body`, for the previewed attempts in `rows`.
+
+    The audit log names the host, so the statement says if the attester vouches for only one `pod` on it.
+    """
+    scope = f", in pod {pod} only" if (pod := form.get("pod")) else ""
     rows = (each.split(":") for each in form["rows"].split(","))
     return AttestHostBody(
         host=form["host"],
         attempts=tuple(AttestedBody(run_id, int(n), int(revision)) for run_id, n, revision in rows),
         attester=form["attester"],
-        statement=form["statement"],
+        statement=form["statement"] + scope,
         evidence=f"{form['ground']}: {form['evidence']}",
     )
 

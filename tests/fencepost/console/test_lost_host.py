@@ -36,6 +36,7 @@ async def test_one_dialog_previews_and_attests_the_hosts_runs():
         assert set(re.findall(r"<li>demo/(\S+)", form)) == set(ON_WEB_1)
         assert "recorded for 4 attempts on web-1" in await attest(site, form)
         assert quiesced(voters[0], runs) == set(ON_WEB_1)
+        assert f"{HOST_STATEMENT} (it is destroyed: OPS-9)" in await site.get(f"runs/{runs['close']}")
         assert "There is nothing to attest for web-1" in await site.get("act/attest-host?host=web-1")
 
 
@@ -95,4 +96,5 @@ async def test_a_pod_is_checked_and_attested_without_its_node(others):
         form = await dialog(site, path, "attest-host")
         assert "2 runs in pod apps/shop-a have stopped" in form
         await attest(site, form)
+        assert f"{HOST_STATEMENT}, in pod apps/shop-a only" in await site.get(f"runs/{runs['close']}")
     assert quiesced(voters[0], runs) == {"close", "report"}
