@@ -46,6 +46,8 @@ def render(values):
         ({"backup": {"keep": 0}}, "keep"),
         ({"serviceMonitor": {"enabled": True}}, "requires serviceMonitor.tokenSecret"),
         ({"serviceMonitor": {"enabled": True, "tokenSecret": "t"}, "networkPolicy": {"enabled": True}}, "would block"),
+        ({"networkPolicy": {"clients": [{"namespaceSelector": {"matchLabel": {"team": "a"}}}]}}, "matchLabel"),
+        ({"networkPolicy": {"monitoring": [{"namespaceSelector": {}, "podSelecter": {}}]}}, "podSelecter"),
         ({"worker": {"serviceAccount": {"existingName": "a", "annotations": {"b": "c"}}}}, "cannot annotate"),
     ],
 )
