@@ -96,6 +96,15 @@ def routes():
             yield from keys(form, f"request {name}")
 
 
+def worker_settings():
+    """Yield the variables that configure a worker, and the routes of its probes listener."""
+    if importlib.util.find_spec("fencepost.config.worker_variables"):
+        yield from (f"worker variable {name}" for name in load("config.worker_variables").OVERRIDES)
+    if importlib.util.find_spec("fencepost.process.worker_probes"):
+        found = re.findall(r'Route\("(\w+)", "(/\S+)"', inspect.getsource(load("process.worker_probes")))
+        yield from (f"worker route {method} {path}" for method, path in found)
+
+
 def python_api(name, value):
     yield f"python {name}"
     if inspect.isclass(value):
@@ -187,6 +196,7 @@ def declared():
     if hasattr(fencepost, "Client"):
         yield from client_api(fencepost, ("Client", "AsyncClient", "Job", "AsyncJob"))
         yield from import_paths()
+        yield from worker_settings()
     if importlib.util.find_spec("fencepost.testing"):
         yield from testing_api(load("testing"))
     sdk = importlib.import_module("fencepost_webhooks")
