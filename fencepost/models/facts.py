@@ -8,7 +8,7 @@ from msgspec import Struct
 from fencepost.models.params import ParamValue
 
 
-class ValueChange(Struct, frozen=True, omit_defaults=True):
+class ValueChange(Struct, frozen=True, omit_defaults=True, gc=False):
     """A setting's old and new value as JSON text. `…` marks a cut in a long value or, as the key, further settings.
 
     Attributes:

@@ -18,7 +18,7 @@ BoundedValue: TypeAlias = (
 ParamValues: TypeAlias = Annotated[dict[Annotated[str, Meta(max_length=64)], BoundedValue], Meta(max_length=MAX_PARAMS)]
 
 
-class Param(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
+class Param(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True, gc=False):
     """A value that a manual trigger may set.
 
     Attributes:

@@ -30,6 +30,7 @@ from fencepost.runner.schedule_spec import (
     ScheduleSpec,
     TriggerSpec,
 )
+from fencepost.worker.protocol.frozen_target import target_bytes
 from fencepost.worker.protocol.kinds import TARGET_KINDS, kind_of
 from fencepost.worker.protocol.targets import SecretName
 
@@ -55,6 +56,7 @@ _LOGIN: Final = re.compile(
 )
 _ORIGIN: Final = re.compile(r"https?://[^/?#@]*(?=[/?#]|\Z)")
 _EMPTY: Final[tuple[object, ...]] = (None, UNSET, ())
+_TARGET: Final = ScheduleSpec.__struct_fields__.index("target")
 
 _encoder = msgspec.json.Encoder(order="deterministic")
 
@@ -63,12 +65,14 @@ def of_schedule(
     old: ScheduleSpec, new: ScheduleSpec, *, has_new_target: bool, hides_logins: bool
 ) -> tuple[ValueChange, ...]:
     """Compare two versions of a schedule or notification rule."""
-    differs = map(ne, astuple(old), astuple(new))
-    fields = set(compress(ScheduleSpec.__struct_fields__, differs))
+    differs = list(map(ne, astuple(old), astuple(new)))
+    if has_new_target and not differs[_TARGET]:
+        # Either `1` has become `true`, which Python finds equal, or only a parameter's default is new.
+        differs[_TARGET] = target_bytes(old.target) != target_bytes(new.target)
     before: dict[str, object] = {}
     after: dict[str, object] = {}
-    for name in ScheduleSpec.__struct_fields__:
-        if (name in fields and name != "schedule_id") or (name == "target" and has_new_target):
+    for name in compress(ScheduleSpec.__struct_fields__, differs):
+        if name != "schedule_id":
             before |= _settings(old, name)
             after |= _settings(new, name)
     return compare(before, after, hides_logins=hides_logins)
@@ -104,7 +108,9 @@ def compare(
 ) -> tuple[ValueChange, ...]:
     """Return the values that differ, by key. A last entry with the key `ELLIPSIS` stands for those over the limit."""
     old_json, new_json = _encode_values(old), _encode_values(new)
-    keys = sorted([key for key in old_json | new_json if old_json.get(key) != new_json.get(key)])
+    keys = [key for key, text in new_json.items() if old_json.get(key) != text]
+    keys += old_json.keys() - new_json.keys()
+    keys.sort()
     changes: list[ValueChange] = []
     for key in keys[:MAX_CHANGES]:
         before, after = old_json.get(key), new_json.get(key)
@@ -183,9 +189,7 @@ def _flatten(fields: Mapping[str, object], prefix: str = "") -> dict[str, object
     flat: dict[str, object] = {}
     for name, value in fields.items():
         if isinstance(value, dict):
-            table = f"{prefix}{name}."
-            for key, each in value.items():
-                flat[table + key] = each
+            flat.update(zip(_dotted_keys(prefix + name, tuple(value)), value.values(), strict=True))
         elif value in _EMPTY:
             continue
         elif isinstance(value, Struct) and not isinstance(value, SecretName):
@@ -193,3 +197,8 @@ def _flatten(fields: Mapping[str, object], prefix: str = "") -> dict[str, object
         else:
             flat[prefix + name] = value
     return flat
+
+
+@lru_cache(maxsize=16)  # both versions of a table, and the schedules of a large apply, tend to have the same keys
+def _dotted_keys(table: str, keys: tuple[str, ...]) -> tuple[str, ...]:
+    return tuple(f"{table}.{key}" for key in keys)

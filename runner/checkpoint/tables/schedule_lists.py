@@ -207,16 +207,23 @@ class Summary(Struct, frozen=True, gc=False):
         return self.namespace, self.name
 
 
-def summaries(db: sqlite3.Connection, namespaces: Sequence[str]) -> Iterator[Summary]:
+def summaries(db: sqlite3.Connection, namespaces: Sequence[str], except_ids: Collection[str] = ()) -> Iterator[Summary]:
     """Yield the schedules and then the rules of these namespaces, by name, without decoding their definitions."""
     select = (
         f"SELECT namespace, name, schedule_id, digest, source, set_name, {IS_RULE}, {WATCHES_CLUSTER},"
         " NOT enabled OR slot_run_id IS NOT NULL OR (planned_runs > 0 AND json_extract(spec, '$.max_runs') IS NOT NULL),"
         " former_names IS NOT NULL, IIF(source IS NULL, json_extract(spec, '$.target.task'), NULL) FROM schedules"
     )
-    among = "deleted_ms IS NULL AND namespace IN (SELECT value FROM json_each(?)) ORDER BY namespace, name"
+    among = (
+        "deleted_ms IS NULL AND namespace IN (SELECT value FROM json_each(?))"
+        " AND schedule_id NOT IN (SELECT value FROM json_each(?))"
+    )
+    values = json.dumps(namespaces), json.dumps(sorted(except_ids))
     for kind in (f"schedules_by_name WHERE {IS_SCHEDULE}", f"schedules_listening WHERE {IS_RULE}"):
-        yield from starmap(Summary, db.execute(f"{select} INDEXED BY {kind} AND {among}", (json.dumps(namespaces),)))
+        # A subquery, because SQLite would otherwise read each excepted row, definition and all, before it tests the ID.
+        ids = f"SELECT schedule_id FROM schedules INDEXED BY {kind} AND {among}"
+        rows = db.execute(f"{select} WHERE schedule_id IN ({ids}) ORDER BY namespace, name", values)
+        yield from starmap(Summary, rows)
 
 
 def namesakes(

@@ -12,7 +12,7 @@ from fencepost.runner import ids, schedule_spec
 from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp, ClaimOp, ReportOp
 from fencepost.runner.checkpoint.ops.schedule_ops import Materialise, SetEnabled
-from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables import queries, schedule_lists
 from fencepost.worker.protocol import CommandTarget, Finish
 from tests.support.checkpoint import CLUSTER, CheckpointDriver, owned_checkpoint, spec, webhook_checkpoint, webhook_spec
 
@@ -49,6 +49,19 @@ def test_each_schedule_costs_a_fixed_number_of_statements() -> None:
     for outcome, (schedules, per_schedule) in rounds.items():
         found = traced(driver, *schedules)
         assert found.total() - 20 * per_schedule <= 6, (outcome, found)
+
+
+def test_the_search_for_omitted_schedules_does_not_read_the_declared_ones() -> None:
+    driver = CheckpointDriver()
+    driver.acquire()
+    specs = many(12)
+    driver.apply(*specs)
+    read: list[bytes] = []
+    driver.db.create_function("json_extract", 2, lambda definition, _: read.append(definition))
+    declared_ids = {each.schedule_id for each in specs[:9]}
+    omitted = schedule_lists.summaries(driver.db, [specs[0].namespace], declared_ids)
+    assert [each.name for each in omitted] == ["s10", "s11", "s9"]
+    assert len(set(read)) == 3
 
 
 def test_each_pool_costs_one_statement_at_most() -> None:

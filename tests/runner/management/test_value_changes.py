@@ -9,6 +9,7 @@ from tests.support.live_management import NAME, TICK, change, live_cluster
 from tests.support.management import INSPECTOR, OPERATOR, RECOVERY, VIEWER
 
 HOOK = {"namespace": "demo", "name": "hook", "url": "https://a.example/hunter2", "sign_with": ["one"]}
+NEW_DEFAULT = 'params.region: {"type":"string","default":"eu"} -> {"type":"string","default":"us"}'
 
 
 async def applied(*bodies, version=None):
@@ -38,6 +39,10 @@ def call(**args):
     return {"call": {"task": "charge", "args": args}}
 
 
+def default(region):
+    return {"params": {"region": {"default": region}}}
+
+
 @pytest.mark.parametrize(
     ("old", "new", "expected"),
     [
@@ -49,6 +54,8 @@ def call(**args):
         (command(), command(env={"A": {"secret": "api"}}), ['command.env.A: unset -> {"secret":"api"}']),
         (call(timeout_ms=1), call(timeout_ms=True), ["call.args.timeout_ms: 1 -> true"]),
         (call(order=0), call(), ["call.args.order: 0 -> unset"]),
+        (call(n=1) | default("eu"), call(n=1) | default("us"), [NEW_DEFAULT]),
+        (call(n=1) | default("eu"), call(n=True) | default("us"), ["call.args.n: 1 -> true", NEW_DEFAULT]),
     ],
 )
 async def test_an_edit_is_spelled_as_in_a_file(old, new, expected):

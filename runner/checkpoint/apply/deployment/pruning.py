@@ -2,7 +2,7 @@
 
 import sqlite3
 from collections import defaultdict
-from collections.abc import Container, Hashable, Iterable, Sequence
+from collections.abc import Collection, Container, Hashable, Iterable, Sequence
 from typing import Final
 
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Pruning
@@ -18,14 +18,12 @@ DELETIONS_PER_STEP: Final = 500
 
 
 def find_omitted(
-    db: sqlite3.Connection, op: Apply, pruning: Pruning, kept_ids: Container[str]
+    db: sqlite3.Connection, op: Apply, pruning: Pruning, kept_ids: Collection[str]
 ) -> tuple[list[Summary], list[Summary]]:
     """Return the omitted definitions that an apply prunes, and the omitted schedules of other sources."""
     reach = {(source, namespace) for source, each in pruning.namespaces.items() for namespace in each}
     set_name, prunable, others = op.origin.set_name if op.origin else None, list[Summary](), list[Summary]()
-    for each in schedule_lists.summaries(db, sorted({namespace for _, namespace in reach})):
-        if each.schedule_id in kept_ids:
-            continue
+    for each in schedule_lists.summaries(db, sorted({namespace for _, namespace in reach}), kept_ids):
         if _is_prunable(each, pruning, set_name, reach):
             prunable.append(each)
         elif not each.is_rule:
