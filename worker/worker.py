@@ -12,7 +12,6 @@ from fencepost.worker.admission.adopter import Adopter
 from fencepost.worker.admission.backoff import Backoff
 from fencepost.worker.admission.client import Admission
 from fencepost.worker.admission.output_sender import OutputSender
-from fencepost.worker.admission.permit_limit import PermitLimit
 from fencepost.worker.admission.permit_requests import PermitRequests
 from fencepost.worker.admission.pod_reconciler import PodReconciler
 from fencepost.worker.admission.poller import Abilities, Poller
@@ -113,8 +112,8 @@ class Worker:
         self.plan, self._siblings = plan_shutdown(timing, Stopping.PROCESS, hands_over=hands_over), siblings
         self._hands_over, self._output_log, self._output_retention = hands_over, output_log, output_retention
         backoff = partial(Backoff, randomness, first_s=timing.backoff_first_s, max_s=timing.backoff_most_s)
-        self._permit_limit, self._tasks = PermitLimit(self._occupied), set[asyncio.Task[object]]()
-        self._permits = PermitRequests(admission, me, backoff(), self._permit_limit)
+        self._tasks = set[asyncio.Task[object]]()
+        self._permits = PermitRequests(admission, me, backoff())
         self._pruner = LedgerPruner(ledger, admission, me, clock=clock, timing=timing, delete_files=self._delete_files)
         self._outputs = OutputSender(ledger, engine, admission, me, pods.refresh_log if pods else None)
         self._adopter = Adopter(engine, ledger) if isinstance(engine, Locator) else None
@@ -434,8 +433,6 @@ class Worker:
                 self._in_reserve.remove(active.key)
             else:
                 self._occupied.add(active.kind, active.pool, -1)
-                if self._ledger.unanswered_row(active.key) is not None:
-                    self._permit_limit.hold(active.key)
             row = self._ledger.row(*active.key)
             self._offers.on_finished(active.key)
             if row is None:

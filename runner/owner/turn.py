@@ -63,7 +63,7 @@ from fencepost.runner.workers.failure_detector import (
     overdue_attempt_ops,
     update_timers,
 )
-from fencepost.runner.workers.finishing import successes_among
+from fencepost.runner.workers.finishing import results_by_worker, successes_among
 
 MAX_DRAINED: Final = 1_000
 MAX_CATCH_UP: Final = 1_000
@@ -110,6 +110,7 @@ def build_query(owned: OwnedEpoch, entries: Sequence[QueuedOp], now_ms: int, tim
         retry_overdue_ms=now_ms - round(timing.retry_elsewhere_s * 1000),
         refusals=refusals_among(entry.op for entry in entries),
         successes=successes_among(entry.op for entry in entries),
+        results=results_by_worker(entry.op for entry in entries),
         submitted=immediate_jobs_among(changes),
         set_aside=owned.set_aside,
         scopes=owned.scopes,

@@ -92,6 +92,7 @@ class TurnQuery:
         retry_overdue_ms: retries that were due by then no longer wait for another worker.
         refusals: queued reports of refused attempts.
         successes: queued reports of success. They precede the turn's claims, which can use their pools' slots.
+        results: the attempts with a queued result, by worker. The turn's claims can use their workers' slots.
         submitted: queued submissions of jobs that can be claimed in the same command.
         clocks_ms: the median clock, if it is behind `now_ms`. Runs that are due later are not claimed.
         survey: set if its next slice is due, which the read then counts.
@@ -122,6 +123,7 @@ class TurnQuery:
     retry_overdue_ms: int = 0
     refusals: tuple[ReportOp, ...] = ()
     successes: tuple[ReportOp, ...] = ()
+    results: Mapping[str, Collection[AttemptKey]] = field(default_factory=dict)
     submitted: tuple[SubmitJob, ...] = ()
     clocks_ms: int | None = None
     survey: StrandedWatch | None = None
@@ -379,7 +381,8 @@ def _sample_workers(
     """
 
     def capacity_of(contact: Contact) -> WorkerCapacity | None:
-        capacity = worker_capacity(contact, attempts, served_s=query.served_s, poll_s=query.poll_s)
+        results = query.results.get(contact.worker, ())
+        capacity = worker_capacity(contact, attempts, results, served_s=query.served_s, poll_s=query.poll_s)
         if capacity is None or not (with_reserve or capacity.free > 0):
             return None
         if not queries.is_drained_or_retired(db, contact.worker, contact.incarnation):

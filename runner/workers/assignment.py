@@ -18,7 +18,7 @@ from fencepost.runner.checkpoint.tables.schema import Lane
 from fencepost.runner.ids import format_timestamp, run_id
 from fencepost.runner.params import default_target
 from fencepost.runner.schedule_spec import at_times
-from fencepost.runner.workers.contact import Contact
+from fencepost.runner.workers.contact import AttemptKey, Contact
 from fencepost.runner.workers.run_order import NamespaceQueue, Overtakers
 from fencepost.runner.workers.sharing import NO_COMPETITION, SlotDemand, WorkerSlotHolders, pool_slots
 from fencepost.runner.workers.task_fit import accepts_arguments
@@ -77,12 +77,15 @@ class Assignment(Struct, frozen=True, gc=False):
 
 
 def worker_capacity(
-    contact: Contact, attempts: AttemptsByWorker, *, served_s: float, poll_s: float
+    contact: Contact, attempts: AttemptsByWorker, results: Iterable[AttemptKey] = (), *, served_s: float, poll_s: float
 ) -> WorkerCapacity | None:
     """Return a worker's free slots and reserve; None if it has neither, or has not been seen recently.
 
     Open attempts missing from a worker's poll occupy slots too, since they may have been claimed after it was sent.
     Unresolved stops do not: the worker has abandoned them, and they may await attestation indefinitely.
+
+    Args:
+        results: the worker's attempts whose results this turn records.
     """
     if not is_fresh(contact, served_s=served_s, poll_s=poll_s):
         return None
@@ -92,6 +95,11 @@ def worker_capacity(
         attempt = None if key in contact.reported else attempts[contact.worker].get(key)
         if attempt is not None and attempt.incarnation == contact.incarnation and not attempt.unresolved:
             capacity.occupy_slot(attempt.kind, attempt.authority, exempt=bool(attempt.exempt))
+    if open_here and contact.places is not None:
+        # A worker states a slot as free before its result is recorded. Refilled that early, the slot would have two
+        # open permits, and losing the host would leave more Unknown runs than it has slots.
+        unrecorded = open_here.count_in_slots(contact.incarnation, without=results)
+        capacity.free = min(capacity.free, contact.places.total - unrecorded)
     return capacity if capacity.free > 0 or capacity.reserve > 0 else None
 
 

@@ -1,9 +1,9 @@
-"""Finds the pool slots that a turn's own reports free, so that its claims need not wait for another commit. Pure.
+"""Finds the slots that a turn's own reports free, so that its claims need not wait for another commit. Pure.
 
-The checkpoint validates every claim again, so a wrong prediction costs only a refused claim.
+The checkpoint checks every claim against its pool again, so a wrong prediction there costs only a refused claim.
 """
 
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Iterable, Mapping
 
 from msgspec.structs import replace
@@ -16,6 +16,15 @@ from fencepost.runner.workers.contact import AttemptKey
 from fencepost.worker.protocol import Finish
 
 _RUNNING = (AttemptState.ADMITTED, AttemptState.ACCEPTED)
+
+
+def results_by_worker(ops: Iterable[Op]) -> dict[str, set[AttemptKey]]:
+    """Return the attempts whose results these operations record. Success or failure, a result frees a worker's slot."""
+    found: dict[str, set[AttemptKey]] = defaultdict(set)
+    for op in ops:
+        if type(op) is ReportOp and type(op.report) is Finish:
+            found[op.worker].add((op.report.run_id, op.report.attempt))
+    return dict(found)
 
 
 def successes_among(ops: Iterable[Op]) -> tuple[ReportOp, ...]:

@@ -36,8 +36,18 @@ def states(site):
     return {run.run_id: run.state.value for run in site.owner.runs()}
 
 
-def test_each_round_of_slots_takes_one_request_and_one_commit(play):
+def as_failures(message, deliver):
+    if isinstance(message, Reports):
+        items = [replace(each, succeeded=False, reason="exit", exit_code=1) for each in message.items]
+        message = replace(message, items=items)
+    return deliver(message)
+
+
+@pytest.mark.parametrize("state", ["Succeeded", "Failed"])
+def test_each_round_of_slots_takes_one_request_and_one_commit(play, state):
     async def scenario(site, host):
+        if state == "Failed":
+            host.intercept = as_failures
         before = len(site.owner.log.commands)
         await site.finish()
         # The first two of six rounds have no offers yet, and the last results need a commit too.
@@ -45,6 +55,7 @@ def test_each_round_of_slots_takes_one_request_and_one_commit(play):
         assert sum(isinstance(each, Permits) for each in host.sent) == 2
         assert sum(isinstance(each, Reports) for each in host.sent) == 6
         assert list(host.submitted) == sorted(host.submitted)
+        assert set(states(site).values()) == {state}
 
     play(scenario, runs=24, slots=4)
 
@@ -290,6 +301,7 @@ def test_no_permit_overtakes_the_result_that_freed_its_slot(play):
         host.intercept, usual = block_reports, host.intercept
         await asyncio.sleep(1)
         assert len(host.submitted) == 2
+        assert len(site.owner.attempts()) == 2, "a claim for such a slot would keep its run from other workers"
         host.intercept = usual
         await asyncio.sleep(6)
         await site.finish()

@@ -1,13 +1,12 @@
 """Batches permit requests and retries them until they are answered."""
 
 import asyncio
-from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
+from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager
 
 from fencepost.worker.admission.backoff import Backoff
 from fencepost.worker.admission.batch import Batches
 from fencepost.worker.admission.client import Admission, RequestFailed
-from fencepost.worker.admission.permit_limit import PermitLimit
 from fencepost.worker.admission.reports import RETRYABLE_DENIALS
 from fencepost.worker.ledger.incarnation import Incarnation
 from fencepost.worker.ledger.ledger import Key
@@ -17,8 +16,7 @@ from fencepost.worker.protocol import VERSION, Answer, PermitRequest, Permits
 class PermitRequests:
     """The pending permit requests. Retrying is safe: the same reservation always gets the same permit."""
 
-    def __init__(self, admission: Admission, incarnation: Incarnation, backoff: Backoff, limit: PermitLimit) -> None:
-        self._limit = limit
+    def __init__(self, admission: Admission, incarnation: Incarnation, backoff: Backoff) -> None:
         self._admission = admission
         self._incarnation = incarnation
         self._backoff = backoff
@@ -44,11 +42,6 @@ class PermitRequests:
         """Make an attempt's pending `request`, if any, return None. The owner is not notified."""
         if key in self._pending:
             self._resolve_request(key, None)
-
-    def on_reported(self, keys: Iterable[Key]) -> None:
-        """Send the requests that were waiting for the final reports of these attempts."""
-        self._limit.release(keys)
-        self._wakeup.set()
 
     @asynccontextmanager
     async def sent_elsewhere(self, keys: Sequence[Key]) -> AsyncIterator[list[PermitRequest]]:
@@ -80,10 +73,6 @@ class PermitRequests:
             return {}
         sent = self._batches.in_flight
         unsent = [(key, each) for key, (each, answer) in self._pending.items() if key not in sent and not answer.done()]
-        if excess := self._limit.excess:
-            work = [key for key, each in unsent if not each.binding.is_notification]
-            withheld = set(work[-excess:])
-            unsent = [(key, each) for key, each in unsent if key not in withheld]
         return dict(unsent[: self._batches.room_for(len(unsent))])
 
     async def _send_and_back_off(self, batch: Mapping[Key, PermitRequest]) -> None:

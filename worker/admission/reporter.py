@@ -65,7 +65,6 @@ class Reporter:
         self._clock = clock
         self._timing = timing
         self._poller = poller
-        self._permits = permits
         self._exchange = OfferExchange(admission, permits, poller, offers)
         self._is_exchanging = False
         self._batches = Batches()
@@ -155,7 +154,7 @@ class Reporter:
             return backoff_s
         due, delay_s = self._collect_due_reports()
         if batch := due[: self._batches.room_for(len(due))]:
-            # A permit must not overtake the result that freed its slot, so no result may be left out or in flight.
+            # The owner refills a slot only with its result, so it would deny offers for results that it lacks.
             has_all_results = len(batch) == len(due) and not self._batches.in_flight
             self._is_exchanging = has_all_results and self._exchange.is_worthwhile(batch)
             self._batches.start(map(key_of, batch))
@@ -264,7 +263,6 @@ class Reporter:
         for key in rows:
             if self._ledger.unanswered_row(key) is None:
                 self._poller.on_offer_discarded(key)
-        self._release_permits(rows)
 
     async def _store_answers(self, due: Sequence[PendingReport], answers: Sequence[Answer]) -> None:
         """Record the owner's answers in the ledger, delay repeats of denied reports and notify the poller."""
@@ -281,11 +279,4 @@ class Reporter:
             elif (change := command_for_answer(report, answer)) is not None:
                 changes.append((key, change))
         await self._ledger.steps(changes)
-        self._release_permits(map(key_of, due))
         self._poller.on_slot_freed()
-
-    def _release_permits(self, answered: Iterable[Key]) -> None:
-        """Stop counting the permits of settled attempts. A report that the owner denies must not block a slot either."""
-        self._permits.on_reported(
-            key for key in answered if self._ledger.unanswered_row(key) is None or key in self._not_before_mono_s
-        )

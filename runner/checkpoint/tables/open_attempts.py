@@ -98,6 +98,14 @@ class WorkerAttempts(dict[AttemptKey, Attempt]):
                 keys.update(members)
         return keys
 
+    def count_in_slots(self, incarnation: str, without: Iterable[AttemptKey]) -> int:
+        """Return how many of them count against the slots of a worker process, apart from those in `without`."""
+        groups = (
+            members for members in self._groups.values() if _takes_slot(next(iter(members.values())), incarnation)
+        )
+        omitted = sum(key in self and _takes_slot(self[key], incarnation) for key in without)
+        return sum(map(len, groups)) - omitted
+
     def examples(
         self, without: Container[AttemptKey], held: Container[AttemptKey], incarnation: str | None
     ) -> Iterator[Attempt]:
@@ -114,6 +122,11 @@ AttemptsByWorker = Mapping[str, WorkerAttempts]
 
 def all_attempts(by_worker: AttemptsByWorker) -> list[Attempt]:
     return [attempt for of_worker in by_worker.values() for attempt in of_worker.values()]
+
+
+def _takes_slot(attempt: Attempt, incarnation: str) -> bool:
+    """An exempt notification has a reserve, and an unresolved stop may await attestation indefinitely."""
+    return attempt.incarnation == incarnation and not attempt.exempt and not attempt.unresolved
 
 
 def _changes_between(one: object, other: object) -> Iterable[AttemptKey] | None:

@@ -39,12 +39,12 @@ def test_fixed_seeds_violate_nothing():
 @pytest.mark.parametrize(
     ("guard", "broken", "fault", "invariant"),
     [
-        ("permit_limit.PermitLimit.excess", 0, ("loss", 0.3, 5.0), 30),
-        ("abandoned_offers._NO_PERMIT", (), ("kill worker", "worker1", "now", 1, 0.05), 31),
+        ("runner.checkpoint.tables.open_attempts._takes_slot", lambda *_: False, ("loss", 0.3, 5.0), 30),
+        ("worker.admission.abandoned_offers._NO_PERMIT", (), ("kill worker", "worker1", "now", 1, 0.05), 31),
     ],
 )
 def test_the_invariants_fail_without_their_guards(monkeypatch, guard, broken, fault, invariant):
-    monkeypatch.setattr(f"fencepost.worker.admission.{guard}", broken)
+    monkeypatch.setattr(f"fencepost.{guard}", broken)
     kind, *args = fault
     actions = (Action(1.5, "burst", (80,)), *(Action(at_s, kind, tuple(args)) for at_s in (1.75, 2.0, 2.25, 2.5)))
     with logs_silenced():
