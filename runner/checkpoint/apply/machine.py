@@ -67,7 +67,14 @@ from fencepost.runner.checkpoint.ops.attempt_ops import (
 )
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.job_ops import SubmitJob
-from fencepost.runner.checkpoint.ops.management_ops import REFUSED, AcceptClock, ForgetOperations, Note, RewindClock
+from fencepost.runner.checkpoint.ops.management_ops import (
+    REFUSED,
+    AcceptClock,
+    ForgetOperations,
+    Note,
+    Rerun,
+    RewindClock,
+)
 from fencepost.runner.checkpoint.ops.results import CommandResult, OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import (
     ClusterTrouble,
@@ -247,8 +254,9 @@ def _apply_command(cache: Cache, command: ops.Command, short_handlers: short_pat
     if command.expect_revision != head.revision:
         return CommandResult("conflict", head.epoch, head.revision, head.now_ms)
     commit = _begin_revision(cache, command)
-    # These two change no result. They replace a query per operation by one per command.
+    # These three change no result. They replace a query per operation by one per command.
     cache.load_schedules([op.schedule_id for op in command.ops if type(op) is Materialise])
+    cache.load_runs([op.run_id for op in command.ops if type(op) is Rerun])
     cache.look_up_submissions([op for op in command.ops if type(op) is SubmitJob])
     handlers = short_handlers if short_path.applies_to(commit) else {}
     results = []

@@ -121,6 +121,8 @@ class Cache:
         writing.add_to_run_totals(db, changes.tallies.items())
         self._run_counts.flushed(changes.counts)
         for run_id in changes.ended:
+            if (run := cached.runs.get(run_id)) is not None and run.ended_ms is None:
+                continue  # reopened, and about to be claimed
             cached.runs.pop(run_id, None)
             cached.attempts.pop(run_id, None)
         self.evict_if_full()
@@ -188,6 +190,16 @@ class Cache:
         if found.holds_slot is not holds_slot:
             found = self._cached.runs[run_id] = replace(found, holds_slot=holds_slot)
         return found
+
+    def load_runs(self, run_ids: Sequence[str]) -> None:
+        """Cache those of these runs that exist, with their attempts and schedules, in three queries."""
+        if not (missing := [each for each in run_ids if each not in self._cached.runs]):
+            return
+        runs = queries.runs_by_id(self.db, missing)
+        attempts = queries.attempts_by_run(self.db, [run.run_id for run in runs])
+        for run in runs:
+            self._cache_run(run, tuple(attempts[run.run_id]))
+        self.load_schedules([run.schedule_id for run in runs])
 
     def attempts(self, run_id: str) -> tuple[Attempt, ...]:
         """Return an existing run's attempts, oldest first. A miss loads the run into the cache."""

@@ -116,11 +116,10 @@ async def submit_batch(
     async with voter.batch_turns.take(principal.account):
         if not await voter.confirm_leadership():
             raise unavailable("This voter could not confirm that it still leads")
-        check = partial(_known_results, request=operation, ops=ops, principal=principal, permanent=permanent)
-        known = await voter.node.read(partial(check, version=voter.node.status().cluster_version))
+        preview = partial(_preview, voter=voter, request=operation, ops=ops, principal=principal, permanent=permanent)
+        known, warnings = await voter.node.read(preview)
         if schedule is not None:
             await require_schedule(voter, operation, principal, schedule)
-        warnings = await voter.node.read(partial(_warnings, voter=voter, ops=ops))
         commands = await voter.node.read(partial(_commands, ops=ops))
         unsent = [index for index in _submission_order(ops) if known[index] is None]
         if unsent:
@@ -138,35 +137,36 @@ def _submission_order(ops: Sequence[Item]) -> list[int]:
     return sorted(range(len(ops)), key=lambda index: run_ids[index])
 
 
-def _warnings(db: sqlite3.Connection, *, voter: Voter, ops: Sequence[Item]) -> list[RerunWarnings]:
-    commit = Commit.read_only(db, 0, voter.node.status().cluster_version)
-    diagnose = voter.owner.fleet(queries.drained_workers(db)).diagnose
-    return [rerun_warnings(commit, op, diagnose) if isinstance(op, Rerun) else RerunWarnings() for op in ops]
-
-
 def _commands(db: sqlite3.Connection, *, ops: Sequence[Item]) -> list[list[str]]:
     commit = Commit.read_only(db, 0, VERSION)
     return [backfills_after_run(commit, op) if isinstance(op, Resolve) else [] for op in ops]
 
 
-def _known_results(
+def _preview(
     db: sqlite3.Connection,
     *,
+    voter: Voter,
     request: Operation,
     ops: Sequence[Item],
     principal: Principal,
     permanent: bool,
-    version: int,
-) -> list[OpResult | None]:
-    """Return each operation's foreseen refusal; None if it has none, or has a stored result to fetch."""
+) -> tuple[list[OpResult | None], list[RerunWarnings]]:
+    """Return each operation's foreseen refusal, and its warnings.
+
+    The refusal is None if the operation has none, or has a stored result to fetch.
+    """
     reject_lost_key(db, operation=request)
-    commit = Commit.read_only(db, 0, version)
-    return [
+    commit = Commit.read_only(db, 0, voter.node.status().cluster_version)
+    commit.cache.load_runs([op.run_id for op in ops if not isinstance(op, CancelJob)])
+    refusals = [
         None
         if queries.stored_result(db, op.operation.key) is not None
         else predict_refusal(commit, op, principal, permanent=permanent)
         for op in ops
     ]
+    diagnose = voter.owner.fleet(queries.drained_workers(db)).diagnose
+    warnings = [rerun_warnings(commit, op, diagnose) if isinstance(op, Rerun) else RerunWarnings() for op in ops]
+    return refusals, warnings
 
 
 async def submit_all(voter: Voter, ops: Sequence[Item | SubmitJob]) -> Sequence[OpResult]:

@@ -191,3 +191,15 @@ def test_a_command_of_reruns_updates_its_runs_together():
     results = driver.send(*(Rerun(driver.operation(), each, succeeded=False) for each in run_ids)).results
     assert [each.detail["state"] for each in results] == ["Pending"] * 5
     assert 0 < sum("INTO tallies" in each for each in statements) <= 2, "one flush, for the old and the new state"
+
+
+def test_a_command_of_reruns_reads_its_runs_once_and_keeps_them_for_their_claims():
+    driver = checkpoint()
+    run_ids = [submit(driver, str(n)).detail["run_id"] for n in range(5)]
+    for run_id in run_ids:
+        driver.cancel(run_id)
+    statements = []
+    driver.db.set_trace_callback(statements.append)
+    driver.send(*(Rerun(driver.operation(), each, succeeded=False) for each in run_ids))
+    assert [driver.machine.run(driver.db, each).state.value for each in run_ids] == ["Pending"] * 5
+    assert sum(each.startswith("SELECT runs.run_id") for each in statements) == 1

@@ -182,8 +182,11 @@ def _run_matches(
     is_rerun = query.action == "rerun"
     read_page = page_of_runs if query.action == "cancel" else page_of_oldest_runs
     run_ids, following = read_page(commit.tables, selection, position or None, limit)
+    commit.cache.load_runs(run_ids)
     runs = [run for run_id in run_ids if (run := commit.cache.run(run_id)) is not None]
-    zones, matches = timezones(commit.tables, {run.schedule_id for run in runs}), list[MatchForm]()
+    # Not `commit.tables`: its flush would evict the finished runs.
+    zones = timezones(commit.cache.db, {run.schedule_id for run in runs})
+    matches: list[MatchForm] = []
     for run in runs:
         op = _previewed_op(query, principal, run.run_id)
         refusal = refusal_form(predict_refusal(commit, op, principal, permanent=query.permanent))
