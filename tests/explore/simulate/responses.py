@@ -37,6 +37,12 @@ class Mutation:
     version: int = 0  # the cluster version at the first request
 
 
+def _is_refused_as_missing(db: sqlite3.Connection, mutation: Mutation) -> bool:
+    """A hidden run must look like a missing one, whose 404 is stored (docs/reference/http-api.md, "Idempotency keys")."""
+    _, result = queries.stored_result(db, mutation.key)
+    return (result.kind, result.reason) == ("refused", "no_such_run")
+
+
 class ResponseChecker:
     """Records every mutation and response, and reports violations to the world's checker."""
 
@@ -164,7 +170,8 @@ class ResponseChecker:
             if mutation.key in self.spent:
                 expect(not is_stored, f"{name} has done again what was asked for before a restore: {mutation}")
             elif self._is_out_of_scope(mutation):
-                expect(not is_stored, f"{name} has done what is beyond a credential: {mutation}")
+                is_harmless = not is_stored or _is_refused_as_missing(db, mutation)
+                expect(is_harmless, f"{name} has done what is beyond a credential: {mutation}")
             elif mutation.responses and mutation.responses[0].get("status", 200) in {200, 404, 409, 422}:
                 forgotten = mutation.responses[0].get("reason") in {"key_too_old", "key_reused", "key_before_restore"}
                 # A scoped credential's request for a missing run is refused before it reaches the checkpoint.

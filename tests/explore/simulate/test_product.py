@@ -57,6 +57,13 @@ def test_saved_plans_violate_nothing(path: Path) -> None:
     assert replay_saved(path) == []
 
 
+@pytest.mark.slow
+def test_a_change_to_a_hidden_run_is_a_violation(monkeypatch):
+    monkeypatch.setattr("fencepost.runner.management.api.permissions.visible_run", lambda *_: None)
+    violations = replay_saved(simulate.REGRESSIONS / "a_hidden_run_is_refused_under_the_key.json")
+    assert any("beyond a credential" in each for each in violations)
+
+
 @pytest.mark.parametrize("kind", [pytest.param(kind, marks=[pytest.mark.extended] * (kind in LONG)) for kind in DRAW])
 @pytest.mark.slow
 def test_a_failing_seed_is_saved_as_a_plan_that_fails_the_same_way(kind, tmp_path, monkeypatch, capsys):
