@@ -9,9 +9,9 @@ from typing import Any, Final, Literal, TypeAlias
 
 from msgspec.structs import asdict
 
-from fencepost.cli.arguments import schedule_name
+from fencepost.cli.arguments import parse_job_name, schedule_name
 from fencepost.cli.parser import Commands, Parser, text_argument
-from fencepost.cli.run_lookup import RUN_HELP, resolve_job_name, resolve_run_for_change
+from fencepost.cli.run_lookup import RUN_HELP, resolve_run_for_change
 from fencepost.cli.shell import Shell, add_change
 from fencepost.config.nearest import quoted
 from fencepost.duration import BadDuration, parse_duration_ms
@@ -101,7 +101,7 @@ def _send_mutation(
 def _subject_fields(subject: Subject, arguments: Namespace, shell: Shell) -> dict[str, object]:
     """Convert the positional argument to request fields; raises InputError if it is malformed.
 
-    An abbreviated run or a job's printed name is looked up in the cluster, which may ask for confirmation or raise Failure.
+    An abbreviated run is looked up in the cluster, which may ask for confirmation or raise Failure.
     """
     match subject:
         case Subject.SCHEDULE:
@@ -109,7 +109,7 @@ def _subject_fields(subject: Subject, arguments: Namespace, shell: Shell) -> dic
         case Subject.ENDPOINT:
             return asdict(schedule_name(arguments.endpoint, "endpoint"))
         case Subject.JOB:
-            return asdict(resolve_job_name(arguments.job, shell))
+            return asdict(parse_job_name(arguments.job))
         case Subject.RUN:
             return {"run_id": resolve_run_for_change(arguments, shell)}
         case Subject.WORKER:

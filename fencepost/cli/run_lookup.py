@@ -12,9 +12,9 @@ from fencepost.client import api
 from fencepost.client.bulk import NO_SUCH_SCHEDULE
 from fencepost.client.records import is_of_job, printed_name
 from fencepost.client.results import Result
-from fencepost.errors import Failure, InputError, NoResponse
+from fencepost.errors import Failure, InputError
 from fencepost.models.calls import Change
-from fencepost.models.jobs import JobForm, JobName
+from fencepost.models.jobs import JobForm
 from fencepost.runner.ids import is_job, job_id, job_ids_meant_by
 
 RUN_HELP: Final = "run ID, its last 8 digits, or NS/NAME for a one-off job or a schedule's latest run"
@@ -83,28 +83,21 @@ def read_job(reference: str, shell: Shell) -> Result[JobForm]:
     return shell.client.read(last)
 
 
-def resolve_job_name(reference: str, shell: Shell) -> JobName:
-    """Return the job that `NS/ID` names, or that `NS/job:ID` does as tables of runs print it.
+def read_job_by_printed_name(reference: str, shell: Shell) -> Result[JobForm]:
+    """Fetch the job that `NS/ID` names, or that `NS/job:ID` does as tables of runs print it.
 
-    An ID may itself begin with `job:`, so the printed form applies only if the cluster has no job with the literal ID.
+    An ID may itself begin with `job:`, so the printed form applies only if no job has the literal ID. That is a guess,
+    because such a job may have been pruned: commands that change a job accept only the literal ID.
 
     Raises:
         InputError: the name is malformed.
-        NoResponse: the cluster could not tell which job is meant.
+        Failure: there is no such job.
     """
-    literal = parse_job_name(reference)
-    if not is_job(literal.id):
-        return literal
-    printed = JobName(literal.namespace, job_id(literal.id))
-    return printed if _has_job(literal, shell) is False and _has_job(printed, shell) else literal
-
-
-def _has_job(name: JobName, shell: Shell) -> bool | None:
-    """Return whether a job exists, or None if the lookup is refused. Raises NoResponse."""
+    name = parse_job_name(reference)
     try:
-        shell.client.read(api.job(namespace=name.namespace, id=name.id))
-    except NoResponse:
-        raise  # a guess could send another request than the earlier try with the same key
+        return shell.client.read(api.job(namespace=name.namespace, id=name.id))
     except Failure as error:
-        return False if error.code == "no_such_job" else None
-    return True
+        if error.code == "no_such_job" and is_job(name.id):
+            with suppress(Failure):
+                return shell.client.read(api.job(namespace=name.namespace, id=job_id(name.id)))
+        raise

@@ -3,13 +3,11 @@
 from argparse import Namespace
 from typing import get_args
 
-from msgspec.structs import asdict
-
 from fencepost.cli import selection
 from fencepost.cli.declared import Option, add_mutation, add_subject
 from fencepost.cli.job_text import job_fields, job_table
 from fencepost.cli.parser import Commands, add_command
-from fencepost.cli.run_lookup import resolve_job_name
+from fencepost.cli.run_lookup import read_job_by_printed_name
 from fencepost.cli.shell import Shell, add_read
 from fencepost.client import api
 from fencepost.errors import Exit
@@ -40,5 +38,4 @@ def _list_jobs(arguments: Namespace, shell: Shell) -> Exit:
 
 
 def _show_job(arguments: Namespace, shell: Shell) -> Exit:
-    name = resolve_job_name(arguments.job, shell)
-    return shell.show(arguments, shell.client.read(api.job(**asdict(name))), job_fields)
+    return shell.show(arguments, read_job_by_printed_name(arguments.job, shell), job_fields)

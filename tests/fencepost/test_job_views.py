@@ -8,10 +8,9 @@ from unittest.mock import Mock
 
 import pytest
 
-from fencepost.cli.run_lookup import resolve_job_name
+from fencepost.cli.run_lookup import read_job_by_printed_name
 from fencepost.console.pages.now import ROWS
 from fencepost.errors import Forbidden, InputError, NoResponse
-from fencepost.models.jobs import JobName
 from tests.support import incident
 from tests.support.console import console
 from tests.support.jobs import submit
@@ -116,15 +115,20 @@ def test_tables_print_slashes_in_a_name_that_commands_accept(table):
 
 
 @pytest.mark.parametrize("name", ["shop/job:c7/pay%20%252F", "shop/job:c7%2Fpay%20%252F"])
-def test_job_commands_accept_the_name_that_tables_print(name):
+def test_job_show_accepts_the_name_that_tables_print(name):
     shop = Shop()
     shop.submit("shop/c7/pay %2F", delay_ms=60_000)
     before = shop.cli("job show 'shop/c7/pay %2F'")
     assert shop.cli(f"job show {name}") == before
-    shop.cli(f"job reschedule {name} --at 2040-01-01T00:00Z")
-    assert "2040-01-01" in shop.cli(f"job show {name}")
-    shop.cli(f"job cancel {name}")
-    assert shop.ids("Cancelled") == ["c7/pay %2F"]
+
+
+@pytest.mark.parametrize("command", ["job cancel shop/job:42", "job reschedule shop/job:42 --at 2040-01-01T00:00Z"])
+def test_a_change_to_a_missing_job_leaves_the_job_without_the_prefix_alone(command):
+    shop = Shop()
+    shop.submit("shop/42", delay_ms=60_000)
+    before = shop.cli("job show shop/42 --json")
+    assert "no such job" in shop.cli(command)
+    assert shop.cli("job show shop/42 --json") == before
 
 
 def test_job_commands_prefer_an_id_that_begins_with_the_prefix():
@@ -142,10 +146,9 @@ def test_job_show_reports_an_unknown_name_as_it_was_typed(name):
     assert f"no job {name!r}" in Shop().cli(f"job show {name}")
 
 
-def test_a_job_is_not_guessed_if_its_literal_id_cannot_be_looked_up():
+@pytest.mark.parametrize("error", [Forbidden("the role may not read jobs"), NoResponse("no voter responded")])
+def test_a_job_is_not_guessed_if_its_literal_id_cannot_be_looked_up(error):
     shell = Mock()
-    shell.client.read.side_effect = [Forbidden("the role may not read jobs"), Mock()]
-    assert resolve_job_name("shop/job:42", shell) == JobName("shop", "job:42")
-    shell.client.read.side_effect = NoResponse("no voter responded")
-    with pytest.raises(NoResponse):
-        resolve_job_name("shop/job:42", shell)
+    shell.client.read.side_effect = [error, Mock()]
+    with pytest.raises(type(error)):
+        read_job_by_printed_name("shop/job:42", shell)
