@@ -4,7 +4,7 @@ VENV := .venv
 READY := $(VENV)/.ready
 # Integration tests often wait for the processes that they start.
 JOBS ?= $(if $(filter test-integration,$@),4,3)
-PARTS := seeds pairs mutants storms model host vm python lowest
+PARTS := seeds pairs mutants storms model host exclusive vm python lowest
 PART ?= $(PARTS)
 NEWEST_PYTHON ?= /opt/newest-python/bin/python
 # Without bytecode on disk, every process that a test starts would compile the whole program again.
@@ -72,12 +72,11 @@ test-integration: $(VENV)/host
 
 test-extended: $(addprefix extended-,$(PART))
 
-extended-seeds extended-pairs extended-mutants extended-storms extended-model extended-vm: extended-%: $(VENV)/host
+extended-seeds extended-pairs extended-mutants extended-storms extended-model extended-host extended-vm: extended-%: $(VENV)/host
 	$(HOST_PYTEST) --tier $*
 
-# The exclusive tests run even if another has failed, so that one run reports every failure.
-extended-host: $(VENV)/host
-	$(HOST_PYTEST) --tier host -m "not exclusive"; status=$$?; $(HOST_PYTEST) --tier host -m exclusive -n 1 && exit $$status
+extended-exclusive: $(VENV)/host
+	$(HOST_PYTEST) --tier exclusive -n 1
 
 extended-python:
 	@test -x $(NEWEST_PYTHON) || { echo "$(NEWEST_PYTHON) is missing: run .ci/install --extended, or set NEWEST_PYTHON" >&2; exit 1; }

@@ -8,6 +8,7 @@ import resource
 import signal
 from collections.abc import Iterator
 from functools import cache
+from pathlib import Path
 
 import pytest
 import structlog
@@ -18,7 +19,7 @@ from xdist.scheduler import LoadScopeScheduling
 import fencepost.commands
 import fencepost.main
 from tests.support.steady_loop import SteadyLoop
-from tests.support.tiers import EXTENDED, GATE, tier_of
+from tests.support.tiers import EXTENDED, GATE, may_have_tests, tier_of
 
 pytest_plugins = ["tests.release.sampling", "tests.release.journal"]
 
@@ -30,6 +31,7 @@ providers.is_local_module_file = lambda _: False
 # Building the parser is most of the cost of a command run in-process.
 fencepost.main.parser = fencepost.commands.parser = cache(fencepost.commands.parser)
 
+ROOT = Path(__file__).parents[1]
 SINGLE_PROCESS = ("tests/deploy/", "tests/worker/pods/")  # they share build/ and dist/, or an API server
 SIMULATIONS = "tests/explore/simulate/"
 CALLER_VARIABLES = (
@@ -107,6 +109,18 @@ def pytest_xdist_make_scheduler(config, log):
     return scheduler(config, log) if config.getvalue("dist") == "loadgroup" else None
 
 
+@cache
+def is_collected_for(tier, path) -> bool:
+    return may_have_tests(tier, path.relative_to(ROOT).as_posix(), path.read_text())
+
+
+def pytest_ignore_collect(collection_path, config):
+    tier = config.getoption("tier")
+    if tier and collection_path.match("test_*.py") and not is_collected_for(tier, collection_path):
+        return True
+    return None
+
+
 @pytest.hookimpl(wrapper=True)
 def pytest_make_collect_report(collector):
     """Collect a module in one xdist worker at a time, so that the others load the bytecode that the first has written."""
@@ -131,6 +145,8 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
             own_tier = tier_of(item.nodeid, markers)
         except ValueError as error:
             raise pytest.UsageError(str(error)) from None
+        if tier and not is_collected_for(own_tier, item.path):  # the gate's second tier imports every file
+            raise pytest.UsageError(f"{item.nodeid} would never run: `may_have_tests` omits it from {own_tier}")
         if "processes" in markers and "smoke" not in markers:
             item.add_marker("slow")
         is_selected = own_tier == tier if tier else has_expression or "host" not in markers

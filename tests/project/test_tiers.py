@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.tiers import EXTENDED, GATE, TIERS_BY_PATH, tier_of
+from tests.support.tiers import EXTENDED, GATE, TIERS_BY_PATH, may_have_tests, tier_of
 
 ROOT = Path(__file__).parents[2]
 
@@ -37,6 +37,7 @@ def test_the_gate_and_the_extended_parts_run_each_tier_once():
         ("tests/test_a.py::test_a", {"host", "gate"}, "integration"),
         ("tests/test_a.py::test_a", {"host", "processes"}, "host"),
         ("tests/test_a.py::test_a", {"extended", "slow"}, "host"),
+        ("tests/test_a.py::test_a", {"exclusive", "extended"}, "exclusive"),
         ("tests/test_a.py::test_a", {"vm", "host", "processes"}, "vm"),
         ("tests/explore/storms/test_storms.py::test_a", {"processes"}, "storms"),
         ("tests/explore/mutants/test_sample.py::test_a", {"host"}, "mutants"),
@@ -50,6 +51,21 @@ def test_markers_and_path_select_the_tier(node_id, markers, tier):
 def test_markers_of_two_tiers_are_an_error(markers):
     with pytest.raises(ValueError, match="is in the tiers"):
         tier_of("tests/test_a.py::test_a", markers)
+
+
+@pytest.mark.parametrize(
+    ("path", "source", "tiers"),
+    [
+        ("tests/test_a.py", "@pytest.mark.slow", {"fast"}),
+        ("tests/test_a.py", "pytestmark = [pytest.mark.timeout(9), pytest.mark.processes]", set()),
+        ("tests/test_a.py", "pytestmark = pytest.mark.processes\n@pytest.mark.smoke", {"fast"}),
+        ("tests/test_a.py", "pytestmark = [pytest.mark.host, pytest.mark.vm]", {"vm"}),
+        ("tests/explore/simulate/test_pairs.py", "", {"fast", "pairs"}),
+    ],
+)
+def test_a_tier_imports_only_the_files_that_can_have_its_tests(path, source, tiers):
+    importing = {tier for tier in (*GATE, *EXTENDED) if may_have_tests(tier, path, source)}
+    assert importing == {"integration", "host", *tiers}
 
 
 @pytest.mark.parametrize("prefix", TIERS_BY_PATH)

@@ -9,6 +9,8 @@ import json
 import os
 import subprocess
 import sys
+import time
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -19,8 +21,21 @@ ROOT = Path(__file__).parents[2]
 GATE = "gate"
 PAIRS = "pairs"
 ALL = "all"
-SAMPLE_MINUTES = {"seeds": 4, "pairs": 8, "mutants": 5, "model": 2, "host": 8, "python": 2, "lowest": 2}
-"""How long each pytest session of a part starts unchanged tests. `host` has two sessions, and `python` three."""
+SAMPLE_MINUTES = {
+    "seeds": 4,
+    "pairs": 8,
+    "mutants": 5,
+    "model": 2,
+    "host": 15,
+    "exclusive": 1,
+    "python": 1.5,
+    "lowest": 1.5,
+}
+"""How long each pytest session of a part starts unchanged tests. `python` has three sessions."""
+WAITING = ("vm", "host")
+"""The parts that leave a core idle for much of their time, while they wait for machines and clusters."""
+COMPUTING = ("mutants", "seeds", "pairs", "model")
+"""The parts that use that idle time. Their priority is lower, because the waiting parts have deadlines."""
 OPTIONAL_MARKERS = ("real_node", "vm")
 
 
@@ -71,6 +86,33 @@ def run_part(folder, name, commit, command, *, without="", pair_slice=ALL, sampl
         "MAKEFLAGS": "",
     }
     store(subprocess.run(command, cwd=ROOT, env=env, check=False).returncode)
+
+
+def command_of(name):
+    if name == GATE:
+        return [".ci/run"]
+    if name in COMPUTING:
+        return ["nice", "-n", "5", "make", f"extended-{name}", "JOBS=2"]
+    return ["make", f"extended-{name}"]
+
+
+def run_in_order(names, run):
+    """Call `run` for each part: the gate, then the computing parts beside the waiting ones, then the others alone."""
+    if GATE in names:
+        run(GATE)
+    background = ThreadPoolExecutor(max_workers=1)
+    try:
+        computing = [background.submit(run, name) for name in COMPUTING if name in names]
+        for name in WAITING:
+            if name in names:
+                run(name)
+        for each in computing:
+            each.result()
+    finally:
+        background.shutdown(cancel_futures=True)  # after Ctrl-C, no further part starts
+    for name in names:
+        if name not in {GATE, *WAITING, *COMPUTING}:
+            run(name)
 
 
 def summarize(parts, commit, without=""):
@@ -149,14 +191,17 @@ def main():
         parser.error(f"results are recorded by commit, so commit or remove these changes first:\n{changes}")
     commit, folder = git("rev-parse", "--short=8", "HEAD"), ROOT / "build" / "release-check"
     folder.mkdir(parents=True, exist_ok=True)
+
+    def run(name):
+        is_sampled = name in SAMPLE_MINUTES and not options.full
+        sample_s = 60 * SAMPLE_MINUTES[name] if is_sampled else None
+        limits = {"without": options.without, "pair_slice": options.pair_slice, "sample_s": sample_s}
+        run_part(folder, name, commit, command_of(name), **limits)
+        print(f"\n{name} ended after {(time.monotonic() - started_s) / 60:.1f} minutes of the check", flush=True)
+
+    started_s = time.monotonic()
     try:
-        for name in options.only or names:
-            command = [".ci/run"] if name == GATE else ["make", f"extended-{name}"]
-            is_sampled = name in SAMPLE_MINUTES and not options.full
-            sample_s = 60 * SAMPLE_MINUTES[name] if is_sampled else None
-            run_part(
-                folder, name, commit, command, without=options.without, pair_slice=options.pair_slice, sample_s=sample_s
-            )
+        run_in_order(options.only or names, run)
     except KeyboardInterrupt:
         print("Interrupted. Repeat the command to resume.")
     lines, has_passed = summarize([load_part(folder, name) for name in names], commit, options.without)

@@ -31,9 +31,6 @@ def pytest_configure(config):
 def is_always_sampled(item) -> bool:
     if marker := item.get_closest_marker("always_sampled"):
         return marker.args[0]
-    # A skip in one part fails the check unless another part, such as that of the newest Python, runs the test.
-    if item.get_closest_marker("skipif"):
-        return True
     return item.originalname in functions_changed_since_release(item.path)
 
 

@@ -5,12 +5,13 @@ import os
 import shlex
 import subprocess
 import sys
+import threading
 
 import pytest
 import yaml
 
 from tests.release.changes import changed_functions, released_text
-from tests.release.check import ROOT, Part, load_part, run_part, summarize
+from tests.release.check import ROOT, Part, load_part, run_in_order, run_part, summarize
 from tests.release.journal import read_outcomes
 from tests.support.releases import PREVIOUS
 
@@ -117,6 +118,22 @@ def test_a_part_resumes_on_its_commit_and_starts_again_on_another(tmp_path, work
 def test_anything_but_a_pass_fails_the_check(part, problem, without):
     lines, has_passed = summarize([Part("gate", "a", 0, {"g": PASSED}), part], "a", without)
     assert (problem in lines, has_passed) == (True, False)
+
+
+def test_only_a_computing_part_and_a_waiting_one_overlap():
+    both_running = threading.Barrier(2, timeout=60)
+    events = []
+
+    def run(name):
+        events.append(name)
+        if name in {"host", "seeds"}:
+            both_running.wait()
+        events.append(name)
+
+    run_in_order(["exclusive", "seeds", "host", "gate"], run)
+    assert events[:2] == ["gate"] * 2
+    assert set(events[2:4]) == set(events[4:6]) == {"host", "seeds"}
+    assert events[6:] == ["exclusive"] * 2
 
 
 def test_a_skip_is_covered_by_another_part_and_an_earlier_commit_is_named():

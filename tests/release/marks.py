@@ -1,0 +1,17 @@
+"""Marks that decide what the release check runs."""
+
+import sys
+
+import pytest
+
+IN_EVERY_RELEASE_CHECK = (pytest.mark.extended, pytest.mark.always_sampled(True))
+"""The marks of a test that is too long for the gate, but that no release may go without."""
+
+
+def needs_python(version: tuple[int, int], reason: str):
+    """Return a decorator that skips a test on older versions.
+
+    The release check fails on a skip unless another part passes the test, so the newest Python's sample must have it.
+    """
+    skip = pytest.mark.skipif(sys.version_info < version, reason=reason)
+    return lambda test: pytest.mark.always_sampled(True)(skip(test))
