@@ -34,6 +34,7 @@ async def left_by_a_crash(home: Path, cluster_id: str = CLUSTER) -> Path:
     return home / "left"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("index", [True, False], ids=["killed", "power lost"])
 @pytest.mark.parametrize("damage", ["noise", "another cluster"])
 async def test_a_checkpoint_that_cannot_be_used_is_refused_and_no_byte_changes(

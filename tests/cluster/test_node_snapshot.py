@@ -156,6 +156,7 @@ async def test_a_copy_needs_no_disk_space_but_sound_tables(tmp_path: Path) -> No
         await node.close()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("free_bytes", [LOW_BYTES, 2 * LOW_BYTES])
 async def test_corruption_at_runtime_fails_the_copy_and_marks_the_voter_corrupt(tmp_path: Path, free_bytes) -> None:
     home = create_data_dir(tmp_path)

@@ -92,6 +92,7 @@ def test_locating_an_early_error_does_not_parse_the_file_again(monkeypatch):
     assert len(parsed) < 5
 
 
+@pytest.mark.slow
 def test_the_densest_batch_that_a_backup_can_hold_is_readable():
     assert len(unpacking.unpack_record(array(image.ROWS_BYTES // 2, b"\x91\x01"))) == image.ROWS_BYTES // 2
 

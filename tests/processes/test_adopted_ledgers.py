@@ -38,6 +38,7 @@ def test_a_remote_job_is_followed_to_its_result(tmp_path, request):
     assert (tmp_path / "job.effects").read_text() == "1\n"
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     "release", [None, *(pytest.param(each, marks=pytest.mark.extended) for each in ("0.4.0", "0.2.0"))]
 )

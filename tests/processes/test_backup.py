@@ -90,6 +90,7 @@ def test_the_documented_schedule_rotates_backups_and_an_isolated_voter_gives_one
         assert (read.returncode, read.stdout) == (0, "ops backup\n"), read.stderr
 
 
+@pytest.mark.extended
 def test_an_unaccepted_disk_serves_neither_an_empty_backup_nor_an_empty_list(tmp_path: Path) -> None:
     """The voter beside it still has everything, and is asked next."""
     with running_cluster(tmp_path, workers=0) as cluster:

@@ -50,7 +50,8 @@ def client_of(project):
     return fencepost.Client.from_config(project / ".fencepost/operator.toml")
 
 
-@pytest.mark.parametrize("system", ["Darwin", pytest.param("Linux", marks=pytest.mark.extended)])
+@pytest.mark.extended
+@pytest.mark.parametrize("system", ["Darwin", "Linux"])
 def test_an_edit_is_loaded_once_it_is_valid_and_running_tasks_have_finished(project, system):
     with (
         dev(project, "--tasks", "jobs", env=environment_of(system)) as (_, output),

@@ -103,7 +103,8 @@ def is_running(pid):
     return False
 
 
-@pytest.mark.parametrize("system", ["Linux", pytest.param("Darwin", marks=pytest.mark.extended)])
+@pytest.mark.extended
+@pytest.mark.parametrize("system", ["Linux", "Darwin"])
 def test_a_second_ctrl_c_kills_all_work_and_leaves_nothing_to_attest(project, system):
     env = environment_of(system)
     with dev(project, "--tasks", "jobs", env=env, killed=True) as (process, output):
@@ -164,7 +165,8 @@ def dev_in_terminal(project):
         os.close(keyboard)
 
 
-@pytest.mark.parametrize("task", ["awaiting", pytest.param("plain", marks=pytest.mark.extended)])
+@pytest.mark.extended
+@pytest.mark.parametrize("task", ["awaiting", "plain"])
 def test_a_breakpoint_outlasts_the_timeout_and_the_workers_contact(project, monkeypatch, task):
     monkeypatch.setattr(one_machine, "BASE_PORTS", [free_base_port(3)])
     one_machine._create_cluster_folder(project / ".fencepost")

@@ -98,6 +98,7 @@ def assert_exactly_these_arrive_equal(cluster, job_ids):
         assert arrived == describe(application.argument(shape, int(rows))), job_id
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("worker", "delivered"), [pytest.param("0.4.0", PLAIN, marks=pytest.mark.extended), ("0.5.0", PLAIN | SMALL)]
 )
@@ -114,6 +115,7 @@ def test_a_job_waits_for_a_worker_that_can_deliver_it(tmp_path, worker, delivere
         assert_exactly_these_arrive_equal(cluster, ALL)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("voter", "stored"), [pytest.param("0.4.0", PLAIN, marks=pytest.mark.extended), ("0.5.0", PLAIN | SMALL)]
 )

@@ -38,6 +38,7 @@ def cluster(tmp_path_factory):
         yield running
 
 
+@pytest.mark.extended
 def test_a_worker_starts_from_an_old_copy_of_its_directory(cluster):
     path = cluster.dir / "credentials" / "worker1.pem"
     path.write_bytes(issued_years_ago(cluster, "worker1"))

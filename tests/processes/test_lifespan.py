@@ -156,6 +156,7 @@ def fencepost(app, arguments):
     return " ".join(app.run_on_voter(f"fencepost {arguments}").stdout.split())
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("line", [pytest.param(WORKER, id="separate"), IN_APPLICATION])
 def test_leftover_work_is_explained_and_a_shutdown_keeps_the_result(app, submit, line):
     worker = app.start_worker(line, FENCEPOST_TERMINATION_GRACE="4")

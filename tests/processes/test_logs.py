@@ -30,6 +30,7 @@ def test_output_is_readable_during_and_after_a_run_while_its_worker_is_up(tmp_pa
         assert f"output/*/{run_id}.1/" in away.stderr
 
 
+@pytest.mark.extended
 def test_lost_output_is_never_reported_as_nothing_written(tmp_path):
     def trigger(name):
         done = cluster.call("trigger", f"test/{name}", "--wait")

@@ -49,6 +49,7 @@ def make_owner(cluster, name):
         wait_for(f"{owner} to return", lambda: cluster.is_ready(owner) and cluster.has_linked(owner))
 
 
+@pytest.mark.extended
 def test_a_replacement_at_a_new_address_is_found_and_becomes_the_owner(tmp_path):
     log = tmp_path / "launches"
     log.touch()

@@ -111,6 +111,7 @@ def test_commands_survive_a_kill_and_are_reattached_on_the_next_start(tmp_path: 
             wait_for("the end of what the first one began", lambda: "demo/long Succeeded" in output_file.read_text())
 
 
+@pytest.mark.extended
 def test_a_dead_worker_is_restarted_while_the_voter_is_unresponsive(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -194,6 +195,7 @@ def test_an_invalid_file_creates_nothing(tmp_path: Path) -> None:
     assert [each.name for each in tmp_path.iterdir()] == ["schedules.toml"]
 
 
+@pytest.mark.extended
 def test_tasks_are_loaded_from_a_module_next_to_the_file(tmp_path: Path) -> None:
     (tmp_path / "jobs.py").write_text(
         "from fencepost import Run, task\n\n\n@task('demo.hello')\ndef hello(run: Run, name: str) -> str:\n    return name\n"

@@ -151,6 +151,7 @@ def assert_rerun_needs_override_only_after_success(cluster, runs):
             assert (plain.returncode != 0, "--succeeded" in plain.stderr) == (needs_override,) * 2, plain.stderr
 
 
+@pytest.mark.extended
 def test_each_reaction_to_each_stop_request(tmp_path):
     with cluster_of(tmp_path, [ROOT]) as cluster:
         runs = run_cases(cluster, list(EXPECTED))

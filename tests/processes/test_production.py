@@ -207,6 +207,7 @@ def test_a_read_only_container_needs_one_writable_directory(app):
     assert app.lines("tmp/sent") == ["read-only"]
 
 
+@pytest.mark.extended
 def test_a_rollout_is_retried_on_a_new_directory_but_an_exception_is_not(app):
     variables = deploy(app, "rollout") | {"FENCEPOST_TERMINATION_GRACE": "3s"}
     old = app.start_worker(RUN_WORKER, **variables)
@@ -313,6 +314,7 @@ def test_a_task_that_ignores_the_shutdown_is_still_reported(app):
     assert attempts_of(app, run, "Quiesced") == ["Quiesced"]
 
 
+@pytest.mark.extended
 def test_rotation_and_revocation(app):
     first = deploy(app, "rotated")
     mounted = app.folder / "secret"

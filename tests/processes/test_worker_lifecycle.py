@@ -135,6 +135,7 @@ def test_tasks_finish_although_every_process_is_signalled_twice(app, submit, lin
     assert [jobs[task].status().state for task in ("wait", "wait-isolated")] == ["Succeeded"] * 2
 
 
+@pytest.mark.extended
 @each_kind
 def test_a_failures_record_and_printed_lines_survive_dictconfig_and_sigkill(app, submit, line):
     worker = app.start_worker(line)
@@ -146,6 +147,7 @@ def test_a_failures_record_and_printed_lines_survive_dictconfig_and_sigkill(app,
     assert "charged wait" in app.lines("log")
 
 
+@pytest.mark.extended
 def test_a_worker_exits_once_stuck_tasks_hold_every_slot(app, submit):
     app.cluster.set_timing("worker", drain_s=0.1, flush_s=3)
     worker = app.start_worker(WORKER, FENCEPOST_SLOTS="2", FENCEPOST_EXIT_WHEN_STUCK="true")

@@ -38,10 +38,6 @@ PINNED = {
 each_release = pytest.mark.parametrize("release", CLUSTER_VERSIONS)
 
 
-def with_slow_large_logs():
-    return [pytest.param(name, marks=[pytest.mark.slow] * (version >= 2)) for name, version in CLUSTER_VERSIONS.items()]
-
-
 @cache
 def logs_of(release):
     return load_logs(fixtures_of(release))
@@ -57,7 +53,8 @@ def assert_same_replay(logs, prefix=""):
             pytest.fail(f"{name}: the results are encoded differently")
 
 
-@pytest.mark.parametrize("release", with_slow_large_logs())
+@each_release
+@pytest.mark.slow
 def test_logs_replay_to_the_same_results_and_rows(release):
     assert_same_replay(logs_of(release))
 

@@ -16,6 +16,7 @@ from functools import partial
 
 import pytest
 
+from tests.release.marks import IN_EVERY_RELEASE_CHECK
 from tests.support.processes import ROOT, Cluster, free_base_port, wait_for
 from tests.support.receiver import write_secret
 from tests.support.releases import CLUSTER_VERSIONS, PREVIOUS, release_build
@@ -45,11 +46,17 @@ DATABASES = {"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": "db"}}
 """
 
 
-def pages_on_builds(releases):
+def pages_on_builds(releases, latest=(pytest.mark.gate,)):
+    """Yield the pages of each release with this build and with their own. `latest` marks the newest on this build."""
     for release in releases:
-        marks = [pytest.mark.gate] if release == PREVIOUS else []
+        marks = latest if release == PREVIOUS else ()
         yield pytest.param((release, "current"), id=f"{release}-on-current", marks=marks)
         yield pytest.param((release, release), id=release)
+
+
+outside_the_gate = pytest.mark.parametrize(
+    "versions", list(pages_on_builds(RELEASES, IN_EVERY_RELEASE_CHECK)), indirect=True
+)
 
 
 @pytest.fixture(params=list(pages_on_builds(RELEASES)))
@@ -135,6 +142,7 @@ def test_the_readme(tmp_path, build, shipped):
     assert "billing/payout" in terminal.run("fencepost validate --tasks jobs")
 
 
+@outside_the_gate
 def test_the_quickstart(tmp_path, build, shipped):
     page, terminal = shipped("docs/start/quickstart.md"), Terminal(tmp_path, build)
     page.write_files(tmp_path)
@@ -151,6 +159,7 @@ def test_the_quickstart(tmp_path, build, shipped):
         assert schedule["cron"] == "* * * * *"
 
 
+@outside_the_gate
 def test_the_python_tutorial(tmp_path, build, shipped):
     page, terminal = shipped("docs/start/python.md"), Terminal(tmp_path, build, PYTEST_DISABLE_PLUGIN_AUTOLOAD="1")
     page.write_files(tmp_path)
@@ -165,6 +174,7 @@ def test_the_python_tutorial(tmp_path, build, shipped):
     assert "2 passed" in terminal.run("pytest -W error")
 
 
+@outside_the_gate
 def test_the_shop(terminal, shipped):
     write(terminal.folder / "shop.py", shipped("examples/shop.py").text)
     with terminal.background("python shop.py work worker.toml"):
@@ -194,6 +204,7 @@ fencepost.schedule("billing/yearly", fencepost.call(report), every="365d")
 
 
 @pytest.mark.usefixtures("with_secrets")
+@outside_the_gate
 def test_scheduling_from_python(cluster, terminal, shipped):
     page = shipped("docs/jobs/schedule-from-python.md")
     write(terminal.folder / "billing.py", BILLING)
@@ -258,6 +269,7 @@ def ping():
     ids=["uvicorn", "gunicorn"],
 )
 @pytest.mark.usefixtures("with_secrets")
+@outside_the_gate
 def test_an_embedded_worker(terminal, server, exit_code, shipped):
     page = shipped("docs/jobs/embed-a-worker.md")
     page.write_files(terminal.folder)
@@ -420,6 +432,7 @@ print(outbox.cancel_charge(cancelled.pk))
 """
 
 
+@outside_the_gate
 def test_the_transactional_outbox(cluster, terminal, shipped):
     write_django_project(terminal.folder, shipped)
     page = shipped("docs/jobs/transactional-outbox.md")
@@ -449,6 +462,7 @@ app.conf.broker_transport_options = {"data_folder_in": "queue", "data_folder_out
 
 
 @pytest.mark.usefixtures("with_secrets")
+@outside_the_gate
 def test_celery(cluster, terminal, shipped):
     page = shipped("docs/jobs/celery.md")
     page.write_files(terminal.folder)

@@ -31,6 +31,7 @@ def assert_complete(kind, current):
     assert not missing, "\n".join(missing)
 
 
+@pytest.mark.slow
 def test_every_declared_interface_of_every_release_exists():
     assert_complete("declared", {*declared(), *documented(ROOT)})
 

@@ -387,6 +387,7 @@ def test_a_released_address_can_be_bound_again() -> None:
         assert second.getsockname()[1] == port
 
 
+@pytest.mark.slow
 async def test_close_terminates_idle_connections_and_open_requests(
     listener: Listener, port: int, server: Server
 ) -> None:

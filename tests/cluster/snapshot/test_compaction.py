@@ -97,6 +97,7 @@ def test_wals_of_a_busy_voter_stay_bounded(tmp_path: Path) -> None:
     harness.replica.close()
 
 
+@pytest.mark.slow
 def test_a_continuously_busy_leader_is_compacted_too(tmp_path: Path) -> None:
     harness = ReplicaHarness(tmp_path, bounds=SMALL)
     for peer in ("node2", "node3"):

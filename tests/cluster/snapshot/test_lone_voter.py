@@ -37,6 +37,7 @@ def handed_on(folder: Path) -> list[str]:
         return appended(db)
 
 
+@pytest.mark.slow
 async def test_exported_tables_include_entries_only_in_the_log(tmp_path: Path) -> None:
     left = await left_by_a_kill(tmp_path)
     with closing(sqlite3.connect(left / "checkpoint.db")) as db:
@@ -55,6 +56,7 @@ def test_a_voter_that_never_ran_exports_empty_tables(tmp_path: Path) -> None:
     assert handed_on(create_data_dir(tmp_path)) == []
 
 
+@pytest.mark.slow
 async def test_a_rolled_back_log_suggests_backup_and_restore(tmp_path: Path) -> None:
     left = await left_by_a_kill(tmp_path)
     for name in ("raft.db", "raft.db-wal", "raft.db-shm"):
@@ -80,6 +82,7 @@ async def test_an_unfit_voter_suggests_restoring_a_backup(tmp_path: Path) -> Non
             start(left)
 
 
+@pytest.mark.slow
 async def test_corrupt_tables_are_not_exported(tmp_path: Path) -> None:
     left = await left_by_a_kill(tmp_path)
     handed_on(left)

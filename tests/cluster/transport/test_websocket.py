@@ -396,6 +396,7 @@ async def test_stopping_the_transport_closes_every_link_at_both_ends() -> None:
         await two.expect_event("disconnected")
 
 
+@pytest.mark.slow
 async def test_nothing_is_delivered_after_a_link_is_closed() -> None:
     one = FakeVoter("node1")
     one.close_on_frame = b"bad"

@@ -32,7 +32,7 @@ def test_a_crash_at_any_point_keeps_synced_data_and_invents_none(seed: int) -> N
     assert reopened.opened > 120, "the ways of dying differ too little to show anything"
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_crashes_while_a_large_wal_shrinks_lose_no_synced_data():
     with patch.object(wal, "STEP_BYTES", 32 << 10), patch.object(wal, "_shrink", wraps=wal._shrink) as shrink:
         world, crashes, _ = run_scenario(1)
@@ -40,7 +40,7 @@ def test_crashes_while_a_large_wal_shrinks_lose_no_synced_data():
     assert (world.violations, crashes.problems) == ([], [])
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_crashes_while_tables_are_rewritten_deleted_or_shrunk_lose_no_synced_data():
     world, crashes, _ = run_scenario(4, small_disks=True)
     assert (world.violations, crashes.problems) == ([], [])

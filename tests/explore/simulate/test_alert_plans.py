@@ -18,6 +18,7 @@ def run(*incidents, version=None, rules=()):
         return run_plan(replace(plan_of(0, incidents, rules=rules), version=version))
 
 
+@pytest.mark.extended
 def test_every_kind_of_problem_at_once():
     result = run(*PROBLEMS, rules=[("*", "discord", ("condition", "failed"))])
     assert result.violations == []

@@ -22,9 +22,23 @@ from tests.explore.simulate.reverts.oracle import Oracle as RevertOracle
 from tests.explore.simulate.scenario import DRAW, run_plan
 from tests.explore.simulate.shrink import kind_of, shrink
 from tests.explore.simulate.volumes.oracle import Oracle as VolumeOracle
+from tests.release.marks import IN_EVERY_RELEASE_CHECK
 
 SEEDS = (2, pytest.param(10, marks=pytest.mark.slow), pytest.param(49, marks=pytest.mark.extended))
 LONG = ("bursts", "backlog", "alerts", "overload")
+LONG_PLANS = (
+    "a_worker_connects_between_two_tries_of_an_apply",
+    "clock_step_while_a_webhook_worker_is_silent",
+    "delivery_outlasts_a_drain",
+    "permits_during_a_long_submission",
+    "redelivery_to_a_disabled_endpoint",
+    "reply_in_transit_at_a_restore",
+    "rerun_retried_after_an_edit",
+)
+SAVED_PLANS = [
+    pytest.param(path, id=path.stem, marks=IN_EVERY_RELEASE_CHECK if path.stem in LONG_PLANS else ())
+    for path in sorted(simulate.REGRESSIONS.glob("*.json"))
+]
 PLANTED_IN = {
     "operations": OperationsOracle,
     "jobs": JobOracle,
@@ -51,7 +65,7 @@ def replay_saved(path):
         return run_plan(Plan.from_json(path.read_text(encoding="utf-8"))).violations
 
 
-@pytest.mark.parametrize("path", sorted(simulate.REGRESSIONS.glob("*.json")), ids=lambda path: path.stem)
+@pytest.mark.parametrize("path", SAVED_PLANS)
 @pytest.mark.slow
 def test_saved_plans_violate_nothing(path: Path) -> None:
     assert replay_saved(path) == []

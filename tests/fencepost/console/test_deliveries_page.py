@@ -103,6 +103,7 @@ async def test_the_page_lists_undelivered_webhooks_with_reasons(failed_deliverie
         ]
 
 
+@pytest.mark.slow
 async def test_a_delivery_that_is_not_retried_shows_why() -> None:
     scenario = incident.build_incident()
     scenario.db.execute("UPDATE endpoints SET off = 1 WHERE name = 'pager'")

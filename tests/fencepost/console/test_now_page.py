@@ -66,6 +66,7 @@ async def test_the_now_page_shows_the_last_backup_or_its_absence() -> None:
             assert expected in last_backup
 
 
+@pytest.mark.slow
 async def test_only_a_later_successful_run_counts_as_having_succeeded_since():
     driver = incident.IncidentDriver()
     driver.run_occurrence("ops/nightly-backup", "16T02:30:00", 5)

@@ -84,6 +84,7 @@ def lost_payout():
     return shop, lose(shop, run_id)
 
 
+@pytest.mark.slow
 async def test_a_job_is_named_as_submitted_and_its_question_shows_its_call(lost_payout):
     shop, attestation = lost_payout
     async with serve(shop) as site:

@@ -63,6 +63,7 @@ async def test_query_parameters_filter_runs(scenario: incident.IncidentDriver) -
         assert all(row.startswith("02:3") for row in only)
 
 
+@pytest.mark.slow
 async def test_a_partial_name_matches_or_lists_candidates(scenario: incident.IncidentDriver) -> None:
     async with console(incident.voters(scenario.db)) as site:
         await site.sign_in()

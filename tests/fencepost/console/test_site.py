@@ -155,6 +155,7 @@ async def test_unavailable_data_is_never_shown_as_empty() -> None:
         assert "No action needed" not in text
 
 
+@pytest.mark.slow
 async def test_a_stale_response_is_marked_stale() -> None:
     now = [1_781_665_960_000]
     async with console(now_ms=lambda: now[0]) as site:
@@ -220,6 +221,7 @@ async def test_a_retry_stays_unknown_at_the_console_that_issued_a_key_which_anot
         assert "Outcome unknown." in await _text(issuer, form)
 
 
+@pytest.mark.slow
 async def test_a_lost_change_is_repeated_at_another_voter() -> None:
     async with console() as site:
         await site.sign_in()

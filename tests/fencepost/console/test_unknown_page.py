@@ -110,6 +110,7 @@ async def test_worker_reports_are_described_newest_first(scenario: incident.Inci
     assert "outcome_unknown" not in todo
 
 
+@pytest.mark.slow
 async def test_the_attest_statement_is_case_insensitive(scenario: incident.IncidentDriver) -> None:
     async with console(incident.voters(scenario.db)) as site:
         await site.sign_in()
@@ -206,6 +207,7 @@ async def test_a_run_within_its_stop_deadline_is_neither_resolved_nor_attestable
         assert "act/attest" in await site.get(f"unknown?run={run_id}")
 
 
+@pytest.mark.slow
 async def test_an_open_page_stops_offering_attest_once_the_case_is_resolved(
     scenario: incident.IncidentDriver,
 ) -> None:

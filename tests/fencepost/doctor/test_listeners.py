@@ -39,6 +39,7 @@ def report(file):
     return "\n".join(f"{each.verdict} {each.says}" for each in evaluate([replace(facts, stopped=True)]))
 
 
+@pytest.mark.slow
 def test_doctor_names_a_listener_that_resolves_to_loopback(folder):
     file = folder / "node1.toml"
     assert "127.0.1.1" not in report(file)

@@ -60,6 +60,7 @@ def test_the_path_that_an_older_server_cites_opens_the_page(docs):
     assert docs("reference/cli#exit-codes")[1].startswith("## Exit codes\n")
 
 
+@pytest.mark.slow
 def test_a_page_that_has_moved_is_found_by_its_name(docs):
     code, output, error = docs("how-to/upgrade.md")
     assert (code, re.search(r"\$ (.*)", output)[1]) == (0, "fencepost docs operate/upgrade")

@@ -253,6 +253,7 @@ def texts(answer: object, key: str = "") -> Iterator[tuple[str, str]]:
             yield key, answer
 
 
+@pytest.mark.slow
 async def test_untrusted_text_is_marked_everywhere() -> None:
     voter, _ = cluster()
     with_run(voter, tail=BAIT, evidence=BAIT)

@@ -35,6 +35,7 @@ def test_a_process_that_reports_a_startup_error_is_not_restarted(tmp_path: Path,
     assert messages == []
 
 
+@pytest.mark.slow
 def test_a_process_that_ran_for_a_while_is_always_restarted(tmp_path: Path) -> None:
     messages = list[str]()
     process = kept(tmp_path, "kill -9 $$", messages, MIN_UPTIME_S)

@@ -427,7 +427,7 @@ def test_a_damaged_invitation_file_voids_the_invitations_but_not_the_voter(invit
     inviter.join(host, inviter.invite("node2"))
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("case", "invites_again"),
     [

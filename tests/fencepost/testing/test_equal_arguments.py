@@ -86,6 +86,7 @@ def test_defaults_that_are_longer_in_msgpack_than_in_json_still_fit():
     assert describe(deliver(model(), model)) == describe([model()])
 
 
+@pytest.mark.slow
 def test_classes_with_the_same_fields_keep_their_own_defaults():
     value = (frozenset([SUBMITTER.patch(id=1)]), WORKERS["other defaults"].patch(id=2), {"id": 3})
     assert describe(deliver(value, tuple[frozenset[SUBMITTER.patch], SUBMITTER.patch, dict])) == describe([value])

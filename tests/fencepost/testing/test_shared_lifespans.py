@@ -45,6 +45,7 @@ def app(monkeypatch):
     LIFESPANS.leave_at_exit()
 
 
+@pytest.mark.slow
 def test_a_client_enters_once_and_leaves_when_it_is_closed(app):
     with testing.Client() as client:
         jobs = [client.submit(task, namespace="shop", id=task) for task in ("fetch", "blocking")]

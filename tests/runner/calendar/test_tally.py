@@ -102,6 +102,7 @@ def test_a_fixed_time_job_is_iterated_only_around_dst_transitions(
     assert 3_600 <= seen <= 7_210
 
 
+@pytest.mark.slow
 @given(
     st.sampled_from(["*/20 * * * * *", "7,30 */2 1-3 * * *", "59 59 23 L * *", "* * * * *"]),
     st.integers(0, 40 * 86_400),

@@ -70,6 +70,7 @@ def test_each_pool_costs_one_statement_at_most() -> None:
     assert traced(driver, of=pools(50)).total() <= 6, "unchanged pools are not written"
 
 
+@pytest.mark.slow
 def test_more_pools_or_schedules_than_one_apply_may_name_are_refused_whole() -> None:
     driver = owned_checkpoint()
     for result in (driver.apply(pools=pools(MAX_POOLS + 1)), driver.apply(*many(MAX_SCHEDULES + 1))):

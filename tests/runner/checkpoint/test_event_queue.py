@@ -203,6 +203,7 @@ def test_a_full_batch_from_before_the_upgrade_takes_no_later_event(monkeypatch):
     assert condition.startswith("Critical: Lost d2.")
 
 
+@pytest.mark.slow
 def test_a_flood_of_jobs_builds_no_backlog_for_pagerduty():
     driver = subscribed(**PAGERDUTY)
     orders = fail_jobs(driver, "order", 25)

@@ -57,6 +57,7 @@ async def test_a_skipped_range_is_copied_and_follows_a_partial_backfill():
     assert await site.items() == []
 
 
+@pytest.mark.slow
 async def test_a_paused_dependant_is_excused_only_for_what_the_pause_stops():
     site = await site_with(schedule("load", required=False), schedule(after="load"))
     failed = site.fail(site.due(1, "load"))

@@ -146,6 +146,7 @@ async def test_a_mismatched_attempt_list_is_rejected_with_the_current_one() -> N
     assert len(await unknown(owner)) == 2
 
 
+@pytest.mark.slow
 async def test_an_incarnation_that_is_not_lost_is_rejected_with_a_message() -> None:
     owner, _, live = await lost(("tick",))
     await change(owner, "/v1/apply", {"schedules": [TICK | {"name": "tock"}]}, 5)

@@ -326,6 +326,7 @@ async def test_a_pause_ends_at_its_time_unless_it_was_made_indefinite(site):
     assert site.drain() == [3]
 
 
+@pytest.mark.slow
 async def test_the_console_offers_the_skipped_occurrences_after_an_attestation(site):
     await site.apply(HOURLY | {"overlap": "queue_one"})
     run_id, _ = site.block(6)

@@ -279,6 +279,7 @@ async def test_schedules_are_counted_as_they_are_listed() -> None:
     assert tenant["schedules"] == 0, "what is of other namespaces is not counted"
 
 
+@pytest.mark.slow
 async def test_a_schedule_lists_recent_outcomes_oldest_first() -> None:
     voter, _ = cluster()
     filled(voter, 6)

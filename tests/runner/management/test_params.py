@@ -135,6 +135,7 @@ async def test_invalid_declarations_are_rejected():
         assert message in decoded(await define(owner, settings))["detail"]
 
 
+@pytest.mark.slow
 async def test_a_manual_schedule_has_no_occurrences_and_exports_as_a_valid_file():
     owner, _, _ = live_cluster()
     await define(owner)

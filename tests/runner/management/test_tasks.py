@@ -79,6 +79,7 @@ def test_counts_read_only_the_index(shop):
     assert "COVERING INDEX runs_of_job_task" in str(plan)
 
 
+@pytest.mark.slow
 def test_the_cost_does_not_grow_with_history_and_a_capped_count_is_marked(shop, monkeypatch):
     monkeypatch.setattr(task_counts, "MAX_COUNT", 2)
     monkeypatch.setattr(task_counts, "DURATION_SAMPLE", 2)

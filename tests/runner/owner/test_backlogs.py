@@ -212,6 +212,7 @@ def test_a_notification_that_keeps_failing_does_not_keep_a_circuit_breaker_open(
     simulate(scenario)
 
 
+@pytest.mark.slow
 def test_the_cost_of_a_turn_does_not_depend_on_the_backlog():
     async def steps_with(jobs):
         async with cluster(rule("command"), replace(rule("webhook"), name="chat", schedule_id="chat"), limit=1) as one:

@@ -219,7 +219,7 @@ def cost_and_delay_beside(set_up):
     return on_site(scenario)
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 @pytest.mark.parametrize(
     "set_up",
     [
@@ -285,6 +285,7 @@ def test_a_retry_that_was_set_aside_starts_when_it_can(event):
     on_site(scenario)
 
 
+@pytest.mark.slow
 def test_held_runs_start_when_the_hold_ends():
     async def scenario(site):
         name = await held_runs(site)

@@ -78,6 +78,7 @@ def test_rejected_arguments_go_to_another_version_without_a_retry(start, version
     assert found == ("Succeeded", [("a", "not_started"), ("b", None)])
 
 
+@pytest.mark.slow
 def test_arguments_that_every_version_rejects_fail_after_one_attempt_per_version():
     names = {"a": ("v1", 9), "b": ("v1", 8), "c": ("v2", 7), "d": ("v2", 6)}
     found = run_with(lambda one: [(worker(one, name, *rest), "refused") for name, rest in names.items()])

@@ -2,6 +2,8 @@
 
 import asyncio
 
+import pytest
+
 from fencepost.runner.schedule_spec import CatchUp
 from fencepost.worker.protocol import TaskTarget
 from fencepost.worker.protocol.task_form import Parameter, TaskForm
@@ -31,6 +33,7 @@ def test_a_run_waits_for_the_new_instance_while_the_old_one_is_idle() -> None:
     simulate(scenario)
 
 
+@pytest.mark.slow
 def test_the_catch_up_window_limits_the_wait_for_a_compatible_worker() -> None:
     async def scenario() -> None:
         one = voter()

@@ -103,6 +103,7 @@ async def test_a_schedule_that_will_not_run_again_is_not_counted(one, worker):
     assert (one.states(), counts(one)) == (["Succeeded"] * 2, {})
 
 
+@pytest.mark.slow
 def test_a_large_cluster_is_counted_exactly_and_no_read_exceeds_a_slice(monkeypatch):
     sizes = []
 

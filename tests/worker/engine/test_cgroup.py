@@ -56,6 +56,7 @@ class Life:
         self._process.communicate()
 
 
+@pytest.mark.slow
 def test_an_earlier_incarnations_cgroup_is_empty_once_its_last_process_exits(unit: Path) -> None:
     one = Life(unit)
     own = one.ask("enter")

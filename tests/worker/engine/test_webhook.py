@@ -153,6 +153,7 @@ async def test_c61_a_redirect_is_a_failure_that_shows_where_it_leads(tmp_path: P
     assert other.received == []
 
 
+@pytest.mark.slow
 async def test_one_timeout_covers_the_whole_attempt(tmp_path: Path) -> None:
     async def drips(writer: asyncio.StreamWriter) -> None:
         writer.write(b"HTTP/1.1 200 OK\r\n\r\n")

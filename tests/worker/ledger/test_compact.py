@@ -99,6 +99,7 @@ def test_a_compact_row_takes_under_80_bytes_and_a_corrupt_one_is_ignored(loop, w
         assert [row.binding.run_id for row in ledger.rows_of_runs(runs[:2])] == [runs[1]]
 
 
+@pytest.mark.slow
 def test_no_text_of_a_deleted_row_remains_in_free_pages_or_the_wal(loop, world):
     runs = run_ids(2_000)
     Random(2).shuffle(runs)
