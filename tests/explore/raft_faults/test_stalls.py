@@ -9,6 +9,8 @@ from fencepost.cluster.messages import Frame, TimeoutNow
 from fencepost.cluster.raft import maintenance
 from tests.explore.raft_faults.world import cluster, heal, others
 
+pytestmark = pytest.mark.slow
+
 
 def stall(world, process, seconds):
     process.disk_stalled_until_s = world.now_s + seconds
@@ -25,7 +27,6 @@ def keep_committing(world, process, seconds, within_s=0.25):
         commit(world, process, within_s)
 
 
-@pytest.mark.slow
 def test_a_short_stall_delays_no_commit_and_costs_no_election(tmp_path):
     world, leader = cluster(tmp_path)
     before = leader.replica.leadership
@@ -35,7 +36,6 @@ def test_a_short_stall_delays_no_commit_and_costs_no_election(tmp_path):
     assert (leader.replica.leadership, leader.log.synced_index) == (before, leader.log.last_index)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("voters", [3, 5])
 def test_what_a_stalled_leader_acknowledged_survives_a_power_loss_of_all_voters(tmp_path, voters):
     world, leader = cluster(tmp_path, voters)
@@ -92,7 +92,6 @@ def test_a_long_stall_transfers_leadership(tmp_path):
     heal(world)
 
 
-@pytest.mark.slow
 def test_an_overdue_transfer_begins_as_soon_as_the_followers_commit(tmp_path):
     world, leader = cluster(tmp_path)
     absent = others(world, leader)[0]
@@ -106,7 +105,6 @@ def test_an_overdue_transfer_begins_as_soon_as_the_followers_commit(tmp_path):
     heal(world)
 
 
-@pytest.mark.slow
 def test_a_transfer_that_no_follower_takes_up_ends_in_a_resignation(tmp_path, monkeypatch):
     world, leader = cluster(tmp_path)
     for name in others(world, leader):
@@ -151,7 +149,6 @@ def test_a_detached_flush_that_fails_stops_the_voter(tmp_path):
     assert "flushing raft.db" in world.violations[0]
 
 
-@pytest.mark.slow
 def test_a_leader_with_a_slow_disk_keeps_leading_and_saving(tmp_path):
     world, leader = cluster(tmp_path)
     before, leader.flush_s = leader.replica.leadership, 0.2

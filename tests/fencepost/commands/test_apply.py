@@ -15,6 +15,8 @@ from tests.support.deployments import Site, hourly, rule
 from tests.support.management import TENANT
 from tests.support.occurrences import at
 
+pytestmark = pytest.mark.slow
+
 KEEP = hourly("keep")
 PAGER = rule("pager", namespace="*", run_in="demo")
 
@@ -36,7 +38,6 @@ def shared(site):
     return site
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("sources", "options", "deleted"),
     [
@@ -94,7 +95,6 @@ def test_a_definition_of_an_earlier_release_gets_the_source_that_applies_it(site
     assert [row.get("source") for row in json.loads(site.cli("schedules --json"))] == [None, "code"]
 
 
-@pytest.mark.slow
 def test_before_cluster_version_5_only_files_without_a_set_prune(site):
     site.live.version = 4
     site.deploy(file=[hourly("old"), rule("on-call"), PAGER])

@@ -18,6 +18,8 @@ from tests.support.management import VIEWER
 from tests.support.responses import build
 from tests.support.rows import endpoint as rigged_endpoint
 
+pytestmark = pytest.mark.slow
+
 REFUSED = {"succeeded": False, "reason": "http", "exit_code": None, "http_status": 503}
 
 
@@ -103,7 +105,6 @@ async def test_the_page_lists_undelivered_webhooks_with_reasons(failed_deliverie
         ]
 
 
-@pytest.mark.slow
 async def test_a_delivery_that_is_not_retried_shows_why() -> None:
     scenario = incident.build_incident()
     scenario.db.execute("UPDATE endpoints SET off = 1 WHERE name = 'pager'")
@@ -179,7 +180,6 @@ async def test_the_redeliver_button_is_hidden_without_permission(failed_deliveri
         assert "Redeliver" not in text
 
 
-@pytest.mark.slow
 async def test_an_unused_endpoint_is_not_shown_as_healthy() -> None:
     scenario = payouts.build_payouts(bad=False)
     scenario.apply(endpoints=(rigged_endpoint("pager", namespace="ops"),))
@@ -191,7 +191,6 @@ async def test_an_unused_endpoint_is_not_shown_as_healthy() -> None:
         assert rows(text, "endpoints")[0].startswith("ops/pager https://ledger.example/… Unused")
 
 
-@pytest.mark.slow
 async def test_without_endpoints_no_deliveries_are_listed() -> None:
     async with console(payouts.voters(bad=False)) as site:
         await site.sign_in()

@@ -17,6 +17,8 @@ from tests.support.console import console
 from tests.support.management import VIEWER, decoded
 from tests.support.responses import build
 
+pytestmark = pytest.mark.slow
+
 WROTE = b"".join(b"copied part %d\n" % n for n in range(300))
 
 
@@ -113,7 +115,6 @@ def test_the_cancel_message_does_not_go_stale() -> None:
     assert "yet" not in description, "the page behind it may say by then that it has stopped"
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("act", ["rerun", "redeliver"])
 async def test_a_failed_run_can_be_rerun_only_with_permission(scenario: incident.IncidentDriver, act: str) -> None:
     voters, run_id = incident.voters(scenario.db), scenario.runs["failed"]
@@ -183,7 +184,6 @@ async def test_lost_output_is_not_shown_as_no_output(scenario, monkeypatch, stor
             assert await answer.read() == stored + b"\n[fencepost: the disk is <full>]\n"
 
 
-@pytest.mark.slow
 async def test_live_output_keeps_its_own_attempt_label() -> None:
     driver = incident.build_incident()
     run_id = driver.runs["failed"]
@@ -229,7 +229,6 @@ async def test_a_rerun_does_not_show_more_attempts_than_its_limit() -> None:
         assert "for the audit log, required" in await site.get(f"act/cancel?run_id={run_id}")
 
 
-@pytest.mark.slow
 async def test_unavailable_raw_output_is_an_error_not_an_empty_file(scenario: incident.IncidentDriver) -> None:
     async with console(incident.voters(scenario.db)) as site:
         await site.sign_in()

@@ -21,6 +21,8 @@ from tests.support import incident
 from tests.support.console import Console, console
 from tests.support.management import OPERATOR, TOKENS, VIEWER
 
+pytestmark = pytest.mark.slow
+
 ROLES = ("operator", "recovery", "viewer")
 NOW = datetime(2026, 12, 17, 3, 12, 40, tzinfo=UTC)
 
@@ -33,7 +35,6 @@ async def test_every_page_requires_sign_in() -> None:
         assert "nobody" not in site.voters.requests
 
 
-@pytest.mark.slow
 async def test_a_user_signs_in_with_their_own_credential() -> None:
     async with console() as site:
         answer = await site.sign_in(VIEWER)
@@ -106,7 +107,6 @@ async def test_a_session_ends_with_its_credential() -> None:
         assert "ops/nightly-backup" not in await site.get()
 
 
-@pytest.mark.slow
 async def test_a_cross_origin_request_is_rejected() -> None:
     async with console() as site:
         await site.sign_in()
@@ -125,7 +125,6 @@ async def test_a_cross_origin_request_is_rejected() -> None:
             assert answer.status == 200
 
 
-@pytest.mark.slow
 async def test_the_now_page_shows_what_needs_attention_and_what_did_not_run() -> None:
     async with console() as site:
         await site.sign_in()
@@ -155,7 +154,6 @@ async def test_unavailable_data_is_never_shown_as_empty() -> None:
         assert "No action needed" not in text
 
 
-@pytest.mark.slow
 async def test_a_stale_response_is_marked_stale() -> None:
     now = [1_781_665_960_000]
     async with console(now_ms=lambda: now[0]) as site:
@@ -169,7 +167,6 @@ async def test_a_stale_response_is_marked_stale() -> None:
         assert "ops/nightly-backup" in text, "what was known stays"
 
 
-@pytest.mark.slow
 async def test_an_open_page_receives_live_updates() -> None:
     async with console() as site:
         await site.sign_in()
@@ -209,7 +206,6 @@ async def test_a_change_is_shown_as_done_not_done_or_unknown() -> None:
         assert "Not done." in await _text(site, fields | {"key": site.site.keys.issue()})
 
 
-@pytest.mark.slow
 async def test_a_retry_stays_unknown_at_the_console_that_issued_a_key_which_another_sent() -> None:
     async with console() as issuer, console() as other:
         await issuer.sign_in()
@@ -221,7 +217,6 @@ async def test_a_retry_stays_unknown_at_the_console_that_issued_a_key_which_anot
         assert "Outcome unknown." in await _text(issuer, form)
 
 
-@pytest.mark.slow
 async def test_a_lost_change_is_repeated_at_another_voter() -> None:
     async with console() as site:
         await site.sign_in()
@@ -243,7 +238,6 @@ def _cookie(site: Console) -> str:
     return site.http.cookie_jar.filter_cookies(URL(site.url))["fencepost-test"].value
 
 
-@pytest.mark.slow
 async def test_links_work_under_a_proxy_path_prefix() -> None:
     async with console() as site, proxied(site, "/ops/fencepost/") as outside:
         headers = {"Host": "jobs.example.org", "Sec-Fetch-Site": "same-origin"}
@@ -285,7 +279,6 @@ async def proxied(site: Console, path: str) -> AsyncIterator[str]:
         await runner.cleanup()
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("cause", ["sign-out", "expiry"])
 async def test_live_updates_stop_with_the_session(cause, monkeypatch):
     monkeypatch.setattr("fencepost.console.site.UPDATE_INTERVAL_S", 0.001)

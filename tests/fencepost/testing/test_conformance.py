@@ -13,6 +13,8 @@ from fencepost.client import bulk
 from fencepost.client.application import operations
 from tests.support.processes import HANG_S, Cluster, wait_for
 
+pytestmark = pytest.mark.slow
+
 
 class Awaiting:
     """Gives an asyncio client or job the blocking API."""
@@ -60,7 +62,6 @@ def attempts(client, job):
     return client.get_run(job.wait(HANG_S).run_id).attempts
 
 
-@pytest.mark.slow
 def test_arguments_arrive_with_their_declared_types(client, shop, space):
     call = fencepost.call(shop.charge, 42, Decimal("10.25"), day=date(2026, 2, 3))
     job = client.submit(call, namespace=space, id="Order-42", delay=0.1)
@@ -138,7 +139,6 @@ def test_a_postponed_job_runs_at_its_new_time_and_is_not_late(shop):
     assert (run.state, run.late_s, len(run.attempts)) == ("Succeeded", 0, 1)
 
 
-@pytest.mark.slow
 def test_jobs_are_listed_across_pages(client, shop, space, monkeypatch):
     monkeypatch.setattr(operations, "PAGE_ROWS", 2)
     ids = ["Order 1", "Order 2/ä", "Order 3", "Refund"]
@@ -152,7 +152,6 @@ def test_jobs_are_listed_across_pages(client, shop, space, monkeypatch):
     assert [each.id for each in client.jobs(namespace=space, order="newest")][:3] == ["a", "c", "b"]
 
 
-@pytest.mark.slow
 def test_a_failed_job_is_rerun_and_a_successful_one_only_on_request(client, shop, space):
     job = client.submit(fencepost.call(shop.flaky, 1), namespace=space, id="a")
     failed = job.wait(HANG_S)
@@ -165,7 +164,6 @@ def test_a_failed_job_is_rerun_and_a_successful_one_only_on_request(client, shop
     assert [each.state for each in attempts(client, job)] == ["Failed", "Succeeded", "Succeeded"]
 
 
-@pytest.mark.slow
 def test_resolved_jobs_stay_failed_and_are_rerun_only_by_id(client, shop, space):
     jobs = [client.submit(fencepost.call(shop.flaky, 1), namespace=space, id=each) for each in "ab"]
     done, dropped = (job.wait(HANG_S).run_id for job in jobs)
@@ -191,7 +189,6 @@ def test_occurrences_without_a_run_are_resolved_by_their_time(client, shop, spac
     assert (changed.first, changed.count) == ("2021-01-01T03:00:00Z", 1)
 
 
-@pytest.mark.slow
 def test_failed_jobs_are_rerun_and_scheduled_ones_cancelled_in_bulk(client, shop, space, monkeypatch):
     monkeypatch.setattr(bulk, "MAX_BATCH", 2)
     jobs = [client.submit(fencepost.call(shop.flaky, 2), namespace=space, id=f"now-{n}") for n in range(3)]
@@ -250,7 +247,6 @@ def test_a_value_that_cannot_be_converted_is_refused(client, space):
     assert [(each.state, each.reason) for each in attempts(client, job)] == [("Failed", "refused")]
 
 
-@pytest.mark.slow
 def test_a_job_that_no_worker_can_run_waits_until_its_deadline(client, space):
     job = client.submit("shop.chrage", namespace=space, id="a", deadline=1)
     with pytest.raises(fencepost.WaitTimeout):

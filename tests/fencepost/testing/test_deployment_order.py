@@ -7,6 +7,8 @@ import pytest
 import fencepost
 from fencepost.worker import task as registry
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def client():

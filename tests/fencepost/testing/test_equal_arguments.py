@@ -12,6 +12,8 @@ import pytest
 import fencepost
 from tests.support.argument_samples import Application, describe
 
+pytestmark = pytest.mark.slow
+
 SUBMITTER = Application()
 WORKERS = {"same": SUBMITTER, "other defaults": Application("USD", "US"), "no default": Application(...)}
 LIMIT = 64 * 1024
@@ -69,7 +71,6 @@ def test_a_generated_argument_arrives_equal_unless_its_set_fields_exceed_the_lim
         assert describe(received) == describe([value])
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("as_schedule", [False, True])
 def test_defaults_take_no_byte_of_the_limit(as_schedule):
     call = {"kind": "task", "task": "patch", "args": {"rows": {"id": 1, "name": ""}}, "timeout_ms": None}
@@ -80,13 +81,11 @@ def test_defaults_take_no_byte_of_the_limit(as_schedule):
         deliver(SUBMITTER.patch(id=1, name="x" * (room + 1)), SUBMITTER.patch, as_schedule=as_schedule)
 
 
-@pytest.mark.slow
 def test_defaults_that_are_longer_in_msgpack_than_in_json_still_fit():
     model = pydantic.create_model("Weights", weights=(list[float], [0.5] * 8_000))
     assert describe(deliver(model(), model)) == describe([model()])
 
 
-@pytest.mark.slow
 def test_classes_with_the_same_fields_keep_their_own_defaults():
     value = (frozenset([SUBMITTER.patch(id=1)]), WORKERS["other defaults"].patch(id=2), {"id": 3})
     assert describe(deliver(value, tuple[frozenset[SUBMITTER.patch], SUBMITTER.patch, dict])) == describe([value])

@@ -15,6 +15,8 @@ from fencepost.client.application.arguments import to_call
 from fencepost.main import main
 from fencepost.worker.task_warnings import task_warnings
 
+pytestmark = pytest.mark.slow
+
 JOB = {"namespace": "shop", "id": "a"}
 MODULE = """\
 import contextlib, fencepost
@@ -54,7 +56,6 @@ def load(tmp_path, monkeypatch):
     return load
 
 
-@pytest.mark.slow
 def test_a_decorator_above_the_task_is_reported_at_the_call_in_tests_and_by_validate(client, load, caplog, capsys):
     module = load(MODULE.format(decorators=f"@atomic()\n{TASK}") + 'fencepost.schedule("a/b", "book", every=60)')
     warning = "bookings.py:13; move @fencepost.task above that decorator"
@@ -80,7 +81,6 @@ def test_only_a_wrapper_above_the_task_is_reported(load, decorators, is_dropped)
     assert len(task_warnings("book")) == is_dropped
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("celery", ["@celery.shared_task", "@celery.Celery(set_as_current=False).task"])
 @pytest.mark.parametrize(
     ("order", "is_dropped"), [("{c}\n{t}", False), ("{t}\n{c}", False), ("{c}\n@atomic()\n{t}", True)]
@@ -209,7 +209,6 @@ def test_retry_on_resolves_names_among_the_loaded_modules(client, error, name, a
     assert (len(made), f"retry_on lists {name}, which" in made[-1].evidence) == (attempts, is_reported)
 
 
-@pytest.mark.slow
 def test_retry_on_without_attempts_is_reported(client, load, caplog, capsys):
     load(
         'import fencepost\nfencepost.task("work", retry_on=OSError)(lambda: None)\n'
@@ -223,7 +222,6 @@ def test_retry_on_without_attempts_is_reported(client, load, caplog, capsys):
         assert f"warning: {words}" in printed
 
 
-@pytest.mark.slow
 def test_retry_later_does_not_lengthen_the_backoff_of_real_failures(client):
     errors, times = [OSError(), *[fencepost.RetryLater("1s")] * 12, OSError(), OSError()], []
 

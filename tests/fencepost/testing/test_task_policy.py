@@ -15,6 +15,8 @@ from fencepost.runner.checkpoint.ops.versions import downgrade, required_version
 from fencepost.worker import task_policy
 from fencepost.worker.protocol import Finish
 
+pytestmark = pytest.mark.slow
+
 JOB = {"namespace": "shop", "id": "a"}
 
 
@@ -116,14 +118,12 @@ def test_a_task_that_gives_up_at_a_stop_request_is_retried_although_unlisted(cli
     assert (client.submit("work", **JOB).wait().state, calls) == ("Failed", [1, 2, 3])
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("after_s", [0, 5, 7200])
 def test_retry_later_replaces_the_backoff_and_uses_an_attempt(client, after_s):
     calls = failing(client, RetryLater(after=after_s), retry={"attempts": 3, "backoff": 60})
     assert (client.submit("work", **JOB).wait().state, gaps_s(calls)) == ("Failed", [after_s] * 2)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("attempts", [1, 3])
 def test_retry_later_is_an_error_only_on_the_last_attempt_also_of_a_rerun(client, attempts, caplog):
     caplog.set_level(logging.INFO, "fencepost.tasks")
@@ -135,7 +135,6 @@ def test_retry_later_is_an_error_only_on_the_last_attempt_also_of_a_rerun(client
     assert levels == (["INFO"] * (attempts - 1) + ["ERROR"]) * 2
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("error", [OSError(), RetryLater(10)])
 def test_jitter_spreads_the_retries_of_jobs_that_fail_together(client, error):
     calls = failing(client, error, retry={"attempts": 2, "backoff": 10, "jitter": "30s"})
@@ -172,7 +171,6 @@ def test_a_report_waits_for_the_upgrade_only_if_an_older_cluster_would_retry_too
     assert required_version(downgrade(ReportOp(worker="w", report=report), 3)) == version
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("override", "count"),
     [(ValueError, 3), (["json.JSONDecodeError"], 3), (json.JSONDecodeError, 3), (OSError, 1), ((), 1)],

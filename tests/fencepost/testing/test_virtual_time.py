@@ -22,6 +22,8 @@ from fencepost.client.application import task_arguments
 from fencepost.testing import AsyncClient, Client, Webhook, clients
 from tests.support.processes import ENVIRON, ROOT
 
+pytestmark = pytest.mark.slow
+
 START = datetime(2021, 3, 27, tzinfo=UTC)
 
 
@@ -131,7 +133,6 @@ def test_a_cron_schedule_follows_daylight_saving_time_and_resumes_after_a_pause(
     assert [each / 3600 for each in seen] == [5, 24 + 4, 96 + 4]
 
 
-@pytest.mark.slow
 @pytest.mark.usefixtures("seen")
 def test_skipping_idle_time_equals_a_turn_every_second():
     def history(step_s):
@@ -160,7 +161,6 @@ def test_an_id_is_free_again_after_its_retention_even_months_later(client, seen)
     assert seen == [0, 96 * 86_400]
 
 
-@pytest.mark.slow
 def test_a_batch_is_not_rate_limited_and_takes_no_time(client, seen):
     for n in range(510):
         client.submit("note", namespace=f"shop{n % 2}", id=str(n), delay=1 if n < 150 else 2)
@@ -316,7 +316,6 @@ def test_a_one_shot_of_an_earlier_release_does_not_run_again_once_its_bytes_are_
     assert raised.value.code == "already_ran"
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("method", ["submit", "put_schedule", "apply"])
 @pytest.mark.parametrize("has_imported_task", [True, False])
 def test_bytes_arrive_equal_or_are_refused(client, monkeypatch, has_imported_task, method):
@@ -349,7 +348,6 @@ async def test_clients_share_a_cluster_only_if_asked(client, shop):
         Client.from_config("absent.toml").job("a", namespace="shop").status()
 
 
-@pytest.mark.slow
 async def test_a_discarded_cluster_is_freed_when_the_next_one_starts():
     machine = weakref.ref(Client()._worker.voter._node)
     gc.collect()
@@ -408,7 +406,6 @@ print(client.submit(fencepost.call(charge, 42), namespace="shop", id="a", delay=
 """
 
 
-@pytest.mark.slow
 def test_it_needs_no_linux_module_process_socket_or_file():
     argv = [sys.executable, "-W", "error", "-c", ISOLATED]
     done = subprocess.run(argv, cwd=ROOT, env=ENVIRON, capture_output=True, text=True, check=False)

@@ -7,6 +7,8 @@ from fencepost.runner.checkpoint.ops.attempt_ops import LoseOp
 from tests.support.management import decoded
 from tests.support.required import chain, schedule, site_with
 
+pytestmark = pytest.mark.slow
+
 
 async def test_a_failure_is_recorded_down_the_whole_chain():
     site = await site_with(*chain())
@@ -57,7 +59,6 @@ async def test_a_skipped_range_is_copied_and_follows_a_partial_backfill():
     assert await site.items() == []
 
 
-@pytest.mark.slow
 async def test_a_paused_dependant_is_excused_only_for_what_the_pause_stops():
     site = await site_with(schedule("load", required=False), schedule(after="load"))
     failed = site.fail(site.due(1, "load"))

@@ -26,6 +26,8 @@ from tests.support.costs import counting
 from tests.support.rows import endpoint, spec
 from tests.support.runner import VERSION, FakeWorker, elapsed_s, operation, running, tick, voter
 
+pytestmark = pytest.mark.slow
+
 MAIL, VIDEO = TaskForm("mail"), TaskForm("video")
 NEW_MAIL = TaskForm("mail", (Parameter("to", required=False),))
 DAY_S = 86_400
@@ -285,7 +287,6 @@ def test_a_retry_that_was_set_aside_starts_when_it_can(event):
     on_site(scenario)
 
 
-@pytest.mark.slow
 def test_held_runs_start_when_the_hold_ends():
     async def scenario(site):
         name = await held_runs(site)
@@ -321,7 +322,6 @@ def test_a_backlog_for_a_reserved_slot_hides_nothing_from_an_idle_worker():
     on_site(scenario)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("is_job", [True, False])
 @pytest.mark.parametrize(
     ("task", "pool", "passes"), [("video", "default", True), ("mail", "narrow", True), ("mail", "default", False)]

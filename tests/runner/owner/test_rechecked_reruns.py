@@ -12,6 +12,8 @@ from tests.explore.simulate.plan import Plan
 from tests.support.clock import simulate
 from tests.support.runner import FakeWorker
 
+pytestmark = pytest.mark.slow
+
 NAME = {"namespace": "demo", "name": "pay"}
 STATEMENT = {"attester": "Rita", "statement": "it has stopped", "evidence": "OPS-7"}
 
@@ -50,7 +52,6 @@ async def rerun_while_cut_off(cluster, run_id, **overrides):
     return worker, claim
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("overrides", "answer", "state"), [({}, "denied", "Quiesced"), ({"despite_evidence": "ps"}, "granted", "Active")]
 )

@@ -22,6 +22,8 @@ from tests.support.monitored import monitored, status
 from tests.support.rows import NOON_MS, spec
 from tests.support.runner import FakeWorker, operation, tick, trigger_run, voter
 
+pytestmark = pytest.mark.slow
+
 DAY_MS = 86_400_000
 MAIL = TaskForm("mail", (Parameter("to", ("string",)), Parameter("tone", ("string",), ("warm",), required=False)))
 GOOD = TaskTarget("mail", {"to": "a"})
@@ -103,7 +105,6 @@ async def test_a_schedule_that_will_not_run_again_is_not_counted(one, worker):
     assert (one.states(), counts(one)) == (["Succeeded"] * 2, {})
 
 
-@pytest.mark.slow
 def test_a_large_cluster_is_counted_exactly_and_no_read_exceeds_a_slice(monkeypatch):
     sizes = []
 
@@ -138,7 +139,6 @@ def copy_job(db, copies):
     db.execute(f"{numbers} INSERT INTO job_payloads SELECT 'c' || n, target FROM job_payloads, numbers", (copies,))
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("jobs", "slice_rows"), [(3_000, 4), pytest.param(10**6, stranded.SLICE_ROWS, marks=pytest.mark.extended)]
 )
@@ -165,7 +165,6 @@ def test_conditions_stay_current_beside_future_jobs(monkeypatch, jobs, slice_row
     scenario(check)()
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("slice_keys", [3, 100])
 def test_jobs_without_their_task_are_counted_before_the_slow_survey_reaches_them(monkeypatch, slice_keys):
     monkeypatch.setattr(stranded, "SLICE_ROWS", 4)
@@ -290,7 +289,6 @@ OVER = "Work in namespace demo recovered, or was removed, from this problem: no 
         (rule(("failed",), body="events"), []),
     ],
 )
-@pytest.mark.slow
 def test_stranded_work_is_notified_once_after_five_minutes(watching, expected):
     async def check(one, worker):
         await one.apply(watching, endpoints=(CHAT,))
@@ -303,7 +301,6 @@ def test_stranded_work_is_notified_once_after_five_minutes(watching, expected):
     scenario(check)()
 
 
-@pytest.mark.slow
 def test_a_new_owner_neither_repeats_nor_resolves_a_notification():
     async def check():
         first = voter()

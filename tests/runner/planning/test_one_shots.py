@@ -18,6 +18,8 @@ from tests.support.fake_node import CLUSTER_ID, FakeLog
 from tests.support.rows import MINUTE_MS, NOON_MS, spec
 from tests.support.runner import FakeWorker, Voter, cancel, operation, running, voter
 
+pytestmark = pytest.mark.slow
+
 WINDOW_MS = 60 * MINUTE_MS
 SOON_MS = NOON_MS + 10_000
 
@@ -128,7 +130,6 @@ ENDINGS = (
 
 
 @pytest.mark.parametrize(("at_ms", "end"), ENDINGS)
-@pytest.mark.slow
 def test_c29_a_finished_one_shot_never_runs_again(at_ms: int, end: Callable[[Voter], Awaitable[str]]) -> None:
     """Three restarts, a change of owners, a snapshot, the same definition again, and an edit of anything else."""
     definition = once(at_ms)

@@ -15,6 +15,8 @@ from fencepost.cluster.storage.raft_db import LogStore
 from tests.explore.raft_faults.hazards.rig import APPLIED, SMALL, ScriptedCluster
 from tests.support.state_machine import AppendMachine
 
+pytestmark = pytest.mark.slow
+
 NewOurs = Callable[..., ScriptedCluster]
 ONE, TWO, THREE = "node1", "node2", "node3"
 
@@ -132,7 +134,6 @@ def test_hazard_04_l1_ours_compacts_only_entries_that_are_durable_in_the_checkpo
 # ---- 5, L2: a compaction that is cut short
 
 
-@pytest.mark.slow
 def test_hazard_05_l2_ours_survives_a_crash_at_any_point_of_compaction(make_cluster: NewOurs) -> None:
     rig = make_cluster(bounds=SMALL)
     eight_commands(rig)
@@ -211,7 +212,6 @@ def test_hazard_08_d_ours_votes_at_most_once_per_term(make_cluster: NewOurs) -> 
     assert rig.violations == set()
 
 
-@pytest.mark.slow
 def test_hazard_08_d_ours_syncs_a_vote_before_sending_it(make_cluster: NewOurs) -> None:
     rig = make_cluster()
     rig.begin()
