@@ -4,7 +4,7 @@ import json
 import re
 import shutil
 import tarfile
-from datetime import UTC, datetime, timedelta
+from datetime import datetime, timedelta
 from functools import partial
 
 import pytest
@@ -15,6 +15,7 @@ from fencepost.config.secret import ClientSecret, WorkerSecret
 from fencepost.runner.checkpoint.ops import VERSION
 from tests.support.processes import Cluster, running_cluster, wait_for
 from tests.support.releases import CLUSTER_VERSIONS, fixtures_of
+from tests.support.shifted_clock import shift_clock
 
 pytestmark = pytest.mark.processes
 
@@ -26,7 +27,7 @@ JOB_FIELDS = ("state", "reason", "run_id", "at", "submitted_at", "ended_at")
 ATTEMPT_FIELDS = ("state", "reason", "worker", "incarnation", "exit_code", "tail", "started_at", "ended_at")
 
 
-def saved_cluster(folder, release):
+def saved_cluster(folder, release, monkeypatch):
     """Return a stopped cluster with the release's data folders, and its runs as the release showed them."""
     cluster = Cluster(folder).set_timing(sweep_s=3_600)  # retention would prune the saved runs
     shutil.rmtree(cluster.dir / "data")
@@ -36,7 +37,10 @@ def saved_cluster(folder, release):
     cluster_id = read_identity(cluster.dir / "data" / "node1").cluster_id
     for path in cluster.dir.glob("*.toml"):
         path.write_text(re.sub(r'(?m)^cluster_id = ".*"', f'cluster_id = "{cluster_id}"', path.read_text()))
-    return cluster, {run["schedule"]: run for run in json.loads((fixtures_of(release) / "runs.json").read_text())}
+    runs = json.loads((fixtures_of(release) / "runs.json").read_text())
+    saved_at = max(datetime.fromisoformat(run["created_at"]) for run in runs)
+    shift_clock(cluster, monkeypatch, saved_at + timedelta(hours=2))
+    return cluster, {run["schedule"]: run for run in runs}
 
 
 def summary(run):
@@ -175,8 +179,8 @@ def assert_version_2_features_kept(cluster, release, saved):
 
 
 @pytest.mark.parametrize("release", CLUSTER_VERSIONS)
-def test_a_cluster_continues_from_the_data_folders(tmp_path, release):
-    cluster, saved = saved_cluster(tmp_path, release)
+def test_a_cluster_continues_from_the_data_folders(tmp_path, monkeypatch, release):
+    cluster, saved = saved_cluster(tmp_path, release, monkeypatch)
     with running_cluster(tmp_path, made=cluster):
         assert_history_kept_and_work_resumes(cluster, saved)
         run_id = saved["outlives-its-worker"]["run_id"]
@@ -186,9 +190,8 @@ def test_a_cluster_continues_from_the_data_folders(tmp_path, release):
         ]
         if CLUSTER_VERSIONS[release] >= 2:
             assert_version_2_features_kept(cluster, release, saved)
-            pod = saved["pod"]  # it was Pending, and its catch-up window closes an hour after the freeze
-            if datetime.now(UTC) > datetime.fromisoformat(pod["created_at"]) + timedelta(hours=1):
-                wait_for("its expiry", lambda: cluster.json("show", pod["run_id"])["reason"] == "missed_window")
+            pod = saved["pod"]  # it was Pending, and its catch-up window closed an hour after the freeze
+            wait_for("its expiry", lambda: cluster.json("show", pod["run_id"])["reason"] == "missed_window")
             isolated = cluster.json("job", "show", "demo/Isolated")["run_id"]
             wait_for("the isolated task's result", lambda: cluster.json("show", isolated)["state"] == "Succeeded")
             (attempt,) = cluster.json("show", isolated)["attempts"]
@@ -210,8 +213,8 @@ def test_a_cluster_continues_from_the_data_folders(tmp_path, release):
     "release",
     [pytest.param(name, marks=() if name in BACKUPS_IN_GATE else pytest.mark.extended) for name in CLUSTER_VERSIONS],
 )
-def test_a_cluster_is_restored_from_the_backup(tmp_path, release):
-    cluster, saved = saved_cluster(tmp_path, release)
+def test_a_cluster_is_restored_from_the_backup(tmp_path, monkeypatch, release):
+    cluster, saved = saved_cluster(tmp_path, release, monkeypatch)
     attestation = ["--attester", "operator", "--statement", "All old voters are stopped", "--evidence", "never started"]
     done = cluster.cli("restore", str(fixtures_of(release) / "cluster.backup"), str(cluster.dir), *attestation)
     assert done.returncode == 0, done.stderr

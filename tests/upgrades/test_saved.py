@@ -12,6 +12,7 @@ import sqlite3
 import tarfile
 from collections.abc import Iterable
 from contextlib import closing
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any
 
@@ -30,11 +31,13 @@ from tests.support.checkpoint import CLUSTER
 from tests.support.history import read_history
 from tests.support.processes import Cluster, running_cluster, wait_for
 from tests.support.releases import fixtures_of
+from tests.support.shifted_clock import shift_clock
 from tests.upgrades.formats import describe_structs
 from tests.upgrades.freeze import RELEASES
 
 SAVED = Path(__file__).parent / "saved"
 LOGS, FOLDERS = SAVED / "logs.msgpack.gz", SAVED / "folders.tar.gz"
+SAVED_AT = datetime(2026, 12, 24, 0, 11, tzinfo=UTC)
 DATA, IMAGE = ("node1", "worker1"), "image"
 KEPT: dict[str, tuple[str, list[bytes]]] = msgspec.msgpack.decode(gzip.decompress(LOGS.read_bytes()))
 RELEASED_TABLES = msgspec.json.decode((fixtures_of("0.1.0") / "formats.json").read_bytes())["sql"].keys()
@@ -136,8 +139,9 @@ def test_a_saved_image_matches_the_saved_tables(tmp_path: Path) -> None:
 
 @pytest.mark.processes
 @pytest.mark.timeout(120)
-def test_a_voter_and_a_worker_continue_from_the_saved_folders(tmp_path: Path) -> None:
+def test_a_voter_and_a_worker_continue_from_the_saved_folders(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     cluster = Cluster(tmp_path, voters=1).set_timing(sweep_s=3_600)  # retention would prune the saved runs
+    shift_clock(cluster, monkeypatch, SAVED_AT + timedelta(days=2))  # the saved delivery has a day
     unpacked(tmp_path / "saved")
     for name in DATA:
         shutil.rmtree(cluster.dir / "data" / name, ignore_errors=True)
@@ -149,7 +153,7 @@ def test_a_voter_and_a_worker_continue_from_the_saved_folders(tmp_path: Path) ->
         cluster.wait_for_owner()
 
         def saved_runs():
-            """Return the state and reason of the manually triggered runs; the others are today's catch-up."""
+            """Return the state and reason of the manually triggered runs; the others are the catch-up."""
             return {run["schedule"]: (run["state"], run["reason"]) for run in cluster.runs() if run.get("triggered_at")}
 
         wait_for("the saved delivery to expire", lambda: saved_runs()["waits"][0] != "Pending")
