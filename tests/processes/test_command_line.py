@@ -156,6 +156,7 @@ def test_a_non_owner_relays_and_a_minority_reports_stale_data(tmp_path: Path) ->
         assert done.returncode in {1, 3}, "a minority took a change"
 
 
+@pytest.mark.extended
 def test_a_worker_out_of_contact_is_lost(tmp_path: Path) -> None:
     cluster = Cluster(tmp_path, voters=1)
     cluster.set_timing(contact_s=5.0)

@@ -130,6 +130,7 @@ def test_an_older_voter_refuses_what_it_cannot_store(tmp_path, voter, stored):
             client.submit("upload", args={"content": b"hi"}, namespace="shop", id="bytes")
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("client", "sent"),
     # A 0.5.0 client drops the marks of the others before it sends them, so no later release can restore them.

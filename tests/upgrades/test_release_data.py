@@ -14,13 +14,10 @@ from fencepost.cluster.storage.disk_identity import read_identity
 from fencepost.config.secret import ClientSecret, WorkerSecret
 from fencepost.runner.checkpoint.ops import VERSION
 from tests.support.processes import Cluster, running_cluster, wait_for
-from tests.support.releases import CLUSTER_VERSIONS, fixtures_of
+from tests.support.releases import CLUSTER_VERSIONS, IN_GATE, fixtures_of
 from tests.support.shifted_clock import shift_clock
 
 pytestmark = pytest.mark.processes
-
-BACKUPS_IN_GATE = {min(CLUSTER_VERSIONS, key=CLUSTER_VERSIONS.get), *[*CLUSTER_VERSIONS][-2:]}
-"""The gate opens the data folders of every release, but restores only the oldest backup and the two newest."""
 
 RUN_FIELDS = ("run_id", "schedule", "state", "reason")
 JOB_FIELDS = ("state", "reason", "run_id", "at", "submitted_at", "ended_at")
@@ -211,7 +208,7 @@ def test_a_cluster_continues_from_the_data_folders(tmp_path, monkeypatch, releas
 
 @pytest.mark.parametrize(
     "release",
-    [pytest.param(name, marks=() if name in BACKUPS_IN_GATE else pytest.mark.extended) for name in CLUSTER_VERSIONS],
+    [pytest.param(name, marks=() if name in IN_GATE else pytest.mark.extended) for name in CLUSTER_VERSIONS],
 )
 def test_a_cluster_is_restored_from_the_backup(tmp_path, monkeypatch, release):
     cluster, saved = saved_cluster(tmp_path, release, monkeypatch)

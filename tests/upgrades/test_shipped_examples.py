@@ -527,6 +527,7 @@ def test_a_webhook_receiver(cluster, terminal, build, shipped):
     assert sql(terminal, "SELECT n FROM booking") == [(1,)]
 
 
+@outside_the_gate
 def test_the_remote_engine(cluster, terminal, build, shipped):
     port = free_base_port(1) + 1
     write(terminal.folder / "remote_engine.py", shipped("examples/remote_engine.py").text)

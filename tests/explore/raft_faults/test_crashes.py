@@ -52,7 +52,7 @@ def test_a_missing_log_flush_is_detected(monkeypatch: pytest.MonkeyPatch) -> Non
     assert found_wrong("its disk is in 0")  # whose term the high-water mark keeps
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_a_missing_directory_sync_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
     """Without it a power loss takes the installed snapshot away, whose log is compacted already."""
     monkeypatch.setattr("fencepost.cluster.snapshot.installer.fsync", Unsynced)

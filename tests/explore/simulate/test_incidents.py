@@ -50,6 +50,7 @@ def run_refusal(limit):
         return run_plan(Plan(0, slots=8, actions=actions))
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("limit", LIMITS)
 def test_a_refused_worker_causes_no_unknown_run(limit):
     result = run_refusal(limit)

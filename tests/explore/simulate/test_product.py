@@ -24,16 +24,22 @@ from tests.explore.simulate.shrink import kind_of, shrink
 from tests.explore.simulate.volumes.oracle import Oracle as VolumeOracle
 from tests.release.marks import IN_EVERY_RELEASE_CHECK
 
-SEEDS = (2, pytest.param(10, marks=pytest.mark.slow), pytest.param(49, marks=pytest.mark.extended))
+SEEDS = (2, *(pytest.param(seed, marks=pytest.mark.extended) for seed in (10, 49)))
 LONG = ("bursts", "backlog", "alerts", "overload")
 LONG_PLANS = (
+    "a_backup_has_forgotten_what_was_done_since",
+    "a_delivery_runs_out_of_time_after_a_fence",
+    "a_probe_falls_due_as_a_job_finishes",
+    "a_restore_after_the_retention_of_operation_keys",
     "a_worker_connects_between_two_tries_of_an_apply",
+    "attestation_deferred_after_a_restore",
     "clock_step_while_a_webhook_worker_is_silent",
     "delivery_outlasts_a_drain",
     "permits_during_a_long_submission",
     "redelivery_to_a_disabled_endpoint",
     "reply_in_transit_at_a_restore",
     "rerun_retried_after_an_edit",
+    "voter_killed_with_open_cursors",
 )
 SAVED_PLANS = [
     pytest.param(path, id=path.stem, marks=IN_EVERY_RELEASE_CHECK if path.stem in LONG_PLANS else ())
