@@ -7,6 +7,7 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from fencepost.cluster.ports import Clock
 from fencepost.runner.checkpoint.ops import Op
 from fencepost.runner.checkpoint.ops.results import OpResult
+from fencepost.runner.checkpoint.records import Attempt, Head
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.owner.epoch_history import RollbackReport
 from fencepost.runner.owner.loop import Loop
@@ -18,6 +19,7 @@ from fencepost.runner.owner.trusted_time import clock_state_of
 from fencepost.runner.ports import CheckpointCache, Node
 from fencepost.runner.settings import Timing
 from fencepost.runner.workers.fleet import Fleet
+from fencepost.runner.workers.liveness import is_listed_as_running
 from fencepost.runner.workers.output_requests import OutputUnavailable
 from fencepost.runner.workers.redirects import Redirects
 from fencepost.runner.workers.refused import RefusedWorkers
@@ -187,6 +189,13 @@ class Runner:
         """Return, by worker, the evidence of a rollback for which it gets no work; empty on a non-owner."""
         owned = self._loop.owned
         return {} if owned is None else owned.rollback_reports()
+
+    def is_still_running(self, head: Head, run_id: str, attempts: Sequence[Attempt]) -> bool:
+        """Return whether a worker lists an attested or lost attempt of a run as running; False on a non-owner."""
+        owned = self._loop.owned
+        if owned is None:
+            return False
+        return is_listed_as_running(owned.workers, head, run_id, attempts, owned.served.served_s, self._timing)
 
     def fleet(self, drained: Collection[str] = ()) -> Fleet:
         """Return the connected workers. On a non-owner, which knows of none, it diagnoses no problem."""

@@ -24,7 +24,7 @@ from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Materialise
 from fencepost.runner.checkpoint.tables import jobs, outstanding, queries
 from fencepost.runner.checkpoint.tables.run_lists import page_of_outstanding
 from fencepost.runner.checkpoint.tables.selection import Selection
-from fencepost.runner.management.api.outstanding import MAX_ITEMS, describe, group_forms
+from fencepost.runner.management.api.outstanding import MAX_ITEMS, describe, group_forms, without_polls
 from fencepost.runner.management.definitions.job import job_spec
 from fencepost.runner.management.definitions.schedule import spec_of
 from fencepost.runner.management.definitions.triggers import Calendars
@@ -112,15 +112,20 @@ def _used_bytes(db: sqlite3.Connection) -> int:
 
 
 def _status_items(db: sqlite3.Connection) -> object:
-    return [describe(db, outstanding.record_at(db, key)) for key in outstanding.oldest(db, None, MAX_ITEMS)]
+    return [
+        describe(db, outstanding.record_at(db, key), without_polls) for key in outstanding.oldest(db, None, MAX_ITEMS)
+    ]
 
 
 def _groups(db: sqlite3.Connection) -> object:
-    return list(group_forms(db, outstanding.groups(db, None), START_MS))
+    return list(group_forms(db, outstanding.groups(db, None), START_MS, without_polls))
 
 
 def _first_page(db: sqlite3.Connection) -> object:
-    return [describe(db, each) for each in page_of_outstanding(db, Selection(outstanding=True), None, PAGE)[0]]
+    return [
+        describe(db, each, without_polls)
+        for each in page_of_outstanding(db, Selection(outstanding=True), None, PAGE)[0]
+    ]
 
 
 def _retention_scan(db: sqlite3.Connection) -> object:

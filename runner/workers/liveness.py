@@ -148,6 +148,14 @@ def _earlier_rows(
     yield from _lost_rows(workers, head, run_id, attempts)
 
 
+def is_listed_as_running(
+    workers: WorkerRegistry, head: Head, run_id: str, attempts: Sequence[Attempt], served_s: float, timing: Timing
+) -> bool:
+    """Return whether a worker in contact lists an attempt as running, although it was attested or lost in a restore."""
+    rows = _earlier_rows(workers, head, run_id, attempts)
+    return any(each.is_running and served_s - each.contact.served_s < timing.contact_s for each in rows)
+
+
 def _status_of_earlier(
     rows: Iterable[_ListedRow], requester: str, served_s: float, timing: Timing
 ) -> Literal["running", "unreported"] | UnsetType:

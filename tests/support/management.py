@@ -261,6 +261,9 @@ class FakeOwner:
     def rollback_reports(self):
         return {}
 
+    def is_still_running(self, *_):
+        return False
+
     def fleet(self, drained=()) -> Fleet:
         return Fleet(self.contacts or (), drained, complete=self.contacts is not None)
 

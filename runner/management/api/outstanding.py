@@ -35,6 +35,7 @@ from fencepost.runner.checkpoint.tables.outstanding import TASK_PREFIX, Group
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import format_timestamp, job_id
 from fencepost.runner.management.api.dry_run import UNSENT
+from fencepost.runner.management.api.request_kinds import IsStillRunning
 from fencepost.runner.management.forms import lost_work
 from fencepost.worker.protocol import TaskTarget
 
@@ -67,8 +68,17 @@ class _Advice(NamedTuple):
     may_have_run: bool = False
 
 
+def without_polls(*_: object) -> bool:
+    """An `IsStillRunning` for readers that know no workers."""
+    return False
+
+
 def with_outstanding(
-    db: sqlite3.Connection, form: StatusForm, namespaces: Collection[str] | None, wall_ms: int
+    db: sqlite3.Connection,
+    form: StatusForm,
+    namespaces: Collection[str] | None,
+    wall_ms: int,
+    is_running: IsStillRunning,
 ) -> StatusForm:
     """Add the totals of outstanding work, its oldest occurrences and its first groups to a status."""
     counts = outstanding.count_by_namespace(db, namespaces)
@@ -77,24 +87,28 @@ def with_outstanding(
     keys = outstanding.oldest(db, namespaces, MAX_ITEMS + 1)
     groups = list(islice(outstanding.groups(db, namespaces), MAX_GROUPS + 1))
     is_cut = {"outstanding": len(keys) > MAX_ITEMS, "outstanding_groups": len(groups) > MAX_GROUPS}
+    now_ms = max(wall_ms, queries.head(db).now_ms)
     return replace(
         form,
-        outstanding=[describe(db, outstanding.record_at(db, key)) for key in keys[:MAX_ITEMS]],
+        outstanding=[describe(db, outstanding.record_at(db, key), is_running) for key in keys[:MAX_ITEMS]],
         outstanding_counts=counts,
-        outstanding_groups=list(group_forms(db, groups[:MAX_GROUPS], max(wall_ms, queries.head(db).now_ms))),
+        outstanding_groups=list(group_forms(db, groups[:MAX_GROUPS], now_ms, is_running)),
         truncated=sorted([*form.truncated, *(name for name, applies in is_cut.items() if applies)]),
     )
 
 
-def describe_if_outstanding(db: sqlite3.Connection, record: Run | SkipRange) -> OutstandingForm | UnsetType:
+def describe_if_outstanding(
+    db: sqlite3.Connection, record: Run | SkipRange, is_running: IsStillRunning
+) -> OutstandingForm | UnsetType:
     """Describe a record that a list has read. A page is rendered in steps, between which its job may be pruned."""
-    return describe(db, record) if is_outstanding(record) and queries.has_schedule(db, record.schedule_id) else UNSET
+    is_listed = is_outstanding(record) and queries.has_schedule(db, record.schedule_id)
+    return describe(db, record, is_running) if is_listed else UNSET
 
 
-def describe(db: sqlite3.Connection, record: Run | SkipRange) -> OutstandingForm:
+def describe(db: sqlite3.Connection, record: Run | SkipRange, is_running: IsStillRunning) -> OutstandingForm:
     """Describe an outstanding run or skip range."""
     schedule = _schedule_of(db, record)
-    spec, advice = schedule.spec, _advise(db, schedule, record)
+    spec, advice = schedule.spec, _advise(db, schedule, record, is_running)
     is_range = isinstance(record, SkipRange) and record.first_ms < record.last_ms
     return OutstandingForm(
         namespace=spec.namespace,
@@ -122,20 +136,23 @@ def _resolve_command(db: sqlite3.Connection, schedule: Schedule, record: Run | S
     return f"fencepost resolve {schedule.spec.qualified_name} {_span(record.first_ms, record.last_ms)} {_RESOLVE}"
 
 
-def _advise(db: sqlite3.Connection, schedule: Schedule, record: Run | SkipRange) -> _Advice:
+def _advise(db: sqlite3.Connection, schedule: Schedule, record: Run | SkipRange, is_running: IsStillRunning) -> _Advice:
     if isinstance(record, SkipRange):
-        return _advise_backfill(db, schedule, record)
+        return _advise_backfill(db, schedule, record, is_running)
     if record.state in {RunState.UNKNOWN, RunState.CANCELLING}:
         note = "It may have run, and may still be running. Attest it first: `fencepost unknown` prints the command."
         return _Advice(note, may_have_run=True)
     if record.state not in TERMINAL:
         return _Advice("It is being run again.")
-    return _advise_redelivery(db, record) if record.is_delivery else _advise_rerun(db, record)
+    return _advise_redelivery(db, record) if record.is_delivery else _advise_rerun(db, record, is_running)
 
 
-def _advise_rerun(db: sqlite3.Connection, run: Run) -> _Advice:
+def _advise_rerun(db: sqlite3.Connection, run: Run, is_running: IsStillRunning) -> _Advice:
     commit, attempts = Commit.read_only(db, 0, VERSION), queries.attempts(db, run.run_id)
-    refusal = check_rerun(commit, Rerun(UNSENT, run.run_id, succeeded=False, despite=None))
+    rerun = Rerun(UNSENT, run.run_id, succeeded=False, despite=None)
+    if is_running(commit.head, run.run_id, attempts):  # the owner would attach this evidence to the real request
+        rerun = replace(rerun, sign_of_life="a worker lists it as running")
+    refusal = check_rerun(commit, rerun)
     if refusal is not None and refusal.reason in _REFUSED_RERUNS:
         return _Advice(f"{_REFUSED_RERUNS[refusal.reason]} {_OVERRIDES}", may_have_run=True)
     # A Failed run reported its result. A forced backfill may have run before, whatever became of this run.
@@ -157,7 +174,9 @@ def _advise_redelivery(db: sqlite3.Connection, run: Run) -> _Advice:
     return _Advice(" ".join(notes), f"fencepost redeliver {run.run_id}", may_have_run)
 
 
-def _advise_backfill(db: sqlite3.Connection, schedule: Schedule, skip: SkipRange) -> _Advice:
+def _advise_backfill(
+    db: sqlite3.Connection, schedule: Schedule, skip: SkipRange, is_running: IsStillRunning
+) -> _Advice:
     if skip.reason == UNKNOWN_TIMES:
         return _Advice(_UNKNOWN_TIMES)
     head = queries.head(db)
@@ -180,7 +199,7 @@ def _advise_backfill(db: sqlite3.Connection, schedule: Schedule, skip: SkipRange
     }
     if (note := next((note for note, applies in obstacles.items() if applies), None)) is not None:
         return _Advice(note)
-    return _advise_upstream(db, schedule, skip) if verdict.forbidden else _backfill(schedule, skip)
+    return _advise_upstream(db, schedule, skip, is_running) if verdict.forbidden else _backfill(schedule, skip)
 
 
 def _backfill(schedule: Schedule, skip: SkipRange) -> _Advice:
@@ -204,13 +223,15 @@ def _nth_occurrence_ms(schedule: Schedule, first_ms: int, n: int) -> int:
         return first_ms
 
 
-def _advise_upstream(db: sqlite3.Connection, schedule: Schedule, skip: SkipRange) -> _Advice:
+def _advise_upstream(
+    db: sqlite3.Connection, schedule: Schedule, skip: SkipRange, is_running: IsStillRunning
+) -> _Advice:
     """Return the advice for the upstream occurrence that a dependant waits for. Its success starts the dependant."""
     found = _find_blocker(db, schedule, skip)
     if found is None or found[1].resolution is not None:
         return _Advice("The schedule that it ran after did not succeed for this time, and will not run it now.")
     upstream, record = found
-    name, advice = upstream.spec.qualified_name, _advise(db, upstream, record)
+    name, advice = upstream.spec.qualified_name, _advise(db, upstream, record, is_running)
     if isinstance(record, Run) and record.state not in TERMINAL:
         return _Advice(f"It waits for run {record.run_id} of {name}.")
     if not _is_started_by(db, schedule, upstream, skip.first_ms):
@@ -251,7 +272,9 @@ def _find_blocker(
     return None if record is None else (schedule, record)
 
 
-def group_forms(db: sqlite3.Connection, groups: Iterable[Group], now_ms: int) -> Iterator[OutstandingGroupForm]:
+def group_forms(
+    db: sqlite3.Connection, groups: Iterable[Group], now_ms: int, is_running: IsStillRunning
+) -> Iterator[OutstandingGroupForm]:
     """Describe those of these groups that still exist, with a few seeks each."""
     for group in groups:
         if (newest := outstanding.newest(db, group)) is None:
@@ -264,7 +287,7 @@ def group_forms(db: sqlite3.Connection, groups: Iterable[Group], now_ms: int) ->
             schedule_id=None if is_job else group.work,
             stage=group.stage,
             count=group.occurrences,
-            latest=describe(db, record),
+            latest=describe(db, record, is_running),
             revision=revision,
         )
         yield _with_run(db, form, record, now_ms) if isinstance(record, Run) else _with_upstream(db, form, record)

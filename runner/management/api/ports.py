@@ -11,6 +11,7 @@ from fencepost.cluster.snapshot.copy import OpenCopy
 from fencepost.runner.checkpoint.ops import Op
 from fencepost.runner.checkpoint.ops.job_ops import SubmitJob
 from fencepost.runner.checkpoint.ops.results import OpResult
+from fencepost.runner.checkpoint.records import Attempt, Head
 from fencepost.runner.management.api.batch_turns import BatchTurns
 from fencepost.runner.owner.epoch_history import RollbackReport
 from fencepost.runner.owner.stranded import GroupKey, StrandedGroup, Survey
@@ -170,6 +171,10 @@ class Owner(Protocol):
 
     def rollback_reports(self) -> Mapping[str, RollbackReport]:
         """Return, by worker, the evidence of a rollback for which it gets no work."""
+        ...
+
+    def is_still_running(self, head: Head, run_id: str, attempts: Sequence[Attempt]) -> bool:
+        """Return whether a worker lists an attested or lost attempt of a run as running."""
         ...
 
     def fleet(self, drained: Collection[str] = ()) -> Fleet:

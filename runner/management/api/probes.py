@@ -113,7 +113,7 @@ def status_query(
         form = replace(form, ca=management.ca, consoles=management.consoles())
         if troubled is not None:
             form = with_schedules(db, form, principal, wall_ms, troubled)
-            form = with_outstanding(db, form, principal.namespaces, wall_ms)
+            form = with_outstanding(db, form, principal.namespaces, wall_ms, management.owner.is_still_running)
         form = replace(
             form, leftover_work=list(leftover_work_forms(db, management.memory.open_attempts(db), principal))
         )

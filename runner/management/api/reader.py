@@ -77,6 +77,8 @@ class Reader:
             arguments["diagnose"] = self.owner.fleet(queries.drained_workers(db)).diagnose
         if read.needs_fleet:
             arguments["fleet"] = self.owner.fleet()
+        if read.needs_liveness:
+            arguments["is_running"] = self.owner.is_still_running
         if read.needs_commit:
             arguments["commit"] = Commit.read_only(db, self.clock.wall_ms(), self.node.status().cluster_version)
         return read.query(db, **arguments)

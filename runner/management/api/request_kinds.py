@@ -1,7 +1,7 @@
 """The kinds of parsed request: reads, changes and owner-only requests."""
 
 import sqlite3
-from collections.abc import Awaitable, Callable, Generator, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Generator, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final, TypeAlias, TypeVar
 
@@ -9,6 +9,7 @@ from fencepost.cluster.http.listener import Reply
 from fencepost.runner.checkpoint.ops import Op
 from fencepost.runner.checkpoint.ops.management_ops import Operation
 from fencepost.runner.checkpoint.ops.results import OpResult
+from fencepost.runner.checkpoint.records import Attempt, Head
 from fencepost.runner.management.api.ports import JoinConfig, Voter
 from fencepost.runner.workers.fleet import Fleet
 from fencepost.runner.workers.task_fit import TargetProblem
@@ -40,6 +41,8 @@ class Page:
 
 DiagnoseTarget: TypeAlias = Callable[[Target | None, str, str], TargetProblem | None]
 """Returns why workers cannot run a target (or, for None, anything) in a pool and namespace."""
+IsStillRunning: TypeAlias = Callable[[Head, str, Sequence[Attempt]], bool]
+"""`Owner.is_still_running`. Polls are not stored, so the checkpoint alone cannot tell."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,6 +54,7 @@ class Read:
     Attributes:
         needs_diagnosis: the query is also given `DiagnoseTarget`, as `diagnose`.
         needs_fleet: it is also given the connected workers, as `fleet`.
+        needs_liveness: it is also given `IsStillRunning`, as `is_running`.
         needs_clock: it is also given this voter's time, as `now_ms`; the checkpoint's time does not advance while it is idle.
         needs_commit: it is also given a read-only `Commit` with that time and the cluster version, as `commit`.
     """
@@ -60,6 +64,7 @@ class Read:
     needs_clock: bool = False
     needs_commit: bool = False
     needs_fleet: bool = False
+    needs_liveness: bool = False
 
 
 @dataclass(frozen=True, slots=True)

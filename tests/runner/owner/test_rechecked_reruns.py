@@ -7,6 +7,7 @@ import pytest
 
 from fencepost.runner.settings import Timing
 from fencepost.worker.protocol.frozen_target import target_digest
+from fencepost.worker.protocol.task_form import TaskForm
 from tests.explore.simulate.operations.cluster import Cluster
 from tests.explore.simulate.plan import Plan
 from tests.support.clock import simulate
@@ -62,6 +63,47 @@ def test_a_rerun_gets_no_permit_beside_a_job_that_its_returning_worker_lists(ove
         claim = await other.claim()
         await returning.poll()
         assert ((await other.permit(claim)).kind, (await show(cluster, run_id))["state"]) == (answer, state)
+
+    in_cluster(scenario)
+
+
+def test_no_view_offers_the_rerun_of_attested_work_while_its_worker_lists_it():
+    async def advice(cluster, run_id):
+        """Return the command and the note, which every view of the job must agree on."""
+        status = (await cluster.get("/v1/status"))[1]
+        views = [
+            await show(cluster, run_id),
+            *await cluster.list_runs(outstanding="true"),
+            (await cluster.get("/v1/job", namespace="demo", id="j"))[1],
+            *(await cluster.get("/v1/jobs"))[1],
+        ]
+        items = [*status["outstanding"], status["outstanding_groups"][0]["latest"]]
+        items += [each["outstanding"] for each in views]
+        assert len(items) == 6
+        (agreed,) = {(each["run_command"], each["note"]) for each in items}
+        return agreed
+
+    async def scenario(cluster, other_run_id):
+        await cluster.post("/v1/cancel", {"run_id": other_run_id})
+        job = {"namespace": "demo", "id": "j", "call": {"task": "pay"}, "required": True}
+        assert (await cluster.post("/v1/jobs", job))[0] < 300
+        worker = FakeWorker(cluster, tasks=[TaskForm("pay")])
+        claim = await worker.launched()
+        run_id = (await cluster.get("/v1/job", namespace="demo", id="j"))[1]["run_id"]
+        await worker.poll()
+        await asyncio.sleep(65)
+        await attest(cluster, run_id)
+        assert (await advice(cluster, run_id))[0] == f"fencepost rerun {run_id}"
+
+        await worker.poll()
+        command, note = await advice(cluster, run_id)
+        assert (command, "last seen running" in note) == (None, True)
+        assert (await cluster.post("/v1/rerun", {"run_id": run_id}))[1]["reason"] == "still_alive"
+
+        await worker.report(worker.finish(claim, succeeded=False))
+        worker.held.clear()
+        await worker.poll()
+        assert (await advice(cluster, run_id))[0] == f"fencepost rerun {run_id}"
 
     in_cluster(scenario)
 

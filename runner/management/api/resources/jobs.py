@@ -32,7 +32,7 @@ from fencepost.runner.management.api import parameters
 from fencepost.runner.management.api.apply import check_base64
 from fencepost.runner.management.api.filters import selection_of
 from fencepost.runner.management.api.full_pages import PageSearch
-from fencepost.runner.management.api.outstanding import describe_if_outstanding
+from fencepost.runner.management.api.outstanding import describe_if_outstanding, without_polls
 from fencepost.runner.management.api.parameters import decode_query
 from fencepost.runner.management.api.permissions import (
     may_access,
@@ -46,6 +46,7 @@ from fencepost.runner.management.api.request_kinds import (
     Change,
     DeferredChange,
     DiagnoseTarget,
+    IsStillRunning,
     ParsedRequest,
     Read,
 )
@@ -140,7 +141,7 @@ def _invalid_job(error: InvalidDefinition) -> Problem:
 @router.get(GET_JOB)
 def get_job(request: Request, query: JobQuery) -> ParsedRequest:
     find = partial(find_job, principal=request.principal, namespace=query.namespace, caller_id=query.id)
-    return Read(find, needs_diagnosis=True)
+    return Read(find, needs_diagnosis=True, needs_liveness=True)
 
 
 def submission_warnings(spec: ScheduleSpec, body: JobBody, result: Mapping[str, Any], fleet: Fleet) -> list[str]:
@@ -158,22 +159,32 @@ def get_jobs(request: Request, query: JobsQuery) -> ParsedRequest:
     selection = dataclasses.replace(
         selection_of(query, request.principal), states=None if query.state is None else (query.state,)
     )
-    forms = partial(_job_forms, principal=request.principal)
-    if query.order == "newest":
-        due = parameters.parse_before(query.after, DueCursor.parse, "after")
-        return Read(partial(PageSearch(selection, page_of_newest_jobs, forms).read, cursor=due, limit=query.limit))
-    name = None if query.after is None else "/".join(parameters.split_name(query.after, "after"))
-    return Read(partial(PageSearch(selection, page_of_jobs, forms).read, cursor=name, limit=query.limit))
+    is_newest_first = query.order == "newest"
+    due = parameters.parse_before(query.after, DueCursor.parse, "after") if is_newest_first else None
+    name = None if is_newest_first or query.after is None else "/".join(parameters.split_name(query.after, "after"))
+
+    def read(db: sqlite3.Connection, is_running: IsStillRunning) -> object:
+        forms = partial(_job_forms, principal=request.principal, is_running=is_running)
+        if is_newest_first:
+            return PageSearch(selection, page_of_newest_jobs, forms).read(db, due, query.limit)
+        return PageSearch(selection, page_of_jobs, forms).read(db, name, query.limit)
+
+    return Read(read, needs_liveness=True)
 
 
 def find_job(
-    db: sqlite3.Connection, principal: Principal, namespace: str, caller_id: str, diagnose: DiagnoseTarget | None = None
+    db: sqlite3.Connection,
+    principal: Principal,
+    namespace: str,
+    caller_id: str,
+    diagnose: DiagnoseTarget | None = None,
+    is_running: IsStillRunning = without_polls,
 ) -> JobForm:
     """Return the job with the ID `caller_id`; raise a 404 if it is missing or hidden from the principal."""
     job = jobs.by_name(db, namespace, job_name(caller_id)) if may_access(principal, namespace) else None
     if job is None:
         raise not_found("job", f"{namespace}/{caller_id}")
-    form = job_form(db, queries.head(db).cluster_id, job, principal)
+    form = job_form(db, queries.head(db).cluster_id, job, principal, is_running)
     target = queries.verified_target(db, job.spec.schedule_id, job.digest)
     if diagnose is not None and form.state in {SCHEDULED, "Pending"}:
         problem = diagnose(target, form.pool, namespace)
@@ -182,12 +193,20 @@ def find_job(
     return replace(form, call=target) if is_shown else form
 
 
-def _job_forms(db: sqlite3.Connection, schedule_ids: Sequence[str], principal: Principal) -> list[JobForm]:
+def _job_forms(
+    db: sqlite3.Connection, schedule_ids: Sequence[str], principal: Principal, is_running: IsStillRunning
+) -> list[JobForm]:
     cluster_id = queries.head(db).cluster_id
-    return [job_form(db, cluster_id, job, principal) for job in jobs.by_ids(db, schedule_ids)]
+    return [job_form(db, cluster_id, job, principal, is_running) for job in jobs.by_ids(db, schedule_ids)]
 
 
-def job_form(db: sqlite3.Connection, cluster_id: str, job: jobs.Job, reader: Principal | None = None) -> JobForm:
+def job_form(
+    db: sqlite3.Connection,
+    cluster_id: str,
+    job: jobs.Job,
+    reader: Principal | None = None,
+    is_running: IsStillRunning = without_polls,
+) -> JobForm:
     """Describe a job. Its error is included only for a `reader` who may see it."""
     spec, run = job.spec, None if job.is_scheduled else queries.run(db, job.run_id(cluster_id))
     ended_ms = run.ended_ms if run is not None and run.state in TERMINAL else job.cancelled_ms
@@ -211,6 +230,6 @@ def job_form(db: sqlite3.Connection, cluster_id: str, job: jobs.Job, reader: Pri
         started=False if job.cancelled_ms is not None else None,
         resolution=resolution_form(run, with_reason=reader is not None and may_read_output(reader, run)),
         required=spec.required,
-        outstanding=UNSET if run is None else describe_if_outstanding(db, run),
+        outstanding=UNSET if run is None else describe_if_outstanding(db, run, is_running),
     )
     return form if run is None else with_cancelled_work(form, db, run)

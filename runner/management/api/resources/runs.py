@@ -58,7 +58,7 @@ from fencepost.runner.management.api import parameters, run_output
 from fencepost.runner.management.api.dry_run import UNSENT
 from fencepost.runner.management.api.filters import selection_of
 from fencepost.runner.management.api.full_pages import PageSearch
-from fencepost.runner.management.api.outstanding import describe_if_outstanding
+from fencepost.runner.management.api.outstanding import describe_if_outstanding, without_polls
 from fencepost.runner.management.api.parameters import (
     body_without_query,
     check_statement,
@@ -76,6 +76,7 @@ from fencepost.runner.management.api.request_kinds import (
     Change,
     DeferredChange,
     DiagnoseTarget,
+    IsStillRunning,
     OwnerRequest,
     Page,
     ParsedRequest,
@@ -112,7 +113,8 @@ def get_runs(request: Request, query: RunsQuery) -> ParsedRequest:
             limit=query.limit,
             without=() if without is None else [parameters.split_name(each, "not") for each in without.split(",")],
             selection=dataclasses.replace(selection_of(query, request.principal), worker=query.worker),
-        )
+        ),
+        needs_liveness=True,
     )
 
 
@@ -120,7 +122,12 @@ def get_runs(request: Request, query: RunsQuery) -> ParsedRequest:
 def get_run(request: Request, _: NoQuery) -> ParsedRequest:
     """Parse a request for one run's details: by ID, unique ID suffix, or NAMESPACE/NAME for a schedule's latest run."""
     principal = request.principal
-    return resolve_run(request.params["id"], principal, lambda db, *rest: show_run(db, principal, *rest))
+
+    def resolve(_: sqlite3.Connection, is_running: IsStillRunning) -> Read:
+        show = partial(show_run, is_running=is_running)
+        return resolve_run(request.params["id"], principal, lambda db, *rest: show(db, principal, *rest))
+
+    return Read(resolve, needs_liveness=True)
 
 
 @router.get(READ_OUTPUT)
@@ -186,6 +193,7 @@ def list_runs(
     before: RunCursor | None,
     limit: int,
     selection: Selection,
+    is_running: IsStillRunning,
     without: Sequence[tuple[str, str]] = (),
 ) -> Page | Steps[Read]:
     """Return runs and skip ranges, newest first, or outstanding ones oldest first.
@@ -211,22 +219,25 @@ def list_runs(
         without=[_filter_id(db, principal, each) for each in excluded] or None,
         without_jobs=len(excluded) < len(without) or None,
     )
+    forms = partial(_history_forms, is_running=is_running)
     if selection.outstanding:
-        return PageSearch(selection, page_of_outstanding, _history_forms).read(db, before, limit)
-    search = PageSearch(selection, page_of_history, _history_forms, must_fill=not selection.needs_run)
+        return PageSearch(selection, page_of_outstanding, forms).read(db, before, limit)
+    search = PageSearch(selection, page_of_history, forms, must_fill=not selection.needs_run)
     return search.read(db, before, limit)
 
 
-def _history_forms(db: sqlite3.Connection, rows: Sequence[Run | SkipRange]) -> Iterator[RunOrRange]:
+def _history_forms(
+    db: sqlite3.Connection, rows: Sequence[Run | SkipRange], is_running: IsStillRunning
+) -> Iterator[RunOrRange]:
     attempts = queries.attempts_by_run(db, {row.run_id for row in rows if isinstance(row, Run)})
     zones = timezones(db, {row.schedule_id for row in rows})
 
     def form_of(row: Run | SkipRange) -> RunOrRange:
         zone = zones[row.schedule_id]
         if isinstance(row, SkipRange):
-            return replace(range_form(row, zone), outstanding=describe_if_outstanding(db, row))
+            return replace(range_form(row, zone), outstanding=describe_if_outstanding(db, row, is_running))
         form = with_cancelled_work(run_form(row, attempts[row.run_id], zone), db, row)
-        return replace(form, outstanding=describe_if_outstanding(db, row))
+        return replace(form, outstanding=describe_if_outstanding(db, row, is_running))
 
     return map(form_of, rows)
 
@@ -242,7 +253,12 @@ def count_history(
 
 
 def show_run(
-    db: sqlite3.Connection, principal: Principal, run_id: str, diagnose: DiagnoseTarget, version: int = VERSION
+    db: sqlite3.Connection,
+    principal: Principal,
+    run_id: str,
+    diagnose: DiagnoseTarget,
+    version: int = VERSION,
+    is_running: IsStillRunning = without_polls,
 ) -> ShowForm:
     """Return one run with its attempts, newest events and reason for waiting, redacted for the principal.
 
@@ -256,7 +272,7 @@ def show_run(
     ]
     attempts, zones = redact_output(principal, run, queries.attempts(db, run_id)), timezones(db, {run.schedule_id})
     form = show_form(run, attempts, events, _read_waiting_reason(db, run, diagnose, version), zones[run.schedule_id])
-    form = replace(form, outstanding=describe_if_outstanding(db, run))
+    form = replace(form, outstanding=describe_if_outstanding(db, run, is_running))
     if len(events) > MAX_ROWS:
         form = replace(form, events=events[:MAX_ROWS], has_older_events=True)
     form = replace(with_cancelled_work(form, db, run), maybe_delivered=may_have_been_delivered(db, run))
