@@ -1,6 +1,7 @@
 """`fencepost status`."""
 
 from argparse import Namespace
+from contextlib import suppress
 from dataclasses import replace
 
 from msgspec import to_builtins
@@ -8,8 +9,9 @@ from msgspec import to_builtins
 from fencepost.cli import status_text
 from fencepost.cli.parser import Commands
 from fencepost.cli.shell import Shell, add_read
+from fencepost.client.owner_advice import advice_call, with_advice
 from fencepost.conditions import find_conditions
-from fencepost.errors import Exit
+from fencepost.errors import Exit, Failure
 
 
 def register(commands: Commands) -> None:
@@ -24,4 +26,8 @@ def _show_status(arguments: Namespace, shell: Shell) -> Exit:
     if (status := result.value_or_none) is not None:
         forms = [each.form() for each in find_conditions(status)]  # a follower lacks the owner's fields
         result = replace(result, json=result.json | {"conditions": to_builtins(forms)})
+        if (call := advice_call(status)) is not None:
+            with suppress(Failure):
+                items = with_advice(status.outstanding, shell.client.read(call).value)
+                result = replace(result, json=result.json | {"outstanding": to_builtins(items)})
     return shell.show(arguments, result, status_text.status)

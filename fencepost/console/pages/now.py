@@ -8,6 +8,7 @@ from datetime import datetime, timedelta
 from typing import Final
 
 from fencepost.client import api
+from fencepost.client.owner_advice import advice_call, with_advice
 from fencepost.client.records import schedule_of
 from fencepost.conditions import needing_action
 from fencepost.console import fence
@@ -23,7 +24,9 @@ from fencepost.console.pages.page import PageData
 from fencepost.console.problems import fold_conditions
 from fencepost.console.run_rows import is_interrupted, run_rows
 from fencepost.console.tasks import load_tasks
+from fencepost.models.cluster import StatusForm
 from fencepost.models.jobs import ALL_JOBS
+from fencepost.models.outstanding import OutstandingForm
 from fencepost.models.queries import RunOrRange
 from fencepost.models.runs import AttemptInFull, RunForm, ShowForm, UnknownForm
 
@@ -66,7 +69,7 @@ async def _load_problems(ctx: PageContext, interrupted: int) -> PageData:
     return {
         "backup": status and status.backup,
         "worker_lines": worker_rows(status) if status and status.workers is not None else None,
-        "outstanding": status.outstanding[:MAX_OUTSTANDING] if status else [],
+        "outstanding": (await _load_outstanding(ctx, status))[:MAX_OUTSTANDING] if status else [],
         "outstanding_count": sum(status.outstanding_counts.values()) if status else 0,
         "unknown": unknown,
         "held": held,
@@ -74,6 +77,11 @@ async def _load_problems(ctx: PageContext, interrupted: int) -> PageData:
         "problems": [(each, await _waiting_schedules(ctx, each.stalled_pools)) for each in problems],
         "findings": list(findings(status, problems, len(held), interrupted)) if status else [],
     }
+
+
+async def _load_outstanding(ctx: PageContext, status: StatusForm) -> list[OutstandingForm]:
+    call = advice_call(status)
+    return status.outstanding if call is None else with_advice(status.outstanding, (await ctx.read(call)).rows)
 
 
 async def _fetch_attempt_details(

@@ -1,5 +1,6 @@
 """Outstanding work is listed oldest first, and the buttons beside it close it."""
 
+import asyncio
 import html
 import re
 
@@ -8,6 +9,7 @@ import pytest
 from fencepost.runner.checkpoint.apply.restore import Restore, restore
 from tests.fencepost.console.test_resolve_actions import act
 from tests.support.console import console
+from tests.support.incident import cli_output
 from tests.support.management import VIEWER
 from tests.support.required import Site, schedule
 
@@ -62,6 +64,20 @@ async def test_a_missed_range_is_resolved_from_the_overview(work):
         await act(site, name, f"{query}&outcome=not_needed")
         assert work.work() == [("payout", 1)]
         assert not re.search("are outstanding|is outstanding|Outstanding", await site.get())
+
+
+@pytest.mark.parametrize("is_running", [False, True])
+async def test_a_followers_status_gets_the_owners_advice(work, is_running):
+    work.voter.owner.is_still_running = lambda *_: is_running
+    work.follower.node.db = work.db
+    async with serve(work) as site:
+        site.voters.unreachable.add(work.voter.node.name)
+        await site.sign_in()
+        page = listed(await site.get())
+    printed = await asyncio.to_thread(cli_output, work.follower, ["status"])
+    assert "role follower" in printed
+    assert ("act/rerun" in page, f"fencepost rerun {work.failed}" in printed) == (not is_running, not is_running)
+    assert ("last seen running" in page, "last seen running" in printed) == (is_running, is_running)
 
 
 async def test_work_that_may_have_run_says_so_and_is_not_offered_a_backfill(work):
