@@ -54,6 +54,18 @@ def in_order(call: Read[list[JobForm]], order: JobOrder) -> Read[list[JobForm]]:
     return call if order == "id" else call.with_query(order=order)
 
 
+def owner_advice(view: StatusForm) -> Read[list[queries.RunOrRange]] | None:
+    """Return the read that gets the owner's advice on a follower's outstanding runs; None if it is not needed.
+
+    Only the owner knows that a worker still lists an attested attempt as running, and that it would refuse the rerun.
+    """
+    if view.owner in {None, view.node}:
+        return None
+    if not any(each.run_id and each.run_command for each in view.outstanding):
+        return None
+    return runs(limit=len(view.outstanding)).with_query(outstanding=True)
+
+
 def status() -> Read[StatusForm]:
     """Build the request for one voter's view of the cluster. Only the owner's includes the workers."""
     return Read("/v1/status", StatusForm)

@@ -9,7 +9,8 @@ from msgspec import to_builtins
 from fencepost.cli import status_text
 from fencepost.cli.parser import Commands
 from fencepost.cli.shell import Shell, add_read
-from fencepost.client.owner_advice import advice_call, with_advice
+from fencepost.client import api
+from fencepost.client.records import with_advice
 from fencepost.conditions import find_conditions
 from fencepost.errors import Exit, Failure
 
@@ -26,7 +27,7 @@ def _show_status(arguments: Namespace, shell: Shell) -> Exit:
     if (status := result.value_or_none) is not None:
         forms = [each.form() for each in find_conditions(status)]  # a follower lacks the owner's fields
         result = replace(result, json=result.json | {"conditions": to_builtins(forms)})
-        if (call := advice_call(status)) is not None:
+        if (call := api.owner_advice(status)) is not None:
             with suppress(Failure):
                 items = with_advice(status.outstanding, shell.client.read(call).value)
                 result = replace(result, json=result.json | {"outstanding": to_builtins(items)})

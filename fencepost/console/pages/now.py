@@ -8,8 +8,7 @@ from datetime import datetime, timedelta
 from typing import Final
 
 from fencepost.client import api
-from fencepost.client.owner_advice import advice_call, with_advice
-from fencepost.client.records import schedule_of
+from fencepost.client.records import schedule_of, with_advice
 from fencepost.conditions import needing_action
 from fencepost.console import fence
 from fencepost.console.account import Fetched
@@ -80,7 +79,7 @@ async def _load_problems(ctx: PageContext, interrupted: int) -> PageData:
 
 
 async def _load_outstanding(ctx: PageContext, status: StatusForm) -> list[OutstandingForm]:
-    call = advice_call(status)
+    call = api.owner_advice(status)
     return status.outstanding if call is None else with_advice(status.outstanding, (await ctx.read(call)).rows)
 
 
