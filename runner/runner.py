@@ -19,7 +19,7 @@ from fencepost.runner.owner.trusted_time import clock_state_of
 from fencepost.runner.ports import CheckpointCache, Node
 from fencepost.runner.settings import Timing
 from fencepost.runner.workers.fleet import Fleet
-from fencepost.runner.workers.liveness import is_listed_as_running
+from fencepost.runner.workers.liveness import has_unconfirmed_stop, is_listed_as_running
 from fencepost.runner.workers.output_requests import OutputUnavailable
 from fencepost.runner.workers.redirects import Redirects
 from fencepost.runner.workers.refused import RefusedWorkers
@@ -190,11 +190,11 @@ class Runner:
         owned = self._loop.owned
         return {} if owned is None else owned.rollback_reports()
 
-    def is_still_running(self, head: Head, run_id: str, attempts: Sequence[Attempt]) -> bool:
-        """Return whether a worker lists an attested or lost attempt of a run as running; False on a non-owner."""
+    def is_still_running(self, head: Head, run_id: str, attempts: Sequence[Attempt]) -> bool | None:
+        """Return whether a worker lists an attested or lost attempt of a run as running; None if only the owner knows."""
         owned = self._loop.owned
         if owned is None:
-            return False
+            return None if has_unconfirmed_stop(head, attempts) else False
         return is_listed_as_running(owned.workers, head, run_id, attempts, owned.served.served_s, self._timing)
 
     def fleet(self, drained: Collection[str] = ()) -> Fleet:

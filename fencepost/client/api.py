@@ -55,13 +55,15 @@ def in_order(call: Read[list[JobForm]], order: JobOrder) -> Read[list[JobForm]]:
 
 
 def owner_advice(view: StatusForm) -> Read[list[queries.RunOrRange]] | None:
-    """Return the read that gets the owner's advice on a follower's outstanding runs; None if it is not needed.
+    """Return the read that gets the outstanding items of a follower's status from the owner; None if it is not needed.
 
-    Only the owner knows that a worker still lists an attested attempt as running, and that it would refuse the rerun.
+    A follower offers no rerun of attested work, because only the owner knows whether a worker still runs it.
     """
     if view.owner in {None, view.node}:
         return None
-    if not any(each.run_id and each.run_command for each in view.outstanding):
+    if view.workers is None:  # the owner has just failed to list them, so do not wait for it again
+        return None
+    if all(each.run_command for each in view.outstanding):
         return None
     return runs(limit=len(view.outstanding)).with_query(outstanding=True)
 

@@ -1,14 +1,12 @@
 """Values derived from the runs and attempts in responses."""
 
 import json
-from collections.abc import Iterable
 from datetime import datetime
 from typing import Final, TypeAlias
 
 from fencepost.models.common import JOB_PREFIX
 from fencepost.models.deliveries import DeliveryForm, MissedRangeForm
 from fencepost.models.facts import ValueChange
-from fencepost.models.outstanding import OutstandingForm
 from fencepost.models.runs import AttemptForm, AttemptInFull, EventForm, RangeForm, RunForm, ShowForm, UnknownForm
 
 AnyRun: TypeAlias = RunForm | ShowForm | RangeForm
@@ -134,9 +132,3 @@ def describe_cancellation(*, started: bool | None, reported_result: str | None) 
     if started:
         return "started and did not succeed" if reported_result else "started; result unknown"
     return "may have started" if started is None else "never started"
-
-
-def with_advice(items: Iterable[OutstandingForm], rows: Iterable[AnyRun]) -> list[OutstandingForm]:
-    """Return the outstanding items of a status, each as the response to `api.owner_advice` describes its run."""
-    advised = {row.outstanding.run_id: row.outstanding for row in rows if row.outstanding and row.outstanding.run_id}
-    return [advised.get(each.run_id or "", each) for each in items]

@@ -10,7 +10,6 @@ from fencepost.cli import status_text
 from fencepost.cli.parser import Commands
 from fencepost.cli.shell import Shell, add_read
 from fencepost.client import api
-from fencepost.client.records import with_advice
 from fencepost.conditions import find_conditions
 from fencepost.errors import Exit, Failure
 
@@ -28,7 +27,7 @@ def _show_status(arguments: Namespace, shell: Shell) -> Exit:
         forms = [each.form() for each in find_conditions(status)]  # a follower lacks the owner's fields
         result = replace(result, json=result.json | {"conditions": to_builtins(forms)})
         if (call := api.owner_advice(status)) is not None:
-            with suppress(Failure):
-                items = with_advice(status.outstanding, shell.client.read(call).value)
-                result = replace(result, json=result.json | {"outstanding": to_builtins(items)})
+            with suppress(Failure):  # the follower's own items say what it cannot know
+                items = [row["outstanding"] for row in shell.client.read(call).json if "outstanding" in row]
+                result = replace(result, json=result.json | {"outstanding": items})
     return shell.show(arguments, result, status_text.status)

@@ -148,6 +148,11 @@ def _earlier_rows(
     yield from _lost_rows(workers, head, run_id, attempts)
 
 
+def has_unconfirmed_stop(head: Head, attempts: Sequence[Attempt]) -> bool:
+    """Return whether a run has an attested attempt, or may have lost one in a restore. A worker may still run those."""
+    return any(map(was_attested, attempts)) or is_restored(head, attempts)
+
+
 def is_listed_as_running(
     workers: WorkerRegistry, head: Head, run_id: str, attempts: Sequence[Attempt], served_s: float, timing: Timing
 ) -> bool:

@@ -8,7 +8,7 @@ from datetime import datetime, timedelta
 from typing import Final
 
 from fencepost.client import api
-from fencepost.client.records import schedule_of, with_advice
+from fencepost.client.records import schedule_of
 from fencepost.conditions import needing_action
 from fencepost.console import fence
 from fencepost.console.account import Fetched
@@ -80,7 +80,12 @@ async def _load_problems(ctx: PageContext, interrupted: int) -> PageData:
 
 async def _load_outstanding(ctx: PageContext, status: StatusForm) -> list[OutstandingForm]:
     call = api.owner_advice(status)
-    return status.outstanding if call is None else with_advice(status.outstanding, (await ctx.read(call)).rows)
+    if call is None:
+        return status.outstanding
+    listed = await ctx.read(call)
+    if listed.error is not None:  # its rows are those of an earlier response
+        return status.outstanding
+    return [row.outstanding for row in listed.rows if row.outstanding]
 
 
 async def _fetch_attempt_details(

@@ -150,7 +150,8 @@ def _advise(db: sqlite3.Connection, schedule: Schedule, record: Run | SkipRange,
 def _advise_rerun(db: sqlite3.Connection, run: Run, is_running: IsStillRunning) -> _Advice:
     commit, attempts = Commit.read_only(db, 0, VERSION), queries.attempts(db, run.run_id)
     rerun = Rerun(UNSENT, run.run_id, succeeded=False, despite=None)
-    if is_running(commit.head, run.run_id, attempts):  # the owner would attach this evidence to the real request
+    is_listed = is_running(commit.head, run.run_id, attempts)
+    if is_listed:  # the owner would attach this evidence to the real request
         rerun = replace(rerun, sign_of_life="a worker lists it as running")
     refusal = check_rerun(commit, rerun)
     if refusal is not None and refusal.reason in _REFUSED_RERUNS:
@@ -161,6 +162,9 @@ def _advise_rerun(db: sqlite3.Connection, run: Run, is_running: IsStillRunning) 
     if refusal is not None:  # of the other refusals, only this one can apply to an outstanding run
         may_have_run |= coverage.is_from_backup(db, commit.head, run)
         return _Advice(f"{_CHECK_EFFECTS} {_DELETED}" if may_have_run else _DELETED, may_have_run=may_have_run)
+    if is_listed is None:  # workers poll only the owner, which may refuse the rerun
+        note = f"Only the owner knows whether it is still running: see `fencepost show {run.run_id}`."
+        return _Advice(f"{_CHECK_EFFECTS} {note}" if may_have_run else note, may_have_run=may_have_run)
     return _Advice(_CHECK_EFFECTS if may_have_run else "", f"fencepost rerun {run.run_id}", may_have_run)
 
 

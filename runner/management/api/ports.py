@@ -173,8 +173,8 @@ class Owner(Protocol):
         """Return, by worker, the evidence of a rollback for which it gets no work."""
         ...
 
-    def is_still_running(self, head: Head, run_id: str, attempts: Sequence[Attempt]) -> bool:
-        """Return whether a worker lists an attested or lost attempt of a run as running."""
+    def is_still_running(self, head: Head, run_id: str, attempts: Sequence[Attempt]) -> bool | None:
+        """Return whether a worker lists an attested or lost attempt of a run as running; None if only the owner knows."""
         ...
 
     def fleet(self, drained: Collection[str] = ()) -> Fleet:

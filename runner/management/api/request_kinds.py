@@ -41,7 +41,7 @@ class Page:
 
 DiagnoseTarget: TypeAlias = Callable[[Target | None, str, str], TargetProblem | None]
 """Returns why workers cannot run a target (or, for None, anything) in a pool and namespace."""
-IsStillRunning: TypeAlias = Callable[[Head, str, Sequence[Attempt]], bool]
+IsStillRunning: TypeAlias = Callable[[Head, str, Sequence[Attempt]], bool | None]
 """`Owner.is_still_running`. Polls are not stored, so the checkpoint alone cannot tell."""
 
 

@@ -6,6 +6,7 @@ import re
 
 import pytest
 
+from fencepost.cluster.errors import NotApplied, NotAppliedReason
 from fencepost.runner.checkpoint.apply.restore import Restore, restore
 from tests.fencepost.console.test_resolve_actions import act
 from tests.support.console import console
@@ -69,6 +70,7 @@ async def test_a_missed_range_is_resolved_from_the_overview(work):
 @pytest.mark.parametrize("is_running", [False, True])
 async def test_a_followers_status_gets_the_owners_advice(work, is_running):
     work.voter.owner.is_still_running = lambda *_: is_running
+    work.follower.owner.is_still_running = lambda *_: None
     work.follower.node.db = work.db
     async with serve(work) as site:
         site.voters.unreachable.add(work.voter.node.name)
@@ -78,6 +80,21 @@ async def test_a_followers_status_gets_the_owners_advice(work, is_running):
     assert "role follower" in printed
     assert ("act/rerun" in page, f"fencepost rerun {work.failed}" in printed) == (not is_running, not is_running)
     assert ("last seen running" in page, "last seen running" in printed) == (is_running, is_running)
+
+
+async def test_a_followers_status_says_what_it_cannot_know_while_the_owner_does_not_answer(work):
+    work.follower.owner.is_still_running = lambda *_: None
+    work.follower.node.db = work.db
+    work.voter.node.barrier_raises = NotApplied(NotAppliedReason.NOT_LEADER)
+    async with serve(work) as site:
+        site.voters.unreachable.add(work.voter.node.name)
+        await site.sign_in()
+        page = listed(await site.get())
+    printed = await asyncio.to_thread(cli_output, work.follower, ["status"])
+    assert "act/rerun" not in page
+    assert "fencepost rerun" not in printed
+    assert "Only the owner knows" in page
+    assert f"fencepost show {work.failed}" in printed
 
 
 async def test_work_that_may_have_run_says_so_and_is_not_offered_a_backfill(work):

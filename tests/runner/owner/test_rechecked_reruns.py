@@ -108,6 +108,33 @@ def test_no_view_offers_the_rerun_of_attested_work_while_its_worker_lists_it():
     in_cluster(scenario)
 
 
+@pytest.mark.parametrize("is_attested", [False, True])
+def test_a_voter_that_gets_no_polls_offers_a_rerun_only_if_the_worker_confirmed_the_stop(is_attested):
+    async def scenario(cluster, other_run_id):
+        await cluster.post("/v1/cancel", {"run_id": other_run_id})
+        await cluster.post("/v1/jobs", {"namespace": "demo", "id": "j", "call": {"task": "pay"}, "required": True})
+        worker = FakeWorker(cluster, tasks=[TaskForm("pay")])
+        claim = await worker.launched()
+        run_id = (await cluster.get("/v1/job", namespace="demo", id="j"))[1]["run_id"]
+        if is_attested:
+            await worker.poll()
+            await asyncio.sleep(65)
+            await attest(cluster, run_id)
+        else:
+            await worker.report(worker.finish(claim, succeeded=False))
+
+        cluster.management.node.depose()
+        await asyncio.sleep(1)
+        assert not cluster.management.owner.is_owner
+        status = (await cluster.get("/v1/status"))[1]
+        (item,) = status["outstanding"]
+        assert (f"fencepost rerun {run_id}" in str(status)) is not is_attested
+        assert (f"fencepost show {run_id}" in item["note"]) is is_attested
+        assert item["may_have_run"] is is_attested
+
+    in_cluster(scenario)
+
+
 def test_a_rerun_in_an_older_cluster_waits_while_the_earlier_attempt_is_listed():
     async def scenario(cluster, run_id):
         returning, first = await rerun_while_cut_off(cluster, run_id)
