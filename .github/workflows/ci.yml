@@ -43,6 +43,10 @@ jobs:
         if: env.IS_RELEASE_CHECK == 'false'
         timeout-minutes: 45
         run: .ci/run
+      - name: Long tests
+        if: env.IS_RELEASE_CHECK == 'false'
+        timeout-minutes: 45
+        run: .ci/install --extended && make test-extended PART=long
 
       # The check can outlast a job. Rerunning the job resumes it from the saved journals.
       - uses: actions/cache/restore@v4

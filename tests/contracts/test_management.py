@@ -133,6 +133,7 @@ def canonical(value, key=None):
     return {name: canonical(each, name) for name, each in value.items()}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("path", list(BODIES))
 def test_server_and_document_agree_on_valid_bodies(path: str) -> None:
     asked = DOCUMENT["paths"][path]["post"]["requestBody"]["content"]["application/json"]["schema"]

@@ -64,7 +64,7 @@ OVERSIZED = {
 }
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("cause", OVERSIZED)
 def test_oversized_input_is_refused_in_one_line_within_512_mb(tmp_path, cause):
     content, path = OVERSIZED[cause](), tmp_path / "input"

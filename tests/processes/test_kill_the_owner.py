@@ -105,6 +105,7 @@ def accepted(cluster: Cluster) -> str:
     return str(rows[0]["run_id"])
 
 
+@pytest.mark.long
 def test_a_restarted_worker_reattaches_to_its_running_command(tmp_path: Path) -> None:
     with running_cluster(tmp_path) as cluster:
         cluster.apply(SLOW)

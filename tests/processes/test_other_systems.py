@@ -69,6 +69,7 @@ def run_on(system, program, folder):
     )
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("system", "refusal"),
     [

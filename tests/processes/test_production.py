@@ -163,6 +163,7 @@ def processes_in(folder):
     return found
 
 
+@pytest.mark.long
 def test_four_steps_reach_production_and_staging_stays_apart(app):
     secrets = app.issue("shop")
     app.start_worker(RUN_WORKER, **{WORKER: secrets[WORKER]})

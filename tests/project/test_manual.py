@@ -61,6 +61,7 @@ def test_every_state_is_documented(heading, states):
     assert set(", ".join(cells).split(", ")) == {state.value for state in states}
 
 
+@pytest.mark.long
 @pytest.mark.processes
 def test_the_quickstart_works(tmp_path):
     page = (DOCS / "start" / "quickstart.md").read_text()

@@ -17,7 +17,7 @@ def released_text(path: Path) -> str:
 
 
 def changed_functions(before: str, after: str) -> set[str]:
-    """Return the functions of a module that are new or edited. Formatting, comments and plain markers do not count."""
+    """Return the functions of a module that are new or edited. Formatting, comments and tier markers do not count."""
     return {name for name, _ in _functions(after) - _functions(before)}
 
 
@@ -27,10 +27,14 @@ def functions_changed_since_release(path: Path) -> set[str]:
 
 
 def _functions(source: str) -> set[tuple[str, str]]:
+    # A move to another tier changes nothing that the test checks, but a new parameter does.
+    nodes = list(ast.walk(ast.parse(source)))
+    for node in nodes:
+        if isinstance(node, ast.Call):
+            node.keywords = [each for each in node.keywords if each.arg != "marks"]
     found = set()
-    for node in ast.walk(ast.parse(source)):
+    for node in nodes:
         if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef):
-            # A move to another tier changes nothing that the test checks, but a new parameter does.
             node.decorator_list = [each for each in node.decorator_list if isinstance(each, ast.Call)]
             found.add((node.name, ast.dump(node)))
     return found

@@ -1,4 +1,4 @@
-"""`make release-check`: runs the gate and every extended part on one commit. Long parts are sampled.
+"""`make release-check`: runs the gate and every extended part on one commit. The largest parts are sampled.
 
 Each part keeps a journal in build/release-check, so repeating the command resumes it, retries what did not pass, and
 extends each sample.
@@ -36,6 +36,8 @@ WAITING = ("vm", "host")
 """The parts that leave a core idle for much of their time, while they wait for machines and clusters."""
 COMPUTING = ("mutants", "seeds", "pairs", "model")
 """The parts that use that idle time. Their priority is lower, because the waiting parts have deadlines."""
+BACKGROUND = (*COMPUTING, "long")
+"""`long` has deadlines too, so it keeps its priority and comes last, when few host tests are left."""
 OPTIONAL_MARKERS = ("real_node", "vm")
 
 
@@ -97,21 +99,21 @@ def command_of(name):
 
 
 def run_in_order(names, run):
-    """Call `run` for each part: the gate, then the computing parts beside the waiting ones, then the others alone."""
+    """Call `run` for each part: the gate, then the background parts beside the waiting ones, then the others alone."""
     if GATE in names:
         run(GATE)
     background = ThreadPoolExecutor(max_workers=1)
     try:
-        computing = [background.submit(run, name) for name in COMPUTING if name in names]
+        started = [background.submit(run, name) for name in BACKGROUND if name in names]
         for name in WAITING:
             if name in names:
                 run(name)
-        for each in computing:
+        for each in started:
             each.result()
     finally:
         background.shutdown(cancel_futures=True)  # after Ctrl-C, no further part starts
     for name in names:
-        if name not in {GATE, *WAITING, *COMPUTING}:
+        if name not in {GATE, *WAITING, *BACKGROUND}:
             run(name)
 
 

@@ -4,8 +4,11 @@ import sys
 
 import pytest
 
-IN_EVERY_RELEASE_CHECK = (pytest.mark.extended, pytest.mark.always_sampled(True))
-"""The marks of a test that is too long for the gate, but that no release may go without."""
+
+def long_except(values, in_gate):
+    """Return a test's parameters, all marked `long` apart from those that represent it in the gate."""
+    assert set(in_gate) <= set(values), "the gate would lose a representative"
+    return [value if value in in_gate else pytest.param(value, marks=pytest.mark.long) for value in values]
 
 
 def needs_python(version: tuple[int, int], reason: str):

@@ -217,6 +217,12 @@ def test_a_test_has_changed_if_its_code_or_parameters_have(after, changed):
     assert changed_functions("def test_a(): assert 1", after) == changed
 
 
+def test_a_parameter_that_moves_to_another_tier_is_no_change():
+    source = "@parametrize('n', [param({}, marks={})])\ndef test_a(n): assert n".format
+    assert changed_functions(source(1, "gate"), source(1, "long")) == set()
+    assert changed_functions(source(1, "gate"), source(2, "gate")) == {"test_a"}
+
+
 @pytest.mark.slow
 def test_files_are_read_from_the_last_release():
     assert f'version = "{PREVIOUS}"' in released_text(ROOT / "pyproject.toml")

@@ -5,7 +5,7 @@ from collections.abc import Set as AbstractSet
 
 GATE = ("fast", "integration")
 """The tiers that `.ci/run` runs."""
-EXTENDED = ("seeds", "pairs", "mutants", "storms", "model", "host", "exclusive", "vm")
+EXTENDED = ("long", "seeds", "pairs", "mutants", "storms", "model", "host", "exclusive", "vm")
 """The tiers that `make test-extended` runs, each as a part of the same name."""
 
 TIERS_BY_PATH = {
@@ -16,7 +16,7 @@ TIERS_BY_PATH = {
     "tests/explore/search/test_full_walks.py": "model",
 }
 """The tiers of random and exhaustive tests, by the prefix of their node ID."""
-_MARKED_AS_SLOWER = re.compile(r"^pytestmark = .*mark\.(processes|slow|host|extended)\b", re.MULTILINE)
+_MARKED_AS_SLOWER = re.compile(r"^pytestmark = .*mark\.(processes|slow|long|host|extended)\b", re.MULTILINE)
 
 
 def tier_of(node_id: str, markers: AbstractSet[str]) -> str:
@@ -27,6 +27,8 @@ def tier_of(node_id: str, markers: AbstractSet[str]) -> str:
     if "vm" in markers:
         part = "vm"
     extended = part or ("host" if "extended" in markers else None)
+    if extended is None and "long" in markers:  # a long test's larger sizes may be `extended`
+        extended = "long"
     asked = {
         "fast": "smoke" in markers,
         "integration": "gate" in markers or ("smoke" in markers and "slow" in markers),
@@ -42,6 +44,8 @@ def may_have_tests(tier: str, path: str, source: str) -> bool:
     """Return whether a test file can have tests of a tier. Importing every file takes half a minute in each process."""
     if tier == "fast":
         return "mark.smoke" in source or not _MARKED_AS_SLOWER.search(source)
+    if tier == "long":
+        return "mark.long" in source or "long_except(" in source
     if tier in {"exclusive", "vm"}:
         return f"mark.{tier}" in source
     prefixes = [prefix.partition("::")[0] for prefix, owner in TIERS_BY_PATH.items() if owner == tier]

@@ -13,6 +13,7 @@ from fencepost import Client, Refused
 from fencepost.cluster.storage.disk_identity import read_identity
 from fencepost.config.secret import ClientSecret, WorkerSecret
 from fencepost.runner.checkpoint.ops import VERSION
+from tests.release.marks import long_except
 from tests.support.processes import Cluster, running_cluster, wait_for
 from tests.support.releases import CLUSTER_VERSIONS, IN_GATE, fixtures_of
 from tests.support.shifted_clock import shift_clock
@@ -175,7 +176,7 @@ def assert_version_2_features_kept(cluster, release, saved):
         assert refused.value.status == 403
 
 
-@pytest.mark.parametrize("release", CLUSTER_VERSIONS)
+@pytest.mark.parametrize("release", long_except(CLUSTER_VERSIONS, IN_GATE))
 def test_a_cluster_continues_from_the_data_folders(tmp_path, monkeypatch, release):
     cluster, saved = saved_cluster(tmp_path, release, monkeypatch)
     with running_cluster(tmp_path, made=cluster):
@@ -206,10 +207,7 @@ def test_a_cluster_continues_from_the_data_folders(tmp_path, monkeypatch, releas
             assert_computed_default_delivered(cluster)
 
 
-@pytest.mark.parametrize(
-    "release",
-    [pytest.param(name, marks=() if name in IN_GATE else pytest.mark.extended) for name in CLUSTER_VERSIONS],
-)
+@pytest.mark.parametrize("release", long_except(CLUSTER_VERSIONS, IN_GATE))
 def test_a_cluster_is_restored_from_the_backup(tmp_path, monkeypatch, release):
     cluster, saved = saved_cluster(tmp_path, release, monkeypatch)
     attestation = ["--attester", "operator", "--statement", "All old voters are stopped", "--evidence", "never started"]

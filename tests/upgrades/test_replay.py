@@ -18,7 +18,7 @@ from fencepost.runner.checkpoint.ops.results import NotificationEvent
 from fencepost.runner.schedule_spec import OnEvents
 from fencepost.worker.protocol.frozen_target import target_bytes, target_digest
 from fencepost.worker.protocol.targets import Target, extensions_of
-from tests.release.marks import IN_EVERY_RELEASE_CHECK
+from tests.release.marks import long_except
 from tests.support.releases import CLUSTER_VERSIONS, IN_GATE, PREVIOUS, fixtures_of
 from tests.upgrades.freeze import HERE, MANIFEST, RELEASES, checksums, freeze, run_recorder
 from tests.upgrades.log_recorder import LogRecorder
@@ -54,10 +54,7 @@ def assert_same_replay(logs, prefix=""):
             pytest.fail(f"{name}: the results are encoded differently")
 
 
-@pytest.mark.parametrize(
-    "release",
-    [pytest.param(name, marks=() if name in IN_GATE else IN_EVERY_RELEASE_CHECK) for name in CLUSTER_VERSIONS],
-)
+@pytest.mark.parametrize("release", long_except(CLUSTER_VERSIONS, IN_GATE))
 @pytest.mark.slow
 def test_logs_replay_to_the_same_results_and_rows(release):
     assert_same_replay(logs_of(release))

@@ -16,7 +16,6 @@ from functools import partial
 
 import pytest
 
-from tests.release.marks import IN_EVERY_RELEASE_CHECK
 from tests.support.processes import ROOT, Cluster, free_base_port, wait_for
 from tests.support.receiver import write_secret
 from tests.support.releases import CLUSTER_VERSIONS, PREVIOUS, release_build
@@ -46,7 +45,7 @@ DATABASES = {"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": "db"}}
 """
 
 
-def pages_on_builds(releases, latest=(pytest.mark.gate,)):
+def pages_on_builds(releases, latest=(pytest.mark.long,)):
     """Yield the pages of each release with this build and with their own. `latest` marks the newest on this build."""
     for release in releases:
         marks = latest if release == PREVIOUS else ()
@@ -54,9 +53,7 @@ def pages_on_builds(releases, latest=(pytest.mark.gate,)):
         yield pytest.param((release, release), id=release)
 
 
-outside_the_gate = pytest.mark.parametrize(
-    "versions", list(pages_on_builds(RELEASES, IN_EVERY_RELEASE_CHECK)), indirect=True
-)
+in_the_gate = pytest.mark.parametrize("versions", list(pages_on_builds(RELEASES, [pytest.mark.gate])), indirect=True)
 
 
 @pytest.fixture(params=list(pages_on_builds(RELEASES)))
@@ -135,6 +132,7 @@ def test_every_guide_with_a_python_example_is_run_here(release):
     assert set() < pages_with_python(release, "README.md", "docs/start", "docs/jobs", "docs/operate") <= named
 
 
+@in_the_gate
 def test_the_readme(tmp_path, build, shipped):
     shipped("README.md").write_files(tmp_path)
     terminal = Terminal(tmp_path, build, PYTEST_DISABLE_PLUGIN_AUTOLOAD="1")
@@ -142,7 +140,6 @@ def test_the_readme(tmp_path, build, shipped):
     assert "billing/payout" in terminal.run("fencepost validate --tasks jobs")
 
 
-@outside_the_gate
 def test_the_quickstart(tmp_path, build, shipped):
     page, terminal = shipped("docs/start/quickstart.md"), Terminal(tmp_path, build)
     page.write_files(tmp_path)
@@ -159,7 +156,6 @@ def test_the_quickstart(tmp_path, build, shipped):
         assert schedule["cron"] == "* * * * *"
 
 
-@outside_the_gate
 def test_the_python_tutorial(tmp_path, build, shipped):
     page, terminal = shipped("docs/start/python.md"), Terminal(tmp_path, build, PYTEST_DISABLE_PLUGIN_AUTOLOAD="1")
     page.write_files(tmp_path)
@@ -174,7 +170,6 @@ def test_the_python_tutorial(tmp_path, build, shipped):
     assert "2 passed" in terminal.run("pytest -W error")
 
 
-@outside_the_gate
 def test_the_shop(terminal, shipped):
     write(terminal.folder / "shop.py", shipped("examples/shop.py").text)
     with terminal.background("python shop.py work worker.toml"):
@@ -204,7 +199,6 @@ fencepost.schedule("billing/yearly", fencepost.call(report), every="365d")
 
 
 @pytest.mark.usefixtures("with_secrets")
-@outside_the_gate
 def test_scheduling_from_python(cluster, terminal, shipped):
     page = shipped("docs/jobs/schedule-from-python.md")
     write(terminal.folder / "billing.py", BILLING)
@@ -240,6 +234,7 @@ for closed, busy in ((True, False), (False, True), (False, False)):
 """
 
 
+@in_the_gate
 def test_retries(tmp_path, build, shipped):
     task, _ = shipped("docs/jobs/retries-and-timeouts.md").python  # the other is one line of prose
     write(tmp_path / "payouts.py", f"import fencepost\n{task}{PAYOUTS}")
@@ -269,7 +264,6 @@ def ping():
     ids=["uvicorn", "gunicorn"],
 )
 @pytest.mark.usefixtures("with_secrets")
-@outside_the_gate
 def test_an_embedded_worker(terminal, server, exit_code, shipped):
     page = shipped("docs/jobs/embed-a-worker.md")
     page.write_files(terminal.folder)
@@ -432,7 +426,6 @@ print(outbox.cancel_charge(cancelled.pk))
 """
 
 
-@outside_the_gate
 def test_the_transactional_outbox(cluster, terminal, shipped):
     write_django_project(terminal.folder, shipped)
     page = shipped("docs/jobs/transactional-outbox.md")
@@ -462,7 +455,6 @@ app.conf.broker_transport_options = {"data_folder_in": "queue", "data_folder_out
 
 
 @pytest.mark.usefixtures("with_secrets")
-@outside_the_gate
 def test_celery(cluster, terminal, shipped):
     page = shipped("docs/jobs/celery.md")
     page.write_files(terminal.folder)
@@ -527,7 +519,6 @@ def test_a_webhook_receiver(cluster, terminal, build, shipped):
     assert sql(terminal, "SELECT n FROM booking") == [(1,)]
 
 
-@outside_the_gate
 def test_the_remote_engine(cluster, terminal, build, shipped):
     port = free_base_port(1) + 1
     write(terminal.folder / "remote_engine.py", shipped("examples/remote_engine.py").text)

@@ -5,8 +5,12 @@ The bytes are fixed, so the result is repeatable; `make sweep` draws fresh ones.
 
 import pytest
 
-from tests.explore.changed_bytes.sweep import KINDS, sweep_bytes
+from tests.explore.changed_bytes import sweep
+from tests.explore.changed_bytes.sweep import sweep_bytes
 from tests.explore.changed_bytes.verdict import Fate
+from tests.release.marks import long_except
+
+KINDS = long_except(sweep.KINDS, ["backup", "voter-stopped"])
 
 
 @pytest.mark.timeout(900)

@@ -40,6 +40,7 @@ def test_a_replacement_that_another_leader_never_saw_is_undone_and_the_old_disk_
     assert all(not process.log.config_entries for process in world.live.values())
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("place", range(1, 40, 2))
 def test_a_leader_may_crash_at_any_point_of_a_replacement(tmp_path: Path, place: int) -> None:
     world, leader, (lost, _) = cluster(tmp_path)

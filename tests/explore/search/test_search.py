@@ -38,6 +38,7 @@ STATES = {
 
 
 MARKS = {"one": (), "release": pytest.mark.host, "webhook": pytest.mark.host}
+MARKS |= dict.fromkeys(["adopt", "compact", "freeze", "rerun", "rewind", "rollback"], pytest.mark.long)
 
 
 @pytest.mark.parametrize(

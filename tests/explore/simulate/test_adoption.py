@@ -20,6 +20,7 @@ def adopted_attempts(plan):
     return [row for row in ended.world.checker.rows.attempts.values() if row["adopted_from"]]
 
 
+@pytest.mark.long
 def test_the_work_of_lost_and_partitioned_workers_is_adopted():
     faults = (
         Action(5.5, "wipe", ("worker1", 0.5)),

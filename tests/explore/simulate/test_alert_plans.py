@@ -26,6 +26,7 @@ def test_every_kind_of_problem_at_once():
     assert all(any(name.replace("_", "") in work for work in paged) for name in PROBLEMS)
 
 
+@pytest.mark.long
 def test_a_flood_displaces_nothing_in_any_body():
     result = run("flood", rules=[("*", body, kinds) for body in BODIES for kinds in SUBSCRIPTIONS])
     assert result.violations == []

@@ -18,6 +18,7 @@ def used_offers(plan):
     return ended.world.checker.offers.counts["permits in the command of their claim"]
 
 
+@pytest.mark.long
 def test_offers_survive_lost_replies_a_crash_and_a_failover():
     actions = (
         Action(1.5, "burst", (80,)),

@@ -19,7 +19,8 @@ def run(incident):
 
 
 @pytest.mark.parametrize(
-    ("incident", "expected"), [("voter cannot catch up", "tolerance"), ("worker down", "pool_stalled")]
+    ("incident", "expected"),
+    [pytest.param("voter cannot catch up", "tolerance", marks=pytest.mark.long), ("worker down", "pool_stalled")],
 )
 def test_an_incident_is_reported(incident, expected):
     result = run(incident)

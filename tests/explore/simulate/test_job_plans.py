@@ -18,7 +18,7 @@ from tests.explore.simulate.scenario import run_plan
 from tests.explore.simulate.simulate import saved_plan
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_fixed_seeds():
     counts = Counter()
     for seed in range(10):

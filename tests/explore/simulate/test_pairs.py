@@ -32,6 +32,7 @@ from tests.explore.simulate.plan import Plan
 from tests.explore.simulate.quiet import logs_silenced
 from tests.explore.simulate.scenario import run_plan
 from tests.explore.simulate.simulate import REGRESSIONS
+from tests.release.marks import long_except
 from tests.support.releases import COMMITS, PREVIOUS, export_source, run_python
 
 EXTENDED_PARTS = 500
@@ -195,7 +196,7 @@ def state_changing_interfaces():
     return routes | methods | set(_commands(parser()))
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_the_table_has_every_route_command_and_method_that_changes_state(monkeypatch):
     monkeypatch.setattr(PairScenario, "_finish", AsyncMock())
     used = set()
@@ -210,7 +211,7 @@ def test_the_table_has_every_route_command_and_method_that_changes_state(monkeyp
 
 @pytest.mark.slow
 @pytest.mark.parametrize("case", SAMPLE, ids="; ".join)
-@pytest.mark.parametrize("interface", INTERFACES)
+@pytest.mark.parametrize("interface", long_except(INTERFACES, ["cli"]))
 def test_fixed_pair(case, interface):
     result = run(pair_plan(*case, interface=interface))
     assert not result.violations, "\n".join(result.transcript)

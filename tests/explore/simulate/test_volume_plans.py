@@ -59,6 +59,7 @@ def test_fixed_seeds(seed):
     assert not result.violations, result.plan.to_json()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("incident", INCIDENTS)
 def test_an_incident_is_resolved_only_by_adoption(incident):
     steps, expected = INCIDENTS[incident]

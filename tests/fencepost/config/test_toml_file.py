@@ -131,7 +131,7 @@ def test_the_line_is_that_of_the_shortest_prefix_that_parses_and_holds_the_path(
     ],
     ids=["arguments", "numbers", "nothing", "keys", "tables", "one text"],
 )
-@pytest.mark.slow
+@pytest.mark.long
 def test_the_line_is_found_in_a_long_file(filler: str, keys: Keys) -> None:
     text = f"[[schedule]]\n{filler}\nb = 1\n"
     assert len(text) <= MAX_BYTES

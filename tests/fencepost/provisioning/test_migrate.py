@@ -298,6 +298,7 @@ def test_a_repeat_after_the_commit_point_leaves_new_folders_alone(data, monkeypa
     assert read_identity(data / "node3").members == read_identity(data / "node1").members
 
 
+@pytest.mark.long
 def test_a_crash_before_any_file_operation_is_repaired_by_a_repeat(data, old, tmp_path, monkeypatch):
     """A copy taken before a call is what SIGKILL would leave there: no cleanup has run."""
     execute(data, "raft.db", "SELECT * FROM log")  # folds the WAL in, which makes the copies small

@@ -51,6 +51,7 @@ def generate_cases(sizes, share, mark):
         yield pytest.param(*each, chance.choice(sizes), chance.randrange(10_000), marks=mark)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("shape", "worker", "by", "kind", "rows", "seed"),
     [

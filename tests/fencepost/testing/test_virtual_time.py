@@ -161,6 +161,7 @@ def test_an_id_is_free_again_after_its_retention_even_months_later(client, seen)
     assert seen == [0, 96 * 86_400]
 
 
+@pytest.mark.long
 def test_a_batch_is_not_rate_limited_and_takes_no_time(client, seen):
     for n in range(510):
         client.submit("note", namespace=f"shop{n % 2}", id=str(n), delay=1 if n < 150 else 2)

@@ -114,6 +114,7 @@ async def test_a_job_is_deduplicated_until_its_retention_after_the_resolution():
     assert (await site.post("/v1/jobs", JOB))["created"]
 
 
+@pytest.mark.long
 def test_no_read_takes_more_steps_as_outstanding_work_grows(monkeypatch):
     monkeypatch.setattr(expired, "MAX_PASSED_OVER", 10)
     steps = []

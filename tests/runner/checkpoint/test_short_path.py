@@ -299,7 +299,7 @@ INTERFERENCE = {
 
 
 @pytest.mark.parametrize("case", INTERFERENCE)
-@pytest.mark.slow
+@pytest.mark.long
 def test_both_paths_agree_after_interference(case):
     for count in range(1, 6):
         driver = cluster()

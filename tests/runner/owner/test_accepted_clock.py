@@ -136,7 +136,7 @@ def test_a_leap_that_reverts_leaves_no_trace() -> None:
     simulate(scenario)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_lasting_leap_waits_for_acceptance_without_blocking_changes() -> None:
     async def scenario() -> None:
         one = voter()

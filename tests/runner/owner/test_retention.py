@@ -216,7 +216,7 @@ def test_a_finished_run_stays_for_a_minute_regardless_of_keep() -> None:
     simulate(scenario)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_lowering_keep_prunes_the_excess_promptly() -> None:
     async def scenario() -> None:
         one = voter(linger_s=2.0)

@@ -279,6 +279,7 @@ BEGUN = (
 OVER = "Work in namespace demo recovered, or was removed, from this problem: no worker has the task post."
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("watching", "expected"),
     [

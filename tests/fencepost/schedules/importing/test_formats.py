@@ -223,7 +223,7 @@ def test_host_time_zone(tmp_path: Path) -> None:
     assert host.timezone({"TZ": ":Asia/Tokyo"}, tmp_path) == "Asia/Tokyo"
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_many_jobs_are_split(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     (tmp_path / "crontab").write_text("".join(f"{i % 60} * * * * job-{i}\n" for i in range(2_001)))
     assert main(["import", str(tmp_path / "crontab")]) == 2
