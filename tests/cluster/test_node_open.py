@@ -12,6 +12,9 @@ from fencepost.cluster.storage.disk_identity import create_disk
 from tests.support.node import open_node, wait_for_leader
 from tests.support.raft import CLUSTER, identity
 
+pytestmark = pytest.mark.slow
+
+
 OTHER = "99999999-2222-4333-8444-555555555555"
 
 
@@ -34,7 +37,6 @@ async def left_by_a_crash(home: Path, cluster_id: str = CLUSTER) -> Path:
     return home / "left"
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("index", [True, False], ids=["killed", "power lost"])
 @pytest.mark.parametrize("damage", ["noise", "another cluster"])
 async def test_a_checkpoint_that_cannot_be_used_is_refused_and_no_byte_changes(

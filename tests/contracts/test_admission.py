@@ -47,6 +47,7 @@ TOKENS = {"w1": b"tok-w1w1w1w1w1w1w1", "w2": b"tok-w2w2w2w2w2w2w2", "ann": b"tok
 POLL = Poll(version=1, incarnation="i1", ledger="l1", life=1, number=1, epoch=0, slots=4, held=[])
 
 
+@pytest.mark.slow
 def test_the_yaml_file_matches_the_generated_document() -> None:
     assert YAML.read_text() == text(), "regenerate it: make generate"
 

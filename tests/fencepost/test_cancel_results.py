@@ -12,6 +12,9 @@ from tests.fencepost.console.test_schedule_pages import post_action
 from tests.support.management import decoded
 from tests.support.shop import Shop
 
+pytestmark = pytest.mark.slow
+
+
 OTHERS = "1 run was asked to stop, and may still succeed; 1 run keeps the result of an earlier attempt"
 
 
@@ -41,7 +44,6 @@ def test_the_clients_result_separates_cancelled_from_cancelling(shop):
     assert found == [[shop.runs["waiting"]], [shop.runs["running"]], list(shop.runs.values())]
 
 
-@pytest.mark.slow
 async def test_the_console_counts_only_cancelled_runs(shop):
     async with serve(shop) as site:
         await site.sign_in()

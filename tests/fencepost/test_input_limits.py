@@ -129,6 +129,7 @@ def test_any_duration_is_rejected_or_round_trips(text):
     assert parse_duration_ms(format_duration(parsed)) == parsed
 
 
+@pytest.mark.slow
 @given(st.datetimes(), st.sampled_from(["", "Z", " UTC", "+23:59", "-0130", "+99"]))
 def test_any_timestamp_is_rejected_or_round_trips(local, offset):
     try:

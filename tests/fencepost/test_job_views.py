@@ -17,6 +17,8 @@ from tests.support.jobs import submit
 from tests.support.management import VIEWER
 from tests.support.shop import Shop
 
+pytestmark = pytest.mark.slow
+
 
 def test_cli_finds_jobs_by_the_callers_id():
     driver = incident.build_incident()
@@ -63,7 +65,6 @@ def test_why_of_a_job_shows_its_state():
             incident.cli_output(owner, ["why", name])
 
 
-@pytest.mark.slow
 async def test_jobs_do_not_displace_schedules_in_the_console():
     driver = incident.build_incident()
     for n in range(ROWS):

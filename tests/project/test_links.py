@@ -4,6 +4,7 @@ Source files cite a heading as (docs/reference/run-states.md, Run ids): verbatim
 """
 
 import re
+from functools import cache
 from pathlib import Path
 
 import pytest
@@ -40,10 +41,12 @@ def prose(page):
     return re.sub(r"(?ms)^ *```.*?^ *```$", "", page.read_text())
 
 
+@cache
 def headings(page):
     return [each.replace("`", "") for each in re.findall(r"^#+ (.+)$", prose(page), re.MULTILINE)]
 
 
+@cache
 def anchors(page):
     return {re.sub(r"[^\w -]", "", each.lower()).replace(" ", "-") for each in headings(page)}
 

@@ -241,6 +241,7 @@ def test_the_environment_does_not_narrow_the_check():
     assert narrowed == dry_run("make release-check")
 
 
+@pytest.mark.slow
 def test_exactly_the_files_that_need_cgroup_v1_have_the_node_marker():
     for path in (ROOT / "tests").rglob("test_*.py"):
         if path.samefile(__file__):

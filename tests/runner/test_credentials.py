@@ -23,6 +23,9 @@ from tests.support.clock import simulate
 from tests.support.leader import FollowerView
 from tests.support.runner import FakeWorker, Voter, running, tick, trigger_run, voter
 
+pytestmark = pytest.mark.slow
+
+
 SECRET, VALUE, NEWER = b"an-invitation-of-w1", b"a-value-of-worker-w1", b"a-newer-value-of-w1"
 OWN = Principal("olga", "operator")
 keys = map(str, range(1_000))
@@ -174,7 +177,6 @@ def test_a_revoked_stolen_token_does_not_lock_out_the_real_worker(ledger: str, l
     simulate(scenario)
 
 
-@pytest.mark.slow
 def test_revoking_the_previous_token_does_not_disturb_a_running_worker() -> None:
     async def scenario() -> None:
         one = voter()

@@ -122,6 +122,7 @@ def holds(now: Any, then: Any) -> bool:
     return bool(now == then)
 
 
+@pytest.mark.slow
 def test_a_saved_image_matches_the_saved_tables(tmp_path: Path) -> None:
     unpacked(tmp_path)
     with closing(sqlite3.connect(":memory:")) as restored, closing(sqlite3.connect(":memory:")) as saved:

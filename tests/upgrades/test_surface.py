@@ -36,6 +36,7 @@ def test_every_declared_interface_of_every_release_exists():
     assert_complete("declared", {*declared(), *documented(ROOT)})
 
 
+@pytest.mark.slow
 def test_the_surface_has_what_deployments_need_to_probe_a_worker():
     needed = {"worker variable FENCEPOST_LISTEN_PROBES", "worker route GET /healthz", "worker route GET /readyz"}
     assert needed <= set(declared())

@@ -116,6 +116,7 @@ def test_one_of_300_instances_scans_rarely_until_it_finds_work(loop, volume, mon
     assert has_work or copies.read_unused.call_count == 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("fault", [LedgerBroken("the disk failed"), RuntimeError("the disk failed")])
 def test_a_failed_adoption_is_logged_unlocked_and_retried_later(loop, volume, fault):
     volume.fault = fault
@@ -147,6 +148,7 @@ def test_an_unavailable_executor_neither_stops_the_worker_nor_delays_its_shutdow
     assert (loop.run_in_executor.called, round(loop.time() - began_s)) == (True, 5)
 
 
+@pytest.mark.slow
 def test_an_adopted_ledger_offers_no_slot_and_fences_a_claim_that_comes_anyway(loop, world):
     world.addressable, world.work_s, world.owner.ready = True, 100.0, [KEY]
     loop.run_until_complete(world.run_incarnation(lambda: world.alive, hands_over=True))

@@ -9,6 +9,9 @@ from fencepost.worker.protocol import Accept, Finish, HandOver, Poll, Quiet
 from tests.support.clock import VirtualLoop
 from tests.support.worker import CrashInjector, World, check_invariants
 
+pytestmark = pytest.mark.slow
+
+
 COMMAND: Key = ("r1", 1)
 DELIVERY: Key = ("r2", 1)
 
@@ -31,7 +34,6 @@ def test_a_worker_that_hands_its_commands_over_waits_for_its_deliveries(loop: Vi
     assert loop.time() < 10.0
 
 
-@pytest.mark.slow
 def test_a_reload_waits_for_deliveries_without_a_deadline_and_accepts_no_more(loop, world):
     world.addressable, world.work_s, world.lasts_s = True, 500.0, {"r1": 1e6}
     world.owner.ready, world.owner.webhooks = [COMMAND, DELIVERY], frozenset({"r2"})

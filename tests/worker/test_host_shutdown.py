@@ -7,6 +7,9 @@ import pytest
 from fencepost.worker.protocol import HandOver
 from fencepost.worker.shutdown_plan import Stopping
 
+pytestmark = pytest.mark.slow
+
+
 RUN = ("r1", 1)
 
 
@@ -35,7 +38,6 @@ def test_a_command_that_finishes_in_time_succeeds(loop, world, adopted):
     assert world.owner.attempts[RUN].state == "Succeeded"
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("adopted", [False, True])
 def test_a_command_that_outlasts_the_limit_is_stopped_and_reported(loop, world, adopted):
     world.stop_takes_s = 10  # it ignores SIGTERM

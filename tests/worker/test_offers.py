@@ -13,6 +13,9 @@ from tests.support.clock import simulate
 from tests.support.offers import as_older_owner, open_site, until
 from tests.support.runner import cancel, operation
 
+pytestmark = pytest.mark.slow
+
+
 RUNS = 14
 
 
@@ -60,7 +63,6 @@ def test_each_round_of_slots_takes_one_request_and_one_commit(play, state):
     play(scenario, runs=24, slots=4)
 
 
-@pytest.mark.slow
 def test_an_offered_run_is_pending_and_a_free_worker_starts_it(play):
     async def scenario(site, host):
         offered = await host.hold_offers()
@@ -75,7 +77,6 @@ def test_an_offered_run_is_pending_and_a_free_worker_starts_it(play):
     play(scenario)
 
 
-@pytest.mark.slow
 def test_workers_that_take_turns_stop_taking_each_others_offers(play):
     async def scenario(site, host):
         host.work_s = 0.06
@@ -258,7 +259,6 @@ def test_a_poll_lists_an_offer_whose_permit_is_on_its_way(play):
     play(scenario)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("is_replaced", [False, True])
 def test_a_crash_leaves_only_the_permitted_offers_unknown(play, is_replaced):
     async def scenario(site, host):

@@ -110,6 +110,7 @@ def test_work_survives_any_number_of_worker_crashes(loop: VirtualLoop, world: Wo
     check_invariants(world)
 
 
+@pytest.mark.slow
 def test_reattached_work_uses_a_slot(loop: VirtualLoop, world: World) -> None:
     remote(world)
     crash_when_accepted(loop, world)

@@ -163,6 +163,7 @@ async def test_an_oversized_token_gets_431_while_the_client_is_still_sending(por
     assert (answer.status, json.loads(answer.body)["certainty"]) == (431, "not_done")
 
 
+@pytest.mark.slow
 async def test_a_431_reaches_a_client_that_overflows_all_buffers(port: int) -> None:
     answer = await send_raw(port, request_bytes("GET", "/echo", b"Authorization: Bearer " + b"x" * (12 << 20)))
     assert answer.status == 431

@@ -17,6 +17,9 @@ from fencepost.cluster.http.load_limits import DEFAULT_LIMITS, Limits
 from tests.support.certificates import YEAR_MS, ClusterCA
 from tests.support.peer_links import until
 
+pytestmark = pytest.mark.slow
+
+
 TOKENS = {name: f"tok-{name * 3}" for name in ("worker1", "cluster", "invited")}
 ROLES = {"worker1": "worker", "cluster": "cluster", "invited": "invited"}
 
@@ -122,7 +125,6 @@ async def test_a_new_certificate_applies_to_new_connections_and_keeps_open_ones(
             assert (await reader.readline()).startswith(b"HTTP/1.1 200")
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("caller", "words"),
     [

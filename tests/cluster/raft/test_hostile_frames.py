@@ -217,6 +217,7 @@ def test_acknowledging_unsent_entries_closes_the_link() -> None:
         assert not again.closed
 
 
+@pytest.mark.slow
 @ROLES
 def test_an_implausibly_high_term_closes_the_link_and_is_not_adopted(
     become: Callable[[ReplicaHarness], None],

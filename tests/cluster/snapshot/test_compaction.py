@@ -115,6 +115,7 @@ def test_a_continuously_busy_leader_is_compacted_too(tmp_path: Path) -> None:
     harness.replica.close()
 
 
+@pytest.mark.slow
 def test_c78_a_long_reader_keeps_the_log_until_it_ends(harness: ReplicaHarness) -> None:
     """The WAL cannot be copied past the reader, so nothing that the file lacks is dropped."""
     reader = sqlite3.connect(harness.home / "checkpoint.db", isolation_level=None)

@@ -18,6 +18,9 @@ from fencepost.cluster.snapshot.image import End, Origin, Table
 from fencepost.cluster.storage import checkpoint_db_schema
 from tests.support.raft import identity
 
+pytestmark = pytest.mark.slow
+
+
 CREATED = (
     "CREATE TABLE deep (name TEXT PRIMARY KEY, spec BLOB, size INTEGER) STRICT, WITHOUT ROWID",
     "CREATE TABLE counted (one INTEGER PRIMARY KEY, count INTEGER NOT NULL) STRICT, WITHOUT ROWID",
@@ -106,7 +109,6 @@ def test_an_image_is_consistent_under_concurrent_writes(source: sqlite3.Connecti
     assert out.getvalue() == before
 
 
-@pytest.mark.slow
 def test_a_changed_byte_anywhere_is_noticed(source: sqlite3.Connection) -> None:
     source.execute("DELETE FROM deep WHERE size > ?", (3 - (1 << 62),))
     content = written(source)
@@ -117,7 +119,6 @@ def test_a_changed_byte_anywhere_is_noticed(source: sqlite3.Connection) -> None:
             assert fault(bytes(changed))
 
 
-@pytest.mark.slow
 def test_a_truncated_extended_or_spliced_image_is_rejected(source: sqlite3.Connection) -> None:
     source.execute("DELETE FROM deep WHERE size > ?", (3 - (1 << 62),))
     content = written(source)

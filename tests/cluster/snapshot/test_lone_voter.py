@@ -15,6 +15,9 @@ from fencepost.cluster.storage.raft_db import LogStore
 from tests.support.node import create_data_dir, open_node, wait_for_leader
 from tests.support.state_machine import AppendMachine, appended
 
+pytestmark = pytest.mark.slow
+
+
 WORK = [f"work {rank}" for rank in range(40)]
 
 
@@ -37,7 +40,6 @@ def handed_on(folder: Path) -> list[str]:
         return appended(db)
 
 
-@pytest.mark.slow
 async def test_exported_tables_include_entries_only_in_the_log(tmp_path: Path) -> None:
     left = await left_by_a_kill(tmp_path)
     with closing(sqlite3.connect(left / "checkpoint.db")) as db:
@@ -56,7 +58,6 @@ def test_a_voter_that_never_ran_exports_empty_tables(tmp_path: Path) -> None:
     assert handed_on(create_data_dir(tmp_path)) == []
 
 
-@pytest.mark.slow
 async def test_a_rolled_back_log_suggests_backup_and_restore(tmp_path: Path) -> None:
     left = await left_by_a_kill(tmp_path)
     for name in ("raft.db", "raft.db-wal", "raft.db-shm"):
@@ -82,7 +83,6 @@ async def test_an_unfit_voter_suggests_restoring_a_backup(tmp_path: Path) -> Non
             start(left)
 
 
-@pytest.mark.slow
 async def test_corrupt_tables_are_not_exported(tmp_path: Path) -> None:
     left = await left_by_a_kill(tmp_path)
     handed_on(left)

@@ -16,6 +16,9 @@ from tests.support.raft import identity
 from tests.support.releases import release_build, run_python
 from tests.support.state_machine import AppendMachine
 
+pytestmark = pytest.mark.slow
+
+
 DB, WAL, SUMS = "checkpoint.db", "checkpoint.db-wal", "checkpoint.sums"
 MARK = "checkpoint.mark"
 
@@ -97,7 +100,6 @@ def test_an_unsynced_tail_causes_no_false_alarm_and_no_lost_check(store, write, 
     assert [start(path), start(path)] == [(True, 0), (True, 0)]
 
 
-@pytest.mark.slow
 def test_damage_to_the_checksums_alone_never_condemns_the_database(store, write):
     files = files_of(store)
     sums, path = files[SUMS], write(files)
@@ -213,7 +215,6 @@ def test_damage_to_the_mark_alone_changes_no_verdict(store, write):
                 assert PageChecksums(path).matches_file() == is_sound, at
 
 
-@pytest.mark.slow
 def test_a_power_loss_during_a_sync_keeps_the_check(store, write, monkeypatch):
     durable = corrupted(files_of(store))
     commit(store)
@@ -284,7 +285,6 @@ def test_a_lone_base_record_of_an_earlier_release_causes_no_warning(store, write
         assert start(write(as_earlier_release({**files_of(again), SUMS: base}))) == (False, 0)
 
 
-@pytest.mark.slow
 def test_the_previous_release_verifies_with_our_checksums(store, write):
     script = (
         "import pathlib, sys; from fencepost.cluster.storage.page_checksums import PageChecksums;"

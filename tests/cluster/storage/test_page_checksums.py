@@ -9,6 +9,8 @@ from fencepost.cluster.storage import fsync, page_checksums, wal
 from fencepost.cluster.storage.page_checksums import PAGE_BYTES, PageChecksums
 from fencepost.cluster.storage.sqlite import open_writer
 
+pytestmark = pytest.mark.slow
+
 
 class File:
     """A database that is written as checkpoint.db is."""
@@ -120,7 +122,6 @@ def test_corrupt_checksums_cause_no_false_alarm(file: File) -> None:
         assert PageChecksums(path).matches_file()
 
 
-@pytest.mark.slow
 def test_a_torn_wal_causes_no_false_alarm_and_does_not_block_startup(file: File) -> None:
     """A power loss may leave zeros for any sector, and a disk may turn any bit; SQLite reads up to there."""
     file.commit(0)

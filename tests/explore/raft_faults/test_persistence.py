@@ -18,6 +18,9 @@ from tests.explore.raft_faults.process import Process, VirtualClock
 from tests.explore.raft_faults.world import World
 from tests.support.state_machine import AppendMachine, appended
 
+pytestmark = pytest.mark.slow
+
+
 NAMES = ("node1", "node2", "node3")
 
 
@@ -45,7 +48,6 @@ def connect_to_the_living(world: World, name: str) -> None:
 
 
 @pytest.mark.parametrize("order", [*permutations(NAMES)], ids="-".join)
-@pytest.mark.slow
 def test_c70_a_full_power_cut_loses_nothing_in_any_restart_order(tmp_path: Path, order: list[str]) -> None:
     world, leader = working(tmp_path)
     asked = committed(world, leader, 25)
@@ -67,7 +69,6 @@ def test_c70_a_full_power_cut_loses_nothing_in_any_restart_order(tmp_path: Path,
     assert set(state[25:]) <= set(late)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(4))
 def test_c70_a_voter_that_loses_power_just_after_it_voted_still_knows_its_vote(tmp_path: Path, seed: int) -> None:
     world, leader = working(tmp_path, seed)
@@ -156,7 +157,6 @@ SPOILT: dict[str, tuple[Callable[[Path], object], dict[str, object], str]] = {
 }
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("what", SPOILT)
 def test_c76_a_failed_start_reports_why_and_changes_no_file(tmp_path: Path, what: str) -> None:
     """The folder is as a crash has left it: what was written last stands in the WALs only."""

@@ -20,8 +20,9 @@ from tests.explore.simulate.quiet import logs_silenced
 from tests.explore.simulate.scenario import run_plan
 from tests.explore.simulate.simulate import saved_plan
 
+pytestmark = pytest.mark.slow
 
-@pytest.mark.slow
+
 @pytest.mark.parametrize("seeds", [[1], pytest.param([0, 1, 2, 3], marks=pytest.mark.extended)], ids=["few", "all"])
 def test_fixed_seeds(seeds):
     counts = Counter()
@@ -39,7 +40,6 @@ def violations_of(plan):
 
 
 # test_product.py requires the same plans to pass under the current rules.
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "invariant"),
     [("unknown_jobs_fill_the_pool", 22), ("deliveries_that_cannot_be_sent", 24), ("deliveries_that_are_rejected", 24)],
@@ -53,7 +53,6 @@ def test_invariant_22_fails_without_reserved_slots(monkeypatch):
     assert violations_of(saved_plan("running_jobs_fill_the_worker")).startswith("invariant 22:")
 
 
-@pytest.mark.slow
 def test_invariant_23_fails_if_older_jobs_go_first(monkeypatch):
     monkeypatch.setattr(NamespaceQueue, "_has_overtaken", lambda *_: True)
     assert violations_of(saved_plan("schedule_beside_a_batch")).startswith("invariant 23:")
@@ -96,7 +95,6 @@ def test_backlogs_beyond_every_scan_limit_idle_no_slot():
     assert not violations_of(batch_between_blocked_backlogs(BLOCKED_JOBS))
 
 
-@pytest.mark.slow
 def test_invariant_27_fails_if_a_scan_that_gave_up_awaits_the_next_turn(monkeypatch):
     monkeypatch.setattr(set_aside, "MAX_PASSED_OVER", 1)
     monkeypatch.setattr(set_aside, "MIN_PASSED_OVER", 1)
@@ -105,12 +103,10 @@ def test_invariant_27_fails_if_a_scan_that_gave_up_awaits_the_next_turn(monkeypa
     assert violations_of(batch_between_blocked_backlogs(30)).startswith("invariant 27:")
 
 
-@pytest.mark.slow
 def test_a_reserved_slot_does_not_idle_the_others():
     assert not violations_of(batch_beside_a_reserved_slot())
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("use_older", [use_older_owner, use_older_worker])
 def test_either_side_may_be_older(monkeypatch, use_older):
     use_older(monkeypatch)

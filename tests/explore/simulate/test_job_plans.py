@@ -17,6 +17,8 @@ from tests.explore.simulate.quiet import logs_silenced
 from tests.explore.simulate.scenario import run_plan
 from tests.explore.simulate.simulate import saved_plan
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.mark.long
 def test_fixed_seeds():
@@ -37,7 +39,6 @@ def test_fixed_seeds():
 
 
 @pytest.mark.parametrize("cause", ["cancellation", "timeout", "shutdown"])
-@pytest.mark.slow
 def test_every_behaviour_gets_its_documented_outcome(cause):
     (submit,) = saved_plan("task_gives_up_at_its_timeout").actions
     settings = submit.args[1] | {"timeout_s": 12 if cause == "timeout" else None}
@@ -58,7 +59,6 @@ def test_every_behaviour_gets_its_documented_outcome(cause):
     assert result.oracle.counts.keys() >= {f"{cause}: {how}" for how in possible}
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["blocking", "webhook"])
 @pytest.mark.parametrize(("delay_s", "moved_s"), [(400, 30), (20, 40)])
 def test_a_restore_that_loses_a_rescheduling_repeats_no_task_and_changes_no_key(kind, delay_s, moved_s):
@@ -77,7 +77,6 @@ def test_a_restore_that_loses_a_rescheduling_repeats_no_task_and_changes_no_key(
     assert len(result.oracle.launches()) == (2 if kind == "webhook" and moved_s > delay_s else 1)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["async", "webhook"])
 def test_a_claim_does_not_outlast_its_deadline(kind):
     (submit,) = saved_plan("task_gives_up_at_its_timeout").actions
@@ -128,7 +127,6 @@ def test_invariant_21_fails_under_the_rules_of_release_0_2(monkeypatch, name, vi
         assert f"invariant 21: {violation}" in run_plan(replace(saved_plan(name), version=2)).violations
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "value", "behaviour", "violation"),
     [

@@ -15,6 +15,9 @@ from tests.explore.simulate.quiet import logs_silenced
 from tests.explore.simulate.scenario import run_plan
 from tests.explore.simulate.simulate import REGRESSIONS
 
+pytestmark = pytest.mark.slow
+
+
 # test_product.py requires the same plans to pass at the latest version. The other saved operations plans cover
 # defects that the owner now prevents under version 1 too; each of those has a mutant.
 VERSION_1_DEFECTS = {
@@ -30,7 +33,6 @@ VERSION_1_DEFECTS = {
 }
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(5))
 def test_fixed_seed(seed):
     with logs_silenced():
@@ -39,7 +41,6 @@ def test_fixed_seed(seed):
     assert result.oracle.launches()
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("name", VERSION_1_DEFECTS)
 def test_oracle_detects_defect_of_version_1(name, monkeypatch):
     monkeypatch.setattr("fencepost.runner.management.api.resources.runs.VERSION", 1)  # the API's own check of a rerun
@@ -49,7 +50,6 @@ def test_oracle_detects_defect_of_version_1(name, monkeypatch):
     assert "\n".join(violations).startswith(VERSION_1_DEFECTS[name])
 
 
-@pytest.mark.slow
 def test_oracle_detects_a_second_launch(monkeypatch):
     execute = Worker._execute
 
@@ -78,7 +78,6 @@ def held_backfill():
     return Plan(0, kind="operations", actions=tuple(Action(at_s, kind, tuple(args)) for at_s, kind, *args in steps))
 
 
-@pytest.mark.slow
 def test_a_held_backfill_resumes_after_the_hold():
     with logs_silenced():
         result = run_plan(held_backfill())
@@ -92,7 +91,6 @@ def test_oracle_detects_a_launch_during_a_hold(monkeypatch):
         assert run_plan(held_backfill()).violations[0].startswith("launched while held")
 
 
-@pytest.mark.slow
 def test_saved_plan_replays_exactly():
     plan = draw_operations(5)
     with logs_silenced():
@@ -121,7 +119,6 @@ def changed_upstream(stop, version=None):
     return Plan(0, kind="operations", version=version, actions=actions)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("stop", ["delete", "disable"])
 def test_a_stopped_dependant_that_changes_its_upstream_loses_no_occurrence(stop):
     with logs_silenced():
@@ -151,7 +148,6 @@ def test_a_run_that_a_retiming_left_out_can_be_backfilled():
     assert [each.scheduled_s - timetable.START_S for each in result.oracle.launches()][:3] == [360, 600, 1_200]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("old_minute", "edited_s"), [(6, 1_000), (1, 700), (9, 700)], ids=["ran later", "ran just after", "ran just before"]
 )
@@ -176,7 +172,6 @@ def violations_of_interrupted_backfill(*interruption):
         return "\n".join(run_plan(Plan(0, kind="operations", actions=actions)).violations)
 
 
-@pytest.mark.slow
 def test_oracle_detects_live_runs_behind_an_unknown_backfill(monkeypatch):
     steps = (2_005, "lose", "a"), (4_000, "attest")
     assert not violations_of_interrupted_backfill(*steps)
@@ -184,7 +179,6 @@ def test_oracle_detects_live_runs_behind_an_unknown_backfill(monkeypatch):
     assert violations_of_interrupted_backfill(*steps).startswith("rule 2: a live run queued behind an Unknown run")
 
 
-@pytest.mark.slow
 def test_oracle_detects_a_live_run_that_is_cancelled_with_a_backfill(monkeypatch):
     step = (2_500, "stop backfill", "a")
     assert not violations_of_interrupted_backfill(step)

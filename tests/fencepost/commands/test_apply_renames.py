@@ -13,6 +13,9 @@ from tests.support import incident
 from tests.support.deployments import Site, advised_keys, hourly, rule, toml_file
 from tests.support.occurrences import at
 
+pytestmark = pytest.mark.slow
+
+
 OLD = hourly("old", "pay")
 NEW = hourly("new", "pay-v2", renamed_from="old")
 
@@ -28,7 +31,6 @@ def launched(site):
     return sorted(hour for hours in site.launched.values() for hour in hours)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("options", ["", "--prune --yes"])
 @pytest.mark.parametrize("source", ["code", "file"])
 def test_a_rename_and_its_rollback_keep_the_id_history_and_overlap_slot(site, source, options):
@@ -79,7 +81,6 @@ def test_a_rollback_may_skip_names_and_come_from_an_older_client(site):
     assert (site.names(), site.row("old").schedule_id, site.row("old").enabled) == ({"old"}, schedule_id, False)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("source", ["client", "file"])
 @pytest.mark.parametrize(
     "history",
@@ -134,7 +135,6 @@ def test_a_schedule_that_was_created_under_its_new_name_can_be_rolled_back(site)
     assert (site.names(), site.row("old").enabled) == ({"old"}, False)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("source", [{"source": "client"}, {"source": "code", "set": "other"}, {}])
 def test_another_source_can_reuse_the_old_name(site, source):
     site.deploy(code=[OLD])
@@ -188,7 +188,6 @@ def test_a_deleted_schedule_gives_up_its_name_unless_something_restrains_it(site
         assert (site.names(), site.row(definition["name"]).schedule_id) == ({definition["name"]}, schedule_id)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("history", "returning"), [([OLD], NEW), ([OLD, NEW], OLD)])
 def test_a_pruned_schedule_keeps_its_pause_under_the_name_of_one_that_was_deleted_earlier(site, history, returning):
     for definition in (hourly("new"), *history):
@@ -200,7 +199,6 @@ def test_a_pruned_schedule_keeps_its_pause_under_the_name_of_one_that_was_delete
     assert (site.names(), launched(site)) == ({returning["name"]}, [])
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("source", [{"source": "code"}, {"source": "file"}, {"source": "client"}])
 def test_a_rename_is_refused_if_the_old_schedule_would_stay_under_another_source(site, source):
     site.send(OLD, **source)
@@ -225,7 +223,6 @@ def test_a_schedule_whose_only_change_is_its_name_is_renamed_without_being_told(
     assert site.launched == {"old": [1], "after-new": [1]}
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("restraint", "message"),
     [
@@ -319,7 +316,6 @@ def test_an_invalid_former_name_is_rejected_with_its_line(site, value, message):
         site.deploy(file=[NEW | {"renamed_from": value}])
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("after", "message"),
     [

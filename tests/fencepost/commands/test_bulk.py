@@ -64,6 +64,7 @@ def test_lists_and_reruns_select_the_same_jobs(shop):
     assert shop.ids("Pending") == []
 
 
+@pytest.mark.slow
 def test_the_next_step_of_a_mass_failure_reruns_its_jobs_and_no_others(shop):
     for n in range(12):
         shop.run(shop.submit(f"shop/{n}"))
@@ -81,6 +82,7 @@ def test_only_the_latest_attempts_host_counts(shop):
     assert shop.cli("rerun --host web-1") == "queued 0 reruns"
 
 
+@pytest.mark.slow
 def test_an_interrupted_rerun_resumes_without_repeating_one(shop, monkeypatch):
     runs = [shop.run(shop.submit(f"shop/{n}")) for n in range(7)]
     change, calls = Client.change, count()
@@ -160,6 +162,7 @@ def test_a_host_attestation_prints_commands_that_resolve_and_rerun_exactly_its_r
     assert (shop.ids("Pending"), shop.ids("Quiesced")) == (["b", "c"], ["a", "earlier"])
 
 
+@pytest.mark.slow
 def test_scheduled_jobs_are_cancelled_before_pending_and_active_ones(shop):
     for n in range(5):
         shop.submit(f"shop/import-{n}", delay_ms=60_000)

@@ -26,6 +26,9 @@ from tests.support import incident
 from tests.support.console import console
 from tests.support.live_management import TICK, claim_and_admit, live_cluster
 
+pytestmark = pytest.mark.slow
+
+
 ONE_STOPPING = "1 run was asked to stop, and may still succeed"
 CANCEL = "fencepost cancel --schedule demo/tick"
 
@@ -188,7 +191,6 @@ def test_a_misspelled_schedule_is_an_error(queue):
     assert "no schedule" in queue.cli("cancel --schedule demo/tock")
 
 
-@pytest.mark.slow
 def test_the_console_reports_unfinished_runs_and_holds_them_until_the_same_time(queue):
     async def submit(site, action, query, **more):
         dialog = await site.get(f"act/{action}?{query}")

@@ -37,6 +37,7 @@ def get(shop, path, **query):
     return decoded(asyncio.run(shop.owner.ask("GET", path, **query)))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("stored_under", "rerun_under"), UPGRADES)
 def test_work_that_succeeded_after_its_timeout_needs_succeeded(shop, stored_under, rerun_under):
     shop.live.version = stored_under

@@ -21,6 +21,9 @@ from fencepost.stdin.local_transport import LocalTransport
 from tests.support.live_management import change, live_cluster
 from tests.support.management import BEARERS, TENANT, Voter, decoded
 
+pytestmark = pytest.mark.slow
+
+
 TICK: dict[str, Any] = {"namespace": "demo", "name": "tick", "command": {"argv": ["true"]}}
 EVERY = TICK | {"every_s": 60}
 WHOLE: dict[str, Any] = TICK | {
@@ -72,7 +75,6 @@ async def execute_line(voter: Voter, line: str) -> LineResponse:
 
 
 @pytest.mark.parametrize("body", DEFINITIONS.values(), ids=DEFINITIONS)
-@pytest.mark.slow
 async def test_shown_definitions_reapply_as_unchanged(tmp_path: Path, body: dict[str, Any]) -> None:
     owner, _, _ = live_cluster()
     assert (await change(owner, "/v1/apply", {"schedules": [body], "calendars": CALENDARS}, 1)).status == 200
@@ -175,7 +177,6 @@ BODIES = st.builds(
 )  # fmt: skip
 
 
-@pytest.mark.slow
 @settings(max_examples=100, suppress_health_check=[HealthCheck.function_scoped_fixture])
 @given(BODIES)
 def test_a_file_text_is_read_back_as_the_same_body(tmp_path: Path, body: ApplyBody) -> None:

@@ -17,6 +17,8 @@ from tests.support.console import console
 from tests.support.rows import contact
 from tests.support.shop import Shop
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def shop(monkeypatch):
@@ -76,7 +78,6 @@ async def test_each_match_is_rerun_once_although_it_fails_again_and_a_response_i
     assert [len(queries.attempts(shop.owner.db, each)) for each in shop.failed + shop.others] == [2] * 5 + [1] * 2
 
 
-@pytest.mark.slow
 async def test_reruns_that_fit_no_worker_are_counted_across_batches(shop):
     shop.live.contacts = (contact(),)  # it has no tasks
     async with serve(shop) as site:
@@ -94,7 +95,6 @@ def outage(shop):
         shop.run(shop.submit(f"shop/{n}"))
 
 
-@pytest.mark.slow
 @pytest.mark.usefixtures("outage")
 async def test_the_overview_links_a_mass_failure_to_the_page_that_reruns_it(shop):
     async with serve(shop) as site:
@@ -106,7 +106,6 @@ async def test_the_overview_links_a_mass_failure_to_the_page_that_reruns_it(shop
     assert ("id=declined" in text, "id=mail" in text) == (True, False)
 
 
-@pytest.mark.slow
 async def test_the_jobs_page_searches_past_pages_without_a_match(shop, monkeypatch):
     monkeypatch.setattr(selection, "MAX_EXAMINED", 2)
     async with serve(shop) as site:

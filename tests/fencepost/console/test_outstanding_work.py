@@ -14,6 +14,8 @@ from tests.support.incident import cli_output
 from tests.support.management import VIEWER
 from tests.support.required import Site, schedule
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 async def work():
@@ -38,7 +40,6 @@ def buttons(text):
     return [tuple(html.unescape(each).split("?")) for each in re.findall(r'hx-get="[./]*act/([^"]+)"', listed(text))]
 
 
-@pytest.mark.slow
 async def test_a_later_success_does_not_hide_it_and_its_buttons_close_it(work):
     async with serve(work) as site:
         await site.sign_in()
@@ -56,7 +57,6 @@ async def test_a_later_success_does_not_hide_it_and_its_buttons_close_it(work):
         assert not re.search("are outstanding|is outstanding|Outstanding", await site.get())
 
 
-@pytest.mark.slow
 async def test_a_missed_range_is_resolved_from_the_overview(work):
     async with serve(work) as site:
         await site.sign_in()

@@ -11,6 +11,9 @@ from tests.support.console import console
 from tests.support.management import OPERATOR, RECOVERY, TOKENS, VIEWER
 from tests.support.occurrences import HOURLY, ScheduleDriver, at
 
+pytestmark = pytest.mark.slow
+
+
 # ruff: noqa: F811 - the fixture is imported
 
 
@@ -27,7 +30,6 @@ async def act(site, name, query, **fields):
     return dialog, text
 
 
-@pytest.mark.slow
 async def test_a_resolution_is_shown_everywhere_and_can_be_corrected_and_removed(shop):
     run_id = shop.failed[0]
     shop.owner.clock.now_ms += 60_000
@@ -48,7 +50,6 @@ async def test_a_resolution_is_shown_everywhere_and_can_be_corrected_and_removed
     assert queries.run(shop.owner.db, run_id).state.value == "Failed"
 
 
-@pytest.mark.slow
 async def test_a_selection_is_previewed_and_keeps_an_earlier_resolution(shop):
     query = "state=Failed&namespace=shop&task=charge"
     async with serve(shop) as site:
@@ -62,7 +63,6 @@ async def test_a_selection_is_previewed_and_keeps_an_earlier_resolution(shop):
     assert [outcome(shop, each) for each in (*shop.failed, *shop.others)] == ["done", *["not_needed"] * 4, None, None]
 
 
-@pytest.mark.slow
 async def test_recovery_staff_cannot_resolve_a_failure_and_rerun_it_with_an_operator_credential(shop):
     run_id = shop.failed[0]
     async with serve(shop) as site:

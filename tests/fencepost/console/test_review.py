@@ -14,6 +14,9 @@ from tests.fencepost.console.test_bulk_actions import serve
 from tests.support.management import OPERATOR, RECOVERY, TOKENS, VIEWER, decoded
 from tests.support.shop import Shop
 
+pytestmark = pytest.mark.slow
+
+
 NAMES = ("paid", "unpaid", "obsolete", "unclear")
 ANSWERS = dict(zip(NAMES, ("done", "not_done", "not_needed", "not_known"), strict=True))
 UNTOUCHED = dict.fromkeys(NAMES, ("Quiesced", None))
@@ -63,7 +66,6 @@ async def send(site, form, **more):
     return await (await site.post("review", **form | more)).text()
 
 
-@pytest.mark.slow
 async def test_no_answer_is_preselected_and_an_unanswered_form_changes_nothing(shop):
     async with serve(shop) as site:
         await site.sign_in()
@@ -84,7 +86,6 @@ def lost_payout():
     return shop, lose(shop, run_id)
 
 
-@pytest.mark.slow
 async def test_a_job_is_named_as_submitted_and_its_question_shows_its_call(lost_payout):
     shop, attestation = lost_payout
     async with serve(shop) as site:
@@ -98,7 +99,6 @@ async def test_a_job_is_named_as_submitted_and_its_question_shows_its_call(lost_
             assert 'charge {"customer": "<b>7"}' in html.unescape(text)
 
 
-@pytest.mark.slow
 async def test_an_operator_answers_with_one_credential_and_the_unknown_run_is_asked_again(shop):
     async with serve(shop) as site:
         await site.sign_in()
@@ -110,7 +110,6 @@ async def test_an_operator_answers_with_one_credential_and_the_unknown_run_is_as
     assert outcomes(shop) == ANSWERED
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("wrong", ["", "not-a-known-token", TOKENS[RECOVERY].decode()])
 async def test_recovery_staff_rerun_only_with_an_operator_credential(shop, wrong):
     async with serve(shop) as site:
@@ -124,7 +123,6 @@ async def test_recovery_staff_rerun_only_with_an_operator_credential(shop, wrong
     assert outcomes(shop) == ANSWERED
 
 
-@pytest.mark.slow
 async def test_an_old_form_does_not_rerun_work_that_has_run_and_stopped_again(shop):
     run_id = shop.runs["unpaid"]
     async with serve(shop) as site:
@@ -140,7 +138,6 @@ async def test_an_old_form_does_not_rerun_work_that_has_run_and_stopped_again(sh
     assert outcomes(shop) == ANSWERED | {"unpaid": ("Quiesced", None)}
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("was_committed", [True, False])
 async def test_a_rerun_with_an_unknown_outcome_is_settled_by_submitting_again(shop, was_committed):
     commit, keys = shop.live.submit, set()

@@ -14,6 +14,9 @@ from tests.support import incident
 from tests.support.console import Console, console
 from tests.support.management import KEY, NOW_MS, VIEWER, decoded
 
+pytestmark = pytest.mark.slow
+
+
 DONE, LATE, LOST = (
     Outcome("done", "Done."),
     Outcome("not_done", "Not done.", "The run has ended."),
@@ -31,7 +34,6 @@ def rows(text: str) -> list[str]:
     return [" ".join(re.sub(r"<[^>]+>", " ", row).split()) for row in body.split("</tr>")[:-1]]
 
 
-@pytest.mark.slow
 async def test_the_newest_come_first_each_with_its_reason(scenario: incident.IncidentDriver) -> None:
     async with console(incident.voters(scenario.db)) as site:
         await site.sign_in()
@@ -63,7 +65,6 @@ async def test_query_parameters_filter_runs(scenario: incident.IncidentDriver) -
         assert all(row.startswith("02:3") for row in only)
 
 
-@pytest.mark.slow
 async def test_a_partial_name_matches_or_lists_candidates(scenario: incident.IncidentDriver) -> None:
     async with console(incident.voters(scenario.db)) as site:
         await site.sign_in()
@@ -109,7 +110,6 @@ async def test_newer_runs_are_offered_without_shifting_the_list(scenario: incide
         assert re.search(r'id="newer"><a href="[^"]+">4 newer</a>', text)
 
 
-@pytest.mark.slow
 async def test_cancel_all_confirms_the_number_of_matching_runs(
     scenario: incident.IncidentDriver,
 ) -> None:
@@ -131,7 +131,6 @@ async def test_cancel_all_confirms_the_number_of_matching_runs(
         assert [op.operation.key for op in voters[0].owner.ops] == keys * 2, "a repeat requests the same changes"
 
 
-@pytest.mark.slow
 async def test_rerun_all_covers_failed_runs_except_webhooks() -> None:
     driver = incident.build_incident()
     later = driver.run_occurrence(incident.LONG_NAME, "17T03:12:38", 1, succeeded=False, exit_code=1)
@@ -162,7 +161,6 @@ async def test_the_last_hour_is_one_click_away(scenario: incident.IncidentDriver
         assert 'name="since" value="2026-12-17T02:12"' in await site.get(unescape(links["1 h"]))
 
 
-@pytest.mark.slow
 async def test_bulk_actions_are_not_offered_without_matches_or_permission(scenario: incident.IncidentDriver) -> None:
     async with console(incident.voters(scenario.db)) as site:
         await site.sign_in()

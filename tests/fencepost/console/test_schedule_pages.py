@@ -96,6 +96,7 @@ async def test_only_one_page_of_ten_thousand_schedules_is_fetched() -> None:
         assert text(page, "states").startswith("All 250")
 
 
+@pytest.mark.slow
 async def test_the_schedule_page_explains_past_and_upcoming_skips(
     scenario: incident.IncidentDriver,
 ) -> None:
@@ -149,6 +150,7 @@ async def test_a_viewer_sees_no_command_and_no_buttons(scenario: incident.Incide
         assert "ops" not in text(await site.get("schedules"), "schedules")
 
 
+@pytest.mark.slow
 async def test_a_backfill_previews_its_runs(scenario: incident.IncidentDriver) -> None:
     async with console(incident.voters(scenario.db)) as site:
         await site.sign_in()
@@ -178,6 +180,7 @@ async def test_a_schedule_is_changed_by_its_name_and_with_a_reason(
         assert site.voters.requests[-1].body == b'{"namespace":"ops","name":"ping"}'
 
 
+@pytest.mark.slow
 async def test_disable_all_confirms_the_number_of_matching_schedules(
     scenario: incident.IncidentDriver,
 ) -> None:

@@ -18,6 +18,9 @@ from tests.support.console import Console, console
 from tests.support.jobs import submit
 from tests.support.management import OPERATOR, RECOVERY, TOKENS
 
+pytestmark = pytest.mark.slow
+
+
 ROOT = Path(__file__).parents[3]
 GROUND = "its host is destroyed, or off and fenced"
 
@@ -52,7 +55,6 @@ def asked_for(site: Console) -> dict[str, object]:
     return {**json.loads(offer.body), "key": offer.headers["Idempotency-Key"]}
 
 
-@pytest.mark.slow
 async def test_the_oldest_case_comes_first_with_evidence_and_advice(scenario: incident.IncidentDriver) -> None:
     async with console(incident.voters(scenario.db)) as site:
         await site.sign_in()
@@ -64,7 +66,6 @@ async def test_the_oldest_case_comes_first_with_evidence_and_advice(scenario: in
         assert f"FENCEPOST_RUN_ID={scenario.runs['stuck']}" in await site.get(f"unknown?run={scenario.runs['stuck']}")
 
 
-@pytest.mark.slow
 async def test_the_process_search_command_reports_none_only_after_a_full_scan(
     scenario: incident.IncidentDriver, tmp_path: Path
 ) -> None:
@@ -110,7 +111,6 @@ async def test_worker_reports_are_described_newest_first(scenario: incident.Inci
     assert "outcome_unknown" not in todo
 
 
-@pytest.mark.slow
 async def test_the_attest_statement_is_case_insensitive(scenario: incident.IncidentDriver) -> None:
     async with console(incident.voters(scenario.db)) as site:
         await site.sign_in()
@@ -121,7 +121,6 @@ async def test_the_attest_statement_is_case_insensitive(scenario: incident.Incid
     assert re.fullmatch(pattern[1], "this run has not stopped") is None
 
 
-@pytest.mark.slow
 async def test_an_attestation_binds_the_displayed_row_revision(scenario: incident.IncidentDriver) -> None:
     run_id = scenario.runs["unknown"]
     read = queries.attempts(scenario.db, run_id)[-1]
@@ -140,7 +139,6 @@ async def test_an_attestation_binds_the_displayed_row_revision(scenario: inciden
         }
 
 
-@pytest.mark.slow
 async def test_an_attestation_always_names_its_attester(
     scenario: incident.IncidentDriver,
 ) -> None:
@@ -154,7 +152,6 @@ async def test_an_attestation_always_names_its_attester(
         assert "by Ann Op (rita)" in await site.get(f"runs/{run_id}")
 
 
-@pytest.mark.slow
 async def test_an_operator_supplies_a_recovery_credential_for_one_attestation(
     scenario: incident.IncidentDriver,
 ) -> None:
@@ -188,7 +185,6 @@ async def test_a_run_that_was_settled_meanwhile_says_so(scenario: incident.Incid
         assert "This run is Failed." in await site.get(f"unknown?run={scenario.runs['failed']}")
 
 
-@pytest.mark.slow
 async def test_a_run_within_its_stop_deadline_is_neither_resolved_nor_attestable(
     scenario: incident.IncidentDriver,
 ) -> None:
@@ -207,7 +203,6 @@ async def test_a_run_within_its_stop_deadline_is_neither_resolved_nor_attestable
         assert "act/attest" in await site.get(f"unknown?run={run_id}")
 
 
-@pytest.mark.slow
 async def test_an_open_page_stops_offering_attest_once_the_case_is_resolved(
     scenario: incident.IncidentDriver,
 ) -> None:
@@ -248,7 +243,6 @@ async def test_attesting_in_a_browser_closes_the_case(scenario: incident.Inciden
         assert asked_for(site)["run_id"] == run_id
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("last_contact_s", "advice"), [(1.0, "worker2 is in contact"), (600.0, "Restart worker worker2")]
 )
@@ -260,7 +254,6 @@ async def test_advice_depends_on_the_workers_last_contact(scenario, last_contact
         assert advice in await site.get(f"unknown?run={scenario.runs['unknown']}")
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("generation", "warns"), [(1, False), (2, True)])
 async def test_a_restored_cluster_warns_about_unlisted_jobs(scenario, generation, warns):
     scenario.db.execute("UPDATE head SET generation = ?", (generation,))
@@ -269,7 +262,6 @@ async def test_a_restored_cluster_warns_about_unlisted_jobs(scenario, generation
         assert ("between the backup and the restore are not listed" in await site.get("unknown")) is warns
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("execution_id", "is_isolated"),
     [("process 7", False), (None, False), ("3b0c5a52-6f0e-4c1d-9a57-0e2f6d1c8b44/71/905", True)],

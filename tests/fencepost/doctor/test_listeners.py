@@ -18,6 +18,8 @@ from fencepost.process import one_machine
 from fencepost.process.certificates import load_voter_tls
 from fencepost.process.console_probe import probe_console, probe_context
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def folder(tmp_path, monkeypatch):
@@ -39,7 +41,6 @@ def report(file):
     return "\n".join(f"{each.verdict} {each.says}" for each in evaluate([replace(facts, stopped=True)]))
 
 
-@pytest.mark.slow
 def test_doctor_names_a_listener_that_resolves_to_loopback(folder):
     file = folder / "node1.toml"
     assert "127.0.1.1" not in report(file)
@@ -64,7 +65,6 @@ def test_a_voter_behind_nat_is_local(folder):
     assert one_machine._local_voter_names(folder) == ["node2"]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("is_own", [True, False])
 async def test_doctor_distinguishes_a_wrong_advertised_address_from_a_taken_port(tmp_path, monkeypatch, is_own):
     async def status(_):

@@ -147,6 +147,7 @@ def test_a_certificate_without_its_key_changes_nothing() -> None:
         TlsContexts(b"")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("age_days", "folder", "is_renewed"), [(130, ".", True), (130, "read-only", False), (360, ".", False)]
 )

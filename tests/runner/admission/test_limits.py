@@ -93,6 +93,7 @@ def test_a_full_list_is_answered_item_by_item() -> None:
     simulate(scenario)
 
 
+@pytest.mark.slow
 def test_one_credential_cannot_fill_the_shared_queue_with_many_instances() -> None:
     async def scenario() -> None:
         one = voter()

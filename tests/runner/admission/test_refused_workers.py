@@ -13,6 +13,9 @@ from fencepost.worker.protocol.task_form import TaskForm
 from tests.support.clock import simulate
 from tests.support.runner import FakeWorker, running, tick, trigger_run, voter
 
+pytestmark = pytest.mark.slow
+
+
 LONGER_THAN_CONTACT_S = 40
 
 
@@ -156,7 +159,6 @@ async def turn_connections_away(one, seconds, *workers):
         await keep_polling(2, *workers)
 
 
-@pytest.mark.slow
 def test_silence_makes_no_run_unknown_while_the_owner_turns_connections_away():
     async def scenario():
         one = voter()

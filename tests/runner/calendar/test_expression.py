@@ -193,6 +193,7 @@ def test_zones_are_names_and_never_paths(zone: str, words: str) -> None:
     assert caught.value.key == "timezone"
 
 
+@pytest.mark.slow
 def test_ambiguous_zone_abbreviations_are_rejected() -> None:
     months = [datetime(2026, month, 1, tzinfo=UTC) for month in (1, 7)]
     shown = {str(month.astimezone(zone(name)).tzname()) for name in names() for month in months}

@@ -108,6 +108,7 @@ def test_the_rule_that_applied_is_named() -> None:
     assert following("*/30 * * * *", "2026-10-25T01:59Z") == ("2026-10-25T03:00:00+01:00", None)
 
 
+@pytest.mark.slow
 @given(st.integers(1, 3_650 * 86_400), st.integers(0, 4_102_444_800_000), st.integers(-(10**14), 4_102_444_800_000))
 def test_every_counts_elapsed_time_from_its_anchor(interval_s: int, anchor_ms: int, after_ms: int) -> None:
     planned = next_after(Every(interval_s), "America/New_York", anchor_ms, after_ms)

@@ -37,6 +37,7 @@ def traced(
     return Counter(" ".join(statement.split()[:3]) for statement in ran)
 
 
+@pytest.mark.slow
 def test_each_schedule_costs_a_fixed_number_of_statements() -> None:
     driver = CheckpointDriver()
     driver.acquire()
@@ -120,6 +121,7 @@ def hooks(count: int) -> tuple[schedule_spec.ScheduleSpec, ...]:
     return tuple(webhook_spec(f"s{n}", schedule_id=f"id{n}") for n in range(count))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "made",
     [lambda: owned_checkpoint(*many(RUNS, every_s=1)), lambda: webhook_checkpoint(*hooks(RUNS), places=RUNS)],

@@ -162,6 +162,7 @@ def test_tasks_that_no_worker_has_do_not_hide_other_work() -> None:
     assert len(offered("gone")) == 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("overlap", "most"), [("skip", 50), ("allow", 7)])
 def test_arguments_that_no_worker_accepts_do_not_hide_other_work(
     overlap: schedule_spec.Overlap, most: int, monkeypatch: pytest.MonkeyPatch

@@ -108,6 +108,7 @@ def test_structured_events_fold_only_once_a_notification_is_full():
     assert (first["count"], second["count"]) == (22, 2)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("body", ["text", "discord", "teams"])
 def test_what_does_not_fit_follows_exactly_once(body):
     driver = subscribed(body=body)

@@ -8,6 +8,9 @@ from fencepost.runner.checkpoint.tables.transaction import Commit
 from tests.support.management import decoded
 from tests.support.required import Site, operation_for, schedule, site_with
 
+pytestmark = pytest.mark.slow
+
+
 READ_ONLY = Commit.read_only
 
 
@@ -33,7 +36,6 @@ async def test_an_edit_of_after_in_a_freeze_warns_of_the_occurrences_that_it_lea
     assert warning.startswith(f"demo/payout: it leaves out the occurrences of demo/load from {site.at(1)} on")
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("required", [False, True])
 async def test_no_waiting_occurrence_beyond_the_limit_of_an_apply_is_dropped_silently(required):
     def dependants(upstream):

@@ -58,6 +58,7 @@ async def test_attestable_attempts_are_listed_with_worker_time_and_reason() -> N
     assert await unknown(owner, incarnation="a5") == []
 
 
+@pytest.mark.slow
 async def test_the_list_shows_evidence_against_attesting() -> None:
     owner, _, live = await lost()
     row = (await unknown(owner))[0]

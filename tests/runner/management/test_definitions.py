@@ -146,6 +146,7 @@ async def test_calendar_dates_per_apply_are_bounded() -> None:
     assert (await voter.ask("POST", "/v1/apply", body)).status == 200
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("query", [{}, {"dry_run": "true"}])
 async def test_a_large_body_is_validated_in_slices(monkeypatch: pytest.MonkeyPatch, query: dict[str, str]) -> None:
     voter, _ = cluster()

@@ -149,6 +149,7 @@ async def test_why_still_works_after_the_upstream_schedule_is_pruned() -> None:
     assert (what, says.startswith("it runs after another schedule")) == ("not_succeeded", True)
 
 
+@pytest.mark.slow
 async def test_listing_dependants_costs_no_extra_statements() -> None:
     plain = [LOAD | {"name": f"s{n:02}"} for n in range(16)]
     chain = [plain[0], *({**REPORT, "name": f"s{n:02}", "after": f"s{n - 1:02}"} for n in range(1, 16))]

@@ -65,6 +65,7 @@ async def test_past_times_are_checked_together():
     assert counter.calls < 20
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_pruned", [False, True])
 async def test_the_earliest_repeated_time_is_reported(is_pruned):
     site = ScheduleDriver()

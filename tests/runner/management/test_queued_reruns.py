@@ -13,6 +13,8 @@ from tests.support.live_management import NAME
 from tests.support.management import decoded
 from tests.support.occurrences import FIXED, HOURLY, REPORT, ScheduleDriver, hour_of
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def site():
@@ -125,7 +127,6 @@ def test_the_cli_offers_the_current_definition(site):
     assert (site.drain(), site.commands) == ([1, 2], ["fixed", "fixed"])
 
 
-@pytest.mark.slow
 async def test_the_console_offers_the_current_definition(site):
     await site.apply(HOURLY)
     first, _ = fail(site, 1, 2)

@@ -13,6 +13,9 @@ from fencepost.worker.protocol import Acceptance
 from tests.support.management import INSPECTOR, TENANT, VIEWER, decoded
 from tests.support.shop import Shop
 
+pytestmark = pytest.mark.slow
+
+
 HOUR_MS = 3_600_000
 ERROR = "ValueError: <b>declined</b>"
 TRACEBACK = f'Traceback (most recent call last):\n  File "shop.py", line 1\n{ERROR}\n'
@@ -79,7 +82,6 @@ def test_counts_read_only_the_index(shop):
     assert "COVERING INDEX runs_of_job_task" in str(plan)
 
 
-@pytest.mark.slow
 def test_the_cost_does_not_grow_with_history_and_a_capped_count_is_marked(shop, monkeypatch):
     monkeypatch.setattr(task_counts, "MAX_COUNT", 2)
     monkeypatch.setattr(task_counts, "DURATION_SAMPLE", 2)

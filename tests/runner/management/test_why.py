@@ -137,6 +137,7 @@ async def disabled_for(hours: int, **policy: object) -> Voter:
     return owner
 
 
+@pytest.mark.slow
 async def test_the_backfill_that_why_suggests_works() -> None:
     owner = await disabled_for(3)
     rows = await why(owner, "01:00:00", "03:00:00")
@@ -177,6 +178,7 @@ async def test_occurrences_before_the_definition_collapse_into_one_row(trigger: 
     assert "`" not in row, "another scheduler may have run it"
 
 
+@pytest.mark.slow
 async def test_why_defaults_to_the_newest_occurrences_when_over_the_limit() -> None:
     owner, _, _ = live_cluster()
     await change(owner, "/v1/apply", {"schedules": [TICK]}, 1)
@@ -231,6 +233,7 @@ async def test_a_schedule_at_max_runs_says_so() -> None:
     assert words(await why(owner, "01:00:00", "03:00:00")) == ["Pending", "max_runs"]
 
 
+@pytest.mark.slow
 async def test_a_span_is_bounded_and_scoped_to_its_namespace() -> None:
     owner, _, _ = live_cluster()
     await change(owner, "/v1/apply", {"schedules": [TICK]}, 1)

@@ -15,6 +15,9 @@ from tests.support.clock import simulate
 from tests.support.rows import spec
 from tests.support.runner import Voter, operation, running, voter
 
+pytestmark = pytest.mark.slow
+
+
 HOUR_MS = 3_600_000
 
 

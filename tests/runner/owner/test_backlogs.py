@@ -20,6 +20,9 @@ from tests.support.clock import simulate
 from tests.support.rows import contact, endpoint, spec, webhook
 from tests.support.runner import FakeWorker, elapsed_s, operation, running, tick, trigger_run, voter
 
+pytestmark = pytest.mark.slow
+
+
 CALL = {"call": TaskTarget("charge")}
 HOOK = {"webhook": WebhookTarget("ledger")}
 RULES = {"command": spec, "webhook": webhook}
@@ -192,7 +195,6 @@ def test_lanes_share_the_limit_of_their_endpoint():
     simulate(scenario)
 
 
-@pytest.mark.slow
 def test_a_notification_that_keeps_failing_does_not_keep_a_circuit_breaker_open():
     async def scenario():
         async with cluster(rule("webhook")) as one:
@@ -212,7 +214,6 @@ def test_a_notification_that_keeps_failing_does_not_keep_a_circuit_breaker_open(
     simulate(scenario)
 
 
-@pytest.mark.slow
 def test_the_cost_of_a_turn_does_not_depend_on_the_backlog():
     async def steps_with(jobs):
         async with cluster(rule("command"), replace(rule("webhook"), name="chat", schedule_id="chat"), limit=1) as one:

@@ -36,6 +36,7 @@ def test_a_command_that_waits_long_still_shrinks_the_batch_size():
     assert next_batch_size(1_000, 1_000, 0.4, cpu_s=0.01) == 500
 
 
+@pytest.mark.slow
 def test_a_slow_link_does_not_shrink_batches():
     async def scenario():
         work_s = []

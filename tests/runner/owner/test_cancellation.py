@@ -21,6 +21,9 @@ from tests.support.fake_node import FakeLog
 from tests.support.rows import spec
 from tests.support.runner import FakeWorker, Voter, elapsed_s, operation, running, tick, trigger_run, voter
 
+pytestmark = pytest.mark.slow
+
+
 CONTACT_S = 30.0
 
 
@@ -126,7 +129,6 @@ def test_c54c_a_cancel_between_permit_and_start_is_reported_as_not_started() -> 
     story_of(scenario)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("after_a_failure", [False, True])
 def test_c54d_no_retry_follows_a_cancellation(*, after_a_failure: bool) -> None:
     async def scenario(one: Voter) -> None:
@@ -189,7 +191,6 @@ def test_c55_a_killed_worker_leaves_unknown_and_a_late_report_resolves_it_once()
     story_of(scenario)
 
 
-@pytest.mark.slow
 def test_c58_a_restarted_owner_starts_nothing_that_runs_elsewhere() -> None:
     async def whole() -> None:
         log = FakeLog()

@@ -16,6 +16,9 @@ from tests.support.fake_node import FakeLog
 from tests.support.rows import endpoint, webhook
 from tests.support.runner import FakeWorker, Voter, elapsed_s, operation, running, tick, trigger_run, voter
 
+pytestmark = pytest.mark.slow
+
+
 LOST_S = 61.0  # a minute for the permit, and the endpoint's second
 
 
@@ -158,7 +161,6 @@ def test_a_burst_of_deliveries_respects_the_endpoint_concurrency_limit() -> None
     story_of(scenario)
 
 
-@pytest.mark.slow
 def test_an_unresponsive_endpoint_does_not_delay_others() -> None:
     healthy = [f"e{n}" for n in range(10)]
 

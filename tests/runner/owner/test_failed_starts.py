@@ -15,6 +15,9 @@ from tests.support.clock import simulate
 from tests.support.rows import spec
 from tests.support.runner import FakeWorker, operation, running, tick, trigger_run, voter
 
+pytestmark = pytest.mark.slow
+
+
 CALL = TaskTarget("charge", {"order": {"cents": 5}})
 TASKS = [TaskForm("charge", (Parameter("order", ("object",)),))]
 AS_BACKUP = CommandTarget(("true",), user="backup")
@@ -78,7 +81,6 @@ def test_rejected_arguments_go_to_another_version_without_a_retry(start, version
     assert found == ("Succeeded", [("a", "not_started"), ("b", None)])
 
 
-@pytest.mark.slow
 def test_arguments_that_every_version_rejects_fail_after_one_attempt_per_version():
     names = {"a": ("v1", 9), "b": ("v1", 8), "c": ("v2", 7), "d": ("v2", 6)}
     found = run_with(lambda one: [(worker(one, name, *rest), "refused") for name, rest in names.items()])
@@ -90,7 +92,6 @@ def test_a_refusal_is_final_at_once_if_all_workers_have_one_version():
     assert found == ("Failed", [("a", "refused")])
 
 
-@pytest.mark.slow
 def test_a_rejected_run_waits_for_a_busy_version_and_fails_once_that_is_gone():
     async def scenario():
         one = voter()
@@ -148,7 +149,6 @@ def test_a_run_that_did_not_start_tries_each_worker_in_turn():
     assert found == ("Succeeded", list(reasons.items()))
 
 
-@pytest.mark.slow
 def test_a_lasting_cause_leaves_bounded_rows_and_the_run_starts_once_it_is_fixed():
     async def scenario():
         one = voter()
@@ -166,7 +166,6 @@ def test_a_lasting_cause_leaves_bounded_rows_and_the_run_starts_once_it_is_fixed
     simulate(scenario)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("every_s", [1, 86_400], ids=["claimed when planned", "claimed later"])
 def test_a_command_goes_only_to_a_worker_that_allows_its_user(every_s):
     async def scenario():

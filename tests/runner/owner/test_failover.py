@@ -18,6 +18,9 @@ from tests.support.fake_node import CLUSTER_ID, FakeLog
 from tests.support.rows import MINUTE_MS, NOON_MS, spec
 from tests.support.runner import FakeWorker, Voter, elapsed_s, operation, running, tick, voter
 
+pytestmark = pytest.mark.slow
+
+
 MINUTE_S = 60.0
 
 
@@ -60,7 +63,6 @@ def run_states(one: Voter) -> list[tuple[int | None, str]]:
     return rows
 
 
-@pytest.mark.slow
 def test_c34_a_new_owner_does_not_overlap_an_active_run() -> None:
     async def scenario() -> None:
         one, two = voter(log := FakeLog()), voter(log, name="node2")
@@ -85,7 +87,6 @@ def test_c34_a_new_owner_does_not_overlap_an_active_run() -> None:
     simulate(scenario)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("restarted", [False, True])
 def test_a_run_that_finished_during_failover_blocks_no_occurrence(*, restarted: bool) -> None:
     """Its worker tells the new owner a moment after that has looked at what is due."""
@@ -115,7 +116,6 @@ def test_a_run_that_finished_during_failover_blocks_no_occurrence(*, restarted: 
     simulate(scenario)
 
 
-@pytest.mark.slow
 def test_an_occurrence_waits_a_bounded_time_for_an_unreachable_worker() -> None:
     async def scenario() -> None:
         one, two = voter(log := FakeLog()), voter(log, name="node2")
@@ -136,7 +136,6 @@ def test_an_occurrence_waits_a_bounded_time_for_an_unreachable_worker() -> None:
 
 @pytest.mark.parametrize("leads_s", [-0.001, 0.001, 0.74])
 @pytest.mark.parametrize("lost_s", [-2.6, -0.001, 0.002])
-@pytest.mark.slow
 def test_c37_an_occurrence_between_two_owners_runs_once(lost_s: float, leads_s: float) -> None:
     """The old owner may stop before the instant, at it, or with its command on the way."""
 
@@ -202,7 +201,6 @@ def test_c40_skewed_clocks_fire_an_occurrence_once_under_any_leader() -> None:
     simulate(scenario)
 
 
-@pytest.mark.slow
 def test_c43_a_clock_set_back_is_reported_and_fires_nothing_twice() -> None:
     """Our policy is the high-water mark: nothing before the clocks reach what is committed, and `status` says why."""
 
@@ -260,7 +258,6 @@ def test_c45_a_trigger_whose_reply_was_lost_is_repeated_at_the_next_owner_and_ma
     simulate(scenario)
 
 
-@pytest.mark.slow
 def test_c45_the_key_is_kept_through_many_other_commands_and_in_a_snapshot() -> None:
     async def scenario() -> None:
         one = voter()

@@ -13,6 +13,8 @@ from tests.support.rows import spec
 from tests.support.runner import FakeWorker, Voter, elapsed_s, operation, running, voter
 from tests.support.scans import ready_runs
 
+pytestmark = pytest.mark.slow
+
 
 async def backlog(one: Voter, namespace: str, count: int, pool: str = "default") -> None:
     every = schedule_spec.Every(3_600)
@@ -56,7 +58,6 @@ def test_one_slot_rotates_among_namespaces_regardless_of_backlog() -> None:
     simulate(scenario)
 
 
-@pytest.mark.slow
 def test_hung_work_of_one_namespace_does_not_block_another() -> None:
     """Across a takeover too: the next owner knows from the checkpoint whose work is open."""
 

@@ -10,6 +10,8 @@ from fencepost.runner.checkpoint.records import RunState, SkipRange
 from tests.support.clock import simulate
 from tests.support.runner import FakeWorker, Voter, operation, running, tick, voter
 
+pytestmark = pytest.mark.slow
+
 
 async def set_frozen(one: Voter, key: str, *, frozen: bool) -> None:
     assert (await one.runner.submit(SetFrozen(operation(key), frozen))).kind == "done"
@@ -42,7 +44,6 @@ def test_a_frozen_owner_plans_and_claims_nothing_and_proposes_nothing_that_would
     simulate(scenario)
 
 
-@pytest.mark.slow
 def test_occurrences_due_during_a_freeze_follow_the_catch_up_policy() -> None:
     async def scenario() -> None:
         one = voter()

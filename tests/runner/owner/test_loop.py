@@ -25,6 +25,7 @@ def kinds(command: ops.Command) -> list[str]:
     return [type(op).__name__ for op in command.ops]
 
 
+@pytest.mark.slow
 def test_queued_operations_share_one_command_and_each_caller_gets_its_result() -> None:
     async def scenario() -> None:
         one = voter()

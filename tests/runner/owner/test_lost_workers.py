@@ -11,6 +11,8 @@ from tests.support.clock import simulate
 from tests.support.fake_node import FakeLog
 from tests.support.runner import FakeWorker, elapsed_s, running, tick, trigger_run, voter
 
+pytestmark = pytest.mark.slow
+
 
 def test_a_claim_without_a_permit_is_fenced_after_15_s_and_reassigned() -> None:
     async def scenario() -> None:
@@ -80,7 +82,6 @@ def test_an_owner_stall_does_not_count_as_worker_silence() -> None:
     simulate(scenario)
 
 
-@pytest.mark.slow
 def test_time_without_commits_does_not_count_as_worker_silence() -> None:
     async def scenario() -> None:
         one = voter()

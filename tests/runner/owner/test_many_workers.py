@@ -17,6 +17,9 @@ from tests.support.clock import simulate
 from tests.support.rows import spec
 from tests.support.runner import FakeWorker, operation, running, voter
 
+pytestmark = pytest.mark.slow
+
+
 CALL = TaskTarget("charge", {})
 
 
@@ -42,7 +45,6 @@ async def submit(one, count=1, target=CALL, **settings):
     return [attempt.worker for attempt in one.attempts()]
 
 
-@pytest.mark.slow
 def test_idle_turns_and_a_submission_make_no_more_calls_with_more_workers():
     def calls(count):
         async def scenario():

@@ -106,6 +106,7 @@ def forget(driver: CheckpointDriver, sweep: RetentionScan, served_s: float) -> l
     return [op.schedule_id for op in prunes]
 
 
+@pytest.mark.slow
 def test_one_scan_is_bounded_and_a_round_reaches_every_schedule(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(retention, "MAX_SCANNED", 10)
     monkeypatch.setattr(retention, "MAX_PRUNES", 3)

@@ -16,6 +16,9 @@ from tests.support.clock import simulate
 from tests.support.rows import endpoint, spec, webhook
 from tests.support.runner import FakeWorker, operation, running, tick, trigger_run, voter
 
+pytestmark = pytest.mark.slow
+
+
 CALL, COMMAND = TaskTarget("charge", {}), CommandTarget(("true",))
 RETRY = Retry(attempts=3)
 FOREVER = 10_000
@@ -61,7 +64,6 @@ async def submit(one, names, target=CALL):
     await one.runner.submit_all([SubmitJob(operation(each.name), each, 0, bounded=False) for each in jobs])
 
 
-@pytest.mark.slow
 def test_none_of_a_hundred_jobs_fails_beside_a_broken_worker():
     async def scenario():
         one = voter()
@@ -107,7 +109,6 @@ async def trigger(one, definition):
     await trigger_run(one)
 
 
-@pytest.mark.slow
 def test_each_retry_waits_a_minute_for_a_busy_worker():
     assert route(lambda one: [broken(one), busy(one)], 130) == [("broken", 0), ("broken", 60), ("broken", 120)]
 

@@ -8,6 +8,8 @@ from tests.support.clock import simulate
 from tests.support.fake_node import FakeLog
 from tests.support.runner import FakeWorker, Voter, cancel, running, tick, trigger_run, voter
 
+pytestmark = pytest.mark.slow
+
 
 async def launched(one: Voter) -> tuple[FakeWorker, str]:
     """Return a worker and the run that it works on."""
@@ -77,7 +79,6 @@ def test_a_worker_that_dies_after_reattaching_is_lost_under_the_next_owner() -> 
     simulate(scenario)
 
 
-@pytest.mark.slow
 def test_a_stop_deadline_restarts_when_a_handed_over_worker_returns() -> None:
     async def scenario() -> None:
         one = voter()

@@ -10,6 +10,9 @@ from fencepost.worker.protocol.task_form import Parameter, TaskForm
 from tests.support.clock import simulate
 from tests.support.runner import FakeWorker, running, tick, trigger_run, voter
 
+pytestmark = pytest.mark.slow
+
+
 QUARTER, MONTH = (TaskForm("close", (Parameter(name),)) for name in ("quarter", "month"))
 CALL = TaskTarget("close", {"month": "last"})
 
@@ -33,7 +36,6 @@ def test_a_run_waits_for_the_new_instance_while_the_old_one_is_idle() -> None:
     simulate(scenario)
 
 
-@pytest.mark.slow
 def test_the_catch_up_window_limits_the_wait_for_a_compatible_worker() -> None:
     async def scenario() -> None:
         one = voter()

@@ -22,6 +22,9 @@ from tests.support.rows import MINUTE_MS, NOON_MS, spec
 from tests.support.rows import schedule as schedule_row
 from tests.support.runner import Voter, running, voter
 
+pytestmark = pytest.mark.slow
+
+
 HOUR_MS, DAY_MS = 60 * MINUTE_MS, 24 * 60 * MINUTE_MS
 NEXT_MORNING_MS = NOON_MS - 12 * HOUR_MS + DAY_MS  # 2026-03-30T00:00Z
 
@@ -44,7 +47,6 @@ def later(log: FakeLog, at_ms: int) -> Voter:
     return found
 
 
-@pytest.mark.slow
 def test_c17a_a_zone_change_fires_nothing_and_the_next_occurrence_uses_the_new_zone() -> None:
     """Daily at 12:05 in UTC; at 12:00 it becomes 12:05 in Ho Chi Minh City (+07), which was at 05:05Z today."""
 
@@ -159,7 +161,6 @@ def jittered(name: str, trigger: schedule_spec.Cron | schedule_spec.Every, jitte
     return replace(schedule_row(name, trigger), spec=spec(name, trigger, jitter_ms=jitter_ms))
 
 
-@pytest.mark.slow
 def test_c26_jitter_makes_neither_more_nor_fewer_runs() -> None:
     found = starts_of(jittered("s1", schedule_spec.Cron("0 * * * *"), 120_000), 1_000, HOUR_MS, 1)
     assert [at_ms for at_ms, _ in found] == [NOON_MS + (n + 1) * HOUR_MS for n in range(1_000)]

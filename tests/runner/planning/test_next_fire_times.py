@@ -272,6 +272,7 @@ def test_a_bulk_edit_after_a_takeover_waits_for_fire_times(looks: list[None]) ->
     simulate(story)
 
 
+@pytest.mark.slow
 def test_committing_a_plan_causes_no_recomputation(looks: list[None]) -> None:
     async def story() -> None:
         one = voter()

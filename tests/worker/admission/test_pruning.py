@@ -47,6 +47,9 @@ from tests.support.clock import VirtualClock, VirtualLoop
 from tests.support.fake_owner import claim
 from tests.support.worker import START_MS
 
+pytestmark = pytest.mark.slow
+
+
 CONSUME = Consume("i1", 7, 1.0, 60.0)
 ENDED = StoreOutcome(Outcome(succeeded=True, reason=None, exit_code=0, ended_ms=9))
 RECEIPT = StoreReceipt(Receipt(execution_id="x", started_ms=4))
@@ -197,7 +200,6 @@ def test_the_prune_check_resends_the_last_report(
     assert place.rows() == ["r1"]
 
 
-@pytest.mark.slow
 def test_rows_are_pruned_in_batches(place: Place) -> None:
     for n in range(2 * BATCH + 1):
         place.put(f"r{n:04d}", CONSUME, RECEIPT, ENDED)

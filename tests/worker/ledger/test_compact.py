@@ -18,6 +18,8 @@ from fencepost.worker.protocol.history import RollbackProof
 from tests.support.fake_owner import Owner, claim
 from tests.worker.test_rollback import finish, run_for, witnessed
 
+pytestmark = pytest.mark.slow
+
 
 def binding_of(run_id):
     return claim((run_id, 1), incarnation="i1", ledger="l1").binding
@@ -83,7 +85,6 @@ def test_a_later_attempt_of_a_compact_row_runs_only_if_the_cluster_remembers_it(
     assert world.submitted.total() == launches
 
 
-@pytest.mark.slow
 def test_a_compact_row_takes_under_80_bytes_and_a_corrupt_one_is_ignored(loop, world):
     runs = run_ids(3_000)
     with closing(world.open()) as ledger:
@@ -99,7 +100,6 @@ def test_a_compact_row_takes_under_80_bytes_and_a_corrupt_one_is_ignored(loop, w
         assert [row.binding.run_id for row in ledger.rows_of_runs(runs[:2])] == [runs[1]]
 
 
-@pytest.mark.slow
 def test_no_text_of_a_deleted_row_remains_in_free_pages_or_the_wal(loop, world):
     runs = run_ids(2_000)
     Random(2).shuffle(runs)

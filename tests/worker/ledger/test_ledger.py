@@ -131,6 +131,7 @@ def bindings(count: int) -> list[Binding]:
     return [replace(BINDING, run_id=f"r{n}") for n in range(count)]
 
 
+@pytest.mark.slow
 async def test_concurrent_steps_share_one_commit_and_wait_for_it(folder: Path) -> None:
     ledger = open_ledger(folder / "w1")
     commits: list[str] = []

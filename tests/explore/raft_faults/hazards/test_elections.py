@@ -6,6 +6,9 @@ import pytest
 
 from tests.explore.raft_faults.hazards.rig import ScriptedCluster
 
+pytestmark = pytest.mark.slow
+
+
 NewOurs = Callable[..., ScriptedCluster]
 ONE, TWO, THREE = "node1", "node2", "node3"
 
@@ -60,7 +63,6 @@ def comes_back_after_a_long_time(rig: ScriptedCluster) -> int:
     return term
 
 
-@pytest.mark.slow
 def test_hazard_22_g_ours_keeps_its_leader_when_a_voter_returns(make_cluster: NewOurs) -> None:
     rig = make_cluster()
     term = comes_back_after_a_long_time(rig)

@@ -7,6 +7,9 @@ import pytest
 from fencepost.cluster.messages import Append, decode_frame
 from tests.explore.raft_faults.hazards.rig import APPLIED, SMALL, ScriptedCluster
 
+pytestmark = pytest.mark.slow
+
+
 NewOurs = Callable[..., ScriptedCluster]
 ONE, TWO, THREE = "node1", "node2", "node3"
 
@@ -41,7 +44,6 @@ def rejoins_with_a_tail(rig: ScriptedCluster, *, compacted: bool) -> list[str]:
     return alone
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("compacted", [False, True])
 def test_hazard_01_s_ours_commits_only_what_a_leader_has_matched(make_cluster: NewOurs, *, compacted: bool) -> None:
     rig = make_cluster(batch_bytes=1, bounds=SMALL)
@@ -157,7 +159,6 @@ def test_hazard_02_a_ours_does_not_resend_entries_in_flight(make_cluster: NewOur
 # ---- 3, A': the same with one whole batch, and a process that dies between cutting off and adding
 
 
-@pytest.mark.slow
 def test_hazard_03_a_ours_survives_a_crash_at_any_point_of_a_resent_batch(make_cluster: NewOurs) -> None:
     for place in range(1, 100):
         rig = make_cluster()
@@ -220,7 +221,6 @@ def hears_old_acknowledgements(rig: ScriptedCluster) -> list[str]:
     return answered
 
 
-@pytest.mark.slow
 def test_hazard_10_b_ours_counts_no_acknowledgement_of_an_earlier_term(make_cluster: NewOurs) -> None:
     rig = make_cluster(voters=5)
     assert hears_old_acknowledgements(rig) == []

@@ -6,6 +6,9 @@ import pytest
 
 from tests.explore.raft_faults.hazards.rig import APPLIED, SMALL, ScriptedCluster
 
+pytestmark = pytest.mark.slow
+
+
 NewOurs = Callable[..., ScriptedCluster]
 ONE, TWO, THREE = "node1", "node2", "node3"
 
@@ -46,7 +49,6 @@ def test_hazard_16_r_ours_finds_the_log_divergence_and_sends_the_rest_once(make_
 
 
 @pytest.mark.parametrize("size", [65_536, 131_000 - 12, 131_072, 4_000_000])
-@pytest.mark.slow
 def test_hazard_17_m_ours_sends_a_large_command_whole(make_cluster: NewOurs, size: int) -> None:
     rig = make_cluster(batch_bytes=65_536)
     rig.begin()
@@ -79,7 +81,6 @@ def test_hazard_18_f_ours_sends_a_lagging_follower_one_message_per_heartbeat(mak
         assert rig.network.sent - before <= 4 + 4 * beats
 
 
-@pytest.mark.slow
 def test_hazard_18_f_ours_bounds_bytes_in_flight_to_the_window(
     make_cluster: NewOurs, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -18,6 +18,9 @@ from fencepost.cluster.messages import Append, Consensus, Frame, PreVote, Reques
 from tests.explore.raft_faults.hazards.rig import SMALL, ScriptedCluster
 from tests.explore.raft_faults.network import End
 
+pytestmark = pytest.mark.slow
+
+
 NewOurs = Callable[..., ScriptedCluster]
 ONE, TWO, THREE = "node1", "node2", "node3"
 MEMBERSHIP = b"\x02"
@@ -139,7 +142,6 @@ def test_hazard_21_sec_ours_unpickles_nothing_and_opens_none_of_the_librarys_soc
     assert rig.violations == set()
 
 
-@pytest.mark.slow
 def test_hazard_21_sec_ours_imports_nothing_that_unpickles() -> None:
     imported: set[str] = set()
     for path in (Path(__file__).parents[4] / "cluster").rglob("*.py"):
