@@ -97,12 +97,12 @@ _REPORTS: Final = {
     "succeeded": "the worker reported success",
 }
 _PHASES: Final = {
-    "reserved": "had not launched the job yet",
-    "consumed": "was launching the job",
-    "accepted": "had started the job",
-    "ended": "had seen the job stop",
+    "reserved": "came too early to show whether the job started",
+    "consumed": "listed the job as launching",
+    "accepted": "listed the job as started",
+    "ended": "listed the job as stopped",
 }
-"""What the worker was doing, by the phase of the attempt in its last poll."""
+"""What the worker's last poll shows, by the attempt's phase in it. A worker launches jobs between its polls."""
 _LEDGER_CODES: Final = re.compile(r"(^|; before that: )(?:reserved_only|observer_lost|consumed_without_receipt)[:;] ")
 """A restarted worker begins its message with one of these. The words that follow say the same."""
 _PUBLIC: Final = (
@@ -186,8 +186,8 @@ def _with_plain_message(fact: Fact) -> Fact:
         return replace(fact, message=_LEDGER_CODES.sub(r"\1", message))
     if not fact.polled:
         return replace(fact, message=f"worker {fact.worker} has not been seen since this owner took over")
-    progress = _PHASES.get(fact.phase or "", "had no record of the job")
-    return replace(fact, message=f"when last seen, {fact.worker} {progress}")
+    progress = _PHASES.get(fact.phase or "", "did not list the job")
+    return replace(fact, message=f"the last status update from {fact.worker} {progress}")
 
 
 def _with_poll_message(fact: Fact) -> Fact:

@@ -36,7 +36,7 @@ def lost(report=None, **sender):
     run_id = driver.do(Trigger(driver.operation(), "demo", "tick")).detail["run_id"]
     driver.claim(run_id)
     driver.admit(run_id)
-    driver.do(LoseOp(run_id, 1, "incarnation_replaced", "", LastPoll("w1", 68, "649e", "reserved")))
+    driver.do(LoseOp(run_id, 1, "incarnation_replaced", "poll 68", LastPoll("w1", 68, "649e", "reserved")))
     if report:
         driver.report(CannotTell, run_id, evidence=report, incarnation="649e", **sender)
     driver.now_ms = 80_000
@@ -71,7 +71,16 @@ def test_only_the_attempts_own_ledger_shows_that_it_never_launched(report, sende
     details, shown, _ = screens(*lost(report, **sender))
     assert not details.never_launched
     assert "Not known: whether it was launched" in shown
-    assert "when last seen, w1 had not launched the job yet" in [each.evidence for each in details.events]
+
+
+def test_a_poll_from_before_the_launch_does_not_suggest_that_the_job_never_started():
+    driver, run_id = lost()
+    attest(driver, run_id)
+    details, shown, _ = screens(driver, run_id)
+    evidence = "the last status update from w1 came too early to show whether the job started"
+    assert evidence in [each.evidence for each in details.events]
+    assert evidence in shown
+    assert "not launched" not in shown
 
 
 def test_a_run_may_have_launched_in_another_attempt_or_after_a_backup():
