@@ -9589,6 +9589,9 @@ components:
           type: array
           items:
             $ref: '#/components/schemas/DependantForm'
+        still_running:
+          description: present if a worker lists an attempt as running that was attested, or lost in a restore.
+          type: boolean
     SkippedMeanwhile:
       description: Occurrences skipped while an attested run was open, or a dependant was paused; a backfill with
         `include_skipped` runs them.

@@ -342,6 +342,7 @@ class ShowForm(RunFields, frozen=True, kw_only=True):
         queued: present if it is Unknown or Cancelling, and runs wait for it.
         pool_queue: present if it is Unknown or Cancelling, and runs wait for its slot in a full pool.
         dependants: the schedules that a successful rerun would concern; omitted if there are none.
+        still_running: present if a worker lists an attempt as running that was attested, or lost in a restore.
     """
 
     not_before: str
@@ -366,6 +367,7 @@ class ShowForm(RunFields, frozen=True, kw_only=True):
     never_launched: bool | UnsetType = UNSET
     definition_changed: bool | UnsetType = UNSET
     dependants: list[DependantForm] | UnsetType = UNSET
+    still_running: bool | UnsetType = UNSET
 
 
 class OutputForm(Struct, frozen=True, kw_only=True):

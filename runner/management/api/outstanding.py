@@ -47,6 +47,9 @@ FIRST_BACKFILLED: Final = 100
 _RESOLVE: Final = "--done --because TEXT"
 _CHECK_EFFECTS: Final = "It may have run: check its effects first."
 _OVERRIDES: Final = "If it was not done, `fencepost docs reference/overrides` explains how to run it."
+_ASK_OWNER: Final = (
+    "Only the owner knows whether it is still running: run `fencepost show {}` when the owner is reachable."
+)
 _DELETED: Final = "Its schedule was deleted, so it cannot run until that is applied again."
 _UNKNOWN_TIMES: Final = (
     "A wrong clock skipped this period, and the schedule's times have changed since, so the count is an estimate."
@@ -163,7 +166,7 @@ def _advise_rerun(db: sqlite3.Connection, run: Run, is_running: IsStillRunning) 
         may_have_run |= coverage.is_from_backup(db, commit.head, run)
         return _Advice(f"{_CHECK_EFFECTS} {_DELETED}" if may_have_run else _DELETED, may_have_run=may_have_run)
     if is_listed is None:  # workers poll only the owner, which may refuse the rerun
-        note = f"Only the owner knows whether it is still running: see `fencepost show {run.run_id}`."
+        note = _ASK_OWNER.format(run.run_id)
         return _Advice(f"{_CHECK_EFFECTS} {note}" if may_have_run else note, may_have_run=may_have_run)
     return _Advice(_CHECK_EFFECTS if may_have_run else "", f"fencepost rerun {run.run_id}", may_have_run)
 

@@ -6,6 +6,7 @@ from typing import Final
 
 from msgspec import UNSET
 
+from fencepost.manual import cite
 from fencepost.models.facts import Fact
 from fencepost.models.recovery_advice import COMMAND, IN_PROCESS, advice_for
 from fencepost.models.runs import WaitingForm
@@ -28,6 +29,10 @@ from fencepost.worker.protocol.kinds import TARGET_KINDS
 from fencepost.worker.protocol.worker_pod import WorkerPod
 
 FIRST_ELECTION: Final = "the first election of a new cluster needs all its voters, later ones a majority"
+STILL_RUNNING: Final = (
+    "A worker lists the job as still running, although it was recorded as stopped."
+    f" See {cite('docs/recovery.md#7-if-an-attested-job-reappears')}."
+)
 _REQUIREMENTS: Final = {
     "webhook": "sends webhooks and ",
     "task": "has the task {}, and ",

@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from typing import TypedDict
 
 from msgspec import UNSET, UnsetType
+from msgspec.structs import replace
 
 from fencepost import deprecated
 from fencepost.models.common import RunStateName
@@ -24,11 +25,13 @@ from fencepost.models.runs import (
 )
 from fencepost.runner.checkpoint.apply.new_runs.new_run import retried_exit_codes
 from fencepost.runner.checkpoint.records import Attempt, Event, Run, RunState, SkipRange
+from fencepost.runner.checkpoint.states.attempt import is_attestable
 from fencepost.runner.checkpoint.states.completion import may_be_complete
 from fencepost.runner.checkpoint.states.resolution import result_outside_attempts
 from fencepost.runner.checkpoint.states.run import TERMINAL
 from fencepost.runner.ids import format_timestamp, idempotency_key
 from fencepost.runner.management.forms.explain import (
+    STILL_RUNNING,
     engine_of,
     explain_uncertainty,
     unknown_because,
@@ -123,6 +126,14 @@ def show_form(
         )
         or UNSET,
     )
+
+
+def as_still_running(form: ShowForm, attempts: Sequence[Attempt]) -> ShowForm:
+    """Correct the details of a run whose attested or lost attempt a worker lists as running."""
+    form = replace(form, still_running=True)
+    if any(map(is_attestable, attempts)):  # that explanation claims no stop, and has the command to attest
+        return form
+    return replace(form, unknown_because=STILL_RUNNING, uncertainty=[STILL_RUNNING])
 
 
 def unknown_form(run: Run, attempt: Attempt, since_ms: int | None, timezone: str, generation: int) -> UnknownForm:

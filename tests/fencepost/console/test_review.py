@@ -66,6 +66,18 @@ async def send(site, form, **more):
     return await (await site.post("review", **form | more)).text()
 
 
+@pytest.mark.parametrize("is_running", [False, True])
+async def test_attested_work_that_its_worker_lists_is_shown_as_running(shop, is_running):
+    shop.live.is_still_running = lambda *_: is_running
+    async with serve(shop) as site:
+        await site.sign_in()
+        details = await site.get(f"runs/{shop.runs['paid']}")
+        questions = await site.get("review")
+    assert ("It is confirmed stopped" in details) is not is_running
+    assert ("lists it as still running" in details) is is_running
+    assert ("lists it as still running" in questions) is is_running
+
+
 async def test_no_answer_is_preselected_and_an_unanswered_form_changes_nothing(shop):
     async with serve(shop) as site:
         await site.sign_in()

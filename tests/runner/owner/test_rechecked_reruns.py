@@ -108,6 +108,32 @@ def test_no_view_offers_the_rerun_of_attested_work_while_its_worker_lists_it():
     in_cluster(scenario)
 
 
+def test_show_contradicts_an_attestation_while_the_worker_lists_the_job():
+    async def explanation(cluster, run_id):
+        details = await show(cluster, run_id)
+        assert details["state"] == "Quiesced"
+        assert details["unknown_because"] == " ".join(details["uncertainty"])
+        return details.get("still_running", False), "has stopped" in details["unknown_because"]
+
+    async def scenario(cluster, run_id):
+        worker = FakeWorker(cluster)
+        claim = await worker.launched()
+        await worker.poll()
+        await asyncio.sleep(65)
+        await attest(cluster, run_id)
+        assert await explanation(cluster, run_id) == (False, True)
+
+        await worker.poll()
+        assert await explanation(cluster, run_id) == (True, False)
+
+        await worker.report(worker.finish(claim, succeeded=False))
+        worker.held.clear()
+        await worker.poll()
+        assert await explanation(cluster, run_id) == (False, True)
+
+    in_cluster(scenario)
+
+
 @pytest.mark.parametrize("is_attested", [False, True])
 def test_a_voter_that_gets_no_polls_offers_a_rerun_only_if_the_worker_confirmed_the_stop(is_attested):
     async def scenario(cluster, other_run_id):

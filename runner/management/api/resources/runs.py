@@ -94,7 +94,7 @@ from fencepost.runner.management.forms.endpoints import endpoint_waiting_reason
 from fencepost.runner.management.forms.explain import frozen_waiting_reason, held_waiting_reason, waiting_reason
 from fencepost.runner.management.forms.lost_work import never_launched
 from fencepost.runner.management.forms.resolutions import resolution_form
-from fencepost.runner.management.forms.runs import event_form, range_form, run_form, show_form
+from fencepost.runner.management.forms.runs import as_still_running, event_form, range_form, run_form, show_form
 from fencepost.runner.workers.attempt_history import retried_failures
 
 router: Final = Router()
@@ -276,6 +276,8 @@ def show_run(
     if len(events) > MAX_ROWS:
         form = replace(form, events=events[:MAX_ROWS], has_older_events=True)
     form = replace(with_cancelled_work(form, db, run), maybe_delivered=may_have_been_delivered(db, run))
+    if is_running(queries.head(db), run_id, queries.attempts(db, run_id)):
+        form = as_still_running(form, attempts)
     if never_launched(queries.head(db), queries.attempts(db, run_id)):
         form = replace(form, never_launched=True)
     form = replace(form, resolution=resolution_form(run, with_reason=may_read_output(principal, run)))
