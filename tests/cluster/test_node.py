@@ -15,6 +15,8 @@ from fencepost.cluster.storage.disk_space import unlimited_space
 from tests.support.node import create_data_dir, link_nodes, open_node, run_linked, wait_for_leader
 from tests.support.state_machine import appended
 
+pytestmark = pytest.mark.slow
+
 
 async def appending(node: Node) -> None:
     ticked = asyncio.Event()
@@ -74,13 +76,11 @@ async def test_only_a_retirement_survives_a_restart_without_peers(tmp_path, why,
     assert (status.is_retired, why in (status.trouble or "")) == (is_retired, is_retired)
 
 
-@pytest.mark.slow
 async def test_concurrent_proposals_are_answered_in_order(alone: Node) -> None:
     results = await asyncio.gather(*(alone.propose(b"%d" % n) for n in range(300)))
     assert [applied.result for applied in results] == [[n + 1, str(n)] for n in range(300)]
 
 
-@pytest.mark.slow
 async def test_a_proposal_can_have_a_deadline(alone: Node) -> None:
     with pytest.raises(NotApplied) as refused:
         await alone.propose(b"late", within_s=0.0)
@@ -115,7 +115,6 @@ async def test_three_voters_replicate_and_outlive_their_leader(tmp_path: Path) -
             await node.close()
 
 
-@pytest.mark.slow
 async def test_the_leadership_stream_yields_changes_until_close(tmp_path: Path) -> None:
     node = open_node(create_data_dir(tmp_path))
     seen: list[Leadership] = []
@@ -164,7 +163,6 @@ async def test_closing_during_a_slow_flush_answers_all_proposals(tmp_path: Path)
         await running
 
 
-@pytest.mark.slow
 async def test_a_leader_lets_its_links_write_before_it_starts_its_sync(tmp_path, monkeypatch):
     nodes = [open_node(create_data_dir(tmp_path, f"node{rank}", 3), f"node{rank}", 3) for rank in (1, 2, 3)]
     async with asyncio.TaskGroup() as tasks:
@@ -191,7 +189,6 @@ async def test_a_leader_lets_its_links_write_before_it_starts_its_sync(tmp_path,
     assert order[:2] == ["written", "sync"]
 
 
-@pytest.mark.slow
 async def test_a_backup_waits_for_a_stalled_disk_while_commits_continue(tmp_path: Path) -> None:
     nodes = [open_node(create_data_dir(tmp_path, f"node{rank}", 3), f"node{rank}", 3) for rank in (1, 2, 3)]
     async with asyncio.TaskGroup() as tasks:
@@ -217,7 +214,6 @@ async def test_a_backup_waits_for_a_stalled_disk_while_commits_continue(tmp_path
             await node.close()
 
 
-@pytest.mark.slow
 async def test_a_transfer_ends_when_another_voter_leads(tmp_path: Path) -> None:
     nodes = [open_node(create_data_dir(tmp_path, f"node{rank}", 3), f"node{rank}", 3) for rank in (1, 2, 3)]
     async with asyncio.TaskGroup() as tasks:
@@ -236,7 +232,6 @@ async def test_a_transfer_ends_when_another_voter_leads(tmp_path: Path) -> None:
             await node.close()
 
 
-@pytest.mark.slow
 async def test_a_transfer_without_a_target_resigns_at_once(alone: Node) -> None:
     term = alone.status().term
     async with asyncio.timeout(20.0):
@@ -247,7 +242,6 @@ async def test_a_transfer_without_a_target_resigns_at_once(alone: Node) -> None:
     assert alone.status().term == term + 1
 
 
-@pytest.mark.slow
 async def test_a_transfer_ends_at_once_where_every_other_disk_is_full(tmp_path: Path) -> None:
     names = [f"node{rank}" for rank in (1, 2, 3)]
     free = dict.fromkeys(names, unlimited_space())
@@ -267,7 +261,6 @@ async def test_a_transfer_ends_at_once_where_every_other_disk_is_full(tmp_path: 
             await node.close()
 
 
-@pytest.mark.slow
 async def test_an_unanswered_transfer_times_out(tmp_path: Path) -> None:
     nodes = [open_node(create_data_dir(tmp_path, f"node{rank}", 3), f"node{rank}", 3) for rank in (1, 2, 3)]
     async with asyncio.TaskGroup() as tasks:
@@ -304,7 +297,6 @@ async def test_replacing_a_disk_with_itself_is_a_no_op_and_others_are_rejected(
         await node.close()
 
 
-@pytest.mark.slow
 async def test_closing_leaves_appended_proposals_unknown(tmp_path: Path) -> None:
     nodes = [open_node(create_data_dir(tmp_path, f"node{rank}", 3), f"node{rank}", 3) for rank in (1, 2, 3)]
     async with asyncio.TaskGroup() as tasks:
@@ -323,7 +315,6 @@ async def test_closing_leaves_appended_proposals_unknown(tmp_path: Path) -> None
         assert refused.value.why is NotAppliedReason.CLOSED
 
 
-@pytest.mark.slow
 async def test_a_follower_read_sees_all_entries_known_to_be_committed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -358,7 +349,6 @@ async def test_a_disk_failure_stops_the_node(tmp_path: Path) -> None:
         await pending
 
 
-@pytest.mark.slow
 async def test_a_restarted_voter_has_everything(tmp_path: Path) -> None:
     home = create_data_dir(tmp_path)
     for number in range(3):
@@ -415,7 +405,6 @@ def test_a_failed_open_releases_the_folder_lock(tmp_path: Path) -> None:
             open_node(home)
 
 
-@pytest.mark.slow
 async def test_voters_announce_their_tzdata_version(tmp_path):
     versions = {"node1": "2025.2", "node2": "2026.6", "node3": ""}
     nodes = [open_node(create_data_dir(tmp_path, name, 3), name, 3, tzdata=each) for name, each in versions.items()]

@@ -19,6 +19,9 @@ from tests.support.node import HostClock, create_data_dir, link_nodes, open_node
 from tests.support.raft import CLUSTER
 from tests.support.state_machine import AppendMachine, appended
 
+pytestmark = pytest.mark.slow
+
+
 NAMES = ("node1", "node2", "node3")
 
 
@@ -36,7 +39,6 @@ def open_small(home: Path, name: str) -> Node:
     )
 
 
-@pytest.mark.slow
 async def test_a_lagging_voter_gets_a_snapshot_while_the_others_keep_working(tmp_path: Path) -> None:
     for name in NAMES:
         create_data_dir(tmp_path, name, 3)
@@ -156,7 +158,6 @@ async def test_a_copy_needs_no_disk_space_but_sound_tables(tmp_path: Path) -> No
         await node.close()
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("free_bytes", [LOW_BYTES, 2 * LOW_BYTES])
 async def test_corruption_at_runtime_fails_the_copy_and_marks_the_voter_corrupt(tmp_path: Path, free_bytes) -> None:
     home = create_data_dir(tmp_path)

@@ -7,6 +7,9 @@ import yaml
 
 from tests.contracts.schema_check import Validator, subschemas, unknown_keywords, validation_errors
 
+pytestmark = pytest.mark.slow
+
+
 OPENAPI = Path(__file__).parents[2] / "contracts" / "openapi"
 
 
@@ -26,7 +29,6 @@ def schemas(part):
             yield from schemas(value)
 
 
-@pytest.mark.slow
 def test_schemas_are_valid_and_use_only_known_keywords(document):
     combined = {"allOf": list(schemas(document))}
     Validator.check_schema(combined)

@@ -81,6 +81,7 @@ def test_the_quickstart_works(tmp_path):
     assert "Succeeded" in output["runs"]
 
 
+@pytest.mark.long
 @pytest.mark.processes
 def test_the_python_tutorial_works(tmp_path):
     write_python_examples("docs/start/python.md", tmp_path)

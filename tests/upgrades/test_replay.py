@@ -24,6 +24,9 @@ from tests.upgrades.freeze import HERE, MANIFEST, RELEASES, checksums, freeze, r
 from tests.upgrades.log_recorder import LogRecorder
 from tests.upgrades.replay import load_logs, replay
 
+pytestmark = pytest.mark.slow
+
+
 PINNED = {
     "saved": "7876805c92b44fab9f80a55ba3974c3e559376b4f23a5274bd79bc6c560843d6",
     "releases/052dd86": "5d24ffb087c9079257281e4d5d4ff0ddbdddc75fa1e871dfe7c7a321de319611",
@@ -55,7 +58,6 @@ def assert_same_replay(logs, prefix=""):
 
 
 @pytest.mark.parametrize("release", long_except(CLUSTER_VERSIONS, IN_GATE))
-@pytest.mark.slow
 def test_logs_replay_to_the_same_results_and_rows(release):
     assert_same_replay(logs_of(release))
 
@@ -127,7 +129,6 @@ def test_replay_detects_a_behavior_missing_from_version_4(monkeypatch, feature, 
         assert_same_replay(logs_of("0.4.0"), f"scenarios::{scenario}")
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("feature", "scenario"),
     [(Feature.VALUE_CHANGES, "edited_arguments"), (Feature.POSTPONED_ATTEMPTS, "backoff_after_chosen_delays")],
@@ -138,7 +139,6 @@ def test_replay_detects_a_behavior_missing_from_version_5(monkeypatch, feature, 
         assert_same_replay(logs_of("0.5.0"), f"scenarios::{scenario}")
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("feature", "prefix"),
     [
@@ -158,7 +158,6 @@ def test_replay_detects_a_behavior_missing_from_version_6(monkeypatch, feature, 
         assert_same_replay(logs_of("0.6.0"), prefix)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("release", "count"), [("0.1.0", 34), ("0.2.0", 40), ("0.3.0", 43), ("0.4.0", 48), ("0.5.0", 49), ("0.6.0", 49)]
 )

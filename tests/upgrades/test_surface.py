@@ -13,6 +13,8 @@ from tests.support.releases import COMMITS, fixtures_of
 from tests.upgrades.declared_surface import declared
 from tests.upgrades.surface import documented, observed
 
+pytestmark = pytest.mark.slow
+
 
 def snapshot(release, kind):
     return set((fixtures_of(release) / f"surface-{kind}.txt").read_text().splitlines())
@@ -31,12 +33,10 @@ def assert_complete(kind, current):
     assert not missing, "\n".join(missing)
 
 
-@pytest.mark.slow
 def test_every_declared_interface_of_every_release_exists():
     assert_complete("declared", {*declared(), *documented(ROOT)})
 
 
-@pytest.mark.slow
 def test_the_surface_has_what_deployments_need_to_probe_a_worker():
     needed = {"worker variable FENCEPOST_LISTEN_PROBES", "worker route GET /healthz", "worker route GET /readyz"}
     assert needed <= set(declared())

@@ -23,6 +23,9 @@ from fencepost.worker.protocol import Answer, Permits, Poll
 from tests.support.fake_owner import claim
 from tests.support.worker import World
 
+pytestmark = pytest.mark.slow
+
+
 KEY = ("r1", 1)
 BINDING = claim(KEY, incarnation="i1", ledger="l1").binding
 HOST = Host(None, "boot")
@@ -103,7 +106,6 @@ def test_only_an_unlocked_ledger_of_this_credential_and_cluster_is_adopted(loop,
         assert copies.read_unused([volume.other], "web") is None
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("has_work", [False, True])
 def test_one_of_300_instances_scans_rarely_until_it_finds_work(loop, volume, monkeypatch, has_work):
     for n in range(298):  # a scan treats a directory without a ledger like a locked one
@@ -116,7 +118,6 @@ def test_one_of_300_instances_scans_rarely_until_it_finds_work(loop, volume, mon
     assert has_work or copies.read_unused.call_count == 2
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("fault", [LedgerBroken("the disk failed"), RuntimeError("the disk failed")])
 def test_a_failed_adoption_is_logged_unlocked_and_retried_later(loop, volume, fault):
     volume.fault = fault
@@ -148,7 +149,6 @@ def test_an_unavailable_executor_neither_stops_the_worker_nor_delays_its_shutdow
     assert (loop.run_in_executor.called, round(loop.time() - began_s)) == (True, 5)
 
 
-@pytest.mark.slow
 def test_an_adopted_ledger_offers_no_slot_and_fences_a_claim_that_comes_anyway(loop, world):
     world.addressable, world.work_s, world.owner.ready = True, 100.0, [KEY]
     loop.run_until_complete(world.run_incarnation(lambda: world.alive, hands_over=True))

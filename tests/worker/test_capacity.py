@@ -19,8 +19,9 @@ from tests.support.clock import VirtualLoop
 from tests.support.worker import World
 from tests.worker.test_worker import RUN, report_types
 
+pytestmark = pytest.mark.slow
 
-@pytest.mark.slow
+
 def test_reports_wait_on_disk_while_no_owner_answers(loop: VirtualLoop, world: World) -> None:
     world.owner.ready = [RUN]
     world.down = lambda: RUN in world.submitted and loop.time() < 300
@@ -155,7 +156,6 @@ def test_a_worker_never_exceeds_its_slots_whatever_it_is_assigned(loop: VirtualL
     assert loop.time() - begun_s < 4 * (world.work_s + 1.0), "a freed slot must be offered before the poll times out"
 
 
-@pytest.mark.slow
 def test_batches_shrink_when_the_owner_answers_too_slowly(loop: VirtualLoop, world: World) -> None:
     """Else the same thousand words would be said again and again, and no permit would come before it is void."""
     world.owner.ready = [(f"r{n:03}", 1) for n in range(200)]

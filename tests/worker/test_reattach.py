@@ -14,6 +14,9 @@ from fencepost.worker.protocol import Accept, CannotTell, ConfirmStopped, Finish
 from tests.support.clock import VirtualLoop
 from tests.support.worker import CrashInjector, World, check_invariants
 
+pytestmark = pytest.mark.slow
+
+
 RUN: Key = ("r1", 1)
 
 
@@ -96,7 +99,6 @@ def test_a_stop_recorded_by_an_earlier_incarnation_is_resent_to_the_engine(loop:
     check_invariants(world)
 
 
-@pytest.mark.slow
 def test_work_survives_any_number_of_worker_crashes(loop: VirtualLoop, world: World) -> None:
     remote(world, work_s=300.0)
     crash_when_accepted(loop, world)
@@ -110,7 +112,6 @@ def test_work_survives_any_number_of_worker_crashes(loop: VirtualLoop, world: Wo
     check_invariants(world)
 
 
-@pytest.mark.slow
 def test_reattached_work_uses_a_slot(loop: VirtualLoop, world: World) -> None:
     remote(world)
     crash_when_accepted(loop, world)
@@ -292,7 +293,6 @@ def test_a_disk_moved_to_another_machine_proves_nothing_after_a_reboot(loop: Vir
     assert report_types(world)[-1] is CannotTell
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("cancelled", [False, True])
 def test_every_crash_after_the_receipt_yields_the_real_result(folder: Path, *, cancelled: bool) -> None:
     loop = VirtualLoop()

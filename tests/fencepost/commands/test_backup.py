@@ -38,6 +38,9 @@ from tests.support.scripted_voter import (
     write_operator_config,
 )
 
+pytestmark = pytest.mark.slow
+
+
 SECRET = "s3cret"  # in the command of `spec()`, and in its environment
 
 
@@ -333,7 +336,6 @@ def test_a_stopped_voter_with_corrupt_rows_is_backed_up_with_a_warning(
     assert better.exists()
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("doubt", [None, "a majority of the voters has other rows"])
 def test_an_offline_backup_leaves_the_folder_unchanged_and_reports_doubts(
     doubt: str | None, tmp_path: Path, capsys: pytest.CaptureFixture[str]

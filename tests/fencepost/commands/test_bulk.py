@@ -26,6 +26,8 @@ from tests.support.management import RECOVERY, TOKENS, decoded
 from tests.support.scripted_voter import ScriptedVoter, responds_json, write_operator_config
 from tests.support.shop import Shop
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def shop(monkeypatch):
@@ -37,7 +39,6 @@ def shop(monkeypatch):
     return Shop()
 
 
-@pytest.mark.slow
 def test_lists_and_reruns_select_the_same_jobs(shop):
     runs, times = {}, {}
     for name, task, host in [
@@ -64,7 +65,6 @@ def test_lists_and_reruns_select_the_same_jobs(shop):
     assert shop.ids("Pending") == []
 
 
-@pytest.mark.slow
 def test_the_next_step_of_a_mass_failure_reruns_its_jobs_and_no_others(shop):
     for n in range(12):
         shop.run(shop.submit(f"shop/{n}"))
@@ -82,7 +82,6 @@ def test_only_the_latest_attempts_host_counts(shop):
     assert shop.cli("rerun --host web-1") == "queued 0 reruns"
 
 
-@pytest.mark.slow
 def test_an_interrupted_rerun_resumes_without_repeating_one(shop, monkeypatch):
     runs = [shop.run(shop.submit(f"shop/{n}")) for n in range(7)]
     change, calls = Client.change, count()
@@ -162,7 +161,6 @@ def test_a_host_attestation_prints_commands_that_resolve_and_rerun_exactly_its_r
     assert (shop.ids("Pending"), shop.ids("Quiesced")) == (["b", "c"], ["a", "earlier"])
 
 
-@pytest.mark.slow
 def test_scheduled_jobs_are_cancelled_before_pending_and_active_ones(shop):
     for n in range(5):
         shop.submit(f"shop/import-{n}", delay_ms=60_000)
@@ -220,7 +218,6 @@ def test_a_batch_that_is_applied_in_part_is_not_reported_as_not_done(shop):
     assert decoded(shop.post("/v1/rerun/batch", {"run_ids": run_ids}))["certainty"] == "not_done"
 
 
-@pytest.mark.slow
 def test_a_credential_reaches_only_its_namespaces_and_targets(shop, monkeypatch):
     app = Principal("app", "operator", namespaces=frozenset({"shop"}), targets=("task:charge",))
     monkeypatch.setitem(TOKENS, app, b"app-token-00000000")

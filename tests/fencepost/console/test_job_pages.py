@@ -109,6 +109,7 @@ async def test_evidence_is_shown_as_text_and_hidden_from_viewers(site):
         assert not re.search("onerror|billing.py|returned 17|act/", page), path
 
 
+@pytest.mark.long
 async def test_no_link_on_a_page_with_jobs_is_dead(site):
     seen = set()
     for path in ("", "jobs", "runs", "unknown", "deliveries", "changes", job_path(ODD_ID), job_path("lost")):

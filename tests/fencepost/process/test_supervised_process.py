@@ -8,6 +8,8 @@ from fencepost.errors import Failure
 from fencepost.process.supervised_process import MIN_UPTIME_S, SupervisedProcess
 from tests.support.processes import wait_for
 
+pytestmark = pytest.mark.slow
+
 
 def kept(folder: Path, script: str, messages: list[str], life_s: float) -> SupervisedProcess:
     """Run a script whose every life takes so long, by its keeper's clock."""
@@ -35,7 +37,6 @@ def test_a_process_that_reports_a_startup_error_is_not_restarted(tmp_path: Path,
     assert messages == []
 
 
-@pytest.mark.slow
 def test_a_process_that_ran_for_a_while_is_always_restarted(tmp_path: Path) -> None:
     messages = list[str]()
     process = kept(tmp_path, "kill -9 $$", messages, MIN_UPTIME_S)

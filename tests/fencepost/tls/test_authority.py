@@ -22,6 +22,9 @@ from fencepost.tls.authority import (
 )
 from tests.support.certificates import complete_handshake
 
+pytestmark = pytest.mark.slow
+
+
 DAY_MS = 86_400_000
 NOW_MS = 1_700_000_000_000
 
@@ -135,7 +138,6 @@ def test_the_certificate_for_the_key_is_found_among_several() -> None:
     loaded.verify_directly_issued_by(x509.load_pem_x509_certificate(new[0]))
 
 
-@pytest.mark.slow
 def test_only_the_public_key_of_a_signing_request_is_used() -> None:
     authority = Authority.create("a-cluster", now_ms=NOW_MS)
     key = rsa.generate_private_key(65_537, 2_048)

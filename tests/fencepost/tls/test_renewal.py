@@ -23,6 +23,8 @@ from fencepost.tls.worker import install_worker_certificate, save_certificate
 from tests.support.certificates import ClusterCA, complete_handshake, now_ms
 from tests.support.peer_links import until
 
+pytestmark = pytest.mark.slow
+
 
 def ms(length: timedelta) -> int:
     return int(length.total_seconds() * 1_000)
@@ -147,7 +149,6 @@ def test_a_certificate_without_its_key_changes_nothing() -> None:
         TlsContexts(b"")
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("age_days", "folder", "is_renewed"), [(130, ".", True), (130, "read-only", False), (360, ".", False)]
 )

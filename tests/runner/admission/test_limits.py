@@ -29,6 +29,8 @@ from tests.support.clock import simulate
 from tests.support.fake_node import FakeLog
 from tests.support.runner import FakeWorker, elapsed_s, running, tick, trigger_run, voter
 
+pytestmark = pytest.mark.slow
+
 
 def binding(n: int, worker: str = "w1") -> Binding:
     parts = dict.fromkeys(Binding.__struct_fields__, "x") | {"run_id": f"r{n}", "worker": worker}
@@ -93,7 +95,6 @@ def test_a_full_list_is_answered_item_by_item() -> None:
     simulate(scenario)
 
 
-@pytest.mark.slow
 def test_one_credential_cannot_fill_the_shared_queue_with_many_instances() -> None:
     async def scenario() -> None:
         one = voter()

@@ -10,6 +10,8 @@ from fencepost.worker.protocol import TaskTarget
 from tests.support.checkpoint import HOUR_MS, CheckpointDriver, owned_checkpoint, spec
 from tests.support.scans import ready_runs
 
+pytestmark = pytest.mark.slow
+
 
 def many(
     driver: CheckpointDriver, count: int, *, namespace: str = "demo", pool: str = "default", line: int = 1
@@ -162,7 +164,6 @@ def test_tasks_that_no_worker_has_do_not_hide_other_work() -> None:
     assert len(offered("gone")) == 2
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("overlap", "most"), [("skip", 50), ("allow", 7)])
 def test_arguments_that_no_worker_accepts_do_not_hide_other_work(
     overlap: schedule_spec.Overlap, most: int, monkeypatch: pytest.MonkeyPatch

@@ -17,6 +17,9 @@ from tests.support.history import read_history
 from tests.support.live_management import NAME, LiveOwner, change, claim_and_admit, live_cluster
 from tests.support.management import NOW_MS, Voter, decoded
 
+pytestmark = pytest.mark.slow
+
+
 HOUR_MS = 3_600_000
 COMMAND = {"command": {"argv": ["true"]}}
 LOAD = {"namespace": "demo", "name": "tick", "cron": "0 * * * *", **COMMAND}
@@ -149,7 +152,6 @@ async def test_why_still_works_after_the_upstream_schedule_is_pruned() -> None:
     assert (what, says.startswith("it runs after another schedule")) == ("not_succeeded", True)
 
 
-@pytest.mark.slow
 async def test_listing_dependants_costs_no_extra_statements() -> None:
     plain = [LOAD | {"name": f"s{n:02}"} for n in range(16)]
     chain = [plain[0], *({**REPORT, "name": f"s{n:02}", "after": f"s{n - 1:02}"} for n in range(1, 16))]

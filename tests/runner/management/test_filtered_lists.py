@@ -17,6 +17,9 @@ from tests.support.costs import counting
 from tests.support.management import decoded
 from tests.support.shop import Shop
 
+pytestmark = pytest.mark.slow
+
+
 STATES = ("Scheduled", "Cancelled", "Pending", "Active", "Failed", "Succeeded")
 
 
@@ -115,7 +118,6 @@ def test_an_unknown_order_or_a_cursor_of_the_other_is_refused(query):
     assert get(Shop(), "/v1/jobs", query).status == 400
 
 
-@pytest.mark.slow
 def test_a_search_costs_the_same_among_ten_times_as_many_jobs():
     costs = {title: [] for title in filtered_lists.SEARCHES}
     for stored in (300, 3_000):

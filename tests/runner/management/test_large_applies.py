@@ -7,6 +7,8 @@ from fencepost.runner.management.api.apply import SLICE
 from fencepost.runner.workers.fleet import Fleet
 from tests.support.occurrences import HOURLY, JOB, ScheduleDriver, at
 
+pytestmark = pytest.mark.slow
+
 
 class CountingConnection:
     """Counts the `execute` calls on a connection."""
@@ -35,7 +37,6 @@ def hourly(count, argument):
     return [HOURLY | {"name": f"s{n}", "command": {"argv": [argument, str(n)]}} for n in range(count)]
 
 
-@pytest.mark.slow
 async def test_schedules_are_read_and_written_in_batches():
     site = ScheduleDriver()
     await site.apply(*hourly(150, "old"))
@@ -65,7 +66,6 @@ async def test_past_times_are_checked_together():
     assert counter.calls < 20
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("is_pruned", [False, True])
 async def test_the_earliest_repeated_time_is_reported(is_pruned):
     site = ScheduleDriver()

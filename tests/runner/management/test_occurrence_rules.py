@@ -24,6 +24,8 @@ from tests.support.live_management import NAME
 from tests.support.management import RECOVERY, TENANT, TOKENS, decoded
 from tests.support.occurrences import FIXED, HOURLY, JOB, REPORT, ScheduleDriver, at, omitted_hours
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def site():
@@ -106,7 +108,6 @@ async def test_only_the_ends_of_a_range_survive_a_change_of_trigger(site):
         assert site.drain() == [1, 2, 6]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("overlap", ["skip", "queue_one", "queue_all", "cancel_previous", "allow"])
 async def test_a_long_backfill_loses_neither_its_runs_nor_live_ones(site, overlap):
     limit = {"allow": {"max_concurrent": 1}, "queue_all": {"queue_limit": 1}}.get(overlap, {})
@@ -130,7 +131,6 @@ def run_for(site, *, quarters, hours):
         site.finish(attempt)
 
 
-@pytest.mark.slow
 async def test_a_job_longer_than_its_period_returns_to_skipping_after_a_backfill(site):
     await site.apply(HOURLY)
     await site.backfill(-1, 0)
@@ -163,7 +163,6 @@ async def test_dependants_follow_a_backfill_and_replay_their_own_gaps(site):
     assert site.launched["report"] == [-2, -1, 0, 1]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("version", [1, 2])
 async def test_periods_of_an_earlier_trigger_need_the_override(site, version):
     site.live.version = version
@@ -267,7 +266,6 @@ async def test_a_deleted_name_is_remembered_after_its_row_is_pruned(site, versio
     assert omitted_hours(await site.backfill(1, 2)) == {1: "pruned"}
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("pruned", [False, True])
 async def test_renaming_a_finished_one_shot_needs_the_override(site, pruned):
     once = JOB | {"at": at(1), "retention_s": 1}
@@ -329,7 +327,6 @@ async def test_a_pause_ends_at_its_time_unless_it_was_made_indefinite(site):
     assert site.drain() == [3]
 
 
-@pytest.mark.slow
 async def test_the_console_offers_the_skipped_occurrences_after_an_attestation(site):
     await site.apply(HOURLY | {"overlap": "queue_one"})
     run_id, _ = site.block(6)
@@ -352,7 +349,6 @@ async def test_the_console_offers_the_skipped_occurrences_after_an_attestation(s
     assert sorted(site.drain()) == [1, 2, 3, 4, 5, 6]
 
 
-@pytest.mark.slow
 async def test_the_console_never_reports_a_pruned_run_as_not_run(site):
     await site.apply(JOB | {"at": at(1), "retention_s": 1})
     site.advance(1, work=True)

@@ -71,6 +71,7 @@ def names(texts, name):
     return sum(f"demo/{name} failed" in each for each in texts)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("old_status", [pytest.param(each, marks=pytest.mark.extended) for each in (200, 503)] + [410])
 @pytest.mark.parametrize("before", SERVICES)
 @pytest.mark.parametrize("after", SERVICES)

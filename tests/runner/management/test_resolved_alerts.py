@@ -14,7 +14,7 @@ from tests.support.monitored import alerts, names, serve
 from tests.support.rows import spec
 from tests.support.runner import FakeWorker, operation, trigger_run
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.long
 
 
 async def resolve(one, run_ids, outcome="done", key="resolve"):

@@ -15,6 +15,9 @@ from tests.support.live_management import NAME
 from tests.support.management import CLUSTER, NOW_MS, RECOVERY, TOKENS, VIEWER, decoded
 from tests.support.occurrences import HOUR_MS, HOURLY, REPORT, ScheduleDriver, at, hour_of, omitted_hours
 
+pytestmark = pytest.mark.slow
+
+
 REPLAY = {"include_skipped": True}
 EVERY_OVERRIDE = {"include_skipped": True, "force": True, "succeeded": True}
 
@@ -179,7 +182,6 @@ async def test_no_upstream_backfill_starts_a_resolved_dependant(site):
     assert (site.drain(), site.launched["report"]) == ([1, 2, 3], [1, 3])
 
 
-@pytest.mark.slow
 async def test_the_dependant_of_a_done_run_starts_only_by_the_printed_backfill(site):
     run_id = await failed_run(site, REPORT)
     assert (await resolve(site, run_id, "not_needed"))["commands"] == []

@@ -20,6 +20,9 @@ from fencepost.worker.protocol.targets import Target
 from tests.support.live_management import change, claim_and_admit, key, live_cluster
 from tests.support.management import NOW_MS, OPERATOR, TOKENS, cluster, decoded
 
+pytestmark = pytest.mark.slow
+
+
 APP = Principal("app", "operator", frozenset({"demo"}), targets=("task:billing.*", "webhook:orders"))
 CHARGE = {"call": {"task": "billing.charge"}}
 ORDERS = {"webhook": {"endpoint": "orders"}}
@@ -278,7 +281,6 @@ async def test_invalid_limits_are_rejected(wrong):
     assert (await voter.ask("POST", "/v1/credentials/add", ADD | {"targets": ["task"]} | wrong)).status == 400
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("rate_limit", "burst", "refill"), [(None, 500, 20), (2, 500, 2), (600, 600, 600)])
 async def test_the_rate_limit_is_per_credential(rate_limit, burst, refill, monkeypatch):
     voter, _ = cluster()

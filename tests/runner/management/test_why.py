@@ -27,6 +27,9 @@ from tests.support.live_management import (
 )
 from tests.support.management import NOW_MS, TENANT, Voter, decoded
 
+pytestmark = pytest.mark.slow
+
+
 HOUR_MS = 3_600_000
 HOURLY: dict[str, Any] = {"namespace": "demo", "name": "tick", "cron": "0 * * * *", "command": {"argv": ["true"]}}
 
@@ -137,7 +140,6 @@ async def disabled_for(hours: int, **policy: object) -> Voter:
     return owner
 
 
-@pytest.mark.slow
 async def test_the_backfill_that_why_suggests_works() -> None:
     owner = await disabled_for(3)
     rows = await why(owner, "01:00:00", "03:00:00")
@@ -165,7 +167,6 @@ async def test_no_backfill_is_suggested_in_shadow_mode() -> None:
     assert [row["says"] for row in await why(owner, "01:00:00", "01:00:00")] == ["the schedule was disabled then"]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("trigger", [{"cron": "* * * * *"}, {"cron": "* * * * * *"}])
 async def test_occurrences_before_the_definition_collapse_into_one_row(trigger: dict[str, Any]) -> None:
     owner, _, _ = live_cluster()
@@ -178,7 +179,6 @@ async def test_occurrences_before_the_definition_collapse_into_one_row(trigger: 
     assert "`" not in row, "another scheduler may have run it"
 
 
-@pytest.mark.slow
 async def test_why_defaults_to_the_newest_occurrences_when_over_the_limit() -> None:
     owner, _, _ = live_cluster()
     await change(owner, "/v1/apply", {"schedules": [TICK]}, 1)
@@ -233,7 +233,6 @@ async def test_a_schedule_at_max_runs_says_so() -> None:
     assert words(await why(owner, "01:00:00", "03:00:00")) == ["Pending", "max_runs"]
 
 
-@pytest.mark.slow
 async def test_a_span_is_bounded_and_scoped_to_its_namespace() -> None:
     owner, _, _ = live_cluster()
     await change(owner, "/v1/apply", {"schedules": [TICK]}, 1)

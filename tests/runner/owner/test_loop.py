@@ -16,6 +16,8 @@ from tests.support.fake_node import FakeLog
 from tests.support.rows import MINUTE_MS, NOON_MS, spec
 from tests.support.runner import Voter, operation, running, tick, voter
 
+pytestmark = pytest.mark.slow
+
 
 def trigger(key: str, name: str = "tick") -> Trigger:
     return Trigger(operation(key), "demo", name)
@@ -25,7 +27,6 @@ def kinds(command: ops.Command) -> list[str]:
     return [type(op).__name__ for op in command.ops]
 
 
-@pytest.mark.slow
 def test_queued_operations_share_one_command_and_each_caller_gets_its_result() -> None:
     async def scenario() -> None:
         one = voter()
@@ -128,7 +129,6 @@ def test_an_edit_first_records_the_occurrences_due_before_it(edit: ops.Op) -> No
     simulate(scenario)
 
 
-@pytest.mark.slow
 def test_an_edit_after_a_long_gap_waits_until_catch_up_is_recorded() -> None:
     async def scenario() -> None:
         log = FakeLog()

@@ -18,6 +18,8 @@ from fencepost.worker.protocol import Answers, Reports
 from tests.support.clock import simulate
 from tests.support.runner import FakeWorker, Voter, operation, running, tick, trigger_run, voter
 
+pytestmark = pytest.mark.slow
+
 
 def materialises(op: ops.Op) -> bool:
     return isinstance(op, Materialise)
@@ -58,7 +60,6 @@ def test_only_the_caller_of_a_failing_operation_gets_an_error() -> None:
     simulate(scenario)
 
 
-@pytest.mark.slow
 def test_a_failing_owner_operation_is_logged_once_and_quarantined() -> None:
     async def scenario() -> None:
         one = voter()

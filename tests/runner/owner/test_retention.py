@@ -19,6 +19,9 @@ from tests.support.clock import simulate
 from tests.support.history import read_history
 from tests.support.runner import FakeWorker, Voter, running, tick, trigger_run, voter
 
+pytestmark = pytest.mark.slow
+
+
 DAY_MS = 86_400_000
 
 
@@ -26,7 +29,6 @@ def prunes(commands: list[ops.Command]) -> list[Prune]:
     return [op for command in commands for op in command.ops if isinstance(op, Prune)]
 
 
-@pytest.mark.slow
 def test_old_runs_are_pruned_while_new_ones_launch() -> None:
     async def scenario() -> None:
         one = voter()
@@ -106,7 +108,6 @@ def forget(driver: CheckpointDriver, sweep: RetentionScan, served_s: float) -> l
     return [op.schedule_id for op in prunes]
 
 
-@pytest.mark.slow
 def test_one_scan_is_bounded_and_a_round_reaches_every_schedule(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(retention, "MAX_SCANNED", 10)
     monkeypatch.setattr(retention, "MAX_PRUNES", 3)
@@ -190,7 +191,6 @@ def left_of(one: Voter, done: list[str]) -> list[str]:
     return [row.run_id for row in one.runs() if isinstance(row, Run) and row.run_id in done]
 
 
-@pytest.mark.slow
 def test_keep_bounds_the_retained_runs_under_continuous_load() -> None:
     async def scenario() -> None:
         one = voter(linger_s=2.0)
@@ -205,7 +205,6 @@ def test_keep_bounds_the_retained_runs_under_continuous_load() -> None:
     simulate(scenario)
 
 
-@pytest.mark.slow
 def test_a_finished_run_stays_for_a_minute_regardless_of_keep() -> None:
     async def scenario() -> None:
         one = voter()

@@ -34,6 +34,9 @@ from fencepost.worker.outcome import Outcome, Receipt
 from fencepost.worker.protocol import Binding
 from tests.support.ledger import BINDING, FrozenClock, open_ledger
 
+pytestmark = pytest.mark.slow
+
+
 CONSUME = Consume("i1", 7, 1.0, 60.0)
 
 
@@ -131,7 +134,6 @@ def bindings(count: int) -> list[Binding]:
     return [replace(BINDING, run_id=f"r{n}") for n in range(count)]
 
 
-@pytest.mark.slow
 async def test_concurrent_steps_share_one_commit_and_wait_for_it(folder: Path) -> None:
     ledger = open_ledger(folder / "w1")
     commits: list[str] = []
