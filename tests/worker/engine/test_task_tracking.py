@@ -188,11 +188,11 @@ async def test_only_a_failure_waits_for_a_librarys_asyncio_subprocess(tmp_path, 
 
 
 async def subprocess_as_its_own_task(job):
-    await asyncio.create_task(asyncio.create_subprocess_shell(job.script))
+    job.process = await asyncio.create_task(asyncio.create_subprocess_shell(job.script))
 
 
 async def anyio_subprocess(job):
-    await anyio.open_process(job.script, stdin=None, stdout=None, stderr=None)
+    job.process = await anyio.open_process(job.script, stdin=None, stdout=None, stderr=None)
 
 
 @pytest.mark.parametrize("handoff", [nested_executor, asyncio_subprocess, subprocess_as_its_own_task, anyio_subprocess])
