@@ -28,8 +28,8 @@ SAMPLE_MINUTES = {
     "model": 2,
     "host": 15,
     "exclusive": 1,
-    "python": 1.5,
-    "lowest": 1.5,
+    "python": 1,
+    "lowest": 1,
 }
 """How long each pytest session of a part starts unchanged tests. `python` has three sessions."""
 WAITING = ("vm", "host")
