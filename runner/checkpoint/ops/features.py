@@ -212,7 +212,6 @@ class Feature(Enum):
     REQUIRED_WORK = 7
     """A schedule or job can be required, which keeps its unsuccessful occurrences outstanding."""
     STORED_REFUSALS = 7
-    """A refusal that precedes the state machine is stored under its idempotency key, so a retry is settled."""
+    """The refusal of an unknown name or a future range is stored under its key, as is the start of a long change."""
     ORDERED_JOB_WRITES = 7
     """A job's target is stored under its time-ordered ID, and the results of a batch in the order of the jobs' names."""
-    """The refusal of an unknown name or a future range is stored under its key, as is the start of a long change."""
