@@ -745,6 +745,10 @@ components:
           description: the worker last saw the job's processes running.
           type: boolean
           default: false
+        process_exited:
+          description: the process that ran this in-process task has exited. Its subprocesses and remote work may
+            still be running, so this is no proof of a stop. Before cluster version 8 this is ignored.
+          type: boolean
     Claim:
       description: An open claim, sent by the owner to the assigned worker.
       type: object
@@ -793,6 +797,9 @@ components:
           default: null
         is_last_attempt:
           description: for a task, whether a failure would use up the run's attempts. It affects only messages.
+          type: boolean
+        idempotent:
+          description: the run's effective setting, if it has one. It affects only messages.
           type: boolean
     CommandTarget:
       description: A command to run on the worker's host; argv is never passed through a shell.
@@ -1111,9 +1118,16 @@ components:
           minimum: 0
           maximum: 604800000
         retry_excluded:
-          description: it is `permanent` only because `retry_on` does not list it. Before cluster version 5 this
-            is ignored.
+          description: it is `permanent` only because `retry_on` does not list it, or because the task declares
+            `idempotent=False` and did not ask for a retry. Before cluster version 5 this is ignored.
           type: boolean
+        failure_kind:
+          description: '`retry_requested` if a task raised `RetryLater`, the exception of `raise_if_cancelled` or,
+            without a stop request, one that `retry_on` lists. `cut_off` if the work failed otherwise after a timeout,
+            shutdown or eviction, or a signal killed it. Absent for other failures and for webhooks. Before cluster
+            version 8 this is ignored.'
+          type: string
+          maxLength: 64
     Forfeit:
       description: The same incarnation durably fenced this attempt in its ledger before consuming it.
       type: object
@@ -1580,6 +1594,10 @@ components:
         offered:
           description: the binding is from an offer, so the attempt may not exist, or may be another worker's.
           type: boolean
+        idempotent:
+          description: what the task declares in this worker's code, if anything. Before cluster version 8 this
+            is ignored.
+          type: boolean
     Permits:
       description: Body of POST /v1/permits; `cluster_id` and `generation` as in a poll.
       type: object
@@ -1854,7 +1872,8 @@ components:
           type: boolean
           default: false
         extensions:
-          description: the target fields added after 0.1.0 that this worker supports, each as `KIND.FIELD`.
+          description: the target fields added after 0.1.0 that this worker supports, each as `KIND.FIELD`, and
+            `run.idempotent` if it can honor `idempotent = false`.
           type: array
           items:
             type: string

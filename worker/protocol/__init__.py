@@ -22,6 +22,7 @@ from fencepost.worker.protocol.left_out import LeftOut
 from fencepost.worker.protocol.offers import MAX_OFFERS, OfferRequest, Offers
 from fencepost.worker.protocol.resources import Resources
 from fencepost.worker.protocol.slots import MAX_POOLS, MAX_SLOTS, KindName, Places, Taken
+from fencepost.worker.protocol.targets import IDEMPOTENT_EXTENSION as IDEMPOTENT_EXTENSION
 from fencepost.worker.protocol.targets import LARGEST as LARGEST
 from fencepost.worker.protocol.targets import MAX_SECRETS as MAX_SECRETS
 from fencepost.worker.protocol.targets import NAME_PATTERN as NAME_PATTERN
@@ -110,7 +111,8 @@ class Poll(Struct, frozen=True):
         serves: target kinds that it can launch (`command`, `webhook`, `task`, `remote`, `pod`); None for all but pods.
         tasks: its registered Python tasks; it is assigned no others.
         leaves: it is shutting down gracefully and accepts no more work.
-        extensions: the target fields added after 0.1.0 that this worker supports, each as `KIND.FIELD`.
+        extensions: the target fields added after 0.1.0 that this worker supports, each as `KIND.FIELD`, and
+            `run.idempotent` if it can honor `idempotent = false`.
         reserve: number of notifications that it can accept beyond `slots`.
         users: the users that its commands may name; None if it is too old to list them.
         witnessed: what its ledger has seen in `generation`; None before release 0.4.
@@ -220,11 +222,13 @@ class PermitRequest(Struct, frozen=True, gc=False):
 
     Attributes:
         offered: the binding is from an offer, so the attempt may not exist, or may be another worker's.
+        idempotent: what the task declares in this worker's code, if anything. Before cluster version 8 this is ignored.
     """
 
     binding: Binding
     reservation: Id
     offered: bool | UnsetType = UNSET
+    idempotent: bool | UnsetType = UNSET
 
 
 class Permits(Struct, frozen=True):
@@ -287,6 +291,11 @@ class Acceptance(Struct, frozen=True, gc=False):
 
 FailureReason = Literal["exit", "raised", "remote", "http", "no_answer", "timeout", "refused", "not_started"]
 
+RETRY_REQUESTED: Final = "retry_requested"
+"""The `failure_kind` of a task that asked for a retry, and so asserts that the attempt had no effect."""
+CUT_OFF: Final = "cut_off"
+"""The `failure_kind` of work that was stopped at a point that it did not choose, and so may have had its effect."""
+
 
 class Finish(Report, frozen=True, gc=False, tag="finish", kw_only=True):
     """The engine's definite result, observed before any stop request was recorded.
@@ -302,7 +311,12 @@ class Finish(Report, frozen=True, gc=False, tag="finish", kw_only=True):
         retry_after_ms: delay requested by the response, at most `MAX_RETRY_AFTER_MS`.
         permanent: the failure must not be retried. Before cluster version 3 this is ignored.
         retry_in_ms: the delay that a task chose instead of the backoff. Before cluster version 4 this is ignored.
-        retry_excluded: it is `permanent` only because `retry_on` does not list it. Before cluster version 5 this is ignored.
+        retry_excluded: it is `permanent` only because `retry_on` does not list it, or because the task declares
+            `idempotent=False` and did not ask for a retry. Before cluster version 5 this is ignored.
+        failure_kind: `retry_requested` if a task raised `RetryLater`, the exception of `raise_if_cancelled` or, without
+            a stop request, one that `retry_on` lists. `cut_off` if the work failed otherwise after a timeout, shutdown
+            or eviction, or a signal killed it. Absent for other failures and for webhooks. Before cluster version 8
+            this is ignored.
     """
 
     succeeded: bool
@@ -316,6 +330,7 @@ class Finish(Report, frozen=True, gc=False, tag="finish", kw_only=True):
     permanent: bool | UnsetType = UNSET
     retry_in_ms: Annotated[int, Meta(ge=0, le=MAX_RETRY_IN_MS)] | UnsetType = UNSET
     retry_excluded: bool | UnsetType = UNSET
+    failure_kind: Word | UnsetType = UNSET
 
 
 WorkResult = Literal["succeeded", "failed", "not_started", "unknown"]
@@ -366,9 +381,12 @@ class CannotTell(Report, frozen=True, tag="cannot_tell", kw_only=True):
 
     Attributes:
         alive: the worker last saw the job's processes running.
+        process_exited: the process that ran this in-process task has exited. Its subprocesses and remote work may still
+            be running, so this is no proof of a stop. Before cluster version 8 this is ignored.
     """
 
     alive: bool = False
+    process_exited: bool | UnsetType = UNSET
 
 
 class Interruption(Struct, frozen=True):

@@ -53,6 +53,7 @@ class Claim(Struct, frozen=True):
         not_before_ms: earliest time of a permit.
         endpoint: destination of a webhook or remote job; None for other work.
         is_last_attempt: for a task, whether a failure would use up the run's attempts. It affects only messages.
+        idempotent: the run's effective setting, if it has one. It affects only messages.
     """
 
     binding: Binding
@@ -63,3 +64,4 @@ class Claim(Struct, frozen=True):
     not_before_ms: int
     endpoint: Endpoint | None = None
     is_last_attempt: bool | UnsetType = UNSET
+    idempotent: bool | UnsetType = UNSET

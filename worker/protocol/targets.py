@@ -178,6 +178,9 @@ class Endpoint(Struct, frozen=True, forbid_unknown_fields=True):
     sign_with: Annotated[tuple[Name, ...], Meta(max_length=MAX_SECRETS)] = ()
 
 
+IDEMPOTENT_EXTENSION: Final = "run.idempotent"
+"""Listed by a worker that reports `Finish.failure_kind` and `PermitRequest.idempotent`. A run under `false` needs it."""
+
 _EXTENSION_FIELDS: Final[Mapping[str, tuple[str, ...]]] = {
     form.__struct_config__.tag: tuple(field.name for field in fields(form) if field.default is UNSET)
     for form in get_args(Target)
@@ -185,8 +188,9 @@ _EXTENSION_FIELDS: Final[Mapping[str, tuple[str, ...]]] = {
 
 
 def supported_extensions() -> frozenset[str]:
-    """Return the optional target fields added after 0.1.0 that this build supports, each as `KIND.FIELD`."""
-    return frozenset(f"{kind}.{name}" for kind, names in _EXTENSION_FIELDS.items() for name in names)
+    """Return the optional target fields added after 0.1.0 that this build supports, and `IDEMPOTENT_EXTENSION`."""
+    target_fields = (f"{kind}.{name}" for kind, names in _EXTENSION_FIELDS.items() for name in names)
+    return frozenset({*target_fields, IDEMPOTENT_EXTENSION})
 
 
 def extensions_of(target: Target) -> frozenset[str]:
