@@ -180,6 +180,7 @@ class ScheduleSpec(Struct, frozen=True):
         shadow: record occurrences without running them, while another scheduler does.
         params: declared parameters. `target` excludes their values; see `fencepost.runner.params`.
         required: its occurrences can be outstanding; see `checkpoint.states.outstanding`. It is never False.
+        idempotent: whether a repeat of its work is harmless; see `checkpoint.states.repeats`.
     """
 
     namespace: str
@@ -210,6 +211,7 @@ class ScheduleSpec(Struct, frozen=True):
     shadow: bool = False
     params: dict[str, Param] | UnsetType = UNSET
     required: bool | UnsetType = UNSET
+    idempotent: bool | UnsetType = UNSET
 
     @property
     def full_name(self) -> FullName:

@@ -6711,7 +6711,7 @@ components:
           type: integer
           default: 604800
         on_unknown:
-          description: as in a schedule; null for `hold`. Not valid for webhooks.
+          description: as in a schedule; null for `hold`, or for `prove` if it is idempotent. Not valid for webhooks.
           anyOf:
           - enum:
             - hold
@@ -6721,6 +6721,10 @@ components:
           default: null
         required:
           description: if the job ends without success, it stays outstanding until it succeeds or is resolved.
+          type: boolean
+        idempotent:
+          description: whether a repeat is harmless. If true, work that was cut off or lost is retried once it has
+            stopped. If false, only a failure that asks for it is retried. Not valid for webhooks.
           type: boolean
     JobChanged:
       description: A job as of the commit of a submission, rescheduling or cancellation; see `JobForm`.
@@ -6899,6 +6903,9 @@ components:
         outstanding:
           description: present while the job is outstanding.
           $ref: '#/components/schemas/OutstandingForm'
+        idempotent:
+          description: present if the submission declared it.
+          type: boolean
     JobName:
       description: Identifies a job. Body of POST /v1/jobs/cancel.
       type: object
@@ -8554,7 +8561,7 @@ components:
       additionalProperties: false
       properties:
         attempts:
-          description: maximum number of launches; null means 1 for a command and unlimited for a webhook.
+          description: maximum number of launches; null means 1, or 3 for idempotent work, and unlimited for a webhook.
           type:
           - integer
           - 'null'
@@ -8994,6 +9001,10 @@ components:
         required:
           description: an occurrence that fails or is skipped stays outstanding until it succeeds or is resolved.
           type: boolean
+        idempotent:
+          description: whether a repeat is harmless. If true, work that was cut off or lost is retried once it has
+            stopped. If false, only a failure that asks for it is retried. Not valid for webhooks.
+          type: boolean
         command:
           anyOf:
           - $ref: '#/components/schemas/CommandTarget'
@@ -9217,6 +9228,10 @@ components:
             $ref: '#/components/schemas/Param'
         required:
           description: an occurrence that fails or is skipped stays outstanding until it succeeds or is resolved.
+          type: boolean
+        idempotent:
+          description: whether a repeat is harmless. If true, work that was cut off or lost is retried once it has
+            stopped. If false, only a failure that asks for it is retried. Not valid for webhooks.
           type: boolean
         schedule_id:
           type: string

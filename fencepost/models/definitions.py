@@ -49,7 +49,7 @@ class RetryBody(Struct, frozen=True, forbid_unknown_fields=True):
     """Retry policy for confirmed failures.
 
     Attributes:
-        attempts: maximum number of launches; null means 1 for a command and unlimited for a webhook.
+        attempts: maximum number of launches; null means 1, or 3 for idempotent work, and unlimited for a webhook.
         backoff_ms: delay after the first failure.
         factor: multiplier for each later delay, with at most three decimal places.
         max_ms: maximum delay.
@@ -117,6 +117,8 @@ class ScheduleSettings(Struct, frozen=True, forbid_unknown_fields=True, kw_only=
         manual: replaces the trigger; the schedule runs only when it is triggered manually.
         params: the parameters that a manual trigger may set, by name.
         required: an occurrence that fails or is skipped stays outstanding until it succeeds or is resolved.
+        idempotent: whether a repeat is harmless. If true, work that was cut off or lost is retried once it has stopped.
+            If false, only a failure that asks for it is retried. Not valid for webhooks.
     """
 
     namespace: Name
@@ -149,6 +151,7 @@ class ScheduleSettings(Struct, frozen=True, forbid_unknown_fields=True, kw_only=
     manual: bool | UnsetType = UNSET
     params: dict[str, Param] | UnsetType = UNSET
     required: bool | UnsetType = UNSET
+    idempotent: bool | UnsetType = UNSET
 
 
 class ScheduleBody(ScheduleSettings, frozen=True, kw_only=True):

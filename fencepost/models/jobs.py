@@ -57,9 +57,11 @@ class JobBody(JobName, frozen=True, kw_only=True, omit_defaults=True):
         at: due time in RFC 3339, UTC unless it has an offset.
         delay_ms: time from the commit until the job is due.
         deadline_s: how long after its due time a task may start or a webhook is retried; null for no limit.
-        on_unknown: as in a schedule; null for `hold`. Not valid for webhooks.
+        on_unknown: as in a schedule; null for `hold`, or for `prove` if it is idempotent. Not valid for webhooks.
         retention_s: how long the finished job is kept and its `id` is deduplicated.
         required: if the job ends without success, it stays outstanding until it succeeds or is resolved.
+        idempotent: whether a repeat is harmless. If true, work that was cut off or lost is retried once it has stopped.
+            If false, only a failure that asks for it is retried. Not valid for webhooks.
     """
 
     call: TaskTarget | None = None
@@ -72,6 +74,7 @@ class JobBody(JobName, frozen=True, kw_only=True, omit_defaults=True):
     retention_s: int = DEFAULT_JOB_RETENTION_S
     on_unknown: Literal["hold", "prove", "release"] | None = None
     required: bool | UnsetType = UNSET
+    idempotent: bool | UnsetType = UNSET
 
 
 class RescheduleBody(JobName, frozen=True, kw_only=True, omit_defaults=True):
@@ -110,6 +113,7 @@ class JobForm(Struct, frozen=True, kw_only=True):
         resolution: present if a person has resolved it.
         required: present if the job is required.
         outstanding: present while the job is outstanding.
+        idempotent: present if the submission declared it.
     """
 
     namespace: str
@@ -135,6 +139,7 @@ class JobForm(Struct, frozen=True, kw_only=True):
     resolution: ResolutionForm | UnsetType = UNSET
     required: bool | UnsetType = UNSET
     outstanding: OutstandingForm | UnsetType = UNSET
+    idempotent: bool | UnsetType = UNSET
 
 
 class JobChanged(Struct, frozen=True, kw_only=True):

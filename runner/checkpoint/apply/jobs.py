@@ -117,7 +117,11 @@ def _stored_settings(spec: ScheduleSpec, trigger: TriggerSpec) -> dict[str, Any]
         "timezone": spec.timezone,
         "trigger": trigger,
     }
-    return settings | {"required": True} if spec.required else settings
+    if spec.required:
+        settings["required"] = True
+    if spec.idempotent is not msgspec.UNSET:
+        settings["idempotent"] = spec.idempotent
+    return settings
 
 
 def _new_row(commit: Commit, job: Job, encoded_spec: bytes, *, has_delay: bool) -> JobRow:

@@ -215,3 +215,5 @@ class Feature(Enum):
     """The refusal of an unknown name or a future range is stored under its key, as is the start of a long change."""
     ORDERED_JOB_WRITES = 7
     """A job's target is stored under its time-ordered ID, and the results of a batch in the order of the jobs' names."""
+    IDEMPOTENT_WORK = 8
+    """Work can declare whether a repeat is harmless, which decides the failures and stops that are retried."""

@@ -146,6 +146,7 @@ SINCE: Final[Mapping[type[Struct] | tuple[type[Struct], str], Feature]] = {
     ResolveRange: Feature.RESOLUTIONS,
     SkipCut: Feature.RESOLUTIONS,
     (Rerun, "unless_resolved"): Feature.RESOLUTIONS,
+    (ScheduleSpec, "idempotent"): Feature.IDEMPOTENT_WORK,
 }
 """The feature that introduced a struct or field. A field counts only when it is set."""
 EVENTS_SINCE: Final[Mapping[str, Feature]] = {STRANDED: Feature.STRANDED_WORK, CONDITION: Feature.CONDITIONS}

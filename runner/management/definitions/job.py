@@ -10,8 +10,10 @@ from fencepost.runner.ids import job_name
 from fencepost.runner.management.definitions.policies import (
     MAX_RETENTION_S,
     InvalidDefinition,
+    check_webhook_is_undeclared,
     checked_retention,
     checked_retry,
+    default_on_unknown,
 )
 from fencepost.runner.management.definitions.schedule import check_call, checked_webhook
 from fencepost.runner.schedule_spec import At, CatchUp, ScheduleSpec
@@ -34,9 +36,13 @@ def job_spec(body: JobBody, at_ms: int) -> ScheduleSpec:
         raise InvalidDefinition(("at",), "cannot be combined with delay_ms; set only one")
     if body.webhook is not None and body.on_unknown is not None:
         raise InvalidDefinition(("on_unknown",), "does not apply to webhooks, which are never Unknown; leave it out")
+    if body.webhook is not None:
+        check_webhook_is_undeclared(idempotent=body.idempotent)
     _check_duration("delay_ms", (body.delay_ms or 0) // 1_000)
     _check_duration("deadline_s", body.deadline_s or 0)
-    retry = checked_retry(body.retry, is_webhook=body.webhook is not None, has_exit_code=False)
+    retry = checked_retry(
+        body.retry, is_webhook=body.webhook is not None, has_exit_code=False, idempotent=body.idempotent
+    )
     if retry.attempts is None and body.deadline_s is None:
         retry = replace(retry, attempts=DEFAULT_DELIVERIES)
     deadline_s = body.deadline_s or NO_DEADLINE_S
@@ -48,13 +54,14 @@ def job_spec(body: JobBody, at_ms: int) -> ScheduleSpec:
         timezone="UTC",
         overlap="allow",
         pool=body.pool,
-        on_unknown=body.on_unknown or "hold",
+        on_unknown=body.on_unknown or default_on_unknown(idempotent=body.idempotent),
         retry=retry,
         target=_checked_target(body),
         retention_s=checked_retention(body.retention_s),
         deadline_s=deadline_s,
         catch_up=CatchUp(window_s=deadline_s),
         required=body.required or UNSET,
+        idempotent=body.idempotent,
     )
 
 

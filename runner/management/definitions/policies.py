@@ -1,8 +1,8 @@
 """Validates schedule policies. Each function raises `InvalidDefinition` for an invalid value."""
 
-from typing import Final
+from typing import Final, Literal
 
-from msgspec import UNSET
+from msgspec import UNSET, UnsetType
 
 from fencepost.models.common import Overlap
 from fencepost.models.definitions import CatchUpBody, RetryBody
@@ -16,6 +16,7 @@ MAX_RETENTION_S: Final = 3_650 * 86_400
 DEFAULT_CONCURRENT: Final = 10
 DEFAULT_QUEUED: Final = 100
 MIN_DEADLINE_S: Final = 60
+IDEMPOTENT_ATTEMPTS: Final = 3
 
 _MILLI: Final = 1_000
 _MAX_SHOWN: Final = 10**30
@@ -31,14 +32,32 @@ class InvalidDefinition(ValueError):
         self.keys = keys
 
 
-def checked_retry(body: RetryBody, *, is_webhook: bool = False, has_exit_code: bool = True) -> Retry:
+def default_attempts(*, idempotent: bool | UnsetType) -> int:
+    """Return the attempts of work other than a webhook whose retry policy does not set them."""
+    return IDEMPOTENT_ATTEMPTS if idempotent is True else 1
+
+
+def default_on_unknown(*, idempotent: bool | UnsetType) -> Literal["hold", "prove"]:
+    return "prove" if idempotent is True else "hold"
+
+
+def check_webhook_is_undeclared(*, idempotent: bool | UnsetType) -> None:
+    """Raise InvalidDefinition if a webhook's schedule or job sets `idempotent`."""
+    if idempotent is not UNSET:
+        message = "does not apply to webhooks, which are sent at least once under one idempotency key; leave it out"
+        raise InvalidDefinition(("idempotent",), message)
+
+
+def checked_retry(
+    body: RetryBody, *, is_webhook: bool = False, has_exit_code: bool = True, idempotent: bool | UnsetType = UNSET
+) -> Retry:
     """Return a retry policy in its stored, integer form, or raise InvalidDefinition.
 
     Args:
         is_webhook: the target is a webhook, which by default retries until its deadline.
         has_exit_code: the target is a command.
     """
-    attempts = body.attempts if is_webhook or body.attempts is not None else 1
+    attempts = body.attempts if is_webhook or body.attempts is not None else default_attempts(idempotent=idempotent)
     if attempts is not None and attempts > MAX_INTEGER:
         raise InvalidDefinition(("retry", "attempts"), f"{body.attempts} is too large; the maximum is {MAX_INTEGER}")
     if not 1 <= body.factor <= MAX_FACTOR:

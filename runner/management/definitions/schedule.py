@@ -16,6 +16,7 @@ from fencepost.runner.management.definitions.params import checked_params
 from fencepost.runner.management.definitions.policies import (
     MAX_INTEGER,
     InvalidDefinition,
+    check_webhook_is_undeclared,
     checked_catch_up,
     checked_deadline,
     checked_expect,
@@ -26,6 +27,7 @@ from fencepost.runner.management.definitions.policies import (
     checked_queue_limit,
     checked_retention,
     checked_retry,
+    default_on_unknown,
 )
 from fencepost.runner.management.definitions.triggers import (
     Calendars,
@@ -78,8 +80,10 @@ def spec_of(body: ScheduleBody, calendars: Calendars, schedule_id: str) -> Sched
         timezone=body.timezone,
         overlap=overlap,
         pool=body.pool,
-        on_unknown=body.on_unknown or "hold",
-        retry=checked_retry(body.retry, is_webhook=kind.is_delivery, has_exit_code=kind.has_exit_code),
+        on_unknown=body.on_unknown or default_on_unknown(idempotent=body.idempotent),
+        retry=checked_retry(
+            body.retry, is_webhook=kind.is_delivery, has_exit_code=kind.has_exit_code, idempotent=body.idempotent
+        ),
         target=target,
         retention_s=checked_retention(body.retention_s),
         keep=checked_keep(body.keep),
@@ -99,6 +103,7 @@ def spec_of(body: ScheduleBody, calendars: Calendars, schedule_id: str) -> Sched
         shadow=body.shadow,
         params=checked_params(body, target),
         required=body.required or msgspec.UNSET,
+        idempotent=body.idempotent,
     )
 
 
@@ -142,6 +147,7 @@ def _checked_target(body: ScheduleBody) -> Target:
 
 def _checked_schedule_webhook(body: ScheduleBody, target: WebhookTarget) -> WebhookTarget:
     """Return a webhook in its stored form; raises InvalidDefinition if it or a setting of its schedule is invalid."""
+    check_webhook_is_undeclared(idempotent=body.idempotent)
     for key in _NON_WEBHOOK_KEYS:
         if getattr(body, key) is not None:
             message = "does not apply to webhooks, which are delivered concurrently until their deadline"

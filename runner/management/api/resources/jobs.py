@@ -230,6 +230,7 @@ def job_form(
         started=False if job.cancelled_ms is not None else None,
         resolution=resolution_form(run, with_reason=reader is not None and may_read_output(reader, run)),
         required=spec.required,
+        idempotent=spec.idempotent,
         outstanding=UNSET if run is None else describe_if_outstanding(db, run, is_running),
     )
     return form if run is None else with_cancelled_work(form, db, run)
