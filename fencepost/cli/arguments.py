@@ -62,7 +62,9 @@ def schedule_or_job_name(text: str) -> str:
 def add_time_range(command: Parser, subject: str = "", *, required: bool = True) -> None:
     """Add the options `--from` and `--to`, an inclusive range stored as `first` and `last`."""
     for name, description in (("from", "first"), ("to", "last")):
-        text = f"{description} scheduled time{subject}, inclusive (UTC unless it has an offset)"
+        text = (
+            f"{description} scheduled time{subject}, inclusive, such as 2026-12-01T06:00Z (UTC unless it has an offset)"
+        )
         command.add_argument(f"--{name}", dest=description, required=required, metavar="ISO", help=text)
 
 

@@ -33,7 +33,7 @@ EXAMPLES: Final = (
     "rerun accb96c4 --wait",
     "rerun --namespace shop --task charge --ended-since 24h --dry-run",
     "resolve accb96c4 --done --because 'paid by hand, ticket 4711'",
-    "resolve billing/payout --from 2026-03-01 --to 2026-03-03 --not-needed --because 'bank holiday'",
+    "resolve billing/payout --from 2026-03-01T06:00Z --to 2026-03-03T06:00Z --not-needed --because 'holiday'",
     "resolve --namespace shop --task charge --ended-since 24h --not-needed --dry-run",
     "tasks --namespace shop",
     "jobs --namespace shop --state Scheduled",

@@ -43,7 +43,7 @@ def _range_lines(result: RangePreview | RangeResolved, changed: str, left: str) 
     for each in result.left:
         yield f"{left}: {_describe_times(each)} ({_LEFT.get(each.why, '{why}').format(why=each.why, run_id=each.run_id)})"
     if not result.changed and not result.left:
-        yield "no unsuccessful occurrences in this range; a date alone means midnight UTC at its start"
+        yield "no unsuccessful occurrences in this range"
 
 
 def _describe_times(occurrences: OccurrencesForm) -> str:

@@ -2,11 +2,11 @@
 
 from argparse import Namespace
 from collections import Counter
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
 from typing import Final
 
-from fencepost.cli import output, resolution_text, run_text
+from fencepost.cli import output, resolution_text, run_text, whole_days
 from fencepost.cli.arguments import query_time, schedule_or_job_name
 from fencepost.cli.parser import Parser, text_argument
 from fencepost.cli.restore_wait import send_after_reports
@@ -20,6 +20,7 @@ from fencepost.models.bulk import DEFAULT_STATES, MAX_BATCH, STATES, BatchResult
 from fencepost.models.calls import Change, Read
 from fencepost.models.resolutions import UNDO, Decision, outcome_text
 from fencepost.models.runs import DEFINITION_CHANGED
+from fencepost.runner.ids import format_timestamp
 
 PROGRESS_INTERVAL_MS: Final = 1_000
 MAX_WARNINGS: Final = 10
@@ -114,6 +115,7 @@ def run_bulk_action(
         if error.code != bulk.NO_SUCH_SCHEDULE:
             raise
         shell.settle_lookup(error, bulk.empty_batch(selection, decision), arguments)
+    _warn_of_bare_dates(selection.with_query(as_of=found.as_of), arguments, shell)
     result = bulk.start_result(key, found)
     if arguments.dry_run:
         result.add(map(bulk.preview, found.matches))
@@ -147,6 +149,22 @@ def _list_matches(selection: Read[MatchesForm], shell: Shell) -> MatchesForm:
             message = "the voters are older than 0.4.0; upgrade them, or give one RUN at a time"
             raise Failure(message, code=NO_BULK_ROUTES) from error
     return listing.result()
+
+
+def _warn_of_bare_dates(selection: Read[MatchesForm], arguments: Namespace, shell: Shell) -> None:
+    zone_of = whole_days.zone_finder(shell)
+
+    def find(first_ms: int, last_ms: int) -> Iterator[whole_days.Work]:
+        call = selection.with_query(since=format_timestamp(first_ms), until=format_timestamp(last_ms))
+        for each in _list_matches(call, shell).matches:
+            if each.refusal is None and each.run is not None:
+                yield whole_days.run_work(each.run, zone_of)
+            elif each.refusal is None and each.job is not None:
+                yield whole_days.occurrence(f"{each.job.namespace}/{each.job.id}", each.job.at, "UTC")
+
+    first = whole_days.parse_bound("--since", arguments.since, shell.now_ms())
+    last = whole_days.parse_bound("--until", arguments.until, shell.now_ms())
+    whole_days.warn_of_selection(shell, first, last, find)
 
 
 def _send_batches(

@@ -121,6 +121,14 @@ class Client:
             rows += page.json
         return Result(rows, call.model, stale_index)
 
+    def read_history(self, call: Read[list[T]]) -> Iterator[T]:
+        """Yield every row of a list that is paged with `before`."""
+        page = self.read(call)
+        yield from page.value
+        while page.next_page is not None:
+            page = self.read(call.with_query(before=page.next_page))
+            yield from page.value
+
     def read_pages(self, call: Read[list[T]]) -> Iterator[Result[list[T]]]:
         """Fetch the pages of a list that is paged with `after`, on demand unless `prefetch`; only `self.page` if set."""
         page = self.read(call.with_query(**(self.page or {})))

@@ -1,8 +1,11 @@
 """`fencepost backfill`."""
 
 from argparse import Namespace
+from functools import partial
 
-from fencepost.cli import change_text
+from msgspec.structs import replace
+
+from fencepost.cli import change_text, whole_days
 from fencepost.cli.arguments import add_time_range, schedule_name, time_argument
 from fencepost.cli.declared import add_subject
 from fencepost.cli.parser import Commands
@@ -12,6 +15,7 @@ from fencepost.client import api
 from fencepost.errors import Exit
 from fencepost.models.calls import Subject
 from fencepost.models.schedules import BACKFILL_SCHEDULE, BackfillBody
+from fencepost.runner.ids import format_timestamp
 
 
 def register(commands: Commands) -> None:
@@ -48,7 +52,18 @@ def _backfill(arguments: Namespace, shell: Shell) -> Exit:
         force=arguments.force,
         succeeded=arguments.succeeded,
     )
+    bounds = whole_days.parse_bound("--from", arguments.first), whole_days.parse_bound("--to", arguments.last)
+    whole_days.warn_of_range(shell, f"{name.namespace}/{name.name}", *bounds, partial(_find_occurrences, shell, body))
     if not arguments.dry_run:
         return send_after_reports(shell, lambda: shell.change(arguments, BACKFILL_SCHEDULE.call(body)))
     preview = send_after_reports(shell, lambda: shell.client.read(api.preview_backfill(body)))
     return shell.show(arguments, preview, change_text.backfill_preview)
+
+
+def _find_occurrences(
+    shell: Shell, body: BackfillBody, first_ms: int, last_ms: int, *, timezone: str
+) -> list[whole_days.Work]:
+    """Return the occurrences that a backfill would run with other bounds."""
+    call = api.preview_backfill(replace(body, first=format_timestamp(first_ms), last=format_timestamp(last_ms)))
+    name = f"{body.namespace}/{body.name}"
+    return [whole_days.occurrence(name, at, timezone) for at in shell.client.read(call).value.creates]

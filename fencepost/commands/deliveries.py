@@ -1,16 +1,21 @@
 """`fencepost deliveries` and `fencepost redeliver`."""
 
 from argparse import Namespace
+from collections.abc import Iterator
+from functools import partial
 
-from fencepost.cli import change_text, schedule_text
+from fencepost.cli import change_text, schedule_text, whole_days
 from fencepost.cli.arguments import full_name, time_argument
 from fencepost.cli.parser import Commands, text_argument
 from fencepost.cli.run_lookup import RUN_HELP, resolve_run_for_change
-from fencepost.cli.shell import Shell, add_change, add_output_options, add_paging_options, add_read
+from fencepost.cli.shell import PAGE, Shell, add_change, add_output_options, add_paging_options, add_read
+from fencepost.cli.whole_days import Work
 from fencepost.client import api
-from fencepost.errors import Exit, InputError
+from fencepost.errors import Exit, Failure, InputError
 from fencepost.models.common import RUN_STATES
 from fencepost.models.deliveries import REDELIVER, RedeliverBody
+from fencepost.models.runs import RangeForm
+from fencepost.runner.ids import format_timestamp
 
 
 def register(commands: Commands) -> None:
@@ -62,6 +67,40 @@ def _redeliver(arguments: Namespace, shell: Shell) -> Exit:
         delivered=arguments.delivered,
         after=arguments.after,
     )
+    if endpoint is not None:
+        bounds = whole_days.parse_bound("--since", arguments.since), whole_days.parse_bound("--until", None)
+        whole_days.warn_of_selection(shell, *bounds, partial(_find_deliveries, shell, endpoint, body))
     if not arguments.dry_run:
         return shell.change(arguments, REDELIVER.call(body))
     return shell.show(arguments, shell.client.read(api.preview_redelivery(body)), change_text.redelivery_preview)
+
+
+def _find_deliveries(shell: Shell, endpoint: str, body: RedeliverBody, first_ms: int, last_ms: int) -> Iterator[Work]:
+    """Yield the deliveries of a span that a request would send. Its dry run has neither an end nor time zones."""
+    namespace, _, endpoint_name = endpoint.partition("/")
+    since, until = format_timestamp(first_ms), format_timestamp(last_ms)
+    zone_of = whole_days.zone_finder(shell)
+    for state in ("Failed", "Skipped", "Succeeded") if body.delivered else ("Failed", "Skipped"):
+        call = api.runs(namespace=namespace, state=state, since=since, until=until, limit=PAGE)
+        for row in shell.client.read_history(call):
+            name = f"{namespace}/{row.schedule}"
+            if isinstance(row, RangeForm):
+                yield from _find_missed(shell, name, endpoint_name, since, until)
+            elif row.endpoint == endpoint_name and not row.resolution:
+                yield whole_days.run_work(row, zone_of)
+
+
+def _find_missed(shell: Shell, name: str, endpoint: str, first: str, last: str) -> Iterator[Work]:
+    """Yield a schedule's missed occurrences in a span, if it sends to this endpoint."""
+    try:
+        (schedule,) = shell.client.read(api.schedules(schedule=name)).value
+    except Failure as error:
+        if error.code == whole_days.SCHEDULE_DELETED:
+            return
+        raise
+    if schedule.endpoint != endpoint:
+        return
+    outcomes = shell.client.read(api.why(namespace=schedule.namespace, name=schedule.name, first=first, last=last))
+    for each in outcomes.value:
+        if each.what == "missed_window" and not each.resolution:
+            yield whole_days.occurrence(name, each.at, schedule.timezone)

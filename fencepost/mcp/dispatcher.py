@@ -88,7 +88,9 @@ class Dispatcher:
     def _execute(self, command: str, arguments: Mapping[str, Any]) -> ToolResult:
         """Run a command as a JSON input line; return its response without `line`, `command` and `text`."""
         line = json.dumps({**arguments, "command": command}).encode()
-        answer = msgspec.to_builtins(self._lines.execute(Line(1, line), accept_aliases=False))
+        warnings: list[str] = []
+        reply = self._lines.execute(Line(1, line), accept_aliases=False, on_warning=warnings.append)
+        answer = msgspec.to_builtins(reply) | ({"warnings": warnings} if warnings else {})
         return {key: value for key, value in answer.items() if key not in {"line", "command", "text"}}
 
 
@@ -150,4 +152,4 @@ def _attestation_proposal(show_result: ToolResult, n: object, recovery_hint: str
 
 
 def _with_untrusted_marked(result: ToolResult) -> ToolResult:
-    return result | {name: mark_untrusted(result[name]) for name in ("answer", "problem") if name in result}
+    return result | {name: mark_untrusted(result[name]) for name in ("answer", "problem", "warnings") if name in result}

@@ -24,6 +24,7 @@ OUTCOME: Final = {
         **{name: {"type": "object"} for name in ("problem", "repeat", "more")},
         **{name: {"type": "string"} for name in ("key", "part")},
         "stale_index": {"type": "integer"},
+        "warnings": {"type": "array"},
     },
     "required": ["certainty"],
 }

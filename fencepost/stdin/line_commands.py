@@ -76,15 +76,18 @@ class LineCommands:
         self._now_ms = now_ms
         self._parser = parser
 
-    def execute(self, line: Line, *, accept_aliases: bool = True) -> LineResponse:
+    def execute(
+        self, line: Line, *, accept_aliases: bool = True, on_warning: Callable[[str], None] = lambda _: None
+    ) -> LineResponse:
         """Run a line as a CLI command and return its result or error. Blocks, so call it off the event loop.
 
         With `accept_aliases`, deprecated syntax is accepted and the reply includes the members for older clients.
+        `on_warning` also receives the lines that a shell would print on standard error.
         """
         reply, printed = LineResponse(line=line.number, certainty="done"), list[str]()
         aliases = StdinAliases() if accept_aliases else None
         try:
-            self._run(line, reply, printed, aliases)
+            self._run(line, reply, printed, aliases, on_warning)
             reply.problem = None  # clear the error of a request that succeeded on retry
         except Help as help_text:
             reply.answer = str(help_text).splitlines()
@@ -107,7 +110,14 @@ class LineCommands:
         reply.text = "\n".join(printed)
         return reply
 
-    def _run(self, line: Line, reply: LineResponse, printed: list[str], aliases: StdinAliases | None) -> None:
+    def _run(
+        self,
+        line: Line,
+        reply: LineResponse,
+        printed: list[str],
+        aliases: StdinAliases | None,
+        on_warning: Callable[[str], None],
+    ) -> None:
         """Parse and run the command, storing its result in `reply` and appending its text to `printed`.
 
         Raises InputError for a truncated or invalid line, or a command that is only available in a shell.
@@ -125,11 +135,15 @@ class LineCommands:
             printed.append(text)
             reply.answer = content
 
+        def warn(warning: str) -> None:
+            printed.append(cell(warning))
+            on_warning(cell(warning))
+
         shell = Shell(
             connect=cache(partial(self._recording_client, arguments.config, reply, aliases or StdinAliases())),
             write=write,
             write_error=printed.append,
-            warn=lambda warning: printed.append(cell(warning)),
+            warn=warn,
             now_ms=self._now_ms,
             body=body,
             deprecated=None if aliases is None else aliases.warnings.append,

@@ -1,9 +1,14 @@
 """Drives required work through the management API on the real state machine, and follows the printed commands."""
 
+import asyncio
 import shlex
 from itertools import count
+from typing import NamedTuple
 from unittest.mock import patch
 
+from fencepost.cli.shell import Shell
+from fencepost.commands import parser
+from fencepost.errors import Exit, Failure
 from fencepost.runner.checkpoint.apply.admission import binding_of
 from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp, ClaimOp, ReportOp
 from fencepost.runner.checkpoint.ops.job_ops import PruneJobs
@@ -15,12 +20,14 @@ from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.schedule_spec import Missed
 from fencepost.worker.protocol import Accept, Finish
+from tests.support import incident
 from tests.support.live_management import live_cluster
 from tests.support.management import decoded
 
 MINUTE_MS = 60_000
 DAY_MS = 86_400_000
 COMMAND = {"command": {"argv": ["true"]}}
+BANK = {"namespace": "demo", "name": "bank", "url": "https://bank.example/pay", "sign_with": ["key"]}
 JOB = {"namespace": "demo", "id": "j", "call": {"task": "pay"}, "required": True, "retention_s": 3_600}
 
 
@@ -29,6 +36,12 @@ def schedule(name="payout", **settings):
     trigger = {} if "after" in settings else {"cron": "* * * * *"}
     target = {} if "webhook" in settings else {"command": {"argv": [name]}}
     return {"namespace": "demo", "name": name, "required": True, **trigger, **target, **settings}
+
+
+class Printed(NamedTuple):
+    code: Exit
+    out: str
+    err: str
 
 
 class Site:
@@ -156,6 +169,23 @@ class Site:
             )
             for each in await self.items()
         ]
+
+    async def cli(self, line):
+        """Run a command line as an operator would, with the cluster's clock."""
+        out, err = [], []
+        shell = Shell(
+            connect=lambda: incident.client(self.voter),
+            write=lambda text, _: out.append(text),
+            write_error=err.append,
+            warn=err.append,
+            now_ms=lambda: self.clock.now_ms,
+        )
+        arguments = parser().parse_words(shlex.split(line.removeprefix("fencepost ")))
+        try:
+            code = await asyncio.to_thread(arguments.do, arguments, shell)
+        except Failure as error:
+            code, err = Exit.REFUSED, [*err, str(error)]
+        return Printed(code, "\n".join(out), "\n".join(err))
 
     async def follow(self, command):
         """Send the request that a printed command stands for."""
