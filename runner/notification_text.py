@@ -8,6 +8,7 @@ import msgspec
 from msgspec import UNSET
 from msgspec.structs import replace
 
+from fencepost.conditions.titles import title_of
 from fencepost.runner.checkpoint.ops.attempt_ops import RenderedNotification
 from fencepost.runner.checkpoint.ops.results import ConditionDetail, NotificationEvent
 from fencepost.runner.checkpoint.tables.event_queue import SUBJECT_TYPES, Entry, count_events
@@ -297,7 +298,7 @@ def _condition_text(event: NotificationEvent) -> tuple[str, str]:
         name, _, subject = event.of.partition("/")
         paged_names = event.detail.names if event.detail else None
         about = paged_names or "/".join(filter(None, (event.namespace, subject)))
-        what = name + (f" ({_shortened(about, _NAME_CHARS)})" if about else "")
+        what = title_of(name) + (f" ({_shortened(about, _NAME_CHARS)})" if about else "")
         counts = f" Of its subjects: {event.detail.text}." if event.detail and event.detail.text else ""
         text = _ENDINGS[_ending(event) or "resolved"].format(what) + counts
     else:

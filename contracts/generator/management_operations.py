@@ -214,6 +214,12 @@ OPERATIONS: Final = {
         "Count the last 24 hours' one-off jobs by task",
         description="Sorted by name. Tasks without such jobs are omitted, so a short page is not necessarily the last.",
     ),
+    ("GET", "/v1/unfinished"): _read(
+        "count_unfinished",
+        "Count the required runs that have no result yet",
+        description="Call it before you list outstanding work, so that a run which fails in between is not missed.",
+        refusals=(404,),
+    ),
     ("GET", "/v1/job"): _read("get_job", "Get a one-off job", refusals=(404,)),
     ("POST", "/v1/jobs"): _change(
         "submit_job",

@@ -2306,6 +2306,128 @@ paths:
           $ref: '#/components/responses/Failed'
         '503':
           $ref: '#/components/responses/Unavailable'
+  /v1/unfinished:
+    get:
+      operationId: count_unfinished
+      summary: Count the required runs that have no result yet
+      description: Call it before you list outstanding work, so that a run which fails in between is not missed.
+      security:
+      - bearer:
+        - inspector
+      - bearer:
+        - operator
+      - bearer:
+        - recovery
+      - bearer:
+        - viewer
+      parameters:
+      - name: namespace
+        in: query
+        required: false
+        description: Filter by namespace.
+        schema:
+          type: string
+      - name: task
+        in: query
+        required: false
+        description: Only this task, or `endpoint:NAME` for webhooks.
+        schema:
+          type: string
+      - name: prefix
+        in: query
+        required: false
+        description: Only one-off jobs whose ID starts with this.
+        schema:
+          type: string
+      - name: host
+        in: query
+        required: false
+        description: Only work whose latest attempt was on this host.
+        schema:
+          type: string
+      - name: since
+        in: query
+        required: false
+        description: RFC 3339 timestamp (UTC unless it has an offset), `now`, `today`, `yesterday` or `18h ago`.
+          Excludes work that was due earlier.
+        schema:
+          type: string
+      - name: until
+        in: query
+        required: false
+        description: RFC 3339 timestamp (UTC unless it has an offset), `now`, `today`, `yesterday` or `18h ago`.
+          Excludes work that was due later.
+        schema:
+          type: string
+      - name: ended_since
+        in: query
+        required: false
+        description: RFC 3339 timestamp (UTC unless it has an offset), `now`, `today`, `yesterday` or `18h ago`.
+          Only work that finished at or after this time.
+        schema:
+          type: string
+      - name: outstanding
+        in: query
+        required: false
+        description: Only required work that has neither succeeded nor been resolved. Runs are then listed oldest
+          first.
+        schema:
+          type: boolean
+          default: false
+      - name: schedule
+        in: query
+        required: false
+        description: 'NAMESPACE/NAME: only runs of this schedule.'
+        schema:
+          type: string
+          pattern: ^[^/]+/[^/]+$
+      - name: worker
+        in: query
+        required: false
+        description: Only runs with an attempt on this worker.
+        schema:
+          type: string
+      - name: one_off
+        in: query
+        required: false
+        description: Only one-off jobs.
+        schema:
+          type: boolean
+          default: false
+      responses:
+        '200':
+          description: Success.
+          headers:
+            Fencepost-Stale:
+              $ref: '#/components/headers/Fencepost-Stale'
+            Fencepost-Relayed:
+              $ref: '#/components/headers/Fencepost-Relayed'
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/UnfinishedForm'
+        '400':
+          $ref: '#/components/responses/BadRequest'
+        '401':
+          $ref: '#/components/responses/Unauthorized'
+        '403':
+          $ref: '#/components/responses/Forbidden'
+        '404':
+          $ref: '#/components/responses/NotFound'
+        '408':
+          $ref: '#/components/responses/Timeout'
+        '413':
+          $ref: '#/components/responses/TooLarge'
+        '421':
+          $ref: '#/components/responses/Misdirected'
+        '429':
+          $ref: '#/components/responses/TooManyRequests'
+        '431':
+          $ref: '#/components/responses/HeadersTooLarge'
+        '500':
+          $ref: '#/components/responses/Failed'
+        '503':
+          $ref: '#/components/responses/Unavailable'
   /v1/job:
     get:
       operationId: get_job
@@ -6782,7 +6904,8 @@ components:
           description: counting stopped at a limit, so there may be more.
           type: boolean
         hourly:
-          description: by the hour in which they finished, starting at `since`; empty for unfinished jobs.
+          description: by the hour in which they finished, starting at `since`; empty for unfinished and resolved
+            jobs.
           type: array
           items:
             type: integer
@@ -10120,7 +10243,7 @@ components:
           - 'null'
     TaskForm:
       description: A task's one-off jobs that are due and unfinished, or that finished since `since`, by their current
-        state. Resolved jobs are left out.
+        state. A resolved job counts only as resolved.
       type: object
       required:
       - namespace
@@ -10171,6 +10294,9 @@ components:
           anyOf:
           - $ref: '#/components/schemas/TaskFailure'
           - type: 'null'
+        resolved:
+          description: a person has resolved them, as done or as not needed.
+          $ref: '#/components/schemas/JobCount'
     TaskTarget:
       description: A Python function to call on a worker that has registered it.
       type: object
@@ -10395,6 +10521,23 @@ components:
           type: string
         says:
           type: string
+    UnfinishedForm:
+      description: The required runs that have no result yet, and so are neither done nor outstanding.
+      type: object
+      required:
+      - count
+      - unknown
+      - is_capped
+      properties:
+        count:
+          description: Pending, Active, Cancelling or Unknown.
+          type: integer
+        unknown:
+          description: how many of them are Unknown.
+          type: integer
+        is_capped:
+          description: the search stopped at a limit, so there may be more.
+          type: boolean
     UnknownForm:
       description: An attempt that recovery staff can attest.
       type: object

@@ -26,11 +26,11 @@ def _why(job: JobForm) -> str | None:
 
 
 def task_table(tasks: Sequence[TaskForm]) -> output.Page:
-    counted = ("succeeded", "failed", "interrupted", "expired", "unknown", "waiting", "running")
+    counted = ("succeeded", "failed", "interrupted", "expired", "unknown", "waiting", "running", "resolved")
     rows = [
         (
             f"{task.namespace}/{task.task}",
-            *(str(getattr(task, name)).replace(",", "") for name in counted),
+            *(str(getattr(task, name) or "-").replace(",", "") for name in counted),
             task.median_text,
             (last := task.last_failure) and (last.error or last.reason or last.state),
         )

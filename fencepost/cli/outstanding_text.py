@@ -5,14 +5,14 @@ from typing import Final
 
 from fencepost.cli.output import Bad, Page, Part, ShellCommand
 from fencepost.models.cluster import StatusForm
-from fencepost.models.outstanding import OutstandingForm
+from fencepost.models.outstanding import OutstandingForm, UnfinishedForm
 from fencepost.models.queries import RunOrRange
 
 MAX_IN_STATUS: Final = 5
 _NOT_NEEDED: Final = "To resolve work that no longer has to run, write --not-needed in place of --done."
 
 
-def status_section(view: StatusForm) -> Iterator[Part]:
+def status_section(view: StatusForm, unfinished: UnfinishedForm | None) -> Iterator[Part]:
     """Yield the oldest outstanding work after a blank line, or nothing if there is none."""
     shown = view.outstanding[:MAX_IN_STATUS]
     if not shown:
@@ -22,6 +22,8 @@ def status_section(view: StatusForm) -> Iterator[Part]:
     yield from items(shown)
     if more := total - sum(each.count for each in shown):
         yield f"`fencepost runs --outstanding` lists the other {more:,}."
+    if unfinished is not None:
+        yield f"Besides these, {unfinished.summary}."
 
 
 def listing(rows: Sequence[RunOrRange]) -> Page:

@@ -49,7 +49,7 @@ def add_filters(command: Parser) -> None:
     """Add the filters that lists and bulk actions share."""
     for name, (metavar, description) in _FILTERS.items():
         command.add_argument(_option(name), metavar=metavar, type=text_argument, help=description)
-    description = "only required work that has neither succeeded nor been resolved; `runs` lists it oldest first"
+    description = "only required work that ended without success and is not resolved; `runs` lists it oldest first"
     command.add_argument("--outstanding", action="store_true", help=description)
 
 

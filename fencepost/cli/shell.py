@@ -1,8 +1,8 @@
 """The environment and common options of API commands, whether run from a shell, standard input or MCP."""
 
 from argparse import Namespace
-from collections.abc import Callable, Mapping, Sequence
-from contextlib import suppress
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace
 from functools import cache, partial
 from pathlib import Path
@@ -20,6 +20,7 @@ from fencepost.client.sync import Client
 from fencepost.config.nearest import quoted
 from fencepost.errors import Exit, Failure, InputError, OutputError, StaleRead, Uncertain
 from fencepost.models.calls import Change, Read
+from fencepost.models.outstanding import UnfinishedForm
 from fencepost.runner.ids import uuid7, uuid7_ms
 
 T = TypeVar("T")
@@ -176,6 +177,21 @@ class Shell:
         """Warn if a voter responded from its local state."""
         if result.stale_index is not None:
             self.warn(f"stale: no owner is reachable; showing one voter's state at applied index {result.stale_index}")
+
+    @contextmanager
+    def counting_unfinished(self, arguments: Namespace, call: Read[UnfinishedForm]) -> Iterator[None]:
+        """Follow a list of outstanding work with the number of required runs that it leaves out."""
+        try:
+            found = self.client.read(call).value
+        except Failure as error:
+            if error.code != "not_found":  # voters before 0.8.0 lack the route
+                raise
+            found = None
+        yield
+        if found is None:
+            self.warn("required runs that are unfinished or Unknown are not listed; see `fencepost status`")
+        elif found.count or found.is_capped or not arguments.json:
+            self.warn(f"{found.summary}; see `fencepost unknown`" if found.unknown else found.summary)
 
     def warn_if_clock_halted(self, arguments: Namespace) -> None:
         """Warn a person that the times just printed will pass without a run, because the clocks are not trusted."""

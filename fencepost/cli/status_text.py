@@ -11,6 +11,7 @@ from fencepost.client.formatting import format_slots, format_worker_scope
 from fencepost.conditions import find_conditions, health, summarize
 from fencepost.manual import cite
 from fencepost.models.cluster import StatusForm, VoterForm
+from fencepost.models.outstanding import UnfinishedForm
 from fencepost.models.wording import abbreviate
 
 MAX_INSTANCES: Final = 20
@@ -19,7 +20,7 @@ _SUFFRAGE: Final = {"voter": "yes", "catching_up": "catching up", "not_accepted"
 _NO_BACKUP: Final = f"No backup recorded. See {cite('docs/operate/backup.md')} to schedule one."
 
 
-def status(view: StatusForm) -> Page:
+def status(view: StatusForm, unfinished: UnfinishedForm | None = None) -> Page:
     """Format a status response: owner, conditions, voters, workers, run counts and last backup."""
     cap = max(view.runs.values()) if "runs" in view.truncated else None
     runs = ", ".join(
@@ -27,7 +28,7 @@ def status(view: StatusForm) -> Page:
     )
     return [
         *headline(view),
-        *outstanding_text.status_section(view),
+        *outstanding_text.status_section(view, unfinished),
         "",
         _voters_table(view),
         "",

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from fencepost.errors import BadRequest, Failure, Uncertain
 from fencepost.models import queries
-from fencepost.models.calls import Change, Read
+from fencepost.models.calls import Call, Change, Read
 from fencepost.models.cluster import StatusForm
 from fencepost.models.definitions import APPLY, Applied, ApplyBody, PreviewForm
 from fencepost.models.deliveries import (
@@ -20,6 +20,7 @@ from fencepost.models.deliveries import (
     RedeliveryForm,
 )
 from fencepost.models.jobs import JobForm, JobOrder
+from fencepost.models.outstanding import UnfinishedForm
 from fencepost.models.resolutions import RESOLVE_RANGE, RangePreview, ResolveRangeBody
 from fencepost.models.schedules import (
     BACKFILL_SCHEDULE,
@@ -52,6 +53,16 @@ matches: Final = queries.LIST_MATCHES.call
 def in_order(call: Read[list[JobForm]], order: JobOrder) -> Read[list[JobForm]]:
     """Sort a list of jobs. The default order is not sent, because voters before 0.5.0 reject the parameter."""
     return call if order == "id" else call.with_query(order=order)
+
+
+def unfinished(listing: Call[object] | None = None, *, only_jobs: bool = False) -> Read[UnfinishedForm]:
+    """Build the count of the unfinished required runs that pass the filters of a list of outstanding work.
+
+    Send it before the list, so that a run which fails in between appears in both, and not in neither.
+    """
+    given = {} if listing is None else listing.query
+    filters = {name: value for name, value in given.items() if name in queries.UnfinishedQuery.__struct_fields__}
+    return queries.COUNT_UNFINISHED.call(one_off=only_jobs).with_query(**filters)
 
 
 def owner_advice(view: StatusForm) -> Read[list[queries.RunOrRange]] | None:

@@ -1,6 +1,7 @@
 """`fencepost jobs` and `fencepost job`: list, show, postpone and cancel one-off jobs."""
 
 from argparse import Namespace
+from contextlib import nullcontext
 from typing import get_args
 
 from fencepost.cli import selection
@@ -34,7 +35,9 @@ def register(commands: Commands) -> None:
 
 def _list_jobs(arguments: Namespace, shell: Shell) -> Exit:
     call = api.jobs(state=arguments.state, limit=1_000).with_query(**selection.filters(arguments, shell))
-    return shell.show_all(arguments, api.in_order(call, arguments.order), job_table)
+    unfinished = api.unfinished(call, only_jobs=True)
+    with shell.counting_unfinished(arguments, unfinished) if arguments.outstanding else nullcontext():
+        return shell.show_all(arguments, api.in_order(call, arguments.order), job_table)
 
 
 def _show_job(arguments: Namespace, shell: Shell) -> Exit:

@@ -36,5 +36,6 @@ def _list_runs(arguments: Namespace, shell: Shell) -> Exit:
     ).with_query(**selection.filters(arguments, shell))
     is_filtered = any(call.query.values()) or arguments.before is not None
     if arguments.outstanding:
-        return shell.show_page(arguments, call, outstanding_text.listing, following="newer")
+        with shell.counting_unfinished(arguments, api.unfinished(call)):
+            return shell.show_page(arguments, call, outstanding_text.listing, following="newer")
     return shell.show_page(arguments, call, partial(run_text.runs, is_filtered=is_filtered))

@@ -3,6 +3,7 @@
 from argparse import Namespace
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 
 from msgspec import to_builtins
 
@@ -22,7 +23,7 @@ def register(commands: Commands) -> None:
 
 def _show_status(arguments: Namespace, shell: Shell) -> Exit:
     """Fetch and print the cluster's status; succeeds even if the cluster is unhealthy."""
-    result = shell.client.full_status()
+    result, unfinished = shell.client.full_status(), None
     if (status := result.value_or_none) is not None:
         forms = [each.form() for each in find_conditions(status)]  # a follower lacks the owner's fields
         result = replace(result, json=result.json | {"conditions": to_builtins(forms)})
@@ -30,4 +31,8 @@ def _show_status(arguments: Namespace, shell: Shell) -> Exit:
             with suppress(Failure):  # the follower's own items say what it cannot know
                 items = [row["outstanding"] for row in shell.client.read(call).json if "outstanding" in row]
                 result = replace(result, json=result.json | {"outstanding": items})
-    return shell.show(arguments, result, status_text.status)
+        if status.outstanding and status.workers is not None:  # otherwise the owner has just failed to answer
+            with suppress(Failure):
+                counted = shell.client.read(api.unfinished())
+                result, unfinished = replace(result, json=result.json | {"unfinished": counted.json}), counted.value
+    return shell.show(arguments, result, partial(status_text.status, unfinished=unfinished))

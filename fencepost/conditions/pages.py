@@ -5,6 +5,7 @@ from typing import Final
 
 from fencepost.conditions import TYPES
 from fencepost.conditions.definition import Condition
+from fencepost.conditions.titles import title_of
 from fencepost.models.conditions import ConditionKey
 from fencepost.models.wording import abbreviate
 
@@ -35,7 +36,9 @@ def page_text(key: ConditionKey, found: Sequence[Condition], *, is_reminder: boo
     """
     if not found:
         about = names or "/".join(filter(None, key[1:]))
-        return f"Still open: {key.name} ({about}). Its work has not succeeded since. {TYPES[key.name].next_step}"
+        return (
+            f"Still open: {title_of(key.name)} ({about}). Its work has not succeeded since. {TYPES[key.name].next_step}"
+        )
     first = found[0].finding
     labels = [each.finding.label for each in found if first.label and each.finding.cause == first.cause]
     others = [each.names for each in found[1:] if not first.label or each.finding.cause != first.cause]

@@ -13,7 +13,7 @@ from fencepost.conditions import health
 from fencepost.console.account import FRESH_S, Fetched
 from fencepost.console.sessions import Session
 from fencepost.console.times import Times
-from fencepost.models.calls import Read
+from fencepost.models.calls import Call, Read
 from fencepost.models.cluster import StatusForm
 from fencepost.models.resolutions import RESOLVABLE, RESOLVE
 from fencepost.runner.authorization import MANAGEMENT
@@ -62,6 +62,13 @@ class PageContext:
     async def fetch(self, call: Read[T], timeout_s: float | None = None) -> Fetched[T]:
         """Query the API as this user, without the cache."""
         return await self.session.account.fetch(call, timeout_s)
+
+    async def count_unfinished(self, listing: Call[object] | None = None, *, only_jobs: bool = False) -> str:
+        """Return the sentence that follows a list of outstanding work, on the required runs that it leaves out."""
+        found = await self.read(api.unfinished(listing, only_jobs=only_jobs), fresh_s=SLOW_REFRESH_S)
+        if found.value is None or found.error is not None:
+            return "Required runs that are unfinished or Unknown are not listed, and could not be counted."
+        return f"{found.value.summary[0].upper()}{found.value.summary[1:]}."
 
     async def full_status(self) -> StatusForm | None:
         """Return the status with the owner's worker fields, as `health` needs it; None if it is unavailable."""

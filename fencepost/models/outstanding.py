@@ -76,3 +76,25 @@ class OutstandingGroupForm(Struct, frozen=True, kw_only=True):
     upstream_problem: str | None = None
     worker: str | None = None
     is_under_review: bool = False
+
+
+class UnfinishedForm(Struct, frozen=True, kw_only=True):
+    """The required runs that have no result yet, and so are neither done nor outstanding.
+
+    Attributes:
+        count: Pending, Active, Cancelling or Unknown.
+        unknown: how many of them are Unknown.
+        is_capped: the search stopped at a limit, so there may be more.
+    """
+
+    count: int
+    unknown: int
+    is_capped: bool
+
+    @property
+    def summary(self) -> str:
+        """The numbers as a clause, for beneath a list of outstanding work."""
+        runs = f"{self.count:,} other required {'run is' if self.count == 1 else 'runs are'} unfinished"
+        if self.is_capped:
+            runs = f"at least {runs}"
+        return f"{runs}, {self.unknown:,} of them Unknown" if self.unknown else runs

@@ -15,6 +15,7 @@ from fencepost.models.credentials import CredentialForm
 from fencepost.models.definitions import ApplyBody
 from fencepost.models.deliveries import DeliveryForm, EndpointForm, MissedRangeForm, NotifyForm
 from fencepost.models.jobs import SCHEDULED, JobForm, JobOrder
+from fencepost.models.outstanding import UnfinishedForm
 from fencepost.models.runs import EventForm, OutputForm, RangeForm, RunForm, ShowForm, SpanForm, UnknownForm
 from fencepost.models.schedules import CountForm, ExplainedForm, PlannedForm, ScheduleForm, UpcomingForm, WhyForm
 from fencepost.models.tasks import TaskForm
@@ -132,6 +133,20 @@ class RunsQuery(FilterQuery, kw_only=True):
     worker: str | None = None
     before: Cursor | None = None
     limit: Limit = DEFAULT_ROWS
+
+
+class UnfinishedQuery(FilterQuery, kw_only=True):
+    """Selects the required runs to count. It takes a list's filters, and ignores `ended_since` and `outstanding`.
+
+    Attributes:
+        schedule: NAMESPACE/NAME: only runs of this schedule.
+        worker: Only runs with an attempt on this worker.
+        one_off: Only one-off jobs.
+    """
+
+    schedule: FullName | None = None
+    worker: str | None = None
+    one_off: bool = False
 
 
 class MatchesQuery(FilterQuery, kw_only=True):
@@ -372,6 +387,7 @@ LIST_ENDPOINTS: Final = ReadRoute("/v1/endpoints", NamesQuery, list[EndpointForm
 LIST_RULES: Final = ReadRoute("/v1/notify", NamesQuery, list[NotifyForm])
 LIST_DELIVERIES: Final = ReadRoute("/v1/deliveries", DeliveriesQuery, list[DeliveryOrRange])
 LIST_RUNS: Final = ReadRoute("/v1/runs", RunsQuery, list[RunOrRange])
+COUNT_UNFINISHED: Final = ReadRoute("/v1/unfinished", UnfinishedQuery, UnfinishedForm)
 GET_RUN: Final = ReadRoute("/v1/runs/{id}", NoQuery, ShowForm)
 READ_OUTPUT: Final = ReadRoute("/v1/runs/{id}/output", OutputQuery, OutputForm)
 LIST_EVENTS: Final = ReadRoute("/v1/events", EventsQuery, list[EventForm])

@@ -3,7 +3,7 @@
 from collections.abc import Iterable
 from typing import Final
 
-from msgspec import Struct
+from msgspec import UNSET, Struct, UnsetType
 
 from fencepost.models.wording import format_duration
 
@@ -17,7 +17,7 @@ class JobCount(Struct, frozen=True):
 
     Attributes:
         is_capped: counting stopped at a limit, so there may be more.
-        hourly: by the hour in which they finished, starting at `since`; empty for unfinished jobs.
+        hourly: by the hour in which they finished, starting at `since`; empty for unfinished and resolved jobs.
     """
 
     count: int
@@ -45,7 +45,7 @@ class TaskFailure(Struct, frozen=True, kw_only=True):
 class TaskForm(Struct, frozen=True, kw_only=True):
     """A task's one-off jobs that are due and unfinished, or that finished since `since`, by their current state.
 
-    Resolved jobs are left out.
+    A resolved job counts only as resolved.
 
     Attributes:
         task: the task's name, or `endpoint:NAME` for webhooks.
@@ -54,6 +54,7 @@ class TaskForm(Struct, frozen=True, kw_only=True):
         expired: Skipped, because they missed their deadline.
         waiting: Pending, also for a retry.
         running: Active or Cancelling.
+        resolved: a person has resolved them, as done or as not needed.
         median_s: duration of the latest successes; null if there are none.
     """
 
@@ -69,6 +70,7 @@ class TaskForm(Struct, frozen=True, kw_only=True):
     running: JobCount
     median_s: float | None
     last_failure: TaskFailure | None
+    resolved: JobCount | UnsetType = UNSET
 
     @property
     def median_text(self) -> str | None:

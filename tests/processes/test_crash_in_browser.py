@@ -140,7 +140,7 @@ async def test_one_person_finishes_the_incident(tmp_path, required):
             await window.click("text=Go to the overview")
             await window.wait_for_selector("h1:has-text('No action needed')", timeout=60_000)
 
-        wait_for("the end of the alert", lambda: any("Resolved: unresolved" in each for each in pages()), 240)
+        wait_for("the end of the alert", lambda: any("Resolved: runs with an unknown" in each for each in pages()), 240)
         assert len(cluster.json("jobs", "--state", "Succeeded")) == len(JOBS) - len(FINISHED)
         assert payments() == list(JOBS)
         assert [each for each in pages()[1:] if not each.startswith("Resolved: ")] == []

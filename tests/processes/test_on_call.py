@@ -115,9 +115,9 @@ def test_pages_and_their_commands(shop, tmp_path):
     for command in re.findall(r"`fencepost ([^`]+)`", " ".join(pages)):
         assert cluster.cli(*shlex.split(command)).returncode == 0, command
     for each in (
-        "Paused: unhealthy_schedules (shop/payout; run ",
-        "Resolved: task_failing",
-        "Resolved: unhealthy_schedules (shop/sync; run ",
+        "Paused: unhealthy schedules (shop/payout; run ",
+        "Resolved: a failing task",
+        "Resolved: unhealthy schedules (shop/sync; run ",
     ):
         page_with(each)
     assert sorted(map(int, (tmp_path / "refunds").read_text().split())) == list(range(12))

@@ -97,7 +97,7 @@ def test_a_reverted_voter_halts_until_the_documented_recovery(tmp_path, later_ep
         assert cluster.json("show", run_id)["state"] == "Unknown"
         assert launches(tmp_path, "charge").total() == 1
         if later_epochs:
-            wait_for("the recovery", lambda: "Resolved: rollback" in notified.read_text(), 150)
+            wait_for("the recovery", lambda: "Resolved: a rollback" in notified.read_text(), 150)
 
 
 @pytest.mark.extended

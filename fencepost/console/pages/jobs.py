@@ -31,6 +31,7 @@ async def jobs(ctx: PageContext) -> Mapping[str, object]:
         newest_first = call.with_query(order="newest", until=f"{until:%Y-%m-%dT%H:%M:00Z}")
     else:
         newest_first = call.with_query(order="newest")
+    unfinished = await ctx.count_unfinished(call, only_jobs=True) if "outstanding" in filters else ""
     newest, table = await asyncio.gather(
         ctx.search(newest_first, "after", fresh_s=FRESH_S), _load_task_table(ctx, filters)
     )
@@ -38,6 +39,7 @@ async def jobs(ctx: PageContext) -> Mapping[str, object]:
     return {
         **table,
         "fetched": await ctx.search(call, "after", fresh_s=FRESH_S) if is_by_id else newest,
+        "unfinished": unfinished,
         "order": "by ID" if is_by_id else "newest first",
         "hides_later": is_overview and not is_by_id,
         "first_tab": "All" if is_search or is_by_id else "Recent",

@@ -68,6 +68,7 @@ async def _load_problems(ctx: PageContext, interrupted: int) -> PageData:
     return {
         "backup": status and status.backup,
         "worker_lines": worker_rows(status) if status and status.workers is not None else None,
+        "unfinished": await ctx.count_unfinished() if status and status.outstanding else "",
         "outstanding": (await _load_outstanding(ctx, status))[:MAX_OUTSTANDING] if status else [],
         "outstanding_count": sum(status.outstanding_counts.values()) if status else 0,
         "unknown": unknown,

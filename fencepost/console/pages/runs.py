@@ -43,6 +43,7 @@ async def runs(ctx: PageContext) -> Mapping[str, object]:
     is_newest = not params.get("before") and not query.keys() & {"until", "outstanding"}
     bounds = {"until": opened_at} if is_newest else {"before": params["before"]} if params.get("before") else {}
     call = api.runs(limit=ROWS).with_query(**query)
+    unfinished = await ctx.count_unfinished(call) if "outstanding" in query else ""
     fetched, newer, status = await asyncio.gather(
         _load_rows(ctx, call.with_query(**bounds)), _count_newer(ctx, call, opened_at, is_newest), ctx.full_status()
     )
@@ -55,6 +56,7 @@ async def runs(ctx: PageContext) -> Mapping[str, object]:
         "max_jobs": MAX_JOBS,
         "lines": run_rows(fetched.rows, status),
         "outstanding": [row.outstanding for row in fetched.rows if row.outstanding] if "outstanding" in query else [],
+        "unfinished": unfinished,
         "last_lines": await fetch_failure_lines(ctx, fetched.rows),
         "newer": newer,
         "most_newer": MAX_NEWER,

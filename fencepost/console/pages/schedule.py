@@ -14,7 +14,6 @@ from fencepost.console.run_rows import merge_skips, run_rows, upcoming_rows
 from fencepost.console.triggers import describe_trigger
 from fencepost.models.cluster import StatusForm
 from fencepost.models.definitions import ScheduleBody
-from fencepost.models.outstanding import OutstandingForm
 from fencepost.models.schedules import ExplainedForm
 
 ROWS: Final = 60
@@ -56,7 +55,7 @@ async def schedule(ctx: PageContext) -> Mapping[str, object]:
         "runs": runs,
         "lines": lines,
         "trend": duration_trend(lines),
-        "outstanding": await _load_outstanding(ctx, full_name, status),
+        **await _load_outstanding(ctx, full_name, status),
         "pool_problem": health.pool_problem(row.pool, status),
         "last_lines": await fetch_failure_lines(ctx, runs.rows),
         "next": upcoming,
@@ -68,12 +67,13 @@ async def schedule(ctx: PageContext) -> Mapping[str, object]:
     }
 
 
-async def _load_outstanding(ctx: PageContext, full_name: str, status: StatusForm | None) -> list[OutstandingForm]:
+async def _load_outstanding(ctx: PageContext, full_name: str, status: StatusForm | None) -> dict[str, object]:
     """Fetch the schedule's oldest outstanding work. It may have some although it is no longer required."""
     if status is None or not status.outstanding_counts:
-        return []
+        return {"outstanding": []}
     call = api.runs(schedule=full_name, limit=MAX_OUTSTANDING).with_query(outstanding=True)
-    return [row.outstanding for row in (await ctx.search(call, fresh_s=FRESH_S)).rows if row.outstanding]
+    unfinished, listed = await ctx.count_unfinished(call), await ctx.search(call, fresh_s=FRESH_S)
+    return {"outstanding": [row.outstanding for row in listed.rows if row.outstanding], "unfinished": unfinished}
 
 
 async def _load_definition(ctx: PageContext, full_name: str) -> ScheduleBody | None:

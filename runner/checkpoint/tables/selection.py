@@ -59,6 +59,7 @@ _FILTERS: Final[Mapping[str, str]] = {
     "ended_by": "runs.revision <= :ended_by",
     "changed_after": "(runs.state != 'Pending' OR runs.revision > :changed_after)",
     "outstanding": "runs.outstanding_revision IS NOT NULL AND runs.resolution IS NULL",
+    "awaits_result": "runs.outstanding_revision IS NULL AND json_extract(schedules.spec, '$.required')",
     "without_notifications": f"NOT {IS_RULE}",
 }
 _ITS_SCHEDULE: Final = "CROSS JOIN schedules ON schedules.schedule_id = runs.schedule_id"
@@ -92,6 +93,7 @@ class Selection:
             run from before cluster version 5 that has changed since.
         ended_by: the run had its current result at this revision.
         changed_after: a Pending run matches only if it changed after this revision.
+        awaits_result: for unfinished states: the work is required, and has not been outstanding.
     """
 
     namespaces: Collection[str] | None = None
@@ -112,6 +114,7 @@ class Selection:
     changed_after: int | None = None
     without_notifications: bool | None = None
     outstanding: bool | None = None
+    awaits_result: bool | None = None
 
     @property
     def needs_run(self) -> bool:

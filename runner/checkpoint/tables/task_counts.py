@@ -7,6 +7,7 @@ from collections.abc import Collection
 from statistics import median
 from typing import Final
 
+from fencepost.models.resolutions import RESOLVABLE
 from fencepost.models.tasks import JobCount
 from fencepost.runner.checkpoint.records import RunState
 from fencepost.runner.checkpoint.tables.schema import JOB_RUN, JOB_TASK, RESOLVED
@@ -24,10 +25,12 @@ _NEXT_TASK: Final = f"SELECT {JOB_TASK} {_TASKS} > ? ORDER BY 1 LIMIT 1"
 _COUNT: Final = f"SELECT COUNT(*) FROM (SELECT 1 {_IN_STATE} LIMIT ?)"
 _COUNT_BETWEEN: Final = f"SELECT COUNT(*) FROM (SELECT 1 {_IN_STATE} AND ended_ms >= ? AND ended_ms < ? LIMIT ?)"
 # Filtering `_COUNT_BETWEEN` instead would read every row, which its covering index avoids.
-_COUNT_RESOLVED: Final = (
-    f"SELECT COUNT(*) FROM runs INDEXED BY runs_resolved_jobs WHERE {RESOLVED} AND {JOB_RUN} AND {JOB_TASK} = ?"
+_RESOLVED_BETWEEN: Final = (
+    f"FROM runs INDEXED BY runs_resolved_jobs WHERE {RESOLVED} AND {JOB_RUN} AND {JOB_TASK} = ?"
     " AND state = ? AND ended_ms >= ? AND ended_ms < ?"
 )
+_COUNT_RESOLVED: Final = f"SELECT COUNT(*) {_RESOLVED_BETWEEN}"
+_COUNT_RESOLVED_UP_TO: Final = f"SELECT COUNT(*) FROM (SELECT 1 {_RESOLVED_BETWEEN} LIMIT ?)"
 _LATEST: Final = (
     f"SELECT ended_ms, run_id {_IN_STATE} AND ended_ms >= ? AND resolution IS NULL ORDER BY ended_ms DESC LIMIT ?"
 )
@@ -62,6 +65,13 @@ def count_finished(db: sqlite3.Connection, task: str, state: RunState, since_ms:
             hourly[n] = db.execute(_COUNT_BETWEEN, (*hour, resolved + MAX_COUNT + 1)).fetchone()[0] - resolved
     capped = [min(count, MAX_COUNT) for count in hourly]
     return JobCount(sum(capped), capped != hourly, capped)
+
+
+def count_resolved(db: sqlite3.Connection, task: str, since_ms: int) -> JobCount:
+    """Count the resolved jobs that finished since then, which `count_finished` leaves out."""
+    spans = ((task, state, since_ms, MAX_TIMESTAMP_MS, MAX_COUNT + 1) for state in RESOLVABLE)
+    count = sum(db.execute(_COUNT_RESOLVED_UP_TO, each).fetchone()[0] for each in spans)
+    return JobCount(min(count, MAX_COUNT), count > MAX_COUNT, [])
 
 
 def latest_finished(db: sqlite3.Connection, task: str, since_ms: int, *states: RunState) -> tuple[int, str] | None:

@@ -30,6 +30,7 @@ from fencepost.runner.management.api.resources import (
     runs,
     schedules,
     tasks,
+    unfinished,
     webhooks,
 )
 from fencepost.runner.management.api.retired import unless_retired
@@ -51,6 +52,7 @@ _RESOURCES: Final = (
     runs,
     schedules,
     tasks,
+    unfinished,
     webhooks,
 )
 ENDPOINTS: Final = tuple(endpoint for resource in _RESOURCES for endpoint in resource.router.endpoints)

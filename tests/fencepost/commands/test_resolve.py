@@ -27,7 +27,9 @@ def test_a_resolved_job_stays_failed_and_is_displayed_everywhere(shop):
     for command in (f"show {run_id}", "job show shop/a", "events"):
         assert "paid by hand" in shop.cli(command), command
     assert "pass --succeeded" in shop.cli(f"rerun {run_id}")
-    assert json.loads(shop.cli("tasks --json")) == []
+    assert [
+        (each["failed"]["count"], each["resolved"]["count"] > 0) for each in json.loads(shop.cli("tasks --json"))
+    ] == [(0, True)]
     assert "is no longer resolved" in shop.cli(f"resolve {run_id} --undo --because 'wrong job'")
     assert [each["failed"]["count"] for each in json.loads(shop.cli("tasks --json"))] == [1]
 
@@ -42,7 +44,7 @@ def test_filters_select_as_for_a_rerun_and_keep_earlier_resolutions(shop):
         True,
     )
     assert shop.cli("resolve --task charge --not-needed --because stale").endswith("resolved 2 runs as not needed")
-    assert [each["failed"]["count"] for each in json.loads(shop.cli("tasks --json"))] == [1]
+    assert [each["failed"]["count"] for each in json.loads(shop.cli("tasks --json"))] == [0, 1]
     output = shop.cli("rerun --namespace shop --succeeded")
     assert (f"left 3 runs, such as {done}: a person has resolved it" in output, shop.ids("Pending")) == (True, ["d"])
     assert unrelated in output
@@ -53,7 +55,7 @@ def test_filters_select_as_for_a_rerun_and_keep_earlier_resolutions(shop):
 def test_a_range_is_previewed_and_a_backfill_says_that_it_passes_over_it(shop):
     daily = {"namespace": "shop", "name": "pay", "cron": "0 3 * * *", "command": {"argv": ["true"]}}
     shop.post("/v1/apply", {"schedules": [daily]})
-    span = "shop/pay --from 2026-03-01 --to 2026-03-02"
+    span = "shop/pay --from 2026-03-01T00:00Z --to 2026-03-02T00:00Z"
     one_day = "shop/pay --from 2026-03-01 --to 2026-03-01"
     assert "leaves out shop/pay of 2026-03-01T03:00:00Z" in shop.cli(f"resolve {one_day} --done --dry-run")
     assert "filters select only runs" in shop.cli("resolve --schedule shop/pay --state Skipped --done --dry-run")

@@ -86,7 +86,7 @@ async def test_pages_name_the_exception_and_an_ending_repeats_the_names(one, wor
     assert "s3cret" not in str(pages)
     await one.runner.submit(Delete(operation("delete"), "demo", "report"))
     (end,) = await serve(worker, 90)
-    assert text(end).startswith(f"Removed: unhealthy_schedules (demo/report; run {run_id} raised SMTPException).")
+    assert text(end).startswith(f"Removed: unhealthy schedules (demo/report; run {run_id} raised SMTPException).")
 
 
 @scenario
@@ -113,7 +113,7 @@ async def test_stranded_work_names_the_absent_workers_that_may_serve_it(one, wor
     assert "(demo/invoices) cannot start: no connected worker has the task send; absent workers: shop." in text(page)
     await one.runner.submit(Delete(operation("delete"), "demo", "invoices"))
     (end,) = await serve(worker, 120)
-    assert text(end).startswith("Removed: stranded (demo/invoices; absent workers: shop).")
+    assert text(end).startswith("Removed: work that no worker can run (demo/invoices; absent workers: shop).")
 
 
 @scenario
@@ -136,7 +136,7 @@ async def test_one_interrupted_job_pages_without_advising_a_rerun_and_expires(on
     (page,) = await serve(worker, 70, lambda _: worker.report(report))
     assert ("check its effects" in text(page), "rerun" in text(page)) == (True, False)
     (end,) = await next_day(one, worker)
-    assert text(end).startswith(f"Expired: jobs_interrupted (demo/mail; run {run_id}).")
+    assert text(end).startswith(f"Expired: interrupted jobs (demo/mail; run {run_id}).")
 
 
 @scenario
@@ -352,7 +352,7 @@ async def test_deleting_a_failing_endpoint_does_not_resolve_it(one, worker):
     assert ("trigger", "demo/endpoint/shop") in alerts(await serve(worker, 320))
     await one.runner.submit(DeleteEndpoint(operation("endpoint"), "demo", "shop"))
     (end,) = await serve(worker, 90)
-    assert text(end).startswith("Removed: endpoint (demo/shop).")
+    assert text(end).startswith("Removed: failing webhook deliveries (demo/shop).")
 
 
 @scenario
@@ -362,7 +362,7 @@ async def test_deleting_a_rule_that_cannot_deliver_does_not_resolve_it(one, work
     assert alerts(await serve(worker, 330, failing(worker))) == [("trigger", "demo/notification/email")]
     await one.runner.submit(Delete(operation("delete"), "demo", "email"))
     (end,) = await serve(worker, 90)
-    assert text(end).startswith("Removed: notification (demo/email).")
+    assert text(end).startswith("Removed: undelivered notifications (demo/email).")
 
 
 @scenario

@@ -31,7 +31,8 @@ def get_tasks(request: Request, query: TasksQuery) -> ParsedRequest:
         if task is None or not remaining:
             return Page(rows, task and after)
         form = _task_form(db, principal, task, now_ms - now_ms % 60_000 - task_counts.HOURS * task_counts.HOUR_MS)
-        if form.unsuccessful or form.succeeded.count or form.waiting.count or form.running.count:
+        others = (form.succeeded, form.waiting, form.running, form.resolved)
+        if form.unsuccessful or any(each.count for each in others if each):
             rows.append(form)
         return after_yield(Read(partial(read_next, now_ms=now_ms, after=task, remaining=remaining - 1)))
 
@@ -54,6 +55,7 @@ def _task_form(db: sqlite3.Connection, principal: Principal, task: str, since_ms
         unknown=unfinished(RunState.UNKNOWN),
         waiting=unfinished(RunState.PENDING),
         running=unfinished(RunState.ACTIVE, RunState.CANCELLING),
+        resolved=task_counts.count_resolved(db, task, since_ms),
         median_s=task_counts.median_duration_s(db, task, since_ms),
         last_failure=failure and _failure_form(db, principal, *failure),
     )
