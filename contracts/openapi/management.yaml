@@ -4870,8 +4870,12 @@ components:
             $ref: '#/components/schemas/Fact'
         retry_excluded:
           description: present if its reason is `permanent` because `retry_on` does not list the failure, and not
-            because of a `PermanentError`.
+            because of a `PermanentError`. A task's own `idempotent=False` has the same effect.
           type: boolean
+        failure_kind:
+          description: present if its work asked for a retry (`retry_requested`), or was stopped at a point that
+            it did not choose (`cut_off`).
+          type: string
         worker_pod:
           description: present for a command or task whose worker runs in Kubernetes.
           $ref: '#/components/schemas/WorkerPod'
@@ -5035,6 +5039,7 @@ components:
           enum:
           - Quiesced
         run_state:
+          description: '`Pending` if the run is idempotent and will be retried.'
           type: string
         attesting_does_not:
           description: caveats on the meaning of an attestation.
@@ -5076,6 +5081,7 @@ components:
           enum:
           - Quiesced
         run_state:
+          description: '`Pending` if the run is idempotent and will be retried.'
           type: string
         rerun_refusal:
           description: present if the run is Quiesced, but a rerun without an override would be refused with this
@@ -6890,6 +6896,11 @@ components:
           description: present, and false, if the submission is required but the job that already had its ID is
             not.
           type: boolean
+        idempotent:
+          description: present if the submission sets it, but the job that already had its ID has this other setting.
+          type:
+          - boolean
+          - 'null'
     JobCount:
       description: The number of a task's retained jobs in one state.
       type: object
@@ -9720,7 +9731,8 @@ components:
           description: present if it is Unknown or Quiesced, but its worker's ledger shows that no attempt launched.
           type: boolean
         definition_changed:
-          description: present if its schedule's target, pool, retry policy or `on_unknown` has changed since.
+          description: present if its schedule's target, pool, `retry`, `on_unknown` or `idempotent` has changed
+            since.
           type: boolean
         dependants:
           description: the schedules that a successful rerun would concern; omitted if there are none.
@@ -9729,6 +9741,12 @@ components:
             $ref: '#/components/schemas/DependantForm'
         still_running:
           description: present if a worker lists an attempt as running that was attested, or lost in a restore.
+          type: boolean
+        idempotent:
+          description: the setting that applies to it, if any.
+          type: boolean
+        will_retry:
+          description: present if it is idempotent, and is retried once its Unknown attempt is attested.
           type: boolean
     SkippedMeanwhile:
       description: Occurrences skipped while an attested run was open, or a dependant was paused; a backfill with
@@ -10658,6 +10676,9 @@ components:
         worker_pod:
           description: present for a command or task whose worker runs in Kubernetes.
           $ref: '#/components/schemas/WorkerPod'
+        will_retry:
+          description: present if the run is idempotent, and is retried once this attempt is attested.
+          type: boolean
     UnresolvedForm:
       description: Skipped occurrences between two times that cannot be replayed because their original times are
         unknown.

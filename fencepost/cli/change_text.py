@@ -128,6 +128,9 @@ def _dependant_hints(value: Struct | None) -> list[str]:
 def _follow_up_commands(value: Attested | IncarnationAttested | HostAttested) -> Iterator[str]:
     """Yield the commands that close each attested run, whichever way its work turns out."""
     attempts: Sequence[Attested | AttestedAttempt] = [value] if isinstance(value, Attested) else value.attested
+    for each in attempts:
+        if each.run_state == "Pending":
+            yield f"run {cell(each.run_id)} is idempotent, and will be retried"
     refusals = {each.run_id: each.rerun_refusal or None for each in attempts if each.run_state == "Quiesced"}
     if not refusals:
         return

@@ -3,9 +3,11 @@
 import json
 from collections.abc import Sequence
 
+from msgspec import UNSET
 from msgspec.structs import asdict
 
 from fencepost.cli import output, outstanding_text
+from fencepost.client.records import describe_idempotent
 from fencepost.models.jobs import JobForm
 from fencepost.models.tasks import TaskForm, worst_first
 
@@ -44,6 +46,7 @@ def job_fields(job: JobForm) -> output.Page:
     """Format a job's fields that apply to it, and the command that shows its run."""
     values = asdict(job) | {"call": None, "resolution": None}
     values |= {"required": bool(job.required), "outstanding": bool(job.outstanding)}
+    values["idempotent"] = None if job.idempotent is UNSET else describe_idempotent(idempotent=job.idempotent)
     if job.resolution:
         values |= {"resolution": job.resolution.summary, "because": job.resolution.because}
     if job.call is not None:

@@ -8,6 +8,8 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import Final
 
+from msgspec import UNSET
+
 from fencepost.cli import outstanding_text
 from fencepost.cli.output import Bad, Page, Part, RelativeTime, ShellCommand, Table, Verbatim, state
 from fencepost.client.formatting import cell, format_duration, plural
@@ -27,6 +29,8 @@ from fencepost.client.records import (
     AnyRun,
     blocking_run,
     describe_cancelled_work,
+    describe_earlier_effects,
+    describe_idempotent,
     describe_withdrawal,
     duration_s,
     first_due,
@@ -136,14 +140,13 @@ def unknown(rows: Sequence[UnknownForm], recovery_config: str | None = None, sta
     if queued := list(preview_queues(rows)):
         page += ["", *queued]
     if unlaunched := [row for row in rows if row.never_launched]:
-        page += ["", f"{plural(len(unlaunched), 'run')} never launched, and had no effect. Attest, then rerun:"]
+        steps = "Attest:" if all(row.will_retry for row in unlaunched) else "Attest, then rerun:"
+        page += ["", f"{plural(len(unlaunched), 'run')} never launched, and had no effect. {steps}"]
         page += list(_proved_commands(unlaunched, listed, recovery_config))[:MAX_COMMANDS]
     rows = [row for row in rows if not row.never_launched]
     if proved := list(filter(is_proved_stopped, rows)):
-        page += [
-            "",
-            f"{plural(len(proved), 'attempt')} proved stopped, with no result. Check the effects, then attest:",
-        ]
+        steps = "Attest:" if all(row.will_retry for row in proved) else "Check the effects, then attest:"
+        page += ["", f"{plural(len(proved), 'attempt')} proved stopped, with no result. {steps}"]
         page += list(_proved_commands(proved, listed, recovery_config))[:MAX_COMMANDS]
     if not (rows := [row for row in rows if not is_proved_stopped(row)]):
         return page
@@ -252,6 +255,8 @@ def _duplicate_warnings(details: ShowForm) -> list[Part]:
     page: list[Part] = []
     if withdrawal := describe_withdrawal(details):
         page += ["", withdrawal]
+    if earlier_effects := describe_earlier_effects(details):
+        page += ["", earlier_effects]
     if details.resolution:  # a person has checked the work since
         is_done = details.resolution.outcome == DONE
         return [*page, "", _repeat_warning(details)] if is_done or may_be_complete(details) else page
@@ -337,7 +342,13 @@ def _properties(details: ShowForm, job: JobForm | None) -> Iterator[tuple[str, o
         yield "key", details.idempotency_key
     for assignment in parameter_assignments(details):
         yield "parameter", Verbatim(assignment)
+    yield from _retry_properties(details)
+
+
+def _retry_properties(details: ShowForm) -> Iterator[tuple[str, object]]:
     yield "retry", _describe_retry_policy(details.retry)
+    if details.idempotent is not UNSET:
+        yield "idempotent", describe_idempotent(idempotent=details.idempotent)
 
 
 def _attempts_table(attempts: Sequence[AttemptInFull]) -> Table:

@@ -6,6 +6,7 @@ from typing import Final
 from msgspec import UnsetType
 
 from fencepost.client.formatting import cell, plural
+from fencepost.client.records import printed_name
 from fencepost.models.runs import PoolQueue, QueuedRuns, ShowForm, UnknownForm
 
 _ORIGINS: Final = {"scheduled": "due", "backfilled": "backfill or rerun of"}
@@ -18,6 +19,9 @@ def distinct_queues(queues: Iterable[QueuedRuns | UnsetType]) -> list[QueuedRuns
 
 def preview_queues(attested: Sequence[ShowForm | UnknownForm]) -> Iterator[str]:
     """Yield the lines that name or count the runs which would start, given the runs or attempts to attest."""
+    if retried := [each for each in attested if each.will_retry]:
+        yield f"Attesting retries {plural(len(retried), 'idempotent run')}:"
+        yield from (f"  {cell(each.run_id)} ({cell(printed_name(each))})" for each in retried)
     for queue in distinct_queues(each.queued for each in attested):
         runs = f"{plural(queue.count, 'queued run')} of {cell(queue.schedule)}"
         yield f"Attesting lets {runs} start. First cancel any whose work was done by hand:"

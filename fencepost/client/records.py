@@ -4,10 +4,14 @@ import json
 from datetime import datetime
 from typing import Final, TypeAlias
 
+from msgspec import UNSET
+
 from fencepost.models.common import JOB_PREFIX
 from fencepost.models.deliveries import DeliveryForm, MissedRangeForm
 from fencepost.models.facts import ValueChange
 from fencepost.models.runs import AttemptForm, AttemptInFull, EventForm, RangeForm, RunForm, ShowForm, UnknownForm
+from fencepost.models.wording import abbreviate
+from fencepost.worker.protocol import CUT_OFF
 
 AnyRun: TypeAlias = RunForm | ShowForm | RangeForm
 
@@ -113,9 +117,30 @@ def may_be_complete(run: ShowForm) -> bool:
 
 
 def describe_withdrawal(run: ShowForm) -> str | None:
-    """Describe why a run's latest rerun was withdrawn; None if it was not."""
+    """Describe why a run's latest rerun or retry was withdrawn; None if it was not."""
     latest = next((each for each in run.events if each.op in {"rerun", "withdraw"}), None)
-    return f"Its rerun was withdrawn: {latest.why}." if latest is not None and latest.op == "withdraw" else None
+    if latest is None or latest.op != "withdraw":
+        return None
+    withdrawn = "retry" if latest.fact and latest.fact.code == "retry_withdrawn" else "rerun"
+    return f"Its {withdrawn} was withdrawn: {latest.why}."
+
+
+def describe_earlier_effects(run: ShowForm) -> str | None:
+    """Warn if undeclared work succeeded after an attempt that was cut off, and may therefore have been done twice."""
+    if run.state != "Succeeded" or run.endpoint or run.idempotent is not UNSET:
+        return None
+    # An older worker or cluster version records no `failure_kind`.
+    cut_off = [str(each.n) for each in run.attempts if (each.failure_kind or each.reason) in {CUT_OFF, "timeout"}]
+    if not cut_off:
+        return None
+    subject = f"Attempt {cut_off[0]} was" if len(cut_off) == 1 else f"Attempts {abbreviate(cut_off)} were"
+    return f"{subject} cut off, and may have had effects too. Set `idempotent` to declare whether a repeat is harmless."
+
+
+def describe_idempotent(*, idempotent: bool) -> str:
+    if idempotent:
+        return "yes: work that is cut off or lost is retried once it has stopped"
+    return "no: only a failure that asks for it is retried"
 
 
 def describe_cancelled_work(run: AnyRun) -> str | None:

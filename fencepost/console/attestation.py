@@ -14,6 +14,7 @@ from fencepost.models.common import MAX_ATTESTED
 from fencepost.models.recovery import AttestBody, Attested, AttestedBody, AttestHostBody, HostAttested
 from fencepost.models.recovery_advice import IN_PROCESS
 from fencepost.models.runs import ShowForm, UnknownForm
+from fencepost.models.wording import abbreviate
 
 STATEMENT: Final = "this run has stopped"
 HOST_STATEMENT: Final = "these runs have stopped"
@@ -96,7 +97,8 @@ def _queued_runs(attested: Sequence[ShowForm | UnknownForm]) -> dict[str, object
     """Return the data of `queued_runs.html`: the runs that the attestation lets start."""
     zones = {f"{each.namespace}/{each.schedule}": each.timezone for each in attested}
     queues = distinct_queues(each.queued for each in attested)
-    return {"queues": queues, "zones": zones, "freed_pools": list(preview_pools(attested))}
+    retried = [each for each in attested if each.will_retry]
+    return {"retried": retried, "queues": queues, "zones": zones, "freed_pools": list(preview_pools(attested))}
 
 
 def _statement(text: str) -> dict[str, str]:
@@ -133,18 +135,23 @@ def host_body(form: Mapping[str, str]) -> AttestHostBody:
 
 
 def review_query(result: Attested | HostAttested) -> Mapping[str, str] | None:
-    """Return the query that selects an attestation's runs on the review page; None if its run is not finished."""
+    """Return the query that selects an attestation's runs on the review page; None if none is finished."""
     if isinstance(result, HostAttested):
-        return {"host": result.host, "ended_since": result.at}
+        is_any_finished = any(each.run_state != "Pending" for each in result.attested)
+        return {"host": result.host, "ended_since": result.at} if is_any_finished else None
     return {"run": result.run_id} if result.run_state == "Quiesced" else None
 
 
 def describe_attempt(result: Attested) -> str:
+    if result.run_state == "Pending":
+        return "Your attestation is recorded. The run is idempotent, and will be retried."
     return f"Your attestation is recorded, and the run is {result.run_state}."
 
 
 def describe_host(result: HostAttested) -> str:
     covered = f"Your attestation is recorded for {plural(len(result.attested), 'attempt')} on {result.host}."
+    if retried := [each.run_id for each in result.attested if each.run_state == "Pending"]:
+        covered += f" {plural(len(retried), 'idempotent run')} will be retried: {abbreviate(retried)}."
     if not result.remaining:
         return covered
     return f"{covered} {plural(result.remaining, 'other attempt remains', 'other attempts remain')} unconfirmed there."

@@ -6,7 +6,9 @@ from dataclasses import dataclass
 from types import MappingProxyType
 from typing import Final
 
-from fencepost.client.records import value_changes
+from msgspec import UNSET
+
+from fencepost.client.records import describe_idempotent, value_changes
 from fencepost.console.causes import run_time
 from fencepost.console.changes import group_changes
 from fencepost.console.times import duration
@@ -75,6 +77,8 @@ def _policies(schedule: ScheduleForm) -> Iterator[tuple[str, str, bool]]:
     """Yield the settings that do not describe the target."""
     if schedule.required:
         yield "Required", "yes: every occurrence must succeed or be resolved", False
+    if schedule.idempotent is not UNSET:
+        yield "Idempotent", describe_idempotent(idempotent=schedule.idempotent), False
     if schedule.overlap:
         yield "On overlap", _OVERLAP.get(schedule.overlap, schedule.overlap), False
     if late := schedule.catch_up:

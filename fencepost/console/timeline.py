@@ -108,6 +108,8 @@ def _event_step(run: ShowForm, event: EventForm, attempt: AttemptInFull | None) 
         return Step(event.at, label, detail, quote, _icon_name(state))
     actor = f"by {actor_name(event)}" if op in {"attest", "cancel", "redeliver", "rerun"} else ""
     title = "Stop requested" if state == "Cancelling" else _TRANSITIONS.get(op, op.replace("_", " ").capitalize())
+    if event.fact and event.fact.code == "retry_withdrawn":
+        title = "Retry withdrawn"
     detail = _comma_join(actor, "" if op == "attest" else event.why)
     if op in {"adopt", "resume"} and event.fact and event.fact.worker:
         detail = f"by {event.fact.worker}"  # `why` has the incarnation too

@@ -150,6 +150,7 @@ class JobChanged(Struct, frozen=True, kw_only=True):
         again: this is the stored response to an earlier request with the same Idempotency-Key.
         warnings: why no connected worker could start the new job; omitted if there are none.
         required: present, and false, if the submission is required but the job that already had its ID is not.
+        idempotent: present if the submission sets it, but the job that already had its ID has this other setting.
     """
 
     namespace: str
@@ -162,6 +163,7 @@ class JobChanged(Struct, frozen=True, kw_only=True):
     warnings: list[str] | UnsetType = UNSET
     maybe_delivered: bool = False
     required: bool | UnsetType = UNSET
+    idempotent: bool | UnsetType | None = UNSET
 
 
 class JobBatchBody(Struct, frozen=True, forbid_unknown_fields=True):

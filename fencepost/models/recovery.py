@@ -77,6 +77,7 @@ class AttestedAttempt(Struct):
     """An attested attempt and its run's new state.
 
     Attributes:
+        run_state: `Pending` if the run is idempotent and will be retried.
         rerun_refusal: present if the run is Quiesced, but a rerun without an override would be refused with this code.
     """
 
@@ -100,6 +101,7 @@ class Attested(Decided):
     """The attested attempt and its run's new state.
 
     Attributes:
+        run_state: `Pending` if the run is idempotent and will be retried.
         attesting_does_not: caveats on the meaning of an attestation.
         queued: the runs that were waiting, and can now start.
         freed_pools: the full pools with Pending runs in which it freed a slot.

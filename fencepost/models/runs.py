@@ -55,7 +55,9 @@ class AttemptInFull(AttemptForm, frozen=True, kw_only=True):
         reports: `evidence` as codes and fields, oldest first.
         row_revision: revision that an attestation must match, which rejects attestations of stale data.
         retry_excluded: present if its reason is `permanent` because `retry_on` does not list the failure, and not
-            because of a `PermanentError`.
+            because of a `PermanentError`. A task's own `idempotent=False` has the same effect.
+        failure_kind: present if its work asked for a retry (`retry_requested`), or was stopped at a point that it did
+            not choose (`cut_off`).
         worker_pod: present for a command or task whose worker runs in Kubernetes.
     """
 
@@ -70,6 +72,7 @@ class AttemptInFull(AttemptForm, frozen=True, kw_only=True):
     row_revision: int
     reports: list[Fact] = []
     retry_excluded: bool | UnsetType = UNSET
+    failure_kind: str | UnsetType = UNSET
     worker_pod: WorkerPod | UnsetType = UNSET
 
 
@@ -238,6 +241,7 @@ class UnknownForm(Struct, frozen=True, kw_only=True):
         queued: present if runs wait for it.
         pool_queue: present if runs wait for its slot in a full pool.
         never_launched: present if its worker's ledger shows that no attempt of the run launched.
+        will_retry: present if the run is idempotent, and is retried once this attempt is attested.
     """
 
     namespace: str
@@ -267,6 +271,7 @@ class UnknownForm(Struct, frozen=True, kw_only=True):
     pool_queue: PoolQueue | UnsetType = UNSET
     never_launched: bool | UnsetType = UNSET
     worker_pod: WorkerPod | UnsetType = UNSET
+    will_retry: bool | UnsetType = UNSET
 
 
 class WaitingForm(Struct, frozen=True):
@@ -338,11 +343,13 @@ class ShowForm(RunFields, frozen=True, kw_only=True):
         log_url: link to the run in an external log system; present if the voter has a `log_url` template.
         may_be_complete: present if the run is not Succeeded although its work reported success, was in flight or is
             resolved as done, so that a rerun needs `succeeded`.
-        definition_changed: present if its schedule's target, pool, retry policy or `on_unknown` has changed since.
+        definition_changed: present if its schedule's target, pool, `retry`, `on_unknown` or `idempotent` has changed since.
         queued: present if it is Unknown or Cancelling, and runs wait for it.
         pool_queue: present if it is Unknown or Cancelling, and runs wait for its slot in a full pool.
         dependants: the schedules that a successful rerun would concern; omitted if there are none.
         still_running: present if a worker lists an attempt as running that was attested, or lost in a restore.
+        idempotent: the setting that applies to it, if any.
+        will_retry: present if it is idempotent, and is retried once its Unknown attempt is attested.
     """
 
     not_before: str
@@ -368,6 +375,8 @@ class ShowForm(RunFields, frozen=True, kw_only=True):
     definition_changed: bool | UnsetType = UNSET
     dependants: list[DependantForm] | UnsetType = UNSET
     still_running: bool | UnsetType = UNSET
+    idempotent: bool | UnsetType = UNSET
+    will_retry: bool | UnsetType = UNSET
 
 
 class OutputForm(Struct, frozen=True, kw_only=True):

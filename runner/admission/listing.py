@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from fencepost.runner import ids
 from fencepost.runner.checkpoint.apply.admission import binding_of
 from fencepost.runner.checkpoint.apply.freeze import current_rollback
-from fencepost.runner.checkpoint.apply.write_run import history_of
+from fencepost.runner.checkpoint.apply.write_run import effective_idempotent, history_of
 from fencepost.runner.checkpoint.records import Attempt, AttemptState, Head, Run
 from fencepost.runner.checkpoint.states.resolution import resolution_of
 from fencepost.runner.checkpoint.states.run import has_attempts_left
@@ -229,7 +229,16 @@ def build_claim(
         not_before_ms=run.not_before_ms,
         endpoint=None if endpoint is None else endpoint.spec,
         is_last_attempt=is_last,
+        idempotent=_idempotent_for_claim(db, memory, run),
     )
+
+
+def _idempotent_for_claim(db: sqlite3.Connection, memory: CheckpointCache, run: Run) -> bool | UnsetType:
+    idempotent = run.idempotent
+    if not run.is_job:  # a job is never edited
+        (schedule,) = memory.schedules(db, (run.schedule_id,))
+        idempotent = effective_idempotent(run, schedule.spec)
+    return UNSET if idempotent is None else idempotent
 
 
 def _derived_target(db: sqlite3.Connection, run: Run, attempt: Attempt) -> Target | None:

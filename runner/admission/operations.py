@@ -29,6 +29,7 @@ def permit_op(principal: Principal, request: PermitRequest) -> AdmitOp:
         reservation=request.reservation,
         pools=_sorted_names(principal.pools),
         namespaces=_sorted_names(principal.namespaces),
+        idempotent=request.idempotent,
     )
 
 

@@ -17,7 +17,7 @@ from fencepost.runner.checkpoint.tables.open_attempts import AttemptsByWorker
 from fencepost.runner.checkpoint.tables.schema import Lane
 from fencepost.runner.ids import format_timestamp, run_id
 from fencepost.runner.params import default_target
-from fencepost.runner.schedule_spec import at_times
+from fencepost.runner.schedule_spec import ScheduleSpec, at_times
 from fencepost.runner.workers.contact import AttemptKey, Contact
 from fencepost.runner.workers.run_order import NamespaceQueue, Overtakers
 from fencepost.runner.workers.sharing import NO_COMPETITION, SlotDemand, WorkerSlotHolders, pool_slots
@@ -26,7 +26,7 @@ from fencepost.worker.protocol import Target, TaskTarget
 from fencepost.worker.protocol.frozen_target import target_bytes
 from fencepost.worker.protocol.kinds import TARGET_KINDS, Kind, required_capability, user_of
 from fencepost.worker.protocol.slots import Occupancy
-from fencepost.worker.protocol.targets import extensions_of
+from fencepost.worker.protocol.targets import IDEMPOTENT_EXTENSION, extensions_of
 
 # A worker that has missed two polls gets no new claims, since they would only be fenced.
 FRESH_POLLS = 2.0
@@ -112,12 +112,33 @@ def most_free_first(capacities: Iterable[WorkerCapacity]) -> list[WorkerCapacity
     return sorted(capacities, key=lambda capacity: (-capacity.free, capacity.contact.worker))
 
 
+def required_extensions(target: Target, *, not_idempotent: bool) -> frozenset[str]:
+    """Return what a worker must support. Under `false`, it must tell a request for a retry from other failures."""
+    used = extensions_of(target)
+    return used | {IDEMPOTENT_EXTENSION} if not_idempotent else used
+
+
+def _first_run_of(spec: ScheduleSpec, new_run_id: str, target: Target, schedule_id: str) -> Claimable:
+    lane = Lane.JOB if spec.is_job else Lane.SCHEDULE
+    not_idempotent = spec.idempotent is False
+    return claimable_with(
+        new_run_id, spec.namespace, spec.pool, target, schedule_id, lane, not_idempotent=not_idempotent
+    )
+
+
 def claimable_with(
-    run_id: str, namespace: str, pool: str, target: Target, schedule_id: str, lane: Lane = Lane.SCHEDULE
+    run_id: str,
+    namespace: str,
+    pool: str,
+    target: Target,
+    schedule_id: str,
+    lane: Lane = Lane.SCHEDULE,
+    *,
+    not_idempotent: bool = False,
 ) -> Claimable:
     """Return the first attempt of a run that is not a webhook delivery."""
     call = target_bytes(target) if isinstance(target, TaskTarget) else None
-    needs, extensions = required_capability(target), extensions_of(target)
+    needs, extensions = required_capability(target), required_extensions(target, not_idempotent=not_idempotent)
     return Claimable(
         run_id,
         namespace,
@@ -157,7 +178,7 @@ def predict_new_runs(
         for at_ms, start_ms in zip(op.due[first:last], starts[first:last], strict=True):
             if start_ms <= now_ms:
                 new_run_id = run_id(cluster_id, op.schedule_id, format_timestamp(at_ms), at_ms)
-                predicted.append(claimable_with(new_run_id, row.spec.namespace, row.spec.pool, target, op.schedule_id))
+                predicted.append(_first_run_of(row.spec, new_run_id, target, op.schedule_id))
     return predicted
 
 
@@ -176,7 +197,7 @@ def predict_job_runs(
             continue  # a rescheduled job's ID is older than its place in the queue
         if (target := target_of(row.schedule_id, row.digest)) is not None and not _has_nested_arguments(target):
             new_run_id = run_id(cluster_id, row.schedule_id, format_timestamp(at_ms), at_ms)
-            predicted.append(claimable_with(new_run_id, spec.namespace, spec.pool, target, row.schedule_id, Lane.JOB))
+            predicted.append(_first_run_of(spec, new_run_id, target, row.schedule_id))
     return predicted
 
 
@@ -185,7 +206,7 @@ def predict_submitted_runs(submitted: Iterable[SubmitJob], cluster_id: str, now_
     occurrence = format_timestamp(now_ms)
     for spec in (op.spec for op in submitted):
         new_run_id = run_id(cluster_id, spec.schedule_id, occurrence, now_ms)
-        yield claimable_with(new_run_id, spec.namespace, spec.pool, spec.target, spec.schedule_id, Lane.JOB)
+        yield _first_run_of(spec, new_run_id, spec.target, spec.schedule_id)
 
 
 def immediate_jobs_among(ops: Iterable[Op]) -> tuple[SubmitJob, ...]:

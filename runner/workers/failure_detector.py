@@ -115,7 +115,7 @@ def overdue_attempt_ops(
                 reason = _silence_reason(contact, served_s, silence_s) or _abandoned_reason(
                     attempt, contact, permit_requests.get(key), epoch
                 )
-                if reason is not None:
+                if reason is not None and not _awaits_successor(attempt, contact, reason, waited_s, timing):
                     ops.append(_lose_op(attempt, reason, contact))
             case AttemptState.CANCELLING if not attempt.unresolved:
                 reason = _silence_reason(contact, served_s, silence_s) or _replaced_reason(attempt, contact)
@@ -230,6 +230,17 @@ def _replaced_reason(attempt: Attempt, contact: Contact | None) -> str | None:
     row = contact.held.get((attempt.run_id, attempt.n))
     observable = row is not None and row.observable and contact.ledger == attempt.ledger
     return None if observable or not contact.complete else "incarnation_replaced"
+
+
+def _awaits_successor(attempt: Attempt, contact: Contact | None, reason: str, waited_s: float, timing: Timing) -> bool:
+    """Whether a restarted worker is about to report on idempotent work, which may then be retried at once.
+
+    Its first poll can overtake that report. Declaring the attempt lost in between would raise the event `unknown`.
+    """
+    if not attempt.idempotent or reason != "incarnation_replaced" or contact is None:
+        return False
+    is_listed = contact.ledger == attempt.ledger and (attempt.run_id, attempt.n) in contact.held
+    return is_listed and waited_s < timing.contact_s
 
 
 def _stop_overdue_reason(

@@ -11,12 +11,12 @@ from fencepost.models.cluster import ALLOW_POOL_HINT, SERVE_POOL_HINT, UNLIST_PO
 from fencepost.models.definitions import RetryBody, ScheduleBody
 from fencepost.models.jobs import JobBody
 from fencepost.runner.ids import is_worker_listed
+from fencepost.runner.workers.assignment import required_extensions
 from fencepost.runner.workers.contact import Contact
 from fencepost.runner.workers.task_fit import TargetProblem, diagnose_task_call
 from fencepost.runner.workers.worker_groups import distinct_among
 from fencepost.worker.protocol import Target, TaskTarget
 from fencepost.worker.protocol.kinds import kind_of, required_capability, user_of
-from fencepost.worker.protocol.targets import extensions_of
 from fencepost.worker.protocol.task_form import TaskForm
 
 _MAX_LISTED: Final = 5
@@ -44,24 +44,27 @@ class Fleet:
         self._with_choices: dict[str, set[str]] = {}
         self._defaults: dict[tuple[str, str, str], set[str]] = {}
 
-    def diagnose(self, target: Target | None, pool: str, namespace: str) -> TargetProblem | None:
+    def diagnose(
+        self, target: Target | None, pool: str, namespace: str, *, not_idempotent: bool = False
+    ) -> TargetProblem | None:
         """Return why some or all workers cannot run a target, or None. Without a target, check only the pool."""
-        key = (pool, namespace, *(() if target is None else self._requirements(target)))
+        used = frozenset[str]() if target is None else required_extensions(target, not_idempotent=not_idempotent)
+        key = (pool, namespace, used, *(() if target is None else self._requirements(target)))
         if key not in self._problems:
-            problem = self._diagnose_among(self._distinct, target, pool, namespace)
+            problem = self._diagnose_among(self._distinct, target, used, pool, namespace)
             if problem is not None and self._distinct is not self._connected:  # others may not be drained, or be named
-                problem = self._diagnose_among(self._connected, target, pool, namespace)
+                problem = self._diagnose_among(self._connected, target, used, pool, namespace)
             self._problems[key] = problem if self.complete or (problem is not None and problem.refused) else None
         return self._problems[key]
 
     def _diagnose_among(
-        self, workers: Collection[Contact], target: Target | None, pool: str, namespace: str
+        self, workers: Collection[Contact], target: Target | None, used: frozenset[str], pool: str, namespace: str
     ) -> TargetProblem | None:
         serving = [each for each in workers if each.serves_scope(pool, namespace)]
         # An application's embedded workers come and go with it, so the task is the better clue while none is up.
         names_task = isinstance(target, TaskTarget) and (serving or not workers)
         problem = None if names_task else self._diagnose_pool(pool, namespace, serving)
-        return self._diagnose_target(target, serving) if problem is None and target is not None else problem
+        return self._diagnose_target(target, used, serving) if problem is None and target is not None else problem
 
     def worker_names(self) -> list[str]:
         return [each.worker for each in self._connected]
@@ -90,8 +93,7 @@ class Fleet:
         """Return a warning if a job or schedule lacks a default of its task: its author had not imported the task."""
         retry, pool, namespace = body.retry, body.pool, body.namespace
         unset = [name for name, value in (("retry", retry.attempts), ("timeout", call.timeout_ms)) if value is None]
-        if body.required is UNSET:
-            unset.append("required")
+        unset += [name for name in ("required", "idempotent") if getattr(body, name) is UNSET]
         if not unset:
             return None
         key = (call.task, pool, namespace)
@@ -104,15 +106,15 @@ class Fleet:
         missed = " and ".join(name for name in unset if name in declared)
         if not missed:
             return None
-        settings = missed.replace("required", "setting `required`")
+        settings = missed.replace("required", "setting `required`").replace("idempotent", "setting `idempotent`")
         return (
             f"the {settings} that task {call.task} declares will not apply; import the task where you submit or apply it"
             f" (`--tasks MODULE`), or set {missed} there"
         )
 
     def _requirements(self, target: Target) -> Iterator[Hashable]:
-        """Yield everything about a target on which its diagnosis depends."""
-        yield from (kind_of(target), user_of(target), extensions_of(target))
+        """Yield everything about a target, except its extensions, on which its diagnosis depends."""
+        yield from (kind_of(target), user_of(target))
         if isinstance(target, TaskTarget):
             yield from (target.task, target.base64_args)
             with_choices = self._parameters_with_choices(target.task)
@@ -148,7 +150,9 @@ class Fleet:
             message = f"no connected worker serves {scope}: start one that does, or {SERVE_POOL_HINT}"
         return TargetProblem("pool", pool, message)
 
-    def _diagnose_target(self, target: Target, serving: Sequence[Contact]) -> TargetProblem | None:
+    def _diagnose_target(
+        self, target: Target, used: frozenset[str], serving: Sequence[Contact]
+    ) -> TargetProblem | None:
         """Narrow the workers by one requirement after another, and report the first that leaves none."""
         kind, user = kind_of(target), user_of(target)
         available = [each for each in serving if not each.takes_nothing]  # not shutting down or out of disk space
@@ -164,7 +168,7 @@ class Fleet:
             fix = "run `fencepost worker allow-users USER` on a worker's host, or add it to `users` in worker.toml"
             name = _printable(user)
             return TargetProblem("user", name, f"no connected worker allows the user {name}: {fix}")
-        undrained, used = self._undrained(allowed), extensions_of(target)
+        undrained = self._undrained(allowed)
         if not undrained:
             return TargetProblem("drained", kind, f"all eligible workers are drained: {_names(allowed)}")
         if not any(used <= each.extensions for each in undrained):

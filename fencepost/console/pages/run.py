@@ -7,6 +7,7 @@ from typing import Final
 from fencepost.client import api
 from fencepost.client.records import (
     IN_PROGRESS,
+    describe_earlier_effects,
     describe_withdrawal,
     parameter_assignments,
     permitted_attempts,
@@ -51,6 +52,7 @@ async def run(ctx: PageContext) -> Mapping[str, object]:
         "fetched": fetched,
         "run": details,
         "withdrawal": describe_withdrawal(details),
+        "earlier_effects": describe_earlier_effects(details),
         "job": job,
         "steps": timeline(details, stalled),
         "parameters": parameter_assignments(details),

@@ -27,8 +27,14 @@ from msgspec.structs import replace
 from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint.apply import notification_runs
 from fencepost.runner.checkpoint.apply.overlap import concurrency_limit
-from fencepost.runner.checkpoint.apply.recheck import withdraw_if_refused
-from fencepost.runner.checkpoint.apply.write_run import history_of, put_attempt, run_with_history, write_transition
+from fencepost.runner.checkpoint.apply.recheck import withdraw_if_not_idempotent, withdraw_if_refused
+from fencepost.runner.checkpoint.apply.write_run import (
+    effective_idempotent,
+    history_of,
+    put_attempt,
+    run_with_history,
+    write_transition,
+)
 from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp, ClaimOp, FenceOp
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.results import OpResult
@@ -237,6 +243,8 @@ def admit(commit: Commit, op: AdmitOp) -> OpResult:
         denial = _recheck_rerun(commit, op)
         if denial is not None:
             return denial
+    if admitted.idempotent is False and (denial := _enforce_not_idempotent(commit, op)) is not None:
+        return denial
 
     # The counter advances in the command that stores the permit, so no two permits share a fencing token.
     commit.head = replace(commit.head, token_counter=commit.head.token_counter + 1)
@@ -279,6 +287,7 @@ def decide_permit(commit: Commit, op: AdmitOp) -> Attempt | OpResult:  # noqa: P
         token=fencing_token(commit.head.generation, commit.head.token_counter + 1),
         pools=_optional_set(op.pools),
         namespaces=_optional_set(op.namespaces),
+        idempotent=effective_idempotent(run, commit.cache.schedule_of(run).spec, declared=_declared_by(op)),
     )
     # Any of these may have changed since the claim, and the permit is the cluster's last chance to prevent the launch.
     retired = commit.cache.is_retired(attempt.worker, attempt.incarnation)
@@ -335,6 +344,30 @@ def _recheck_rerun(commit: Commit, op: AdmitOp) -> OpResult | None:
     withdraw_if_refused(commit, run_id, commit.cache.attempts(run_id), is_listed=True)
     decided = decide_permit(commit, op)
     return decided if isinstance(decided, OpResult) else None
+
+
+def _declared_by(op: AdmitOp) -> bool | None:
+    return None if op.idempotent is UNSET else op.idempotent
+
+
+def _enforce_not_idempotent(commit: Commit, op: AdmitOp) -> OpResult | None:
+    """Return a denial if a permit under `false` could repeat an effect; otherwise store that setting on the run.
+
+    The run may have been retried under another setting. The deployment that declares `false` cuts off the old worker's
+    attempt, for example, and the cluster learns of the declaration only from this request.
+    """
+    run_id = op.binding.run_id
+    withdraw_if_not_idempotent(commit, run_id, declared=_declared_by(op))
+    decided = decide_permit(commit, op)
+    if isinstance(decided, OpResult):
+        return decided
+    run = commit.cache.run(run_id)
+    assert run is not None, "its permit was decided a moment ago"
+    if run.idempotent is not False:
+        # A worker that dies cannot report its declaration.
+        commit.cache.put_run(replace(run, idempotent=False, revision=commit.revision))
+        commit.mark_changed(f"run:{run_id}")
+    return None
 
 
 def fence(commit: Commit, op: FenceOp) -> OpResult:

@@ -12,19 +12,25 @@ from msgspec.structs import replace
 
 from fencepost.models.common import MAX_ATTESTED
 from fencepost.runner.checkpoint.apply.overlap import queued_behind
+from fencepost.runner.checkpoint.apply.recheck import objection_to_rerun, objection_to_retry, withdraw_if_refused
 from fencepost.runner.checkpoint.apply.reopen import check_rerun
-from fencepost.runner.checkpoint.apply.write_run import run_with_history, write_transition
+from fencepost.runner.checkpoint.apply.write_run import (
+    history_of,
+    run_with_history,
+    with_effective_setting,
+    write_transition,
+)
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.management_ops import AttestHostOp, AttestIncarnationOp, AttestOp, Rerun
 from fencepost.runner.checkpoint.ops.results import OpResult
-from fencepost.runner.checkpoint.records import Attempt, Run, RunState
+from fencepost.runner.checkpoint.records import Attempt, AttemptState, Run, RunState
 from fencepost.runner.checkpoint.states import attempt as attempt_states
 from fencepost.runner.checkpoint.states import attempt_commands as commands
 from fencepost.runner.checkpoint.states import run as run_states
 from fencepost.runner.checkpoint.states.attempt_commands import Denied
 from fencepost.runner.checkpoint.states.attempt_guards import permit_expiry_ms
 from fencepost.runner.checkpoint.states.attempt_numbers import find_attempt
-from fencepost.runner.checkpoint.states.evidence import ALIVE, attestation_fact, liveness_detail
+from fencepost.runner.checkpoint.states.evidence import ALIVE, GONE, attestation_fact, liveness_detail
 from fencepost.runner.checkpoint.tables import attestable, coverage
 from fencepost.runner.checkpoint.tables.pool_queue import pools_held_up_by
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit, Handlers
@@ -103,6 +109,19 @@ def attest_host(commit: Commit, op: AttestHostOp) -> OpResult:
     )
 
 
+def is_retried_once_attested(commit: Commit, run: Run) -> bool:
+    """Return whether attesting a run's Unknown attempt would be followed by a retry, as it is for idempotent work."""
+    if not run.idempotent or run.state is not RunState.UNKNOWN:
+        return False
+    history = history_of(run, commit.cache.attempts(run.run_id), commit.version)
+    run, history = with_effective_setting(run, history, commit.cache.schedule_of(run).spec)
+    attested = replace(history.attempts[-1], state=AttemptState.QUIESCED, reported_status=GONE)
+    after, status = run_states.step(history, run_states.Settle(attested), now_ms=commit.now_ms)
+    if status is None or status.state is not RunState.PENDING:
+        return False
+    return objection_to_retry(after) is None and objection_to_rerun(run, after, history.attempts) is None
+
+
 def _namespaces(op: _GroupOp) -> attestable.Namespaces:
     return None if op.namespaces is UNSET else op.namespaces
 
@@ -149,7 +168,8 @@ def _queued_behind(commit: Commit, runs: Iterable[Run]) -> dict[str, object]:
     """Return the reply's `queued` field: per schedule, the Pending runs that these hold up. Call it before attesting."""
     if not commit.has(Feature.UNCERTAIN_HOLDERS):
         return {}
-    by_schedule = {each.schedule: each for run in runs if (each := queued_behind(commit, run))}
+    finishing = (run for run in runs if not is_retried_once_attested(commit, run))  # a retry keeps the overlap slot
+    by_schedule = {each.schedule: each for run in finishing if (each := queued_behind(commit, run))}
     return {"queued": [to_builtins(by_schedule[name]) for name in sorted(by_schedule)]} if by_schedule else {}
 
 
@@ -282,6 +302,7 @@ def _quiesce(
     if isinstance(decision, Denied):
         return decision
     assert attested is not None
+    run, history = with_effective_setting(run, history, commit.cache.schedule_of(run).spec)
     after, status = run_states.step(history, run_states.Settle(attested), now_ms=commit.now_ms)
     assert status is not None, "a run follows its attempts"
     covers_incarnation = isinstance(op, AttestIncarnationOp) and op.namespaces is UNSET
@@ -289,7 +310,12 @@ def _quiesce(
     if isinstance(op, AttestHostOp):
         fact = replace(fact, host=op.host)
     write_transition(commit, run, history, after, Cause(op.operation.principal, "attest", fact=fact))
-    return status.state
+    if status.state is not RunState.PENDING:
+        return status.state
+    withdraw_if_refused(commit, run.run_id, history.attempts)  # a lost attempt may have reported success
+    stored = commit.cache.run(run.run_id)
+    assert stored is not None, "it was written a moment ago"
+    return stored.state
 
 
 def _is_too_long(op: _Op) -> bool:

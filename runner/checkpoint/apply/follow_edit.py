@@ -7,6 +7,9 @@ only for a run that never had a permit: none of its work has begun and none can,
 import sqlite3
 from typing import Final
 
+from msgspec import UNSET
+from msgspec.structs import replace
+
 from fencepost.models.facts import Fact
 from fencepost.models.params import ParamValue
 from fencepost.runner.checkpoint.apply.new_runs.new_run import has_definition, redefine_run
@@ -32,6 +35,10 @@ def follow_edit(commit: Commit, op: FollowEdit) -> OpResult:
         return OpResult("refused", "stale_plan")
     if (target := edited_target(commit.tables, run, schedule)) is None:
         return OpResult("refused", "stale_plan")
+    if schedule.spec.idempotent is not False:
+        # Nobody asked for this run to change, so it must not become more willing to repeat its work.
+        kept = UNSET if run.idempotent is None else run.idempotent
+        schedule = replace(schedule, spec=replace(schedule.spec, idempotent=kept))
     adopt_definition(commit, run, schedule, target, commit.voter)
     return OpResult("done")
 
@@ -48,7 +55,7 @@ def adopt_definition(commit: Commit, run: Run, schedule: Schedule, target: Targe
 
 
 def has_earlier_definition(commit: Commit, run: Run) -> bool:
-    """Return whether a schedule's target, pool, retry policy or `on_unknown` has changed since a run copied them."""
+    """Return whether a schedule's target, pool, `retry`, `on_unknown` or `idempotent` differs from a run's copy."""
     if run.is_job or run.is_delivery:
         return False  # a job is never edited, and a delivery is never rerun
     schedule = commit.cache.schedule_of(run)

@@ -335,9 +335,17 @@ def _find_duplicate(commit: Commit, spec: ScheduleSpec) -> OpResult | None:
     if job.digest != digest_of(target_bytes(spec.target)):
         return OpResult("refused", "job_conflict")
     result = _current_result(commit, job)
-    if spec.required and not job.spec.required:
-        return replace(result, detail={**result.detail, "required": False})  # a repeat changes no setting
-    return result
+    return replace(result, detail={**result.detail, **ignored_settings(spec, job.spec)})
+
+
+def ignored_settings(submitted: ScheduleSpec, stored: ScheduleSpec) -> dict[str, bool | None]:
+    """Return a job's own value of each setting that a repeated submission relies on in vain. A repeat changes none."""
+    ignored: dict[str, bool | None] = {}
+    if submitted.required and not stored.required:
+        ignored["required"] = False
+    if submitted.idempotent is not msgspec.UNSET and submitted.idempotent is not stored.idempotent:
+        ignored["idempotent"] = None if stored.idempotent is msgspec.UNSET else stored.idempotent
+    return ignored
 
 
 def _refusal_reason(commit: Commit, spec: ScheduleSpec, trigger: TriggerSpec, target_size: int) -> str | None:

@@ -39,6 +39,7 @@ from fencepost.runner.checkpoint.records import (
     SkipRange,
 )
 from fencepost.runner.checkpoint.states import run as run_states
+from fencepost.runner.checkpoint.states.attempt import was_attested
 from fencepost.runner.checkpoint.states.endpoint import health_of
 from fencepost.runner.checkpoint.states.resolution import is_resolved
 from fencepost.runner.checkpoint.tables import open_failures
@@ -80,14 +81,26 @@ def on_run_changed(commit: Commit, run: Run, attempts: Sequence[Attempt], before
         on_notification_ended(commit, run)
     if run.is_notification and (before, run.state) == (RunState.ACTIVE, RunState.PENDING):
         on_notification_retried(commit, run)
-    is_proved = (before, run.state) == (RunState.ACTIVE, RunState.QUIESCED) and not run.cancelled
-    if is_proved and commit.has(Feature.PROVED_STOPS_FAIL):  # it was never Unknown, so nothing else reports it
+    if _is_unreported_stop(run, attempts, before) and commit.has(Feature.PROVED_STOPS_FAIL):
         run = replace(run, reason=INTERRUPTED)
     kind = _event_kind(run)
     if kind == "succeeded":
         on_success(commit, run)
     elif kind is not None and not is_resolved(run):  # a rerun that never launched returns to its resolved result
         _mark_unhealthy(commit, commit.cache.schedule_of(run), _run_event(commit, run, attempts, kind))
+
+
+def _is_unreported_stop(run: Run, attempts: Sequence[Attempt], before: RunState) -> bool:
+    """Return whether a run has become Quiesced in a way that its event `unknown` has not reported, if it had one."""
+    if run.state is not RunState.QUIESCED or run.cancelled:
+        return False
+    if before is RunState.ACTIVE:
+        return True
+    if run.idempotent is None:
+        return False
+    # A lost attempt was retried without a page. That retry has now been given up, or has reported a failure.
+    was_retried = any(was_attested(attempt) for attempt in attempts if attempt.n > run.reopened_after)
+    return was_retried and (before is RunState.PENDING or not was_attested(attempts[-1]))
 
 
 def on_success(commit: Commit, run: Run) -> None:

@@ -23,8 +23,13 @@ from msgspec.structs import replace
 
 from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint.apply import contradictions, endpoints
-from fencepost.runner.checkpoint.apply.recheck import withdraw_if_refused
-from fencepost.runner.checkpoint.apply.write_run import put_attempt, run_with_history, write_transition
+from fencepost.runner.checkpoint.apply.recheck import withdraw_if_not_idempotent, withdraw_if_refused
+from fencepost.runner.checkpoint.apply.write_run import (
+    put_attempt,
+    run_with_history,
+    with_effective_setting,
+    write_transition,
+)
 from fencepost.runner.checkpoint.ops.attempt_ops import LoseOp, ReportOp, ResumeOp
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.results import OpResult
@@ -34,8 +39,10 @@ from fencepost.runner.checkpoint.states import run as run_states
 from fencepost.runner.checkpoint.states.attempt_commands import (
     NOT_CONSUMED,
     NOT_STARTED,
+    PROCESS_EXITED,
     PROVED_STOPPED,
     REFUSED,
+    ConfirmExit,
     Decision,
     Denied,
     Facts,
@@ -51,6 +58,7 @@ from fencepost.runner.checkpoint.states.attempt_numbers import PER_GENERATION, f
 from fencepost.runner.checkpoint.states.completion import result_in
 from fencepost.runner.checkpoint.states.evidence import SUCCEEDED, report_fact
 from fencepost.runner.checkpoint.states.former_holders import former_workers
+from fencepost.runner.checkpoint.states.repeats import is_interruption
 from fencepost.runner.checkpoint.states.retry_backoff import NO_REQUEST, RequestedDelay
 from fencepost.runner.checkpoint.states.run import RunHistory
 from fencepost.runner.checkpoint.tables import lost_successes
@@ -74,7 +82,7 @@ from fencepost.worker.protocol import (
 MAX_NOT_STARTED: Final = 10
 """How many unstarted attempts a run keeps. Their number sets the backoff, so this must let that reach its maximum."""
 
-AttemptReport = AnyReport | Lose | Resume
+AttemptReport = AnyReport | Lose | Resume | ConfirmExit
 _AUDIT_REASONS: Final = {Forfeit: NOT_CONSUMED, Quiet: PROVED_STOPPED}
 _FINAL_REPORTS: Final = (Finish, ConfirmStopped)
 
@@ -148,7 +156,7 @@ def _apply_reports(
     if found is None:
         _record_success_for_backfill(commit, run_id, reports[-1])
         return OpResult("no_such_run")
-    run, history = found
+    run, history = with_effective_setting(*found, commit.cache.schedule_of(found[0]).spec)
     stored = find_attempt(history.attempts, n)
     if stored is None:
         _record_success_for_backfill(commit, run_id, reports[-1])
@@ -159,16 +167,8 @@ def _apply_reports(
         # The same answer as for a missing attempt, so that a worker learns nothing about the work of others.
         return OpResult("no_such_run")
 
-    facts = _report_facts(commit, run, n, worker)
-    attempt = stored
-    changed_by: AttemptReport | None = None
-    for each in reports:
-        before = attempt
-        reported, decision = attempt_states.step(before, each, facts, now_ms=commit.now_ms)
-        assert reported is not None, "a report never deletes an attempt"
-        attempt = _with_node(reported, each, facts)
-        if attempt != before:
-            changed_by = each
+    facts = _report_facts(commit, run, history, reports[-1], n, worker)
+    attempt, changed_by, result = _step_reports(stored, reports, facts, commit.now_ms)
     # A refusal that was repeated, or only kept as evidence, must not rule out a code version.
     if rejected_by is not None and attempt.state is not stored.state:
         attempt = replace(attempt, rejected_by=rejected_by)
@@ -178,11 +178,49 @@ def _apply_reports(
         cause = _audit_cause(commit, worker, changed_by)
         _store_reported(commit, run, history, attempt, report=changed_by, cause=cause)
     contradictions.note_report(commit, run, (stored, attempt), reports[-1], facts)
-    if changed_by is not None and run.reopened_after:
-        # A rerun may be waiting. It must not launch if the earlier work turns out to be running or complete.
-        # The callee reloads the run. It takes the attempts from before the report to tell which evidence is new.
-        withdraw_if_refused(commit, run_id, history.attempts)
-    return _result_of(decision, before, attempt)
+    if changed_by is not None:
+        _recheck_waiting(commit, run, history.attempts)
+    return result
+
+
+def _step_reports(
+    attempt: Attempt, reports: Sequence[AttemptReport], facts: Facts, now_ms: int
+) -> tuple[Attempt, AttemptReport | None, OpResult]:
+    """Return the attempt after these reports, the last one that changed it, and the answer. Nothing is stored."""
+    changed_by: AttemptReport | None = None
+    for each in reports:
+        before = attempt
+        reported, decision = attempt_states.step(before, each, facts, now_ms=now_ms)
+        assert reported is not None, "a report never deletes an attempt"
+        attempt = _with_node(reported, each, facts)
+        if attempt != before:
+            changed_by = each
+    if (exited := _after_exit(attempt, reports[-1], facts, now_ms)) is not None:
+        attempt, decision, changed_by = exited, Moved(), ConfirmExit(exited.ledger)
+    return attempt, changed_by, _result_of(decision, before, attempt)
+
+
+def _recheck_waiting(commit: Commit, run: Run, known: Sequence[Attempt]) -> None:
+    """Withdraw a waiting rerun or retry that a report has ruled out. The callees reload the run.
+
+    Args:
+        known: the attempts from before the report, which tell what evidence is new.
+    """
+    if run.idempotent is False:
+        withdraw_if_not_idempotent(commit, run.run_id)  # an attempt that never started may follow one that did
+    if run.reopened_after or run.idempotent:
+        withdraw_if_refused(commit, run.run_id, known)  # the earlier work may turn out to be running or complete
+
+
+def _after_exit(attempt: Attempt, report: AttemptReport, facts: Facts, now_ms: int) -> Attempt | None:
+    """Return the attempt as Quiesced if the exit of its process is enough for that; otherwise None.
+
+    The report itself has been applied. Both steps are stored as one, so a run that is retried is never seen Unknown.
+    """
+    if not isinstance(report, CannotTell) or report.process_exited is not True or report.alive:
+        return None
+    exited, decision = attempt_states.step(attempt, ConfirmExit(report.ledger), facts, now_ms=now_ms)
+    return exited if isinstance(decision, Moved) else None
 
 
 def _may_report(worker: str | None, attempt: Attempt) -> bool:
@@ -197,7 +235,9 @@ def _may_report(worker: str | None, attempt: Attempt) -> bool:
     return worker in former_workers(attempt)
 
 
-def _report_facts(commit: Commit, run: Run, n: int, worker: str | None) -> Facts:
+def _report_facts(
+    commit: Commit, run: Run, history: RunHistory, report: AttemptReport, n: int, worker: str | None
+) -> Facts:
     """Collect the state outside attempt `n` that decides what a report on it proves."""
     # A host's proof shows that the work has stopped, not what it did. It replaces an attestation only by this policy.
     accepts_host_proof = run.on_unknown == "prove"
@@ -207,6 +247,8 @@ def _report_facts(commit: Commit, run: Run, n: int, worker: str | None) -> Facts
         generation=commit.head.generation,
         worker=worker,
         accepts_host_proof=accepts_host_proof,
+        idempotent=run.idempotent is True,
+        is_interruption=isinstance(report, Finish) and is_interruption(history.policy, report),
         awaited=awaited,
         version=commit.version,
     )
@@ -329,6 +371,9 @@ def _audit_cause(commit: Commit, worker: str | None, report: AttemptReport) -> C
         case CannotTell() | Lose():
             op = "lose"
             fact = report_fact(report)
+        case ConfirmExit():
+            op = "quiet"
+            fact = Fact(op, PROCESS_EXITED)
         case Resume():
             op = "resume"
             fact = Fact("resumed", worker=worker, incarnation=report.incarnation)

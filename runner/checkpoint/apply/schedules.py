@@ -15,6 +15,7 @@ from fencepost.runner.checkpoint.apply import (
     endpoints,
     notification_runs,
     quota,
+    recheck,
     value_changes,
     write_schedules,
 )
@@ -188,9 +189,19 @@ def apply(commit: Commit, op: Apply) -> OpResult:
     if commit.has(Feature.DEPENDANTS_FOLLOW) and (new_names := found.new_names | freed):
         # After the pruning, which may have removed a dependant of a renamed schedule.
         write_schedules.update_tombstones(commit, upstreams.deleted_dependants(commit.tables, new_names))
+    recheck.withdraw_retries_of(commit, _edited_to_false(plan.edits))
     if found.cautions:  # stored with the result, so that the retry of a lost response still warns
         detail["cautions"] = msgspec.to_builtins(found.cautions)
     return OpResult("done", detail=detail)
+
+
+def _edited_to_false(edits: Sequence[Edit]) -> list[str]:
+    """Return the IDs of the existing schedules that these edits declare as not idempotent."""
+    return [
+        edit.stored.schedule_id
+        for edit in edits
+        if edit.stored is not None and edit.spec.idempotent is False and edit.stored.spec.idempotent is not False
+    ]
 
 
 def _store_pools(commit: Commit, limits: dict[str, int], principal: str) -> None:

@@ -19,17 +19,18 @@ from typing import Final
 from msgspec.structs import replace
 
 from fencepost.runner.checkpoint.apply import notifications, outstanding
-from fencepost.runner.checkpoint.apply.new_runs.new_run import retried_exit_codes
+from fencepost.runner.checkpoint.apply.new_runs.new_run import repeat_policy
 from fencepost.runner.checkpoint.ops import VERSION
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.records import Attempt, Run, RunState
 from fencepost.runner.checkpoint.states import run as run_states
-from fencepost.runner.checkpoint.states.attempt import TERMINAL
+from fencepost.runner.checkpoint.states.attempt import TERMINAL, UNCERTAIN
 from fencepost.runner.checkpoint.states.resolution import is_replaced_by_rerun
 from fencepost.runner.checkpoint.states.retry_backoff import NO_REQUEST, RequestedDelay, retry_delay_ms
 from fencepost.runner.checkpoint.states.run import RunHistory, RunStatus
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit
+from fencepost.runner.schedule_spec import ScheduleSpec
 
 # A module constant is faster to look up than a member of an enum.
 _PENDING: Final = RunState.PENDING
@@ -76,10 +77,36 @@ def history_of(run: Run, attempts: Sequence[Attempt], version: int = VERSION) ->
         reopened_after=run.reopened_after,
         cancelled=run.cancelled,
         given_up=given_up,
-        retried_codes=retried_exit_codes(run),
+        policy=repeat_policy(run),
         strict_cancel=strict_cancel,
         expires_after_refusal=expires_after_refusal,
     )
+
+
+def effective_idempotent(run: Run, spec: ScheduleSpec, *, declared: bool | None = None) -> bool | None:
+    """Return the setting that decides whether a run's work is repeated. `false` wins, and only the run can say `true`.
+
+    Args:
+        spec: its schedule's current definition.
+        declared: the setting in the code of the worker that requests a permit.
+    """
+    if run.is_delivery:
+        return None  # its schedule may have got another kind of target since
+    if spec.idempotent is False or declared is False:
+        return False
+    return run.idempotent
+
+
+def with_effective_setting(run: Run, history: RunHistory, spec: ScheduleSpec) -> tuple[Run, RunHistory]:
+    """Return a run and its history under an edit to `false`, if its work may be running. The next transition stores it.
+
+    Any other run keeps its stored setting, from which its state was derived. `recheck` handles those that are waiting.
+    """
+    idempotent = effective_idempotent(run, spec)
+    if idempotent is run.idempotent or not any(attempt.state in UNCERTAIN for attempt in history.attempts):
+        return run, history
+    run = replace(run, idempotent=idempotent)
+    return run, replace(history, policy=repeat_policy(run))
 
 
 def insert_run(commit: Commit, run: Run, cause: Cause) -> None:

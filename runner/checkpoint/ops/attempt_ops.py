@@ -52,8 +52,9 @@ class AdmitOp(Struct, frozen=True, gc=False, tag="admit"):
     Attributes:
         pools: the credential's current pools, which may have changed since the claim; None for all.
         namespaces: likewise.
-        earlier: what recent polls show of an earlier attempt of a rerun, added by the owner: it is running, or its
+        earlier: what recent polls show of an earlier attempt of the run, added by the owner: it is running, or its
             worker has yet to report it.
+        idempotent: what the task declares in the worker's code. Only `false` has an effect.
     """
 
     worker: str
@@ -62,6 +63,7 @@ class AdmitOp(Struct, frozen=True, gc=False, tag="admit"):
     pools: tuple[str, ...] | None = None
     namespaces: tuple[str, ...] | None = None
     earlier: Literal["running", "unreported"] | UnsetType = UNSET
+    idempotent: bool | UnsetType = UNSET
 
 
 class FenceOp(Struct, frozen=True, tag="fence"):

@@ -51,7 +51,7 @@ from fencepost.runner.checkpoint.ops.schedule_ops import (
     WorkStranded,
 )
 from fencepost.runner.schedule_spec import CONDITION, STRANDED, Manual, OnEvents, Retry, ScheduleSpec
-from fencepost.worker.protocol import AnyReport, ConfirmStopped, Finish, Interruption, Quiet
+from fencepost.worker.protocol import AnyReport, CannotTell, ConfirmStopped, Finish, Interruption, Quiet
 from fencepost.worker.protocol.targets import PodTarget, SharedDefaults, TaskTarget, WebhookTarget
 
 FIRST_VERSION: Final = 1
@@ -147,6 +147,9 @@ SINCE: Final[Mapping[type[Struct] | tuple[type[Struct], str], Feature]] = {
     SkipCut: Feature.RESOLUTIONS,
     (Rerun, "unless_resolved"): Feature.RESOLUTIONS,
     (ScheduleSpec, "idempotent"): Feature.IDEMPOTENT_WORK,
+    (AdmitOp, "idempotent"): Feature.IDEMPOTENT_WORK,
+    (Finish, "failure_kind"): Feature.IDEMPOTENT_WORK,
+    (CannotTell, "process_exited"): Feature.IDEMPOTENT_WORK,
 }
 """The feature that introduced a struct or field. A field counts only when it is set."""
 EVENTS_SINCE: Final[Mapping[str, Feature]] = {STRANDED: Feature.STRANDED_WORK, CONDITION: Feature.CONDITIONS}
@@ -155,6 +158,7 @@ ROLES_SINCE: Final[Mapping[str, Feature]] = {"inspector": Feature.INSPECTORS}
 """The feature that introduced each role. An older owner could not revoke such a credential."""
 _DISPENSABLE: Final[Mapping[type[Struct], tuple[str, ...]]] = {
     ReportOp: ("rejected_by",),
+    AdmitOp: ("idempotent",),  # under its own `false`, the worker also reports the failures as permanent
     ClaimOp: ("host", "worker_pod"),
     SubmitJob: ("quota", "in_batch"),
     ForgetOperations: ("events",),
@@ -163,7 +167,8 @@ _DISPENSABLE: Final[Mapping[type[Struct], tuple[str, ...]]] = {
 _DISPENSABLE_IN_REPORTS: Final[Mapping[type[Struct], tuple[str, ...]]] = {
     ConfirmStopped: ("result", "in_flight"),
     Quiet: ("interrupted", "in_flight"),  # leaves a plain proof: never a success, and never retried
-    Finish: ("retry_excluded",),  # leaves a permanent failure
+    Finish: ("retry_excluded", "failure_kind"),  # `permanent` stays, and decides alone
+    CannotTell: ("process_exited",),  # leaves the attempt Unknown
 }
 
 

@@ -37,6 +37,7 @@ from fencepost.runner.checkpoint.states.attempt_commands import (
     Cancel,
     Claim,
     Command,
+    ConfirmExit,
     Decision,
     Denied,
     Facts,
@@ -203,10 +204,11 @@ MOVES: Final = MappingProxyType[Pair, Rule](
         # This is a different execution or a pod's status, because repeats never reach the table.
         (_ACCEPTED, Accept): KeepAsEvidence(),
         # The work has a definite result. That also resolves Unknown, and wins over a stop request that came too late.
-        (_ADMITTED, Finish): Transition((_SUCCEEDED, _FAILED), _SAME_LEDGER),
-        (_ACCEPTED, Finish): Transition((_SUCCEEDED, _FAILED), _SAME_LEDGER),
-        (_UNKNOWN, Finish): Transition((_SUCCEEDED, _FAILED), _SAME_LEDGER),
-        (_CANCELLING, Finish): Transition((_SUCCEEDED, _FAILED, _CANCELLED), _SAME_LEDGER),
+        # Work that is not idempotent and was cut off is Quiesced, because it may have had its effect.
+        (_ADMITTED, Finish): Transition((_SUCCEEDED, _FAILED, _QUIESCED), _SAME_LEDGER),
+        (_ACCEPTED, Finish): Transition((_SUCCEEDED, _FAILED, _QUIESCED), _SAME_LEDGER),
+        (_UNKNOWN, Finish): Transition((_SUCCEEDED, _FAILED, _QUIESCED), _SAME_LEDGER),
+        (_CANCELLING, Finish): Transition((_SUCCEEDED, _FAILED, _CANCELLED, _QUIESCED), _SAME_LEDGER),
         # The only way out of a terminal state: a late 2xx for a delivery that was presumed lost saves its retry.
         (_FAILED, Finish): Transition((_SUCCEEDED,), (Reason.NOT_AWAITED, *_SAME_LEDGER)),
         # The worker proves that it never used the permit, and never will. Accepted has no row, because it did launch.
@@ -227,6 +229,8 @@ MOVES: Final = MappingProxyType[Pair, Rule](
         (_ACCEPTED, Quiet): Transition((_UNKNOWN, _QUIESCED, _FAILED), _SAME_LEDGER),
         (_UNKNOWN, Quiet): Transition((_QUIESCED,), (*_SAME_LEDGER, Reason.HELD)),
         (_CANCELLING, Quiet): Transition((_CANCELLED,), _SAME_LEDGER),
+        # Weaker evidence, for idempotent tasks. Cancelling has no row, because Cancelled promises that nothing runs.
+        (_UNKNOWN, ConfirmExit): Transition((_QUIESCED,), (*_SAME_LEDGER, Reason.MAY_OVERLAP)),
         # An attestation is neither a result nor a worker's confirmation, so it never gives Failed or Cancelled.
         (_UNKNOWN, Attest): Transition((_QUIESCED,), _ATTEST_GUARDS),
         (_CANCELLING, Attest): Transition((_QUIESCED,), _ATTEST_GUARDS),
@@ -316,7 +320,7 @@ def _apply_transition(rule: Transition, request: Request[Command]) -> tuple[Atte
         return moved, Granted(command.token)
     # The attempt's fields now show what happened. Only free text still needs a line of evidence.
     has_message = isinstance(command, REPORTS) and bool(command.evidence)
-    if has_message or isinstance(command, Attest):
+    if has_message or isinstance(command, Attest | ConfirmExit):
         moved = with_evidence(moved, command, request.facts, request.now_ms)
     return with_result(moved, command, request.facts.version), Moved()
 
@@ -327,7 +331,7 @@ def _next_state(rule: Transition, request: Request[Command]) -> AttemptState:
         return rule.to[0]
     command = request.command
     if isinstance(command, Finish):
-        return _state_after_result(request.attempt, command, request.facts.version)
+        return _state_after_result(request.attempt, command, request.facts)
     # Accepted means that the launch is confirmed, which takes an execution ID.
     if isinstance(command, Resume):
         return _ADMITTED if request.attempt.execution_id is None else _ACCEPTED
@@ -336,7 +340,7 @@ def _next_state(rule: Transition, request: Request[Command]) -> AttemptState:
     return _state_without_result(rule, request)
 
 
-def _state_after_result(attempt: Attempt, finish: Finish, version: int) -> AttemptState:
+def _state_after_result(attempt: Attempt, finish: Finish, facts: Facts) -> AttemptState:
     """Return the state for a reported result. A success stands even after a cancellation, because the work is done.
 
     Failed allows a retry, so workers report work that was interrupted, or whose result is lost, as `Quiet` instead.
@@ -345,9 +349,9 @@ def _state_after_result(attempt: Attempt, finish: Finish, version: int) -> Attem
         return _SUCCEEDED
     # Two workers may follow adopted work. If one of them stops it for a cancellation, the other sees a failure.
     # This holds only for a Cancelling attempt, whose row lists Cancelled. Either way the work has stopped.
-    if may_be_stopped_by_another(attempt, version):
+    if may_be_stopped_by_another(attempt, facts.version):
         return _CANCELLED
-    return _FAILED
+    return _QUIESCED if facts.is_interruption else _FAILED
 
 
 def _state_without_result(rule: Transition, request: Request[Command]) -> AttemptState:
@@ -418,7 +422,7 @@ def is_attestable(attempt: Attempt) -> bool:
 
 
 def was_attested(attempt: Attempt) -> bool:
-    """Return whether only an attestation or a host proof shows that the attempt has stopped.
+    """Return whether only an attestation, a host proof or its process's exit shows that the attempt has stopped.
 
     Work that a timeout or shutdown interrupted is Quiesced too, but its worker saw it stop. The difference matters
     because an attestation can be wrong, so `run_status` does not count it as a confirmed cancellation, and a rerun

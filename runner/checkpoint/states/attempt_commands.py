@@ -38,6 +38,8 @@ EXIT: Final = "exit"
 """Reason of an attempt whose command exited with an error, or whose failure was reported without a reason."""
 PROVED_STOPPED: Final = "proved_quiet"
 """Reason of an attempt without a result, whose host proved that it has stopped."""
+PROCESS_EXITED: Final = "process_exited"
+"""Reason of an idempotent task's attempt whose process has exited. Work that it started may still be running."""
 
 
 class Claim(Struct, frozen=True, gc=False):
@@ -80,6 +82,7 @@ class Admit(Struct, frozen=True, gc=False):
         token: fencing token of the permit, if it is granted now.
         pools: the requesting credential's pools; None for all.
         namespaces: likewise.
+        idempotent: the setting to record with the permit.
     """
 
     requested: Binding
@@ -88,6 +91,7 @@ class Admit(Struct, frozen=True, gc=False):
     token: int
     pools: frozenset[str] | None = None
     namespaces: frozenset[str] | None = None
+    idempotent: bool | None = None
 
 
 class Fence(Struct, frozen=True, gc=False):
@@ -117,6 +121,18 @@ class Resume(Struct, frozen=True, gc=False):
     """
 
     incarnation: str
+    ledger: str
+
+
+class ConfirmExit(Struct, frozen=True, gc=False):
+    """A worker's successor has confirmed the exit of the process that ran an in-process task.
+
+    That is no proof of a stop, because the task's subprocesses and remote work may continue.
+
+    Attributes:
+        ledger: identity of that worker's ledger.
+    """
+
     ledger: str
 
 
@@ -161,7 +177,7 @@ class Restore(Struct, frozen=True, gc=False):
     generation: int
 
 
-Command = Claim | Admit | Fence | Cancel | AnyReport | Lose | Resume | Adopt | Attest | Restore
+Command = Claim | Admit | Fence | Cancel | AnyReport | Lose | Resume | ConfirmExit | Adopt | Attest | Restore
 COMMANDS: Final[tuple[type[Command], ...]] = (
     Claim,
     Admit,
@@ -176,6 +192,7 @@ COMMANDS: Final[tuple[type[Command], ...]] = (
     Quiet,
     Lose,
     Resume,
+    ConfirmExit,
     Adopt,
     Attest,
     Restore,
@@ -203,6 +220,8 @@ class Facts(Struct, frozen=True, gc=False):
         generation: the current one; reports about earlier generations are only evidence.
         worker: name of the worker that reports, as it authenticated; None for the owner.
         accepts_host_proof: the host's proof that the job stopped replaces an attestation (`on_unknown = "prove"`).
+        idempotent: the run is under `idempotent = true`.
+        is_interruption: the reported failure counts as an interruption (`repeats.is_interruption`).
         awaited: the run is waiting to retry this attempt, so a late 2xx still counts.
         endpoint: why a delivery's endpoint accepts no attempt now, or None.
         version: the cluster version whose rules apply to the command.
@@ -221,6 +240,8 @@ class Facts(Struct, frozen=True, gc=False):
     generation: int = 0
     worker: str | None = None
     accepts_host_proof: bool = False
+    idempotent: bool = False
+    is_interruption: bool = False
     awaited: bool = False
     endpoint: "Reason | None" = None
     version: int = VERSION
@@ -268,6 +289,7 @@ class Reason(IdentityEnum):
     MAY_BE_ANSWERED = "may_be_answered"
     NOT_AWAITED = "not_awaited"
     BOUND_TO_HOST = "bound_to_host"
+    MAY_OVERLAP = "may_overlap"
 
 
 ENDPOINT_REASONS: Final = (Reason.ENDPOINT_OFF, Reason.CIRCUIT_OPEN, Reason.ENDPOINT_FULL)

@@ -26,6 +26,7 @@ from fencepost.runner.checkpoint.states.attempt_commands import (
     CANNOT_TELL,
     EXIT,
     NOT_CONSUMED,
+    PROCESS_EXITED,
     PROVED_STOPPED,
     Admit,
     Adopt,
@@ -33,6 +34,7 @@ from fencepost.runner.checkpoint.states.attempt_commands import (
     Cancel,
     Claim,
     Command,
+    ConfirmExit,
     Facts,
     Fence,
     Lose,
@@ -66,6 +68,7 @@ _UNKNOWN = AttemptState.UNKNOWN
 _SUCCEEDED = AttemptState.SUCCEEDED
 _FAILED = AttemptState.FAILED
 _CANCELLED = AttemptState.CANCELLED
+_QUIESCED = AttemptState.QUIESCED
 
 _FOLLOWED_BY_WORKER: Final = (AttemptState.ADMITTED, AttemptState.ACCEPTED, _CANCELLING)
 
@@ -76,7 +79,12 @@ def with_effects(attempt: Attempt, state: AttemptState, command: Command, now_ms
         case Admit():
             # The reservation is stored so that a repeated request can be told from a request for a second permit.
             return replace(
-                attempt, state=state, reservation=command.reservation, token=command.token, admitted_ms=now_ms
+                attempt,
+                state=state,
+                reservation=command.reservation,
+                token=command.token,
+                admitted_ms=now_ms,
+                idempotent=command.idempotent,
             )
         case Accept():
             return replace(attempt, state=state, execution_id=command.execution_id, started_ms=command.started_ms)
@@ -102,6 +110,8 @@ def with_effects(attempt: Attempt, state: AttemptState, command: Command, now_ms
             return _after_loss(attempt, state, command)
         case Quiet():
             return _after_proof_of_stop(attempt, state, command, now_ms)
+        case ConfirmExit():
+            return replace(attempt, state=state, reason=PROCESS_EXITED, ended_ms=now_ms, reported_status=GONE)
         case Fence():
             return replace(attempt, state=state, fenced=True, reason=command.why, ended_ms=now_ms)
         case Cancel():
@@ -118,11 +128,13 @@ def with_effects(attempt: Attempt, state: AttemptState, command: Command, now_ms
 def _after_finish(attempt: Attempt, state: AttemptState, finish: Finish) -> Attempt:
     """Record a definite result. `state` is Cancelled only for adopted work that another worker may have stopped."""
     reason = cancelled_reason(result_in(finish)) if state is _CANCELLED else _failure_reason(finish)
+    if state is _QUIESCED:
+        reason = INTERRUPTED
     # The run then shows this result, because Cancelled would hide that the work ran to its end.
     finished_before_stop = attempt.state is _CANCELLING and state is not _CANCELLED
     # Permanent only because `retry_on` does not list it. A worker may leave either field UNSET.
     # False is stored as None, to match the row of a voter whose release lacks the column.
-    retry_excluded = finish.permanent is True and finish.retry_excluded is True
+    retry_excluded = finish.permanent is True and finish.retry_excluded is True and state is not _QUIESCED
     return replace(
         attempt,
         state=state,
@@ -132,6 +144,7 @@ def _after_finish(attempt: Attempt, state: AttemptState, finish: Finish) -> Atte
         ended_ms=finish.ended_ms,
         outran_cancel=finished_before_stop,
         retry_excluded=True if retry_excluded else None,
+        failure_kind=None if finish.succeeded else finish.failure_kind or None,
         unresolved=False,
         tail=_output_tail(finish),
     )
@@ -183,8 +196,8 @@ def _after_proof_of_stop(attempt: Attempt, state: AttemptState, proof: Quiet, no
     """Record a worker's proof that the work has stopped without a definite result.
 
     `state` is Cancelled if the attempt was Cancelling. Otherwise it is Quiesced for an interruption or for a proof that
-    the schedule accepts, and Unknown for any other proof. None of the three is retried automatically, which could
-    repeat completed work. A delivery never gets here.
+    the schedule accepts, and Unknown for any other proof. The work may be complete, so only an idempotent run retries
+    it, and only if it is Quiesced. A delivery never gets here.
     """
     stopped = replace(attempt, state=state, unresolved=False, reported_status=GONE)
     interruption = proof.interrupted
@@ -215,7 +228,7 @@ def _after_restore(attempt: Attempt, state: AttemptState, now_ms: int) -> Attemp
     return replace(attempt, state=state, reason=RESTORED, unresolved=state is _CANCELLING)
 
 
-def is_already_applied(attempt: Attempt, command: Command, facts: Facts) -> bool:  # noqa: PLR0911 - one case per command
+def is_already_applied(attempt: Attempt, command: Command, facts: Facts) -> bool:  # noqa: C901, PLR0911 - one case per command
     """Return whether the attempt already shows this command's effect.
 
     Such a command is acknowledged without checking any guard. That is safe because it changes and grants nothing.
@@ -227,6 +240,8 @@ def is_already_applied(attempt: Attempt, command: Command, facts: Facts) -> bool
             return False  # its answer is a permit, so a repeat must pass the guards of its own row in the table
         case Adopt() | Attest():
             return False  # each is valid for one revision of the row, so a repeat is denied
+        case ConfirmExit():
+            return False  # nobody waits for its answer
         case Claim():
             return attempt.state is _CLAIMED and _has_same_claimant(attempt, command)
         case Resume():
@@ -255,7 +270,8 @@ def _is_repeated_report(attempt: Attempt, report: AnyReport, facts: Facts) -> bo
         case Finish():
             state = _SUCCEEDED if report.succeeded else _FAILED
             has_same_result = attempt.state is state and attempt.reason == _failure_reason(report)
-            is_recorded = has_same_result and _has_same_exit(attempt, report)
+            was_cut_off = attempt.state is _QUIESCED and attempt.failure_kind == report.failure_kind
+            is_recorded = (has_same_result or was_cut_off) and _has_same_exit(attempt, report)
         case ConfirmStopped():
             is_recorded = attempt.state is _CANCELLED and _has_same_exit(attempt, report)
         case Forfeit():
@@ -274,8 +290,10 @@ def _is_repeated_report(attempt: Attempt, report: AnyReport, facts: Facts) -> bo
 def _is_repeated_cannot_tell(attempt: Attempt, report: CannotTell, facts: Facts) -> bool:
     """Return whether the attempt's worker has already reported that it cannot observe the outcome.
 
-    The ledger is not compared: True changes nothing, and a report with a new status must still pass the ledger checks.
+    While it is Unknown, the ledger is not compared: True changes nothing, and a report with a new status must still pass the ledger checks.
     """
+    if report.process_exited is True and attempt.reason == PROCESS_EXITED:
+        return is_from_its_ledger(attempt, report, facts)
     if facts.worker != attempt.worker or not _is_lost(attempt, CANNOT_TELL):
         return False
     # The job may have been found alive or gone since. That decides whether it can be attested, so it must be stored.

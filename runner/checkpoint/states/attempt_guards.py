@@ -38,6 +38,7 @@ from fencepost.runner.checkpoint.states.attempt_commands import (
     Attest,
     Claim,
     Command,
+    ConfirmExit,
     Facts,
     Fence,
     Lose,
@@ -204,7 +205,7 @@ def _fence_is_from_other_worker(request: Request[Fence]) -> bool:
 # Reports
 
 
-def is_from_its_ledger(attempt: Attempt, report: Report | Resume, facts: Facts) -> bool:
+def is_from_its_ledger(attempt: Attempt, report: Report | Resume | ConfirmExit, facts: Facts) -> bool:
     """Return whether a report comes from a ledger that observed the attempt's work, in any incarnation."""
     # The name alone is not enough: a worker with a replaced disk knows nothing about what the old ledger launched.
     if facts.worker == attempt.worker and report.ledger == attempt.ledger:
@@ -216,7 +217,7 @@ def is_from_its_ledger(attempt: Attempt, report: Report | Resume, facts: Facts) 
     return (facts.worker, report.ledger) in former_holders(attempt)
 
 
-def _is_other_ledger(request: Request[Report | Resume]) -> bool:
+def _is_other_ledger(request: Request[Report | Resume | ConfirmExit]) -> bool:
     """A ledger that never observed the work could report it as stopped while it is still running."""
     return not is_from_its_ledger(request.attempt, request.command, request.facts)
 
@@ -267,6 +268,12 @@ def resolves_unknown(proof: Quiet, facts: Facts) -> bool:
 def _proof_needs_attestation(request: Request[Quiet]) -> bool:
     """The schedule's `on_unknown` leaves the decision to an operator, for whom the proof is kept as evidence."""
     return not resolves_unknown(request.command, request.facts)
+
+
+def _overlap_is_not_harmless(request: Request[ConfirmExit]) -> bool:
+    """What the task started may outlive its process. Only an idempotent task accepts that, and only under `prove`."""
+    facts = request.facts
+    return not (request.attempt.kind == "task" and facts.idempotent and facts.accepts_host_proof)
 
 
 def _worker_has_stopped_observing(request: Request[Resume]) -> bool:
@@ -411,8 +418,9 @@ _REPORT_GUARDS: Final[dict[Reason, Guard]] = {
     Reason.RELEASED: _slots_were_released,
     Reason.MAY_BE_ANSWERED: _delivery_may_be_in_flight,
     Reason.NOT_AWAITED: _is_not_awaited,
+    Reason.MAY_OVERLAP: _overlap_is_not_harmless,
 }
-"""The guards of a worker's reports, and of `Resume`."""
+"""The guards of a worker's reports, and of `Resume` and `ConfirmExit`."""
 
 _GUARDS: Final[dict[type[Command], dict[Reason, Guard]]] = {
     Claim: {

@@ -46,8 +46,8 @@ _FAILED_OR_CANCELLED: Final = (AttemptState.FAILED, AttemptState.CANCELLED)
 def may_be_complete(attempts: Iterable[Attempt], lost_result: str | None = None) -> bool:
     """Return whether the work of any attempt reported success, so that repeating it needs an override.
 
-    False does not prove that the work is incomplete: attested work may have finished without a report. Such a run is
-    never retried automatically, so the operator's request to rerun it is itself the override.
+    False does not prove that the work is incomplete: attested work may have finished without a report. Unless it is
+    idempotent, such a run is never retried, so the operator's request to rerun it is itself the override.
 
     Args:
         lost_result: a result that no attempt holds: that of one which a restore lost, or a person's resolution.
@@ -154,6 +154,8 @@ def with_result(attempt: Attempt, report: Command, version: int) -> Attempt:
     covers_lost_attempts = attempt.reason == RESTORED or report.attempt != attempt.n
     if covers_lost_attempts and result != SUCCEEDED:
         return attempt
+    if result == FAILED and attempt.state is AttemptState.QUIESCED and attempt.failure_kind is not None:
+        result = "unknown"  # it was cut off, so the failure is not the work's own verdict
     if reported_result(attempt) == SUCCEEDED:
         result = SUCCEEDED  # no later report can undo completed work
     return replace(attempt, result=result)

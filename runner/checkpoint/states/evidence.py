@@ -25,7 +25,16 @@ from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint import legacy_text
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.records import Attempt, AttemptState
-from fencepost.runner.checkpoint.states.attempt_commands import CANNOT_TELL, REPORTS, Attest, Command, Facts, Lose
+from fencepost.runner.checkpoint.states.attempt_commands import (
+    CANNOT_TELL,
+    PROCESS_EXITED,
+    REPORTS,
+    Attest,
+    Command,
+    ConfirmExit,
+    Facts,
+    Lose,
+)
 from fencepost.runner.checkpoint.states.former_holders import former_holders
 from fencepost.runner.checkpoint.states.stop_result import cancelled_reason, result_from_evidence
 from fencepost.runner.ids import format_timestamp
@@ -188,6 +197,8 @@ def report_fact(report: Command) -> Fact:
 
     The attempt's evidence and the audit log both use it. It does not judge whether the sender is trusted.
     """
+    if isinstance(report, ConfirmExit):
+        return Fact(_CODES[Quiet], PROCESS_EXITED)
     assert isinstance(report, REPORTS), report
     message = report.evidence or None
     match report:

@@ -41,6 +41,7 @@ __all__ = [
     "COMMANDS",
     "MISSED_WINDOW",
     "MOVES",
+    "RETRY_WITHDRAWN",
     "SUPERSEDED",
     "TERMINAL",
     "UNRESOLVED",
@@ -65,6 +66,7 @@ __all__ = [
 MISSED_WINDOW: Final = "missed_window"
 SUPERSEDED: Final = "superseded"
 WITHDRAWN: Final = "withdrawn"
+RETRY_WITHDRAWN: Final = "retry_withdrawn"
 
 _PENDING = RunState.PENDING
 _ACTIVE = RunState.ACTIVE
@@ -103,7 +105,7 @@ class Close(Struct, frozen=True, gc=False):
 
 
 class Displace(Struct, frozen=True, gc=False):
-    """The run is given up before its next permit: a later occurrence supersedes it, or its rerun is withdrawn."""
+    """The run is given up before its next permit: a later occurrence supersedes it, or a rerun or retry is withdrawn."""
 
     why: str = SUPERSEDED
 

@@ -3,7 +3,7 @@
 Only a Pending run can be claimed, so this module decides whether work is launched again. A run is Pending only before
 its first attempt, after an attempt that provably never started, after a confirmed failure that may be retried, or
 because a rerun, redelivery, backfill or clock rewind reopened it. Doubt leads to an automatic retry only for a webhook,
-whose lost attempt is stored as Failed.
+whose lost attempt is stored as Failed, and for idempotent work that has stopped (`repeats`).
 
 The attempts' states are trusted: except for a webhook, `states.attempt` sets Failed only on the report of a worker that
 held the attempt. Only the last attempt can be unfinished, because a claim needs a Pending run. `states.run` neither
@@ -23,9 +23,9 @@ from msgspec import Struct
 
 from fencepost.runner.checkpoint.records import Attempt, AttemptState, RunState
 from fencepost.runner.checkpoint.states.attempt import TERMINAL, UNCERTAIN, was_attested, was_launched
-from fencepost.runner.checkpoint.states.attempt_commands import EXIT
 from fencepost.runner.checkpoint.states.completion import proved_not_started
-from fencepost.worker.protocol import INTERRUPTED, PERMANENT, POSSIBLY_COMPLETE
+from fencepost.runner.checkpoint.states.repeats import RepeatPolicy, may_repeat
+from fencepost.worker.protocol import INTERRUPTED, POSSIBLY_COMPLETE
 
 UNRESOLVED: Final = "unresolved"
 """Reason of a Cancelling run whose worker is lost or cannot confirm the stop."""
@@ -41,9 +41,9 @@ class RunHistory(Struct, frozen=True, gc=False):
         releases: an Unknown attempt gives up its slots (`on_unknown = "release"`).
         start_deadline_ms: the start deadline; except for deliveries, it applies only until the first launch.
         cancelled: a cancellation was committed.
-        given_up: why no further attempt may follow (`missed_window`, `superseded`, `withdrawn`, `overlap`), or None.
+        given_up: why no further attempt may follow (such as `missed_window`, `superseded` or `withdrawn`), or None.
         reopened_after: the attempts up to this number came before the last rerun or forced backfill.
-        retried_codes: the exit codes after which it is retried; None for any failure.
+        policy: which attempts may be repeated.
         strict_cancel: an attestation from before a rerun also rules out Cancelled. False under cluster version 1,
             and for a run that is already Cancelled, so that an upgrade changes no result.
         expires_after_refusal: a refused attempt, which uses a retry but starts no work, leaves the deadline in force.
@@ -57,7 +57,7 @@ class RunHistory(Struct, frozen=True, gc=False):
     cancelled: bool = False
     given_up: str | None = None
     reopened_after: int = 0
-    retried_codes: frozenset[int] | None = None
+    policy: RepeatPolicy = RepeatPolicy()
     strict_cancel: bool = True
     expires_after_refusal: bool = False
 
@@ -110,8 +110,10 @@ def _status_from_last_attempt(history: RunHistory, last: Attempt) -> RunStatus:
             return _SUCCEEDED
         case AttemptState.NOT_LAUNCHED | AttemptState.FAILED:
             return _status_after_failure(history, last)
+        case AttemptState.QUIESCED if _is_retried(history, last):
+            return _PENDING
         case AttemptState.UNKNOWN | AttemptState.QUIESCED:
-            # The work may be complete, or even still running, so neither state is ever retried.
+            # The work may be complete. Unknown work may even be running, and is not retried under any setting.
             return _unconfirmed_status(history) or _status_of_attempt(last)
         case _:
             # Only the run's `Cancel` leads to Cancelling or Cancelled, and it also sets `history.cancelled`.
@@ -119,7 +121,7 @@ def _status_from_last_attempt(history: RunHistory, last: Attempt) -> RunStatus:
 
 
 def _status_after_failure(history: RunHistory, last: Attempt) -> RunStatus:
-    """Decide whether another attempt follows one that is Failed or NotLaunched. No other automatic retry exists.
+    """Decide whether another attempt follows one that is Failed or NotLaunched.
 
     Pending needs no check for an unfinished earlier attempt: `last` could not have been claimed beside one.
     """
@@ -127,7 +129,7 @@ def _status_after_failure(history: RunHistory, last: Attempt) -> RunStatus:
         return _SUCCEEDED
     if not was_launched(last):
         return _PENDING  # nothing ran, so another attempt repeats nothing and needs no retry
-    if _is_retryable(history, last) and has_attempts_left(history):
+    if _is_retried(history, last):
         return _PENDING
     return _unconfirmed_status(history) or RunStatus(RunState.FAILED, last.reason)
 
@@ -142,23 +144,15 @@ def _was_delivered(history: RunHistory) -> bool:
     return any(attempt.state is AttemptState.SUCCEEDED for attempt in history.current_attempts())
 
 
-def _is_retryable(history: RunHistory, failed: Attempt) -> bool:
-    """Return whether the retry policy covers this kind of failure.
-
-    `PERMANENT` is the stored reason of any failure that its worker reported as not to be retried.
-    """
-    if failed.reason == PERMANENT:
-        return False
-    if history.retried_codes is None:
-        return True
-    # Only the job's own exit counts. One that was killed for a timeout may happen to have a listed code too.
-    return failed.reason == EXIT and failed.exit_code in history.retried_codes
+def _is_retried(history: RunHistory, last: Attempt) -> bool:
+    """Return whether a launched attempt that is Failed or Quiesced is retried. No other automatic retry exists."""
+    return may_repeat(history.policy, last, history.current_attempts()) and has_attempts_left(history)
 
 
 def has_attempts_left(history: RunHistory, *, further_failures: int = 0) -> bool:
     """Return whether the retry limit allows another launch.
 
-    Only failures are counted, because no other result of a launch is followed by a retry.
+    Failed and Quiesced attempts are counted, so that work which kills its worker stops too. No other launch is retried.
 
     Args:
         further_failures: failures to assume beyond the recorded ones; 1 asks whether an open attempt can be retried.
@@ -169,6 +163,8 @@ def has_attempts_left(history: RunHistory, *, further_failures: int = 0) -> bool
     for attempt in history.current_attempts():
         # A broken worker must not use up the retries of a job that it never started (reason `not_started`).
         if attempt.state is AttemptState.FAILED and not proved_not_started(attempt):
+            failures += 1
+        if attempt.state is AttemptState.QUIESCED:
             failures += 1
     return failures + further_failures < history.attempts_allowed
 
@@ -207,7 +203,7 @@ def _status_after_stop(history: RunHistory) -> RunStatus:
     if any(was_attested(attempt) for attempt in attempts):
         return _QUIESCED
     if finished_before_stop:
-        return RunStatus(RunState.FAILED, finished_before_stop[-1].reason)
+        return _status_of_attempt(finished_before_stop[-1])
     launched = [attempt for attempt in attempts if was_launched(attempt)]
     if not launched:
         # Cancelling a rerun before its launch must not erase the run's earlier result.

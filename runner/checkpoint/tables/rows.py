@@ -79,6 +79,8 @@ _ATTEMPT_FLAGS: Final = tuple(at for at, field in enumerate(fields(Attempt)) if 
 _RUN_FLAGS: Final = tuple(at for at, field in enumerate(fields(Run)) if field.name in _FLAGS)
 _ATTEMPT_STATE: Final = next(at for at, field in enumerate(fields(Attempt)) if field.name == "state")
 _RUN_STATE: Final = next(at for at, field in enumerate(fields(Run)) if field.name == "state")
+_ATTEMPT_IDEMPOTENT: Final = Attempt.__struct_fields__.index("idempotent")
+_RUN_IDEMPOTENT: Final = Run.__struct_fields__.index("idempotent")
 
 
 def attempt_of(row: Sequence[Any]) -> Attempt:
@@ -87,6 +89,8 @@ def attempt_of(row: Sequence[Any]) -> Attempt:
     values[_ATTEMPT_STATE] = AttemptState(values[_ATTEMPT_STATE])
     for at in _ATTEMPT_FLAGS:
         values[at] = bool(values[at])
+    if values[_ATTEMPT_IDEMPOTENT] is not None:
+        values[_ATTEMPT_IDEMPOTENT] = bool(values[_ATTEMPT_IDEMPOTENT])
     return Attempt(*values)
 
 
@@ -96,6 +100,8 @@ def run_of(row: Sequence[Any]) -> Run:
     values[_RUN_STATE] = RunState(values[_RUN_STATE])
     for at in _RUN_FLAGS:
         values[at] = bool(values[at])
+    if values[_RUN_IDEMPOTENT] is not None:
+        values[_RUN_IDEMPOTENT] = bool(values[_RUN_IDEMPOTENT])
     return Run(*values)
 
 
@@ -135,6 +141,7 @@ RUNS: Final = TableWriter(
         "outstanding_revision",
         "retained_from_ms",
         "superseded",
+        "idempotent",
     ),
     derived=("holds_slot",),
 )

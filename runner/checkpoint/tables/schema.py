@@ -138,7 +138,7 @@ CREATE TABLE runs (
     created_ms INTEGER NOT NULL, ended_ms INTEGER, revision INTEGER NOT NULL,
     backlog TEXT, retry_jitter_ms INTEGER, created_revision INTEGER, overrides TEXT, timeout_ms INTEGER,
     lost_result TEXT, resolution TEXT,
-    outstanding_revision INTEGER, retained_from_ms INTEGER, superseded INTEGER,
+    outstanding_revision INTEGER, retained_from_ms INTEGER, superseded INTEGER, idempotent INTEGER,
     UNIQUE (schedule_id, scheduled_for_ms)
 ) STRICT, WITHOUT ROWID"""
 
@@ -180,7 +180,7 @@ CREATE TABLE attempts (
     handed_by TEXT, handed_ms INTEGER, last_word TEXT, timeout_ms INTEGER, http_status INTEGER,
     kind TEXT NOT NULL, tail TEXT NOT NULL, evidence TEXT NOT NULL, revision INTEGER NOT NULL,
     exempt INTEGER, rejected_by TEXT, host TEXT, adopted_from TEXT, result TEXT, retry_excluded INTEGER,
-    postponed INTEGER, worker_pod TEXT,
+    postponed INTEGER, worker_pod TEXT, failure_kind TEXT, idempotent INTEGER,
     PRIMARY KEY (run_id, n),
     CHECK (token IS NULL OR fenced = 0)
 ) STRICT, WITHOUT ROWID"""
@@ -297,6 +297,13 @@ FAILED_ATTEMPT: Final = "state = 'Failed'"
 RESOLVED: Final = "resolution IS NOT NULL"
 """SQL: a person has resolved the skip range, or the run if it has an `ended_ms`."""
 CONTRADICTED: Final = f"{RESOLVED} AND json_extract(resolution, '$.contradiction') IS NOT NULL"
+
+SPEC_NOT_IDEMPOTENT: Final = "json_extract(spec, '$.idempotent') IS 0"
+NOT_IDEMPOTENT: Final = (
+    f"({NOT_DELIVERY} AND (runs.idempotent IS 0"  # noqa: S608 -- constants alone
+    f" OR (SELECT {SPEC_NOT_IDEMPOTENT} FROM schedules WHERE schedules.schedule_id = runs.schedule_id)))"
+)
+"""SQL: the run is under `idempotent = false`, as `write_run.effective_idempotent` decides it."""
 
 NOT_HELD: Final = "runs.schedule_id NOT IN (SELECT schedule_id FROM schedules WHERE held_ms IS NOT NULL)"
 """SQL: no `disable --hold` keeps the run from starting."""

@@ -72,7 +72,7 @@ class Causes:
         needs: the `Run.needs` of runs that the free workers do not accept.
         routed: those of runs that wait for better workers, and so depend on all connected ones.
         workers: the workers for which such runs wait.
-        held: the IDs of held schedules.
+        held: the IDs of schedules whose own change can free their runs, such as held ones.
     """
 
     needs: set[str] = field(default_factory=set)

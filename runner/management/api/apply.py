@@ -431,7 +431,7 @@ def _check_targets(
     """
     affected = defaultdict[str, list[str]](list)
     for spec, row in pairs:
-        problem = diagnose(default_target(spec), spec.pool, spec.namespace)
+        problem = diagnose(default_target(spec), spec.pool, spec.namespace, not_idempotent=spec.idempotent is False)
         if problem is None or (problem.cause == "arguments" and has_required_params(spec)):
             continue
         if problem.refused and must_fit(spec, row):

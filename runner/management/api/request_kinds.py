@@ -3,7 +3,7 @@
 import sqlite3
 from collections.abc import Awaitable, Callable, Generator, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any, Final, TypeAlias, TypeVar
+from typing import Any, Final, Protocol, TypeAlias, TypeVar
 
 from fencepost.cluster.http.listener import Reply
 from fencepost.runner.checkpoint.ops import Op
@@ -39,8 +39,14 @@ class Page:
     rows_per_step: int = 20  # a row may cost some milliseconds (a rare date)
 
 
-DiagnoseTarget: TypeAlias = Callable[[Target | None, str, str], TargetProblem | None]
-"""Returns why workers cannot run a target (or, for None, anything) in a pool and namespace."""
+class DiagnoseTarget(Protocol):
+    """Returns why workers cannot run a target (or, for None, anything) in a pool and namespace."""
+
+    def __call__(
+        self, target: Target | None, pool: str, namespace: str, /, *, not_idempotent: bool = False
+    ) -> TargetProblem | None: ...
+
+
 IsStillRunning: TypeAlias = Callable[[Head, str, Sequence[Attempt]], bool | None]
 """`Owner.is_still_running`. Polls are not stored, so the checkpoint alone cannot tell."""
 

@@ -1,6 +1,7 @@
 """Warns of a rerun that keeps an earlier definition, starts dependants, or that no connected worker can start."""
 
 from collections.abc import Sequence
+from functools import partial
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -47,6 +48,9 @@ def _target_warnings(commit: Commit, run: Run, op: Rerun, diagnose: DiagnoseTarg
     db = commit.cache.db  # a flush would evict the run, and a preview has nothing to write
     schedule = commit.cache.schedule_of(run)
     pool = schedule.spec.pool
+    # `--current` replaces the setting that the run stores.
+    not_idempotent = schedule.spec.idempotent is False or (run.idempotent is False and not op.current)
+    diagnose = partial(diagnose, not_idempotent=not_idempotent)
     if op.current:
         return RerunWarnings(_cannot_start(run, current_target(db, run, schedule), pool, "has the current", diagnose))
     original = queries.verified_target(db, run.schedule_id, run.digest)

@@ -74,7 +74,7 @@ def find_suspects(
 
 def troubled_forms(db: sqlite3.Connection, schedule_ids: Iterable[str], now_ms: int) -> Iterator[TroubledForm]:
     """Describe those of these schedules that are enabled and unhealthy, lazily and with a few seeks each."""
-    chains = DependencyChains(db, lambda *_: None)
+    chains = DependencyChains(db, lambda *_, **__: None)
     for schedule_id in schedule_ids:
         row, stall = queries.schedule(db, schedule_id), stalls.find_stall(db, schedule_id, now_ms)
         if row is not None and row.enabled and (stall or row.problem):

@@ -12,8 +12,8 @@ from fencepost.models.recovery_advice import COMMAND, IN_PROCESS, advice_for
 from fencepost.models.runs import WaitingForm
 from fencepost.runner.checkpoint.apply.freeze import Freeze
 from fencepost.runner.checkpoint.records import Attempt, AttemptState, Pool, Run, RunState, Schedule
-from fencepost.runner.checkpoint.states.attempt import is_attestable
-from fencepost.runner.checkpoint.states.attempt_commands import PROVED_STOPPED
+from fencepost.runner.checkpoint.states.attempt import is_attestable, was_launched
+from fencepost.runner.checkpoint.states.attempt_commands import PROCESS_EXITED, PROVED_STOPPED
 from fencepost.runner.checkpoint.states.completion import may_be_complete
 from fencepost.runner.checkpoint.states.evidence import ALIVE, GONE, reports_of
 from fencepost.runner.checkpoint.states.new_attempt import RESTORED
@@ -21,7 +21,7 @@ from fencepost.runner.checkpoint.states.outstanding import is_outstanding
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.forms.advice import Advice
 from fencepost.runner.management.forms.blocked import pause_end
-from fencepost.runner.management.forms.fact_text import loss_reason, report_sentence
+from fencepost.runner.management.forms.fact_text import MAY_OVERLAP, loss_reason, report_sentence
 from fencepost.runner.management.forms.lost_work import is_reported_unlaunched
 from fencepost.runner.workers.task_fit import TargetProblem
 from fencepost.worker.protocol import INTERRUPTED
@@ -44,10 +44,13 @@ _REBOOTED: Final = "the host has rebooted"
 _NEVER_LAUNCHED: Final = "Its worker's ledger shows that it never launched."
 
 
-def explain_uncertainty(run: Run, attempts: Sequence[Attempt]) -> list[str]:
+def explain_uncertainty(run: Run, attempts: Sequence[Attempt], *, will_retry: bool = False) -> list[str]:
     """Return paragraphs on a run's unconfirmed attempts, their impact and the next step; if none, on Quiesced ones.
 
     Quoted evidence always has its own paragraph.
+
+    Args:
+        will_retry: an attestation would be followed by a retry.
     """
     uncertain = [attempt for attempt in attempts if is_attestable(attempt)]
     if not uncertain:
@@ -55,7 +58,7 @@ def explain_uncertainty(run: Run, attempts: Sequence[Attempt]) -> list[str]:
             text
             for attempt in attempts
             if attempt.state is AttemptState.QUIESCED
-            for text in _describe_quiesced(attempt)
+            for text in _describe_quiesced(attempt, is_retried=_is_retried(run, attempt, attempts))
         ]
     if all(attempt.released for attempt in uncertain):
         source = "job" if run.is_job else "schedule"
@@ -64,6 +67,8 @@ def explain_uncertainty(run: Run, attempts: Sequence[Attempt]) -> list[str]:
     else:
         slot = " and the schedule's overlap slot" if run.holds_slot else ""
         impact = f"Until this is resolved, the run keeps its slot in pool {run.pool}{slot}, and is not retried."
+        if will_retry:
+            impact += " It is idempotent, so it is retried once the attempt is attested."
     return [
         *(text for attempt in uncertain for text in _describe_attempt(run, attempt)),
         impact,
@@ -71,12 +76,12 @@ def explain_uncertainty(run: Run, attempts: Sequence[Attempt]) -> list[str]:
     ]
 
 
-def unknown_because(run: Run, attempts: Sequence[Attempt]) -> str | None:
+def unknown_because(run: Run, attempts: Sequence[Attempt], *, will_retry: bool = False) -> str | None:
     """Explain unconfirmed or attested outcomes in one text, followed by any attest commands; None without any.
 
     Released clients split the text at the commands' lead-in.
     """
-    text = " ".join(explain_uncertainty(run, attempts))
+    text = " ".join(explain_uncertainty(run, attempts, will_retry=will_retry))
     commands = " and ".join(_attest_command(attempt) for attempt in attempts if is_attestable(attempt))
     return f"{text.removesuffix('.')}, then say so: {commands}" if commands else text or None
 
@@ -168,18 +173,39 @@ def frozen_waiting_reason(freeze: Freeze) -> WaitingForm:
     return WaitingForm("frozen", f"the unfreeze: {since}", "fencepost unfreeze")
 
 
-def _describe_quiesced(attempt: Attempt) -> list[str]:
+def _is_retried(run: Run, quiesced: Attempt, attempts: Sequence[Attempt]) -> bool:
+    """Return whether a Quiesced attempt was followed by a retry, or is about to be."""
+    if quiesced.n <= run.reopened_after:
+        return False
+    is_waiting = run.state in {RunState.PENDING, RunState.ACTIVE}
+    return is_waiting or any(was_launched(each) for each in attempts if each.n > quiesced.n)
+
+
+def _describe_stop(attempt: Attempt) -> str:
+    """Return a sentence on how the stop of a Quiesced attempt was established."""
+    if attempt.reason == INTERRUPTED:
+        cause = "a timeout, shutdown or kill" if attempt.failure_kind else "a timeout or shutdown"
+        return f"Attempt {attempt.n} was interrupted by {cause}, and may or may not have finished its work."
+    if attempt.reason == PROCESS_EXITED:
+        return f"Attempt {attempt.n} ended with its worker's process; {MAY_OVERLAP}."
+    proof = "its host proved this" if attempt.reason == PROVED_STOPPED else "recovery staff attested to this"
+    return f"Attempt {attempt.n} has stopped: {proof}."
+
+
+def _describe_quiesced(attempt: Attempt, *, is_retried: bool) -> list[str]:
     """Return sentences on how an attempt's stop was established, its permit, and that its result is unknown."""
+    stop = _describe_stop(attempt)
+    if is_retried:
+        return [stop, "The work is idempotent, so that led to a retry."]
     if attempt.reason == INTERRUPTED:
         return [
-            f"Attempt {attempt.n} was interrupted by a timeout or shutdown, and may or may not have finished its work.",
+            stop,
             "It has stopped and is not retried automatically. Check its effects, and rerun it if it was incomplete.",
         ]
-    proof = "its host proved this" if attempt.reason == PROVED_STOPPED else "recovery staff attested to this"
     if is_reported_unlaunched(attempt):
-        return [f"Attempt {attempt.n} has stopped: {proof}.", _NEVER_LAUNCHED]
+        return [stop, _NEVER_LAUNCHED]
     return [
-        f"Attempt {attempt.n} has stopped: {proof}.",
+        stop,
         _describe_permit(attempt),
         "A worker reported that it succeeded."
         if may_be_complete([attempt])

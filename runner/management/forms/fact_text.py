@@ -9,6 +9,7 @@ from msgspec.structs import replace
 from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint import legacy_text
 from fencepost.runner.checkpoint.records import Attempt, Event
+from fencepost.runner.checkpoint.states.attempt_commands import PROCESS_EXITED
 from fencepost.runner.checkpoint.states.evidence import decode_report, is_structured, reports_of
 from fencepost.runner.checkpoint.tables.events import fact_of
 from fencepost.runner.checkpoint.text_template import fill
@@ -23,6 +24,7 @@ LOSS_REASONS: Final = {
     "stop_deadline": "its worker did not confirm the stop in time",
     "restored": "the cluster was restored from a backup, and later events are unknown",
 }
+MAY_OVERLAP: Final = "subprocesses and remote work that the task started may still be running, and may overlap a retry"
 _RESOLVED_RANGE: Final = "[: {namespace}/{name} {scheduled_for} to {until}, {count} in all]"
 # Released clients parse the names and identifiers in `why`, so keep their positions.
 _WHY: Final = {
@@ -57,6 +59,9 @@ _WHY: Final = {
     "resolved:undo": "resolution removed" + _RESOLVED_RANGE,
     "restored": "generation {generation}",
     "resumed": "monitored by {worker}/{incarnation}",
+    "retry_withdrawn:has_succeeded": "the work of a lost attempt reported success",
+    "retry_withdrawn:not_idempotent": "the work is not idempotent, and an earlier attempt may have had an effect",
+    "retry_withdrawn:still_alive": "a lost attempt was still running",
     "rollback": "rollback detected by {worker} ({reason})",
     "schedule": "{namespace}/{name}[: {keys:, }][, until {until}][, renamed from {renamed_from}]",
     "schedule:catch_up": "{namespace}/{name}, catching up",
@@ -82,6 +87,7 @@ _EVIDENCE: Final = {
     "lost": "[{message}]",
     "pools": "{limits:, }",
     "quiet:interrupted": "ended {ended_at}[; {message}]",
+    "quiet:process_exited": MAY_OVERLAP,
     "rerun": "[timeout set to {timeout_ms} ms]",
     "stopped": "[exit code {exit_code}, ]ended {ended_at}[; {message}]",
     "stopped:not_consumed": "permit never consumed[; {message}]",
@@ -149,6 +155,8 @@ def describe_report(report: Fact) -> Fact:
         text = "the worker reported leftover work"
     if (report.code, report.reason) == ("quiet", "interrupted"):
         text = "the worker reported that the job was interrupted and has stopped"
+    if (report.code, report.reason) == ("quiet", PROCESS_EXITED):
+        text = f"the worker confirmed that the task's process has exited; {MAY_OVERLAP}"
     if report.attempt is not None and report.run_id is None:
         text += f" in attempt {report.attempt}, which the backup lacks"
     if report.same_ledger is not None:
@@ -172,6 +180,8 @@ def evidence_lines(attempt: Attempt) -> str:
     def convert(line: str) -> str:
         """Render a stored evidence line as a timestamp and version 1 text."""
         report = _with_poll_message(decode_report(line))
+        if report.reason == PROCESS_EXITED:
+            report = replace(report, message=f"only the task's process has exited; {MAY_OVERLAP}")
         return f"{report.at} {legacy_text.report_line(report, is_delivery=attempt.is_delivery)}"
 
     return "\n".join(convert(line) if is_structured(line) else line for line in attempt.evidence.split("\n"))

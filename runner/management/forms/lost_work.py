@@ -6,7 +6,7 @@ from typing import Final
 
 from fencepost.runner.checkpoint.records import Attempt, AttemptState, Head
 from fencepost.runner.checkpoint.states.attempt import was_attested
-from fencepost.runner.checkpoint.states.attempt_commands import PROVED_STOPPED
+from fencepost.runner.checkpoint.states.attempt_commands import PROCESS_EXITED, PROVED_STOPPED
 from fencepost.runner.checkpoint.states.evidence import reports_of
 from fencepost.runner.checkpoint.states.new_attempt import RESTORED
 from fencepost.runner.workers.liveness import is_restored
@@ -44,5 +44,5 @@ def is_under_review(attempts: Sequence[Attempt], now_ms: int) -> bool:
     if not attempts:
         return False
     last = attempts[-1]
-    is_by_person = was_attested(last) and last.reason != PROVED_STOPPED
+    is_by_person = was_attested(last) and last.reason not in {PROVED_STOPPED, PROCESS_EXITED}
     return is_by_person and last.ended_ms is not None and now_ms - last.ended_ms < REVIEW_MS

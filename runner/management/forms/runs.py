@@ -103,7 +103,13 @@ def range_form(row: SkipRange, timezone: str) -> RangeForm:
 
 
 def show_form(
-    run: Run, attempts: Sequence[Attempt], events: list[EventForm], waiting: WaitingForm | None, timezone: str
+    run: Run,
+    attempts: Sequence[Attempt],
+    events: list[EventForm],
+    waiting: WaitingForm | None,
+    timezone: str,
+    *,
+    will_retry: bool = False,
 ) -> ShowForm:
     """Return a run's details, with its attempts and events."""
     is_unsuccessful = run.state not in {RunState.PENDING, RunState.ACTIVE, RunState.SUCCEEDED}
@@ -117,8 +123,9 @@ def show_form(
         ended_at=_optional_timestamp(run.ended_ms if run.state in TERMINAL else None),
         attempts=[_attempt_details(attempt) for attempt in attempts],
         events=events,
-        unknown_because=unknown_because(run, attempts),
-        uncertainty=explain_uncertainty(run, attempts),
+        unknown_because=unknown_because(run, attempts, will_retry=will_retry),
+        uncertainty=explain_uncertainty(run, attempts, will_retry=will_retry),
+        will_retry=will_retry or UNSET,
         waits_for=None if waiting is None else waiting_text(waiting),
         waiting=waiting,
         may_be_complete=(
@@ -251,6 +258,7 @@ def _attempt_details(attempt: Attempt) -> AttemptInFull:
         evidence=evidence_lines(attempt),
         reports=describe_reports(attempt),
         row_revision=attempt.revision,
+        failure_kind=attempt.failure_kind or UNSET,
         retry_excluded=bool(attempt.retry_excluded) or UNSET,
         worker_pod=_worker_pod(attempt),
     )

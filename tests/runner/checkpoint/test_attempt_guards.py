@@ -75,6 +75,7 @@ def test_every_guard_of_the_table_is_tested_here() -> None:
         Reason.OUT_OF_SIGHT,
         Reason.RELEASED,
         Reason.BOUND_TO_HOST,  # tests/runner/owner/test_adoption.py
+        Reason.MAY_OVERLAP,  # test_idempotent.py
     }
     assert named == claimed | others
 

@@ -13,19 +13,19 @@ from tests.support import pairs
 # permitted, fenced: denied for ever with that reason. no: refused with the state. again: the same answer as before.
 # The commands fit: same worker, life and ledger, every guard holds; the results differ from what was recorded before.
 GRID = """
-            Claim   Admit     Fence       Cancel      Accept     Finish    ConfirmStopped Forfeit   HandOver   CannotTell Quiet     Lose       Resume   Attest   Restore    Adopt
--           Claimed no        no          no          no         no        no             no        no         no         no        no         no       no       Unknown    no
-Claimed     again   grant     NotLaunched NotLaunched no         no        no             no        no         no         no        no         no       no       Unknown    no
-Admitted    no      regrant   exists      Cancelling  Accepted   Succeeded no             Failed    Admitted   Unknown    Unknown   Unknown    again    no       Unknown    Accepted
-Accepted    no      permitted exists      Cancelling  keep       Succeeded no             no        Accepted   Unknown    Unknown   Unknown    again    no       Unknown    Accepted
-Cancelling  no      permitted exists      again       Cancelling Succeeded Cancelled      Cancelled Cancelling Cancelling Cancelled Cancelling again    no       Cancelling Cancelling
-unresolved  no      permitted exists      again       Cancelling Succeeded Cancelled      Cancelled Cancelling Cancelling Cancelled Cancelling again    Quiesced Cancelling Cancelling
-Unknown     no      permitted exists      Cancelling  Unknown    Succeeded keep           Failed    keep       keep       keep      keep       Admitted Quiesced Unknown    Unknown
-Succeeded   no      permitted exists      no          keep       keep      keep           keep      keep       keep       keep      keep       no       no       no         no
-Failed      no      permitted exists      no          keep       keep      keep           keep      keep       keep       keep      keep       no       no       no         no
-Cancelled   no      permitted exists      no          keep       keep      keep           keep      keep       keep       keep      keep       no       no       no         no
-NotLaunched no      fenced    again       no          keep       keep      keep           keep      keep       keep       keep      keep       no       no       no         no
-Quiesced    no      permitted exists      no          keep       keep      keep           keep      keep       keep       keep      keep       no       no       no         no
+            Claim   Admit     Fence       Cancel      Accept     Finish    ConfirmStopped Forfeit   HandOver   CannotTell Quiet     Lose       Resume   Attest   Restore    Adopt      ConfirmExit
+-           Claimed no        no          no          no         no        no             no        no         no         no        no         no       no       Unknown    no         no
+Claimed     again   grant     NotLaunched NotLaunched no         no        no             no        no         no         no        no         no       no       Unknown    no         no
+Admitted    no      regrant   exists      Cancelling  Accepted   Succeeded no             Failed    Admitted   Unknown    Unknown   Unknown    again    no       Unknown    Accepted   no
+Accepted    no      permitted exists      Cancelling  keep       Succeeded no             no        Accepted   Unknown    Unknown   Unknown    again    no       Unknown    Accepted   no
+Cancelling  no      permitted exists      again       Cancelling Succeeded Cancelled      Cancelled Cancelling Cancelling Cancelled Cancelling again    no       Cancelling Cancelling no
+unresolved  no      permitted exists      again       Cancelling Succeeded Cancelled      Cancelled Cancelling Cancelling Cancelled Cancelling again    Quiesced Cancelling Cancelling no
+Unknown     no      permitted exists      Cancelling  Unknown    Succeeded keep           Failed    keep       keep       keep      keep       Admitted Quiesced Unknown    Unknown    Quiesced
+Succeeded   no      permitted exists      no          keep       keep      keep           keep      keep       keep       keep      keep       no       no       no         no         no
+Failed      no      permitted exists      no          keep       keep      keep           keep      keep       keep       keep      keep       no       no       no         no         no
+Cancelled   no      permitted exists      no          keep       keep      keep           keep      keep       keep       keep      keep       no       no       no         no         no
+NotLaunched no      fenced    again       no          keep       keep      keep           keep      keep       keep       keep      keep       no       no       no         no         no
+Quiesced    no      permitted exists      no          keep       keep      keep           keep      keep       keep       keep      keep       no       no       no         no         no
 """
 
 BY_NAME = {command.__name__: command for command in COMMANDS}
@@ -43,6 +43,7 @@ FITTING: dict[str, words.Command] = {
     "Quiet": pairs.quiet(),
     "Lose": words.Lose("not_held"),
     "Resume": words.Resume("b", "disk"),
+    "ConfirmExit": words.ConfirmExit("disk"),
     "Adopt": words.Adopt("w2", "c", "other disk", pairs.in_state(AttemptState.ACCEPTED).revision, "found"),
     "Attest": pairs.attest(),
     "Restore": pairs.RESTORE,
@@ -90,7 +91,10 @@ def test_pair(state: str, command: str, cell: str) -> None:
     before = attempt_in(state)
     if command == "Adopt" and before is not None:
         before = replace(before, kind="remote")
-    after, decision = step(before, FITTING[command], pairs.facts(), now_ms=pairs.now_for(FITTING[command]))
+    facts = pairs.facts()
+    if command == "ConfirmExit" and before is not None:
+        before, facts = replace(before, kind="task"), replace(facts, idempotent=True, accepts_host_proof=True)
+    after, decision = step(before, FITTING[command], facts, now_ms=pairs.now_for(FITTING[command]))
     assert outcome(before, after, decision) == cell
     if cell in {"no", "exists", "permitted", "fenced", "again", "regrant"}:
         assert after is before

@@ -9,6 +9,7 @@ from fencepost.runner.checkpoint.records import Attempt, AttemptState, RunState
 from fencepost.runner.checkpoint.states import attempt_commands as words
 from fencepost.runner.checkpoint.states import run as runs
 from fencepost.runner.checkpoint.states.attempt import step as attempt_step
+from fencepost.runner.checkpoint.states.repeats import RepeatPolicy
 from fencepost.runner.checkpoint.states.run import COMMANDS, RunHistory, RunStatus, derive_status, expiry_ms, step
 from tests.support import pairs
 
@@ -252,15 +253,18 @@ def test_a_missed_run_can_be_reopened_only_if_it_is_a_delivery() -> None:
 )
 def test_only_listed_exit_codes_are_retried(reason: str, exit_code: int | None, retried: bool) -> None:
     attempt = pairs.attempt_after(pairs.admit(), pairs.finish(succeeded=False, reason=reason, exit_code=exit_code))
-    named = case(attempt, attempts_allowed=3, retried_codes=frozenset({75, -9}))
+    named = case(attempt, attempts_allowed=3, policy=RepeatPolicy(retried_codes=frozenset({75, -9})))
     assert derive_status(named) == (RunStatus(R.PENDING) if retried else RunStatus(R.FAILED, reason))
-    assert derive_status(replace(named, retried_codes=None)) == RunStatus(R.PENDING)
-    assert derive_status(replace(named, retried_codes=frozenset())).state is R.FAILED
+    assert derive_status(replace(named, policy=RepeatPolicy())) == RunStatus(R.PENDING)
+    assert derive_status(replace(named, policy=RepeatPolicy(retried_codes=frozenset()))).state is R.FAILED
 
 
 def test_listed_exit_codes_do_not_apply_to_unlaunched_attempts() -> None:
-    assert derive_status(case(forfeited(), retried_codes=frozenset({75}))).state is R.PENDING
-    assert derive_status(case(pairs.in_state(A.NOT_LAUNCHED), retried_codes=frozenset({75}))).state is R.PENDING
+    assert derive_status(case(forfeited(), policy=RepeatPolicy(retried_codes=frozenset({75})))).state is R.PENDING
+    assert (
+        derive_status(case(pairs.in_state(A.NOT_LAUNCHED), policy=RepeatPolicy(retried_codes=frozenset({75})))).state
+        is R.PENDING
+    )
 
 
 EXAMPLES = {

@@ -2,11 +2,12 @@
 
 from typing import Final
 
-from msgspec import Struct
+from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.records import Backlog, Run, RunState, Schedule
+from fencepost.runner.checkpoint.states.repeats import RepeatPolicy
 from fencepost.runner.checkpoint.tables import payloads
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import MAX_TIMESTAMP_MS, format_timestamp, manual_occurrence, notification_occurrence, run_id
@@ -15,7 +16,7 @@ from fencepost.worker.protocol.kinds import required_capability
 
 _DEFINITION: Final = (
     *("schedule_revision", "pool", "digest", "needs", "endpoint", "attempts_allowed", "backoff_ms", "factor_milli"),
-    *("max_backoff_ms", "on_exit_codes", "on_unknown", "retry_jitter_ms"),
+    *("max_backoff_ms", "on_exit_codes", "on_unknown", "retry_jitter_ms", "idempotent"),
 )
 """The columns that a run copies from its schedule."""
 _REDEFINE: Final = f"UPDATE runs SET {', '.join(f'{name} = ?' for name in _DEFINITION)} WHERE run_id = ?"  # noqa: S608 -- constants
@@ -93,6 +94,11 @@ def retried_exit_codes(run: Run) -> frozenset[int] | None:
     return frozenset(int(code) for code in run.on_exit_codes.split(",") if code)
 
 
+def repeat_policy(run: Run) -> RepeatPolicy:
+    """Return what a run stores about repeating its work."""
+    return RepeatPolicy(idempotent=run.idempotent, retried_codes=retried_exit_codes(run))
+
+
 def _build_run(
     commit: Commit,
     schedule: Schedule,
@@ -137,6 +143,7 @@ def _build_run(
         retry_jitter_ms=retry.jitter_ms or None,
         on_exit_codes=None if retry.on_exit_codes is None else ",".join(map(str, retry.on_exit_codes)),
         on_unknown=spec.on_unknown,
+        idempotent=None if spec.idempotent is UNSET else spec.idempotent,
         not_before_ms=at_ms if placement.start_ms is None else placement.start_ms,
         start_deadline_ms=start_deadline_ms,
         expires_ms=None if skipped else start_deadline_ms,

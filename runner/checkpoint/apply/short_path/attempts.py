@@ -5,7 +5,7 @@ from msgspec.structs import replace
 
 from fencepost.runner.checkpoint.apply import notifications
 from fencepost.runner.checkpoint.apply.admission import decide_permit
-from fencepost.runner.checkpoint.apply.write_run import pass_slot_to_next_run
+from fencepost.runner.checkpoint.apply.write_run import effective_idempotent, pass_slot_to_next_run
 from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp, ClaimOp, ReportOp
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.results import OpResult
@@ -87,10 +87,18 @@ def admit(commit: Commit, op: AdmitOp) -> OpResult | None:
     admitted = decide_permit(commit, op)
     if isinstance(admitted, OpResult) or op.earlier is not UNSET:
         return None
+    if admitted.idempotent is False and not _is_first_under_false(commit, admitted):
+        return None  # the general path may withdraw it, or store the setting
     commit.head = replace(commit.head, token_counter=commit.head.token_counter + 1)
     commit.cache.put_attempt(replace(admitted, revision=commit.revision))
     commit.audit_routine(routine_events.ADMITTED, op.worker, admitted.run_id, admitted.n)
     return OpResult("granted", token=admitted.token, changed=(f"attempt:{admitted.run_id}.{admitted.n}",))
+
+
+def _is_first_under_false(commit: Commit, attempt: Attempt) -> bool:
+    """Return whether an attempt is the only one of a run that already stores `idempotent = false`."""
+    run = commit.cache.run(attempt.run_id)
+    return run is not None and run.idempotent is False and len(commit.cache.attempts(run.run_id)) == 1
 
 
 def report(commit: Commit, op: ReportOp) -> OpResult | None:
@@ -103,6 +111,8 @@ def report(commit: Commit, op: ReportOp) -> OpResult | None:
     reporter = (sent.attempt, op.worker, sent.ledger, commit.head.generation)
     if reporter != (attempt.n, attempt.worker, attempt.ledger, attempt.generation) or sent.host is not UNSET:
         return None
+    if effective_idempotent(run, commit.cache.schedule_of(run).spec) is not run.idempotent:
+        return None  # the general path stores the edit
     if type(sent) is Finish:
         return _succeed(commit, run, attempt, sent)
     if type(sent) is not Accept or (accepted := _accepted(commit, attempt, sent)) is None:

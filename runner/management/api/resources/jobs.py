@@ -21,6 +21,7 @@ from fencepost.models.jobs import (
     RescheduleBody,
 )
 from fencepost.models.queries import GET_JOB, LIST_JOBS, JobQuery, JobsQuery, SubmitQuery
+from fencepost.runner.checkpoint.apply.jobs import ignored_settings
 from fencepost.runner.checkpoint.ops.job_ops import RescheduleJob, SubmitJob
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.states.run import TERMINAL
@@ -64,9 +65,11 @@ from fencepost.worker.protocol import TaskTarget
 
 router: Final = Router()
 
-_NOT_REQUIRED: Final = (
-    "a job with this ID exists and is not required, and submitting it again does not change that; check its result"
-)
+_UNCHANGED: Final = "and submitting it again does not change that; check its result"
+_IGNORED: Final = {
+    "required": f"a job with this ID exists and is not required, {_UNCHANGED}",
+    "idempotent": f"a job with this ID exists and has another setting of `idempotent`, {_UNCHANGED}",
+}
 
 
 @router.post(SUBMIT_JOB, query=SubmitQuery)
@@ -103,8 +106,7 @@ def review_conflict(spec: ScheduleSpec, db: sqlite3.Connection, refusal: OpResul
         return refusal
     form = job_form(db, queries.head(db).cluster_id, job)
     found = {name: getattr(form, name) for name in ("namespace", "id", "at", "state", "run_id")}
-    if spec.required and not job.spec.required:
-        found["required"] = False
+    found |= ignored_settings(spec, job.spec)
     return OpResult("done", detail={**found, "created": False}, again=refusal.again)
 
 
@@ -147,8 +149,8 @@ def get_job(request: Request, query: JobQuery) -> ParsedRequest:
 def submission_warnings(spec: ScheduleSpec, body: JobBody, result: Mapping[str, Any], fleet: Fleet) -> list[str]:
     """Warn if a new job lacks its task's defaults, or no worker could start it. The worker may be deployed next."""
     if not result.get("created"):
-        return [_NOT_REQUIRED] if result.get("required") is False else []
-    problem = fleet.diagnose(spec.target, spec.pool, spec.namespace)
+        return [warning for setting, warning in _IGNORED.items() if setting in result]
+    problem = fleet.diagnose(spec.target, spec.pool, spec.namespace, not_idempotent=spec.idempotent is False)
     waits = f"{problem.message}; the job waits for a compatible worker" if problem and problem.waits else None
     missed = None if body.call is None else fleet.describe_missed_defaults(body.call, body)
     return [each for each in (waits, missed, retry_on_warning(spec)) if each]
@@ -187,7 +189,7 @@ def find_job(
     form = job_form(db, queries.head(db).cluster_id, job, principal, is_running)
     target = queries.verified_target(db, job.spec.schedule_id, job.digest)
     if diagnose is not None and form.state in {SCHEDULED, "Pending"}:
-        problem = diagnose(target, form.pool, namespace)
+        problem = diagnose(target, form.pool, namespace, not_idempotent=job.spec.idempotent is False)
         form = replace(form, cannot_start=problem.message) if problem and problem.waits else form
     is_shown = isinstance(target, TaskTarget) and may_read_arguments(principal, job.spec)
     return replace(form, call=target) if is_shown else form

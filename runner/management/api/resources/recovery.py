@@ -20,6 +20,7 @@ from fencepost.models.recovery import (
     AttestIncarnationBody,
 )
 from fencepost.models.runs import UnknownForm
+from fencepost.runner.checkpoint.apply.attestation import is_retried_once_attested
 from fencepost.runner.checkpoint.apply.overlap import queued_behind
 from fencepost.runner.checkpoint.ops import VERSION
 from fencepost.runner.checkpoint.ops.management_ops import (
@@ -125,7 +126,10 @@ def list_attestable(
             form = replace(form, never_launched=True)
         if holds_capacity(attempt) and not attempt.exempt:
             form = replace(form, pool_queue=queues.get(attempt.authority, UNSET))
-        found.append(replace(form, queued=queued_behind(commit, run) or UNSET))
+        if is_retried_once_attested(commit, run):  # it keeps the overlap slot, so no queued run starts
+            found.append(replace(form, will_retry=True))
+        else:
+            found.append(replace(form, queued=queued_behind(commit, run) or UNSET))
     return Page(found, _format_cursor(attempts[-1]) if len(attempts) == limit else None)
 
 

@@ -31,11 +31,13 @@ from fencepost.models.runs import (
     SpanForm,
     WaitingForm,
 )
+from fencepost.runner.checkpoint.apply.attestation import is_retried_once_attested
 from fencepost.runner.checkpoint.apply.follow_edit import has_earlier_definition
 from fencepost.runner.checkpoint.apply.freeze import current_freeze
 from fencepost.runner.checkpoint.apply.idempotency import key_time_ms, lost_result_reason
 from fencepost.runner.checkpoint.apply.overlap import concurrency_limit, queued_behind
 from fencepost.runner.checkpoint.apply.reopen import check_rerun
+from fencepost.runner.checkpoint.apply.write_run import effective_idempotent
 from fencepost.runner.checkpoint.ops import VERSION
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.management_ops import Rerun
@@ -271,7 +273,13 @@ def show_run(
         for event in queries.events(db, run_id=run_id, limit=MAX_ROWS + 1)
     ]
     attempts, zones = redact_output(principal, run, queries.attempts(db, run_id)), timezones(db, {run.schedule_id})
-    form = show_form(run, attempts, events, _read_waiting_reason(db, run, diagnose, version), zones[run.schedule_id])
+    commit = Commit.read_only(db, 0, version)
+    will_retry = is_retried_once_attested(commit, run)
+    waiting = _read_waiting_reason(db, run, diagnose, version)
+    form = show_form(run, attempts, events, waiting, zones[run.schedule_id], will_retry=will_retry)
+    is_finished = run.state in TERMINAL  # a later edit did not decide its result
+    idempotent = run.idempotent if is_finished else effective_idempotent(run, commit.cache.schedule_of(run).spec)
+    form = replace(form, idempotent=UNSET if idempotent is None else idempotent)
     form = replace(form, outstanding=describe_if_outstanding(db, run, is_running))
     if len(events) > MAX_ROWS:
         form = replace(form, events=events[:MAX_ROWS], has_older_events=True)
@@ -281,10 +289,10 @@ def show_run(
     if never_launched(queries.head(db), queries.attempts(db, run_id)):
         form = replace(form, never_launched=True)
     form = replace(form, resolution=resolution_form(run, with_reason=may_read_output(principal, run)))
-    commit = Commit.read_only(db, 0, version)
     if has_earlier_definition(commit, run):
         form = replace(form, definition_changed=True)
-    form = replace(form, queued=queued_behind(commit, run) or UNSET)
+    if not will_retry:  # a retry keeps the overlap slot
+        form = replace(form, queued=queued_behind(commit, run) or UNSET)
     form = replace(form, pool_queue=next(iter(pool_queues(db, principal, attempts).values()), UNSET))
     if run.state in TERMINAL and (dependants := dependants_of_rerun(commit, run)):
         form = replace(form, dependants=dependants)
@@ -310,7 +318,8 @@ def _read_waiting_reason(
     holder, first = (None, None) if run.concurrent or schedule is None else _blocker_and_queue_head(db, schedule, run)
     problem = diagnose(None, run.pool, run.namespace)
     if problem is None and (target := queries.verified_target(db, run.schedule_id, run.digest)) is not None:
-        problem = diagnose(target, run.pool, run.namespace)
+        not_idempotent = schedule is not None and effective_idempotent(run, schedule.spec) is False
+        problem = diagnose(target, run.pool, run.namespace, not_idempotent=not_idempotent)
     return waiting_reason(
         run,
         slot_run_id=holder,

@@ -1,0 +1,123 @@
+"""Decides which stopped attempts may be repeated, by the run's `idempotent` setting.
+
+| A launched attempt                              | false       | not set     | true      |
+|-------------------------------------------------|-------------|-------------|-----------|
+| asks for a retry                                | retried     | by policy   | retried   |
+| fails in another way                            | not retried | by policy   | by policy |
+| is cut off, and has stopped                     | Quiesced    | by policy   | retried   |
+| is interrupted, or lost and then proved stopped | not retried | not retried | retried   |
+
+"By policy" means unless the worker reports it as permanent, or `on_exit_codes` leaves it out. An attempt that may be
+running is never repeated. `run_status` applies the limit on attempts, and cancellations.
+
+A run's state is derived from these answers, so they read only what is fixed once an attempt has finished. Evidence that
+can still change, such as a late report, withdraws a retry instead (`apply.recheck`).
+"""
+
+from collections.abc import Iterable
+from typing import Final
+
+from msgspec import Struct
+
+from fencepost.runner.checkpoint.records import Attempt, AttemptState
+from fencepost.runner.checkpoint.states.attempt import was_launched
+from fencepost.runner.checkpoint.states.attempt_commands import EXIT, NOT_STARTED, REFUSED
+from fencepost.runner.checkpoint.states.new_attempt import RESTORED
+from fencepost.worker.protocol import CUT_OFF, PERMANENT, RETRY_REQUESTED, Finish
+
+NOT_IDEMPOTENT: Final = "not_idempotent"
+"""Why a retry was withdrawn: the work turned out to be under `false`, and an earlier attempt may have had an effect."""
+
+
+class RepeatPolicy(Struct, frozen=True, gc=False):
+    """What a run declares about repeating its work.
+
+    Attributes:
+        idempotent: None if it is not set.
+        retried_codes: `on_exit_codes`; None if it is not set.
+    """
+
+    idempotent: bool | None = None
+    retried_codes: frozenset[int] | None = None
+
+
+def may_repeat(policy: RepeatPolicy, stopped: Attempt, current: Iterable[Attempt]) -> bool:
+    """Return whether another attempt may follow one that launched and is Failed or Quiesced.
+
+    Args:
+        current: the run's attempts since its last rerun, including `stopped`.
+    """
+    if policy.idempotent is False:
+        # An earlier attempt counts too: it may have been retried before the work was known to be under `false`.
+        if any(may_have_had_effect(policy, attempt) for attempt in current):
+            return False
+        return _asked_for_retry(policy, stopped) or _is_retried_by_policy(policy, stopped)
+    if policy.idempotent and _is_retried_as_idempotent(stopped):
+        return True
+    return _is_retried_by_policy(policy, stopped)
+
+
+def may_have_had_effect(policy: RepeatPolicy, attempt: Attempt) -> bool:
+    """Return whether an attempt's work may have done something. Failed does not rule that out.
+
+    Only under `false` does a request for a retry assert that nothing was done.
+    """
+    if not was_launched(attempt) or _was_refused(attempt):
+        return False
+    return not (policy.idempotent is False and _asked_for_retry(policy, attempt))
+
+
+def is_interruption(policy: RepeatPolicy, finish: Finish) -> bool:
+    """Return whether a reported failure makes its attempt Quiesced, because Failed would read as "not done"."""
+    if policy.idempotent is not False or finish.succeeded or finish.failure_kind != CUT_OFF:
+        return False
+    return not _is_listed_exit(policy, finish.exit_code)
+
+
+def _was_refused(attempt: Attempt) -> bool:
+    """Return whether the worker rejected the target before the launch. A permanent refusal has another reason."""
+    return attempt.state is AttemptState.FAILED and (attempt.reason == REFUSED or attempt.result == NOT_STARTED)
+
+
+def _asked_for_retry(policy: RepeatPolicy, attempt: Attempt) -> bool:
+    if attempt.state is not AttemptState.FAILED or attempt.reason == PERMANENT:
+        return False
+    # A worker or cluster version without `failure_kind` shows `RetryLater` only by its delay.
+    if attempt.failure_kind == RETRY_REQUESTED or attempt.postponed:
+        return True
+    return _is_listed_exit(policy, attempt.exit_code)
+
+
+def _is_listed_exit(policy: RepeatPolicy, exit_code: int | None) -> bool:
+    """Return whether the work chose to exit with a listed code. A negative one is a signal, which it did not choose."""
+    if policy.retried_codes is None or exit_code is None:
+        return False
+    return exit_code > 0 and exit_code in policy.retried_codes
+
+
+def _is_retried_as_idempotent(stopped: Attempt) -> bool:
+    """Return whether `true` retries an attempt whatever `retry_on` and `on_exit_codes` list."""
+    if stopped.released:
+        return False  # later runs may have started in its place
+    if stopped.reason == RESTORED:
+        return False  # the attempts that the backup lacks may have used up the retries, or have been cancelled
+    if stopped.state is AttemptState.QUIESCED:
+        return True
+    if stopped.reason == PERMANENT and not stopped.retry_excluded:
+        return False  # the task raised `PermanentError`
+    return stopped.failure_kind in {CUT_OFF, RETRY_REQUESTED}
+
+
+def _is_retried_by_policy(policy: RepeatPolicy, stopped: Attempt) -> bool:
+    """Return whether the retry policy alone covers an attempt.
+
+    `PERMANENT` is the stored reason of any failure that its worker reported as not to be retried.
+    """
+    if stopped.state is not AttemptState.FAILED:
+        return False  # the work may be complete
+    if stopped.reason == PERMANENT:
+        return False
+    if policy.retried_codes is None:
+        return True
+    # Only the job's own exit counts. One that was killed for a timeout may happen to have a listed code too.
+    return stopped.reason == EXIT and stopped.exit_code in policy.retried_codes

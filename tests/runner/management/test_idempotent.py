@@ -1,0 +1,136 @@
+"""The definition of `idempotent`, its refusals, and what operators are told about it."""
+
+import tomllib
+
+import msgspec
+import pytest
+
+from fencepost.cli import change_text, run_text
+from fencepost.client.queued_runs import preview_queues
+from fencepost.client.results import Result
+from fencepost.console import attestation as console
+from fencepost.models.recovery import Attested, HostAttested, IncarnationAttested
+from fencepost.models.runs import ShowForm, UnknownForm
+from fencepost.runner.checkpoint.tables import jobs
+from fencepost.runner.management.forms.schedules import body_of
+from fencepost.schedules.file_text import entry_text
+from tests.support.idempotent import STATEMENT, Payouts, declared, payout, started
+from tests.support.management import RECOVERY, decoded
+
+JOB = {"namespace": "demo", "id": "j", "call": {"task": "pay"}}
+WEBHOOK = {"call": None, "webhook": {"endpoint": "bank"}}
+
+
+@pytest.mark.parametrize(
+    ("idempotent", "settings", "expected"),
+    [
+        (None, {}, (1, "hold")),
+        (False, {}, (1, "hold")),
+        (True, {}, (3, "prove")),
+        (True, {"retry": {"backoff_ms": 5}}, (3, "prove")),
+        (True, {"retry": {"attempts": 1}, "on_unknown": "hold"}, (1, "hold")),
+    ],
+)
+async def test_true_has_its_own_defaults_and_an_export_keeps_explicit_values(idempotent, settings, expected):
+    site = Payouts()
+    await site.define(payout(idempotent, **{"retry": {}, **settings}))
+    await site.post("/v1/jobs", JOB | declared(idempotent) | settings)
+    spec = site.row().spec
+    for stored in (spec, jobs.by_name(site.db, "demo", "job:j").spec):
+        assert (stored.retry.attempts, stored.on_unknown) == expected
+    assert (await site.get("/v1/schedules"))[0].get("idempotent") is idempotent
+    assert (await site.get("/v1/job", namespace="demo", id="j")).get("idempotent") is idempotent
+    exported = {"schedules": tomllib.loads(entry_text("schedule", body_of(spec)))["schedule"]}
+    assert (await site.post("/v1/apply", exported))["schedules"][0]["outcome"] == "unchanged"
+
+
+@pytest.mark.parametrize("idempotent", [False, True])
+async def test_webhooks_and_notification_rules_refuse_it(idempotent):
+    site = Payouts()
+    await site.define()
+    for path, body in (
+        ("/v1/apply", {"schedules": [payout(idempotent, **WEBHOOK)]}),
+        ("/v1/jobs", JOB | WEBHOOK | declared(idempotent)),
+    ):
+        reply = await site.send(path, body)
+        assert reply.status == 422
+        assert "idempotent: does not apply to webhooks" in decoded(reply)["detail"]
+    rule = {"namespace": "demo", "name": "page", "on": ["failed"], "endpoint": "bank", "idempotent": idempotent}
+    assert "unknown field `idempotent`" in decoded(await site.send("/v1/apply", {"notify": [rule]}))["detail"]
+
+
+@pytest.mark.parametrize("idempotent", [False, True])
+async def test_a_cluster_version_that_cannot_store_it_refuses_it(idempotent):
+    site = Payouts()
+    site.live.version = 7
+    for path, body in (
+        ("/v1/apply", {"schedules": [payout(idempotent)]}),
+        ("/v1/jobs", JOB | declared(idempotent)),
+        ("/v1/jobs/batch", {"jobs": [JOB | declared(idempotent)]}),
+    ):
+        assert b"the cluster is being upgraded" in (await site.send(path, body)).body
+    assert site.db.execute("SELECT COUNT(*) FROM schedules").fetchone() == (0,)
+
+
+async def test_a_repeated_submission_warns_if_its_setting_does_not_apply():
+    site = Payouts()
+    await site.post("/v1/jobs", JOB)
+    assert "warnings" not in await site.post("/v1/jobs", JOB)
+    repeated = await site.post("/v1/jobs", JOB | {"idempotent": False})
+    assert repeated["idempotent"] is None
+    assert "another setting of `idempotent`" in repeated["warnings"][0]
+
+
+async def shown(site):
+    return "\n".join(map(str, run_text.run(msgspec.convert(await site.show(), ShowForm))))
+
+
+@pytest.mark.parametrize(
+    ("idempotent", "ending", "warns"),
+    [(None, Payouts.is_cut_off, True), (None, Payouts.fails, False), (True, Payouts.is_cut_off, False)],
+)
+async def test_show_warns_of_a_success_after_an_undeclared_attempt_was_cut_off(idempotent, ending, warns):
+    site = await started(idempotent)
+    ending(site)
+    site.start()
+    site.finish(site.run_id, succeeded=True)
+    assert ("Attempt 1 was cut off, and may have had effects" in await shown(site)) is warns
+
+
+async def test_show_does_not_advise_a_rerun_of_a_stop_that_is_retried():
+    site = await started(True)
+    site.is_interrupted()
+    text = await shown(site)
+    assert "led to a retry" in text
+    assert "rerun" not in text
+
+
+@pytest.mark.parametrize(
+    ("path", "selector", "form"),
+    [
+        ("/v1/attest", {}, Attested),
+        ("/v1/attest/incarnation", {"worker": "w1", "incarnation": "a"}, IncarnationAttested),
+        ("/v1/attest/host", {"host": "h1"}, HostAttested),
+    ],
+)
+@pytest.mark.parametrize(("attempts", "is_retried"), [(3, True), (1, False)])
+async def test_an_attestation_names_the_runs_that_it_retries(path, selector, form, attempts, is_retried):
+    site = await started(True, overlap="queue_all", retry={"attempts": attempts})
+    site.due(2)
+    site.lose()
+    rows = msgspec.convert(await site.get("/v1/unknown"), list[UnknownForm])
+    for previewed in (rows, [msgspec.convert(await site.show(), ShowForm)]):
+        preview = "\n".join(preview_queues(previewed))
+        assert (f"Attesting retries 1 idempotent run:\n  {site.run_id}" in preview) is is_retried
+        assert ("queued run" in preview) is not is_retried
+
+    row = {"run_id": site.run_id, "attempt": 1, "row_revision": rows[0].row_revision}
+    body = (selector | {"attempts": [row]} if selector else row) | STATEMENT
+    reply = await site.post(path, body, principal=RECOVERY)
+    result = msgspec.convert(reply, form)
+    text = "\n".join(change_text.format_outcome(Result(reply, form)))
+    assert (f"run {site.run_id} is idempotent, and will be retried" in text) is is_retried
+    for advice in ("fencepost resolve", "fencepost rerun", "can now start"):
+        assert (advice in text) is not is_retried
+    if form is not IncarnationAttested:
+        assert (console.review_query(result) is None) is is_retried
