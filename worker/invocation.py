@@ -42,6 +42,7 @@ from fencepost.worker.engine.base import (
     WorkRef,
 )
 from fencepost.worker.engine.engines import ISOLATED_TASK, is_isolated
+from fencepost.worker.engine.task_attempt import declared_idempotent
 from fencepost.worker.ledger.incarnation import Incarnation, random_id
 from fencepost.worker.ledger.ledger import Key, Ledger
 from fencepost.worker.ledger.lineage import Host, mark_of_permit
@@ -252,7 +253,12 @@ class Invocation:
         None does not mean that no permit exists. The caller fences the row, and the reporter then asks the owner.
         """
         request = PermitRequest(
-            binding=self._claim.binding, reservation=self._reservation, offered=self._is_offered or UNSET
+            binding=self._claim.binding,
+            reservation=self._reservation,
+            offered=self._is_offered or UNSET,
+            idempotent=declared_idempotent(
+                self._claim
+            ),  # stored with the permit, because a dead worker cannot report it
         )
         try:
             async with asyncio.timeout(self._context.timing.grant_expiry_s):

@@ -18,17 +18,19 @@ RESULT_LOST: Final = "result_lost"
 """The `reason` of a pod that stopped by itself and left no result. Only the fact that it stopped is stored."""
 
 
-class Receipt(Struct, frozen=True):
+class Receipt(Struct, frozen=True, omit_defaults=True):
     """Confirmation that the engine accepted the work.
 
     Attributes:
         execution_id: the engine's ID for the work, at most 256 characters. For a command it is the boot ID, PID and
             start time, by which a later incarnation identifies the process.
         started_ms: this host's wall clock just before submission.
+        process_lock: for an in-process task, the lock that its process holds until it exits (`engine.process_lock`).
     """
 
     execution_id: str
     started_ms: int
+    process_lock: str = ""
 
 
 class Outcome(Struct, frozen=True):
@@ -48,7 +50,9 @@ class Outcome(Struct, frozen=True):
         host: a pod's node; "" for other work.
         retry_in_ms: the delay before a retry that a task chose, instead of the backoff.
         in_flight: the task gave up while work that it had started, such as a thread, ran on. `result` covers that work.
-        retry_excluded: the failure is `permanent` only because the task's `retry_on` does not list it.
+        retry_excluded: the failure is `permanent` only because the task's `retry_on` does not list it, or because the
+            task declares `idempotent=False` and did not ask for a retry.
+        failure_kind: as in `protocol.Finish`.
     """
 
     succeeded: bool
@@ -68,6 +72,7 @@ class Outcome(Struct, frozen=True):
     retry_in_ms: int | None = None
     in_flight: bool = False
     retry_excluded: bool = False
+    failure_kind: str | None = None
 
     @property
     def is_interrupted(self) -> bool:

@@ -3,8 +3,9 @@
 import inspect
 import re
 import sys
+import threading
 from collections.abc import Callable, Collection, Iterator, Mapping
-from contextlib import AbstractAsyncContextManager, AbstractContextManager, contextmanager
+from contextlib import AbstractAsyncContextManager, AbstractContextManager, contextmanager, suppress
 from contextvars import ContextVar
 from dataclasses import dataclass, field
 from datetime import datetime
@@ -12,10 +13,21 @@ from types import MappingProxyType
 from typing import Any, Final, Literal, TypeVar
 from urllib.parse import unquote
 
-from fencepost.worker.task_policy import Duration, build_policy, is_listed, set_policy, unresolved_names
-from fencepost.worker.task_registrations import module_frame, record_registration
+from fencepost.worker.task_policy import (
+    Duration,
+    RetryLater,
+    build_policy,
+    has_retry_on,
+    is_listed,
+    policy_of,
+    set_policy,
+    unresolved_names,
+)
+from fencepost.worker.task_registrations import defining_code, module_frame, record_registration
 
 _NAME: Final = re.compile(r"[a-z0-9]([a-z0-9._-]{0,62}[a-z0-9])?")
+_GIVEN_UP_BY: Final = "_fencepost_given_up_by"
+"""The attribute that marks an exception of `raise_if_cancelled`. It holds the run ID and the attempt."""
 
 L = TypeVar("L", bound=Callable[[], AbstractContextManager[object] | AbstractAsyncContextManager[object]])
 F = TypeVar("F", bound=Callable[..., object])
@@ -39,6 +51,7 @@ class StopRequest:
         has_returned: the function has finished; only its hooks and tracked work can still be running.
         fails_for: `timeout` or `shutdown`, if the request is known to be one of those and so fails the attempt.
         on_first_read: called when the task first reads `Run.cancelled` as true, unless it was cancelled before that.
+        caller: the `current_caller` in which the function was called.
     """
 
     is_set = False
@@ -49,6 +62,7 @@ class StopRequest:
     has_returned = False
     fails_for = ""
     on_first_read: Callable[[], None] | None = None
+    caller: tuple[int, int] | None = None
 
     @property
     def has_reached_task(self) -> bool:
@@ -89,13 +103,14 @@ class Run:
     _cancelled: StopRequest = field(default_factory=StopRequest, repr=False)
     _retry_on: Collection[str] | None = field(default=None, repr=False, compare=False)
     _is_last_attempt: bool | None = field(default=None, repr=False, compare=False)
+    _idempotent: bool | None = field(default=None, repr=False, compare=False)
 
     @property
     def cancelled(self) -> bool:
         """Whether the task should stop: the run was cancelled, it timed out, or the worker is shutting down.
 
-        A task that reads this as true and then returns may or may not have finished, so it does not succeed and is not
-        retried. To give up, call `raise_if_cancelled`.
+        A task that reads this as true and then returns may or may not have finished, so it does not succeed, and is
+        retried only if it is idempotent. To give up, call `raise_if_cancelled`.
         """
         request = self._cancelled
         if not request.is_set:
@@ -111,17 +126,52 @@ class Run:
 
         The attempt is then Cancelled or, after a timeout or shutdown, Failed and subject to `retry`. If work that the
         task handed off is running and does not fail, the attempt may be complete and is not retried.
+
+        Under `idempotent=False`, this asks for a retry only in the function's own thread or asyncio task.
         """
         if self.cancelled:
             from asyncio import CancelledError  # noqa: PLC0415 - slow to import, and blocking tasks rarely need it
 
-            raise CancelledError
+            mark = {_GIVEN_UP_BY: (self.id, self.attempt)} if _is_function_calling(self) else {}
+            raise _with_attributes(CancelledError(), mark)
 
     def cancel(self, *, timed_out: bool = False) -> None:
         """Set `cancelled`, as a shutdown does or, with `timed_out`, a timeout. For the worker, and for tests of a task."""
         if timed_out and not self._cancelled.is_set:
             self._cancelled.is_timeout = True
         self._cancelled.is_set = True
+
+
+def _with_attributes(error: BaseException, attributes: Mapping[str, object]) -> BaseException:
+    """Set them outside the raising frame, where a variable would form a cycle with the traceback."""
+    vars(error).update(attributes)
+    return error
+
+
+def current_caller() -> tuple[int, int]:
+    """Identify the running thread and asyncio task, without importing asyncio."""
+    asyncio_task = None
+    with suppress(KeyError, AttributeError, RuntimeError):  # asyncio is not loaded yet, or no loop runs in this thread
+        asyncio_task = sys.modules["asyncio"].current_task()
+    return threading.get_ident(), id(asyncio_task)
+
+
+def _is_function_calling(run: Run) -> bool:
+    """Return whether the running code was called or awaited by the task's function, which thus chose this point.
+
+    A helper thread or asyncio task does not know how far the function has got when its exception arrives there.
+    """
+    if stop_request(run).caller == current_caller():
+        return True
+    # A decorator, such as `async_to_sync`, may run an `async def` on an event loop of its own.
+    function = _tasks.get(run.task)
+    code = None if function is None else defining_code(behind_async_to_sync(function))
+    if code is None or not code.co_flags & inspect.CO_COROUTINE:
+        return False
+    frame = inspect.currentframe()
+    while frame is not None and frame.f_code is not code:
+        frame = frame.f_back
+    return frame is not None
 
 
 def job_id_of(schedule: str) -> str | None:
@@ -137,6 +187,29 @@ def stop_request(run: Run) -> StopRequest:
 def is_last_attempt(run: Run) -> bool | None:
     """Return whether a failure would use up a run's attempts; None if the owner is too old to report that."""
     return run._is_last_attempt  # noqa: SLF001 - hidden from task authors
+
+
+def idempotent_setting(run: Run) -> bool | None:
+    """Return a run's setting at its claim, unless the task declares False. For messages: the cluster decides."""
+    return False if policy_of(run.task).idempotent is False else run._idempotent  # noqa: SLF001 - hidden from task authors
+
+
+def asks_for_retry(run: Run, fault: BaseException, *, by_listing: bool = False) -> bool:
+    """Return whether an exception asserts that the attempt had no effect. Of a group, every part must.
+
+    An injected `CancelledError` does not, and neither does an exception that merely wraps one that does.
+
+    Args:
+        by_listing: also count what `retry_on` lists. Without `retry_on`, that is nothing.
+    """
+    if isinstance(fault, RetryLater) or vars(fault).get(_GIVEN_UP_BY) == (run.id, run.attempt):
+        return True
+    override = run._retry_on  # noqa: SLF001 - hidden from task authors
+    if by_listing and has_retry_on(run.task, override) and is_listed(fault, run.task, override):
+        return True
+    if not isinstance(fault, BaseExceptionGroup):
+        return False
+    return all(asks_for_retry(run, each, by_listing=by_listing) for each in fault.exceptions)
 
 
 def may_retry(run: Run, fault: BaseException) -> bool:
@@ -205,6 +278,7 @@ def task(
     timeout: Duration | None = None,
     aliases: str | Collection[str] = (),
     required: bool = False,
+    idempotent: bool | None = None,
 ) -> Callable[[F], F]:
     """Register a function under the name that schedules call it by, and return it unchanged.
 
@@ -220,6 +294,8 @@ def task(
         aliases: earlier names, by which stored jobs and schedules may still call it.
         required: by default, a job or occurrence that fails or is skipped stays outstanding until it succeeds or is
             resolved.
+        idempotent: whether a repeat is harmless. If True, an attempt that was cut off or lost is retried once it has
+            stopped. If False, only an attempt that asks for it is retried, and no job or schedule can override that.
 
     Raises:
         ValueError: an argument is invalid, or another function has the name.
@@ -230,7 +306,7 @@ def task(
     names = _checked_names(name, aliases)
     if isolation not in {None, "process"}:
         raise ValueError(f'task {name}: invalid isolation {isolation!r}; use "process" or leave it out')
-    policy = build_policy(name, retry, retry_on, timeout, required=required)
+    policy = build_policy(name, retry, retry_on, timeout, required=required, idempotent=idempotent)
 
     def register(function: F) -> F:
         """Register and return the function; reject a generator or a name used elsewhere."""

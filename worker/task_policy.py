@@ -1,4 +1,4 @@
-"""The retry policy, timeout and `required` setting that a task declares.
+"""The retry policy, timeout, and `required` and `idempotent` settings that a task declares.
 
 They are copied into each job and schedule by the process that defines it, so the cluster stores and shows the policy
 that applies. The worker evaluates `retry_on`, unless the call replaces it with class names.
@@ -49,17 +49,19 @@ class TaskPolicy:
 
     Attributes:
         retry_on: the exceptions that may be retried; None for any failure.
+        idempotent: whether a repeat is harmless; None if the task does not say.
     """
 
     retry: Mapping[str, object] = field(default_factory=dict)
     retry_on: Exceptions | None = None
     timeout: str | None = None
     required: bool = False
+    idempotent: bool | None = None
 
     @property
     def defaults(self) -> tuple[str, ...]:
-        """The names of the defaults that it has for jobs and schedules."""
-        return tuple(name for name in ("retry", "timeout", "required") if getattr(self, name))
+        """The names of the defaults that it has for jobs and schedules. `idempotent=False` applies to them all."""
+        return tuple(name for name in ("retry", "timeout", "required", "idempotent") if getattr(self, name))
 
 
 _NO_POLICY: Final = TaskPolicy()
@@ -67,13 +69,15 @@ _policies: Final[dict[str, TaskPolicy]] = {}
 
 
 def build_policy(
-    task: str, retry: object, retry_on: object, timeout: object, *, required: object = False
+    task: str, retry: object, retry_on: object, timeout: object, *, required: object = False, idempotent: object = None
 ) -> TaskPolicy:
     """Check the types of `@task`'s arguments, or raise TypeError or ValueError. Ranges are checked on submission."""
     if not isinstance(retry, Mapping | None):
         raise TypeError(f'task {task}: retry must be a dictionary, such as {{"attempts": 5}}, not {retry!r}')
     if not isinstance(required, bool):
         raise TypeError(f"task {task}: required must be True or False, not {required!r}")
+    if not isinstance(idempotent, bool | None):
+        raise TypeError(f"task {task}: idempotent must be True, False or None, not {idempotent!r}")
     table = dict(retry or {})
     for key, value in table.items():
         if key not in _RETRY_KEYS:
@@ -84,7 +88,7 @@ def build_policy(
             raise ValueError(f"task {task}: retry {key} is {value!r}; use a number of at least 1")
     timeout_text = None if timeout is None else _duration_text(f"task {task}: timeout", timeout)
     exceptions = None if retry_on is None else _exception_classes(f"task {task}: retry_on", retry_on)
-    return TaskPolicy(table, exceptions, timeout_text, required)
+    return TaskPolicy(table, exceptions, timeout_text, required, idempotent)
 
 
 def set_policy(task: str, policy: TaskPolicy) -> None:
@@ -98,7 +102,11 @@ def policy_of(task: object) -> TaskPolicy:
 
 
 def with_task_defaults(definition: Any) -> Any:  # noqa: ANN401 - not validated yet
-    """Return a job or schedule with its task's `timeout`, `required` and `retry` keys, wherever it does not set them."""
+    """Return a job or schedule with its task's settings and `retry` keys, wherever it does not set them.
+
+    Raises:
+        ValueError: it claims to be idempotent, and its task declares the opposite.
+    """
     call = definition.get("call") if isinstance(definition, Mapping) else None
     if not isinstance(call, Mapping):
         return definition
@@ -109,6 +117,15 @@ def with_task_defaults(definition: Any) -> Any:  # noqa: ANN401 - not validated 
         merged["retry"] = {**{key: each for key, each in policy.retry.items() if f"{key}_ms" not in own}, **own}
     if policy.required and definition.get("required") is None:
         merged["required"] = True
+    if policy.idempotent is False and definition.get("idempotent") is True:
+        raise ValueError(
+            f"task {call['task']} declares idempotent=False, which a job or schedule cannot override;"
+            " leave the setting out, or change the task"
+        )
+    if definition.get("idempotent") is None:
+        merged.pop("idempotent", None)
+        if policy.idempotent is not None:
+            merged["idempotent"] = policy.idempotent
     return merged
 
 
@@ -116,6 +133,11 @@ def exception_names(retry_on: object) -> list[str]:
     """Return the `retry_on` of a job or schedule as names; raise TypeError unless it lists classes or their names."""
     members = retry_on if isinstance(retry_on, tuple | list) else (retry_on,)
     return [each if isinstance(each, str) else _names(*_exception_classes("retry_on", [each]))[0] for each in members]
+
+
+def has_retry_on(task: str, override: Collection[str] | None) -> bool:
+    """Return whether a call or its task lists the exceptions to retry."""
+    return override is not None or policy_of(task).retry_on is not None
 
 
 def is_listed(fault: BaseException, task: str, override: Collection[str] | None) -> bool:
@@ -127,6 +149,17 @@ def is_listed(fault: BaseException, task: str, override: Collection[str] | None)
         return any(kind in resolved or any(name in override for name in _names(kind)) for kind in type(fault).__mro__)
     listed = policy_of(task).retry_on
     return listed is None or isinstance(fault, listed)
+
+
+def listed_failures(retry_on: Collection[type[BaseException] | str]) -> list[str]:
+    """Return the names of the members of a `retry_on`, except for `RetryLater` and its subclasses."""
+    names = []
+    for each in retry_on:
+        kind = _loaded_exception(each) if isinstance(each, str) else each
+        is_request = each in _names(RetryLater) or (kind is not None and issubclass(kind, RetryLater))
+        if not is_request:
+            names.append(each if isinstance(each, str) else _names(each)[0])
+    return names
 
 
 def unresolved_names(retry_on: Collection[str]) -> list[str]:

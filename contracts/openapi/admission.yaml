@@ -2356,8 +2356,9 @@ components:
           maxItems: 100
           default: []
         defaults:
-          description: which of `retry`, `timeout` and `required` it declares, so that the owner can warn of calls
-            without them.
+          description: which of `retry`, `timeout`, `required` and `idempotent` it declares, so that the owner can
+            warn of calls without them. `idempotent` is listed only if it is true, because the permit records a
+            false.
           type: array
           items:
             type: string

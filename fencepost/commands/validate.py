@@ -12,9 +12,12 @@ from fencepost.cli.parser import Commands, Parser, add_command
 from fencepost.cli.stdio import warn, write_stdout
 from fencepost.errors import Exit, InputError
 from fencepost.models.definitions import ApplyBody
+from fencepost.schedules.idempotent_notes import listed_failure_notes, undeclared_notes
 from fencepost.schedules.json_schema import schedule_file_schema
 from fencepost.schedules.schedule_set import load_schedule_files
 from fencepost.schedules.validation import Report, validate
+from fencepost.worker.task import registered
+from fencepost.worker.task_warnings import undeclared_tasks
 
 
 def register(commands: Commands) -> None:
@@ -53,7 +56,7 @@ def load_sources(files: Sequence[Path], modules: Sequence[str], *, allow_empty: 
 
 
 def validate_files(arguments: Namespace) -> Exit:
-    """Check schedule files offline, print each next occurrence and any warnings; raise InputError if invalid."""
+    """Check schedule files offline, print each next occurrence and any warnings and notes; raise InputError if invalid."""
     body = load_sources([*arguments.file, *arguments.more_files], arguments.tasks)
     report = validate(body, time.time_ns() // 1_000_000)
     if arguments.tasks:
@@ -64,6 +67,8 @@ def validate_files(arguments: Namespace) -> Exit:
     write_stdout(format_report(report, json=arguments.json))
     for warning in report.warnings:
         warn(f"warning: {warning}")
+    for note in (*undeclared_notes(body, undeclared_tasks(registered())), *listed_failure_notes(body)):
+        warn(f"note: {note}")
     return Exit.DONE
 
 

@@ -20,6 +20,8 @@ from fencepost.process.task_modules import discover_tasks
 from fencepost.schedules.schedule_set import load_schedule_files
 from fencepost.worker.engine.signature import Signature
 from fencepost.worker.errors import Unfit
+from fencepost.worker.task import registered
+from fencepost.worker.task_warnings import undeclared_tasks
 
 IMPORT_TIMEOUT_S: Final = 120
 
@@ -31,6 +33,7 @@ class _Loaded(msgspec.Struct):
     errors: list[str] = []
     folders: list[str] = []
     declared: int = 0
+    undeclared_tasks: list[str] = []
     tables: list[dict[str, Any]] = []
 
 
@@ -79,18 +82,21 @@ def load_in_new_process(
     allow_empty: bool,
     note_folders: Callable[[list[str]], object] = lambda _: None,
     note_declared: Callable[[int], object] = lambda _: None,
+    note_undeclared_tasks: Callable[[list[str]], object] = lambda _: None,
 ) -> ApplyBody:
     """Like `load_definitions`, for a supervisor, which must not be changed by the application's imports.
 
     Args:
         note_folders: receives the folders of the application's modules.
         note_declared: receives the number of schedules from code, which precede those of the files.
+        note_undeclared_tasks: receives the tasks that should declare `idempotent`.
     """
     loaded = _ask_new_process([*map(os.fspath, files)], modules, allow_empty=allow_empty)
     if loaded.errors:
         raise InputErrors([*map(InputError, loaded.errors)])
     note_folders(loaded.folders)
     note_declared(loaded.declared)
+    note_undeclared_tasks(loaded.undeclared_tasks)
     return loaded.body
 
 
@@ -131,6 +137,7 @@ def _main() -> None:
             else:
                 loaded.body = load_definitions([*map(Path, files)], modules, allow_empty=allow_empty)
                 loaded.declared = len(declared_entries())
+                loaded.undeclared_tasks = undeclared_tasks(registered())
         except InputError as error:
             loaded.errors = [*error.lines]
         loaded.folders = imported_folders()

@@ -34,6 +34,7 @@ from fencepost.models.wording import abbreviate
 from fencepost.process.definitions import load_in_new_process
 from fencepost.runner.ids import format_timestamp, uuid7
 from fencepost.schedules.calendar_files import referenced_files
+from fencepost.schedules.idempotent_notes import undeclared_notes
 from fencepost.schedules.schedule_file import load_schedules
 
 MAX_LINES: Final = 5
@@ -58,6 +59,7 @@ def load_watched_file(
     allow_empty: bool = True,
     note_folders: Callable[[list[str]], object] = lambda _: None,
     note_declared: Callable[[int], object] = lambda _: None,
+    note_undeclared_tasks: Callable[[list[str]], object] = lambda _: None,
 ) -> ApplyBody:
     """Load the watched schedule file, and the schedules that the modules declare, as `load_in_new_process` does.
 
@@ -68,7 +70,12 @@ def load_watched_file(
     if file is None or modules:
         files = [] if file is None else [file]
         return load_in_new_process(
-            files, modules, allow_empty=allow_empty or not files, note_folders=note_folders, note_declared=note_declared
+            files,
+            modules,
+            allow_empty=allow_empty or not files,
+            note_folders=note_folders,
+            note_declared=note_declared,
+            note_undeclared_tasks=note_undeclared_tasks,
         )
     return load_schedules(file, allow_empty=allow_empty)
 
@@ -111,6 +118,7 @@ class ScheduleFollower:
         self._changed_runs: dict[str, None] = {}  # IDs that are yet to be fetched, oldest change first
         self._reported: set[str] = set()
         self._reported_unrunnable: set[str] = set()
+        self._notes: list[str] = []
 
     def has_owner(self) -> bool:
         """Return whether the cluster is reachable and has an owner."""
@@ -172,13 +180,19 @@ class ScheduleFollower:
             is_first_with_modules = bool(self._modules) and self._file_versions is None  # they may hold every name
             has_names = any(self._load_names())
             allow_empty, declared = is_first_with_modules or not has_names, list[int]()
+            undeclared = list[str]()
             body = load_watched_file(
-                self._file, modules=self._modules, allow_empty=allow_empty, note_declared=declared.append
+                self._file,
+                modules=self._modules,
+                allow_empty=allow_empty,
+                note_declared=declared.append,
+                note_undeclared_tasks=undeclared.extend,
             )
             if body != ApplyBody(calendars=body.calendars) or has_names:
                 self._apply(body, api.source_query(next(iter(declared), None), has_files=bool(files)))
             else:
                 self._write(f"{self._label}: no schedules; submitted jobs will run")
+            self._print_new_notes(undeclared_notes(body, undeclared))
         except (InputError, Unprocessable) as error:
             lines = error.lines if isinstance(error, InputError) else (str(error),)
             self._write("\n".join([*lines, "the schedules are unchanged"]))
@@ -188,6 +202,12 @@ class ScheduleFollower:
             self._last_error = str(error)
             return
         self._file_versions, self._last_error = versions, ""
+
+    def _print_new_notes(self, notes: list[str]) -> None:
+        for note in notes:
+            if note not in self._notes:
+                self._write(f"note: {note}")
+        self._notes = notes
 
     def _apply(self, body: ApplyBody, source: Mapping[str, str | int | None]) -> None:
         """Apply the definitions, disable those removed from the file, enable those added back, and print the changes.

@@ -39,10 +39,12 @@ from fencepost.worker.engine.tasks import TaskEngine
 from fencepost.worker.ledger.file import LOCK
 from fencepost.worker.ledger.ledger import Ledger
 from fencepost.worker.ledger.lineage import Host
+from fencepost.worker.ledger.recovery import stuck_tasks
 from fencepost.worker.output_log import OutputLog
 from fencepost.worker.output_retention import OutputRetention
 from fencepost.worker.restart_limits import RestartLimits
 from fencepost.worker.shutdown_plan import Stopping, plan_shutdown
+from fencepost.worker.task_warnings import DECLARE_IDEMPOTENT, undeclared_tasks
 from fencepost.worker.unused_instances import UnusedInstances
 from fencepost.worker.unused_output import UnusedOutput
 from fencepost.worker.withheld_secrets import WITHHELD, delete_secret_files
@@ -103,12 +105,15 @@ async def open_worker(
             setup.lifespans.on_crash = partial(_stop_after_crash, setup, worker)
             if setup.tasks:
                 await setup.lifespans.enter(is_stopping)
+                in_process.process_lock.acquire()
             oom_kills = in_process.oom_kills if setup.tasks else None
             monitor = HealthMonitor(worker, setup.config, setup.folder, in_process.calls, oom_kills)
             monitoring = asyncio.get_running_loop().create_task(monitor.run(setup.restart))
             try:
                 yield worker
             finally:
+                if not stuck_tasks((*setup.ledger.unanswered(), *setup.ledger.lost()), worker.incarnation):
+                    in_process.process_lock.release()  # otherwise a successor would take this process for gone
                 monitoring.cancel()
                 await asyncio.wait([monitoring])
                 await setup.lifespans.leave(in_process.calls)
@@ -125,6 +130,8 @@ def _stop_after_crash(setup: WorkerSetup, worker: Worker, failure: LifespanFaile
 def _log_warnings(setup: WorkerSetup) -> None:
     for warning in root_warnings(setup.config, os.geteuid(), has_tasks=bool(setup.tasks)):
         _log.warning("runs_as_root", why=warning)
+    if undeclared := undeclared_tasks(setup.tasks):
+        _log.info("idempotent_not_declared", tasks=undeclared, why=DECLARE_IDEMPOTENT)
     if setup.scope is Stopping.CONTAINER and is_behind_shell():
         _log.warning("sigterm_not_forwarded", why=SHELL_WARNING)
     if setup.host.container is not None and sidecars_prevent_proof(setup.host.container):

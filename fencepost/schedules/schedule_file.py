@@ -112,7 +112,10 @@ class _Loader:
         bodies: list[B] = []
         for index, entry in enumerate(self._file.table.get(kind, ())):
             context = TypeContext(struct, (kind, index), FILE_KEYS, _SCHEDULE_HINTS if kind == "schedule" else {})
-            remaining, removed = with_task_defaults(entry) if kind == "schedule" else entry, list[Keys]()
+            remaining, removed = (
+                self._with_task_defaults(entry, context.at) if kind == "schedule" else entry,
+                list[Keys](),
+            )
             while remaining is not None and len(self.errors) < MAX_ERRORS:
                 try:
                     bodies.append(self._convert(remaining, struct, check, context))
@@ -125,6 +128,14 @@ class _Loader:
                     is_incomplete = kind == "schedule" and not keys
                     remaining = _with_placeholders(remaining) if is_incomplete else _without_key(remaining, keys)
         return tuple(bodies)
+
+    def _with_task_defaults(self, entry: object, at: Keys) -> Any:  # noqa: ANN401 - not validated yet
+        """Return a schedule with its task's settings, or unchanged after recording that it contradicts them."""
+        try:
+            return with_task_defaults(entry)
+        except ValueError as error:
+            self.errors.append(self._error((*at, "idempotent"), str(error)))
+            return entry
 
     def _convert(self, entry: object, struct: type[B], check: Callable[[B], object], context: TypeContext) -> B:
         """Check an entry's names and key placement, normalize it, convert it to `struct` and run `check`.

@@ -15,7 +15,14 @@ from fencepost.worker.admission.reports import pending_reports, poll_entry
 from fencepost.worker.engine.base import Refused
 from fencepost.worker.engine.outcome_table import StopCause
 from fencepost.worker.engine.signature import Signature, signatures
-from fencepost.worker.engine.task_attempt import accept_arguments, build_run, log_if_failed, task_ending, task_outcome
+from fencepost.worker.engine.task_attempt import (
+    accept_arguments,
+    build_run,
+    declared_idempotent,
+    log_if_failed,
+    task_ending,
+    task_outcome,
+)
 from fencepost.worker.engine.task_result import Result
 from fencepost.worker.engine.webhook_response import response_outcome
 from fencepost.worker.ledger.row import LedgerRow, RowState, outcome_command, step
@@ -35,7 +42,7 @@ from fencepost.worker.protocol import (
     WebhookTarget,
 )
 from fencepost.worker.protocol.targets import method_of, supported_extensions
-from fencepost.worker.task import Function, registered, run_deferred_imports, stop_request
+from fencepost.worker.task import Function, idempotent_setting, registered, run_deferred_imports, stop_request
 from fencepost.worker.task_registrations import log_once
 from fencepost.worker.task_warnings import dropped_decorator_warning, task_warnings
 
@@ -141,7 +148,8 @@ class InlineWorker:
 
     def _admit(self, claim: Claim) -> LedgerRow | None:
         """Request a claim's permit; return the attempt's row, or None if the permit is denied."""
-        request = Permits(VERSION, next(self._numbers), [PermitRequest(claim.binding, NAME)])
+        item = PermitRequest(claim.binding, NAME, idempotent=declared_idempotent(claim))
+        request = Permits(VERSION, next(self._numbers), [item])
         answers = self.voter.run(self.voter.admission.permits(_PRINCIPAL, request))
         assert isinstance(answers, Answers), "the only voter stays the owner"
         if (token := answers.items[0].token) is None:
@@ -183,7 +191,7 @@ class InlineWorker:
         ending = task_ending(result, saw_stop=cause is not None and stop_request(run).was_seen)
         outcome = task_outcome(result.with_note(dropped), ending, cause, self.clock.now_ms)
         if result.postponed:
-            log_if_failed(run, outcome, postponed=True)
+            log_if_failed(run, outcome, postponed=True, idempotent=idempotent_setting(run))
         self._report(row, outcome)
         if call.interruption is not None:
             raise call.interruption

@@ -14,10 +14,12 @@ from tests.support.commands import HostClock
 from tests.support.fake_owner import claim
 
 
-async def submit(engine, task="work", run_id="r1", timeout_ms=None, schedule="close", is_last=UNSET, **args):
+async def submit(
+    engine, task="work", run_id="r1", timeout_ms=None, schedule="close", is_last=UNSET, idempotent=UNSET, **args
+):
     """Launch a task with `args` as attempt 1 of a run, with fencing token 7."""
     made = claim((run_id, 1), incarnation="i", ledger="l", target=TaskTarget(task, args, timeout_ms))
-    made = replace(made, schedule=schedule, is_last_attempt=is_last)
+    made = replace(made, schedule=schedule, is_last_attempt=is_last, idempotent=idempotent)
     return await engine.submit(LaunchCapability(run_id, 1, 7, mint=MINT), made)
 
 

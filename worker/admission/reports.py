@@ -74,11 +74,7 @@ def _reports_by_state(row: LedgerRow) -> tuple[PendingReport, ...]:
         case RowState.FENCED:
             return (_fenced_report(row),)
         case RowState.LOST:
-            if row.quiet:
-                lost: AnyReport = _quiet_report(row)
-            else:
-                lost = CannotTell(**_report_identity(row), evidence=_with_history(row.evidence, row), alive=row.alive)
-            return (*_accept_reports(row), lost)
+            return (*_accept_reports(row), _quiet_report(row) if row.quiet else _cannot_tell_report(row))
 
 
 def is_abandoned_offer(row: LedgerRow) -> bool:
@@ -201,6 +197,7 @@ def _finish_report(row: LedgerRow) -> Finish:
         retry_after_ms=outcome.retry_after_ms,
         permanent=outcome.permanent or UNSET,
         retry_excluded=outcome.retry_excluded or UNSET,
+        failure_kind=outcome.failure_kind or UNSET,
         retry_in_ms=UNSET if outcome.retry_in_ms is None else outcome.retry_in_ms,
         host=outcome.host or UNSET,
     )
@@ -229,6 +226,16 @@ def _stop_report(row: LedgerRow, *, consumed: bool) -> ConfirmStopped:
         result=UNSET if outcome is None or outcome.result is None else outcome.result,
         in_flight=(outcome is not None and outcome.in_flight) or UNSET,
         host=UNSET if outcome is None else outcome.host or UNSET,
+    )
+
+
+def _cannot_tell_report(row: LedgerRow) -> CannotTell:
+    """Build the report of lost work that has no proof of stop."""
+    return CannotTell(
+        **_report_identity(row),
+        evidence=_with_history(row.evidence, row),
+        alive=row.alive,
+        process_exited=row.process_exited or UNSET,
     )
 
 

@@ -62,6 +62,7 @@ class WorkRef:
         claim: for a remote job, the result of `claim_to_store`.
         consumed_ms: when the permit was consumed, UTC.
         stop_requested: the ledger records a cancellation.
+        process_lock: as in the receipt.
     """
 
     run_id: str
@@ -71,6 +72,7 @@ class WorkRef:
     claim: Claim | None = None
     consumed_ms: int | None = None
     stop_requested: bool = False
+    process_lock: str = ""
 
 
 class Work(Protocol):
@@ -125,11 +127,13 @@ class Liveness(Struct, frozen=True):
         description: the evidence, for the operator.
         alive: part of the work is running.
         quiet: the work is definitely not running and cannot start.
+        process_exited: the process that ran this in-process task has definitely exited.
     """
 
     description: str
     alive: bool
     quiet: bool = False
+    process_exited: bool = False
 
 
 class Engine(Protocol):

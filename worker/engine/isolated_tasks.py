@@ -21,7 +21,7 @@ from fencepost.worker.engine.outcome_table import Ending, StopCause, apply_verdi
 from fencepost.worker.engine.output_folder import OutputFolder
 from fencepost.worker.engine.record import UNSTOPPED, Record
 from fencepost.worker.engine.signature import Signature
-from fencepost.worker.engine.task_attempt import accept_arguments, log_if_failed, task_outcome
+from fencepost.worker.engine.task_attempt import accept_arguments, forbid_unrequested_retry, log_if_failed, task_outcome
 from fencepost.worker.engine.task_exit import (
     EXIT_EXCLUDED,
     EXIT_PERMANENT,
@@ -39,7 +39,7 @@ from fencepost.worker.ports import Clock
 from fencepost.worker.protocol import MAX_TAIL_BYTES, Claim, CommandTarget, TaskTarget
 from fencepost.worker.protocol.shared_defaults import unset_tree
 from fencepost.worker.task import Function, isolated_modules, job_id_of, registered_hooks, registered_setups
-from fencepost.worker.task_policy import MAX_RETRY_IN_MS, policy_of
+from fencepost.worker.task_policy import MAX_RETRY_IN_MS, has_retry_on, policy_of
 from fencepost.worker.withheld_secrets import WITHHELD, delete_secret_files
 
 _SCRIPTS: Final = frozenset({"__main__", "__mp_main__"})
@@ -49,7 +49,7 @@ class _StoredResult(msgspec.Struct):
     """The result file. Releases before 0.3 wrote only the first three fields.
 
     Attributes:
-        logged: as in `Result`, like `permanent`, `possibly_completed`, `postponed` and `retry_excluded`.
+        logged: as in `Result`, like the fields that are not described here.
         reported: an error tracker in the process has received the failure.
         signalled: the process received SIGTERM before the task finished.
         saw_stop: that request reached the task.
@@ -69,6 +69,10 @@ class _StoredResult(msgspec.Struct):
     retry_in_ms: Annotated[int, msgspec.Meta(ge=0, le=MAX_RETRY_IN_MS)] | None = None
     postponed: bool = False
     retry_excluded: bool = False
+    asked_for_retry: bool = False
+    is_listed: bool = False
+    was_stopped: bool = False
+    forbids_repeat: bool = False
 
 
 class _StoredRequest(msgspec.Struct):
@@ -78,6 +82,8 @@ class _StoredRequest(msgspec.Struct):
     job_id: str | None = None
     dropped: str = ""
     has_retry_on: bool = False
+    idempotent: bool | None = None
+    forbids_repeat: bool = False
 
 
 def isolated_names(tasks: Mapping[str, Signature]) -> frozenset[str]:
@@ -165,6 +171,7 @@ class IsolatedTaskEngine:
             module, setups, hooks = _required_imports(target.task)
         except Unfit as fault:
             raise TemporarilyRefused(str(fault)) from fault
+        retry_on = None if target.retry_on is msgspec.UNSET else [*target.retry_on]
         request = Request(
             task=target.task,
             args=target.args,
@@ -178,9 +185,11 @@ class IsolatedTaskEngine:
             client_secret_file=WITHHELD.client_file,
             job_id=run.job_id,
             dropped=dropped,
-            has_retry_on=policy_of(target.task).retry_on is not None or target.retry_on is not msgspec.UNSET,
-            retry_on=None if target.retry_on is msgspec.UNSET else [*target.retry_on],
+            has_retry_on=has_retry_on(target.task, retry_on),
+            retry_on=retry_on,
             is_last_attempt=None if claim.is_last_attempt is msgspec.UNSET else claim.is_last_attempt,
+            idempotent=None if claim.idempotent is msgspec.UNSET else claim.idempotent,
+            forbids_repeat=policy_of(target.task).idempotent is False,
         )
         try:
             folder.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -231,10 +240,15 @@ def _conclude(record: Record, folder: Path, key: tuple[str, int]) -> Outcome:
     delete_secret_files(folder)
     outcome, request = isolated_outcome(record, folder), _read_request(folder)
     outcome = replace(outcome, evidence="; ".join(filter(None, (outcome.evidence, request.dropped))))
+    if request.forbids_repeat:  # also if the process left no result, or imported other code
+        outcome = forbid_unrequested_retry(outcome)
     if not outcome.succeeded and not ((stored := _read_result(folder)) and stored.logged):
         postponed = stored is not None and stored.postponed
         attempt = task_log.AttemptName(*key, request.task, request.job_id)
-        log_if_failed(attempt, outcome, postponed=postponed, skip_trackers=stored is not None and stored.reported)
+        forbids_repeat = request.forbids_repeat or (stored is not None and stored.forbids_repeat)
+        idempotent = False if forbids_repeat else request.idempotent
+        is_reported = stored is not None and stored.reported
+        log_if_failed(attempt, outcome, postponed=postponed, idempotent=idempotent, skip_trackers=is_reported)
     return outcome
 
 
@@ -273,6 +287,10 @@ def isolated_outcome(record: Record, folder: Path) -> Outcome:
         possibly_completed=stored.possibly_completed,
         retry_in_ms=stored.retry_in_ms,
         retry_excluded=stored.retry_excluded,
+        asked_for_retry=stored.asked_for_retry,
+        is_listed=stored.is_listed,
+        was_stopped=stored.was_stopped,
+        forbids_repeat=stored.forbids_repeat,
     )
     outcome = task_outcome(result, *_classify_result(stored, cause), process.ended_ms)
     return replace(outcome, output_sizes=process.output_sizes, output_loss=process.output_loss)

@@ -12,7 +12,7 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from fencepost.worker.outcome import RESULT_LOST, Outcome
-from fencepost.worker.protocol import INTERRUPTED, PERMANENT, POSSIBLY_COMPLETE, WorkResult
+from fencepost.worker.protocol import CUT_OFF, INTERRUPTED, PERMANENT, POSSIBLY_COMPLETE, WorkResult
 from fencepost.worker.protocol.kinds import TARGET_KINDS, Kind
 
 
@@ -45,7 +45,7 @@ class Ending(Enum):
 
 
 class Verdict(Enum):
-    """The outcome of an attempt. Only `FAILED` is ever retried automatically."""
+    """The outcome of an attempt. Unless the work is idempotent, only `FAILED` is ever retried automatically."""
 
     SUCCEEDED = "Succeeded"
     FAILED = "Failed"
@@ -120,7 +120,8 @@ def apply_verdict(observed: Outcome, kind: Kind, ending: Ending, cause: StopCaus
     """Return the outcome of stopped work, as the table decides it.
 
     Args:
-        observed: supplies the details, and the `reason` to use if the attempt failed or was cancelled.
+        observed: supplies the details, and the `reason` to use if the attempt failed or was cancelled. Its
+            `failure_kind` is set if the engine knows more than the exit code and `cause` show.
     """
     verdict = VERDICTS[kind, ending, cause]
     timed_out = cause is StopCause.TIMEOUT and ending is not Ending.NOT_STARTED
@@ -133,4 +134,20 @@ def apply_verdict(observed: Outcome, kind: Kind, ending: Ending, cause: StopCaus
         permanent=verdict is Verdict.PERMANENT,
         retry_excluded=observed.retry_excluded and verdict is Verdict.PERMANENT,
         in_flight=ending is Ending.WORK_IN_FLIGHT,
+        failure_kind=_failure_kind(observed, kind, ending, cause),
     )
+
+
+def _failure_kind(observed: Outcome, kind: Kind, ending: Ending, cause: StopCause | None) -> str | None:
+    """Return whether failed work asked for a retry or was cut off. The cluster decides what follows from that."""
+    if TARGET_KINDS[kind].is_delivery:
+        return None
+    # `PermanentError` is never retried. A failure that `retry_on` excludes may still have been cut off.
+    is_excluded = ending is Ending.PERMANENT and observed.retry_excluded
+    if ending is not Ending.FAILED and not is_excluded:
+        return None
+    if observed.failure_kind is not None:
+        return observed.failure_kind
+    # A shell's 137 or 143 is no signal here: any program can choose that status, and `on_exit_codes` decides about it.
+    is_killed = observed.exit_code is not None and observed.exit_code < 0
+    return CUT_OFF if cause is not None or is_killed else None

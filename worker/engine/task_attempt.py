@@ -3,7 +3,7 @@
 import logging
 from datetime import UTC, datetime
 
-from msgspec import UNSET
+from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
 from fencepost.worker.engine import task_log
@@ -12,9 +12,10 @@ from fencepost.worker.engine.outcome_table import Ending, StopCause, apply_verdi
 from fencepost.worker.engine.signature import BadArguments, Signature
 from fencepost.worker.engine.task_result import Result, one_line
 from fencepost.worker.outcome import Outcome
-from fencepost.worker.protocol import MAX_RETRY_AFTER_MS, PERMANENT, Claim, TaskTarget
+from fencepost.worker.protocol import CUT_OFF, MAX_RETRY_AFTER_MS, PERMANENT, RETRY_REQUESTED, Claim, TaskTarget
 from fencepost.worker.protocol.shared_defaults import unset_tree
 from fencepost.worker.task import Run, job_id_of
+from fencepost.worker.task_policy import policy_of
 
 
 def build_run(claim: Claim, token: int, now_ms: int) -> Run:
@@ -34,7 +35,14 @@ def build_run(claim: Claim, token: int, now_ms: int) -> Run:
         job_id=job_id_of(claim.schedule),
         _retry_on=None if target.retry_on is UNSET else target.retry_on,
         _is_last_attempt=None if claim.is_last_attempt is UNSET else claim.is_last_attempt,
+        _idempotent=None if claim.idempotent is UNSET else claim.idempotent,
     )
+
+
+def declared_idempotent(claim: Claim) -> bool | UnsetType:
+    """Return what a claim's task declares in this process's code, for its permit request."""
+    declared = policy_of(claim.target.task).idempotent if isinstance(claim.target, TaskTarget) else None
+    return UNSET if declared is None else declared
 
 
 def accept_arguments(task: Signature, target: TaskTarget, run: task_log.Attempt) -> tuple[dict[str, object], str]:
@@ -49,7 +57,9 @@ def accept_arguments(task: Signature, target: TaskTarget, run: task_log.Attempt)
     return arguments, dropped
 
 
-def log_if_failed(run: task_log.Attempt, outcome: Outcome, *, postponed: bool, skip_trackers: bool = False) -> None:
+def log_if_failed(
+    run: task_log.Attempt, outcome: Outcome, *, postponed: bool, idempotent: bool | None, skip_trackers: bool = False
+) -> None:
     """Log an outcome that is neither a success nor a cancellation, for a failure whose exception was not logged.
 
     A retry that the task asked for (`Result.postponed`) is routine, unless the attempt also timed out or was interrupted.
@@ -57,8 +67,27 @@ def log_if_failed(run: task_log.Attempt, outcome: Outcome, *, postponed: bool, s
     if postponed and outcome.before_stop and outcome.reason == "raised":
         task_log.log(run, f"will be retried: {outcome.evidence}", level=logging.INFO)
     elif not outcome.succeeded and outcome.before_stop:
-        reason = PERMANENT if outcome.permanent else outcome.reason or "failed"
-        task_log.log_failure(run, reason, outcome.evidence, tail=outcome.tail, skip_trackers=skip_trackers)
+        reason, detail = outcome.reason or "failed", outcome.evidence
+        if outcome.permanent and not outcome.retry_excluded:
+            reason = PERMANENT
+        elif _is_unrequested_failure(outcome):
+            is_cut_off = outcome.failure_kind == CUT_OFF
+            reason, detail = task_log.describe_unrequested(
+                reason, detail, idempotent=idempotent, is_cut_off=is_cut_off, is_excluded=outcome.retry_excluded
+            )
+        task_log.log_failure(run, reason, detail, tail=outcome.tail, skip_trackers=skip_trackers)
+
+
+def _is_unrequested_failure(outcome: Outcome) -> bool:
+    """Return whether the function was called, and failed without asking for a retry."""
+    return outcome.result == "failed" and outcome.failure_kind != RETRY_REQUESTED
+
+
+def forbid_unrequested_retry(outcome: Outcome) -> Outcome:
+    """Apply a task's own `idempotent=False` in terms that voters before cluster version 8 and older workers obey."""
+    if outcome.permanent or not _is_unrequested_failure(outcome):
+        return outcome
+    return replace(outcome, permanent=True, retry_excluded=True)
 
 
 def task_ending(result: Result, *, saw_stop: bool) -> Ending:
@@ -85,9 +114,18 @@ def task_outcome(result: Result, ending: Ending, cause: StopCause | None, ended_
     observed = Outcome(
         succeeded=False, reason=reason, exit_code=None, ended_ms=ended_ms, tail=result.tail, evidence=result.evidence
     )
-    if result.retry_excluded:
-        observed = replace(observed, retry_excluded=True)
+    if not result.succeeded:
+        observed = replace(observed, retry_excluded=result.retry_excluded, failure_kind=_failure_kind(result, cause))
     if ending is Ending.FAILED and result.retry_in_ms is not None:
         at_least_ms = min(result.retry_in_ms, MAX_RETRY_AFTER_MS)  # older voters read only `retry_after_ms`
         observed = replace(observed, retry_in_ms=result.retry_in_ms, retry_after_ms=at_least_ms)
-    return apply_verdict(observed, "task", ending, cause)
+    outcome = apply_verdict(observed, "task", ending, cause)
+    return forbid_unrequested_retry(outcome) if result.forbids_repeat else outcome
+
+
+def _failure_kind(result: Result, cause: StopCause | None) -> str | None:
+    if cause is not None:
+        result = result._replace(was_stopped=True)
+    if result.requests_retry:
+        return RETRY_REQUESTED
+    return CUT_OFF if result.was_stopped else None

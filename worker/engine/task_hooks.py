@@ -12,7 +12,7 @@ from fencepost.worker.engine import task_log, task_result
 from fencepost.worker.engine.attempt_context import separate_context
 from fencepost.worker.engine.task_result import Result
 from fencepost.worker.engine.validation_errors import hide_arguments
-from fencepost.worker.task import CURRENT_RUN, CURRENT_TRACKER, EXITING_HOOKS, Hook, Run, stop_request
+from fencepost.worker.task import CURRENT_RUN, CURRENT_TRACKER, EXITING_HOOKS, Hook, Run, current_caller, stop_request
 from fencepost.worker.withheld_secrets import WITHHELD
 
 if TYPE_CHECKING:
@@ -38,6 +38,7 @@ def call_blocking(function: Callable[[], object], run: Run, hooks: Iterable[Hook
                 manager.__enter__()
                 entered.append(manager)
         WITHHELD.withhold_again()
+        stop_request(run).caller = current_caller()
         called = True
         result = task_result.from_value(function())
     except BaseException as fault:  # noqa: BLE001 - even SystemExit stops only the task
@@ -69,6 +70,7 @@ async def call_async(function: Callable[[], Any], run: Run, hooks: Iterable[Hook
                 manager.__enter__()
             entered.append(manager)
         WITHHELD.withhold_again()
+        stop_request(run).caller = current_caller()
         called = True
         result = task_result.from_value(await function())
     except BaseException as fault:  # noqa: BLE001 - cancellation is a result too

@@ -14,6 +14,7 @@ IN_TASK_PROCESS: Final = Event()
 """Set in an isolated process, where importing the application must not start another worker."""
 REPORTED_TO_TRACKER: Final = Event()
 """Set in an isolated process once its own error tracker has received the failure."""
+_NOT_REPEATED: Final = "it may have had effects, and is not retried, because it is not idempotent"
 
 
 class AttemptName(NamedTuple):
@@ -26,6 +27,23 @@ class AttemptName(NamedTuple):
 
 
 Attempt = Run | AttemptName
+
+
+def describe_unrequested(
+    reason: str, detail: str, *, idempotent: bool | None, is_cut_off: bool, is_excluded: bool
+) -> tuple[str, str]:
+    """Return the reason and detail to log for a failure that neither asked for a retry nor was a `PermanentError`.
+
+    Args:
+        is_excluded: `retry_on` does not list it.
+    """
+    if idempotent is False:
+        detail = "; ".join(filter(None, (detail, _NOT_REPEATED)))
+        if is_cut_off:
+            return "interrupted", detail
+    if idempotent and is_cut_off:
+        return reason, detail  # it is retried whatever `retry_on` lists
+    return "permanent" if is_excluded else reason, detail
 
 
 def log_failure(

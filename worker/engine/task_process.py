@@ -56,7 +56,8 @@ class Request(TypedDict):
         dropped: the worker's note on the argument fields that the task does not declare.
         has_retry_on: the task or call lists the exceptions to retry, so a failure without one is permanent.
         retry_on: the call's own list.
-        is_last_attempt: as in the claim.
+        is_last_attempt: as in the claim, like `idempotent`.
+        forbids_repeat: the task declares `idempotent=False` in the worker's code.
         unset: as in the target.
         drain_s: how long the task may continue after a SIGTERM from outside Fencepost.
         client_secret_file: has the client secret, if the worker took one from its environment.
@@ -74,6 +75,8 @@ class Request(TypedDict):
     has_retry_on: NotRequired[bool]
     retry_on: NotRequired[list[str] | None]
     is_last_attempt: NotRequired[bool | None]
+    idempotent: NotRequired[bool | None]
+    forbids_repeat: NotRequired[bool]
     unset: NotRequired[dict[str, object] | None]
     drain_s: NotRequired[float]
     client_secret_file: NotRequired[str | None]
@@ -122,6 +125,7 @@ def _build_run(request: Request) -> Run:
         job_id=job_id_of(os.environ["FENCEPOST_SCHEDULE"]),
         _retry_on=request.get("retry_on"),
         _is_last_attempt=request.get("is_last_attempt"),
+        _idempotent=request.get("idempotent"),
     )
 
 

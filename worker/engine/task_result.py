@@ -13,13 +13,15 @@ from fencepost.worker.task import (
     CURRENT_TRACKER,
     PermanentError,
     Run,
+    asks_for_retry,
+    idempotent_setting,
     is_last_attempt,
     isolated_modules,
     may_retry,
     stop_request,
     unresolved_retry_on,
 )
-from fencepost.worker.task_policy import MAX_RETRY_IN_MS, RetryLater, describe_unresolved
+from fencepost.worker.task_policy import MAX_RETRY_IN_MS, RetryLater, describe_unresolved, policy_of
 
 if TYPE_CHECKING:
     from fencepost.worker.engine.tracking import Tracker
@@ -64,6 +66,10 @@ class Result(NamedTuple):
         retry_in_ms: the delay of the `RetryLater` that it raised.
         postponed: it raised only `RetryLater`, and has an attempt left.
         retry_excluded: it is `permanent` only because of `retry_on`.
+        asked_for_retry: it raised only `RetryLater`, or the exception of `raise_if_cancelled`.
+        is_listed: it raised only those, or what an explicit `retry_on` lists.
+        was_stopped: a stop request preceded its exception. The engine may know of one that the function did not.
+        forbids_repeat: its task declares `idempotent=False`.
     """
 
     succeeded: bool
@@ -77,6 +83,15 @@ class Result(NamedTuple):
     retry_in_ms: int | None = None
     postponed: bool = False
     retry_excluded: bool = False
+    asked_for_retry: bool = False
+    is_listed: bool = False
+    was_stopped: bool = False
+    forbids_repeat: bool = False
+
+    @property
+    def requests_retry(self) -> bool:
+        """Whether the task asserts that it had no effect. A stop request can cause a listed exception at any point."""
+        return self.asked_for_retry or (self.is_listed and not self.was_stopped)
 
     def with_work_of(self, tracker: "Tracker") -> "Result":
         """Return the result with what is now known of the work that was in flight when the function gave up."""
@@ -135,17 +150,37 @@ def from_exception(fault: BaseException, run: Run, *, called: bool = True) -> Re
     permanent = any(issubclass(type(each), PermanentError) for each in members)
     if excluded := called and not permanent and not _is_listed(fault, run):
         permanent, evidence = True, f"{evidence}; not listed in retry_on{_note_unresolved(run)}"
-    asks_for_retry = called and not permanent and all(issubclass(type(each), _REQUESTS) for each in members)
-    if asks_for_retry and is_last_attempt(run):
+    is_retry_later = called and not permanent and all(issubclass(type(each), _REQUESTS) for each in members)
+    if is_retry_later and is_last_attempt(run):
         evidence += "; no attempts are left"
-    postponed = asks_for_retry and is_last_attempt(run) is False
-    reason = "permanent" if permanent else request.fails_for or "raised"
-    logged = is_failure and not postponed and task_log.log_failure(run, reason, evidence, fault=fault)
+    postponed = is_retry_later and is_last_attempt(run) is False
     tail = escape(text[-_MAX_TAIL_BYTES:]).encode()[-_MAX_TAIL_BYTES:].decode(errors="ignore")
-    result = Result(
-        succeeded=False, evidence=evidence, tail=tail, logged=logged, permanent=permanent, retry_excluded=excluded
-    )
-    return result._replace(retry_in_ms=_requested_delay_ms(members), postponed=postponed) if called else result
+    result = Result(succeeded=False, evidence=evidence, tail=tail, permanent=permanent, retry_excluded=excluded)
+    if called:
+        result = result._replace(
+            retry_in_ms=_requested_delay_ms(members),
+            postponed=postponed,
+            asked_for_retry=_asks_for_retry(fault, run, by_listing=False),
+            is_listed=_asks_for_retry(fault, run, by_listing=True),
+            was_stopped=request.is_set or request.is_announced,
+            forbids_repeat=policy_of(run.task).idempotent is False,
+        )
+    if is_failure and not postponed:
+        result = result._replace(logged=_log_exception(fault, run, result, called=called))
+    return result
+
+
+def _log_exception(fault: BaseException, run: Run, result: Result, *, called: bool) -> bool:
+    """Log a failure, and return as `task_log.log_failure`."""
+    reason, detail = stop_request(run).fails_for or "raised", result.evidence
+    if result.permanent and not result.retry_excluded:
+        reason = "permanent"
+    elif called and not result.requests_retry:
+        idempotent = idempotent_setting(run)
+        reason, detail = task_log.describe_unrequested(
+            reason, detail, idempotent=idempotent, is_cut_off=result.was_stopped, is_excluded=result.retry_excluded
+        )
+    return task_log.log_failure(run, reason, detail, fault=fault)
 
 
 def _members(fault: BaseException) -> list[BaseException]:
@@ -160,6 +195,12 @@ def _is_listed(fault: BaseException, run: Run) -> bool:
     """Return whether `retry_on` allows a retry after an exception, which may run application code to find out."""
     with suppress(BaseException):
         return may_retry(run, fault)
+    return False
+
+
+def _asks_for_retry(fault: BaseException, run: Run, *, by_listing: bool) -> bool:
+    with suppress(BaseException):  # as in `_is_listed`
+        return asks_for_retry(run, fault, by_listing=by_listing)
     return False
 
 

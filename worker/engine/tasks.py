@@ -22,6 +22,7 @@ from fencepost.worker.engine.oom_kills import find_counter
 from fencepost.worker.engine.open_files import flush_at_exit
 from fencepost.worker.engine.outcome_table import Ending, StopCause, apply_verdict
 from fencepost.worker.engine.pid_namespace import proof_of_end
+from fencepost.worker.engine.process_lock import ProcessLock, has_holder_exited
 from fencepost.worker.engine.record import Limits
 from fencepost.worker.engine.running_calls import RunningCalls
 from fencepost.worker.engine.sentinel import Sentinels
@@ -41,7 +42,7 @@ from fencepost.worker.engine.tracking import Tracker
 from fencepost.worker.outcome import Outcome, Receipt, refused_outcome
 from fencepost.worker.ports import Clock
 from fencepost.worker.protocol import Claim, StreamName, TaskTarget, leftover_work
-from fencepost.worker.task import CURRENT_TRACKER, Run, registered_hooks, stop_request
+from fencepost.worker.task import CURRENT_TRACKER, Run, idempotent_setting, registered_hooks, stop_request
 from fencepost.worker.task_registrations import log_once
 from fencepost.worker.task_warnings import task_warnings
 
@@ -60,16 +61,13 @@ T = TypeVar("T")
 _log = get_logger("worker.tasks")
 
 
-def _receipt(clock: Clock) -> Receipt:
-    return Receipt(f"process {os.getpid()}", clock.wall_ms())
-
-
 class TaskEngine:
     """Calls tasks in this process: implements `base.HostEngine`. Create it inside a running event loop.
 
     Attributes:
         calls: the calls whose function or tracked work is still running.
         oom_kills: shows the next worker whether this one, and so its calls, ran out of memory.
+        process_lock: while it is held, a successor can confirm the exit of this process for the calls that it makes.
     """
 
     def __init__(
@@ -79,7 +77,9 @@ class TaskEngine:
         self._sentinels = sentinels
         self._tasks = tasks
         self._clock = clock
+        self._data_dir = data_dir
         self._disk = DiskSpace(data_dir)
+        self.process_lock = ProcessLock(data_dir)
         self.oom_kills = SurvivedKills(data_dir, find_counter())
         self.calls = RunningCalls[Call](clock)
         loop = asyncio.get_running_loop()
@@ -93,7 +93,7 @@ class TaskEngine:
 
     def receipt_in_advance(self, _claim: Claim) -> Receipt:
         """Return the receipt of any call: this process (see `base.ReceiptIssuer`)."""
-        return _receipt(self._clock)
+        return Receipt(f"process {os.getpid()}", self._clock.wall_ms(), self.process_lock.name)
 
     async def submit(self, capability: LaunchCapability, claim: Claim) -> "Call":
         """Prepare a call. `observe` makes it, after the receipt is on disk (see `base.Engine`).
@@ -116,6 +116,7 @@ class TaskEngine:
             self.calls,
             self._clock,
             Tracker(task.package, SubprocessExits(self.calls.is_worker_stopping, self._sentinels)),
+            receipt=self.receipt_in_advance(claim),
             is_async=task.is_async,
             timeout_s=None if target.timeout_ms is None else target.timeout_ms / 1000,
             expires_at_s=capability.expires_at_s,
@@ -154,6 +155,7 @@ class TaskEngine:
             f"process {process} exited, which stopped the task{cause}; work that the task started in other processes"
             " or over the network may still be running",
             alive=False,
+            process_exited=has_holder_exited(self._data_dir, ref.process_lock),
         )
 
     def has_disk_space(self) -> bool:
@@ -197,13 +199,14 @@ class Call:
         clock: Clock,
         tracker: Tracker,
         *,
+        receipt: Receipt,
         is_async: bool,
         timeout_s: float | None,
         expires_at_s: float,
         note: str = "",
         pool: str = "",
     ) -> None:
-        """Prepare the call and its receipt. `observe` starts it; it is in `calls` while any part of it runs.
+        """Prepare the call. `observe` starts it; it is in `calls` while any part of it runs.
 
         Args:
             note: added to the outcome's evidence.
@@ -216,7 +219,7 @@ class Call:
         self._report_leftovers_at_s = float("inf")
         self._has_reported_leftovers = self._has_awaited_signal = False
         self._note = note
-        self.receipt = _receipt(clock)
+        self.receipt = receipt
         self._function = function
         self._run = run
         self._calls = calls
@@ -388,11 +391,10 @@ class Call:
         Until then it reschedules itself with backoff, and cancels child asyncio tasks after the grace period.
         """
         exits = self._tracker.exits
-        if result is not None and result.succeeded and exits is not None and exits.may_have_been_signalled():
-            if exits.has_shutdown_begun():  # the task may have returned only because its subprocess died
-                stop_request(self._run).reached_subprocesses = True
-                self._request_stop(StopCause.SHUTDOWN)
-            elif not self._has_awaited_signal:
+        if result is not None and exits is not None and exits.may_have_been_signalled():
+            if exits.has_shutdown_begun():
+                result = self._blame_shutdown(result)
+            elif (result.succeeded or result.is_listed) and not self._has_awaited_signal:
                 self._has_awaited_signal = True
                 self._loop.call_later(exits.signal_wait_s, self._finish_when_idle, result, cause)
                 return
@@ -413,6 +415,14 @@ class Call:
         if result is not None:
             self._note_wait(result, is_lasting=poll_s >= _MAX_POLL_S)
         self._loop.call_later(poll_s, lambda: self._finish_when_idle(result, self._cause, min(2 * poll_s, _MAX_POLL_S)))
+
+    def _blame_shutdown(self, result: Result) -> Result:
+        """Record that the task may have returned or raised only because a shutdown's signal killed its subprocess."""
+        if not result.succeeded:
+            return result._replace(was_stopped=True)
+        stop_request(self._run).reached_subprocesses = True
+        self._request_stop(StopCause.SHUTDOWN)
+        return result
 
     def _note_wait(self, result: Result, *, is_lasting: bool) -> None:
         """Keep the result, and report the wait once: after a delay, or sooner if this process is about to exit."""
@@ -456,5 +466,5 @@ class Call:
             result = result.with_note(f"blocked the event loop at {self._blocked_at}")
         outcome = task_outcome(result, ending, cause, self._clock.wall_ms())
         if not result.logged:
-            log_if_failed(self._run, outcome, postponed=result.postponed)
+            log_if_failed(self._run, outcome, postponed=result.postponed, idempotent=idempotent_setting(self._run))
         return outcome

@@ -114,7 +114,7 @@ def _mark_lost(row: LedgerRow, engine: HostEngine, host: Host | None, *, is_hidd
     if not loss.quiet and _ran_in_this_container(row, host):
         evidence += _NAMESPACE_NOT_CLEAR
     # An engine sets `quiet` only for an in-process task without a receipt. Tasks are called only once that is durable.
-    return MarkLost(evidence, alive=loss.alive, quiet=loss.quiet)
+    return replace(loss, evidence=evidence)
 
 
 def _mark_stopped(proof: str, earlier_evidence: str) -> MarkLost:
@@ -148,7 +148,8 @@ def _describe_loss(row: LedgerRow, engine: Engine, *, is_hidden: bool) -> MarkLo
         phase = "consumed_without_receipt: it may or may not have been launched"
     if row.stop_noted_ms is not None:
         phase += "; a stop had been requested"
-    return MarkLost(f"{phase}; {liveness.description}", alive=liveness.alive, quiet=liveness.quiet)
+    evidence = f"{phase}; {liveness.description}"
+    return MarkLost(evidence, alive=liveness.alive, quiet=liveness.quiet, process_exited=liveness.process_exited)
 
 
 def _is_in_another_container(row: LedgerRow, host: Host | None) -> bool:
@@ -307,7 +308,18 @@ def recheck_lost(
     if shared_proof is not None and row.kind in _RUNS_ON_HOST:
         proof = f"another instance confirms that {shared_proof}, so the job is not running and cannot start"
         return _mark_stopped(proof, row.evidence)
-    return _recheck_liveness(row, engine, host, scan_processes=scan_processes)
+    return _recheck_process_exit(row, engine) or _recheck_liveness(row, engine, host, scan_processes=scan_processes)
+
+
+def _recheck_process_exit(row: LedgerRow, engine: HostEngine) -> MarkLost | None:
+    """Return the command that records the exit of an in-process task's process, once that can be confirmed.
+
+    The command is no proof of stop, because the task's subprocesses may survive. The caller excludes quiet rows.
+    """
+    if row.process_exited or row.receipt is None or not row.receipt.process_lock:
+        return None
+    liveness = engine.check_liveness(work_ref(row))
+    return MarkLost(liveness.description, process_exited=True) if liveness.process_exited else None
 
 
 def _recheck_liveness(
@@ -425,4 +437,5 @@ def work_ref(row: LedgerRow) -> WorkRef:
         claim=row.claim,
         consumed_ms=row.consumed_ms,
         stop_requested=row.stop_noted_ms is not None,
+        process_lock=row.receipt.process_lock if row.receipt is not None else "",
     )

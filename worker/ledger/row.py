@@ -78,6 +78,7 @@ class LedgerRow(Struct, frozen=True, kw_only=True, omit_defaults=True):
         history: observations that a pod's final status may no longer show, by subject. Reported if it has no result.
         fingerprint: only in a compact row, a checksum of the original binding.
         offered: it was reserved for an offer, and the cluster is not known to have a permit for it.
+        process_exited: the process that ran this lost in-process task has exited. That is no proof of stop.
     """
 
     binding: Binding
@@ -103,6 +104,7 @@ class LedgerRow(Struct, frozen=True, kw_only=True, omit_defaults=True):
     history: dict[str, str] | None = None
     fingerprint: int | None = None
     offered: bool = False
+    process_exited: bool = False
 
     @property
     def is_compact(self) -> bool:
@@ -205,12 +207,14 @@ class MarkLost(Struct, frozen=True):
         alive: the work has running processes.
         quiet: the host proves that the work is not running and cannot start.
         outcome: of interrupted work; see `outcome_command`.
+        process_exited: as in `LedgerRow`.
     """
 
     evidence: str
     alive: bool = False
     quiet: bool = False
     outcome: Outcome | None = None
+    process_exited: bool = False
 
 
 class AcknowledgeAccept(Struct, frozen=True):
@@ -476,6 +480,7 @@ def _update_fields(row: LedgerRow, command: Command, now_ms: int) -> LedgerRow: 
             # because storing the proof leaves the row unacknowledged.
             evidence = command.evidence[:MAX_EVIDENCE]
             outcome = command.outcome or row.outcome  # a repeated proof of stop must not erase an interruption
+            row = replace(row, process_exited=row.process_exited or command.process_exited)
             return replace(row, evidence=evidence, alive=command.alive, quiet=command.quiet, outcome=outcome)
         case RecordHistory():
             return replace(row, history=command.history)

@@ -109,13 +109,14 @@ class AsyncClient(BaseClient[SessionPool]):
         pool: str | None = None,
         retention: Duration | None = None,
         required: bool | None = None,
+        idempotent: bool | None = None,
         key: str | None = None,
     ) -> AsyncJob:
         """Submit a one-off job that calls a task, now or later.
 
         See `Client.submit`.
         """
-        options = JobOptions(namespace, id, delay, at, deadline, retry, pool, retention, key, required)
+        options = JobOptions(namespace, id, delay, at, deadline, retry, pool, retention, key, required, idempotent)
         steps = self._operations.submit(
             task, options, args=args, run_timeout=run_timeout, retry_on=retry_on, on_unknown=on_unknown
         )
@@ -136,13 +137,14 @@ class AsyncClient(BaseClient[SessionPool]):
         pool: str | None = None,
         retention: Duration | None = None,
         required: bool | None = None,
+        idempotent: bool | None = None,
         key: str | None = None,
     ) -> dict[str, AsyncJob]:
         """Submit many one-off jobs, 200 per request, and return their handles by ID.
 
         See `Client.submit_many`.
         """
-        options = JobOptions(namespace, "", delay, at, deadline, retry, pool, retention, key, required)
+        options = JobOptions(namespace, "", delay, at, deadline, retry, pool, retention, key, required, idempotent)
         steps = self._operations.submit_many(jobs, options, CallOptions(run_timeout, retry_on, on_unknown))
         return self._all_submitted(await self._run(steps))
 

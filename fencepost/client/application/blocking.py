@@ -113,6 +113,7 @@ class Client(BaseClient[ConnectionPool]):
         pool: str | None = None,
         retention: Duration | None = None,
         required: bool | None = None,
+        idempotent: bool | None = None,
         key: str | None = None,
     ) -> Job:
         """Submit a one-off job that calls a task, now or later.
@@ -132,16 +133,18 @@ class Client(BaseClient[ConnectionPool]):
             pool: the worker pool; by default `default`.
             retention: how long the finished job is kept and its `id` deduplicated; by default 7 days.
             required: unless it succeeds, the job stays outstanding until it is resolved. It overrides the task's.
+            idempotent: whether a repeat is harmless; by default as the task declares.
             key: the idempotency key of an earlier call to repeat.
 
         Raises:
             Conflict: the `id` is in use with another task or other arguments.
             TypeError: an argument would not reach the task unchanged. Nothing was submitted.
+            ValueError: `idempotent` is True, but the task declares False.
 
         Example:
             job = client.submit(fencepost.call(charge, order=42), namespace="shop", id="customer-7/order-42", delay=60)
         """
-        options = JobOptions(namespace, id, delay, at, deadline, retry, pool, retention, key, required)
+        options = JobOptions(namespace, id, delay, at, deadline, retry, pool, retention, key, required, idempotent)
         steps = self._operations.submit(
             task, options, args=args, run_timeout=run_timeout, retry_on=retry_on, on_unknown=on_unknown
         )
@@ -162,6 +165,7 @@ class Client(BaseClient[ConnectionPool]):
         pool: str | None = None,
         retention: Duration | None = None,
         required: bool | None = None,
+        idempotent: bool | None = None,
         key: str | None = None,
     ) -> dict[str, Job]:
         """Submit many one-off jobs, 200 per request, and return their handles by ID.
@@ -179,7 +183,7 @@ class Client(BaseClient[ConnectionPool]):
         Example:
             client.submit_many({f"customer-7/order-{n}": fencepost.call(charge, order=n) for n in orders}, namespace="shop")
         """
-        options = JobOptions(namespace, "", delay, at, deadline, retry, pool, retention, key, required)
+        options = JobOptions(namespace, "", delay, at, deadline, retry, pool, retention, key, required, idempotent)
         steps = self._operations.submit_many(jobs, options, CallOptions(run_timeout, retry_on, on_unknown))
         return self._all_submitted(self._run(steps))
 

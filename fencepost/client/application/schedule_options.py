@@ -46,6 +46,7 @@ class ScheduleOptions(TypedDict, total=False):
     expect: Duration | None
     shadow: bool | None
     required: bool | None
+    idempotent: bool | None
 
     # Its history
     retention: Duration | None

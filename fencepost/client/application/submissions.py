@@ -57,6 +57,7 @@ class JobOptions(NamedTuple):
     retention: Duration | None = None
     key: str | None = None
     required: bool | None = None
+    idempotent: bool | None = None
 
 
 class CallOptions(NamedTuple):
@@ -88,7 +89,7 @@ def job_body(target: Mapping[str, object], options: JobOptions) -> bytes:
     """Encode a `JobBody`."""
     body = {
         **target,
-        **{name: getattr(options, name) for name in ("namespace", "id", "retry", "pool", "required")},
+        **{name: getattr(options, name) for name in ("namespace", "id", "retry", "pool", "required", "idempotent")},
         "at": to_timestamp("at", options.at),
         "delay_ms": to_whole_units("delay", options.delay, per_second=1_000),
         "deadline_s": to_whole_units("deadline", options.deadline),

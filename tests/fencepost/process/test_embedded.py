@@ -16,9 +16,12 @@ from aiohttp import web
 
 from fencepost import Run, serving, task
 from fencepost.errors import Mistake
+from fencepost.worker.engine.process_lock import has_holder_exited
 from fencepost.worker.errors import LedgerBroken
-from fencepost.worker.protocol import PollReply
+from fencepost.worker.ledger.row import Consume, Reserve, StoreReceipt
+from fencepost.worker.protocol import PollReply, TaskTarget
 from fencepost.worker.worker import Worker
+from tests.support.fake_owner import claim
 
 
 @task("test.embedded")
@@ -190,3 +193,20 @@ def test_the_application_detects_a_stopped_worker(offline, monkeypatch, error):
         assert failures.get(timeout=30) is worker.error
         assert isinstance(worker.error, error)
         assert not worker.running
+
+
+@pytest.mark.parametrize("leaves_a_task", [False, True])
+def test_a_worker_that_fails_with_an_unfinished_task_does_not_pass_for_exited(offline, monkeypatch, leaves_a_task):
+    async def fail(self):
+        made = claim(("r1", 1), incarnation=self.incarnation, ledger="l", target=TaskTarget("test.embedded"))
+        receipts.append(receipt := self._engine.receipt_in_advance(made))
+        launch = (Reserve(made.binding, "x", "task"), Consume(self.incarnation, 1, 0, 60), StoreReceipt(receipt))
+        await self._ledger.steps([(("r1", 1), each) for each in launch if leaves_a_task])
+        raise LedgerBroken("disk full")
+
+    monkeypatch.setattr(Worker, "run", fail)
+    receipts, failures = [], SimpleQueue()
+    with serving(offline, on_failure=failures.put):
+        assert isinstance(failures.get(timeout=30), LedgerBroken)
+    (ledger,) = offline.parent.rglob("ledger.db")
+    assert has_holder_exited(ledger.parent, receipts[0].process_lock) is not leaves_a_task

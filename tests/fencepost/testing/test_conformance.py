@@ -2,6 +2,7 @@
 
 import asyncio
 import inspect
+import runpy
 from datetime import UTC, date, datetime, timedelta
 from decimal import Decimal
 from uuid import uuid4
@@ -38,7 +39,9 @@ def real_client(tmp_path_factory):
     cluster = Cluster(tmp_path_factory.mktemp("conformance"), voters=1)
     try:
         cluster.start_voters()
-        cluster.start("worker", options=["--tasks", "tests.support.shop_tasks"])
+        cluster.start(
+            "worker", options=["--tasks", "tests.support.shop_tasks", "--tasks", "tests.support.payment_tasks"]
+        )
         wait_for("the worker", lambda: cluster.json("status")["workers"])
         with fencepost.Client.from_config(cluster.dir / "operator.toml") as client:
             yield client
@@ -273,3 +276,40 @@ def test_a_schedule_is_triggered_paused_and_deleted(client, shop, space):
     client.delete(name)
     with pytest.raises(fencepost.Refused):
         client.trigger(name)
+
+
+RETRIED = ["Failed", "Succeeded"]
+
+
+@pytest.mark.parametrize(
+    ("how", "under_false", "not_set", "under_true"),
+    [
+        ("later", RETRIED, RETRIED, RETRIED),
+        ("listed", RETRIED, RETRIED, RETRIED),
+        ("stopped, gives up", RETRIED, RETRIED, RETRIED),
+        ("unlisted", ["Failed"], ["Failed"], ["Failed"]),
+        ("stopped, permanent", ["Failed"], ["Failed"], ["Failed"]),
+        ("stopped, cancelled", ["Quiesced"], RETRIED, RETRIED),
+        ("stopped, listed", ["Quiesced"], RETRIED, RETRIED),
+        ("stopped, unlisted", ["Quiesced"], ["Failed"], RETRIED),
+    ],
+)
+def test_idempotent_decides_which_failures_are_retried(client, space, how, under_false, not_set, under_true):
+    runpy.run_module("tests.support.payment_tasks")
+
+    def submit(job_id, task, **settings):
+        return client.submit(task, args={"how": how}, namespace=space, id=job_id, **settings)
+
+    jobs = [
+        (submit("a", "pay.false"), under_false),
+        (submit("b", "pay.unset", idempotent=False), under_false),
+        (submit("c", "pay.unset"), not_set),
+        (submit("d", "pay.true"), under_true),
+    ]
+    assert [[each.state for each in attempts(client, job)] for job, _ in jobs] == [states for _, states in jobs]
+
+
+def test_without_retry_on_no_exception_asks_for_a_retry(client, space):
+    runpy.run_module("tests.support.payment_tasks")
+    job = client.submit("pay.false-without-list", args={"how": "listed"}, namespace=space, id="a")
+    assert [each.state for each in attempts(client, job)] == ["Failed"]

@@ -161,6 +161,12 @@ async def test_a_job_that_takes_too_long_is_stopped(folder: Path) -> None:
     script.answers["GET"] = lambda: standing("stopped" if script.asked["DELETE"] else "running")
     outcome = await end_of(folder, script, timeout_ms=50)
     assert (outcome.succeeded, outcome.reason, outcome.before_stop) == (False, "timeout", True)
+    assert outcome.failure_kind == "cut_off"
+
+
+@pytest.mark.parametrize(("state", "kind"), [("failed", None), ("stopped", "cut_off")])
+async def test_a_job_that_its_service_stopped_was_cut_off(folder: Path, state, kind) -> None:
+    assert (await end_of(folder, Script(POST=accepted(), GET=standing(state)))).failure_kind == kind
 
 
 @pytest.mark.slow

@@ -156,7 +156,7 @@ async def test_kills_and_evictions_are_explained_failures(kube, engine, fault, e
     else:
         getattr(kube.kubelet, fault)(name_of(job))
     outcome = await observer
-    assert (outcome.succeeded, outcome.before_stop) == (False, True)
+    assert (outcome.succeeded, outcome.before_stop, outcome.failure_kind) == (False, True, "cut_off")
     assert explanation in outcome.evidence
 
 

@@ -17,6 +17,7 @@ from fencepost.worker.engine.pods.evidence import (
     Unproven,
     assess,
     was_deleted_before_finishing,
+    was_killed,
     was_stopped_by_kubelet,
 )
 from fencepost.worker.engine.pods.model import Pod
@@ -71,6 +72,16 @@ def test_every_terminal_status_has_the_same_conclusion(name):
         assert assess(pod) == conclusion
         assert (was_deleted_before_finishing(pod) or was_stopped_by_kubelet(pod)) is is_interrupted
         assert text in describe(pod)
+
+
+@pytest.mark.parametrize(
+    ("code", "reason", "is_killed"), [(3, "Error", False), (3, "OOMKilled", True), (137, "Error", True)]
+)
+def test_an_exit_code_or_its_reason_shows_a_kill(code, reason, is_killed):
+    status = {"name": "job", "state": {"terminated": {"exitCode": code, "reason": reason, "containerID": "c"}}}
+    recorded = pod_statuses.recorded("failed")[-1]
+    pod = msgspec.convert(recorded | {"status": recorded["status"] | {"containerStatuses": [status]}}, Pod)
+    assert was_killed(pod, code) is is_killed
 
 
 @pytest.mark.parametrize("name", UNCONFIRMED)

@@ -6,6 +6,7 @@ from typing import Final
 from fencepost.worker.engine.pods.model import Pod
 
 _TERMINAL_PHASES: Final = frozenset({"Succeeded", "Failed"})
+_SIGKILL_CODE: Final = 137
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,6 +67,15 @@ def was_stopped_by_kubelet(pod: Pod) -> bool:
     """
     disruption = pod.condition("DisruptionTarget")
     return bool(pod.status.reason) or (disruption.status, disruption.reason) == ("True", "TerminationByKubelet")
+
+
+def was_killed(pod: Pod, code: int) -> bool:
+    """Return whether SIGKILL or the out-of-memory killer caused a pod's nonzero exit code.
+
+    The runtime gives no signal numbers, and some omit `OOMKilled`. If the killer took a child, the code can be any.
+    """
+    failed = (each.state.terminated for each in pod.statuses if each.observed_exit_code == code)
+    return code == _SIGKILL_CODE or any(each is not None and each.reason == "OOMKilled" for each in failed)
 
 
 def was_deleted_before_finishing(pod: Pod) -> bool:

@@ -22,6 +22,7 @@ from fencepost.worker.engine.pods.evidence import (
     assess,
     is_running,
     was_deleted_before_finishing,
+    was_killed,
     was_stopped_by_kubelet,
 )
 from fencepost.worker.engine.pods.logs import PodLog
@@ -29,6 +30,7 @@ from fencepost.worker.engine.pods.model import TIMEOUT_ANNOTATION, AttemptKey, P
 from fencepost.worker.engine.pods.status_text import describe
 from fencepost.worker.outcome import Outcome, Receipt, refused_outcome
 from fencepost.worker.ports import Clock
+from fencepost.worker.protocol import CUT_OFF
 from fencepost.worker.timing import Timing
 
 _RECHECK_S: Final = 10.0
@@ -243,6 +245,7 @@ class PodJob:
             output_sizes=(self._log.size, 0),
             output_loss=self._log.loss,
             host=pod.spec.node_name,
+            failure_kind=CUT_OFF if code and was_killed(pod, code) else None,
         )
         return apply_verdict(observed, "pod", ending, cause)
 

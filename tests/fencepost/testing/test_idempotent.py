@@ -1,0 +1,150 @@
+"""How a task's `idempotent` reaches its jobs and schedules, and the notes about it."""
+
+import asyncio
+import json
+import sys
+import warnings
+
+import pytest
+
+import fencepost
+from fencepost.main import main
+from fencepost.process.schedule_follower import ScheduleFollower
+from fencepost.runner.management.definitions.policies import IDEMPOTENT_ATTEMPTS
+
+JOB = {"namespace": "shop", "id": "a"}
+
+APPLICATION = """
+import fencepost
+
+def task(name, **policy):
+    fencepost.task(name, **policy)(lambda: None)
+
+class Busy(fencepost.RetryLater):
+    pass
+
+task("once", retry={"attempts": 1})
+task("retried", retry={"attempts": 2}, aliases=["zz-old"])
+task("needed", required=True)
+task("harmless", retry_on=OSError, idempotent=True)
+task("careful", retry={"attempts": 2}, retry_on=(fencepost.RetryLater, Busy), idempotent=False)
+task("risky", retry={"attempts": 2}, retry_on=(fencepost.RetryLater, ConnectionError), idempotent=False)
+"""
+SCHEDULES = {
+    "plain": 'command.shell = "true"',
+    "retried": 'command.shell = "true"\nretry.attempts = 2',
+    "needed": 'command.shell = "true"\nrequired = true',
+    "declared": 'command.shell = "true"\nretry.attempts = 2\nidempotent = false',
+    "hook": 'webhook.endpoint = "crm"\nretry.attempts = 2',
+    "inherits": 'call.task = "risky"',
+    "lists": 'call = { task = "careful", retry_on = ["fencepost.RetryLater", "TimeoutError"] }',
+    "stricter": 'call.task = "harmless"\nidempotent = false\nretry.attempts = 2',
+}
+
+
+@pytest.fixture
+def client():
+    return fencepost.testing.Client()
+
+
+@pytest.fixture
+def project(tmp_path, monkeypatch):
+    """Return a function that writes a schedule file beside the module `noted_tasks`."""
+
+    def write(schedules):
+        entries = (
+            f'[[schedule]]\nnamespace = "a"\nname = "{name}"\nevery = "1h"\n{rest}\n' for name, rest in schedules
+        )
+        (tmp_path / "schedules.toml").write_text("".join(entries))
+        return tmp_path / "schedules.toml"
+
+    (tmp_path / "noted_tasks.py").write_text(APPLICATION)
+    monkeypatch.syspath_prepend(tmp_path)
+    yield write
+    sys.modules.pop("noted_tasks", None)
+
+
+def work():
+    pass
+
+
+@pytest.mark.parametrize("value", ["false", 0, 1])
+def test_only_a_boolean_or_none_is_accepted(value):
+    with pytest.raises(TypeError, match=f"task work: idempotent must be True, False or None, not {value!r}"):
+        fencepost.task("work", idempotent=value)
+
+
+@pytest.mark.parametrize(
+    ("declared", "given", "stored"),
+    [(True, None, True), (False, None, False), (True, False, False), (None, True, True), (None, None, None)],
+)
+def test_jobs_and_schedules_inherit_the_setting(client, declared, given, stored):
+    fencepost.task("work", idempotent=declared, aliases=["old"])(work)
+    asynchronous = fencepost.testing.AsyncClient(share=client)
+    client.submit("old", namespace="shop", id="a", idempotent=given)
+    client.submit_many({"b": fencepost.call(work)}, namespace="shop", idempotent=given)
+    asyncio.run(asynchronous.submit("work", namespace="shop", id="c", idempotent=given))
+    asyncio.run(asynchronous.submit_many({"d": fencepost.call(work)}, namespace="shop", idempotent=given))
+    client.put_schedule("shop/put", task="work", every=60, idempotent=given)
+    fencepost.schedule("shop/declared", "work", every=60, idempotent=given)
+    client.load_schedules()
+    forms = [*client.jobs(namespace="shop"), *client.schedules()]
+    assert [each.idempotent if isinstance(each.idempotent, bool) else None for each in forms] == [stored] * 6
+
+
+def test_a_false_declaration_cannot_be_overridden(client, project, capsys):
+    fencepost.task("work", idempotent=False)(work)
+    message = "task work declares idempotent=False, which a job or schedule cannot override"
+    fencepost.schedule("shop/declared", "work", every=60, idempotent=True)
+    for send in (
+        lambda: client.submit("work", idempotent=True, **JOB),
+        lambda: client.submit_many({"b": fencepost.call(work)}, namespace="shop", idempotent=True),
+        lambda: client.put_schedule("shop/put", task="work", every=60, idempotent=True),
+        client.load_schedules,
+    ):
+        with pytest.raises(ValueError, match=message):
+            send()
+    assert [*client.jobs(namespace="shop"), *client.schedules()] == []
+    assert main(["validate", str(project([("b", 'call.task = "work"\nidempotent = true')]))]) == 2
+    printed = capsys.readouterr().err
+    assert "schedules.toml:6" in printed
+    assert message in printed
+
+
+def test_an_idempotent_task_has_several_attempts_and_no_warning_about_them(client, caplog):
+    @fencepost.task("work", idempotent=True, retry_on=OSError)
+    def failing():
+        raise OSError
+
+    run_id = client.submit("work", **JOB).wait().run_id
+    assert len(client.get_run(run_id).attempts) == IDEMPOTENT_ATTEMPTS == 3
+    assert "no attempts" not in caplog.text
+
+
+def test_validate_prints_notes_apart_from_its_result(project, capsys):
+    with warnings.catch_warnings(action="error"):
+        assert main(["validate", str(project(SCHEDULES.items())), "--tasks", "noted_tasks", "--json"]) == 0
+    out, err = capsys.readouterr()
+    assert "idempotent" not in str(json.loads(out))
+    assert [line.partition("note: ")[2].partition(";")[0] for line in err.splitlines() if "note: " in line] == [
+        "idempotent is not declared by the tasks needed, retried",
+        "idempotent is not declared by the schedules a/retried, a/needed",
+        "task risky is not idempotent, but is retried after ConnectionError",
+        "a/lists is not idempotent, but is retried after TimeoutError",
+        "a/stricter is not idempotent, but is retried after OSError",
+    ]
+
+
+@pytest.mark.processes
+def test_dev_prints_each_note_once(project, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(ScheduleFollower, "_apply", lambda *_: None)
+    path, lines = project([]), []
+    follower = ScheduleFollower(path, tmp_path / "followed", None, lines.append, lambda: 0, modules=["noted_tasks"])
+    for names in (["plain"], ["plain", "retried"]):
+        project((name, SCHEDULES[name]) for name in names)
+        follower.apply_if_changed()
+    assert [line.partition(";")[0] for line in lines] == [
+        "note: idempotent is not declared by the tasks needed, retried",
+        "note: idempotent is not declared by the schedule a/retried",
+    ]
