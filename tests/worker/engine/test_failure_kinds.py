@@ -41,6 +41,7 @@ STARTED, RELEASE = Path(__file__).with_name("started"), Path(__file__).with_name
 task = lambda name: fencepost.task(name, isolation="process", retry_on=ConnectionError, idempotent=False)
 
 @task("pay")
+@fencepost.task("pay-without-list", isolation="process", idempotent=False)
 def pay(run, how: str):
     if how == "killed":
         os.kill(os.getpid(), signal.SIGKILL)
@@ -304,8 +305,8 @@ async def test_the_log_agrees_with_the_setting(tmp_path, caplog, setting, declar
     ("name", "how", "stop", "kind"),
     [
         ("pay", "listed", None, ASKED),
-        ("pay", "exits", None, None),
-        ("pay", "killed", None, CUT_OFF),
+        ("pay-without-list", "exits", None, None),
+        ("pay-without-list", "killed", None, CUT_OFF),
         ("pay", "gives up", "worker", ASKED),
         ("pay", "own handler", "worker", CUT_OFF),
         ("pay", "waits", "outside", CUT_OFF),

@@ -123,7 +123,8 @@ async def test_a_later_exit_is_reported_once(tmp_path, lock, was_stuck):
     lock.release()
     row = after(row, recheck_lost(row, engine))
     report = pending_reports(row)[-1]
-    assert (type(report), report.process_exited, report.alive) == (CannotTell, True, False)
+    assert type(report) is CannotTell
+    assert (report.process_exited, report.alive) == (True, False)
     assert recheck_lost(after(row, Acknowledge("evidence")), engine) is None
 
 
