@@ -45,6 +45,8 @@ class NotAppliedReason(Enum):
     NO_REPLACEMENT = "no_replacement"  # the requested disk replacement is not possible at present
     NOT_YET = "not_yet"  # the command needs a higher cluster version
     EXPIRED = "expired"  # its deadline passed while it waited to be appended
+    CLOCK_SETTLING = "clock_settling"  # the command depends on the time, which will be trusted again by itself
+    CLOCK_STEPPED = "clock_stepped"  # the same, but an operator must first accept or correct the clocks
     CLOSED = "closed"
 
 

@@ -5,7 +5,7 @@ from collections.abc import Iterator, Mapping
 from fencepost.runner.checkpoint.ops import Op
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Delete, SetEnabled
 from fencepost.runner.checkpoint.records import Schedule
-from fencepost.runner.schedule_spec import changed_keys
+from fencepost.runner.schedule_spec import Manual, OnEvents, changed_keys
 
 
 def edited_schedules(op: Op) -> frozenset[tuple[str, str]]:
@@ -31,3 +31,11 @@ def changed_rows(op: Op, rows: Mapping[tuple[str, str], Schedule]) -> Iterator[S
         )
         if not is_noop:
             yield row
+
+
+def changes_occurrences(op: Op, rows: Mapping[tuple[str, str], Schedule]) -> bool:
+    """Return whether an operation creates or changes a schedule whose occurrences depend on the time of that edit."""
+    created = [spec for spec in op.schedules if spec.full_name not in rows] if isinstance(op, Apply) else []
+    changed = {row.spec.full_name: row.spec for row in changed_rows(op, rows)}
+    redefined = [spec for spec in op.schedules if spec.full_name in changed] if isinstance(op, Apply) else []
+    return any(not isinstance(spec.trigger, Manual | OnEvents) for spec in (*created, *changed.values(), *redefined))

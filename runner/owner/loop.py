@@ -212,6 +212,8 @@ class Loop:
         try:
             batch = await self._plan(owned, entries, estimate, budget, status)
             unproposed = batch.put_back
+            if batch.undated:
+                answer_all(batch.undated, _clock_error(estimate))
             again = await self._commit(owned, batch)
             could_commit = True
         except NotApplied as reason:
@@ -339,6 +341,13 @@ class Loop:
 def _needs_disk_space(op: Op) -> bool:
     """Whether an operation adds data and can wait for disk space. The rest stop work, free space or record outcomes."""
     return type(op) in _NEEDS_DISK_SPACE or (type(op) is SetEnabled and op.enabled)
+
+
+def _clock_error(estimate: TimeEstimate) -> NotApplied:
+    """Build the error for an edit that cannot be dated. Clients retry it if the doubt ends without an operator."""
+    if estimate.median_ms <= estimate.credible_ms:
+        return NotApplied(NotAppliedReason.CLOCK_SETTLING, "the voters' clocks have jumped, and are not yet steady")
+    return NotApplied(NotAppliedReason.CLOCK_STEPPED)
 
 
 def _ownership_lost_error() -> OutcomeUnknown:

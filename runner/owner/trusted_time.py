@@ -58,6 +58,10 @@ class TimeEstimate:
         """Whether `now_ms` is too doubtful to create, expire or prune runs by."""
         return self.stepped or self.behind
 
+    def may_jump_ahead(self, timing: Timing) -> bool:
+        """Return whether the clocks are in doubt, and `now_ms` would skip a period if they turn out to be right."""
+        return self.stepped and self.median_ms - self.now_ms > _ms(timing.clock_step_s)
+
 
 def clock_state_of(estimate: TimeEstimate | None) -> ClockState:
     """Return STEPPED after an untrusted clock jump, BEHIND if the clocks lag the committed time, else OK."""

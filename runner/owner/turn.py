@@ -28,7 +28,7 @@ from fencepost.runner.checkpoint.states.run import MISSED_WINDOW
 from fencepost.runner.checkpoint.tables.notifications import Draft
 from fencepost.runner.checkpoint.tables.schema import Lane
 from fencepost.runner.notification_text import render
-from fencepost.runner.owner.edits import changed_rows, edited_schedules
+from fencepost.runner.owner.edits import changed_rows, changes_occurrences, edited_schedules
 from fencepost.runner.owner.op_queue import WORKER_OPS, QueuedOp
 from fencepost.runner.owner.overload import MANY_SKIPS, MIN_SHARE_OPS
 from fencepost.runner.owner.owned_epoch import MIN_BATCH_OPS, OwnedEpoch
@@ -206,6 +206,7 @@ class TurnBatch:
 
     Attributes:
         put_back: edits deferred until earlier occurrences are recorded or the next fire time is known.
+        undated: edits that are refused, because the time from which they would apply is in doubt.
         enumerated: occurrences enumerated to catch up before edits.
         toggles_freeze: the batch starts or lifts a freeze, so later edits wait for the next turn.
         fire_times: each planned schedule's next occurrence.
@@ -218,6 +219,7 @@ class TurnBatch:
 
     items: list[BatchItem] = field(default_factory=list)
     put_back: list[QueuedOp] = field(default_factory=list)
+    undated: list[QueuedOp] = field(default_factory=list)
     enumerated: int = 0
     toggles_freeze: bool = False
     fire_times: dict[str, NextFireTime] = field(default_factory=dict)
@@ -267,10 +269,14 @@ def plan_turn(
         return rewinding
     batch = TurnBatch()
     caught_up: set[str] = set()
+    may_jump_ahead = owned.time_estimate is not None and owned.time_estimate.may_jump_ahead(timing)
     for entry in entries:
         if type(entry.op) in WORKER_OPS:
             op = _with_signs_of_life(entry.op, view, owned, timing) if type(entry.op) is AdmitOp else entry.op
             batch.items.append(BatchItem(with_rejection(op, view.rejections), entry))
+        elif may_jump_ahead and changes_occurrences(entry.op, view.edited):
+            # It would be dated before the jump: a pause would excuse a whole outage, and a new schedule would miss one.
+            batch.undated.append(entry)
         elif (batch.put_back or batch.toggles_freeze) and edited_schedules(entry.op):
             batch.put_back.append(entry)  # edits keep their order, and stay on their side of a freeze
         elif _plan_before_edit(batch, entry, view, owned, caught_up, context.now_ms):

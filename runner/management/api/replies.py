@@ -155,7 +155,8 @@ def not_found(kind: str, name: str) -> Problem:
 def not_applied(error: NotApplied) -> Problem:
     """Return the error for a change that never entered the log.
 
-    413 if too large, 500 for a failed trial, 429 for a full queue, 409 for low disks or a pending upgrade, else 503.
+    413 if too large, 500 for a failed trial, 429 for a full queue, 409 for low disks, a pending upgrade or a clock
+    step that needs an operator, else 503.
     """
     if error.why is NotAppliedReason.TOO_LARGE:
         return Problem(413, "Content Too Large", "The change is too large for one command; split it.", "not_done")
@@ -167,6 +168,8 @@ def not_applied(error: NotApplied) -> Problem:
     if error.why is NotAppliedReason.QUEUE_FULL:
         detail = "The change was not done: the owner's queue is full; retry later."
         return Problem(429, "Too Many Requests", detail, "not_done", retry_after_s=RETRY_S)
+    if error.why is NotAppliedReason.CLOCK_STEPPED:
+        return refusal_problem("clock_stepped")
     if error.why in {NotAppliedReason.STORE_LOW, NotAppliedReason.NOT_YET}:
         detail = f"The change was not done: {DISKS_LOW if error.why is NotAppliedReason.STORE_LOW else error.detail}."
         return Problem(

@@ -45,6 +45,12 @@ _ADVICE: Final = {
         "correct the clocks, and wait until {} reports clock_behind",
         "fencepost status",
     ),
+    "clock_stepped": Advice(
+        "the voters' clocks have jumped ahead, so the time from which this change would apply is in doubt",
+        "correct the clocks or, if they are right, run {} first; to keep work from starting meanwhile, freeze the"
+        " cluster before that",
+        "fencepost clock accept",
+    ),
     "credential_exists": Advice(
         "a credential with this name exists", "choose another name, or renew it with {}", "fencepost credential rotate"
     ),

@@ -6,11 +6,13 @@ from uuid import UUID
 
 import pytest
 
+from fencepost.cluster.errors import NotApplied
 from fencepost.runner import schedule_spec
 from fencepost.runner.checkpoint.ops.credential_ops import AddCredential, RevokeCredential
 from fencepost.runner.checkpoint.ops.management_ops import AcceptClock, SetFrozen
-from fencepost.runner.checkpoint.ops.schedule_ops import SetEnabled, Trigger
+from fencepost.runner.checkpoint.ops.schedule_ops import Delete, SetEnabled, Trigger
 from fencepost.runner.ids import uuid7
+from fencepost.runner.management.api.replies import not_applied
 from tests.support.clock import simulate
 from tests.support.rows import spec
 from tests.support.runner import Voter, operation, running, voter
@@ -105,12 +107,12 @@ def key_of(one: Voter, number: int) -> str:
     return uuid7(one.clock.wall_ms(), Random(number))
 
 
-async def all_changes_are_done(one: Voter, number: int) -> None:
+async def all_changes_are_done(one: Voter, number: int, name: str = "tick") -> None:
     held = (
         lambda by: SetFrozen(by, frozen=True),
         lambda by: SetFrozen(by, frozen=False),
-        lambda by: SetEnabled(by, "demo", "tick", enabled=False),
-        lambda by: SetEnabled(by, "demo", "tick", enabled=True),
+        lambda by: SetEnabled(by, "demo", name, enabled=False),
+        lambda by: SetEnabled(by, "demo", name, enabled=True),
         lambda by: Trigger(by, "demo", "tick"),
         lambda by: AddCredential(by, f"w{number}", "worker", None, ("default",), "d" * 63 + str(number)),
         lambda by: RevokeCredential(by, f"w{number}", False, ("worker",)),
@@ -140,17 +142,18 @@ def test_a_leap_that_reverts_leaves_no_trace() -> None:
 
 
 @pytest.mark.long
-def test_a_lasting_leap_waits_for_acceptance_without_blocking_changes() -> None:
+def test_a_lasting_leap_waits_for_acceptance_without_blocking_other_changes() -> None:
     async def scenario() -> None:
         one = voter()
         async with running(one):
             minutely = schedule_spec.Every(60)
             kept = spec("kept", minutely, catch_up=schedule_spec.CatchUp(policy="none"), schedule_id=str(UUID(int=7)))
-            await one.apply(spec("tick", minutely), kept)
+            manual = spec("manual", schedule_spec.Manual(), schedule_id=str(UUID(int=8)))
+            await one.apply(spec("tick", minutely), kept, manual)
             one.clock.step_ms += 60 * HOUR_MS  # its machine was suspended for a weekend, and did not notice
             await asyncio.sleep(HOUR_MS / 1000)
             assert (one.runner.clock_state(), planned(one)) == ("clock_stepped", 0)
-            await all_changes_are_done(one, 1)
+            await all_changes_are_done(one, 1, "manual")
             await asyncio.sleep(2)
             assert one.runner.clock_state() == "ok"
             on_record = [row for row in one.runs() if row.schedule == "kept"]
@@ -196,5 +199,63 @@ def test_a_new_owner_does_not_trust_a_leap_any_sooner() -> None:
             await asyncio.sleep(30)
             assert other.runner.clock_state() == "clock_stepped"
             assert planned(other) <= 3
+
+    simulate(scenario)
+
+
+def daily(name: str = "payout", **changes) -> schedule_spec.ScheduleSpec:
+    return spec(name, schedule_spec.Every(86_400), catch_up=schedule_spec.CatchUp(policy="none"), **changes)
+
+
+def pause(one: Voter, number: int = 1, *, enabled: bool = False):
+    return one.runner.submit(SetEnabled(operation(key_of(one, number)), "demo", "payout", enabled=enabled))
+
+
+EDITS = {
+    "pause": pause,
+    "delete": lambda one: one.runner.submit(Delete(operation(key_of(one, 1)), "demo", "payout")),
+    "redefine": lambda one: one.apply(daily(), key=key_of(one, 1)),
+    "create": lambda one: one.apply(daily("other", required=True), key=key_of(one, 1)),
+}
+
+
+@pytest.mark.parametrize("edit", EDITS)
+def test_an_edit_under_doubtful_clocks_neither_erases_nor_invents_an_outage(edit: str) -> None:
+    async def scenario() -> None:
+        one = voter()
+        async with running(one):
+            await one.apply(daily(required=True))
+            one.clock.step_ms += 9 * DAY_MS + HOUR_MS
+            await asyncio.sleep(2)
+            with pytest.raises(NotApplied) as refused:
+                await EDITS[edit](one)
+            problem = not_applied(refused.value)
+            assert (problem.status, problem.code) == (409, "clock_stepped")
+            assert "fencepost clock accept" in problem.detail
+            await one.apply(daily(required=True), key="unchanged")
+            await one.runner.submit(SetFrozen(operation(key_of(one, 2)), frozen=True))
+            await accept(one, key_of(one, 3))
+            await EDITS[edit](one)
+            await one.runner.submit(SetFrozen(operation(key_of(one, 4)), frozen=False))
+            await asyncio.sleep(2)
+            assert [(row.schedule, row.count, bool(row.outstanding_revision)) for row in one.runs()] == [
+                ("payout", 9, True)
+            ]
+
+    simulate(scenario)
+
+
+def test_an_edit_during_a_small_step_can_be_retried_until_the_clocks_are_steady() -> None:
+    async def scenario() -> None:
+        one = voter()
+        async with running(one):
+            await one.apply(daily())
+            one.clock.step_ms += HOUR_MS // 2
+            await asyncio.sleep(2)
+            with pytest.raises(NotApplied) as refused:
+                await pause(one)
+            assert not_applied(refused.value).status == 503
+            await asyncio.sleep(12)
+            assert (await pause(one)).kind == "done"
 
     simulate(scenario)
