@@ -1,0 +1,65 @@
+"""The console names the runs that an attestation retries, and does not ask whether they were done."""
+
+import pytest
+
+from fencepost.worker.protocol import CUT_OFF
+from tests.fencepost.console.test_bulk_actions import serve
+from tests.fencepost.console.test_review import lose
+from tests.support.management import RECOVERY, decoded
+from tests.support.shop import Shop
+
+
+def submit(shop, job_id, **settings):
+    body = {"namespace": "shop", "id": job_id, "call": {"task": "report"}, **settings}
+    return decoded(shop.post("/v1/jobs", body))["run_id"]
+
+
+@pytest.fixture
+def lost():
+    """An idempotent and an undeclared job, both Unknown."""
+    shop = Shop()
+    run_ids = submit(shop, "harmless", idempotent=True), submit(shop, "other")
+    shop.attestations = [lose(shop, run_id) for run_id in run_ids]
+    return shop, *run_ids
+
+
+@pytest.fixture
+def attested(lost):
+    shop, *_ = lost
+    for body in shop.attestations:
+        assert shop.post("/v1/attest", body, principal=RECOVERY).status == 200
+    return lost
+
+
+@pytest.fixture
+def repeated():
+    shop = Shop()
+    run_id = shop.run(submit(shop, "slow", retry={"attempts": 2}), reason="timeout", failure_kind=CUT_OFF)
+    shop.owner.clock.now_ms += 1_000
+    return shop, shop.run(run_id, succeeded=True)
+
+
+async def test_the_preview_names_the_runs_that_will_be_retried(lost):
+    shop, harmless, other = lost
+    async with serve(shop) as site:
+        await site.sign_in()
+        assert "is retried once its stop is confirmed" in await site.get(f"runs/{harmless}")
+        for dialog in ("attest-host?host=web-1", f"attest?run_id={harmless}&attempt=1&row_revision=1"):
+            text = await site.get(f"act/{dialog}")
+            listed = text.partition("Attesting retries 1 idempotent run")[2].partition("</ul>")[0]
+            assert (harmless in listed, other in listed) == (True, False)
+
+
+async def test_a_retried_run_is_not_reviewed(attested):
+    shop, harmless, other = attested
+    async with serve(shop) as site:
+        await site.sign_in()
+        questions = await site.get("review")
+    assert (harmless in questions, other in questions) == (False, True)
+
+
+async def test_a_success_after_a_cut_off_attempt_warns_of_its_effects(repeated):
+    shop, run_id = repeated
+    async with serve(shop) as site:
+        await site.sign_in()
+        assert "Attempt 1 was cut off, and may have had effects" in await site.get(f"runs/{run_id}")
