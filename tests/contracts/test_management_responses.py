@@ -480,13 +480,13 @@ async def outdated_rerun() -> Rig:
 async def required_work() -> Rig:
     """Fail a required run, list it, and ask to make an existing job required."""
     site = ScheduleDriver()
-    await site.apply(HOURLY | {"required": True})
+    await site.apply(HOURLY | {"required": True, "idempotent": False})
     site.finish(site.block(2), succeeded=False)
     job = {"namespace": "demo", "id": "j", "call": {"task": "pay"}}
     async with serving(site.owner) as at:
         for path in ("schedules", "status", "runs?outstanding=true"):
             await at.ask(200, f"GET /v1/{path}")
-        for body in (job, job | {"required": True}):
+        for body in (job, job | {"required": True, "idempotent": False}):
             await at.ask(200, "POST /v1/jobs", body, key=site.key())
     return at
 

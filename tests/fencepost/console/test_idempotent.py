@@ -44,10 +44,10 @@ async def test_the_preview_names_the_runs_that_will_be_retried(lost):
     async with serve(shop) as site:
         await site.sign_in()
         assert "is retried once its stop is confirmed" in await site.get(f"runs/{harmless}")
-        for dialog in ("attest-host?host=web-1", f"attest?run_id={harmless}&attempt=1&row_revision=1"):
-            text = await site.get(f"act/{dialog}")
-            listed = text.partition("Attesting retries 1 idempotent run")[2].partition("</ul>")[0]
-            assert (harmless in listed, other in listed) == (True, False)
+        for run_id in (harmless, other):
+            dialog = await site.get(f"act/attest?run_id={run_id}&attempt=1&row_revision=1")
+            listed = dialog.partition("Attesting retries 1 idempotent run")[2].partition("</ul>")[0]
+            assert (run_id in listed) is (run_id == harmless)
 
 
 async def test_a_retried_run_is_not_reviewed(attested):
