@@ -147,7 +147,7 @@ async def test_a_hung_run_is_listed_and_cancelling_it_resolves_nothing_until_a_s
     (page,) = await serve(worker, 120, lambda _: asyncio.sleep(0))
     assert "demo/tick (blocked)" in text(page)
     db, now_ms = one.log.db, one.clock.wall_ms()
-    listed = list_schedules(db, OPERATOR, Filters(only="troubled"), ("", ""), 9, lambda *_: None, now_ms=now_ms)
+    listed = list_schedules(db, OPERATOR, Filters(only="troubled"), ("", ""), 9, lambda *_, **__: None, now_ms=now_ms)
     assert ([each.stalled for each in listed.rows], count_schedules(db, OPERATOR, "", now_ms).troubled) == (
         ["blocked"],
         1,
