@@ -4,7 +4,7 @@ VENV := .venv
 READY := $(VENV)/.ready
 # Integration tests often wait for the processes that they start.
 JOBS ?= $(if $(filter test-integration,$@),4,3)
-PARTS := long seeds pairs mutants storms model host exclusive vm python lowest
+PARTS := seeds pairs mutants storms model host exclusive vm python lowest
 PART ?= $(PARTS)
 NEWEST_PYTHON ?= /opt/newest-python/bin/python
 # Without bytecode on disk, every process that a test starts would compile the whole program again.
@@ -72,7 +72,7 @@ test-integration: $(VENV)/host
 
 test-extended: $(addprefix extended-,$(PART))
 
-extended-long extended-seeds extended-pairs extended-mutants extended-storms extended-model extended-host extended-vm: extended-%: $(VENV)/host
+extended-seeds extended-pairs extended-mutants extended-storms extended-model extended-host extended-vm: extended-%: $(VENV)/host
 	$(HOST_PYTEST) --tier $*
 
 extended-exclusive: $(VENV)/host

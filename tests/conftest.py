@@ -147,8 +147,6 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
             raise pytest.UsageError(str(error)) from None
         if tier and not is_collected_for(own_tier, item.path):  # the gate's second tier imports every file
             raise pytest.UsageError(f"{item.nodeid} would never run: `may_have_tests` omits it from {own_tier}")
-        if "processes" in markers and "smoke" not in markers:
-            item.add_marker("slow")
         is_selected = own_tier == tier if tier else has_expression or "host" not in markers
         (selected if is_selected else deselected).append(item)
     config.hook.pytest_deselected(items=deselected)

@@ -9,8 +9,6 @@ from bench.scenarios import pods
 from bench.support import host
 from bench.support.processes import Failed
 
-pytestmark = pytest.mark.slow
-
 
 def run_with(program, monkeypatch, folder):
     monkeypatch.setattr(pods, "PROGRAM", (sys.executable, "-c", program))

@@ -3,8 +3,6 @@
 from contextlib import closing
 from pathlib import Path
 
-import pytest
-
 from bench.scenarios.retained import STEPS, CheckpointDriver, _measure_round, fill
 from fencepost.cluster.storage.sqlite import open_writer
 from fencepost.runner.checkpoint.ops.schedule_ops import Prune
@@ -13,7 +11,6 @@ from fencepost.runner.checkpoint.tables import queries
 from tests.support.history import read_history
 
 
-@pytest.mark.slow
 def test_a_filled_checkpoint_is_consistent_and_accepts_new_runs(tmp_path: Path) -> None:
     with closing(open_writer(tmp_path / "a.db", "NORMAL", create=True)) as db:
         driver = CheckpointDriver(db)

@@ -18,7 +18,6 @@ def test_the_verdict_is_on_the_median_of_each_rounds_ratio(target, verdict):
     assert (ratios, met) == ("2.00 (1.00-8.00)", verdict)
 
 
-@pytest.mark.slow
 def test_a_figure_without_a_comparison_gets_no_verdict():
     assert Comparison("rate", [10], [], at_least(2)).cells() == ["rate", "10 (10-10)", "none", "", "", ""]
 

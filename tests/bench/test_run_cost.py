@@ -2,12 +2,9 @@
 
 import re
 
-import pytest
-
 from bench.scenarios import run_cost
 
 
-@pytest.mark.slow
 def test_a_retained_run_stays_within_its_disk_budget(tmp_path, capsys):
     run_cost.run(tmp_path, rounds=1)
     (size,) = re.findall(r"([\d,]+) bytes per run, over 1,500 runs", capsys.readouterr().out)

@@ -26,7 +26,6 @@ def filled(path: Path) -> Tables:
     return Tables(path, 1)
 
 
-@pytest.mark.slow
 async def test_all_voters_start_from_the_same_genesis_tables(tmp_path: Path) -> None:
     tables = filled(tmp_path / "tables.db")
     for name in NAMES:

@@ -116,7 +116,6 @@ def test_garbage_bytes_are_malformed(raw: bytes) -> None:
         decode_frame(raw)
 
 
-@pytest.mark.slow
 @given(st.binary(max_size=200), st.sampled_from(MESSAGES), st.integers(0, 60))
 def test_arbitrary_bytes_either_decode_or_are_malformed(noise: bytes, message: Message, position: int) -> None:
     whole = encode_frame(Frame("s1", 4, 0, 12, message))

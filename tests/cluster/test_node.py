@@ -15,8 +15,6 @@ from fencepost.cluster.storage.disk_space import unlimited_space
 from tests.support.node import create_data_dir, link_nodes, open_node, run_linked, wait_for_leader
 from tests.support.state_machine import appended
 
-pytestmark = pytest.mark.slow
-
 
 async def appending(node: Node) -> None:
     ticked = asyncio.Event()

@@ -12,9 +12,6 @@ from fencepost.cluster.storage.disk_identity import create_disk
 from tests.support.node import open_node, wait_for_leader
 from tests.support.raft import CLUSTER, identity
 
-pytestmark = pytest.mark.slow
-
-
 OTHER = "99999999-2222-4333-8444-555555555555"
 
 

@@ -19,9 +19,6 @@ from tests.support.node import HostClock, create_data_dir, link_nodes, open_node
 from tests.support.raft import CLUSTER
 from tests.support.state_machine import AppendMachine, appended
 
-pytestmark = pytest.mark.slow
-
-
 NAMES = ("node1", "node2", "node3")
 
 

@@ -47,7 +47,6 @@ TOKENS = {"w1": b"tok-w1w1w1w1w1w1w1", "w2": b"tok-w2w2w2w2w2w2w2", "ann": b"tok
 POLL = Poll(version=1, incarnation="i1", ledger="l1", life=1, number=1, epoch=0, slots=4, held=[])
 
 
-@pytest.mark.slow
 def test_the_yaml_file_matches_the_generated_document() -> None:
     assert YAML.read_text() == text(), "regenerate it: make generate"
 
@@ -154,7 +153,6 @@ MESSAGES: dict[str, dict[str, Any]] = {
 
 
 @pytest.mark.parametrize("path", list(MESSAGES))
-@pytest.mark.slow
 def test_handler_and_document_agree_on_valid_messages(path: str) -> None:
     name = OPERATIONS[path][0].__name__
     schema = DOCUMENT["components"]["schemas"][name]
@@ -319,7 +317,6 @@ async def refusals(at: Rig, path: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(at.one.admission, name, real.__get__(at.one.admission))
 
 
-@pytest.mark.slow
 async def test_every_status_of_every_path_matches_the_document(monkeypatch: pytest.MonkeyPatch) -> None:
     async with rig() as at:
         await a_day(at)

@@ -15,9 +15,6 @@ from tests.contracts.schema_check import resolved, validation_errors
 from tests.support.receiver import receiver
 from tests.support.remote_engines import TOKEN, RemoteService, remote_claim, remote_engine
 
-pytestmark = pytest.mark.slow
-
-
 YAML = Path(__file__).parents[2] / "contracts" / "openapi" / "engine.yaml"
 OF_THE_CONNECTION = {"host", "content-length", "content-type", "accept", "accept-encoding", "user-agent", "connection"}
 ACCEPTED = b"HTTP/1.1 202 Accepted\r\nLocation: /jobs/1\r\nContent-Length: 0\r\n\r\n"

@@ -42,7 +42,6 @@ async def successes(monkeypatch):
     return found
 
 
-@pytest.mark.slow
 def test_the_shared_models_decode_every_success_without_loss(successes):
     for operation, response in successes:
         if operation.answer:

@@ -20,8 +20,6 @@ from tests.contracts.altered import altered
 from tests.contracts.schema_check import defined_components, referenced_components, resolved, validation_errors
 from tests.support.management import OPERATOR
 
-pytestmark = pytest.mark.slow
-
 YAML = Path(__file__).parents[2] / "contracts" / "openapi" / "management.yaml"
 DOCUMENT = document()
 PARSERS = {(each.method, each.path): each.parse for each in ENDPOINTS}
@@ -133,7 +131,6 @@ def canonical(value, key=None):
     return {name: canonical(each, name) for name, each in value.items()}
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("path", list(BODIES))
 def test_server_and_document_agree_on_valid_bodies(path: str) -> None:
     asked = DOCUMENT["paths"][path]["post"]["requestBody"]["content"]["application/json"]["schema"]

@@ -530,7 +530,6 @@ async def resolutions() -> Rig:
     return at
 
 
-@pytest.mark.slow
 async def test_every_status_of_every_path_matches_the_document(monkeypatch: pytest.MonkeyPatch) -> None:
     incident = build_incident()
     owner, _ = served(incident)

@@ -7,9 +7,6 @@ import yaml
 
 from tests.contracts.schema_check import Validator, subschemas, unknown_keywords, validation_errors
 
-pytestmark = pytest.mark.slow
-
-
 OPENAPI = Path(__file__).parents[2] / "contracts" / "openapi"
 
 

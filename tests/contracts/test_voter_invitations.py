@@ -3,16 +3,11 @@
 import json
 from pathlib import Path
 
-import pytest
-
 from contracts.generator.voter_invitations import document, text
 from fencepost.models.voter_invitations import INVITE_VOTER, JOIN_VOTER, InviteVoterBody, JoinVoterBody
 from fencepost.runner.authorization import VOTER_INVITE, VOTER_JOIN
 from tests.contracts.schema_check import defined_components, referenced_components, validation_errors
 from tests.support.invitations import Inviter
-
-pytestmark = pytest.mark.slow
-
 
 YAML = Path(__file__).parents[2] / "contracts" / "openapi" / "voter-invitations.yaml"
 DOCUMENT = document()

@@ -12,9 +12,6 @@ from tests.fencepost.console.test_schedule_pages import post_action
 from tests.support.management import decoded
 from tests.support.shop import Shop
 
-pytestmark = pytest.mark.slow
-
-
 OTHERS = "1 run was asked to stop, and may still succeed; 1 run keeps the result of an earlier attempt"
 
 

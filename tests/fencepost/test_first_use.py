@@ -48,7 +48,6 @@ def self_signed_url(tmp_path: Path) -> Iterator[str]:
         thread.join()
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("command", ["status", "doctor"])
 def test_a_client_that_does_not_trust_a_console_is_pointed_to_the_ca_option(
     command: str, self_signed_url: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]

@@ -64,7 +64,6 @@ OVERSIZED = {
 }
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("cause", OVERSIZED)
 def test_oversized_input_is_refused_in_one_line_within_512_mb(tmp_path, cause):
     content, path = OVERSIZED[cause](), tmp_path / "input"
@@ -92,7 +91,6 @@ def test_locating_an_early_error_does_not_parse_the_file_again(monkeypatch):
     assert len(parsed) < 5
 
 
-@pytest.mark.slow
 def test_the_densest_batch_that_a_backup_can_hold_is_readable():
     assert len(unpacking.unpack_record(array(image.ROWS_BYTES // 2, b"\x91\x01"))) == image.ROWS_BYTES // 2
 
@@ -119,7 +117,6 @@ def test_any_backup_record(content):
         list(image.read(io.BytesIO(backup(TABLE, content))))
 
 
-@pytest.mark.slow
 @given(joined("1|30|0|.5| |h|m|M|min|ms|d|P|T|,|-|\u017f", 6))
 def test_any_duration_is_rejected_or_round_trips(text):
     try:
@@ -129,7 +126,6 @@ def test_any_duration_is_rejected_or_round_trips(text):
     assert parse_duration_ms(format_duration(parsed)) == parsed
 
 
-@pytest.mark.slow
 @given(st.datetimes(), st.sampled_from(["", "Z", " UTC", "+23:59", "-0130", "+99"]))
 def test_any_timestamp_is_rejected_or_round_trips(local, offset):
     try:
@@ -139,14 +135,12 @@ def test_any_timestamp_is_rejected_or_round_trips(local, offset):
     assert parse_timestamp_ms(format_timestamp(parsed), "UTC") == parsed
 
 
-@pytest.mark.slow
 @given(st.lists(joined("*|?|0|1|7|6-2|/2|,|L|W|#1|H|H(1-3)|~|mon|2027", 2), min_size=5, max_size=7))
 def test_any_cron_expression_is_rejected_or_matches_a_day(fields):
     with suppress(BadExpression):
         assert any(parse(" ".join(fields)).days)
 
 
-@pytest.mark.slow
 @given(joined("\"|'|\\|#|\n|=1|.a|[[[[[[[[[[[[[[[[[", 8), st.sampled_from(['"', "'", '"""', "'''"]))
 def test_string_content_never_affects_the_toml_scanner(content, quote):
     for value in (quote + content + quote, json.dumps(content)):
@@ -178,7 +172,6 @@ VALUES = [
 ]
 
 
-@pytest.mark.slow
 @settings(max_examples=200)
 @given(st.sampled_from(KEYS), st.sampled_from(VALUES))
 def test_any_value_is_rejected_with_its_line_or_survives_the_wire(key, value):

@@ -17,8 +17,6 @@ from tests.support.jobs import submit
 from tests.support.management import VIEWER
 from tests.support.shop import Shop
 
-pytestmark = pytest.mark.slow
-
 
 def test_cli_finds_jobs_by_the_callers_id():
     driver = incident.build_incident()

@@ -98,7 +98,6 @@ def test_python_clients(code, response, tmp_path):
     assert (blocking.value.code, asynchronous.value.code) == (code, code)
 
 
-@pytest.mark.slow
 async def test_console_offers_no_retry(voters):
     async with console(voters) as site:
         await site.sign_in()
@@ -108,7 +107,6 @@ async def test_console_offers_no_retry(voters):
     assert "Retry safely" not in page
 
 
-@pytest.mark.slow
 async def test_cancelled_webhook_job_from_a_backup_is_shown_as_possibly_delivered(tmp_path, capsys):
     owner, follower, live = live_cluster()
     endpoint = {"namespace": "demo", "name": "crm", "url": "https://crm.example.org/", "sign_with": ["crm"]}

@@ -78,7 +78,6 @@ def test_each_change_without_a_key_gets_a_fresh_one(tmp_path: Path) -> None:
     assert keys[0] != keys[1]
 
 
-@pytest.mark.slow
 def test_a_lost_response_exits_3_with_the_key_to_repeat(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     with ScriptedVoter(hangs_up) as voter:
         assert main(["cancel", "r1", "--config", write_operator_config(tmp_path, voter.url)]) == 3

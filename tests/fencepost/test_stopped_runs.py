@@ -45,7 +45,6 @@ def printed(command, reply, folder, capsys):
     return capsys.readouterr().out
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("stop", "started", "result", "in_cli", "in_console"),
     [
@@ -121,7 +120,6 @@ async def test_after_a_restore_a_cancelled_run_may_have_started():
     assert decoded(await owner.ask("GET", "/v1/job", **JOB))["started"] is None
 
 
-@pytest.mark.slow
 async def test_every_interface_explains_an_interruption(tmp_path, capsys):
     (owner, follower), run_id, report = await launch_job()
     report(Quiet, interrupted=Interruption("succeeded", owner.clock.now_ms), evidence="returned 10")

@@ -45,7 +45,6 @@ def test_the_table_has_a_row_for_every_target():
     assert list(TARGET_KINDS) == list(get_args(Kind)) == [each.__struct_config__.tag for each in get_args(Target)]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("kind", TARGET_KINDS)
 async def test_a_kind_is_applied_exported_audited_and_shown(tmp_path, kind):
     target, named, waits_for = EXAMPLES[kind]

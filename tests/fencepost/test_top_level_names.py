@@ -2,12 +2,9 @@ import subprocess
 import sys
 from pathlib import Path
 
-import pytest
-
 PARTS = "fencepost.main, fencepost.process.runner_process, fencepost.process.worker_process"
 
 
-@pytest.mark.slow
 def test_user_modules_named_like_our_packages_are_not_shadowed(tmp_path: Path) -> None:
     for name in ("cluster", "runner", "worker"):
         (tmp_path / f"{name}.py").write_text("raise SystemExit(f'{__name__} of the user was imported')\n")

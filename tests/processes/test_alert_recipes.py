@@ -28,7 +28,6 @@ def fail_a_job(cluster, fixed):
     cluster.cli("trigger", "later/job")
 
 
-@pytest.mark.long
 def test_services_accept_alerts_and_the_routing_key_is_never_stored(tmp_path):
     made = Cluster(tmp_path, voters=1)
     config = made.dir / "worker.toml"

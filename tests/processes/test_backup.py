@@ -122,7 +122,6 @@ def only(cluster, voter):
     return f"only-{voter}.toml"
 
 
-@pytest.mark.long
 def test_a_follower_backs_up_every_acknowledged_change_until_it_is_retired(tmp_path):
     with running_cluster(tmp_path, workers=0, made=Cluster(tmp_path, workers=0, tls=True)) as cluster:
         owner = cluster.wait_for_owner()

@@ -3,8 +3,6 @@
 import subprocess
 import sys
 
-import pytest
-
 from tests.support.processes import ENVIRON
 
 PROGRAM = """
@@ -24,6 +22,5 @@ print(counts["fencepost.sample.Row"], counts["fencepost.sample.leaked"])
 """
 
 
-@pytest.mark.slow
 def test_a_frozen_cache_is_emptied_and_a_frozen_module_is_counted():
     assert subprocess.check_output([sys.executable, "-c", PROGRAM], env=ENVIRON, text=True) == "2 2\n"

@@ -7,8 +7,6 @@ import pytest
 
 from tests.support.processes import ENVIRON, ROOT
 
-pytestmark = pytest.mark.slow
-
 
 def run_demo(seconds):
     command, env = [sys.executable, ROOT / "deploy/demo/demo.py"], {**ENVIRON, "DEMO_SECONDS": seconds}

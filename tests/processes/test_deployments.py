@@ -149,7 +149,6 @@ def test_a_lasting_import_error_is_reported_and_the_job_runs_once_it_is_fixed(sh
     assert len(charged(cluster, "import")) == 1
 
 
-@pytest.mark.long
 def test_a_renamed_task_and_a_foreign_user_are_reported_before_they_are_due(shop, caplog):
     cluster, client = shop
     command = 'command = { argv = ["true"], user = "backup" }'

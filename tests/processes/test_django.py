@@ -154,7 +154,7 @@ def run_tasks(cluster, names):
     assert {run["state"] for run in cluster.runs()} == {"Succeeded"}, cluster.log("project").read_text()[-3000:]
 
 
-@pytest.mark.parametrize("rounds", [pytest.param(1, marks=pytest.mark.long), 5])
+@pytest.mark.parametrize("rounds", [pytest.param(1, marks=pytest.mark.gate), 5])
 def test_connections_stay_flat_and_recover_from_a_database_restart(cluster, database, rounds):
     with project(cluster, database, "django", "fencepost_worker", "--config", "worker.toml") as worker:
         for _ in range(rounds):

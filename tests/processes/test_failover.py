@@ -51,7 +51,6 @@ def back_again(cluster: Cluster, name: str) -> None:
     wait_for(f"{name} to be back", lambda: cluster.is_ready(name) and cluster.has_linked(name))
 
 
-@pytest.mark.long
 def test_a_killed_owner_is_replaced_at_once(tmp_path: Path) -> None:
     took: list[float] = []
     with running_cluster(tmp_path, workers=0, made=cluster_of_slow_elections(tmp_path, tls=True)) as cluster:

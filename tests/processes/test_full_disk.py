@@ -169,7 +169,6 @@ def test_with_every_disk_full_nothing_is_permitted_and_all_recover(tmp_path: Pat
         assert set(launches(tmp_path, "tick").values()) == {1}
 
 
-@pytest.mark.long
 def test_start_and_inspection_on_a_full_disk_advise_freeing_space(tmp_path: Path, mounts: list[Path]) -> None:
     """Another data_dir would make everything Unknown that the worker has under way."""
     cluster = Cluster(tmp_path, voters=1)

@@ -155,7 +155,7 @@ IN_VIEWS = {"shop/views.py": SITE["shop/tasks.py"], "shop/tasks.py": ""}
 
 @pytest.mark.host
 @pytest.mark.parametrize(
-    "layout", [pytest.param({}, marks=pytest.mark.long), CIRCULAR, IN_VIEWS], ids=["plain", "circular", "in views"]
+    "layout", [pytest.param({}, marks=pytest.mark.gate), CIRCULAR, IN_VIEWS], ids=["plain", "circular", "in views"]
 )
 def test_a_worker_that_starts_while_apps_load_leaves_the_admin_whole(python, layout):
     main = "import django, django.urls; django.setup(); print(django.urls.reverse('admin:auth_user_changelist'))"

@@ -12,7 +12,6 @@ from fencepost.main import main
 from tests.support.processes import Cluster, free_base_port, wait_for
 
 
-@pytest.mark.slow
 def test_init_and_doctor_report_a_kernel_without_pidfds(tmp_path, monkeypatch, capsys):
     def unsupported(_):
         raise OSError(errno.ENOSYS, "Function not implemented")
@@ -24,7 +23,6 @@ def test_init_and_doctor_report_a_kernel_without_pidfds(tmp_path, monkeypatch, c
     assert [each["verdict"] for each in json.loads(capsys.readouterr().out) if each["check"] == "kernel"] == ["note"]
 
 
-@pytest.mark.long
 @pytest.mark.processes
 @pytest.mark.timeout(180)
 def test_a_pool_that_only_the_worker_lists_is_diagnosed_and_the_advice_works(tmp_path, capsys):

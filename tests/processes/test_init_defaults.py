@@ -24,7 +24,6 @@ def test_listeners_default_to_loopback(tmp_path: Path) -> None:
     assert "0.0.0.0" not in text
 
 
-@pytest.mark.long
 def test_the_default_pool_of_a_new_cluster_has_no_limit(tmp_path):
     with running_cluster(tmp_path, workers=0) as cluster:
         (tmp_path / "pool.toml").write_text('[[pool]]\nname = "default"\nlimit = 2147483647\n')

@@ -37,7 +37,6 @@ def accounted(cluster: Cluster, name: str) -> dict[str, str]:
     return by_instant
 
 
-@pytest.mark.smoke
 def test_killing_the_owner_loses_and_duplicates_nothing(tmp_path: Path) -> None:
     moments = random.Random(20261130)
     with running_cluster(tmp_path) as cluster:
@@ -105,7 +104,6 @@ def accepted(cluster: Cluster) -> str:
     return str(rows[0]["run_id"])
 
 
-@pytest.mark.long
 def test_a_restarted_worker_reattaches_to_its_running_command(tmp_path: Path) -> None:
     with running_cluster(tmp_path) as cluster:
         cluster.apply(SLOW)

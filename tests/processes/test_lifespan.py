@@ -107,7 +107,7 @@ def events(app):
     return (app.folder / "events").read_text().split()
 
 
-@pytest.mark.long
+@pytest.mark.gate
 @pytest.mark.parametrize("line", [pytest.param(WORKER, id="separate"), IN_APPLICATION, IN_DJANGO])
 def test_a_worker_enters_once_and_each_isolated_process_has_its_own(app, submit, line):
     worker = app.start_worker(line)

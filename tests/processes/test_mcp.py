@@ -151,7 +151,6 @@ def test_a_startup_error_is_one_line(tmp_path: Path) -> None:
         assert message in done.stderr
 
 
-@pytest.mark.long
 def test_an_agent_can_explain_an_unknown_run(tmp_path: Path) -> None:
     with running_cluster(tmp_path, voters=1) as cluster:
         cluster.apply(command_schedule("close", f"echo {BAIT}; {WAIT_FOR_RELEASE}", every="1h"))

@@ -34,7 +34,6 @@ def save(file: Path, text: str) -> None:
     draft.replace(file)
 
 
-@pytest.mark.long
 def test_dev_runs_a_file_follows_edits_and_resumes_after_restart(tmp_path: Path) -> None:
     file = tmp_path / "schedules.toml"
     file.write_text(SCHEDULE.format(name="hello", code=0))

@@ -69,7 +69,6 @@ def run_on(system, program, folder):
     )
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(
     ("system", "refusal"),
     [

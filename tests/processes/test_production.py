@@ -163,7 +163,6 @@ def processes_in(folder):
     return found
 
 
-@pytest.mark.long
 def test_four_steps_reach_production_and_staging_stays_apart(app):
     secrets = app.issue("shop")
     app.start_worker(RUN_WORKER, **{WORKER: secrets[WORKER]})
@@ -384,7 +383,6 @@ def test_a_secret_holds_nothing_of_the_voters(app):
     assert "a recovery credential stays on a voter's host" in refused.stderr
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(("page", "heading"), [(HOSTS, "3. Send alerts"), ("operate/kubernetes.md", "Send alerts")])
 def test_each_path_to_a_cluster_ends_with_a_notification(app, page, heading):
     cluster = app.cluster

@@ -68,7 +68,6 @@ def test_the_documented_disk_replacement_restores_fault_tolerance(tmp_path: Path
         assert [row["name"] for row in cluster.json("schedules")] == ["after"]
 
 
-@pytest.mark.long
 def test_a_lost_voter_is_replaced_at_another_address(
     tmp_path: Path,
 ) -> None:

@@ -51,7 +51,6 @@ def wait_for_state(cluster, run_id, state):
     wait_for(state, lambda: (cluster.json("show", run_id) or {}).get("state") == state)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("later_epochs", [0, pytest.param(2, marks=[pytest.mark.extended, pytest.mark.timeout(300)])])
 def test_a_reverted_voter_halts_until_the_documented_recovery(tmp_path, later_epochs):
     cluster = Cluster(tmp_path, voters=1)

@@ -42,7 +42,6 @@ def doctor_notes(cluster):
     return [each["says"].split()[0] for each in findings if "as root" in each["says"]]
 
 
-@pytest.mark.long
 def test_a_default_user_keeps_unnamed_jobs_and_notifications_from_roots_files(tmp_path):
     cluster = Cluster(tmp_path, voters=1)
     config, token = cluster.dir / "worker.toml", cluster.dir / "credentials/recovery.token"

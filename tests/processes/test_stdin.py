@@ -33,7 +33,6 @@ def run_in(desk: StdinRunner, state: str, run_id: str) -> Any:
     return shown if shown["state"] == state else None
 
 
-@pytest.mark.long
 def test_stdin_commands_work_end_to_end_and_are_atomic(tmp_path: Path) -> None:
     cluster = Cluster(tmp_path).set_timing(**STABLE_OWNER)
     desks: dict[str, StdinRunner] = {}

@@ -10,7 +10,6 @@ pytestmark = pytest.mark.processes
 MISTYPED = (("rerun", "--schedule", "demo/tock"), ("drain", "worker9"))
 
 
-@pytest.mark.long
 def test_a_mistyped_name_exits_with_1_across_a_failover_and_with_3_in_an_outage(tmp_path):
     cluster = Cluster(tmp_path, voters=3)
     try:

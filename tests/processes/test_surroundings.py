@@ -97,7 +97,6 @@ def test_a_task_that_changes_directory_disturbs_no_other_work(cluster, tmp_path)
         assert job.wait(HANG_S).state == "Succeeded"
 
 
-@pytest.mark.long
 def test_a_task_that_freezes_or_crashes_its_worker_is_named(cluster):
     cluster.start_voters()
     cluster.start("worker", options=["--tasks", "tasks"])

@@ -161,7 +161,6 @@ def test_the_documented_programs_type_check(tmp_path: Path) -> None:
     assert done.returncode == 0, done.stdout + done.stderr
 
 
-@pytest.mark.long
 def test_tasks_are_routed_to_capable_workers_and_report_shutdowns_and_kills(tmp_path: Path) -> None:
     made = Cluster(tmp_path, voters=1)
     with (made.dir / "worker.toml").open("a") as config:

@@ -64,7 +64,6 @@ def loopback_cluster(folder, **secrets):
     return cluster
 
 
-@pytest.mark.long
 def test_a_command_receives_parameters_literally_and_again_on_rerun(tmp_path):
     text = 'a=b"; $(echo expanded) `echo expanded`'
     with running_cluster(tmp_path, voters=1) as cluster:

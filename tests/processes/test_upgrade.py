@@ -280,7 +280,7 @@ def use_existing_features(cluster, name):
     cluster.run("delete", schedule)
 
 
-@pytest.mark.parametrize("release", [*[*CLUSTER_VERSIONS][:-1], pytest.param(PREVIOUS, marks=pytest.mark.long)])
+@pytest.mark.parametrize("release", [*[*CLUSTER_VERSIONS][:-1], pytest.param(PREVIOUS, marks=pytest.mark.gate)])
 def test_rolling_upgrade_with_the_worker_first(tmp_path, release):
     with under_load(tmp_path, release) as cluster:
         cluster.restart("worker", ROOT)

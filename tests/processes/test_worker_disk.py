@@ -73,7 +73,6 @@ def test_arguments_leave_the_disk_when_the_attempt_finishes(cluster):
     wait_for("the request to be deleted", lambda: not files_with(cluster, "card-4000"))
 
 
-@pytest.mark.long
 def test_logs_says_that_the_oldest_output_was_evicted(cluster):
     oldest, newest = (finish(cluster, "loud", card) for card in ("a" * 15, "b" * 16))
     wait_for("the eviction", lambda: "evicted" in cluster.cli("logs", oldest).stderr)

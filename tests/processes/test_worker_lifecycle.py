@@ -122,7 +122,6 @@ def stuck_slots(app):
     return [each["verdict"] for each in findings if each["check"] == "stuck_slots"]
 
 
-@pytest.mark.long
 @each_kind
 def test_tasks_finish_although_every_process_is_signalled_twice(app, submit, line):
     worker = app.start_worker(line, FENCEPOST_TERMINATION_GRACE="5m")

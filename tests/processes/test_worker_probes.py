@@ -78,7 +78,6 @@ def start(app, task):
     reach(app, task)
 
 
-@pytest.mark.long
 def test_a_worker_is_always_live_and_ready_only_while_it_takes_work(app):
     worker = app.spawn(WORKER)
     for step in ("import", "lifespan"):

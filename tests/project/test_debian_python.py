@@ -2,14 +2,11 @@
 
 import re
 
-import pytest
-
 from tests.project.test_sizes import ROOT, sources
 
 UNSAFE_GROUP = re.compile(r"(?<!\|\(\?!\))\)(?:[*+?]|\{[0-9,]+\})\+|\(\?>")
 
 
-@pytest.mark.slow
 def test_possessive_groups_end_with_a_failing_alternative() -> None:
     """3.11.2 keeps the input that a failed repetition consumed. A final `|(?!)` resets the position."""
     assert UNSAFE_GROUP.search("(?:ab)*+")

@@ -61,7 +61,6 @@ def test_every_state_is_documented(heading, states):
     assert set(", ".join(cells).split(", ")) == {state.value for state in states}
 
 
-@pytest.mark.long
 @pytest.mark.processes
 def test_the_quickstart_works(tmp_path):
     page = (DOCS / "start" / "quickstart.md").read_text()
@@ -81,7 +80,6 @@ def test_the_quickstart_works(tmp_path):
     assert "Succeeded" in output["runs"]
 
 
-@pytest.mark.long
 @pytest.mark.processes
 def test_the_python_tutorial_works(tmp_path):
     write_python_examples("docs/start/python.md", tmp_path)

@@ -94,7 +94,7 @@ def relabelled(series, pattern, replacement):
 
 
 @needs_promtool
-@pytest.mark.long
+@pytest.mark.gate
 def test_alerts_fire_only_when_an_operator_must_act():
     promtool("test", "rules", FOLDER / "alerts.test.yml")
     promtool("check", "config", "--syntax-only", FOLDER / "prometheus.yml")

@@ -14,7 +14,6 @@ HAZARDS = range(1, 25)  # as the audit numbers them
 
 
 @pytest.mark.parametrize("fault", [*FAULTS, *PRODUCT], ids=lambda fault: fault.name)
-@pytest.mark.slow
 def test_a_mutant_matches_the_source_and_names_an_existing_check(fault: Fault) -> None:
     assert misfits(fault) == []
     assert fault.test or fault.walk, "CI needs a repeatable check: simulator seeds change with the code"

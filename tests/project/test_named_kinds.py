@@ -5,8 +5,6 @@ from pathlib import Path
 
 import pytest
 
-pytestmark = pytest.mark.slow
-
 ROOT = Path(__file__).parents[2]
 SCHEMA = "runner/checkpoint/tables/schema.py"
 DRAFTS = "runner/checkpoint/tables/notifications.py"  # reads the trigger that it tests

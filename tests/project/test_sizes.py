@@ -8,8 +8,6 @@ import ast
 from collections.abc import Iterator
 from pathlib import Path
 
-import pytest
-
 ROOT = Path(__file__).parents[2]
 PACKAGES = ("cluster", "fencepost", "runner", "worker")
 FILE_LINES, FUNCTION_LINES = 500, 60
@@ -59,7 +57,6 @@ def test_files_stay_short() -> None:
     assert LONG_FILES.keys() <= long.keys(), "a file became short: take it off the list"
 
 
-@pytest.mark.slow
 def test_functions_stay_short() -> None:
     long = {}
     for path in sources():

@@ -31,15 +31,9 @@ def test_the_gate_and_the_extended_parts_run_each_tier_once():
     ("node_id", "markers", "tier"),
     [
         ("tests/test_a.py::test_a", set(), "fast"),
-        ("tests/test_a.py::test_a", {"processes", "smoke"}, "fast"),
         ("tests/test_a.py::test_a", {"processes"}, "integration"),
-        ("tests/test_a.py::test_a", {"slow"}, "integration"),
         ("tests/test_a.py::test_a", {"host", "gate"}, "integration"),
         ("tests/test_a.py::test_a", {"host", "processes"}, "host"),
-        ("tests/test_a.py::test_a", {"extended", "slow"}, "host"),
-        ("tests/test_a.py::test_a", {"long", "slow"}, "long"),
-        ("tests/test_a.py::test_a", {"long", "host", "processes"}, "long"),
-        ("tests/test_a.py::test_a", {"long", "extended"}, "host"),
         ("tests/test_a.py::test_a", {"exclusive", "extended"}, "exclusive"),
         ("tests/test_a.py::test_a", {"vm", "host", "processes"}, "vm"),
         ("tests/explore/storms/test_storms.py::test_a", {"processes"}, "storms"),
@@ -50,9 +44,7 @@ def test_markers_and_path_select_the_tier(node_id, markers, tier):
     assert tier_of(node_id, markers) == tier
 
 
-@pytest.mark.parametrize(
-    "markers", [{"gate", "extended"}, {"gate", "long"}, {"smoke", "host"}, {"smoke", "slow"}, {"smoke", "extended"}]
-)
+@pytest.mark.parametrize("markers", [{"gate", "exclusive"}])
 def test_markers_of_two_tiers_are_an_error(markers):
     with pytest.raises(ValueError, match="is in the tiers"):
         tier_of("tests/test_a.py::test_a", markers)
@@ -61,12 +53,8 @@ def test_markers_of_two_tiers_are_an_error(markers):
 @pytest.mark.parametrize(
     ("path", "source", "tiers"),
     [
-        ("tests/test_a.py", "@pytest.mark.slow", {"fast"}),
         ("tests/test_a.py", "pytestmark = [pytest.mark.timeout(9), pytest.mark.processes]", set()),
-        ("tests/test_a.py", "pytestmark = pytest.mark.processes\n@pytest.mark.smoke", {"fast"}),
         ("tests/test_a.py", "pytestmark = [pytest.mark.host, pytest.mark.vm]", {"vm"}),
-        ("tests/test_a.py", "pytestmark = pytest.mark.long", {"long"}),
-        ("tests/test_a.py", "SEEDS = long_except([1, 2], [1])", {"fast", "long"}),
         ("tests/explore/simulate/test_pairs.py", "", {"fast", "pairs"}),
     ],
 )

@@ -82,7 +82,6 @@ def dry_run(command, **variables):
     return subprocess.check_output([*shlex.split(command), "--dry-run"], cwd=ROOT, env=env, text=True)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("workers", [0, pytest.param(2, marks=pytest.mark.extended)])
 def test_a_part_resumes_on_its_commit_and_starts_again_on_another(tmp_path, workers):
     command = suite_command(tmp_path, SUITE, workers)
@@ -148,7 +147,6 @@ def test_a_skipped_module_fails_the_check_until_its_tests_have_run():
     assert summarize([Part("host", "a", 0, skipped | {"b.py::t": PASSED})], "a")[1]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("workers", [0, pytest.param(2, marks=pytest.mark.extended)])
 def test_tests_that_are_left_out_are_listed_and_fail_a_full_check(tmp_path, workers):
     command = suite_command(tmp_path, SUITE_WITH_A_NODE, workers)
@@ -187,7 +185,6 @@ def test_a_third_of_the_pairs_is_reported_and_never_counts_as_all(tmp_path, monk
     assert run() == ["slice all", "The release check passed."]
 
 
-@pytest.mark.slow
 def test_a_sample_has_the_new_tests_reports_its_share_and_hides_no_failure(tmp_path):
     command = suite_command(tmp_path, SAMPLED_SUITE)
 
@@ -223,7 +220,6 @@ def test_a_parameter_that_moves_to_another_tier_is_no_change():
     assert changed_functions(source(1, "gate"), source(2, "gate")) == {"test_a"}
 
 
-@pytest.mark.slow
 def test_files_are_read_from_the_last_release():
     assert f'version = "{PREVIOUS}"' in released_text(ROOT / "pyproject.toml")
     assert released_text(ROOT / "absent.py") == ""
@@ -241,7 +237,6 @@ def test_the_environment_does_not_narrow_the_check():
     assert narrowed == dry_run("make release-check")
 
 
-@pytest.mark.slow
 def test_exactly_the_files_that_need_cgroup_v1_have_the_node_marker():
     for path in (ROOT / "tests").rglob("test_*.py"):
         if path.samefile(__file__):

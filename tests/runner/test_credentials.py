@@ -23,9 +23,6 @@ from tests.support.clock import simulate
 from tests.support.leader import FollowerView
 from tests.support.runner import FakeWorker, Voter, running, tick, trigger_run, voter
 
-pytestmark = pytest.mark.slow
-
-
 SECRET, VALUE, NEWER = b"an-invitation-of-w1", b"a-value-of-worker-w1", b"a-newer-value-of-w1"
 OWN = Principal("olga", "operator")
 keys = map(str, range(1_000))

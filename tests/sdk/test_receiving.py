@@ -55,7 +55,6 @@ def test_an_invalid_request_is_rejected(alter: Callable[[dict[str, str]], dict[s
         verify(b"{}", alter(headers(b"{}")), NEW)
 
 
-@pytest.mark.slow
 @given(st.dictionaries(st.sampled_from(["webhook-id", "webhook-timestamp", "webhook-signature"]), st.text()))
 def test_arbitrary_headers_raise_only_refused(odd: dict[str, str]) -> None:
     with pytest.raises(Refused):

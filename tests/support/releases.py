@@ -15,8 +15,6 @@ COMMITS = {release: commit for release, _, commit in _TABLE}
 CLUSTER_VERSIONS = {release: int(version) for release, version, _ in _TABLE if version.isdigit()}
 """The releases from which a rolling upgrade is supported, oldest first, and the highest cluster version of each."""
 PREVIOUS = [*CLUSTER_VERSIONS][-1]
-IN_GATE = {min(CLUSTER_VERSIONS, key=CLUSTER_VERSIONS.get), PREVIOUS}
-"""The releases whose data folders, backups and logs the gate checks: the oldest and the newest."""
 CACHE = ROOT / ".venv" / "releases"
 
 

@@ -5,7 +5,7 @@ from collections.abc import Set as AbstractSet
 
 GATE = ("fast", "integration")
 """The tiers that `.ci/run` runs."""
-EXTENDED = ("long", "seeds", "pairs", "mutants", "storms", "model", "host", "exclusive", "vm")
+EXTENDED = ("seeds", "pairs", "mutants", "storms", "model", "host", "exclusive", "vm")
 """The tiers that `make test-extended` runs, each as a part of the same name."""
 
 TIERS_BY_PATH = {
@@ -16,7 +16,7 @@ TIERS_BY_PATH = {
     "tests/explore/search/test_full_walks.py": "model",
 }
 """The tiers of random and exhaustive tests, by the prefix of their node ID."""
-_MARKED_AS_SLOWER = re.compile(r"^pytestmark = .*mark\.(processes|slow|long|host|extended)\b", re.MULTILINE)
+_MARKED_AS_SLOWER = re.compile(r"^pytestmark = .*mark\.(processes|host|extended)\b", re.MULTILINE)
 
 
 def tier_of(node_id: str, markers: AbstractSet[str]) -> str:
@@ -27,25 +27,20 @@ def tier_of(node_id: str, markers: AbstractSet[str]) -> str:
     if "vm" in markers:
         part = "vm"
     extended = part or ("host" if "extended" in markers else None)
-    if extended is None and "long" in markers:  # a long test's larger sizes may be `extended`
-        extended = "long"
     asked = {
-        "fast": "smoke" in markers,
-        "integration": "gate" in markers or ("smoke" in markers and "slow" in markers),
+        "integration": "gate" in markers and "extended" not in markers,
         extended or "host": extended is not None or ("host" in markers and "gate" not in markers),
     }
     tiers = [tier for tier, is_asked in asked.items() if is_asked]
     if len(tiers) > 1:
         raise ValueError(f"{node_id} is in the tiers {' and '.join(tiers)}: remove one of {sorted(markers)}")
-    return tiers[0] if tiers else "integration" if markers & {"slow", "processes"} else "fast"
+    return tiers[0] if tiers else "integration" if "processes" in markers else "fast"
 
 
 def may_have_tests(tier: str, path: str, source: str) -> bool:
     """Return whether a test file can have tests of a tier. Importing every file takes half a minute in each process."""
     if tier == "fast":
-        return "mark.smoke" in source or not _MARKED_AS_SLOWER.search(source)
-    if tier == "long":
-        return "mark.long" in source or "long_except(" in source
+        return not _MARKED_AS_SLOWER.search(source)
     if tier in {"exclusive", "vm"}:
         return f"mark.{tier}" in source
     prefixes = [prefix.partition("::")[0] for prefix, owner in TIERS_BY_PATH.items() if owner == tier]

@@ -95,7 +95,6 @@ def test_a_successful_run_stores_less_than_under_version_1(monkeypatch):
     assert shown == old_shown
 
 
-@pytest.mark.slow
 def test_the_text_that_release_0_1_stored_parses_without_loss():
     codes = set()
     for log in load_logs(fixtures_of("0.1.0")).values():

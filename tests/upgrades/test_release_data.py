@@ -13,9 +13,8 @@ from fencepost import Client, Refused
 from fencepost.cluster.storage.disk_identity import read_identity
 from fencepost.config.secret import ClientSecret, WorkerSecret
 from fencepost.runner.checkpoint.ops import VERSION
-from tests.release.marks import long_except
 from tests.support.processes import Cluster, running_cluster, wait_for
-from tests.support.releases import CLUSTER_VERSIONS, IN_GATE, fixtures_of
+from tests.support.releases import CLUSTER_VERSIONS, fixtures_of
 from tests.support.shifted_clock import shift_clock
 
 pytestmark = pytest.mark.processes
@@ -176,7 +175,7 @@ def assert_version_2_features_kept(cluster, release, saved):
         assert refused.value.status == 403
 
 
-@pytest.mark.parametrize("release", long_except(CLUSTER_VERSIONS, IN_GATE))
+@pytest.mark.parametrize("release", CLUSTER_VERSIONS)
 def test_a_cluster_continues_from_the_data_folders(tmp_path, monkeypatch, release):
     cluster, saved = saved_cluster(tmp_path, release, monkeypatch)
     with running_cluster(tmp_path, made=cluster):
@@ -207,7 +206,7 @@ def test_a_cluster_continues_from_the_data_folders(tmp_path, monkeypatch, releas
             assert_computed_default_delivered(cluster)
 
 
-@pytest.mark.parametrize("release", long_except(CLUSTER_VERSIONS, IN_GATE))
+@pytest.mark.parametrize("release", CLUSTER_VERSIONS)
 def test_a_cluster_is_restored_from_the_backup(tmp_path, monkeypatch, release):
     cluster, saved = saved_cluster(tmp_path, release, monkeypatch)
     attestation = ["--attester", "operator", "--statement", "All old voters are stopped", "--evidence", "never started"]

@@ -18,14 +18,10 @@ from fencepost.runner.checkpoint.ops.results import NotificationEvent
 from fencepost.runner.schedule_spec import OnEvents
 from fencepost.worker.protocol.frozen_target import target_bytes, target_digest
 from fencepost.worker.protocol.targets import Target, extensions_of
-from tests.release.marks import long_except
-from tests.support.releases import CLUSTER_VERSIONS, IN_GATE, PREVIOUS, fixtures_of
+from tests.support.releases import CLUSTER_VERSIONS, PREVIOUS, fixtures_of
 from tests.upgrades.freeze import HERE, MANIFEST, RELEASES, checksums, freeze, run_recorder
 from tests.upgrades.log_recorder import LogRecorder
 from tests.upgrades.replay import load_logs, replay
-
-pytestmark = pytest.mark.slow
-
 
 PINNED = {
     "saved": "7876805c92b44fab9f80a55ba3974c3e559376b4f23a5274bd79bc6c560843d6",
@@ -57,7 +53,7 @@ def assert_same_replay(logs, prefix=""):
             pytest.fail(f"{name}: the results are encoded differently")
 
 
-@pytest.mark.parametrize("release", long_except(CLUSTER_VERSIONS, IN_GATE))
+@pytest.mark.parametrize("release", CLUSTER_VERSIONS)
 def test_logs_replay_to_the_same_results_and_rows(release):
     assert_same_replay(logs_of(release))
 

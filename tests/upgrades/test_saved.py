@@ -122,7 +122,6 @@ def holds(now: Any, then: Any) -> bool:
     return bool(now == then)
 
 
-@pytest.mark.slow
 def test_a_saved_image_matches_the_saved_tables(tmp_path: Path) -> None:
     unpacked(tmp_path)
     with closing(sqlite3.connect(":memory:")) as restored, closing(sqlite3.connect(":memory:")) as saved:
@@ -138,7 +137,6 @@ def test_a_saved_image_matches_the_saved_tables(tmp_path: Path) -> None:
     assert found[0] == found[1]
 
 
-@pytest.mark.long
 @pytest.mark.processes
 @pytest.mark.timeout(120)
 def test_a_voter_and_a_worker_continue_from_the_saved_folders(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -45,7 +45,7 @@ DATABASES = {"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": "db"}}
 """
 
 
-def pages_on_builds(releases, latest=(pytest.mark.long,)):
+def pages_on_builds(releases, latest=(pytest.mark.gate,)):
     """Yield the pages of each release with this build and with their own. `latest` marks the newest on this build."""
     for release in releases:
         marks = latest if release == PREVIOUS else ()

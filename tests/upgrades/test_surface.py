@@ -13,8 +13,6 @@ from tests.support.releases import COMMITS, fixtures_of
 from tests.upgrades.declared_surface import declared
 from tests.upgrades.surface import documented, observed
 
-pytestmark = pytest.mark.slow
-
 
 def snapshot(release, kind):
     return set((fixtures_of(release) / f"surface-{kind}.txt").read_text().splitlines())

@@ -68,7 +68,6 @@ def table_violations(released, current):
             yield f"{name}: an existing table cannot gain a trigger or a unique index"
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("release", FORMATS)
 def test_everything_new_in_a_command_is_gated(release):
     gated = {

@@ -23,9 +23,6 @@ from fencepost.worker.protocol import Answer, Permits, Poll
 from tests.support.fake_owner import claim
 from tests.support.worker import World
 
-pytestmark = pytest.mark.slow
-
-
 KEY = ("r1", 1)
 BINDING = claim(KEY, incarnation="i1", ledger="l1").binding
 HOST = Host(None, "boot")

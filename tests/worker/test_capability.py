@@ -38,7 +38,6 @@ def test_a_capability_cannot_be_forged() -> None:
         LaunchCapability("r1", 1, 7, mint=object())
 
 
-@pytest.mark.slow
 def test_only_the_ledgers_consume_mints_capabilities() -> None:
     folder = Path(worker.__file__).parent
     users = {

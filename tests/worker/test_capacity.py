@@ -19,8 +19,6 @@ from tests.support.clock import VirtualLoop
 from tests.support.worker import World
 from tests.worker.test_worker import RUN, report_types
 
-pytestmark = pytest.mark.slow
-
 
 def test_reports_wait_on_disk_while_no_owner_answers(loop: VirtualLoop, world: World) -> None:
     world.owner.ready = [RUN]

@@ -57,7 +57,6 @@ STORIES = {"plain": plain, "refused": refused, "cancelled": cancelled, "late": l
 
 
 @pytest.mark.parametrize("scenario", STORIES)
-@pytest.mark.slow
 def test_a_kill_at_any_point_never_submits_twice(scenario: str, folder: Path) -> None:
     loop = VirtualLoop()
     count = len(places(loop, World(loop, folder / "whole"), STORIES[scenario]))
@@ -84,7 +83,6 @@ def test_a_kill_at_any_point_never_submits_twice(scenario: str, folder: Path) ->
 
 
 @pytest.mark.parametrize("seed", range(120))
-@pytest.mark.long
 def test_repeated_crashes_with_lost_replies_and_cancels(seed: int, folder: Path) -> None:
     """Replay: pytest 'tests/worker/test_crashes.py::…[SEED]'; nothing here iterates a set or hashes text."""
     loop = VirtualLoop()

@@ -2,15 +2,10 @@
 
 import asyncio
 
-import pytest
-
 from fencepost.worker.ledger.ledger import Key
 from fencepost.worker.protocol import Accept, Finish, HandOver, Poll, Quiet
 from tests.support.clock import VirtualLoop
 from tests.support.worker import CrashInjector, World, check_invariants
-
-pytestmark = pytest.mark.slow
-
 
 COMMAND: Key = ("r1", 1)
 DELIVERY: Key = ("r2", 1)

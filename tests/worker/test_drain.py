@@ -39,7 +39,6 @@ def test_drain_fences_unconsumed_attempts_and_leaves_long_work_running(loop: Vir
     assert world.owner.attempts[RUN].state == "Unknown"
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("busy", [False, True])
 def test_a_stopping_worker_reports_zero_capacity_at_once(loop: VirtualLoop, world: World, busy: bool) -> None:
     """Else the owner would claim for it what its held poll still offers to take."""
@@ -160,7 +159,6 @@ def test_a_claim_that_races_with_shutdown_is_returned_at_once(loop: VirtualLoop,
     assert world.submitted[RUN] == 0
 
 
-@pytest.mark.slow
 def test_a_retired_incarnation_exits_after_its_work_and_launches_nothing_more(loop: VirtualLoop, world: World) -> None:
     world.owner.ready = [RUN]
     world.work_s = 100.0

@@ -114,7 +114,6 @@ def test_a_failure_in_one_attempt_affects_only_that_attempt(loop: VirtualLoop, w
     assert world.owner.attempts["r2", 1].state == "Unknown", "work that may have started must be Unknown"
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("code", [errno.EMFILE, errno.EACCES, errno.EIO])
 def test_unreadable_output_costs_only_its_request(loop: VirtualLoop, world: World, code: int) -> None:
     world.owner.ready = [("r1", 1)]

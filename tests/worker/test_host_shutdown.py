@@ -7,9 +7,6 @@ import pytest
 from fencepost.worker.protocol import HandOver
 from fencepost.worker.shutdown_plan import Stopping
 
-pytestmark = pytest.mark.slow
-
-
 RUN = ("r1", 1)
 
 

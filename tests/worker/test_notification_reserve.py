@@ -2,13 +2,10 @@
 
 import asyncio
 
-import pytest
 from msgspec.structs import replace
 
 from fencepost.worker.protocol import Poll
 from tests.support.fake_owner import Attempt, claim
-
-pytestmark = pytest.mark.slow
 
 
 def test_the_reserve_takes_only_notifications_and_is_offered_again_at_once(loop, world):

@@ -13,9 +13,6 @@ from tests.support.clock import simulate
 from tests.support.offers import as_older_owner, open_site, until
 from tests.support.runner import cancel, operation
 
-pytestmark = pytest.mark.slow
-
-
 RUNS = 14
 
 

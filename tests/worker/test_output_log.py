@@ -94,7 +94,6 @@ async def test_corrupt_cursors_and_a_full_backlog_are_counted(folder, ledger, mo
     assert sum(each["attempts"] for each in await logged(folder, ledger)) == 2
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("channel", [os.pipe, lambda: [each.detach() for each in socket.socketpair()]])
 async def test_a_stalled_consumer_leaves_the_log_writable_and_loses_nothing(folder, ledger, monkeypatch, channel):
     write_output(folder, b"line\n" * 2000)

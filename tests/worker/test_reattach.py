@@ -14,9 +14,6 @@ from fencepost.worker.protocol import Accept, CannotTell, ConfirmStopped, Finish
 from tests.support.clock import VirtualLoop
 from tests.support.worker import CrashInjector, World, check_invariants
 
-pytestmark = pytest.mark.slow
-
-
 RUN: Key = ("r1", 1)
 
 

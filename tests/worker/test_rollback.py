@@ -30,7 +30,6 @@ def finish(loop, world, *keys):
     assert loop.run_until_complete(world.run_incarnation())
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("finished", "claimed", "tokens", "kind"),
     [
@@ -57,7 +56,6 @@ def test_a_contradiction_stops_the_worker_across_restarts_until_a_restore(loop, 
     assert witnessed(world) == Witnessed(epoch=1)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("denial", "launches"), [("fenced", 1), ("worker_differs", 1), ("already_permitted", 2)])
 def test_a_later_attempt_of_finished_work_runs_only_if_the_cluster_remembers_it(loop, world, denial, launches):
     finish(loop, world, ("r1", 1))

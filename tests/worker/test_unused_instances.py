@@ -22,9 +22,6 @@ from tests.support.fake_owner import claim
 from tests.support.ledger import FrozenClock
 from tests.worker.admission.test_pruning import CONSUME, ENDED, RECEIPT, Owner
 
-pytestmark = pytest.mark.slow
-
-
 LINEAGE = Lineage("c", 1)
 PROOF = RollbackProof("reported")
 

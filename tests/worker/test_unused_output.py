@@ -20,8 +20,6 @@ from tests.support.ledger import FrozenClock
 from tests.support.tasks import until
 from tests.worker.test_output_retention import SETTLED, Store, disk
 
-pytestmark = pytest.mark.slow
-
 
 class Volume:
     """Three instances that share a directory. The first keeps running, and the others stop when a test says so."""

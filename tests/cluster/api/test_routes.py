@@ -272,7 +272,6 @@ async def test_a_body_above_the_limit_means_not_done(client: RelayClient, above:
     assert not above.requests
 
 
-@pytest.mark.slow
 async def test_a_disconnect_during_the_response_leaves_the_outcome_unknown(
     client: RelayClient, listener: Listener, above: FakeAbove
 ) -> None:
@@ -284,7 +283,6 @@ async def test_a_disconnect_during_the_response_leaves_the_outcome_unknown(
     assert isinstance(relayed.result(), ReplyLost)
 
 
-@pytest.mark.slow
 async def test_a_response_timeout_leaves_the_outcome_unknown(port: int, above: FakeAbove) -> None:
     above.gate = asyncio.Event()
     client = RelayClient(urls={"node1": f"http://127.0.0.1:{port}"}, token=TOKEN, reply_s=0.2)

@@ -24,7 +24,6 @@ KEYS = st.lists(
 
 
 @given(KEYS, st.integers(1, 5))
-@pytest.mark.long
 def test_every_row_of_a_composite_key_comes_once_in_order(keys: list[tuple[str, bytes, int]], limit: int) -> None:
     keys = [key for key in keys if "\x00" not in key[0] and key[0].isprintable()]
     db = sqlite3.connect(":memory:")
@@ -74,7 +73,6 @@ def test_an_invalid_cursor_is_rejected(db: sqlite3.Connection, cursor: str) -> N
         read_page(db, "plain", after=cursor, limit=1)
 
 
-@pytest.mark.long
 @given(st.text(max_size=40))
 def test_no_text_breaks_the_reader(cursor: str) -> None:
     db = sqlite3.connect(":memory:")

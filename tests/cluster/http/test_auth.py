@@ -48,7 +48,6 @@ def test_an_invalid_authorization_header_is_unauthenticated(headers: list[bytes]
     assert BEARERS.authenticate(headers) is None
 
 
-@pytest.mark.slow
 @given(st.lists(st.binary(max_size=64), max_size=3))
 def test_authentication_never_raises_on_arbitrary_bytes(headers: list[bytes]) -> None:
     assert BEARERS.authenticate(headers) is None

@@ -163,7 +163,6 @@ async def test_an_oversized_token_gets_431_while_the_client_is_still_sending(por
     assert (answer.status, json.loads(answer.body)["certainty"]) == (431, "not_done")
 
 
-@pytest.mark.slow
 async def test_a_431_reaches_a_client_that_overflows_all_buffers(port: int) -> None:
     answer = await send_raw(port, request_bytes("GET", "/echo", b"Authorization: Bearer " + b"x" * (12 << 20)))
     assert answer.status == 431
@@ -388,7 +387,6 @@ def test_a_released_address_can_be_bound_again() -> None:
         assert second.getsockname()[1] == port
 
 
-@pytest.mark.slow
 async def test_close_terminates_idle_connections_and_open_requests(
     listener: Listener, port: int, server: Server
 ) -> None:

@@ -143,7 +143,6 @@ async def test_unauthenticated_connections_cannot_lock_out_clients(socket: socke
         assert (await polled)[0] == 200
 
 
-@pytest.mark.slow
 async def test_a_client_that_does_not_read_its_response_cannot_lock_out_others(socket: sockets.socket) -> None:
     server = Server()
     server.body = json.dumps({"certainty": "x" * (32 << 20)}).encode()  # more than any buffer between the two holds
@@ -246,7 +245,6 @@ async def test_incomplete_request_bodies_do_not_block_any_credential(socket: soc
         assert [await until_cut(reader) for reader in readers[:14]] == [b""] * 14
 
 
-@pytest.mark.slow
 async def test_unread_responses_are_bounded_per_credential(socket: sockets.socket) -> None:
     server = Server()
     server.let_go.set()

@@ -132,7 +132,6 @@ async def test_a_client_that_gave_up_while_deferred_costs_no_handshake(tls):
     assert lines == []
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("is_long", [False, True])
 async def test_a_burst_waits_to_be_accepted_and_counts_as_turned_away_only_if_that_takes_long(
     tls, monkeypatch, is_long

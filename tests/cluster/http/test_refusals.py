@@ -1,7 +1,5 @@
 """Memory and log volume stay bounded under unauthenticated requests, and their count stays correct."""
 
-import pytest
-
 from fencepost.cluster.http.refusals import (
     MAX_AUTHENTICATED,
     MAX_KINDS_PER_CALLER,
@@ -10,8 +8,6 @@ from fencepost.cluster.http.refusals import (
     Refusal,
     RefusalCounter,
 )
-
-pytestmark = pytest.mark.slow
 
 
 def test_the_most_frequent_refusals_are_listed_and_all_are_counted() -> None:

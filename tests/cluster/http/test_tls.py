@@ -17,9 +17,6 @@ from fencepost.cluster.http.load_limits import DEFAULT_LIMITS, Limits
 from tests.support.certificates import YEAR_MS, ClusterCA
 from tests.support.peer_links import until
 
-pytestmark = pytest.mark.slow
-
-
 TOKENS = {name: f"tok-{name * 3}" for name in ("worker1", "cluster", "invited")}
 ROLES = {"worker1": "worker", "cluster": "cluster", "invited": "invited"}
 

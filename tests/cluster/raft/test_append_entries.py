@@ -79,7 +79,6 @@ def test_a_leader_that_contradicts_committed_entries_stops_the_voter() -> None:
 terms = st.lists(st.integers(1, 4), max_size=8).map(lambda more: [0, *sorted(more)])
 
 
-@pytest.mark.slow
 @given(terms, terms, st.data())
 def test_any_batch_of_any_leader_leaves_a_prefix_of_the_leaders_log(
     ours: list[int], leaders: list[int], data: st.DataObject

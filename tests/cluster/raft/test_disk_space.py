@@ -30,7 +30,6 @@ def commit(world, *kinds):
     world.run(0.5)
 
 
-@pytest.mark.slow
 def test_the_file_shrinks_only_once_the_upgrade_is_complete(tmp_path):
     world = start(tmp_path, version=2)
     commit(world, "fill", "fill", "fill")
@@ -40,7 +39,6 @@ def test_the_file_shrinks_only_once_the_upgrade_is_complete(tmp_path):
     assert world.violations == []
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("harm", ["too little free disk space", "the client stopped reading"])
 def test_a_streamed_backup_is_aborted_before_it_does_harm(tmp_path, monkeypatch, harm):
     monkeypatch.setattr(maintenance, "SMALL_WAL_BYTES", 0)
@@ -61,7 +59,6 @@ def test_a_streamed_backup_is_aborted_before_it_does_harm(tmp_path, monkeypatch,
             file.read()
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("has_entry", "total", "is_deleted"), [(False, 250_000, True), (True, 250_000, False), (False, 900_000, False)]
 )

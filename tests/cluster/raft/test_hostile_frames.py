@@ -137,7 +137,6 @@ def raw_frames(draw: st.DrawFn) -> bytes:
 @ROLES
 @settings(max_examples=30, suppress_health_check=[HealthCheck.too_slow])
 @given(raws=st.lists(raw_frames(), min_size=1, max_size=12))
-@pytest.mark.slow
 def test_no_member_frame_stops_a_voter_or_changes_committed_entries(
     become: Callable[[ReplicaHarness], None], raws: list[bytes]
 ) -> None:
@@ -217,7 +216,6 @@ def test_acknowledging_unsent_entries_closes_the_link() -> None:
         assert not again.closed
 
 
-@pytest.mark.slow
 @ROLES
 def test_an_implausibly_high_term_closes_the_link_and_is_not_adopted(
     become: Callable[[ReplicaHarness], None],

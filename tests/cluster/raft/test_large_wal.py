@@ -16,8 +16,6 @@ from fencepost.cluster.storage.sqlite import open_reader
 from tests.support.raft import ReplicaHarness
 from tests.support.state_machine import appended
 
-pytestmark = pytest.mark.slow
-
 STEP = 100_000
 BULK = [REGULAR + b"%d" % n + b"x" * 20_000 for n in range(20)]
 

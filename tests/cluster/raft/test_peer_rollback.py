@@ -2,8 +2,6 @@
 
 from pathlib import Path
 
-import pytest
-
 from fencepost.cluster.messages import Append, Conflict, Matched, Vote
 from tests.support.raft import ReplicaHarness, become_candidate
 
@@ -54,7 +52,6 @@ def test_a_rolled_back_peer_is_resent_the_log_and_counts_once_recovered(tmp_path
     assert harness.log.commit_index == last
 
 
-@pytest.mark.slow
 def test_a_rolled_back_peer_still_counts_as_contact_for_the_leader(tmp_path: Path) -> None:
     harness, term, last = leading(tmp_path)
     harness.link("node2", "s-again")

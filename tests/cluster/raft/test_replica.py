@@ -222,7 +222,6 @@ def test_a_stalled_voter_processes_messages_before_campaigning(harness: ReplicaH
     assert not harness.links["node3"].sent(PreVote)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("obstacle", ["a voter is missing", "no pre-vote is granted", "it has no voting rights"])
 def test_a_deadline_that_passes_within_a_tick_starts_no_candidacy(harness, monkeypatch, obstacle):
     if obstacle != "a voter is missing":

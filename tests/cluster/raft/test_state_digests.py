@@ -40,7 +40,6 @@ def test_the_minority_digest_decides_which_voters_stop(claimed: str, leader: str
     assert odd_ones(claimed, len(claimed), leader) == stop
 
 
-@pytest.mark.slow
 def test_a_possible_majority_is_never_stopped() -> None:
     for code in range(4**5):
         claimed = "".join(".abc"[code // 4**place % 4] for place in range(5))

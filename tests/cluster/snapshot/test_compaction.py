@@ -84,7 +84,6 @@ def test_a_restart_resumes_from_the_compacted_log(harness: ReplicaHarness) -> No
     harness.replica.close()
 
 
-@pytest.mark.slow
 def test_wals_of_a_busy_voter_stay_bounded(tmp_path: Path) -> None:
     harness = ReplicaHarness(tmp_path, bounds=Bounds(wal_bytes=200_000, every_entries=1 << 40))
     harness.link("node2", "s2")
@@ -97,7 +96,6 @@ def test_wals_of_a_busy_voter_stay_bounded(tmp_path: Path) -> None:
     harness.replica.close()
 
 
-@pytest.mark.slow
 def test_a_continuously_busy_leader_is_compacted_too(tmp_path: Path) -> None:
     harness = ReplicaHarness(tmp_path, bounds=SMALL)
     for peer in ("node2", "node3"):
@@ -115,7 +113,6 @@ def test_a_continuously_busy_leader_is_compacted_too(tmp_path: Path) -> None:
     harness.replica.close()
 
 
-@pytest.mark.slow
 def test_c78_a_long_reader_keeps_the_log_until_it_ends(harness: ReplicaHarness) -> None:
     """The WAL cannot be copied past the reader, so nothing that the file lacks is dropped."""
     reader = sqlite3.connect(harness.home / "checkpoint.db", isolation_level=None)

@@ -16,9 +16,6 @@ from fencepost.cluster.storage.checkpoint_db_file import QUARANTINE_FILE, quaran
 from tests.support.raft import ReplicaHarness
 from tests.support.state_machine import appended
 
-pytestmark = pytest.mark.slow
-
-
 SMALL = Bounds(every_entries=20, keep_entries=5)
 COUNT = 50
 SAVED_S = MAX_UNSAVED_S + 0.2

@@ -5,15 +5,10 @@ import sqlite3
 from contextlib import closing
 from random import Random
 
-import pytest
-
 from fencepost.cluster.snapshot import draining, image
 from fencepost.cluster.storage import checkpoint_db_schema
 from fencepost.cluster.storage.sqlite import enable_shrinking
 from tests.support.raft import identity
-
-pytestmark = pytest.mark.slow
-
 
 SCHEMA = """
 CREATE TABLE log (id INTEGER PRIMARY KEY, body BLOB);

@@ -18,9 +18,6 @@ from fencepost.cluster.snapshot.image import End, Origin, Table
 from fencepost.cluster.storage import checkpoint_db_schema
 from tests.support.raft import identity
 
-pytestmark = pytest.mark.slow
-
-
 CREATED = (
     "CREATE TABLE deep (name TEXT PRIMARY KEY, spec BLOB, size INTEGER) STRICT, WITHOUT ROWID",
     "CREATE TABLE counted (one INTEGER PRIMARY KEY, count INTEGER NOT NULL) STRICT, WITHOUT ROWID",

@@ -20,9 +20,6 @@ from fencepost.cluster.storage.raft_db import LogStore
 from tests.support.raft import identity
 from tests.support.state_machine import AppendMachine, appended
 
-pytestmark = pytest.mark.slow
-
-
 Stores = tuple[LogStore, CheckpointStore]
 STEPS = 5
 

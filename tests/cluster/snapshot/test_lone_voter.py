@@ -15,9 +15,6 @@ from fencepost.cluster.storage.raft_db import LogStore
 from tests.support.node import create_data_dir, open_node, wait_for_leader
 from tests.support.state_machine import AppendMachine, appended
 
-pytestmark = pytest.mark.slow
-
-
 WORK = [f"work {rank}" for rank in range(40)]
 
 

@@ -3,8 +3,6 @@
 import sqlite3
 from contextlib import closing
 
-import pytest
-
 from fencepost.cluster.snapshot.stopped_voter import read_log_tail, replay_into
 from fencepost.cluster.storage.disk_identity import read_identity
 from fencepost.cluster.storage.sqlite import open_unmodified
@@ -22,7 +20,6 @@ def replayed(data_dir, copy):
         return appended(db), tail.problem
 
 
-@pytest.mark.slow
 async def test_the_copy_has_every_acknowledged_command(tmp_path):
     data_dir = await left_by_a_kill(tmp_path)
     before = {each: each.read_bytes() for each in data_dir.iterdir()}
@@ -30,7 +27,6 @@ async def test_the_copy_has_every_acknowledged_command(tmp_path):
     assert {each: each.read_bytes() for each in data_dir.iterdir()} == before
 
 
-@pytest.mark.slow
 async def test_replay_stops_at_a_corrupt_entry_and_reports_it(tmp_path):
     data_dir = await left_by_a_kill(tmp_path)
     with closing(sqlite3.connect(data_dir / "raft.db")) as db, db:

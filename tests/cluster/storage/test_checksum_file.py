@@ -16,9 +16,6 @@ from tests.support.raft import identity
 from tests.support.releases import release_build, run_python
 from tests.support.state_machine import AppendMachine
 
-pytestmark = pytest.mark.slow
-
-
 DB, WAL, SUMS = "checkpoint.db", "checkpoint.db-wal", "checkpoint.sums"
 MARK = "checkpoint.mark"
 

@@ -7,9 +7,6 @@ import pytest
 
 from fencepost.cluster.storage.contents import ROWS_PER_BATCH, ContentsScan
 
-pytestmark = pytest.mark.slow
-
-
 COUNT = 2 * ROWS_PER_BATCH + 1
 ROWS = [(f"name{n}", n % 7, bytes([n % 256, 0, 255]), None if n % 3 else "é\n,") for n in range(COUNT)]
 

@@ -9,8 +9,6 @@ from fencepost.cluster.storage import fsync, page_checksums, wal
 from fencepost.cluster.storage.page_checksums import PAGE_BYTES, PageChecksums
 from fencepost.cluster.storage.sqlite import open_writer
 
-pytestmark = pytest.mark.slow
-
 
 class File:
     """A database that is written as checkpoint.db is."""

@@ -13,8 +13,6 @@ from fencepost.cluster.storage.page_checksums import PAGE_BYTES, PageChecksums
 from tests.support.raft import identity
 from tests.support.state_machine import AppendMachine, appended
 
-pytestmark = pytest.mark.slow
-
 
 @pytest.fixture
 def store(tmp_path):

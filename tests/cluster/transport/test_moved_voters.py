@@ -64,7 +64,6 @@ async def test_a_retired_disk_is_told_so_and_moves_nothing(new, old, stayed):
         assert book.cluster_urls == urls
 
 
-@pytest.mark.slow
 async def test_a_voter_at_its_configured_address_takes_its_link_back_from_another_disk(new):
     original, newcomer, dialer = FakeVoter("node1"), FakeVoter("node1"), FakeVoter("node2")
     newcomer.hello_as = replace(newcomer.hello_as, disk_id="5" * 32)

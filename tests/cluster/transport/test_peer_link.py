@@ -10,8 +10,6 @@ import pytest
 from fencepost.cluster.transport.peer_link import PeerLink
 from tests.support.peer_links import hello_of
 
-pytestmark = pytest.mark.slow
-
 
 def breaking_socket(fault: Exception) -> Any:
     """Raises when it is read, as aiohttp does when a ping waits before the peer's end of the connection."""

@@ -6,8 +6,6 @@ import structlog
 from tests.support.certificates import YEAR_MS, ClusterCA
 from tests.support.peer_links import FakeVoter, serving, until
 
-pytestmark = pytest.mark.slow
-
 
 @pytest.fixture(scope="module")
 def issuer() -> ClusterCA:

@@ -396,7 +396,6 @@ async def test_stopping_the_transport_closes_every_link_at_both_ends() -> None:
         await two.expect_event("disconnected")
 
 
-@pytest.mark.slow
 async def test_nothing_is_delivered_after_a_link_is_closed() -> None:
     one = FakeVoter("node1")
     one.close_on_frame = b"bad"
@@ -410,7 +409,6 @@ async def test_nothing_is_delivered_after_a_link_is_closed() -> None:
     assert one.notes.empty()
 
 
-@pytest.mark.slow
 async def test_the_handshake_timeout_does_not_apply_to_an_established_link() -> None:
     one, two = FakeVoter("node1"), FakeVoter("node2")
     clock = asyncio.get_running_loop().time

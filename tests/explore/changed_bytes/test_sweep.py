@@ -8,15 +8,11 @@ import pytest
 from tests.explore.changed_bytes import sweep
 from tests.explore.changed_bytes.sweep import sweep_bytes
 from tests.explore.changed_bytes.verdict import Fate
-from tests.release.marks import long_except
-
-KINDS = long_except(sweep.KINDS, ["backup", "voter-stopped"])
 
 
 @pytest.mark.timeout(900)
-@pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.parametrize("kind", sweep.KINDS)
 @pytest.mark.parametrize("number", [100, pytest.param(400, marks=pytest.mark.extended)])
-@pytest.mark.slow
 def test_a_changed_byte_is_noticed_or_does_no_harm(kind: str, number: int) -> None:
     fates, harm = sweep_bytes(kind, number, seed=0)
     assert not harm, "\n".join(harm)

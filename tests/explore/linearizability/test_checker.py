@@ -132,7 +132,6 @@ def drawn(dice: random.Random) -> list[Operation]:
     return history
 
 
-@pytest.mark.slow
 def test_the_checker_agrees_with_brute_force() -> None:
     dice = random.Random(20261130)
     verdicts = []
@@ -170,14 +169,12 @@ def lived(dice: random.Random, clients: int, operations: int, unknown_share: flo
     return history
 
 
-@pytest.mark.slow
 def test_thousands_of_operations_need_few_states() -> None:
     history = lived(random.Random(1), clients=4, operations=5000, unknown_share=0.005)
     assert sum(isinstance(o.outcome, Unknown) for o in history) > 10
     assert check(history, Cell(), max_states=40_000) == []
 
 
-@pytest.mark.slow
 def test_one_wrong_answer_among_thousands_is_found() -> None:
     history = lived(random.Random(2), clients=3, operations=1000, unknown_share=0.005)
     reads = [n for n, o in enumerate(history) if isinstance(o.call, Read) and isinstance(o.outcome, Done)]

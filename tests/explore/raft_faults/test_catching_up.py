@@ -1,12 +1,8 @@
 """Every voter sees that a follower cannot catch up, and that follower is not ready."""
 
-import pytest
-
 from fencepost.cluster.snapshot.compaction import Bounds
 from fencepost.cluster.storage.disk_space import RESERVE_BYTES
 from tests.explore.raft_faults.world import World, heal, others
-
-pytestmark = pytest.mark.slow
 
 
 def test_a_voter_without_room_for_a_snapshot_is_behind_until_it_has_some(tmp_path):

@@ -11,8 +11,6 @@ from fencepost.cluster.storage.sqlite import open_reader
 from tests.explore.raft_faults.test_stalls import commit, keep_committing
 from tests.explore.raft_faults.world import cluster, heal
 
-pytestmark = pytest.mark.slow
-
 BOUNDS = Bounds(every_entries=5, keep_entries=5)
 COPY, NEW_WALS = 1, 2
 STEPS = pytest.mark.parametrize("step", [COPY, NEW_WALS], ids=["copy", "new_wals"])

@@ -3,13 +3,9 @@
 import sqlite3
 from pathlib import Path
 
-import pytest
-
 from tests.explore.raft_faults.process import Process
 from tests.explore.raft_faults.world import World, cluster, others
 from tests.support.state_machine import appended
-
-pytestmark = pytest.mark.slow
 
 
 def alter(world: World, name: str, table: str, column: str, op: str, *, unseen: bool = False) -> None:

@@ -9,14 +9,12 @@ from tests.explore.raft_faults.crashes import run_scenario
 from tests.explore.raft_faults.disk import Unsynced
 from tests.explore.raft_faults.order import DurabilityChecker
 from tests.explore.raft_faults.recording import FileSynced, FolderSynced, LogWritten, Removed, Renamed, StateWritten
-from tests.release.marks import long_except
 
 SEEDS = (1, 2)
 """Of the stories and of what each power loss takes; `crashes.py` runs others."""
 
 
-@pytest.mark.parametrize("seed", long_except(SEEDS, [1]))
-@pytest.mark.slow
+@pytest.mark.parametrize("seed", SEEDS)
 def test_a_crash_at_any_point_keeps_synced_data_and_invents_none(seed: int) -> None:
     took_place: set[type] = set()
     take = DurabilityChecker.take

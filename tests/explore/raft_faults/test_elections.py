@@ -8,8 +8,6 @@ from tests.explore.raft_faults.process import Process
 from tests.explore.raft_faults.world import World, cluster, heal, others
 from tests.support.state_machine import appended
 
-pytestmark = pytest.mark.slow
-
 # At power loss nobody refuses: two voters time out, perhaps a second time if the first one asked too soon.
 AT_ONCE_S, BY_TIMEOUT_S = 0.2, 1.3
 

@@ -10,7 +10,6 @@ SEEDS_PER_TEST = 10
 @pytest.mark.parametrize(
     "first", [pytest.param(n, marks=[pytest.mark.extended] * (n >= 20)) for n in range(0, 40, SEEDS_PER_TEST)]
 )
-@pytest.mark.slow
 def test_no_acknowledged_entry_is_lost_and_no_voter_diverges(first: int) -> None:
     acknowledged = 0
     for seed in range(first, first + SEEDS_PER_TEST):
@@ -20,7 +19,6 @@ def test_no_acknowledged_entry_is_lost_and_no_voter_diverges(first: int) -> None
     assert acknowledged > SEEDS_PER_TEST, "the faults left no room for work: this shows nothing"
 
 
-@pytest.mark.slow
 def test_a_seed_replays_exactly() -> None:
     _, once = run_seed(3)
     _, again = run_seed(3)

@@ -10,8 +10,6 @@ from fencepost.cluster.raft.voter import Voter
 from tests.explore.raft_faults.world import World, cluster, heal, others
 from tests.support.state_machine import appended
 
-pytestmark = pytest.mark.slow
-
 IDLE_S = 20
 
 

@@ -11,8 +11,6 @@ from tests.explore.raft_faults.process import Process
 from tests.explore.raft_faults.world import World, cluster, heal, others
 from tests.support.state_machine import appended
 
-pytestmark = pytest.mark.slow
-
 
 def acknowledged(world: World, leader: Process, count: int) -> list[str]:
     ops = [world.propose(leader.name) for _ in range(count)]

@@ -16,8 +16,6 @@ from tests.explore.raft_faults.process import Killed, Process
 from tests.explore.raft_faults.recording import Event, FileSynced, FolderSynced, LogView, LogWritten, Renamed, Sent
 from tests.explore.raft_faults.world import World
 
-pytestmark = pytest.mark.slow
-
 BOUNDS = Bounds(every_entries=12, keep_entries=4, piece_bytes=4096)
 
 

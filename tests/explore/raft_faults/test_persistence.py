@@ -18,9 +18,6 @@ from tests.explore.raft_faults.process import Process, VirtualClock
 from tests.explore.raft_faults.world import World
 from tests.support.state_machine import AppendMachine, appended
 
-pytestmark = pytest.mark.slow
-
-
 NAMES = ("node1", "node2", "node3")
 
 

@@ -22,8 +22,6 @@ from tests.explore.raft_faults.replacement_steps import (
 from tests.explore.raft_faults.world import World
 from tests.support.state_machine import appended
 
-pytestmark = pytest.mark.slow
-
 TIGHT = Bounds(every_entries=200, keep_entries=50, piece_bytes=512, window_pieces=4)
 
 

@@ -15,8 +15,6 @@ from tests.explore.raft_faults.replacement_steps import (
 )
 from tests.support.state_machine import appended
 
-pytestmark = pytest.mark.slow
-
 
 def test_a_replacement_that_another_leader_never_saw_is_undone_and_the_old_disk_counts_again(tmp_path: Path) -> None:
     world, leader, (lost, other) = cluster(tmp_path)
@@ -40,7 +38,6 @@ def test_a_replacement_that_another_leader_never_saw_is_undone_and_the_old_disk_
     assert all(not process.log.config_entries for process in world.live.values())
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("place", range(1, 40, 2))
 def test_a_leader_may_crash_at_any_point_of_a_replacement(tmp_path: Path, place: int) -> None:
     world, leader, (lost, _) = cluster(tmp_path)

@@ -15,8 +15,6 @@ from tests.explore.raft_faults.recording import Event, StateWritten
 from tests.explore.raft_faults.world import World, cluster, heal, others
 from tests.support.state_machine import appended
 
-pytestmark = pytest.mark.slow
-
 
 @pytest.mark.parametrize("voters", [1, 3, 5])
 def test_a_cluster_of_any_size_elects_and_replicates(tmp_path: Path, voters: int) -> None:

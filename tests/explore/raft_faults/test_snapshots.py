@@ -16,8 +16,6 @@ from tests.explore.raft_faults.process import Process
 from tests.explore.raft_faults.world import World
 from tests.support.state_machine import appended
 
-pytestmark = pytest.mark.slow
-
 BOUNDS = Bounds(every_entries=200, keep_entries=50, piece_bytes=512, window_pieces=4)
 
 

@@ -9,8 +9,6 @@ from fencepost.cluster.messages import Frame, TimeoutNow
 from fencepost.cluster.raft import maintenance
 from tests.explore.raft_faults.world import cluster, heal, others
 
-pytestmark = pytest.mark.slow
-
 
 def stall(world, process, seconds):
     process.disk_stalled_until_s = world.now_s + seconds

@@ -37,13 +37,12 @@ STATES = {
 }
 
 
-MARKS = {"one": (), "release": pytest.mark.host, "webhook": pytest.mark.host}
-MARKS |= dict.fromkeys(["adopt", "compact", "freeze", "rerun", "rewind", "rollback"], pytest.mark.long)
+MARKS = {"release": pytest.mark.host, "webhook": pytest.mark.host}
 
 
 @pytest.mark.parametrize(
     "bounds",
-    [pytest.param(each, marks=MARKS.get(each.name, pytest.mark.slow), id=each.name) for each in SHORT],
+    [pytest.param(each, marks=MARKS.get(each.name, ()), id=each.name) for each in SHORT],
 )
 def test_no_interleaving_breaks_an_invariant(bounds: Bounds, record_property: Callable[[str, object], None]) -> None:
     found = walk(bounds)

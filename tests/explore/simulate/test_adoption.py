@@ -9,8 +9,6 @@ from tests.explore.simulate.plan import Action, Plan
 from tests.explore.simulate.quiet import logs_silenced
 from tests.explore.simulate.scenario import run_plan
 
-pytestmark = pytest.mark.slow
-
 
 def adopted_attempts(plan):
     """Run a plan, which must violate nothing, and return the rows of its adopted attempts."""
@@ -20,7 +18,6 @@ def adopted_attempts(plan):
     return [row for row in ended.world.checker.rows.attempts.values() if row["adopted_from"]]
 
 
-@pytest.mark.long
 def test_the_work_of_lost_and_partitioned_workers_is_adopted():
     faults = (
         Action(5.5, "wipe", ("worker1", 0.5)),

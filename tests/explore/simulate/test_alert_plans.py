@@ -10,8 +10,6 @@ from tests.explore.simulate.plan import Action
 from tests.explore.simulate.quiet import logs_silenced
 from tests.explore.simulate.scenario import run_plan
 
-pytestmark = pytest.mark.slow
-
 
 def run(*incidents, version=None, rules=()):
     with logs_silenced():
@@ -26,7 +24,6 @@ def test_every_kind_of_problem_at_once():
     assert all(any(name.replace("_", "") in work for work in paged) for name in PROBLEMS)
 
 
-@pytest.mark.long
 def test_a_flood_displaces_nothing_in_any_body():
     result = run("flood", rules=[("*", body, kinds) for body in BODIES for kinds in SUBSCRIPTIONS])
     assert result.violations == []

@@ -20,8 +20,6 @@ from tests.explore.simulate.quiet import logs_silenced
 from tests.explore.simulate.scenario import run_plan
 from tests.explore.simulate.simulate import saved_plan
 
-pytestmark = pytest.mark.slow
-
 
 @pytest.mark.parametrize("seeds", [[1], pytest.param([0, 1, 2, 3], marks=pytest.mark.extended)], ids=["few", "all"])
 def test_fixed_seeds(seeds):

@@ -7,8 +7,6 @@ from tests.explore.simulate.plan import Action, Plan
 from tests.explore.simulate.quiet import logs_silenced
 from tests.explore.simulate.scenario import run_plan
 
-pytestmark = pytest.mark.slow
-
 
 def used_offers(plan):
     """Run a plan, which must violate nothing."""
@@ -18,7 +16,6 @@ def used_offers(plan):
     return ended.world.checker.offers.counts["permits in the command of their claim"]
 
 
-@pytest.mark.long
 def test_offers_survive_lost_replies_a_crash_and_a_failover():
     actions = (
         Action(1.5, "burst", (80,)),

@@ -20,7 +20,6 @@ def plan_of(*steps):
     return Plan(0, "edits", actions=tuple(Action(at_s, kind, tuple(args)) for at_s, kind, *args in steps))
 
 
-@pytest.mark.slow
 def test_fixed_seeds():
     counts = Counter()
     for seed in range(4):
@@ -30,7 +29,6 @@ def test_fixed_seeds():
     assert counts.keys() >= {"occurrences that followed an edit", "launched triggers"}
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("strand", [("deploy_all", "renamed"), ("apply", "current", "unserved", "quick")])
 def test_an_occurrence_stays_stranded_only_under_cluster_version_4(strand):
     plan = plan_of((0, "schedule", "skip"), (1, *strand), (40, "attest"))
@@ -39,7 +37,6 @@ def test_an_occurrence_stays_stranded_only_under_cluster_version_4(strand):
     assert "is stranded" in result_of(replace(plan, version=4)).violations[0]
 
 
-@pytest.mark.slow
 def test_a_retry_keeps_its_call():
     plan = plan_of((0, "schedule", "allow"), (1, "apply", "current", "default", "fails"), (15, "deploy_all", "renamed"))
     assert result_of(plan).violations == []

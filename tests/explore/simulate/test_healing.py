@@ -16,7 +16,6 @@ from tests.explore.simulate.views import Read, ViewChecker
 from tests.explore.simulate.world import World
 
 
-@pytest.mark.slow
 def test_healing_also_stops_endless_jobs_that_start_late(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -39,7 +38,6 @@ def test_healing_also_stops_endless_jobs_that_start_late(
     assert not ended.violations
 
 
-@pytest.mark.slow
 def test_a_voter_that_never_recovers_its_tables_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(SnapshotSender, "send_chunks", lambda *_: None)
     monkeypatch.setattr(healing, "STOPS", 0)

@@ -8,8 +8,6 @@ from tests.explore.simulate.quiet import logs_silenced
 from tests.explore.simulate.scenario import run_plan
 from tests.explore.simulate.simulate import saved_plan
 
-pytestmark = pytest.mark.slow
-
 SUBMIT = saved_plan("task_gives_up_at_its_timeout").actions[0]
 SCHEDULE = {"every_s": 60, "command": {"argv": ["sleep", "1"]}}
 STEPS = {

@@ -10,8 +10,6 @@ from tests.explore.simulate.quiet import logs_silenced
 from tests.explore.simulate.refusals import LIMITS
 from tests.explore.simulate.scenario import run_plan
 
-pytestmark = pytest.mark.slow
-
 
 def run(incident):
     with logs_silenced():
@@ -20,7 +18,7 @@ def run(incident):
 
 @pytest.mark.parametrize(
     ("incident", "expected"),
-    [pytest.param("voter cannot catch up", "tolerance", marks=pytest.mark.long), ("worker down", "pool_stalled")],
+    [("voter cannot catch up", "tolerance"), ("worker down", "pool_stalled")],
 )
 def test_an_incident_is_reported(incident, expected):
     result = run(incident)

@@ -17,10 +17,7 @@ from tests.explore.simulate.quiet import logs_silenced
 from tests.explore.simulate.scenario import run_plan
 from tests.explore.simulate.simulate import saved_plan
 
-pytestmark = pytest.mark.slow
 
-
-@pytest.mark.long
 def test_fixed_seeds():
     counts = Counter()
     for seed in range(10):

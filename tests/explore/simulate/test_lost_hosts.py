@@ -7,7 +7,6 @@ from tests.explore.simulate.quiet import logs_silenced
 from tests.explore.simulate.scenario import run_plan
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("seeds", [[0, 3], pytest.param([0, 2, 3, 4], marks=pytest.mark.extended)], ids=["few", "all"])
 def test_lost_hosts_are_attested(seeds):
     losses = [Action(3.0, "wipe", ("worker1", 1.0)), Action(3.2, "wipe", ("worker2", 4.0))]

@@ -15,9 +15,6 @@ from tests.explore.simulate.quiet import logs_silenced
 from tests.explore.simulate.scenario import run_plan
 from tests.explore.simulate.simulate import REGRESSIONS
 
-pytestmark = pytest.mark.slow
-
-
 # test_product.py requires the same plans to pass at the latest version. The other saved operations plans cover
 # defects that the owner now prevents under version 1 too; each of those has a mutant.
 VERSION_1_DEFECTS = {

@@ -3,10 +3,7 @@ import pytest
 from fencepost.runner.owner import op_queue
 from tests.explore.simulate.overload import Load, OverloadScenario
 
-pytestmark = pytest.mark.slow
 
-
-@pytest.mark.long
 def test_an_overloaded_namespace_does_not_delay_a_quiet_one():
     result = OverloadScenario(Load().as_plan()).run()
     assert result.violations == []
@@ -30,7 +27,6 @@ def test_the_stall_check_fails_if_operations_are_not_weighed(monkeypatch):
     assert violation.startswith("stall:")
 
 
-@pytest.mark.long
 def test_paced_namespaces_share_the_slots_equally_across_a_failover():
     load = Load(schedules=400, namespaces=2, slots=50, failover_s=4.0, paced=True)
     assert OverloadScenario(load.as_plan()).run().violations == []

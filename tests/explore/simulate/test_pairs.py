@@ -32,7 +32,6 @@ from tests.explore.simulate.plan import Plan
 from tests.explore.simulate.quiet import logs_silenced
 from tests.explore.simulate.scenario import run_plan
 from tests.explore.simulate.simulate import REGRESSIONS
-from tests.release.marks import long_except
 from tests.support.releases import COMMITS, PREVIOUS, export_source, run_python
 
 EXTENDED_PARTS = 500
@@ -196,7 +195,6 @@ def state_changing_interfaces():
     return routes | methods | set(_commands(parser()))
 
 
-@pytest.mark.long
 def test_the_table_has_every_route_command_and_method_that_changes_state(monkeypatch):
     monkeypatch.setattr(PairScenario, "_finish", AsyncMock())
     used = set()
@@ -209,28 +207,24 @@ def test_the_table_has_every_route_command_and_method_that_changes_state(monkeyp
     assert state_changing_interfaces() - used == not_paired, "add an action to pairs/actions.py for each new change"
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("case", SAMPLE, ids="; ".join)
-@pytest.mark.parametrize("interface", long_except(INTERFACES, ["cli"]))
+@pytest.mark.parametrize("interface", INTERFACES)
 def test_fixed_pair(case, interface):
     result = run(pair_plan(*case, interface=interface))
     assert not result.violations, "\n".join(result.transcript)
 
 
 @pytest.mark.parametrize("case", VERSION_4_DEFECTS, ids="; ".join)
-@pytest.mark.slow
 def test_oracle_detects_defect_of_version_4(case):
     assert "\n".join(run(pair_plan(*case, version=4)).violations).startswith(VERSION_4_DEFECTS[case])
 
 
 @pytest.mark.parametrize("case", VERSION_6_DEFECTS, ids="; ".join)
-@pytest.mark.slow
 def test_oracle_detects_defect_of_version_6(case):
     assert VERSION_6_DEFECTS[case] in "\n".join(run(pair_plan(*case, version=6)).violations)
 
 
 @pytest.mark.parametrize("case", PAIRS_WARNED_OF, ids="; ".join)
-@pytest.mark.slow
 def test_oracle_detects_a_pair_without_its_warning(case, monkeypatch):
     monkeypatch.setattr(Outcome, "warnings", [])
     assert PAIRS_WARNED_OF[case] in "\n".join(run(pair_plan(*case)).violations)
@@ -241,25 +235,21 @@ def saved_plan(name):
 
 
 @pytest.mark.parametrize("name", VERSION_5_DEFECTS)
-@pytest.mark.slow
 def test_oracle_detects_defect_of_version_5(name):
     assert VERSION_5_DEFECTS[name] in "\n".join(run(replace(saved_plan(name), version=5)).violations)
 
 
 @pytest.mark.parametrize("name", WARNED_OF)
-@pytest.mark.slow
 def test_oracle_detects_a_missing_warning(name, monkeypatch):
     monkeypatch.setattr(Outcome, "has_warned", False)
     assert WARNED_OF[name] in "\n".join(run(saved_plan(name)).violations)
 
 
-@pytest.mark.slow
 def test_oracle_detects_a_change_that_nobody_asked_for(monkeypatch):
     monkeypatch.setitem(ACTIONS, "pause", lambda operator: operator._command("disable shop/report"))
     assert run(pair_plan("succeeded today", "pause")).violations == ["rule 4: changed without being asked: report"]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("interface", INTERFACES)
 def test_routine_deployments_give_no_warning_that_would_excuse_them(interface):
     def warnings(*actions):
@@ -268,14 +258,12 @@ def test_routine_deployments_give_no_warning_that_would_excuse_them(interface):
     assert warnings("edit", "rename and edit", "roll back", "deploy others", "prune", "apply") == warnings()
 
 
-@pytest.mark.slow
 def test_oracle_detects_a_lost_hold(monkeypatch):
     monkeypatch.setattr(pause, "_SET_ENABLED", pause._SET_ENABLED.replace("held_ms = ?", "held_ms = ? + NULL"))
     violations = run(pair_plan("awaiting a retry", "pause --hold")).violations
     assert [each.split(": ")[1] for each in violations] == ["a pause was changed", "a pause was lost"]
 
 
-@pytest.mark.slow
 def test_saved_plan_replays_exactly():
     def launches(plan):
         return [line for line in run(plan).transcript if " launch " in line]

@@ -2,14 +2,10 @@
 
 from pathlib import Path
 
-import pytest
-
 from fencepost.cluster.ports import Identity
 from fencepost.cluster.storage.disk_identity import create_disk
 from tests.explore.simulate.plain_disk import PlainDisk
 from tests.support.state_machine import AppendMachine
-
-pytestmark = pytest.mark.slow
 
 
 def test_a_killed_process_releases_its_database_locks(tmp_path: Path) -> None:

@@ -25,35 +25,7 @@ from tests.explore.simulate.volumes.oracle import Oracle as VolumeOracle
 
 SEEDS = (2, *(pytest.param(seed, marks=pytest.mark.extended) for seed in (10, 49)))
 LONG = ("bursts", "backlog", "alerts", "overload")
-LONG_PLANS = (
-    "a_backup_has_forgotten_what_was_done_since",
-    "a_delivery_runs_out_of_time_after_a_fence",
-    "a_failed_delivery_is_opened_again_and_restored",
-    "a_hidden_run_is_refused_under_the_key",
-    "a_name_conflict_is_reported_after_it_ends",
-    "a_probe_falls_due_as_a_job_finishes",
-    "a_restore_after_the_retention_of_operation_keys",
-    "a_restore_leaves_a_pool_full_to_people",
-    "a_worker_connects_between_two_tries_of_an_apply",
-    "a_worker_is_given_up_before_its_next_life_has_reported",
-    "an_unresolved_stop_takes_no_slot",
-    "attestation_deferred_after_a_restore",
-    "clock_step_while_a_webhook_worker_is_silent",
-    "delivery_outlasts_a_drain",
-    "downgrade_during_the_last_upgrade",
-    "many_small_operations_in_one_command",
-    "permits_during_a_long_submission",
-    "redelivery_to_a_disabled_endpoint",
-    "reply_in_transit_at_a_restore",
-    "rerun_retried_after_an_edit",
-    "voter_killed_with_open_cursors",
-    "what_lasts_finds_room_at_the_end",
-    "what_lasts_takes_the_only_room",
-)
-SAVED_PLANS = [
-    pytest.param(path, id=path.stem, marks=pytest.mark.long if path.stem in LONG_PLANS else ())
-    for path in sorted(simulate.REGRESSIONS.glob("*.json"))
-]
+SAVED_PLANS = [pytest.param(path, id=path.stem) for path in sorted(simulate.REGRESSIONS.glob("*.json"))]
 PLANTED_IN = {
     "operations": OperationsOracle,
     "jobs": JobOracle,
@@ -81,12 +53,10 @@ def replay_saved(path):
 
 
 @pytest.mark.parametrize("path", SAVED_PLANS)
-@pytest.mark.slow
 def test_saved_plans_violate_nothing(path: Path) -> None:
     assert replay_saved(path) == []
 
 
-@pytest.mark.slow
 def test_a_change_to_a_hidden_run_is_a_violation(monkeypatch):
     monkeypatch.setattr("fencepost.runner.management.api.permissions.visible_run", lambda *_: None)
     violations = replay_saved(simulate.REGRESSIONS / "a_hidden_run_is_refused_under_the_key.json")
@@ -94,7 +64,6 @@ def test_a_change_to_a_hidden_run_is_a_violation(monkeypatch):
 
 
 @pytest.mark.parametrize("kind", [pytest.param(kind, marks=[pytest.mark.extended] * (kind in LONG)) for kind in DRAW])
-@pytest.mark.long
 def test_a_failing_seed_is_saved_as_a_plan_that_fails_the_same_way(kind, tmp_path, monkeypatch, capsys):
     if kind in {"faults", "adoption", "bursts"}:
         monkeypatch.setattr(promises, "check_slots", lambda usage: [f"planted at {usage}"])

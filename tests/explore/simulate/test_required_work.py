@@ -9,8 +9,6 @@ from tests.explore.simulate.plan import Action
 from tests.explore.simulate.quiet import logs_silenced
 from tests.explore.simulate.scenario import run_plan
 
-pytestmark = pytest.mark.slow
-
 TWO_PERIODS, SWEEP = Action(0, "wait", (250,)), Action(0, "wait", (170,))
 OUTAGE, WEBHOOK = Action(0, "outage", (400,)), Action(0, "submit_webhook", ())
 DAILY = {"period_s": DAY_S}

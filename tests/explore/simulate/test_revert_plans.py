@@ -11,7 +11,6 @@ from tests.explore.simulate.reverts.plans import draw_reverts
 from tests.explore.simulate.scenario import run_plan
 
 
-@pytest.mark.long
 def test_fixed_seeds():
     counts = Counter()
     for seed in range(8):

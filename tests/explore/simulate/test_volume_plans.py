@@ -13,8 +13,6 @@ from tests.explore.simulate.scenario import run_plan
 from tests.explore.simulate.volumes.plans import draw_volumes
 from tests.explore.simulate.volumes.scenario import VolumeScenario
 
-pytestmark = pytest.mark.slow
-
 START = (0, "start", "a")
 BUSY = START, (1, "trigger", "hold", 50, 1)
 FOLLOWED = {("Active", "Succeeded"): 1}
@@ -59,7 +57,6 @@ def test_fixed_seeds(seed):
     assert not result.violations, result.plan.to_json()
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("incident", INCIDENTS)
 def test_an_incident_is_resolved_only_by_adoption(incident):
     steps, expected = INCIDENTS[incident]

@@ -7,7 +7,6 @@ import pytest
 from fencepost.runner.checkpoint.apply import rewind
 from tests.explore.simulate.quiet import logs_silenced
 from tests.explore.simulate.wrong_clock import WrongClock
-from tests.release.marks import long_except
 
 
 def violations_of(seed, monkeypatch):
@@ -16,8 +15,7 @@ def violations_of(seed, monkeypatch):
         return WrongClock(seed).run().violations
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("seed", long_except(range(6), [0]))
+@pytest.mark.parametrize("seed", range(6))
 def test_fixed_seed(seed, monkeypatch):
     assert violations_of(seed, monkeypatch) == []
 

@@ -21,9 +21,6 @@ from tests.support.scripted_voter import (
     write_operator_config,
 )
 
-pytestmark = pytest.mark.slow
-
-
 ONE = '[[schedule]]\nnamespace = "{}"\nname = "{}"\nevery = "1m"\ncommand.argv = ["true"]\n'
 REJECTED = [problem(400, "not_done", "The query parameter 'source' is unknown")] * 2  # with and without `strict`
 APPLIED = responds_json(200, {"schedules": []})

@@ -12,7 +12,6 @@ from fencepost.runner.ids import uuid7, uuid7_ms
 from tests.support.scripted_voter import KEY, ScriptedVoter, closed_url, responds_json, write_operator_config
 
 
-@pytest.mark.slow
 @given(st.integers(0, 2**48 - 1), st.integers())
 def test_a_fresh_key_is_a_uuid_of_version_7_that_begins_with_its_time(now_ms: int, seed: int) -> None:
     text = uuid7(now_ms, Random(seed))

@@ -128,7 +128,6 @@ def test_invalid_commands_are_rejected_with_a_message(line: bytes, why: str) -> 
     assert why in refused(line)
 
 
-@pytest.mark.slow
 @given(
     st.one_of(
         st.binary(max_size=200),

@@ -58,7 +58,6 @@ def run_after_restore(state, line, *, is_retried_elsewhere=False):
     return outcomes[0].succeeded, "\n".join(printed)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("state", "line", "result"),
     [
@@ -78,7 +77,6 @@ def test_a_command_waits_and_reports_that(state, line, result):
     assert "--despite-evidence" not in printed
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("line", [ATTEST_RUN, ATTEST_WORKER])
 def test_work_that_is_reported_during_the_wait_refuses_the_attestation(line):
     succeeded, printed = run_after_restore("running", line, is_retried_elsewhere=True)

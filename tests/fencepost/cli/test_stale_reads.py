@@ -11,9 +11,6 @@ from fencepost.main import main
 from fencepost.models.runs import ShowForm
 from tests.support.scripted_voter import ScriptedVoter, problem, responds, responds_json, write_operator_config
 
-pytestmark = pytest.mark.slow
-
-
 RUN_ID = "019ca6b1-dc00-8d52-b3d3-4cbeaccb96c4"
 ROUNDS = 40
 """More than fit into the 10 s for which a stale read is repeated."""

@@ -44,7 +44,6 @@ def _read(terminal: int) -> bytes:
         return b""
 
 
-@pytest.mark.slow
 def test_a_terminal_gets_colours_and_short_ids_unless_disabled(tmp_path: Path) -> None:
     with ScriptedVoter(*[responds(list[RunForm], [RUN])] * 3) as voter:
         words = ["runs", "--config", write_operator_config(tmp_path, voter.url)]
@@ -66,7 +65,6 @@ def test_a_terminal_gets_colours_and_short_ids_unless_disabled(tmp_path: Path) -
     ],
     ids=["a voter and a worker", "a command in a pipe"],
 )
-@pytest.mark.slow
 def test_rich_is_not_imported_without_a_terminal(tmp_path: Path, what: str) -> None:
     with ScriptedVoter(responds(list[RunForm], [RUN])) as voter:
         words = ["runs", "--config", write_operator_config(tmp_path, voter.url)]

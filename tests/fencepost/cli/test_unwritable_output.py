@@ -38,7 +38,6 @@ def in_shell(command: str) -> subprocess.CompletedProcess[bytes]:
     [(">/dev/full", "No space left"), (">&-", "Bad file descriptor"), (">&3", "Broken pipe")],
     ids=["a full disk", "closed", "a reader that left"],
 )
-@pytest.mark.slow
 def test_a_completed_change_succeeds_even_if_output_fails(tmp_path: Path, lost: str, message: str) -> None:
     with ScriptedVoter(responds_json(200, {"run_id": "r7", "state": "Pending"})) as voter:
         words = ["trigger", "demo/close", "--key", KEY, "--config", write_operator_config(tmp_path, voter.url)]
@@ -49,7 +48,6 @@ def test_a_completed_change_succeeds_even_if_output_fails(tmp_path: Path, lost: 
     assert ended.stderr.count(b"\n") == 1
 
 
-@pytest.mark.slow
 def test_the_exit_code_gives_the_outcome_when_no_stream_is_writable(tmp_path: Path) -> None:
     done, lost = responds_json(200, {"run_id": "r7", "state": "Pending"}), hangs_up
     with ScriptedVoter(done, done, lost, problem(403, "not_done"), responds_json(200, [])) as voter:
@@ -60,21 +58,18 @@ def test_the_exit_code_gives_the_outcome_when_no_stream_is_writable(tmp_path: Pa
     assert codes == [0, 0, 3, 1]
 
 
-@pytest.mark.slow
 def test_a_read_with_unwritable_output_exits_1_with_one_line() -> None:
     ended = in_shell(f"{fencepost('next', '* * * * *')} >/dev/full")
     assert ended.returncode == 1
     assert ended.stderr == b"fencepost: the output could not be written: No space left on device\n"
 
 
-@pytest.mark.slow
 def test_init_succeeds_even_if_output_fails(tmp_path: Path) -> None:
     ended = in_shell(f"{fencepost('init', str(tmp_path / 'c'))} >/dev/full")
     assert ended.returncode == 0
     assert ended.stderr.decode().startswith(f"fencepost: created {tmp_path / 'c'}; the output could not be written")
 
 
-@pytest.mark.slow
 def test_a_broken_pipe_gives_no_traceback() -> None:
     command = [sys.executable, "-m", "fencepost", "next", "* * * * *", "-n", "5000"]
     buffered = {name: value for name, value in os.environ.items() if name != "PYTHONUNBUFFERED"}

@@ -58,7 +58,6 @@ def test_a_malformed_response_is_an_error_rather_than_a_healthy_cluster(body):
         _ = Result(body, StatusForm).value
 
 
-@pytest.mark.slow
 def test_the_client_imports_no_server_code():
     program = "import sys; from fencepost.client import aio, records, sync; print(*sys.modules)"
     loaded = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True).stdout.split()

@@ -15,8 +15,6 @@ from tests.support.deployments import Site, hourly, rule
 from tests.support.management import TENANT
 from tests.support.occurrences import at
 
-pytestmark = pytest.mark.slow
-
 KEEP = hourly("keep")
 PAGER = rule("pager", namespace="*", run_in="demo")
 

@@ -13,8 +13,6 @@ from tests.support.deployments import Site, advised_keys, hourly
 from tests.support.management import TENANT
 from tests.support.occurrences import at
 
-pytestmark = pytest.mark.slow
-
 SHOP = "--set shop --prune --yes"
 STRICT = f"{SHOP} --strict"
 KEEP = hourly("keep", cron="0 0 1 6 *")

@@ -13,9 +13,6 @@ from tests.support import incident
 from tests.support.deployments import Site, advised_keys, hourly, rule, toml_file
 from tests.support.occurrences import at
 
-pytestmark = pytest.mark.slow
-
-
 OLD = hourly("old", "pay")
 NEW = hourly("new", "pay-v2", renamed_from="old")
 

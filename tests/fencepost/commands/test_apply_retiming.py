@@ -5,8 +5,6 @@ import pytest
 from tests.support.deployments import Site, advised_keys, hourly
 from tests.support.occurrences import at
 
-pytestmark = pytest.mark.slow
-
 
 def daily(hour, name="tick", **settings):
     return hourly(name, "pay", cron=f"0 {hour} * * *", **settings)

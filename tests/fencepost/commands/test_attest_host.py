@@ -16,9 +16,6 @@ from tests.support import incident
 from tests.support.lost_hosts import ON_WEB_1, lost_host, lost_pods, quiesced, served
 from tests.support.management import RECOVERY, TOKENS, bearers_with_workers
 
-pytestmark = pytest.mark.slow
-
-
 WORDS = "--attester Ada --statement burnt --evidence OPS-7"
 
 

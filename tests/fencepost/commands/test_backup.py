@@ -38,9 +38,6 @@ from tests.support.scripted_voter import (
     write_operator_config,
 )
 
-pytestmark = pytest.mark.slow
-
-
 SECRET = "s3cret"  # in the command of `spec()`, and in its environment
 
 

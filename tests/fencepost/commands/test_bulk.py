@@ -26,8 +26,6 @@ from tests.support.management import RECOVERY, TOKENS, decoded
 from tests.support.scripted_voter import ScriptedVoter, responds_json, write_operator_config
 from tests.support.shop import Shop
 
-pytestmark = pytest.mark.slow
-
 
 @pytest.fixture
 def shop(monkeypatch):

@@ -53,7 +53,6 @@ def in_bash(script: Path, line: str, last: str, **environ: str) -> set[str]:
 
 
 @pytest.mark.parametrize("script", ["bash"], indirect=True)
-@pytest.mark.slow
 def test_bash_completes_commands_options_choices_and_names_of_schedules(tmp_path: Path, script: Path) -> None:
     assert in_bash(script, "fencepost", "ca") == {"cancel", "calendar"}
     assert in_bash(script, "fencepost endpoint", "") == {"enable", "delete"}

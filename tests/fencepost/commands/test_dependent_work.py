@@ -6,8 +6,6 @@ from fencepost.errors import Exit
 from tests.support.deployments import Site, hourly
 from tests.support.occurrences import at
 
-pytestmark = pytest.mark.slow
-
 LOAD = hourly("tick")
 PAYOUT = hourly("payout", after="tick")
 CHECK = hourly("check", after="tick")

@@ -15,8 +15,6 @@ from fencepost.worker.protocol import CannotTell
 from tests.fencepost.commands.test_pausing import Queue
 from tests.support import incident
 
-pytestmark = pytest.mark.slow
-
 
 class Draining(Queue):
     """Worker w1 runs one job, and three more are queued. Each sleep calls the next of `events`."""

@@ -26,7 +26,6 @@ def test_a_command_loaded_alone_is_the_same_as_in_the_whole_parser(name):
     ]
 
 
-@pytest.mark.slow
 def test_status_loads_few_modules(tmp_path):
     program = "import sys; from fencepost.main import main; assert main() == 0; print(*sys.modules)"
     with ScriptedVoter(responds(StatusForm, {})) as voter:

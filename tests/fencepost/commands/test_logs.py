@@ -98,7 +98,6 @@ def test_follow_prints_complete_lines_and_stops_with_the_command(
     assert capsys.readouterr() == ("two\nrest", "trouble"), "a pipe gets no added newline"
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("size", "requests"), [(5, 1), (128 * 1024, 17)])
 def test_logs_returns_although_the_job_keeps_writing(tmp_path, capsys, size, requests):
     with ScriptedVoter(*(piece(b"x" * size, n * size, may_grow=True) for n in range(requests))) as voter:

@@ -26,9 +26,6 @@ from tests.support import incident
 from tests.support.console import console
 from tests.support.live_management import TICK, claim_and_admit, live_cluster
 
-pytestmark = pytest.mark.slow
-
-
 ONE_STOPPING = "1 run was asked to stop, and may still succeed"
 CANCEL = "fencepost cancel --schedule demo/tick"
 

@@ -37,7 +37,6 @@ def get(shop, path, **query):
     return decoded(asyncio.run(shop.owner.ask("GET", path, **query)))
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("stored_under", "rerun_under"), UPGRADES)
 def test_work_that_succeeded_after_its_timeout_needs_succeeded(shop, stored_under, rerun_under):
     shop.live.version = stored_under
@@ -80,7 +79,6 @@ def test_the_client_leaves_the_quiesced_runs_that_an_older_voter_lists(shop):
     assert [each.run_id for each in bulk.start_result("", listing.result()).left] == [stuck]
 
 
-@pytest.mark.slow
 def test_the_console_counts_quiesced_runs_and_asks_before_it_repeats_a_success(shop):
     paid = interrupt(shop, "shop/paid", "succeeded")
     shop.run(shop.submit("shop/failed"))
@@ -118,7 +116,6 @@ def test_only_the_latest_failure_decides_whether_it_is_permanent(shop):
     assert shop.ids("Failed") == ["a"]
 
 
-@pytest.mark.slow
 def test_show_and_the_console_explain_a_withdrawn_rerun(shop):
     run_id = interrupt(shop, "shop/a", "unknown")
     shop.cli(f"rerun {run_id}")
@@ -136,7 +133,6 @@ def test_show_and_the_console_explain_a_withdrawn_rerun(shop):
     assert "Its rerun was withdrawn" not in shop.cli(f"show {run_id}")
 
 
-@pytest.mark.slow
 def test_every_form_of_rerun_sets_a_timeout(shop):
     runs = [shop.run(shop.submit(f"{namespace}/a")) for namespace in ("one", "many", "web-one", "web-many")]
     shop.cli(f"rerun {runs[0]} --run-timeout 1m")

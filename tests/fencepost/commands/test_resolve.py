@@ -7,8 +7,6 @@ import pytest
 from fencepost.errors import InputError
 from tests.support.shop import Shop
 
-pytestmark = pytest.mark.slow
-
 
 @pytest.fixture
 def shop():

@@ -21,9 +21,6 @@ from fencepost.stdin.local_transport import LocalTransport
 from tests.support.live_management import change, live_cluster
 from tests.support.management import BEARERS, TENANT, Voter, decoded
 
-pytestmark = pytest.mark.slow
-
-
 TICK: dict[str, Any] = {"namespace": "demo", "name": "tick", "command": {"argv": ["true"]}}
 EVERY = TICK | {"every_s": 60}
 WHOLE: dict[str, Any] = TICK | {

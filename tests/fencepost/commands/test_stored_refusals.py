@@ -26,9 +26,6 @@ from tests.support.live_management import NAME, TICK
 from tests.support.management import OPERATOR, RECOVERY, decoded
 from tests.support.shop import Shop
 
-pytestmark = pytest.mark.slow
-
-
 PAST, NOW, FUTURE = (format_timestamp(incident.NOW_MS + offset_ms) for offset_ms in (-600_000, 0, 600_000))
 REFUSED_BY_THE_OWNER = {
     f"backfill demo/tock --from {PAST} --to {NOW}": "no such schedule",

@@ -71,7 +71,6 @@ def picture() -> tuple[Responder, ...]:
     return responds(StatusForm, STATUS), responds_json(200, []), responds_json(200, []), responds_json(200, [])
 
 
-@pytest.mark.slow
 def test_q_quits_while_no_voter_is_reachable(tmp_path: Path) -> None:
     top = Watched(write_operator_config(tmp_path, closed_url()))
     top.wait_for("cannot connect to any voter")
@@ -79,7 +78,6 @@ def test_q_quits_while_no_voter_is_reachable(tmp_path: Path) -> None:
     assert top.ends() == 0
 
 
-@pytest.mark.slow
 def test_the_last_screen_stays_with_its_age_when_the_voter_is_unreachable(tmp_path: Path) -> None:
     with ScriptedVoter(*picture()) as voter:
         top = Watched(write_operator_config(tmp_path, voter.url))

@@ -1,12 +1,8 @@
 """`fencepost top` on clusters whose lists exceed one page. `test_screens.py` checks its layout."""
 
-import pytest
-
 from fencepost.commands import top
 from fencepost.runner.management.api.resources import schedules
 from tests.support.incident import NOW_MS, build_incident, client, render_page, voters
-
-pytestmark = pytest.mark.slow
 
 
 def table(voter, heading):

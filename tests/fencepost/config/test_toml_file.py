@@ -104,7 +104,6 @@ entries = st.sampled_from(
 RESTS: list[Keys] = [(), ("k",), ("j", 1), ("c",), ("e", "x"), ("c", "k"), ("d", 1), ("d", 0, "k"), ("u",), ("w",)]
 
 
-@pytest.mark.slow
 @given(st.lists(entries, max_size=30), st.integers(0, 5), st.sampled_from(RESTS))
 def test_the_line_is_that_of_the_shortest_prefix_that_parses_and_holds_the_path(
     parts: list[str], index: int, rest: Keys
@@ -131,7 +130,6 @@ def test_the_line_is_that_of_the_shortest_prefix_that_parses_and_holds_the_path(
     ],
     ids=["arguments", "numbers", "nothing", "keys", "tables", "one text"],
 )
-@pytest.mark.long
 def test_the_line_is_found_in_a_long_file(filler: str, keys: Keys) -> None:
     text = f"[[schedule]]\n{filler}\nb = 1\n"
     assert len(text) <= MAX_BYTES

@@ -130,7 +130,6 @@ async def test_the_api_is_off_by_default():
         assert (response.status, (await response.json())["code"]) == (403, "api_disabled")
 
 
-@pytest.mark.slow
 async def test_other_callers_cannot_evict_a_sign_in_link(monkeypatch):
     monkeypatch.setattr(links, "MAX_LINKS", 1)
     async with console() as site:

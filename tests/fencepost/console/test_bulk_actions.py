@@ -17,8 +17,6 @@ from tests.support.console import console
 from tests.support.rows import contact
 from tests.support.shop import Shop
 
-pytestmark = pytest.mark.slow
-
 
 @pytest.fixture
 def shop(monkeypatch):

@@ -17,8 +17,6 @@ from tests.support.management import OPERATOR, VIEWER
 from tests.support.responses import build
 from tests.support.rows import endpoint
 
-pytestmark = pytest.mark.slow
-
 
 @pytest.fixture
 def scenario() -> payouts.PayoutsDriver:

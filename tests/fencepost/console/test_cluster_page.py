@@ -18,8 +18,6 @@ from tests.support.incident import NOW_MS, cli_output, set_peers
 from tests.support.management import RECOVERY, TENANT, VIEWER, Voter, cluster
 from tests.support.responses import build
 
-pytestmark = pytest.mark.slow
-
 
 @pytest.fixture
 def voters() -> tuple[Voter, Voter]:

@@ -18,8 +18,6 @@ from tests.support.management import VIEWER
 from tests.support.responses import build
 from tests.support.rows import endpoint as rigged_endpoint
 
-pytestmark = pytest.mark.slow
-
 REFUSED = {"succeeded": False, "reason": "http", "exit_code": None, "http_status": 503}
 
 

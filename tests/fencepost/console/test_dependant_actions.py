@@ -6,8 +6,6 @@ from tests.fencepost.console.test_bulk_actions import hidden_fields, serve
 from tests.support.live_management import NAME
 from tests.support.occurrences import HOURLY, REPORT, ScheduleDriver, at
 
-pytestmark = pytest.mark.slow
-
 
 @pytest.mark.parametrize("dialog", ["rerun?run_id={}", "rerun-all?state=Failed"])
 async def test_a_rerun_dialog_names_a_dependant_and_warns_that_it_is_newer(dialog):

@@ -14,8 +14,6 @@ from tests.support.console import console
 from tests.support.management import Voter
 from tests.support.responses import build
 
-pytestmark = pytest.mark.slow
-
 
 def frozen_for(minutes: int) -> tuple[Voter, Voter]:
     """Return the voters of a good night that was frozen at 03:12:40, that many minutes later."""

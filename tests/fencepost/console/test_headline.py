@@ -13,8 +13,6 @@ from fencepost.worker.protocol.slots import Places
 from tests.support import payouts
 from tests.support.console import Console, console
 
-pytestmark = pytest.mark.slow
-
 
 def words(text: str) -> str:
     return " ".join(re.sub(r"<[^>]+>", " ", text).split())

@@ -3,7 +3,6 @@
 import re
 from importlib import import_module
 
-import pytest
 from msgspec.structs import replace
 
 from fencepost.conditions import TYPES
@@ -19,8 +18,6 @@ from tests.support.checkpoint import spec
 from tests.support.console import console
 from tests.support.jobs import submit
 from tests.support.management import INSPECTOR, VIEWER
-
-pytestmark = pytest.mark.slow
 
 
 def section(page, name):

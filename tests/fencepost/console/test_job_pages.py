@@ -17,8 +17,6 @@ from tests.support.jobs import submit
 from tests.support.live_management import change, live_cluster
 from tests.support.management import OPERATOR, TOKENS, VIEWER
 
-pytestmark = pytest.mark.slow
-
 MARKUP = "<img src=x onerror=alert(1)>"
 ODD_ID = '../a b&c#"<i>é%2F'
 TRACEBACK = (
@@ -109,7 +107,6 @@ async def test_evidence_is_shown_as_text_and_hidden_from_viewers(site):
         assert not re.search("onerror|billing.py|returned 17|act/", page), path
 
 
-@pytest.mark.long
 async def test_no_link_on_a_page_with_jobs_is_dead(site):
     seen = set()
     for path in ("", "jobs", "runs", "unknown", "deliveries", "changes", job_path(ODD_ID), job_path("lost")):

@@ -6,7 +6,6 @@ from tests.support import incident
 from tests.support.console import console
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("template", [None, 'https://logs.test/?q="{run_id}"&x'])
 async def test_the_link_appears_escaped_and_only_if_configured(template):
     scenario = incident.build_incident()

@@ -25,7 +25,6 @@ async def attest(site, form):
         return await reply.text()
 
 
-@pytest.mark.slow
 async def test_one_dialog_previews_and_attests_the_hosts_runs():
     driver, runs = lost_host()
     voters = served(driver)
@@ -40,7 +39,6 @@ async def test_one_dialog_previews_and_attests_the_hosts_runs():
         assert "There is nothing to attest for web-1" in await site.get("act/attest-host?host=web-1")
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "advice", "ground"),
     [
@@ -80,7 +78,6 @@ async def test_attesting_a_host_in_a_browser():
     assert quiesced(voters[0], runs) == set(ON_WEB_1)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("others", [{}, {"sync": "spare/b"}])
 async def test_a_pod_is_checked_and_attested_without_its_node(others):
     driver, runs = lost_pods(close="fleet/a", report="fleet/a", **others)

@@ -2,8 +2,6 @@
 
 import re
 
-import pytest
-
 from fencepost.console.causes import group_by_cause
 from fencepost.console.fence import history_posts as drawn
 from fencepost.models.runs import RangeForm, RunForm, SpanForm
@@ -39,7 +37,6 @@ def test_a_timeline_span_shows_both_unknown_and_failed_runs() -> None:
     assert both == {"unknown", "failed"}
 
 
-@pytest.mark.slow
 async def test_active_runs_appear_on_all_relevant_pages() -> None:
     async with console(incident.voters(incident.build_incident().db)) as site:
         await site.sign_in()
@@ -54,7 +51,6 @@ async def test_active_runs_appear_on_all_relevant_pages() -> None:
         assert active.startswith("03:11:30 Active ops/ping for 1 min 10 s worker1")
 
 
-@pytest.mark.slow
 async def test_the_now_page_shows_the_last_backup_or_its_absence() -> None:
     for voters, expected in (
         (incident.voters(incident.build_incident().db), "none recorded"),
@@ -66,7 +62,6 @@ async def test_the_now_page_shows_the_last_backup_or_its_absence() -> None:
             assert expected in last_backup
 
 
-@pytest.mark.slow
 async def test_only_a_later_successful_run_counts_as_having_succeeded_since():
     driver = incident.IncidentDriver()
     driver.run_occurrence("ops/nightly-backup", "16T02:30:00", 5)

@@ -14,8 +14,6 @@ from tests.support.incident import cli_output
 from tests.support.management import VIEWER
 from tests.support.required import Site, schedule
 
-pytestmark = pytest.mark.slow
-
 
 @pytest.fixture
 async def work():

@@ -40,7 +40,6 @@ def test_only_commands_that_have_a_page_become_links():
     ]
 
 
-@pytest.mark.slow
 async def test_problems_have_working_links_instead_of_commands_and_run_ids():
     async with console(incident.voters(six_problems().db)) as site:
         overview = await (await site.sign_in()).text()

@@ -2,17 +2,12 @@
 
 import re
 
-import pytest
-
 from fencepost.runner.checkpoint.states.resolution import resolution_of
 from fencepost.runner.checkpoint.tables import queries
 from tests.fencepost.console.test_bulk_actions import hidden_fields, serve, shop  # noqa: F401 - a fixture
 from tests.support.console import console
 from tests.support.management import OPERATOR, RECOVERY, TOKENS, VIEWER
 from tests.support.occurrences import HOURLY, ScheduleDriver, at
-
-pytestmark = pytest.mark.slow
-
 
 # ruff: noqa: F811 - the fixture is imported
 

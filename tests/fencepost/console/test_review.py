@@ -14,9 +14,6 @@ from tests.fencepost.console.test_bulk_actions import serve
 from tests.support.management import OPERATOR, RECOVERY, TOKENS, VIEWER, decoded
 from tests.support.shop import Shop
 
-pytestmark = pytest.mark.slow
-
-
 NAMES = ("paid", "unpaid", "obsolete", "unclear")
 ANSWERS = dict(zip(NAMES, ("done", "not_done", "not_needed", "not_known"), strict=True))
 UNTOUCHED = dict.fromkeys(NAMES, ("Quiesced", None))

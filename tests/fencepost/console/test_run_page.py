@@ -17,8 +17,6 @@ from tests.support.console import console
 from tests.support.management import VIEWER, decoded
 from tests.support.responses import build
 
-pytestmark = pytest.mark.slow
-
 WROTE = b"".join(b"copied part %d\n" % n for n in range(300))
 
 

@@ -14,9 +14,6 @@ from tests.support import incident
 from tests.support.console import Console, console
 from tests.support.management import KEY, NOW_MS, VIEWER, decoded
 
-pytestmark = pytest.mark.slow
-
-
 DONE, LATE, LOST = (
     Outcome("done", "Done."),
     Outcome("not_done", "Not done.", "The run has ended."),

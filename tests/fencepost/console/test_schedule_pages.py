@@ -65,7 +65,6 @@ def test_a_trigger_shows_its_time_zone_when_relevant() -> None:
     assert describe_trigger(build(ScheduleForm, RULE | {"after": "job2", "timezone": "Europe/Berlin"})) == "After job2"
 
 
-@pytest.mark.slow
 async def test_unhealthy_schedules_come_first(scenario: incident.IncidentDriver) -> None:
     async with console(incident.voters(scenario.db)) as site:
         await site.sign_in()
@@ -78,7 +77,6 @@ async def test_unhealthy_schedules_come_first(scenario: incident.IncidentDriver)
         assert "disabled" in text(await site.get("schedules?match=reindex"), "schedules")
 
 
-@pytest.mark.slow
 async def test_only_one_page_of_ten_thousand_schedules_is_fetched() -> None:
     voters = cluster()
     for n in range(250):
@@ -96,7 +94,6 @@ async def test_only_one_page_of_ten_thousand_schedules_is_fetched() -> None:
         assert text(page, "states").startswith("All 250")
 
 
-@pytest.mark.slow
 async def test_the_schedule_page_explains_past_and_upcoming_skips(
     scenario: incident.IncidentDriver,
 ) -> None:
@@ -112,7 +109,6 @@ async def test_the_schedule_page_explains_past_and_upcoming_skips(
         assert "alice created it" in text(backup, "edits")
 
 
-@pytest.mark.slow
 async def test_an_unknown_run_is_not_described_as_held(scenario: incident.IncidentDriver) -> None:
     """The word is reserved for `disable --hold`."""
     async with console(incident.voters(scenario.db)) as site:
@@ -123,7 +119,6 @@ async def test_an_unknown_run_is_not_described_as_held(scenario: incident.Incide
             assert not re.search(r"\bheld\b", visible, re.IGNORECASE), path
 
 
-@pytest.mark.slow
 async def test_an_attested_run_shows_an_unknown_result_and_unblocks_its_schedule() -> None:
     driver = incident.build_incident()
     driver.attest(driver.runs["unknown"])
@@ -138,7 +133,6 @@ async def test_an_attested_run_shows_an_unknown_result_and_unblocks_its_schedule
         )
 
 
-@pytest.mark.slow
 async def test_a_viewer_sees_no_command_and_no_buttons(scenario: incident.IncidentDriver) -> None:
     async with console(incident.voters(scenario.db)) as site:
         await site.sign_in(VIEWER)
@@ -150,7 +144,6 @@ async def test_a_viewer_sees_no_command_and_no_buttons(scenario: incident.Incide
         assert "ops" not in text(await site.get("schedules"), "schedules")
 
 
-@pytest.mark.slow
 async def test_a_backfill_previews_its_runs(scenario: incident.IncidentDriver) -> None:
     async with console(incident.voters(scenario.db)) as site:
         await site.sign_in()
@@ -162,7 +155,6 @@ async def test_a_backfill_previews_its_runs(scenario: incident.IncidentDriver) -
         assert "swap them" in await site.get("act/backfill?schedule=ops/ping&from=2026-12-17T03:00&to=2026-12-17T02:00")
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("act", "sent"),
     [("trigger", "/v1/trigger"), ("disable", "/v1/disable"), ("enable", "/v1/enable")],
@@ -180,7 +172,6 @@ async def test_a_schedule_is_changed_by_its_name_and_with_a_reason(
         assert site.voters.requests[-1].body == b'{"namespace":"ops","name":"ping"}'
 
 
-@pytest.mark.slow
 async def test_disable_all_confirms_the_number_of_matching_schedules(
     scenario: incident.IncidentDriver,
 ) -> None:
@@ -239,7 +230,6 @@ async def post_action(site: Console, act: str, **fields: str) -> str:
         return await answer.text()
 
 
-@pytest.mark.slow
 async def test_the_duration_chart_scales_finished_runs_to_the_longest() -> None:
     scenario = incident.build_incident()
     scenario.attest(scenario.runs["unknown"])

@@ -16,8 +16,6 @@ from tests.support.console import CONFIG, console
 from tests.support.live_management import change, key, live_cluster
 from tests.support.management import NOW_MS, OPERATOR, RECOVERY, TOKENS, VIEWER, decoded
 
-pytestmark = pytest.mark.slow
-
 SECRET = "s" * 64
 BEN = {"name": "ben", "role": "inspector", "invitation": hashlib.sha256(SECRET.encode()).hexdigest()}
 HEADER = "X-Fencepost-Token"

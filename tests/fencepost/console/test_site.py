@@ -21,8 +21,6 @@ from tests.support import incident
 from tests.support.console import Console, console
 from tests.support.management import OPERATOR, TOKENS, VIEWER
 
-pytestmark = pytest.mark.slow
-
 ROLES = ("operator", "recovery", "viewer")
 NOW = datetime(2026, 12, 17, 3, 12, 40, tzinfo=UTC)
 

@@ -18,9 +18,6 @@ from tests.support.console import Console, console
 from tests.support.jobs import submit
 from tests.support.management import OPERATOR, RECOVERY, TOKENS
 
-pytestmark = pytest.mark.slow
-
-
 ROOT = Path(__file__).parents[3]
 GROUND = "its host is destroyed, or off and fenced"
 

@@ -57,14 +57,12 @@ def kubernetes_findings(folder, capsys):
     ]
 
 
-@pytest.mark.slow
 def test_a_missing_kubeconfig_is_named(folder, capsys):
     (folder / "kubeconfig").unlink()
     [(verdict, message)] = kubernetes_findings(folder, capsys)
     assert (verdict, f"cannot load Kubernetes credentials from {folder}/kubeconfig" in message) == ("wrong", True)
 
 
-@pytest.mark.slow
 def test_an_unreachable_server_is_a_problem(folder, capsys):
     [(verdict, message)] = kubernetes_findings(folder, capsys)
     assert (verdict, message.partition(":")[0]) == ("wrong", "cannot reach the Kubernetes API")

@@ -18,8 +18,6 @@ from fencepost.process import one_machine
 from fencepost.process.certificates import load_voter_tls
 from fencepost.process.console_probe import probe_console, probe_context
 
-pytestmark = pytest.mark.slow
-
 
 @pytest.fixture
 def folder(tmp_path, monkeypatch):

@@ -60,7 +60,6 @@ def test_the_path_that_an_older_server_cites_opens_the_page(docs):
     assert docs("reference/cli#exit-codes")[1].startswith("## Exit codes\n")
 
 
-@pytest.mark.slow
 def test_a_page_that_has_moved_is_found_by_its_name(docs):
     code, output, error = docs("how-to/upgrade.md")
     assert (code, re.search(r"\$ (.*)", output)[1]) == (0, "fencepost docs operate/upgrade")
@@ -103,7 +102,6 @@ def test_a_guide_precedes_a_generated_entry_unless_the_query_is_its_name():
     assert [hit.location for hit in search(manual, "Job.cancel", 5)] == [entry, guide]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("words", "page"),
     [
@@ -140,7 +138,6 @@ def citing_strings():
                     yield path, node.value, isinstance(parent, ast.Call) and ast.unparse(parent.func) == "cite"
 
 
-@pytest.mark.slow
 def test_every_message_cites_a_page_that_the_command_opens():
     found = list(citing_strings())
     assert [f"{path.name}: {text}" for path, text, is_cited in found if not is_cited] == [], "use fencepost.manual.cite"

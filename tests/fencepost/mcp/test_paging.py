@@ -2,7 +2,6 @@
 
 from collections.abc import Iterator
 
-import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -30,7 +29,6 @@ def leaves(answer: object) -> Iterator[str]:
 
 
 @given(ANSWERS)
-@pytest.mark.slow
 def test_pages_fit_the_limit_and_keep_all_content_in_order(answer: object) -> None:
     parts = list(split_json(answer, MOST))
     assert [letter for part in parts for letter in leaves(part)] == list(leaves(answer))

@@ -253,7 +253,6 @@ def texts(answer: object, key: str = "") -> Iterator[tuple[str, str]]:
             yield key, answer
 
 
-@pytest.mark.slow
 async def test_untrusted_text_is_marked_everywhere() -> None:
     voter, _ = cluster()
     with_run(voter, tail=BAIT, evidence=BAIT)
@@ -355,7 +354,6 @@ async def test_the_recovery_page_is_served_as_a_resource() -> None:
             await client.read_resource("file:///etc/passwd")
 
 
-@pytest.mark.slow
 def test_voters_workers_and_other_commands_do_not_import_the_library() -> None:
     parts = "fencepost.main, fencepost.process.runner_process, fencepost.process.worker_process"
     program = f"import sys, {parts}; print([each for each in ('mcp', 'pydantic') if each in sys.modules])"

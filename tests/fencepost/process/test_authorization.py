@@ -252,7 +252,6 @@ def classify_response(method: str, status: int, text: str, foreign: Sequence[str
     return "not there" if status == 404 or has_none or is_left_by_batch else "let in"
 
 
-@pytest.mark.slow
 async def test_every_path_and_role_matches_the_authorization_table(house: Server) -> None:
     """A change that is to be let in lacks its key: it is refused as incomplete, and changes nothing."""
     await troubled(house)
@@ -279,7 +278,6 @@ async def test_every_path_and_role_matches_the_authorization_table(house: Server
     assert answers == {}
 
 
-@pytest.mark.slow
 async def test_the_probes_listener_serves_only_health_and_metrics(house: Server) -> None:
     assert await house.ask("probes", "GET", "/healthz", None) == (200, '{"healthy":true}')
     assert await house.ask("probes", "GET", "/readyz", None) == (200, '{"ready":true}')
@@ -288,7 +286,6 @@ async def test_the_probes_listener_serves_only_health_and_metrics(house: Server)
     assert (await house.ask("probes", "GET", "/v1/status", house.tokens["viewer"]))[0] == 404
 
 
-@pytest.mark.slow
 async def test_a_valid_token_with_a_foreign_host_or_origin_changes_nothing(house: Server) -> None:
     url = f"http://127.0.0.1:{house.base + OFFSETS['management']}/v1/freeze"
     keyed = {"Authorization": f"Bearer {house.tokens['operator']}", "Idempotency-Key": fresh_key()}
@@ -302,7 +299,6 @@ async def test_a_valid_token_with_a_foreign_host_or_origin_changes_nothing(house
         assert reply.status == 403
 
 
-@pytest.mark.slow
 async def test_rejected_requests_appear_in_the_audit_log_within_scope(
     house: Server, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -345,7 +341,6 @@ WRONG = {
 }
 
 
-@pytest.mark.slow
 async def test_c81_every_invalid_token_gets_the_same_response_on_every_path(
     house: Server, capfd: pytest.CaptureFixture[str]
 ) -> None:
@@ -367,7 +362,6 @@ async def test_c81_every_invalid_token_gets_the_same_response_on_every_path(
     assert not [each for each in (MARK.decode(), right.decode()[-16:]) if each in printed]
 
 
-@pytest.mark.slow
 async def test_c84_only_definitions_and_backups_expose_schedule_content(house: Server) -> None:
     showing = set()
     for listener, method, path, access in rows():
@@ -379,7 +373,6 @@ async def test_c84_only_definitions_and_backups_expose_schedule_content(house: S
     assert showing == {"/v1/schedules/{namespace}/{name}", "/v1/backup"}
 
 
-@pytest.mark.slow
 async def test_a_worker_gets_work_only_from_its_namespaces_and_pools(house: Server) -> None:
     poll = {"epoch": 0, "slots": 4, "held": []}
     (claim,) = (await house.say("/v1/poll", f"worker-{BOUND}", 1, wait_s=5.0, **poll))["claims"]
@@ -405,7 +398,6 @@ def test_the_authorization_table_lists_only_known_roles() -> None:
     assert {role for *_, access in rows() for role in access.roles} == set(ROLES)
 
 
-@pytest.mark.slow
 async def test_head_is_authorized_like_get(house):
     assert await house.ask("probes", "HEAD", "/healthz", None) == (200, "")
     for holder, status in (("nobody", 401), ("worker", 403), ("viewer", 200)):

@@ -52,7 +52,6 @@ def worker_file(folder: Path, url: str) -> Path:
     return file
 
 
-@pytest.mark.slow
 @pytest.mark.usefixtures("_fresh_log")
 async def test_startup_and_contact_changes_are_logged(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     answers, asked = True, asyncio.Event()
@@ -90,7 +89,6 @@ async def test_startup_and_contact_changes_are_logged(tmp_path: Path, caplog: py
     await runner.cleanup()
 
 
-@pytest.mark.slow
 def test_an_application_without_logging_gets_logs_on_stderr(tmp_path: Path) -> None:
     file = worker_file(tmp_path, "http://127.0.0.1:9")
     program = f"""if True:
@@ -155,7 +153,6 @@ def test_worker_modules_use_the_library_logger():
     assert [each.name for each in modules if "structlog.get_logger" in each.read_text()] == []
 
 
-@pytest.mark.slow
 def test_a_synchronous_worker_starts_once_and_stops_idempotently(offline):
     failures = []
     worker = serving(offline, on_failure=failures.append)
@@ -172,7 +169,6 @@ def test_start_raises_configuration_errors_in_the_calling_thread(tmp_path):
         serving(tmp_path / "missing.toml").start()
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("error", [LedgerBroken, RuntimeError], ids=["broken ledger", "attested"])
 def test_the_application_detects_a_stopped_worker(offline, monkeypatch, error):
     run = Worker.run

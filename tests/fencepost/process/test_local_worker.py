@@ -19,9 +19,6 @@ from fencepost.process import local_worker
 from fencepost.provisioning.local_worker import FILE_NAME, read_pending
 from tests.support.processes import ROOT
 
-pytestmark = pytest.mark.slow
-
-
 ADD, JOIN = "/v1/credentials/add", "/v1/join"
 
 

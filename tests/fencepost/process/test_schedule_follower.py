@@ -151,7 +151,6 @@ def test_a_backfilled_run_is_reported_when_it_finishes(tmp_path: Path) -> None:
     assert [line.partition("  ")[2] for line in messages] == ["a/one Succeeded"]
 
 
-@pytest.mark.slow
 def test_every_result_of_a_batch_is_printed_once_although_it_exceeds_a_page(tmp_path, monkeypatch):
     monkeypatch.setattr(schedule_follower, "MAX_RUNS", 2)
     site, lines, names = Site(), [], [f"job{n}" for n in range(9)]

@@ -43,7 +43,6 @@ def line(found: subprocess.Popen[str]) -> str:
     return found.stdout.readline().strip()
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     "then",
     ["await asyncio.sleep(60)", "while True: pass"],
@@ -60,7 +59,6 @@ def test_a_further_ctrl_c_exits_immediately(then: str) -> None:
         assert json.loads(stderr)["why"] == "SIGINT while stopping"
 
 
-@pytest.mark.slow
 def test_a_further_sigterm_does_not_disturb_the_shutdown() -> None:
     with process("import signal; signal.raise_signal(signal.SIGTERM); await asyncio.sleep(0.01)") as found:
         assert line(found) == "ready"

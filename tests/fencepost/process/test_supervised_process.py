@@ -8,8 +8,6 @@ from fencepost.errors import Failure
 from fencepost.process.supervised_process import MIN_UPTIME_S, SupervisedProcess
 from tests.support.processes import wait_for
 
-pytestmark = pytest.mark.slow
-
 
 def kept(folder: Path, script: str, messages: list[str], life_s: float) -> SupervisedProcess:
     """Run a script whose every life takes so long, by its keeper's clock."""

@@ -26,8 +26,6 @@ from tests.support.inserted_rows import insert_schedule, spec
 from tests.support.kill_points import kill_at_each_change
 from tests.support.processes import ENVIRON, FENCEPOST, free_base_port
 
-pytestmark = pytest.mark.slow
-
 HOSTS = ["--host=node1=10.0.0.1", "--host=node2=10.0.0.2", "--host=node3=10.0.0.3"]
 NAMES = {"node1", "node2", "node3"}
 

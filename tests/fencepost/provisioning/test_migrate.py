@@ -24,8 +24,6 @@ from fencepost.provisioning.migrate import migrate
 from fencepost.worker.ledger.file import legacy_lineage, open_file
 from tests.upgrades.record_052dd86 import ARCHIVE
 
-pytestmark = pytest.mark.slow
-
 VOTERS = ("node1", "node2", "node3")
 TABLES = ("head", "pools", "schedules", "runs", "attempts", "skips", "retired", "events", "tallies")
 
@@ -298,7 +296,6 @@ def test_a_repeat_after_the_commit_point_leaves_new_folders_alone(data, monkeypa
     assert read_identity(data / "node3").members == read_identity(data / "node1").members
 
 
-@pytest.mark.long
 def test_a_crash_before_any_file_operation_is_repaired_by_a_repeat(data, old, tmp_path, monkeypatch):
     """A copy taken before a call is what SIGKILL would leave there: no cleanup has run."""
     execute(data, "raft.db", "SELECT * FROM log")  # folds the WAL in, which makes the copies small

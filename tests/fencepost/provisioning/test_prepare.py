@@ -6,8 +6,6 @@ import pytest
 from fencepost.cluster.storage.disk_identity import read_identity
 from fencepost.main import main
 
-pytestmark = pytest.mark.slow
-
 
 @pytest.fixture
 def cluster(tmp_path: Path) -> Path:

@@ -24,9 +24,6 @@ from fencepost.provisioning.remote_access import follow_voter
 from fencepost.tls.certificate_files import CertificateFiles
 from tests.support.certificates import ClusterCA, complete_handshake, now_ms
 
-pytestmark = pytest.mark.slow
-
-
 DAY_MS = 86_400_000
 
 

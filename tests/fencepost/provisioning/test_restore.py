@@ -28,8 +28,6 @@ from tests.support.checkpoint import CheckpointDriver
 from tests.support.jobs import submit
 from tests.support.processes import free_base_port
 
-pytestmark = pytest.mark.slow
-
 NAMES = ("node1", "node2", "node3")
 STATED = ["--attester", "Rita Meyer", "--statement", "No old voter runs", "--evidence", "their disks are here"]
 

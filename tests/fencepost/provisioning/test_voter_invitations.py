@@ -23,8 +23,6 @@ from fencepost.provisioning.join_voter import VoterJoin
 from fencepost.tls.authority import Authority
 from tests.support.invitations import Connection, Inviter
 
-pytestmark = pytest.mark.slow
-
 HOUR_MS = 3_600_000
 SEED = "a" * 64
 

@@ -171,7 +171,6 @@ VALUES = st.one_of(
 KEYS = (*(field.name for field in msgspec.structs.fields(ScheduleBody)), "every", "jitter", "trigger", "retention")
 
 
-@pytest.mark.slow
 @settings(suppress_health_check=[HealthCheck.function_scoped_fixture])
 @given(
     st.dictionaries(st.sampled_from(KEYS), VALUES, max_size=6),

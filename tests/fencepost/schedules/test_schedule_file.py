@@ -188,7 +188,6 @@ def test_a_key_at_the_end_of_an_entry_becomes_no_variable(tmp_path: Path, header
         load_schedules(written(tmp_path, f"{ENTRIES[kind]}{meant}\n"))
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("kind", ENTRIES)
 def test_no_key_error_ends_with_an_empty_suggestion(tmp_path: Path, kind: str) -> None:
     tables = (
@@ -208,7 +207,6 @@ def test_an_empty_file_is_rejected(tmp_path: Path) -> None:
         load_schedules(written(tmp_path, "# later\n"))
 
 
-@pytest.mark.slow
 def test_too_many_schedules_are_rejected(tmp_path: Path) -> None:
     one = "[[schedule]]\nnamespace = 'a'\nname = 'n{}'\nevery = '1s'\ncommand.argv = ['true']\n"
     with pytest.raises(InputError, match=r":5001: more than 1000 schedules"):

@@ -223,7 +223,6 @@ async def test_a_namespace_scoped_credential_cannot_access_other_namespaces() ->
     assert voter.owner.ops == []
 
 
-@pytest.mark.slow
 async def test_reads_return_the_same_json_as_http() -> None:
     voter, _ = cluster()
     with_run(voter)

@@ -1,4 +1,3 @@
-import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -16,7 +15,6 @@ def parted(chunks: list[bytes], most: int) -> list[Line]:
     return lines if half is None else [*lines, half]
 
 
-@pytest.mark.slow
 @given(BYTES, st.lists(st.integers(min_value=1, max_value=20)), st.integers(min_value=1, max_value=30))
 def test_any_bytes_in_any_chunks_are_the_same_lines(whole: bytes, cuts: list[int], most: int) -> None:
     chunks, rest = [], whole

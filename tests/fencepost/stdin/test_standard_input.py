@@ -74,7 +74,6 @@ LINES = st.lists(
 
 @settings(max_examples=40)
 @given(LINES, st.lists(st.integers(min_value=1, max_value=40)))
-@pytest.mark.slow
 def test_every_input_line_gets_one_answer_in_order(whole: bytes, cuts: list[int]) -> None:
     chunks, rest = [], whole
     for size in cuts:

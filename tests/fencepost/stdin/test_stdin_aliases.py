@@ -91,7 +91,6 @@ async def test_listed_attempts_keep_their_revisions(voter):
         ({"command": "schedules", "limit": "many"}, "limit"),
     ],
 )
-@pytest.mark.slow
 async def test_invalid_lines_change_nothing(voter, line, cause):
     answer = await execute_line(voter, line)
     assert (answer.certainty, voter.owner.ops) == ("not_done", [])

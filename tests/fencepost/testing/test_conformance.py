@@ -13,8 +13,6 @@ from fencepost.client import bulk
 from fencepost.client.application import operations
 from tests.support.processes import HANG_S, Cluster, wait_for
 
-pytestmark = pytest.mark.slow
-
 
 class Awaiting:
     """Gives an asyncio client or job the blocking API."""

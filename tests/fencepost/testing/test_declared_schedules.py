@@ -49,7 +49,6 @@ def project(tmp_path, monkeypatch):
     sys.modules.pop("billing", None)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("files", [(), ("schedules.toml",)])
 @pytest.mark.usefixtures("project")
 def test_either_form_runs_with_the_policy_of_its_task(files):
@@ -64,7 +63,6 @@ def test_either_form_runs_with_the_policy_of_its_task(files):
     assert [each.state for each in client.runs()] == ["Succeeded"] * 2
 
 
-@pytest.mark.slow
 @pytest.mark.usefixtures("project")
 def test_validate_prints_only_its_own_output(capsys):
     assert main(["validate", "--tasks", "billing", "--json"]) == 0

@@ -7,8 +7,6 @@ import pytest
 import fencepost
 from fencepost.worker import task as registry
 
-pytestmark = pytest.mark.slow
-
 
 @pytest.fixture
 def client():

@@ -12,8 +12,6 @@ import pytest
 import fencepost
 from tests.support.argument_samples import Application, describe
 
-pytestmark = pytest.mark.slow
-
 SUBMITTER = Application()
 WORKERS = {"same": SUBMITTER, "other defaults": Application("USD", "US"), "no default": Application(...)}
 LIMIT = 64 * 1024
@@ -43,7 +41,7 @@ def deliver(value, worker_type, imported_type=None, *, as_schedule=False):
     return received
 
 
-def generate_cases(sizes, share, mark):
+def generate_cases(sizes, share, mark=()):
     """Yield a share of all combinations, each with a size and a seed of its own."""
     chance = random.Random(sizes.start)
     combinations = list(product(SUBMITTER.shapes, WORKERS, ["name", "import"], ["job", "schedule"]))
@@ -51,12 +49,11 @@ def generate_cases(sizes, share, mark):
         yield pytest.param(*each, chance.choice(sizes), chance.randrange(10_000), marks=mark)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(
     ("shape", "worker", "by", "kind", "rows", "seed"),
     [
-        *generate_cases(range(1, 13), 1 / 2, pytest.mark.slow),
-        *generate_cases(range(200, 500), 1 / 24, pytest.mark.slow),
+        *generate_cases(range(1, 13), 1 / 2),
+        *generate_cases(range(200, 500), 1 / 24),
         *generate_cases(range(1_400), 1, pytest.mark.extended),
     ],
 )

@@ -68,7 +68,6 @@ def run_test(kind=testing.Client):
 BOTH_SUCCEEDED = {"parent": "Succeeded", "child": "Succeeded"}
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("kind", BLOCKING + ASYNC)
 def test_a_cached_client_submits_to_each_tests_own_cluster(real, children, kind):
     get_client = cache(kind.from_env)
@@ -133,7 +132,6 @@ def test_an_applications_subclass_keeps_its_methods_and_attributes():
     assert run_test() == BOTH_SUCCEEDED
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("kind", [fencepost.Client, fencepost.AsyncClient])
 def test_a_client_made_earlier_warns_before_it_changes_the_real_cluster(real, kind):
     client = kind.from_env()
@@ -162,7 +160,6 @@ def test_outside_tasks_a_cached_client_leaves_the_test_cluster_but_its_job_handl
     assert len(real.requests) == 1
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     "arguments",
     [

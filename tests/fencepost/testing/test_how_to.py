@@ -112,7 +112,6 @@ def run_pytest(folder):
     return done.stdout
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("page", "tests"), [("README.md", 1), ("docs/start/python.md", 2)])
 def test_the_documented_tests_pass_as_printed(tmp_path, page, tests):
     write_python_examples(page, tmp_path)
@@ -127,7 +126,7 @@ def test_a_task_runs_inside_the_transaction_of_a_django_test(tmp_path):
 
 @pytest.mark.host
 @pytest.mark.parametrize(
-    "header", [pytest.param("from __future__ import annotations", marks=pytest.mark.long), ""], ids=["lazy", "eager"]
+    "header", [pytest.param("from __future__ import annotations", marks=pytest.mark.gate), ""], ids=["lazy", "eager"]
 )
 def test_freezegun_and_time_machine(tmp_path, header):
     (tmp_path / "tasks.py").write_text(header + FROZEN_TASKS)

@@ -12,8 +12,6 @@ from fencepost.client import api
 from fencepost.schedules.file_text import file_text
 from fencepost.worker import task as registry
 
-pytestmark = pytest.mark.slow
-
 JOB = {"namespace": "shop", "id": "a"}
 
 

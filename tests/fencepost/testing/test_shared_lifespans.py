@@ -45,7 +45,6 @@ def app(monkeypatch):
     LIFESPANS.leave_at_exit()
 
 
-@pytest.mark.slow
 def test_a_client_enters_once_and_leaves_when_it_is_closed(app):
     with testing.Client() as client:
         jobs = [client.submit(task, namespace="shop", id=task) for task in ("fetch", "blocking")]
@@ -62,7 +61,6 @@ async def test_so_does_an_async_client(app):
     assert app.events == ["enter", "leave"]
 
 
-@pytest.mark.slow
 def test_those_of_an_unclosed_client_are_left_before_the_next_test_enters(app):
     async def in_async_test():
         job = await testing.AsyncClient().submit("fetch", namespace="shop", id="a")

@@ -15,8 +15,6 @@ from fencepost.client.application.arguments import to_call
 from fencepost.main import main
 from fencepost.worker.task_warnings import task_warnings
 
-pytestmark = pytest.mark.slow
-
 JOB = {"namespace": "shop", "id": "a"}
 MODULE = """\
 import contextlib, fencepost

@@ -15,8 +15,6 @@ from fencepost.runner.checkpoint.ops.versions import downgrade, required_version
 from fencepost.worker import task_policy
 from fencepost.worker.protocol import Finish
 
-pytestmark = pytest.mark.slow
-
 JOB = {"namespace": "shop", "id": "a"}
 
 

@@ -22,8 +22,6 @@ from fencepost.client.application import task_arguments
 from fencepost.testing import AsyncClient, Client, Webhook, clients
 from tests.support.processes import ENVIRON, ROOT
 
-pytestmark = pytest.mark.slow
-
 START = datetime(2021, 3, 27, tzinfo=UTC)
 
 
@@ -161,7 +159,6 @@ def test_an_id_is_free_again_after_its_retention_even_months_later(client, seen)
     assert seen == [0, 96 * 86_400]
 
 
-@pytest.mark.long
 def test_a_batch_is_not_rate_limited_and_takes_no_time(client, seen):
     for n in range(510):
         client.submit("note", namespace=f"shop{n % 2}", id=str(n), delay=1 if n < 150 else 2)

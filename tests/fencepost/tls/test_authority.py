@@ -22,9 +22,6 @@ from fencepost.tls.authority import (
 )
 from tests.support.certificates import complete_handshake
 
-pytestmark = pytest.mark.slow
-
-
 DAY_MS = 86_400_000
 NOW_MS = 1_700_000_000_000
 

@@ -22,7 +22,6 @@ def blocks(kind: str) -> list[str]:
     return re.findall(rf"```{kind}\n(.*?)```", PAGE, re.DOTALL)
 
 
-@pytest.mark.slow
 @pytest.mark.skipif(shutil.which("openssl") is None, reason="no openssl here: apt-get install openssl")
 def test_the_manual_tls_setup_works_on_a_plain_cluster(tmp_path: Path) -> None:
     folder = tmp_path / "c"
@@ -50,7 +49,6 @@ def test_the_manual_tls_setup_works_on_a_plain_cluster(tmp_path: Path) -> None:
 
 @pytest.mark.skipif(shutil.which("openssl") is None, reason="no openssl here: apt-get install openssl")
 @pytest.mark.parametrize("first_ca", ["init", "openssl"])
-@pytest.mark.slow
 def test_hosts_one_step_apart_connect_throughout_a_ca_rotation(tmp_path, first_ca):
     create_ca, issue, trust_both, install_key, remove_old = blocks("sh")
     files = tmp_path / "credentials"

@@ -23,8 +23,6 @@ from fencepost.tls.worker import install_worker_certificate, save_certificate
 from tests.support.certificates import ClusterCA, complete_handshake, now_ms
 from tests.support.peer_links import until
 
-pytestmark = pytest.mark.slow
-
 
 def ms(length: timedelta) -> int:
     return int(length.total_seconds() * 1_000)

@@ -80,7 +80,6 @@ def test_a_sigterm_during_startup_is_remembered(tmp_path, program):
         assert events(site.cluster, "worker", "drained")
 
 
-@pytest.mark.long
 def test_a_sigterm_that_the_parent_deferred_is_remembered(tmp_path):
     with running_site(tmp_path) as site:
         argv = [*FENCEPOST, "worker", "--config", str(site.cluster.dir / "worker.toml")]

@@ -14,8 +14,6 @@ from tests.support.fake_node import FakeLog
 from tests.support.rows import NOON_MS
 from tests.support.runner import FakeWorker, only_answer, operation, running, tick, trigger_run, voter
 
-pytestmark = pytest.mark.slow
-
 
 def test_a_run_goes_from_its_occurrence_to_success() -> None:
     async def scenario() -> None:

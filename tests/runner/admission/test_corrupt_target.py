@@ -2,8 +2,6 @@
 
 import asyncio
 
-import pytest
-
 from fencepost.worker.protocol import CommandTarget, NotOwner
 from fencepost.worker.protocol.frozen_target import target_digest
 from tests.support.clock import simulate
@@ -59,7 +57,6 @@ def test_the_claim_survives_and_is_dispatched_from_intact_tables() -> None:
     simulate(scenario)
 
 
-@pytest.mark.slow
 def test_a_lone_voter_dispatches_intact_targets_and_backs_off_the_corrupt_one() -> None:
     async def scenario() -> None:
         one = voter()

@@ -1,16 +1,12 @@
 """With two processes under one worker name, only the ledger that reserved an attempt can report its result."""
 
 import msgspec
-import pytest
 
 from fencepost.cluster.http.problem import Problem
 from fencepost.runner.management.forms.fact_text import evidence_lines
 from tests.support.admission import post
 from tests.support.clock import simulate
 from tests.support.runner import FakeWorker, Voter, running, tick, trigger_run, voter
-
-pytestmark = pytest.mark.slow
-
 
 LEDGER = "5d1c7e20b94f4a6c8e3f0a2b6d7c9e11"
 

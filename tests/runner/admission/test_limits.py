@@ -29,8 +29,6 @@ from tests.support.clock import simulate
 from tests.support.fake_node import FakeLog
 from tests.support.runner import FakeWorker, elapsed_s, running, tick, trigger_run, voter
 
-pytestmark = pytest.mark.slow
-
 
 def binding(n: int, worker: str = "w1") -> Binding:
     parts = dict.fromkeys(Binding.__struct_fields__, "x") | {"run_id": f"r{n}", "worker": worker}

@@ -19,8 +19,6 @@ from tests.support.runner import (
     voter,
 )
 
-pytestmark = pytest.mark.slow
-
 
 def test_an_idle_poll_is_held_until_a_claim_arrives() -> None:
     async def scenario() -> None:

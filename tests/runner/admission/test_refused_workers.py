@@ -13,9 +13,6 @@ from fencepost.worker.protocol.task_form import TaskForm
 from tests.support.clock import simulate
 from tests.support.runner import FakeWorker, running, tick, trigger_run, voter
 
-pytestmark = pytest.mark.slow
-
-
 LONGER_THAN_CONTACT_S = 40
 
 

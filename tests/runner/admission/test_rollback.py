@@ -18,9 +18,6 @@ from tests.support.clock import simulate
 from tests.support.fake_node import FakeLog
 from tests.support.runner import URLS, FakeWorker, operation, running, tick, trigger_run, voter
 
-pytestmark = pytest.mark.slow
-
-
 RESTRICTED = {"pools": frozenset({"default"})}
 
 

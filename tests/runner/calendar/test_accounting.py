@@ -8,7 +8,6 @@ from dataclasses import dataclass
 from datetime import UTC, date, datetime, timedelta
 from zoneinfo import ZoneInfo
 
-import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -90,7 +89,6 @@ def drawn(draw: st.DrawFn) -> Drawn:
 
 @settings(max_examples=60)
 @given(drawn())
-@pytest.mark.slow
 def test_every_occurrence_runs_or_is_skipped_once_for_the_right_reason(case: Drawn) -> None:
     schedule, begin_ms = case.spec, ms(case.begin)
     timing = timing_of(schedule, begin_ms)

@@ -19,7 +19,6 @@ NOW_MS = 1_796_049_486_589
 MOST_MONTHS = 49 * 12
 
 
-@pytest.mark.slow
 @settings(max_examples=70)
 @given(
     st.sampled_from(

@@ -172,7 +172,6 @@ WHENS = st.sampled_from(["2026-03-28", "2026-03-29..2026-03-31", "2026-10-24..20
     st.sampled_from(["2026-03-27T20:00Z", "2026-10-23T20:00Z", "2026-11-01T00:00Z"]),
     st.integers(0, 2 * 86_400),
 )
-@pytest.mark.slow
 def test_the_next_run_is_the_first_that_nothing_excludes(
     texts: list[str], cron: str, name: str, since: str, offset_s: int
 ) -> None:

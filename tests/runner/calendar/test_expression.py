@@ -193,7 +193,6 @@ def test_zones_are_names_and_never_paths(zone: str, words: str) -> None:
     assert caught.value.key == "timezone"
 
 
-@pytest.mark.slow
 def test_ambiguous_zone_abbreviations_are_rejected() -> None:
     months = [datetime(2026, month, 1, tzinfo=UTC) for month in (1, 7)]
     shown = {str(month.astimezone(zone(name)).tzname()) for name in names() for month in months}
@@ -211,7 +210,6 @@ def test_intervals_have_bounds(interval_s: int) -> None:
     assert caught.value.key == "every"
 
 
-@pytest.mark.slow
 @given(st.text(alphabet="0123456789*/-,#LWjanmofri @\t\n\0é", max_size=40), st.text(max_size=20))
 def test_any_text_is_accepted_or_refused_and_nothing_else(expression: str, zone: str) -> None:
     try:

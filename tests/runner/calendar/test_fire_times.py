@@ -33,7 +33,6 @@ CHANGES = {  # a zone and a day (UTC) in whose neighbourhood its clock changes
 }
 
 
-@pytest.mark.slow
 @settings(max_examples=60)
 @given(
     st.sampled_from([(name, day) for name, days in CHANGES.items() for day in days]),
@@ -53,7 +52,6 @@ def test_agrees_with_the_oracle_around_every_kind_of_change(
 
 @settings(max_examples=60)
 @given(st.sampled_from(sorted(names())), st.sampled_from(POLICIES), st.integers(0, 2**32))
-@pytest.mark.slow
 def test_agrees_with_the_oracle_in_any_zone_at_any_time(name: str, policy: DstPolicy, seed: int) -> None:
     rng = random.Random(seed)
     centre = SINCE + timedelta(seconds=rng.randrange(int((UNTIL - SINCE).total_seconds())))
@@ -108,7 +106,6 @@ def test_the_rule_that_applied_is_named() -> None:
     assert following("*/30 * * * *", "2026-10-25T01:59Z") == ("2026-10-25T03:00:00+01:00", None)
 
 
-@pytest.mark.slow
 @given(st.integers(1, 3_650 * 86_400), st.integers(0, 4_102_444_800_000), st.integers(-(10**14), 4_102_444_800_000))
 def test_every_counts_elapsed_time_from_its_anchor(interval_s: int, anchor_ms: int, after_ms: int) -> None:
     planned = next_after(Every(interval_s), "America/New_York", anchor_ms, after_ms)

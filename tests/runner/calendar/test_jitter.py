@@ -3,7 +3,6 @@
 import hashlib
 from itertools import pairwise
 
-import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -31,7 +30,6 @@ def starts(
     return found
 
 
-@pytest.mark.slow
 def test_c26_a_thousand_hourly_occurrences_start_once_each_within_their_jitter() -> None:
     found = starts(ONE, Timing(Cron("0 * * * *"), "UTC"), 120_000, 1_000)
     assert [planned for planned, _ in found] == [HOUR * each for each in range(1, 1_001)]
@@ -56,7 +54,6 @@ def test_the_offset_matches_the_documentation() -> None:
     assert start_ms(ONE, 1_798_189_200_000, 600_000, next_ms=None, window_ms=HOUR) == 1_798_189_200_000 + drawn
 
 
-@pytest.mark.slow
 @given(
     st.integers(0, 4_102_444_800_000),
     st.integers(0, 86_400_000),

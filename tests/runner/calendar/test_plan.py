@@ -101,7 +101,6 @@ def test_the_catch_up_limit_does_not_count_excluded_occurrences() -> None:
     assert one.missed == (found.missed[0], excluded, missed(NOON + 40 * MINUTE, NOON + 40 * MINUTE, 1))
 
 
-@pytest.mark.slow
 def test_catch_up_across_several_calls_runs_only_the_newest_occurrences() -> None:
     """A union is walked over: of two weeks of minutes within the window, only the last ones run."""
     union = Timing(AnyOf((MINUTELY, Cron("*/2 * * * *"))), "UTC")
@@ -168,7 +167,6 @@ TRIGGERS = st.one_of(
 
 
 @given(TRIGGERS, st.lists(st.integers(0, 40 * HOUR), min_size=2, max_size=6), st.integers(0, 10**7))
-@pytest.mark.slow
 def test_every_occurrence_is_accounted_for_once_at_any_planning_frequency(
     trigger: Cron | Every, looks: list[int], anchor_ms: int
 ) -> None:

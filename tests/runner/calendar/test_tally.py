@@ -35,7 +35,6 @@ def walked(timing: Timing, after_ms: int, until_ms: int) -> list[Tally]:
     return [Tally(group[0].at_ms, group[-1].at_ms, len(group), group[0].skipped) for group in groups]
 
 
-@pytest.mark.slow
 @settings(max_examples=60)
 @given(
     st.one_of(
@@ -83,7 +82,6 @@ def test_thirty_days_of_seconds_are_counted_without_a_walk(
     assert sum(each.count for each in found if each.skipped) == (9 * 86_400 if texts else 0)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("month", "left_out"), [(3, 0), (10, 3_600)])
 def test_a_fixed_time_job_is_iterated_only_around_dst_transitions(
     month: int, left_out: int, monkeypatch: pytest.MonkeyPatch
@@ -104,7 +102,6 @@ def test_a_fixed_time_job_is_iterated_only_around_dst_transitions(
     assert 3_600 <= seen <= 7_210
 
 
-@pytest.mark.slow
 @given(
     st.sampled_from(["*/20 * * * * *", "7,30 */2 1-3 * * *", "59 59 23 L * *", "* * * * *"]),
     st.integers(0, 40 * 86_400),

@@ -84,7 +84,6 @@ def test_around_the_clock_schedule_keeps_its_rhythm(run_hours, old, new):
 
 
 @pytest.mark.parametrize(("cron", "per_day"), [("30 1 * * *", 1), ("30 2 * * *", 1), ("*/20 4-5 * * *", 6)])
-@pytest.mark.slow
 def test_any_sequence_of_owners_runs_the_same_number_each_day(run_hours, cron, per_day):
     random = Random(cron)
     releases = (SUMMER, WINTER, FALLS_BACK, SPRINGS_FORWARD, zone_with(-7 * HOUR - 1800))

@@ -251,7 +251,6 @@ def test_the_last_duration_is_that_of_the_newest_finished_run():
         last_ms = duration_ms
 
 
-@pytest.mark.slow
 async def test_status_and_the_console_show_an_endpoint_that_fails_for_one_run():
     driver = webhook_checkpoint()
     run_id = driver.create_run()

@@ -116,7 +116,6 @@ def test_backfill_is_rejected_when_frozen_or_deleted() -> None:
     assert backfill(driver, 1_000).reason == "schedule_deleted"
 
 
-@pytest.mark.slow
 def test_a_repeated_backfill_returns_the_same_result() -> None:
     driver = driver_of()
     op = Backfill(driver.operation("k"), "demo", "tick", row(driver).definition_revision, (1_000,))

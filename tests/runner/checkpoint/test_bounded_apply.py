@@ -37,7 +37,6 @@ def traced(
     return Counter(" ".join(statement.split()[:3]) for statement in ran)
 
 
-@pytest.mark.slow
 def test_each_schedule_costs_a_fixed_number_of_statements() -> None:
     driver = CheckpointDriver()
     driver.acquire()
@@ -71,7 +70,6 @@ def test_each_pool_costs_one_statement_at_most() -> None:
     assert traced(driver, of=pools(50)).total() <= 6, "unchanged pools are not written"
 
 
-@pytest.mark.slow
 def test_more_pools_or_schedules_than_one_apply_may_name_are_refused_whole() -> None:
     driver = owned_checkpoint()
     for result in (driver.apply(pools=pools(MAX_POOLS + 1)), driver.apply(*many(MAX_SCHEDULES + 1))):
@@ -121,7 +119,6 @@ def hooks(count: int) -> tuple[schedule_spec.ScheduleSpec, ...]:
     return tuple(webhook_spec(f"s{n}", schedule_id=f"id{n}") for n in range(count))
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     "made",
     [lambda: owned_checkpoint(*many(RUNS, every_s=1)), lambda: webhook_checkpoint(*hooks(RUNS), places=RUNS)],
@@ -138,7 +135,6 @@ def test_a_run_costs_few_statements_and_bytes(made: Callable[[], CheckpointDrive
     assert reads <= 3, "only the head is read; the schedule is cached"
 
 
-@pytest.mark.slow
 def test_the_rows_of_a_run_cost_sqlite_few_steps() -> None:
     driver = owned_checkpoint(*many(RUNS, every_s=1))
     cost_of_runs(driver, 1_000)

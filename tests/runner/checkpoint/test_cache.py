@@ -30,12 +30,10 @@ def commands_of(path: Path, monkeypatch: pytest.MonkeyPatch) -> list[bytes]:
 
 
 @pytest.mark.parametrize("path", SCENARIO_FILES, ids=lambda path: path.stem)
-@pytest.mark.slow
 def test_scenario_results_do_not_depend_on_the_cache(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     assert find_divergence(CLUSTER, commands_of(path, monkeypatch)) is None
 
 
-@pytest.mark.slow
 def test_the_cache_is_bounded_without_affecting_results(monkeypatch: pytest.MonkeyPatch) -> None:
     stories = [commands_of(path, monkeypatch) for path in SCENARIO_FILES[-3:]]
     monkeypatch.setattr(cache, "MAX_CACHED", 2)

@@ -11,9 +11,6 @@ from tests.support.checkpoint import CheckpointDriver, rendered_events, webhook_
 from tests.support.rows import endpoint
 from tests.support.scans import ready_deliveries
 
-pytestmark = pytest.mark.slow
-
-
 MINUTE_MS = 60_000
 
 

@@ -10,8 +10,6 @@ from fencepost.worker.protocol import TaskTarget
 from tests.support.checkpoint import HOUR_MS, CheckpointDriver, owned_checkpoint, spec
 from tests.support.scans import ready_runs
 
-pytestmark = pytest.mark.slow
-
 
 def many(
     driver: CheckpointDriver, count: int, *, namespace: str = "demo", pool: str = "default", line: int = 1

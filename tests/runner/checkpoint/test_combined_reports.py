@@ -9,9 +9,6 @@ from fencepost.runner.checkpoint.ops.attempt_ops import ReportOp
 from fencepost.worker.protocol import Accept, Acceptance, ConfirmStopped, Finish
 from tests.support.checkpoint import CheckpointDriver, owned_checkpoint
 
-pytestmark = pytest.mark.slow
-
-
 OF = {"incarnation": "a", "ledger": "w1-disk", "attempt": 1}
 FINISHED = Finish(run_id="", **OF, succeeded=True, reason=None, exit_code=0, ended_ms=1_900)
 FAILED = Finish(run_id="", **OF, succeeded=False, reason="exit", exit_code=3, ended_ms=1_900, tail="no")

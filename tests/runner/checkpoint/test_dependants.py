@@ -228,7 +228,6 @@ def test_an_earlier_or_frozen_occurrence_does_not_cancel_the_active_run(because:
     assert row(driver).slot_run_id == waited, "the queued run gets the slot next"
 
 
-@pytest.mark.slow
 def test_cascading_cancellations_are_bounded_per_command() -> None:
     first, second = [f"b{n}" for n in range(4)], [f"c{n}" for n in range(MAX_DEPENDANTS)]
     follow = [after(name, "b0") for name in second]

@@ -108,7 +108,6 @@ def test_structured_events_fold_only_once_a_notification_is_full():
     assert (first["count"], second["count"]) == (22, 2)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("body", ["text", "discord", "teams"])
 def test_what_does_not_fit_follows_exactly_once(body):
     driver = subscribed(body=body)
@@ -204,7 +203,6 @@ def test_a_full_batch_from_before_the_upgrade_takes_no_later_event(monkeypatch):
     assert condition.startswith("Critical: Lost d2.")
 
 
-@pytest.mark.slow
 def test_a_flood_of_jobs_builds_no_backlog_for_pagerduty():
     driver = subscribed(**PAGERDUTY)
     orders = fail_jobs(driver, "order", 25)

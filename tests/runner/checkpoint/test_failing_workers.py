@@ -17,7 +17,6 @@ NOISE = {
 }
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("noise", NOISE)
 def test_other_work_does_not_hide_a_failing_worker_or_its_recovery(monkeypatch, noise):
     monkeypatch.setattr(failing_workers, "_OLDER_FAILURES", 300)

@@ -80,7 +80,6 @@ def test_a_backfill_outlasts_a_hold_that_expires():
     assert driver.claimable() == [first]
 
 
-@pytest.mark.slow
 def test_a_pause_without_a_hold_counts_the_runs_that_can_still_start():
     driver, (first, second) = with_backfill()
     driver.claim(first)

@@ -80,7 +80,6 @@ def test_the_cached_job_equals_its_stored_row(driver, fields):
     assert driver.machine.run(driver.db, run_id) == queries.run(driver.db, run_id)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("fields", [{}, HOOK, {"delay_ms": 5_000}])
 def test_new_jobs_of_a_scoped_credential_need_no_query_or_update_of_their_own(driver, fields):
     batch = [submission(driver, f"Order-{n}", bounded=True, **fields) for n in range(100)]
@@ -128,7 +127,6 @@ def play(seed):
     return results, {table: driver.db.execute(f"SELECT * FROM {table}").fetchall() for table in TABLES}
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 def test_buffering_changes_no_result_and_no_row(seed, monkeypatch):
     buffered = play(seed)

@@ -61,13 +61,11 @@ def growth_in_rewritten_leaves(version, delay_ms):
     return leaves_rewritten_by(driver, range(1_500, 1_600), delay_ms) - among_few
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("delay_ms", [0, HOUR_MS])
 def test_pages_changed_per_job_do_not_grow_with_the_jobs_stored(delay_ms):
     assert growth_in_rewritten_leaves(7, delay_ms) <= 12  # one index in hash order adds over 30
 
 
-@pytest.mark.slow
 def test_the_page_count_detects_the_scattered_writes_of_version_6():
     assert growth_in_rewritten_leaves(6, HOUR_MS) > 50
 

@@ -229,7 +229,6 @@ def run_times(driver: CheckpointDriver, count: int) -> None:
 
 
 @pytest.mark.parametrize("retention_s", [3_600, 30 * 86_400])
-@pytest.mark.slow
 def test_pruning_cost_depends_only_on_the_pruned_runs(retention_s: int) -> None:
     costs = set()
     for keep in (20, 400):
@@ -284,7 +283,6 @@ def test_a_set_of_runs_costs_as_many_statements_as_one() -> None:
     assert costs[1].total() <= 15
 
 
-@pytest.mark.slow
 def test_the_database_stops_growing() -> None:
     driver = keeping(30)
     pages = []

@@ -141,7 +141,6 @@ def test_a_run_whose_window_closes_in_a_freeze_cites_the_freeze() -> None:
     assert event["text"] == "demo/tick missed its run at 1970-01-01T00:00:01Z: the cluster was frozen."
 
 
-@pytest.mark.slow
 def test_events_join_a_pending_notification_until_it_is_claimed() -> None:
     driver = checkpoint_with_rule("succeeded", body="events")
     for n in range(1, 31):

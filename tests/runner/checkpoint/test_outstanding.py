@@ -12,9 +12,6 @@ from fencepost.worker.protocol import ConfirmStopped
 from tests.support.management import decoded
 from tests.support.required import DAY_MS, JOB, MINUTE_MS, Site, attest, schedule, site_with
 
-pytestmark = pytest.mark.slow
-
-
 MANUAL = Path(__file__).parents[3] / "docs/reference/required-work.md"
 
 

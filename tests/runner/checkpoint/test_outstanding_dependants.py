@@ -7,8 +7,6 @@ from fencepost.runner.checkpoint.ops.attempt_ops import LoseOp
 from tests.support.management import decoded
 from tests.support.required import chain, schedule, site_with
 
-pytestmark = pytest.mark.slow
-
 
 async def test_a_failure_is_recorded_down_the_whole_chain():
     site = await site_with(*chain())

@@ -8,9 +8,6 @@ from fencepost.runner.checkpoint.tables.transaction import Commit
 from tests.support.management import decoded
 from tests.support.required import Site, operation_for, schedule, site_with
 
-pytestmark = pytest.mark.slow
-
-
 READ_ONLY = Commit.read_only
 
 

@@ -17,8 +17,6 @@ from fencepost.runner.management.api.resources.recovery import list_attestable
 from tests.support.management import decoded
 from tests.support.required import DAY_MS, JOB, Site, attest, operation_for, schedule, site_with
 
-pytestmark = pytest.mark.slow
-
 
 def rewind(site, to_ms):
     steps = (RewindClock(Operation("rita", f"step {n}", "d"), to_ms) for n in range(10))

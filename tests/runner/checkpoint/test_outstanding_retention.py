@@ -10,8 +10,6 @@ from fencepost.runner.checkpoint.apply import expired
 from fencepost.runner.checkpoint.tables import queries
 from tests.support.required import DAY_MS, JOB, MINUTE_MS, chain, schedule, site_with
 
-pytestmark = pytest.mark.slow
-
 
 @pytest.mark.parametrize("closes_with", ["run_command", "resolve_command"])
 async def test_upstream_records_are_kept_while_required_work_waits_for_them(closes_with):
@@ -114,7 +112,6 @@ async def test_a_job_is_deduplicated_until_its_retention_after_the_resolution():
     assert (await site.post("/v1/jobs", JOB))["created"]
 
 
-@pytest.mark.long
 def test_no_read_takes_more_steps_as_outstanding_work_grows(monkeypatch):
     monkeypatch.setattr(expired, "MAX_PASSED_OVER", 10)
     steps = []

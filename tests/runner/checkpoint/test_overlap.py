@@ -156,7 +156,6 @@ def test_a_caught_up_run_waits_while_max_concurrent_is_reached() -> None:
     assert driver.claimable() == [late]
 
 
-@pytest.mark.slow
 def test_a_run_triggered_with_overlap_allow_is_ignored_by_the_policy() -> None:
     driver = policy("allow", max_concurrent=1)
     (first,) = due(driver, 1_000)

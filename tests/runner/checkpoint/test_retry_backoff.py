@@ -60,7 +60,6 @@ def test_a_reopened_run_resets_its_backoff() -> None:
     assert retry_delay_ms(run(reopened_after=1), attempts) == 2_000
 
 
-@pytest.mark.slow
 @given(
     backoff_ms=st.integers(0, DAY_MS),
     factor_milli=st.integers(1_000, 100_000),

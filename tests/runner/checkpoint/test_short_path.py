@@ -227,7 +227,6 @@ DEFINITIONS = {
 }
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("case", DEFINITIONS)
 def test_both_paths_agree_in_each_state_of_a_run(case):
     driver = cluster(*DEFINITIONS[case])
@@ -299,7 +298,6 @@ INTERFERENCE = {
 
 
 @pytest.mark.parametrize("case", INTERFERENCE)
-@pytest.mark.long
 def test_both_paths_agree_after_interference(case):
     for count in range(1, 6):
         driver = cluster()

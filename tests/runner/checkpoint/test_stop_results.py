@@ -121,7 +121,6 @@ def test_each_cell_is_stored_as_the_reference_prints_it(kind, ending, cause):
 
 @CELLS
 @pytest.mark.parametrize("on_unknown", ["hold", "prove", "release"])
-@pytest.mark.long
 def test_an_older_cluster_retries_only_failures_and_passes_only_successes(kind, ending, cause, on_unknown):
     verdict = VERDICTS[kind, ending, cause]
     state, _ = Scenario(2, on_unknown=on_unknown).end(ending, cause, kind).report()

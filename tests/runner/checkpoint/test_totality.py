@@ -3,7 +3,6 @@
 from collections import Counter
 from typing import Any
 
-import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
@@ -356,7 +355,6 @@ def check(driver: CheckpointDriver, allowed: Counter[str]) -> None:
 # How slow a shared machine is says nothing of the checkpoint.
 @settings(max_examples=40, suppress_health_check=[HealthCheck.too_slow, HealthCheck.data_too_large])
 @given(data=st.data())
-@pytest.mark.slow
 def test_apply_is_total_deterministic_and_keeps_the_invariants(data: st.DataObject) -> None:
     specs = (
         spec(retry=schedule_spec.Retry(attempts=2), jitter_ms=500),

@@ -8,9 +8,6 @@ from tests.support.live_management import NAME
 from tests.support.management import RECOVERY, decoded
 from tests.support.occurrences import HOURLY, REPORT, ScheduleDriver, omitted_hours
 
-pytestmark = pytest.mark.slow
-
-
 DEPENDANT = NAME | {"name": "report"}
 WEBHOOK = {
     "endpoints": [{"namespace": "demo", "name": "bank", "url": "https://bank.test/", "sign_with": []}],

@@ -58,7 +58,6 @@ async def test_attestable_attempts_are_listed_with_worker_time_and_reason() -> N
     assert await unknown(owner, incarnation="a5") == []
 
 
-@pytest.mark.slow
 async def test_the_list_shows_evidence_against_attesting() -> None:
     owner, _, live = await lost()
     row = (await unknown(owner))[0]
@@ -147,7 +146,6 @@ async def test_a_mismatched_attempt_list_is_rejected_with_the_current_one() -> N
     assert len(await unknown(owner)) == 2
 
 
-@pytest.mark.slow
 async def test_an_incarnation_that_is_not_lost_is_rejected_with_a_message() -> None:
     owner, _, live = await lost(("tick",))
     await change(owner, "/v1/apply", {"schedules": [TICK | {"name": "tock"}]}, 5)

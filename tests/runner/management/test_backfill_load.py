@@ -9,9 +9,6 @@ from fencepost.runner.ids import format_timestamp
 from tests.support.incident import NOW_MS
 from tests.support.shop import Shop
 
-pytestmark = pytest.mark.slow
-
-
 NAMES = [("a", "x"), ("a", "y"), ("b", "x")]
 HOUR_MS = 3_600_000
 

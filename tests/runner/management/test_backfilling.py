@@ -18,9 +18,6 @@ from fencepost.runner.workers.fleet import Fleet
 from tests.support.live_management import NAME, TICK, LiveOwner, change, live_cluster
 from tests.support.management import NOW_MS, OPERATOR, RECOVERY, TENANT, Voter, decoded
 
-pytestmark = pytest.mark.slow
-
-
 HOUR_MS = 3_600_000
 HOURLY: dict[str, Any] = {"namespace": "demo", "name": "tick", "cron": "0 * * * *", "command": {"argv": ["true"]}}
 SPAN = NAME | {"from": "2025-12-31T20:00:00Z", "to": "2025-12-31T23:30:00Z"}

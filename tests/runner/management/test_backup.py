@@ -115,7 +115,6 @@ class Unseekable(io.FileIO):
         raise io.UnsupportedOperation
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("file_type", [io.FileIO, Unseekable])
 async def test_no_download_leaves_a_file_open(tmp_path: Path, file_type) -> None:
     owner, _ = cluster()

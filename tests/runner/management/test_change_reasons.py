@@ -57,7 +57,6 @@ async def test_the_events_of_one_change_stay_on_one_page(who: Principal) -> None
     assert [op for page in pages[1:] for op in page] == (["acquire"] if who is VIEWER else [])
 
 
-@pytest.mark.slow
 async def test_a_run_event_names_its_schedule() -> None:
     owner, _, _ = live_cluster()
     await change(owner, "/v1/apply", {"schedules": [TICK]}, 1)

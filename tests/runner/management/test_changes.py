@@ -390,7 +390,6 @@ async def test_a_stale_voter_does_not_reject_an_unknown_run() -> None:
     assert (await ask()).status == 200
 
 
-@pytest.mark.slow
 async def test_tenant_changes_are_rate_limited_and_more_so_on_low_disk_space() -> None:
     """Each change takes some space for a week: the last 16 MiB have to last for those that make some."""
     voter, _ = cluster()

@@ -29,8 +29,6 @@ from tests.support.monitored import PAGER, alerts, monitored, names, rule, serve
 from tests.support.rows import spec
 from tests.support.runner import FakeWorker, operation, tick, trigger_run, voter
 
-pytestmark = pytest.mark.long
-
 HOUR_MS = 3_600_000
 MAIL = TaskForm("mail")
 

@@ -130,7 +130,6 @@ async def test_an_invalid_calendar_is_rejected(calendars: object, words: str) ->
     assert words in decoded(reply)["detail"]
 
 
-@pytest.mark.slow
 async def test_calendar_dates_per_apply_are_bounded() -> None:
     voter, _ = cluster()
     days = [f"{year}-01-01" for year in range(2000, 9000)]
@@ -146,7 +145,6 @@ async def test_calendar_dates_per_apply_are_bounded() -> None:
     assert (await voter.ask("POST", "/v1/apply", body)).status == 200
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("query", [{}, {"dry_run": "true"}])
 async def test_a_large_body_is_validated_in_slices(monkeypatch: pytest.MonkeyPatch, query: dict[str, str]) -> None:
     voter, _ = cluster()

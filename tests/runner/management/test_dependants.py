@@ -17,9 +17,6 @@ from tests.support.history import read_history
 from tests.support.live_management import NAME, LiveOwner, change, claim_and_admit, live_cluster
 from tests.support.management import NOW_MS, Voter, decoded
 
-pytestmark = pytest.mark.slow
-
-
 HOUR_MS = 3_600_000
 COMMAND = {"command": {"argv": ["true"]}}
 LOAD = {"namespace": "demo", "name": "tick", "cron": "0 * * * *", **COMMAND}

@@ -238,7 +238,6 @@ async def test_redelivery_to_a_disabled_endpoint_is_rejected_with_advice() -> No
     assert decoded(repeated)["again"]
 
 
-@pytest.mark.slow
 async def test_bulk_redelivery_is_bounded_and_returns_a_cursor() -> None:
     owner, _, live = live_cluster()
     await change(owner, "/v1/apply", {"endpoints": [LEDGER], "schedules": [HOOK | {"every_s": 1}]}, 1)

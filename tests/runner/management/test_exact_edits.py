@@ -9,9 +9,6 @@ from fencepost.runner.checkpoint.tables import queries
 from tests.support.live_management import NAME, change, live_cluster
 from tests.support.management import decoded
 
-pytestmark = pytest.mark.slow
-
-
 PLACES = {
     "argument": lambda value: {"call": {"task": "charge", "args": {"n": value}}},
     "nested argument": lambda value: {"call": {"task": "charge", "args": {"n": [{"m": value}]}}},

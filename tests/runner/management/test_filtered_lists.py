@@ -17,9 +17,6 @@ from tests.support.costs import counting
 from tests.support.management import decoded
 from tests.support.shop import Shop
 
-pytestmark = pytest.mark.slow
-
-
 STATES = ("Scheduled", "Cancelled", "Pending", "Active", "Failed", "Succeeded")
 
 

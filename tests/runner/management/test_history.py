@@ -15,7 +15,6 @@ async def asked(**more: object) -> list[dict[str, int]]:
     return [row["states"] for row in rows]
 
 
-@pytest.mark.slow
 async def test_each_span_counts_its_occurrences_by_outcome() -> None:
     spans = await asked()
     assert spans[0] == {"Succeeded": 5}, "what is due every 10, 30 and 60 minutes"
@@ -25,14 +24,12 @@ async def test_each_span_counts_its_occurrences_by_outcome() -> None:
     assert spans[-4:] == [{}] * 4
 
 
-@pytest.mark.slow
 async def test_counts_are_the_same_when_runs_are_read_in_batches(monkeypatch: pytest.MonkeyPatch) -> None:
     whole = await asked()
     monkeypatch.setattr(history, "MAX_ROWS_READ", 20)
     assert await asked() == whole
 
 
-@pytest.mark.slow
 async def test_a_scoped_credential_sees_only_its_namespaces() -> None:
     assert not any(await asked(principal=TENANT))
 

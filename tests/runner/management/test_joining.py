@@ -10,9 +10,6 @@ from fencepost.runner.management.api.service import CHANGE_BURST
 from tests.support.live_management import change, live_cluster
 from tests.support.management import TOKENS, Voter, decoded
 
-pytestmark = pytest.mark.slow
-
-
 SHOWN = Principal("web3", INVITED)
 HOLDER = Principal("web3", "operator")
 FIRST, SECOND = "a" * 64, "b" * 64

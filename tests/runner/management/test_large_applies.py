@@ -7,8 +7,6 @@ from fencepost.runner.management.api.apply import SLICE
 from fencepost.runner.workers.fleet import Fleet
 from tests.support.occurrences import HOURLY, JOB, ScheduleDriver, at
 
-pytestmark = pytest.mark.slow
-
 
 class CountingConnection:
     """Counts the `execute` calls on a connection."""

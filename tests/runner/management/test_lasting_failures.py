@@ -9,8 +9,6 @@ from tests.runner.management.test_queued_reruns import fail
 from tests.support.live_management import NAME
 from tests.support.occurrences import HOUR_MS, HOURLY, ScheduleDriver, at
 
-pytestmark = pytest.mark.slow
-
 
 @pytest.fixture
 def site():

@@ -20,8 +20,6 @@ from tests.support import incident
 from tests.support.checkpoint import owned_checkpoint, spec
 from tests.support.lost_hosts import served
 
-pytestmark = pytest.mark.slow
-
 
 class ReservedRow:
     state = RowState.RESERVED

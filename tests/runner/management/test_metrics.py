@@ -177,7 +177,6 @@ async def test_a_tenant_sees_only_its_own_schedules() -> None:
     assert (await scrape_metrics(voter, schedules="1"))["fencepost_schedules_left_out"] == 2
 
 
-@pytest.mark.slow
 async def test_over_the_limit_unhealthy_schedules_and_the_first_by_name_are_exported() -> None:
     voter, _ = cluster()
     for n in range(300):

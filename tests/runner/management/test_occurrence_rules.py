@@ -24,8 +24,6 @@ from tests.support.live_management import NAME
 from tests.support.management import RECOVERY, TENANT, TOKENS, decoded
 from tests.support.occurrences import FIXED, HOURLY, JOB, REPORT, ScheduleDriver, at, omitted_hours
 
-pytestmark = pytest.mark.slow
-
 
 @pytest.fixture
 def site():

@@ -3,7 +3,6 @@
 import sqlite3
 from contextlib import closing
 
-import pytest
 from msgspec.structs import replace
 
 from fencepost.cluster.http.auth import Principal
@@ -20,8 +19,6 @@ from tests.support.clock import simulate
 from tests.support.monitored import PAGER, alerts, monitored, names, rule, serve, status
 from tests.support.rows import spec
 from tests.support.runner import FakeWorker, operation, tick, trigger_run, voter
-
-pytestmark = pytest.mark.slow
 
 
 def scenario(test):

@@ -61,7 +61,6 @@ async def test_a_follower_finds_the_latest_run_of_a_schedule_as_the_owner_does(s
     assert (status, shown["run_id"]) == (200, "r1")
 
 
-@pytest.mark.slow
 async def test_changes_over_a_socket(served: tuple[Voter, str]) -> None:
     voter, url = served
     keyed = OPERATOR | {"Idempotency-Key": KEY}
@@ -79,7 +78,6 @@ async def test_changes_over_a_socket(served: tuple[Voter, str]) -> None:
     assert len(voter.owner.ops) == 1
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("token", "status"), [("nobody-s-token-0001", 401), ("worker-token-000004", 403)])
 async def test_other_credentials_get_nothing_anywhere(served: tuple[Voter, str], token: str, status: int) -> None:
     voter, url = served

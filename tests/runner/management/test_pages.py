@@ -18,7 +18,6 @@ from tests.support.monitored import OPERATOR, PAGER, alerts, monitored, names, r
 from tests.support.rows import spec
 from tests.support.runner import FakeWorker, cancel, operation, tick, trigger_run, voter
 
-pytestmark = pytest.mark.slow
 CONSOLE = "https://console.example/"
 
 

@@ -191,7 +191,6 @@ def test_a_bare_revision_is_a_valid_event_cursor() -> None:
     assert EventCursor.parse("7") == EventCursor(7, 0)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("path", ["/v1/status", "/metrics", "/v1/notify"])
 async def test_monitoring_endpoints_cost_the_same_for_any_number_of_schedules(path: str) -> None:
     async def steps(schedules: int) -> int:
@@ -279,7 +278,6 @@ async def test_schedules_are_counted_as_they_are_listed() -> None:
     assert tenant["schedules"] == 0, "what is of other namespaces is not counted"
 
 
-@pytest.mark.slow
 async def test_a_schedule_lists_recent_outcomes_oldest_first() -> None:
     voter, _ = cluster()
     filled(voter, 6)

@@ -135,7 +135,6 @@ async def test_invalid_declarations_are_rejected():
         assert message in decoded(await define(owner, settings))["detail"]
 
 
-@pytest.mark.slow
 async def test_a_manual_schedule_has_no_occurrences_and_exports_as_a_valid_file():
     owner, _, _ = live_cluster()
     await define(owner)
@@ -156,7 +155,6 @@ def test_only_uses_of_the_feature_need_cluster_version_2():
     assert list(map(required_version, [spec(), Trigger(operation, "a", "b"), *new])) == [1, 1, 2, 2, 2]
 
 
-@pytest.mark.slow
 async def test_the_console_form_triggers_with_parameters():
     owner, follower, _ = live_cluster()
     await define(owner)

@@ -13,8 +13,6 @@ from tests.support.live_management import NAME
 from tests.support.management import decoded
 from tests.support.occurrences import FIXED, HOURLY, REPORT, ScheduleDriver, hour_of
 
-pytestmark = pytest.mark.slow
-
 
 @pytest.fixture
 def site():

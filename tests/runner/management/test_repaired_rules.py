@@ -14,7 +14,6 @@ from tests.support.monitored import PAGER, monitored, rule
 from tests.support.rows import spec
 from tests.support.runner import FakeWorker, voter
 
-pytestmark = pytest.mark.slow
 NEW = EndpointSpec("demo", "new", Endpoint("https://new.example/", 10_000), 4)
 SERVICES = [None, "pagerduty"]
 
@@ -71,7 +70,6 @@ def names(texts, name):
     return sum(f"demo/{name} failed" in each for each in texts)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("old_status", [pytest.param(each, marks=pytest.mark.extended) for each in (200, 503)] + [410])
 @pytest.mark.parametrize("before", SERVICES)
 @pytest.mark.parametrize("after", SERVICES)

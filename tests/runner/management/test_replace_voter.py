@@ -10,7 +10,6 @@ PATH = "/v1/voters/replace"
 LINKED, NAMED = "e" * 32, "f" * 32
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("body", "disk_id"), [({}, LINKED), ({"disk_id": NAMED}, NAMED)])
 async def test_the_owner_accepts_the_named_or_connected_disk_and_reports_which(
     body: dict[str, str], disk_id: str

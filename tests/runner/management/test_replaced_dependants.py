@@ -8,9 +8,6 @@ from tests.support.live_management import NAME
 from tests.support.management import decoded
 from tests.support.occurrences import HOURLY, REPORT, ScheduleDriver, omitted_hours
 
-pytestmark = pytest.mark.slow
-
-
 PAY = {"command": {"argv": ["payout"]}}
 PAYOUT = NAME | {"name": "payout", "cron": "30 * * * *"} | PAY
 SUCCESSOR = NAME | {"name": "successor", "after": "tick"} | PAY

@@ -2,8 +2,6 @@
 
 import asyncio
 
-import pytest
-
 from fencepost.runner.checkpoint.ops.management_ops import AttestOp
 from fencepost.runner.checkpoint.ops.resolution_ops import Resolve
 from fencepost.runner.checkpoint.tables import queries
@@ -13,8 +11,6 @@ from tests.runner.management.test_condition_monitor import failing, scenario, su
 from tests.support.monitored import alerts, names, serve
 from tests.support.rows import spec
 from tests.support.runner import FakeWorker, operation, trigger_run
-
-pytestmark = pytest.mark.long
 
 
 async def resolve(one, run_ids, outcome="done", key="resolve"):

@@ -15,9 +15,6 @@ from tests.support.live_management import NAME
 from tests.support.management import CLUSTER, NOW_MS, RECOVERY, TOKENS, VIEWER, decoded
 from tests.support.occurrences import HOUR_MS, HOURLY, REPORT, ScheduleDriver, at, hour_of, omitted_hours
 
-pytestmark = pytest.mark.slow
-
-
 REPLAY = {"include_skipped": True}
 EVERY_OVERRIDE = {"include_skipped": True, "force": True, "succeeded": True}
 

@@ -8,9 +8,6 @@ from tests.support.management import decoded
 from tests.support.occurrences import JOB, NAME, ScheduleDriver, at
 from tests.support.rows import contact
 
-pytestmark = pytest.mark.slow
-
-
 CALL = NAME | {"every_s": 60, "call": {"task": "close", "args": {"month": "last"}}}
 
 

@@ -5,8 +5,6 @@ import pytest
 from tests.support import incident
 from tests.support.management import decoded
 
-pytestmark = pytest.mark.slow
-
 
 @pytest.mark.parametrize("attempt", [1_001, 1_000_001, 2**31 - 1])
 async def test_output_is_readable_after_a_forced_backfill_or_restore(attempt):

@@ -6,9 +6,6 @@ from fencepost.runner.management.api import run_reference
 from tests.support.inserted_rows import insert_run, insert_schedule, spec
 from tests.support.management import NOW_MS, OPERATOR, TENANT, Voter, cluster, decoded
 
-pytestmark = pytest.mark.slow
-
-
 ENDED = "01a281d5-c440-8111-92d6-d7e144518eb0"
 OPEN = "01a281d6-c440-8111-92d6-00004451ffff"
 TWIN = "01a281ff-0000-8111-92d6-ffff44518eb0"  # ends as ENDED does

@@ -7,8 +7,6 @@ from fencepost.runner.management.api import run_totals
 from tests.support.inserted_rows import insert_attempt, insert_run, spec
 from tests.support.management import NOW_MS, TENANT, cluster, decoded, insert_row
 
-pytestmark = pytest.mark.slow
-
 
 def add_work(db, namespace, each):
     """Give a namespace its own pool, `each` runs in three states, and `each` ranges of three skips."""

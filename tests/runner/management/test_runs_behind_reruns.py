@@ -18,9 +18,6 @@ from tests.support.live_management import NAME
 from tests.support.management import RECOVERY, decoded
 from tests.support.occurrences import HOURLY, ScheduleDriver, at, hour_of
 
-pytestmark = pytest.mark.slow
-
-
 STATEMENT = {"attester": "olga", "statement": "stopped", "evidence": "rebooted"}
 OPTIONS = "--attester olga --statement stopped --evidence rebooted"
 

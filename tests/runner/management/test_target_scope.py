@@ -20,9 +20,6 @@ from fencepost.worker.protocol.targets import Target
 from tests.support.live_management import change, claim_and_admit, key, live_cluster
 from tests.support.management import NOW_MS, OPERATOR, TOKENS, cluster, decoded
 
-pytestmark = pytest.mark.slow
-
-
 APP = Principal("app", "operator", frozenset({"demo"}), targets=("task:billing.*", "webhook:orders"))
 CHARGE = {"call": {"task": "billing.charge"}}
 ORDERS = {"webhook": {"endpoint": "orders"}}

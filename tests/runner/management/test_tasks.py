@@ -13,9 +13,6 @@ from fencepost.worker.protocol import Acceptance
 from tests.support.management import INSPECTOR, TENANT, VIEWER, decoded
 from tests.support.shop import Shop
 
-pytestmark = pytest.mark.slow
-
-
 HOUR_MS = 3_600_000
 ERROR = "ValueError: <b>declined</b>"
 TRACEBACK = f'Traceback (most recent call last):\n  File "shop.py", line 1\n{ERROR}\n'

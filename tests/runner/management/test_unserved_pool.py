@@ -3,16 +3,12 @@
 import asyncio
 from collections.abc import Collection
 
-import pytest
-
 from fencepost.runner.management.api.resources import runs
 from fencepost.runner.schedule_spec import PoolSpec
 from fencepost.worker.protocol import VERSION, Poll
 from tests.support.clock import simulate
 from tests.support.management import OPERATOR
 from tests.support.runner import FakeWorker, Voter, running, tick, trigger_run, voter
-
-pytestmark = pytest.mark.slow
 
 
 def waits_for(one: Voter, run_id: str, drained: Collection[str] = ()) -> str:

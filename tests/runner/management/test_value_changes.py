@@ -8,9 +8,6 @@ from fencepost.runner.management.api.resources.events import list_events
 from tests.support.live_management import NAME, TICK, change, live_cluster
 from tests.support.management import INSPECTOR, OPERATOR, RECOVERY, VIEWER
 
-pytestmark = pytest.mark.slow
-
-
 HOOK = {"namespace": "demo", "name": "hook", "url": "https://a.example/hunter2", "sign_with": ["one"]}
 NEW_DEFAULT = 'params.region: {"type":"string","default":"eu"} -> {"type":"string","default":"us"}'
 

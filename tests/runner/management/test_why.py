@@ -27,9 +27,6 @@ from tests.support.live_management import (
 )
 from tests.support.management import NOW_MS, TENANT, Voter, decoded
 
-pytestmark = pytest.mark.slow
-
-
 HOUR_MS = 3_600_000
 HOURLY: dict[str, Any] = {"namespace": "demo", "name": "tick", "cron": "0 * * * *", "command": {"argv": ["true"]}}
 

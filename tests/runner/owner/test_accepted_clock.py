@@ -15,9 +15,6 @@ from tests.support.clock import simulate
 from tests.support.rows import spec
 from tests.support.runner import Voter, operation, running, voter
 
-pytestmark = pytest.mark.slow
-
-
 HOUR_MS = 3_600_000
 
 
@@ -139,7 +136,6 @@ def test_a_leap_that_reverts_leaves_no_trace() -> None:
     simulate(scenario)
 
 
-@pytest.mark.long
 def test_a_lasting_leap_waits_for_acceptance_without_blocking_changes() -> None:
     async def scenario() -> None:
         one = voter()

@@ -13,8 +13,6 @@ from fencepost.worker.protocol import Accept, CannotTell, Held, PodTarget, Sight
 from tests.support.clock import simulate
 from tests.support.runner import FakeWorker, cancel, elapsed_s, operation, running, tick, trigger_run, voter
 
-pytestmark = pytest.mark.slow
-
 POD = "jobs/tick-1/uid-1"
 
 

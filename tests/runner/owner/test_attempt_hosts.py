@@ -15,9 +15,6 @@ from tests.support.lost_hosts import worker_pod
 from tests.support.rows import endpoint, webhook
 from tests.support.runner import FakeWorker, operation, running, tick, trigger_run, voter
 
-pytestmark = pytest.mark.slow
-
-
 COMMAND = CommandTarget(("true",))
 POLLED = "incarnation i1 of worker w1 polled 0 s ago"
 

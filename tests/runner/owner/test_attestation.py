@@ -2,15 +2,11 @@
 
 import asyncio
 
-import pytest
-
 from fencepost.runner.checkpoint.ops.management_ops import AttestOp, Rerun
 from fencepost.runner.checkpoint.ops.results import OpResult
 from tests.support.clock import simulate
 from tests.support.fake_node import FakeLog
 from tests.support.runner import FakeWorker, Voter, cancel, operation, running, tick, trigger_run, voter
-
-pytestmark = pytest.mark.slow
 
 
 async def attest(one: Voter, key: str) -> OpResult:

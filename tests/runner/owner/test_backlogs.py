@@ -20,9 +20,6 @@ from tests.support.clock import simulate
 from tests.support.rows import contact, endpoint, spec, webhook
 from tests.support.runner import FakeWorker, elapsed_s, operation, running, tick, trigger_run, voter
 
-pytestmark = pytest.mark.slow
-
-
 CALL = {"call": TaskTarget("charge")}
 HOOK = {"webhook": WebhookTarget("ledger")}
 RULES = {"command": spec, "webhook": webhook}

@@ -36,7 +36,6 @@ def test_a_command_that_waits_long_still_shrinks_the_batch_size():
     assert next_batch_size(1_000, 1_000, 0.4, cpu_s=0.01) == 500
 
 
-@pytest.mark.slow
 def test_a_slow_link_does_not_shrink_batches():
     async def scenario():
         work_s = []
@@ -82,7 +81,6 @@ def test_a_thousand_reports_do_not_cost_a_slow_owner_its_leadership() -> None:
     simulate(scenario)
 
 
-@pytest.mark.slow
 def test_an_edit_of_many_due_schedules_is_one_command_after_those_of_its_plans() -> None:
     count = MAX_COMMAND_ROWS + 50
 

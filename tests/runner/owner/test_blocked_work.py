@@ -26,8 +26,6 @@ from tests.support.costs import counting
 from tests.support.rows import endpoint, spec
 from tests.support.runner import VERSION, FakeWorker, elapsed_s, operation, running, tick, voter
 
-pytestmark = pytest.mark.slow
-
 MAIL, VIDEO = TaskForm("mail"), TaskForm("video")
 NEW_MAIL = TaskForm("mail", (Parameter("to", required=False),))
 DAY_S = 86_400

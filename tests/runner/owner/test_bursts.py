@@ -75,14 +75,12 @@ def claims_its_last_runs_at_once(commands):
     return last[ClaimOp] >= last[Materialise]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("job_s", "is_paced"), [(0.01, True), (0.9, False)])
 def test_runs_are_stored_as_pending_only_if_slots_turn_over_slowly(job_s, is_paced):
     commands = run_burst(5 * SLOTS, job_s)
     assert claims_its_last_runs_at_once(commands) is is_paced
 
 
-@pytest.mark.slow
 def test_a_paced_burst_does_not_hold_up_another_pool_of_its_namespace():
     other = spec("other", At((DUE_MS + 1,)), pool="other")
     commands = run_burst(4 * SLOTS, 0.1, other)
@@ -91,7 +89,6 @@ def test_a_paced_burst_does_not_hold_up_another_pool_of_its_namespace():
     assert sum(any(isinstance(op, Materialise) for op in command.ops) for command in commands) < 30
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("policy", "is_paced"), [("latest", True), ("none", False)])
 def test_occurrences_that_a_failover_would_skip_are_stored_once_they_are_overdue(policy, is_paced, monkeypatch):
     monkeypatch.setattr(turn, "MAX_DEFERRAL_MS", 50)
@@ -99,7 +96,6 @@ def test_occurrences_that_a_failover_would_skip_are_stored_once_they_are_overdue
     assert claims_its_last_runs_at_once(commands) is is_paced
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("job_s", "is_paced"), [(0.01, True), (0.9, False)])
 def test_one_off_jobs_are_claimed_as_they_start_while_slots_turn_over_quickly(job_s, is_paced):
     async def scenario():
@@ -153,7 +149,6 @@ def with_slow_owner(monkeypatch, during_backlog, *others):
     return plans
 
 
-@pytest.mark.slow
 def test_the_owners_backlog_makes_no_occurrence_a_misfire(monkeypatch):
     async def disable_the_last(one):
         await one.runner.submit(SetEnabled(operation("k2"), "demo", "s99", enabled=False))
@@ -162,7 +157,6 @@ def test_the_owners_backlog_makes_no_occurrence_a_misfire(monkeypatch):
     assert [(op.due, op.missed, op.caught_up) for op in plans] == [((DUE_MS,), (), 0)] * 200
 
 
-@pytest.mark.slow
 def test_a_backlog_does_not_excuse_a_pause(monkeypatch):
     async def enable(one):
         await one.runner.submit(SetEnabled(operation("k2"), "demo", "paused", enabled=True, catch_up=True))
@@ -207,7 +201,6 @@ def test_schedules_that_fall_due_together_are_planned_in_order_of_run_id(monkeyp
     assert list(fire_times.schedules_to_read(DUE_MS)) == in_order
 
 
-@pytest.mark.slow
 def test_an_idle_slot_of_another_pool_does_not_pace_a_burst_to_one_run_per_command():
     commands = run_burst(4 * SLOTS, 0.1, spec("later", At((DUE_MS + 3_600_000,)), pool="other"))
     assert sum(any(isinstance(op, Materialise) for op in command.ops) for command in commands) < 30

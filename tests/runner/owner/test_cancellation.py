@@ -21,9 +21,6 @@ from tests.support.fake_node import FakeLog
 from tests.support.rows import spec
 from tests.support.runner import FakeWorker, Voter, elapsed_s, operation, running, tick, trigger_run, voter
 
-pytestmark = pytest.mark.slow
-
-
 CONTACT_S = 30.0
 
 

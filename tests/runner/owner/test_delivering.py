@@ -5,8 +5,6 @@ import contextlib
 from collections.abc import Callable
 from typing import Any
 
-import pytest
-
 from fencepost.runner import schedule_spec
 from fencepost.runner.checkpoint.ops.schedule_ops import SetEnabled
 from fencepost.runner.checkpoint.tables import queries
@@ -15,9 +13,6 @@ from tests.support.clock import simulate
 from tests.support.fake_node import FakeLog
 from tests.support.rows import endpoint, webhook
 from tests.support.runner import FakeWorker, Voter, elapsed_s, operation, running, tick, trigger_run, voter
-
-pytestmark = pytest.mark.slow
-
 
 LOST_S = 61.0  # a minute for the permit, and the endpoint's second
 

@@ -2,16 +2,12 @@
 
 import asyncio
 
-import pytest
-
 from fencepost.runner.checkpoint.ops.management_ops import SetFrozen
 from fencepost.runner.checkpoint.records import Run
 from fencepost.runner.schedule_spec import After
 from tests.support.clock import simulate
 from tests.support.rows import spec
 from tests.support.runner import FakeWorker, Voter, elapsed_s, operation, running, tick, voter
-
-pytestmark = pytest.mark.slow
 
 
 def runs_of(one: Voter, name: str) -> list[Run]:

@@ -7,9 +7,6 @@ import pytest
 from tests.support.clock import simulate
 from tests.support.runner import FakeWorker, running, tick, voter
 
-pytestmark = pytest.mark.slow
-
-
 DAY_S = 86_400
 
 

@@ -15,9 +15,6 @@ from tests.support.clock import simulate
 from tests.support.rows import spec
 from tests.support.runner import FakeWorker, operation, running, tick, trigger_run, voter
 
-pytestmark = pytest.mark.slow
-
-
 CALL = TaskTarget("charge", {"order": {"cents": 5}})
 TASKS = [TaskForm("charge", (Parameter("order", ("object",)),))]
 AS_BACKUP = CommandTarget(("true",), user="backup")

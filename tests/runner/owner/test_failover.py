@@ -18,9 +18,6 @@ from tests.support.fake_node import CLUSTER_ID, FakeLog
 from tests.support.rows import MINUTE_MS, NOON_MS, spec
 from tests.support.runner import FakeWorker, Voter, elapsed_s, operation, running, tick, voter
 
-pytestmark = pytest.mark.slow
-
-
 MINUTE_S = 60.0
 
 

@@ -2,8 +2,6 @@
 
 import asyncio
 
-import pytest
-
 from fencepost.runner import schedule_spec
 from fencepost.runner.checkpoint.ops.schedule_ops import Trigger
 from fencepost.runner.checkpoint.tables.claimable import ScanCursor
@@ -12,8 +10,6 @@ from tests.support.clock import simulate
 from tests.support.rows import spec
 from tests.support.runner import FakeWorker, Voter, elapsed_s, operation, running, voter
 from tests.support.scans import ready_runs
-
-pytestmark = pytest.mark.slow
 
 
 async def backlog(one: Voter, namespace: str, count: int, pool: str = "default") -> None:

@@ -14,8 +14,6 @@ from tests.explore.simulate.plan import Plan
 from tests.support.clock import simulate
 from tests.support.runner import FakeWorker
 
-pytestmark = pytest.mark.slow
-
 NAME = {"namespace": "demo", "name": "pay"}
 
 

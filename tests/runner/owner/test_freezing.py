@@ -2,15 +2,11 @@
 
 import asyncio
 
-import pytest
-
 from fencepost.runner.checkpoint.ops.management_ops import SetFrozen
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply
 from fencepost.runner.checkpoint.records import RunState, SkipRange
 from tests.support.clock import simulate
 from tests.support.runner import FakeWorker, Voter, operation, running, tick, voter
-
-pytestmark = pytest.mark.slow
 
 
 async def set_frozen(one: Voter, key: str, *, frozen: bool) -> None:

@@ -17,8 +17,6 @@ from tests.support.clock import simulate
 from tests.support.rows import NOON_MS, spec
 from tests.support.runner import FakeWorker, Voter, operation, running, voter
 
-pytestmark = pytest.mark.slow
-
 
 def births(one: Voter) -> list[tuple[list[str], list[str]]]:
     """Return, for each command that made a run: the runs that it made, and those that it claimed."""

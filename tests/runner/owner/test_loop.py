@@ -16,8 +16,6 @@ from tests.support.fake_node import FakeLog
 from tests.support.rows import MINUTE_MS, NOON_MS, spec
 from tests.support.runner import Voter, operation, running, tick, voter
 
-pytestmark = pytest.mark.slow
-
 
 def trigger(key: str, name: str = "tick") -> Trigger:
     return Trigger(operation(key), "demo", name)

@@ -11,8 +11,6 @@ from tests.support.clock import simulate
 from tests.support.fake_node import FakeLog
 from tests.support.runner import FakeWorker, elapsed_s, running, tick, trigger_run, voter
 
-pytestmark = pytest.mark.slow
-
 
 def test_a_claim_without_a_permit_is_fenced_after_15_s_and_reassigned() -> None:
     async def scenario() -> None:

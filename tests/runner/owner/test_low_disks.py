@@ -23,7 +23,6 @@ def test_new_work_needs_disk_space_on_a_majority(others: list[PeerStatus], room:
     assert has_disk_space(one.node.status()) is room
 
 
-@pytest.mark.slow
 def test_low_disk_space_blocks_new_work_but_not_operations_that_free_space() -> None:
     async def scenario() -> None:
         one = voter()

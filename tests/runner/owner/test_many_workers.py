@@ -17,9 +17,6 @@ from tests.support.clock import simulate
 from tests.support.rows import spec
 from tests.support.runner import FakeWorker, operation, running, voter
 
-pytestmark = pytest.mark.slow
-
-
 CALL = TaskTarget("charge", {})
 
 

@@ -6,8 +6,6 @@ import time
 from dataclasses import dataclass
 from pathlib import Path
 
-import pytest
-
 from fencepost.cluster.node import Node
 from fencepost.cluster.ports import Identity
 from fencepost.cluster.ports import Timing as RaftTiming
@@ -52,7 +50,6 @@ def opened(data_dir: Path, machine: Checkpoint) -> Node:
     )
 
 
-@pytest.mark.slow
 async def test_a_run_goes_from_occurrence_to_success_and_survives_a_restart(tmp_path: Path) -> None:
     create_disk(tmp_path, Identity(CLUSTER_ID, 1, "node1", "d" * 32, {"node1": "d" * 32}))
     for life in (1, 2):

@@ -50,7 +50,6 @@ async def test_a_drain_is_bounded_in_bytes() -> None:
     assert len(inbox.drain(99, 99 * entries[0].size)) == 2
 
 
-@pytest.mark.slow
 async def test_a_list_is_queued_atomically() -> None:
     inbox = opened()
     inbox.put([CloseOp("r")] * (MAX_WAITING - 1))

@@ -25,8 +25,6 @@ from tests.support.occurrences import JOB, ScheduleDriver
 from tests.support.rows import NOON_MS, schedule
 from tests.support.runner import FakeWorker, operation, running, tick, voter
 
-pytestmark = pytest.mark.slow
-
 
 async def deferred_site(overlap, outage_s=0, version=2):
     """Plan five one-second occurrences at once; the first `outage_s` fell due in an outage and the rest under load."""

@@ -9,8 +9,6 @@ from tests.support.clock import simulate
 from tests.support.fake_node import HEALTHY, FakeLog
 from tests.support.runner import FakeWorker, operation, running, tick, voter
 
-pytestmark = pytest.mark.slow
-
 
 def acquisitions(log: FakeLog) -> list[str]:
     return [op.owner for command in log.commands for op in command.ops if isinstance(op, ops.Acquire)]

@@ -18,8 +18,6 @@ from fencepost.worker.protocol import Answers, Reports
 from tests.support.clock import simulate
 from tests.support.runner import FakeWorker, Voter, operation, running, tick, trigger_run, voter
 
-pytestmark = pytest.mark.slow
-
 
 def materialises(op: ops.Op) -> bool:
     return isinstance(op, Materialise)

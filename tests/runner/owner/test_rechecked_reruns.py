@@ -13,8 +13,6 @@ from tests.explore.simulate.plan import Plan
 from tests.support.clock import simulate
 from tests.support.runner import FakeWorker
 
-pytestmark = pytest.mark.slow
-
 NAME = {"namespace": "demo", "name": "pay"}
 STATEMENT = {"attester": "Rita", "statement": "it has stopped", "evidence": "OPS-7"}
 

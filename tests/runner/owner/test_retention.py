@@ -19,9 +19,6 @@ from tests.support.clock import simulate
 from tests.support.history import read_history
 from tests.support.runner import FakeWorker, Voter, running, tick, trigger_run, voter
 
-pytestmark = pytest.mark.slow
-
-
 DAY_MS = 86_400_000
 
 
@@ -216,7 +213,6 @@ def test_a_finished_run_stays_for_a_minute_regardless_of_keep() -> None:
     simulate(scenario)
 
 
-@pytest.mark.long
 def test_lowering_keep_prunes_the_excess_promptly() -> None:
     async def scenario() -> None:
         one = voter(linger_s=2.0)

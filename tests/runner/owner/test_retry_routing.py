@@ -16,9 +16,6 @@ from tests.support.clock import simulate
 from tests.support.rows import endpoint, spec, webhook
 from tests.support.runner import FakeWorker, operation, running, tick, trigger_run, voter
 
-pytestmark = pytest.mark.slow
-
-
 CALL, COMMAND = TaskTarget("charge", {}), CommandTarget(("true",))
 RETRY = Retry(attempts=3)
 FOREVER = 10_000

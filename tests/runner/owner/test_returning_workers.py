@@ -8,8 +8,6 @@ from tests.support.clock import simulate
 from tests.support.fake_node import FakeLog
 from tests.support.runner import FakeWorker, Voter, cancel, running, tick, trigger_run, voter
 
-pytestmark = pytest.mark.slow
-
 
 async def launched(one: Voter) -> tuple[FakeWorker, str]:
     """Return a worker and the run that it works on."""

@@ -10,9 +10,6 @@ from tests.explore.simulate.plan import Plan
 from tests.support.clock import simulate
 from tests.support.runner import FakeWorker
 
-pytestmark = pytest.mark.slow
-
-
 DAY_S = 86_400
 HOURLY = {"namespace": "demo", "name": "hourly", "cron": "0 * * * *", "command": {"argv": ["true"]}}
 

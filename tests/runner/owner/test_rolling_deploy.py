@@ -2,16 +2,11 @@
 
 import asyncio
 
-import pytest
-
 from fencepost.runner.schedule_spec import CatchUp
 from fencepost.worker.protocol import TaskTarget
 from fencepost.worker.protocol.task_form import Parameter, TaskForm
 from tests.support.clock import simulate
 from tests.support.runner import FakeWorker, running, tick, trigger_run, voter
-
-pytestmark = pytest.mark.slow
-
 
 QUARTER, MONTH = (TaskForm("close", (Parameter(name),)) for name in ("quarter", "month"))
 CALL = TaskTarget("close", {"month": "last"})

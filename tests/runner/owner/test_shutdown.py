@@ -11,8 +11,6 @@ from tests.support.clock import simulate
 from tests.support.fake_node import HEALTHY
 from tests.support.runner import FakeWorker, Voter, cancel, elapsed_s, operation, running, tick, trigger_run, voter
 
-pytestmark = pytest.mark.slow
-
 
 async def stopped(one: Voter) -> float:
     """Stop and return how long that took."""

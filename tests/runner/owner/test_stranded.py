@@ -22,8 +22,6 @@ from tests.support.monitored import monitored, status
 from tests.support.rows import NOON_MS, spec
 from tests.support.runner import FakeWorker, operation, tick, trigger_run, voter
 
-pytestmark = pytest.mark.slow
-
 DAY_MS = 86_400_000
 MAIL = TaskForm("mail", (Parameter("to", ("string",)), Parameter("tone", ("string",), ("warm",), required=False)))
 GOOD = TaskTarget("mail", {"to": "a"})
@@ -279,7 +277,6 @@ BEGUN = (
 OVER = "Work in namespace demo recovered, or was removed, from this problem: no worker has the task post."
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(
     ("watching", "expected"),
     [

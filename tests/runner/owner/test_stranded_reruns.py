@@ -8,8 +8,6 @@ from fencepost.models.bulk import RERUN_BATCH
 from tests.runner.owner.test_rechecked_reruns import in_cluster
 from tests.support.runner import FakeWorker
 
-pytestmark = pytest.mark.slow
-
 
 @pytest.mark.parametrize(("kind", "count"), [("command", 0), ("webhook", 1)])
 def test_a_rerun_that_fits_no_worker_warns_alone_and_in_a_batch(kind, count):

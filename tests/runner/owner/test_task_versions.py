@@ -155,7 +155,6 @@ def test_types_that_would_overfill_a_poll_are_only_used_by_the_worker(monkeypatc
     assert "too large to advertise" in caplog.text
 
 
-@pytest.mark.slow
 def test_jobs_and_schedules_wait_for_a_busy_worker_of_their_version():
     seen = {"old": [], "new": []}
 

@@ -2,13 +2,9 @@
 
 import asyncio
 
-import pytest
-
 from fencepost.runner.checkpoint.ops.schedule_ops import SetEnabled
 from tests.support.clock import simulate
 from tests.support.runner import FakeWorker, operation, running, tick, trigger_run, voter
-
-pytestmark = pytest.mark.slow
 
 
 def test_planning_resumes_with_the_occurrence_at_the_end_of_the_pause():

@@ -136,7 +136,6 @@ def test_a_suspend_is_not_a_step() -> None:
 DAY_MS = 86_400_000
 
 
-@pytest.mark.slow
 def test_a_large_forward_leap_is_never_trusted_and_clears_when_reverted() -> None:
     far = 35 * DAY_MS
     wrong = [at(float(s), far, far, 0) for s in range(1, 4_000)]

@@ -1,7 +1,5 @@
 """The cost of the owner's turn is independent of the backlog. It is counted in SQLite steps, not timed."""
 
-import pytest
-
 from fencepost.runner.checkpoint.ops.job_ops import SubmitJob
 from fencepost.runner.checkpoint.ops.management_ops import Operation
 from fencepost.runner.checkpoint.tables import queries
@@ -47,12 +45,10 @@ def steps_of_a_look(waiting: int) -> int:
     return A_CALL * calls
 
 
-@pytest.mark.slow
 def test_a_turn_reads_the_same_with_thousands_of_waiting_runs() -> None:
     assert steps_of_a_look(500) <= steps_of_a_look(20) + 10 * A_CALL
 
 
-@pytest.mark.slow
 def test_a_slice_of_the_survey_reads_the_same_however_much_work_there_is():
     def steps(jobs, source):
         driver = CheckpointDriver()

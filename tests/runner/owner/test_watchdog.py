@@ -12,8 +12,6 @@ from fencepost.worker.protocol import NotOwner, Reports
 from tests.support.clock import simulate
 from tests.support.runner import FakeWorker, elapsed_s, running, tick, trigger_run, voter
 
-pytestmark = pytest.mark.slow
-
 
 def test_an_exception_in_a_turn_stops_the_runner() -> None:
     async def scenario() -> None:

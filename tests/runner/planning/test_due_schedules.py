@@ -1,7 +1,5 @@
 import itertools
 
-import pytest
-
 from fencepost.runner.calendar.planning import MAX_COUNTED
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.planning.due_schedules import (
@@ -46,7 +44,6 @@ def test_a_plan_names_the_definition_and_the_watermark_it_is_for() -> None:
     assert (op.schedule_revision, op.after_ms, op.until_ms) == (5, NOON_MS, NOON_MS + 1_500)
 
 
-@pytest.mark.slow
 def test_many_schedules_that_were_down_for_long_are_planned_over_several_turns() -> None:
     rows = [schedule(f"s{n}", WALKED) for n in range(20)]
     found = plan_due(rows, fire_times(*rows), NOON_MS + (MAX_ENUMERATED_PER_TURN // 4) * MINUTE_MS, 2_000)
@@ -81,7 +78,6 @@ def test_an_edit_of_a_disabled_or_up_to_date_schedule_needs_nothing_before_it() 
     assert plan_catch_up(schedule(), NOON_MS + 999) == ([], True)
 
 
-@pytest.mark.slow
 def test_a_long_catch_up_is_chained_and_reports_when_incomplete() -> None:
     row = schedule(trigger=WALKED)
     few, reached = plan_catch_up(row, NOON_MS + (MAX_COUNTED + 100) * MINUTE_MS)

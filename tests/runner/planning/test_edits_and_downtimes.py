@@ -22,9 +22,6 @@ from tests.support.rows import MINUTE_MS, NOON_MS, spec
 from tests.support.rows import schedule as schedule_row
 from tests.support.runner import Voter, running, voter
 
-pytestmark = pytest.mark.slow
-
-
 HOUR_MS, DAY_MS = 60 * MINUTE_MS, 24 * 60 * MINUTE_MS
 NEXT_MORNING_MS = NOON_MS - 12 * HOUR_MS + DAY_MS  # 2026-03-30T00:00Z
 

@@ -79,7 +79,6 @@ def _batches(rows: list[Schedule]) -> list[tuple[Schedule, ...]]:
     return [tuple(rows[at : at + MAX_COMPUTED]) for at in range(0, len(rows), MAX_COMPUTED)]
 
 
-@pytest.mark.slow
 def test_a_pulse_touches_only_due_schedules(monkeypatch: pytest.MonkeyPatch) -> None:
     touched: list[object] = []
 
@@ -117,7 +116,6 @@ def test_a_plans_quarantine_key_is_its_schedules_plan_key() -> None:
     assert quarantine_key(plan) == plan_key("s1")
 
 
-@pytest.mark.slow
 def test_stale_heap_entries_are_bounded() -> None:
     fire_times = NextFireTimes()
     for n in range(5_000):
@@ -178,7 +176,6 @@ def rare_schedules() -> list[schedule_spec.ScheduleSpec]:
     return [spec(f"rare{n}", RARE, schedule_id=f"id{n:04}") for n in range(1_000)]
 
 
-@pytest.mark.slow
 def test_a_new_owner_computes_fire_times_in_slices_while_serving(looks: list[None]) -> None:
     async def story() -> None:
         log = FakeLog()
@@ -208,7 +205,6 @@ def test_a_new_owner_computes_fire_times_in_slices_while_serving(looks: list[Non
     simulate(story)
 
 
-@pytest.mark.slow
 def test_the_event_loop_runs_between_slices(looks: list[None]) -> None:
     async def story() -> None:
         log = FakeLog()
@@ -249,7 +245,6 @@ def test_an_occurrence_due_before_fire_times_are_computed_is_not_missed(looks: l
     simulate(story)
 
 
-@pytest.mark.slow
 def test_a_bulk_edit_after_a_takeover_waits_for_fire_times(looks: list[None]) -> None:
     async def story() -> None:
         log = FakeLog()
@@ -272,7 +267,6 @@ def test_a_bulk_edit_after_a_takeover_waits_for_fire_times(looks: list[None]) ->
     simulate(story)
 
 
-@pytest.mark.slow
 def test_committing_a_plan_causes_no_recomputation(looks: list[None]) -> None:
     async def story() -> None:
         one = voter()

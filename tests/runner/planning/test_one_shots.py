@@ -18,8 +18,6 @@ from tests.support.fake_node import CLUSTER_ID, FakeLog
 from tests.support.rows import MINUTE_MS, NOON_MS, spec
 from tests.support.runner import FakeWorker, Voter, cancel, operation, running, voter
 
-pytestmark = pytest.mark.slow
-
 WINDOW_MS = 60 * MINUTE_MS
 SOON_MS = NOON_MS + 10_000
 

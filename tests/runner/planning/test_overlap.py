@@ -86,7 +86,6 @@ class AtWork(FakeWorker):
         self.drop(claim)
 
 
-@pytest.mark.slow
 def test_c24_skip_runs_when_the_slot_is_free_and_records_the_rest() -> None:
     async def scenario(one: Voter) -> None:
         await one.apply(spec(trigger=MINUTELY))
@@ -98,7 +97,6 @@ def test_c24_skip_runs_when_the_slot_is_free_and_records_the_rest() -> None:
     story_of(scenario)
 
 
-@pytest.mark.slow
 def test_c24_cancel_previous_starts_only_after_the_stop_is_confirmed() -> None:
     async def scenario(one: Voter) -> None:
         await one.apply(spec(trigger=MINUTELY, overlap="cancel_previous"))
@@ -113,7 +111,6 @@ def test_c24_cancel_previous_starts_only_after_the_stop_is_confirmed() -> None:
     story_of(scenario)
 
 
-@pytest.mark.slow
 def test_c24_cancel_previous_waits_for_an_unconfirmed_stop() -> None:
     async def scenario(one: Voter) -> None:
         await one.apply(spec(trigger=MINUTELY, overlap="cancel_previous"))
@@ -137,7 +134,6 @@ def assert_one_after_the_other(worker: AtWork, minutes: list[int]) -> None:
         assert ended_s <= began_s < ended_s + 6
 
 
-@pytest.mark.slow
 def test_c24_queue_one_keeps_the_waiting_run_and_skips_later_ones() -> None:
     async def scenario(one: Voter) -> None:
         await one.apply(spec(trigger=MINUTELY, overlap="queue_one"))
@@ -151,7 +147,6 @@ def test_c24_queue_one_keeps_the_waiting_run_and_skips_later_ones() -> None:
     story_of(scenario)
 
 
-@pytest.mark.slow
 def test_c24_queue_all_queues_up_to_its_limit_and_counts_the_overflow() -> None:
     async def scenario(one: Voter) -> None:
         await one.apply(spec(trigger=MINUTELY, overlap="queue_all", queue_limit=2))
@@ -167,7 +162,6 @@ def test_c24_queue_all_queues_up_to_its_limit_and_counts_the_overflow() -> None:
 
 
 @pytest.mark.parametrize(("limit", "skipped"), [(10, []), (2, [3, 6])])
-@pytest.mark.slow
 def test_c24_allow_runs_concurrently_up_to_its_limit(limit: int, skipped: list[int]) -> None:
     async def scenario(one: Voter) -> None:
         await one.apply(spec(trigger=MINUTELY, overlap="allow", max_concurrent=limit))
@@ -182,7 +176,6 @@ def test_c24_allow_runs_concurrently_up_to_its_limit(limit: int, skipped: list[i
     story_of(scenario)
 
 
-@pytest.mark.slow
 def test_c24_a_run_that_waits_past_its_window_is_missed() -> None:
     async def scenario(one: Voter) -> None:
         catch_up = schedule_spec.CatchUp(window_s=70)
@@ -195,7 +188,6 @@ def test_c24_a_run_that_waits_past_its_window_is_missed() -> None:
 
 
 @pytest.mark.parametrize("overlap", ["skip", "queue_one", "queue_all", "cancel_previous", "allow"])
-@pytest.mark.slow
 def test_c24_caught_up_runs_are_serial_under_any_policy(overlap: Any) -> None:
     """Down from before minute 1 to after minute 4; all four run, oldest first, and none beside another."""
 
@@ -244,7 +236,6 @@ async def _restored(one: Voter) -> None:
 
 
 @pytest.mark.parametrize("change", [_edited, _applied_anew, _resumed, _restored])
-@pytest.mark.slow
 def test_c19_an_occurrence_runs_only_if_it_is_later_than_the_change_that_planned_it(
     change: Callable[[Voter], Awaitable[None]],
 ) -> None:

@@ -32,7 +32,6 @@ def ran(one: Voter) -> list[int]:
     return [(run.scheduled_for_ms - NOON_MS) // 1000 for run in runs if run.scheduled_for_ms is not None]
 
 
-@pytest.mark.slow
 def test_occurrences_are_recorded_but_not_run_until_shadow_mode_ends() -> None:
     async def scenario() -> None:
         one = voter()

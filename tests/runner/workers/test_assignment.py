@@ -2,7 +2,6 @@ from collections import Counter
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
@@ -158,7 +157,6 @@ def test_a_run_that_fits_nowhere_costs_its_namespace_no_turn() -> None:
 names = st.sampled_from(["a", "b", "c", "d"])
 
 
-@pytest.mark.slow
 @given(
     counts=st.lists(st.tuples(names, st.sampled_from(["default", "small"])), max_size=60),
     slots=st.lists(st.integers(0, 5), max_size=4),

@@ -290,7 +290,6 @@ def test_distinct_task_signatures_can_fill_exactly_one_mebibyte() -> None:
     assert hear(contacts, poll(tasks=tasks("b", 524_288)), "web/2").tasks
 
 
-@pytest.mark.slow
 def test_held_rows_are_bounded_per_credential() -> None:
     contacts = WorkerRegistry()
     rows = [Held(f"r{n}", 1, "accepted", observable=True) for n in range(MAX_ITEMS)]

@@ -2,7 +2,6 @@
 
 from collections import Counter
 
-import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
@@ -95,7 +94,6 @@ def test_a_pool_reserves_its_last_slot_too() -> None:
 names = st.sampled_from(["a", "b", "c"])
 
 
-@pytest.mark.slow
 @given(
     slots=st.lists(st.integers(1, 4), min_size=1, max_size=3),
     rounds=st.lists(st.lists(names, max_size=12), min_size=1, max_size=5),

@@ -3,7 +3,6 @@
 from collections import Counter
 from collections.abc import Iterable, Sequence
 
-import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -128,7 +127,6 @@ def reached(places: Places, at_work: Counter[Work], wanted: Work) -> bool:
     return rest >= max(1, size - sum(places.pools.values()))
 
 
-@pytest.mark.slow
 @given(places=st.lists(some_places, min_size=1, max_size=3), rounds=st.lists(st.lists(work, max_size=25), max_size=4))
 def test_no_limit_is_exceeded_and_no_usable_slot_is_idle(places: list[Places], rounds: list[list[Work]]) -> None:
     """Nothing ends, so the places fill up; each round's claims are known to the next one's polls."""
@@ -151,7 +149,6 @@ def test_no_limit_is_exceeded_and_no_usable_slot_is_idle(places: list[Places], r
 
 
 @given(places=some_places, others=st.lists(work, max_size=60), wanted=work)
-@pytest.mark.slow
 def test_dedicated_slots_are_never_taken_by_another_kind_or_pool(
     places: Places, others: list[Work], wanted: Work
 ) -> None:

@@ -14,9 +14,6 @@ from tests.support.clock import simulate
 from tests.support.management import OPERATOR
 from tests.support.runner import FakeWorker, running, tick, trigger_run, voter
 
-pytestmark = pytest.mark.slow
-
-
 SHOP = EndpointSpec("demo", "shop", Endpoint("https://shop.example", 5_000), 1)
 TASKS = [TaskForm("close", ())]
 

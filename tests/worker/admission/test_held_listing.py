@@ -7,7 +7,6 @@ from random import Random
 from tempfile import TemporaryDirectory
 from unittest.mock import patch
 
-import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
@@ -61,7 +60,6 @@ def record_poll(registry: WorkerRegistry, poll: Poll) -> Contact:
     )
 )
 @example(story=RETURNING)
-@pytest.mark.slow
 def test_a_listing_marked_complete_matches_the_held_rows(story: list[tuple[str, int | str]]) -> None:
     """Rows come, change and go, polls and answers are lost, and two voters take turns to own; each remembers what it heard."""
     with (

@@ -76,7 +76,6 @@ async def test_a_message_arrives_intact_with_its_token() -> None:
     assert seen == [("/v1/permits", f"Bearer {TOKEN.decode()}", PERMITS)]
 
 
-@pytest.mark.slow
 async def test_an_oversized_list_is_split_across_requests() -> None:
     sizes: list[int] = []
 

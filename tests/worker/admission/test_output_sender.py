@@ -19,7 +19,6 @@ def ended(boot="an earlier boot", **fields):
     return Mock(state=RowState.ENDED, outcome=outcome, host=Mock(boot=boot))
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("row", "stored", "loss"),
     [
@@ -53,7 +52,6 @@ async def test_missing_output_has_a_reason(folder, row, stored, loss, back):
     assert [each.loss for each in admission.outputs.call_args.args[0].items] == [loss]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("live", [False, True])
 async def test_the_stderr_of_a_pod_does_not_look_empty(folder, live):
     admission, row = AsyncMock(), ended()

@@ -7,8 +7,6 @@ from msgspec.structs import replace
 
 from fencepost.worker.protocol import Poll
 
-pytestmark = pytest.mark.slow
-
 
 def requests_of_a_batch(loop, world, *, runs, work_s):
     """Return the type of each request of a worker with eight slots, and the slots that each poll offers."""

@@ -47,9 +47,6 @@ from tests.support.clock import VirtualClock, VirtualLoop
 from tests.support.fake_owner import claim
 from tests.support.worker import START_MS
 
-pytestmark = pytest.mark.slow
-
-
 CONSUME = Consume("i1", 7, 1.0, 60.0)
 ENDED = StoreOutcome(Outcome(succeeded=True, reason=None, exit_code=0, ended_ms=9))
 RECEIPT = StoreReceipt(Receipt(execution_id="x", started_ms=4))

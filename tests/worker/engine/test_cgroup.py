@@ -56,7 +56,6 @@ class Life:
         self._process.communicate()
 
 
-@pytest.mark.slow
 def test_an_earlier_incarnations_cgroup_is_empty_once_its_last_process_exits(unit: Path) -> None:
     one = Life(unit)
     own = one.ask("enter")
@@ -76,7 +75,6 @@ def test_an_earlier_incarnations_cgroup_is_empty_once_its_last_process_exits(uni
     two.kill()
 
 
-@pytest.mark.slow
 def test_a_process_moved_to_a_sibling_cgroup_prevents_an_empty_verdict(unit: Path) -> None:
     one = Life(unit)
     own = one.ask("enter")

@@ -29,7 +29,6 @@ def test_masking_byte_by_byte(secrets, text, expected):
     assert mask_text(text, secrets) == expected
 
 
-@pytest.mark.slow
 @settings(derandomize=True, deadline=None, max_examples=150)
 @given(st.lists(st.text("ab", min_size=1, max_size=5), max_size=3), st.lists(st.text("abc", max_size=6)))
 def test_exactly_the_bytes_of_secrets_are_removed_however_output_is_split(secrets, chunks):

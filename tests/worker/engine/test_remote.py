@@ -90,7 +90,6 @@ async def test_acceptance_is_known_once_the_engine_reports_the_job(folder: Path)
         assert outcome.succeeded
 
 
-@pytest.mark.slow
 async def test_not_found_after_a_lost_response_is_unknown_not_unlaunched(folder: Path) -> None:
     script = Script(POST=CUT, GET=NOT_FOUND)
     with pytest.raises(OutcomeUnknown, match="cannot find the job"):
@@ -163,7 +162,6 @@ async def test_a_job_that_takes_too_long_is_stopped(folder: Path) -> None:
     assert (outcome.succeeded, outcome.reason, outcome.before_stop) == (False, "timeout", True)
 
 
-@pytest.mark.slow
 async def test_a_long_engine_outage_is_unknown_until_the_engine_responds(folder: Path) -> None:
     script = Script(POST=accepted(), GET=BUSY)
     async with receiver(script) as at, remote_engine(folder) as engine, asyncio.timeout(20):
@@ -224,7 +222,6 @@ def test_thousands_of_jobs_are_polled_in_turn(folder: Path, is_new: bool) -> Non
     simulate(scenario)
 
 
-@pytest.mark.slow
 async def test_waiting_jobs_need_no_connection_or_task_each(folder: Path) -> None:
     script = Script(POST=accepted(), GET=standing("running", head="Retry-After: 3600\r\n"))
     async with receiver(script) as at, remote_engine(folder, PollSettings()) as engine, asyncio.timeout(60):

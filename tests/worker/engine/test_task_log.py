@@ -154,7 +154,6 @@ def only_record(caplog, level=logging.ERROR):
     return record
 
 
-@pytest.mark.slow
 @both
 async def test_an_exception_is_logged_with_its_traceback(engines, mode, caplog):
     assert not (await (await start(engines[mode], how="raise")).observe()).permanent

@@ -66,7 +66,6 @@ def assert_storable(result):
     assert not {"\0", "\x1b"} & set(result.evidence + result.tail)
 
 
-@pytest.mark.slow
 @QUICK
 @given(SPECS, st.lists(st.sampled_from([lambda v: [v], lambda v: {"k": v}, lambda v: (v, v)]), max_size=8))
 @example((True, SystemExit), [])
@@ -77,7 +76,6 @@ def test_any_return_value_is_a_success(spec, containers):
     assert_storable(result)
 
 
-@pytest.mark.slow
 @QUICK
 @given(ERRORS, SPECS, TEXT, st.booleans())
 @example(ValueError, (False, "caf\udce9.csv"), "", False)

@@ -28,10 +28,7 @@ from tests.support.handoffs import (
 )
 from tests.support.tasks import outcome_of, start, until
 
-HANDOFFS = [
-    pytest.param(handoff, id=name, marks=[pytest.mark.slow] if name in handoffs.SLOW_HANDOFFS else [])
-    for name, handoff in handoffs.HANDOFFS.items()
-]
+HANDOFFS = [pytest.param(handoff, id=name) for name, handoff in handoffs.HANDOFFS.items()]
 
 
 @pytest.fixture
@@ -208,7 +205,6 @@ async def test_success_names_background_work_without_waiting(tmp_path, job):
     assert (outcome.succeeded, outcome.evidence) == (True, "left running: thread mailer")
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("terminated", [False, True])
 async def test_a_job_whose_pool_process_died_is_not_awaited(tmp_path, terminated):
     def work(_):
@@ -261,7 +257,6 @@ async def test_an_anyio_job_that_never_got_a_thread_is_not_awaited(tmp_path, job
     assert not job.started.exists()
 
 
-@pytest.mark.slow
 def test_idle_anyio_worker_processes_are_not_awaited(tmp_path):
     async def work(_):
         return await anyio.to_process.run_sync(abs, -3)

@@ -153,7 +153,6 @@ async def test_c61_a_redirect_is_a_failure_that_shows_where_it_leads(tmp_path: P
     assert other.received == []
 
 
-@pytest.mark.slow
 async def test_one_timeout_covers_the_whole_attempt(tmp_path: Path) -> None:
     async def drips(writer: asyncio.StreamWriter) -> None:
         writer.write(b"HTTP/1.1 200 OK\r\n\r\n")
@@ -203,7 +202,6 @@ async def test_a_huge_response_is_not_read_in_full(tmp_path: Path) -> None:
         assert resource.getrusage(resource.RUSAGE_SELF).ru_maxrss - before < 32 << 10  # KiB
 
 
-@pytest.mark.slow
 async def test_every_response_yields_an_outcome(tmp_path: Path) -> None:
     draw = Random(15)
     whole = b"HTTP/1.1 503 Busy\r\nRetry-After: 7\r\nSet-Cookie: a=b\r\nTransfer-Encoding: chunked\r\n\r\n3\r\nabc\r\n0\r\n\r\n"

@@ -18,8 +18,6 @@ from fencepost.worker.protocol.history import RollbackProof
 from tests.support.fake_owner import Owner, claim
 from tests.worker.test_rollback import finish, run_for, witnessed
 
-pytestmark = pytest.mark.slow
-
 
 def binding_of(run_id):
     return claim((run_id, 1), incarnation="i1", ledger="l1").binding

@@ -16,9 +16,6 @@ from fencepost.worker.ledger.ledger import Ledger
 from fencepost.worker.ledger.row import Acknowledge, MarkLost, Reserve
 from tests.support.ledger import BINDING, FrozenClock, WouldWait, flock_without_waiting
 
-pytestmark = pytest.mark.slow
-
-
 RANDOM = Random(7)
 
 

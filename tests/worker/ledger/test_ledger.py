@@ -34,9 +34,6 @@ from fencepost.worker.outcome import Outcome, Receipt
 from fencepost.worker.protocol import Binding
 from tests.support.ledger import BINDING, FrozenClock, open_ledger
 
-pytestmark = pytest.mark.slow
-
-
 CONSUME = Consume("i1", 7, 1.0, 60.0)
 
 

@@ -15,7 +15,7 @@ FAULTS = ("worker", "owner", "api", "worker", "api", "owner", "worker")
 PER_FAULT = 50
 
 
-@pytest.mark.long
+@pytest.mark.gate
 def test_show_logs_cancel_and_attest(tmp_path):
     kube = PodNamespace(tmp_path)
     with kube.kubelet as node, running_cluster(tmp_path, made=pod_cluster(kube, 1, 4)) as cluster:

@@ -20,7 +20,6 @@ from tests.support.pods import KEY
 START = datetime(2026, 1, 1, tzinfo=UTC)
 
 
-@pytest.mark.slow
 @given(st.lists(st.integers(-2, 3), max_size=30), st.lists(st.integers(0, 30), max_size=5))
 def test_each_line_is_copied_once_although_timestamps_repeat_and_go_back(steps, cuts):
     stamps = [

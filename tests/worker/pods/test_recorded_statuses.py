@@ -109,7 +109,6 @@ async def observed_row(folder, *names):
     return ledger.unanswered_row(KEY)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("cause", ["lost", None, *StopCause])
 async def test_the_report_of_a_pod_without_a_result_keeps_what_earlier_processes_saw(tmp_path, cause):
     row = await observed_row(tmp_path, "missing-secret", "container-removed")

@@ -6,16 +6,12 @@ from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path
 
-import pytest
-
 from fencepost.cluster.messages import Matched, Vote, decode_frame
 from fencepost.cluster.snapshot.installer import recover_stores
 from fencepost.cluster.storage.checkpoint_db import CheckpointStore
 from fencepost.cluster.storage.raft_db import LogStore
 from tests.explore.raft_faults.hazards.rig import APPLIED, SMALL, ScriptedCluster
 from tests.support.state_machine import AppendMachine
-
-pytestmark = pytest.mark.slow
 
 NewOurs = Callable[..., ScriptedCluster]
 ONE, TWO, THREE = "node1", "node2", "node3"

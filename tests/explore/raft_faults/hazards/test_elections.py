@@ -2,12 +2,7 @@
 
 from collections.abc import Callable
 
-import pytest
-
 from tests.explore.raft_faults.hazards.rig import ScriptedCluster
-
-pytestmark = pytest.mark.slow
-
 
 NewOurs = Callable[..., ScriptedCluster]
 ONE, TWO, THREE = "node1", "node2", "node3"

@@ -13,9 +13,6 @@ from fencepost.cluster.raft.proposals import MAX_PROPOSALS
 from fencepost.cluster.storage.raft_db import LogStore
 from tests.explore.raft_faults.hazards.rig import APPLIED, REFUSED, ScriptedCluster
 
-pytestmark = pytest.mark.slow
-
-
 NewOurs = Callable[..., ScriptedCluster]
 ONE, TWO, THREE = "node1", "node2", "node3"
 

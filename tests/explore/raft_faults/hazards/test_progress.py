@@ -6,9 +6,6 @@ import pytest
 
 from tests.explore.raft_faults.hazards.rig import APPLIED, SMALL, ScriptedCluster
 
-pytestmark = pytest.mark.slow
-
-
 NewOurs = Callable[..., ScriptedCluster]
 ONE, TWO, THREE = "node1", "node2", "node3"
 

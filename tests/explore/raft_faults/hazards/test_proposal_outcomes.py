@@ -18,8 +18,6 @@ from tests.explore.raft_faults.hazards.rig import (
 )
 from tests.support.state_machine import appended
 
-pytestmark = pytest.mark.slow
-
 NewOurs = Callable[..., ScriptedCluster]
 ONE, TWO, THREE = "node1", "node2", "node3"
 

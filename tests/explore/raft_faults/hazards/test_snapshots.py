@@ -2,12 +2,8 @@
 
 from collections.abc import Callable
 
-import pytest
-
 from fencepost.cluster.snapshot.copy import OUTGOING
 from tests.explore.raft_faults.hazards.rig import APPLIED, SMALL, ScriptedCluster
-
-pytestmark = pytest.mark.slow
 
 NewOurs = Callable[..., ScriptedCluster]
 ONE, TWO, THREE = "node1", "node2", "node3"

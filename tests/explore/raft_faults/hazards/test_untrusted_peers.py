@@ -18,9 +18,6 @@ from fencepost.cluster.messages import Append, Consensus, Frame, PreVote, Reques
 from tests.explore.raft_faults.hazards.rig import SMALL, ScriptedCluster
 from tests.explore.raft_faults.network import End
 
-pytestmark = pytest.mark.slow
-
-
 NewOurs = Callable[..., ScriptedCluster]
 ONE, TWO, THREE = "node1", "node2", "node3"
 MEMBERSHIP = b"\x02"

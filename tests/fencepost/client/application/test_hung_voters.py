@@ -48,7 +48,6 @@ async def submit(kind, *urls):
         return await client.submit("charge", namespace="shop", id="a")
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("scheme", "error"), [("http", OutcomeUnknown), ("https", Refused)])
 async def test_a_hung_voter_is_left_and_may_have_the_change_unless_it_hung_in_the_handshake(kind, scheme, error):
     async with owner(403, {"certainty": "not_done"}) as (url, changes):
@@ -57,7 +56,6 @@ async def test_a_hung_voter_is_left_and_may_have_the_change_unless_it_hung_in_th
     assert len(changes) == 1
 
 
-@pytest.mark.slow
 async def test_a_slow_owner_gets_the_change_once(kind):
     async with owner(200, complete(JobChanged, {"created": True})) as (url, changes):
         with socket.create_server(("127.0.0.1", 0)) as hung:

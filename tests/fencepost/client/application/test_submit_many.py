@@ -89,7 +89,6 @@ async def test_an_interruption_names_only_the_key_of_the_whole_call():
     assert re.findall("key='(.*?)'", str(raised.value)) == [key(1)]
 
 
-@pytest.mark.slow
 async def test_a_low_rate_limit_slows_a_batch_beyond_the_timeout_without_failing_it(monkeypatch):
     slow = Principal("slow", "operator", rate_limit=1)
     monkeypatch.setitem(TOKENS, slow, b"slow-token-0000000009")

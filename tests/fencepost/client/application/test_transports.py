@@ -77,7 +77,6 @@ def test_each_event_loop_reuses_and_closes_its_own_connection(server):
     assert server.ports["a"] == server.ports["b"] != server.ports["c"] == server.ports["d"]
 
 
-@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore::ResourceWarning", "ignore::pytest.PytestUnraisableExceptionWarning")
 @pytest.mark.parametrize("closes_loops", [True, False])
 def test_hand_made_event_loops_leak_no_descriptors(server, closes_loops):
@@ -174,7 +173,6 @@ finish(client.close())
 
 
 @both
-@pytest.mark.slow
 def test_a_forked_child_uses_its_own_connection_and_keys(kind, server, tmp_path):
     subprocess.run(
         [sys.executable, "-c", FORKING, kind.__name__, write_operator_config(tmp_path, server.url)], check=True
@@ -194,7 +192,6 @@ print(*(name.removeprefix("fencepost.") for name in sys.modules if name.startswi
 """
 
 
-@pytest.mark.slow
 def test_the_clients_need_no_server_or_unix_only_code(server, tmp_path):
     command = [sys.executable, "-c", WITHOUT_UNIX, write_operator_config(tmp_path, server.url)]
     loaded = subprocess.run(command, stdout=subprocess.PIPE, text=True, check=True).stdout.split()
@@ -208,7 +205,6 @@ def test_the_clients_need_no_server_or_unix_only_code(server, tmp_path):
     assert others == {"errors", "manual", "cluster", "cluster.errors", "cluster.token_file", *tasks}
 
 
-@pytest.mark.slow
 @both
 def test_both_clients_accept_a_response_of_17_mib(kind):
     with ScriptedVoter(responds(JobChanged, {"id": "x" * (17 << 20)})) as voter:

@@ -153,7 +153,6 @@ def assert_round_trip(kind, value, *, has_task=True):
     return received
 
 
-@pytest.mark.slow
 @settings(max_examples=100, derandomize=True, deadline=None)
 @given(st.recursive(LEAVES, wrapped, max_leaves=4), st.data())
 def test_every_documented_type_round_trips(typed, data):
@@ -175,7 +174,6 @@ RISKY_LEAVES = st.sampled_from(
 )
 
 
-@pytest.mark.slow
 @settings(max_examples=100, derandomize=True, deadline=None)
 @given(st.recursive(RISKY_LEAVES, wrapped, max_leaves=3), st.data())
 def test_an_argument_arrives_equal_or_is_refused(typed, data):

@@ -63,7 +63,6 @@ def written(folder: Path, capsys: pytest.CaptureFixture[str], *words: str) -> st
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
 @pytest.mark.parametrize("ends", ["\n", "\r\n"])
 @pytest.mark.parametrize("form", TEXTS)
-@pytest.mark.slow
 def test_format_is_detected_in_any_unicode_encoding(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], form: str, ends: str, encoding: str
 ) -> None:
@@ -82,7 +81,6 @@ async def test_voter_accepts_the_output(tmp_path: Path, form: str) -> None:
     assert decoded(await change(owner, "/v1/apply", body, 1))["schedules"][0]["outcome"] == "created"
 
 
-@pytest.mark.slow
 def test_output_is_always_utf_8(tmp_path: Path) -> None:
     (tmp_path / "crontab").write_text("0 0 * * * /usr/bin/grüße\n")
     env = {**ENVIRON, "PYTHONIOENCODING": "ascii"}
@@ -223,7 +221,6 @@ def test_host_time_zone(tmp_path: Path) -> None:
     assert host.timezone({"TZ": ":Asia/Tokyo"}, tmp_path) == "Asia/Tokyo"
 
 
-@pytest.mark.long
 def test_many_jobs_are_split(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     (tmp_path / "crontab").write_text("".join(f"{i % 60} * * * * job-{i}\n" for i in range(2_001)))
     assert main(["import", str(tmp_path / "crontab")]) == 2
@@ -236,7 +233,6 @@ def test_many_jobs_are_split(tmp_path: Path, capsys: pytest.CaptureFixture[str])
     assert main(["import", str(tmp_path / "crontab"), "--into", str(tmp_path / "new")]) == 1, "nothing is written over"
 
 
-@pytest.mark.slow
 def test_large_jobs_are_split(tmp_path: Path) -> None:
     (tmp_path / "crontab").write_text("".join(f"0 * * * * echo {i} {'x' * 60_000}\n" for i in range(12)))
     assert main(["import", str(tmp_path / "crontab"), "--into", str(tmp_path / "new")]) == 0
@@ -266,7 +262,6 @@ def test_counts_are_reported(tmp_path: Path, capsys: pytest.CaptureFixture[str])
 
 
 @pytest.mark.parametrize("form", TEXTS)
-@pytest.mark.slow
 def test_legacy_bytes_matter_only_in_commands(tmp_path, capsys, form):
     file = tmp_path / "file"
     comment = "" if form == "dkron" else "# café\n"

@@ -40,7 +40,6 @@ FRAGMENTS += ["${X}", "%H", "/0", "!!bool ", "!!int ", *"\n\u2028\xa0\x1c '\"\\%
 
 
 @pytest.mark.parametrize("name", SAMPLES)
-@pytest.mark.slow
 def test_mutated_input_never_crashes(tmp_path, name):
     assert run_import(tmp_path, SAMPLES[name]).schedules
     random, errors = Random(name), []
@@ -55,7 +54,6 @@ def test_mutated_input_never_crashes(tmp_path, name):
     assert not [each for each in errors if "\n" in each]
 
 
-@pytest.mark.slow
 @given(st.lists(st.text("a@:,+%é文 '\"\\;$(#"), min_size=1, max_size=4))
 def test_quoted_dkron_arguments_round_trip(argv):
     raw = {"name": "a", "schedule": "@daily", "executor": "shell", "executor_config": {"command": shlex.join(argv)}}
@@ -95,7 +93,6 @@ def test_excessive_input_is_refused(tmp_path, name):
         run_import(tmp_path, build())
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("argument", ["huge", "-"])
 def test_huge_file_is_refused_under_a_memory_cap(tmp_path, argument):
     command = ["sh", "-c", 'ulimit -v 524288; exec "$@"', "sh", *FENCEPOST, "import", argument]
