@@ -51,7 +51,7 @@ from fencepost.runner.management.definitions.policies import MAX_INTEGER, Invali
 from fencepost.runner.management.definitions.schedule import calendar_warnings, former_names, spec_of, target_warning
 from fencepost.runner.management.definitions.triggers import BadCalendar, Calendars
 from fencepost.runner.management.forms.blocked import describe_problem
-from fencepost.runner.management.forms.deployment_text import describe_caution
+from fencepost.runner.management.forms.deployment_text import describe_caution, explain_strict_refusal
 from fencepost.runner.params import default_target, has_required_params
 from fencepost.runner.schedule_spec import (
     After,
@@ -378,7 +378,8 @@ def _conclude(checks: _Checks, commit: Commit) -> Change | Read:
     reviewed = [each.caution for each in checks.review.findings if each.holds_at(commit.now_ms)]
     cautions = [*checks.plan.cautions, *reviewed]
     if checks.review.is_strict and cautions:
-        raise refusal_problem(STRICT, strict_refusal(cautions).detail)
+        listed = {spec.qualified_name for spec in op.schedules if isinstance(spec.trigger, At)}
+        raise refusal_problem(STRICT, strict_refusal(cautions).detail, explain_strict_refusal(cautions, listed))
     if not commit.has(Feature.CHECKED_DEPLOYMENTS):  # which cannot record that an occurrence was left out
         cautions = [replace(each, needs_force=each.first_missed is not None) for each in cautions]
     else:  # also without findings, because another apply may outdate that

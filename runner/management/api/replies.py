@@ -15,6 +15,7 @@ from fencepost.models.common import LOST_RESULT_CODES
 from fencepost.runner.checkpoint.apply.idempotency import STORED_PROBLEM
 from fencepost.runner.checkpoint.apply.target_scope import OUT_OF_SCOPE
 from fencepost.runner.checkpoint.ops.results import OpResult
+from fencepost.runner.management.forms.advice import Advice
 from fencepost.runner.management.forms.refusal_text import explain_refusal, with_text_fields
 
 STALE: Final = "Fencepost-Stale"
@@ -117,17 +118,20 @@ def _typed_response(fields: dict[str, object], model: type) -> dict[str, object]
         return fields
 
 
-def refusal_problem(code: str, detail: Mapping[str, object] = MappingProxyType({})) -> Problem:
+def refusal_problem(
+    code: str, detail: Mapping[str, object] = MappingProxyType({}), advice: Advice | None = None
+) -> Problem:
     """Return the HTTP error, with advice, for a state machine reason code: 403, 404, 422 or by default 409.
 
-    Its outcome is `not_done`, except for `LOST_RESULT_CODES`.
+    Its outcome is `not_done`, except for `LOST_RESULT_CODES`. A caller that knows more than `detail` holds can pass
+    its own `advice`.
     """
     if STORED_PROBLEM in detail:
         return _stored_problem(code, detail)
     status = 404 if code.startswith("no_such_") else 422 if code in UNPROCESSABLE else CONFLICT
     if code == OUT_OF_SCOPE:
         status = 403
-    advice = explain_refusal(code, detail)
+    advice = advice or explain_refusal(code, detail)
     is_lost = code in LOST_RESULT_CODES  # not a 503, because no retry can resolve it
     title, verdict = ("Outcome Unknown", "Outcome unknown") if is_lost else (TITLES[status], "Refused")
     summary = str(advice) if advice.command is None else advice.summary

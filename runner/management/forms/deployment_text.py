@@ -1,6 +1,6 @@
 """The warnings and refusals of a deployment. Their advice names the schedules, so that it can be followed as printed."""
 
-from collections.abc import Mapping
+from collections.abc import Container, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
 import msgspec
@@ -25,10 +25,30 @@ class _Wording(NamedTuple):
     after: str
 
 
-def describe_caution(caution: Caution, *, is_refused: bool = False) -> str:
-    """Return a caution as a sentence. A warning advises how to repair what a refusal can still prevent."""
+def describe_caution(caution: Caution) -> str:
+    """Return a caution as a warning, which advises how to repair what a refusal can still prevent."""
     wording = _word_caution(caution)
-    return f"{caution.schedule}: {wording.problem}; {wording.before if is_refused else wording.after}"
+    return f"{caution.schedule}: {wording.problem}; {wording.after}"
+
+
+def explain_strict_refusal(cautions: Sequence[Caution], listed: Container[str] = ()) -> Advice:
+    """Return the advice for a refusal by `--strict`. `listed` names the definitions whose trigger is `at`, if known."""
+    texts = [_describe_refused(each, is_listed=each.schedule in listed) for each in cautions[:MAX_NAMED]]
+    if unlisted := len(cautions) - len(texts):
+        texts.append(f"A dry run without --strict lists {unlisted} more")
+    texts.append("If this is intended, apply once without --strict")
+    return Advice(". ".join(["--strict allows no guess, and no repeated or dropped work", *texts]))
+
+
+def _describe_refused(caution: Caution, *, is_listed: bool) -> str:
+    problem, fix, _ = _word_caution(caution)
+    if is_listed and caution.kind == "repeated_period":
+        # `start` would be refused if no later time is listed.
+        fix = (
+            f"to add that run, keep {caution.old_time} and any other past times in `at`;"
+            f" to leave it out, keep them and remove {caution.new_time}"
+        )
+    return f"{caution.schedule}: {problem}; {fix}"
 
 
 def _word_caution(caution: Caution) -> _Wording:
@@ -123,12 +143,7 @@ def _word_gap(caution: Caution) -> _Wording:
 def explain_deployment_refusal(reason: str, detail: Mapping[str, Any]) -> Advice | None:
     """Return the advice for a refusal by the deployment rules; None for any other."""
     if reason == "strict":
-        cautions = msgspec.convert(detail["cautions"], list[Caution])
-        texts = [describe_caution(each, is_refused=True) for each in cautions[:MAX_NAMED]]
-        if unlisted := len(cautions) - len(texts):
-            texts.append(f"A dry run without --strict lists {unlisted} more")
-        texts.append("If this is intended, apply once without --strict")
-        return Advice(". ".join(["--strict allows no guess, and no repeated or dropped work", *texts]))
+        return explain_strict_refusal(msgspec.convert(detail["cautions"], list[Caution]))
     if "conflicts_with" in detail:
         return _explain_name_conflict(reason, detail["schedule"], detail["conflicts_with"], detail)
     if "same_target_as" in detail:

@@ -186,9 +186,30 @@ def test_a_list_of_times_is_not_moved_into_a_period_that_has_run(listed, first):
     moved = paydays(first, 350, 686)
     message = listed.refused(file=[moved], options="--strict")
     assert f"ran at {at(9)}, and will run again in the same period at {at(first)}" in message
-    listed.deploy(file=[moved | advised_keys(message)], options="--strict")
+    listed.deploy(file=[paydays(9, 350, 686)], options="--strict")
     listed.advance(10, 14, 33, 350, work=True)
     assert listed.launched["tick"] == [9, 350]
+
+
+@pytest.mark.parametrize(
+    ("past", "future", "was_dropped"),
+    [((9,), (345, 681), False), ((7, 9), (345,), False), ((7, 9), (), False), ((9,), (345, 681), True)],
+    ids=["one past time", "two past times", "no later time", "dropped by an earlier apply"],
+)
+@pytest.mark.parametrize("is_wanted", [True, False])
+def test_the_advice_for_a_refused_list_passes(tmp_path, past, future, was_dropped, is_wanted):
+    site = Site(tmp_path)
+    site.deploy(file=[paydays(*past, *future)])
+    site.advance(*past, 9.25, work=True)
+    if was_dropped:
+        site.deploy(file=[paydays(*future)], options="--strict")
+    message = site.refused(file=[paydays(9.5, *future)], options="--strict")
+    assert f"to add that run, keep {at(9)} and any other past times in `at`" in message
+    assert f"to leave it out, keep them and remove {at(9.5)}" in message
+    due = [*past, 9.5] if is_wanted else [*past]
+    site.deploy(file=[paydays(*due, *future)], options="--strict")
+    site.advance(9.5, work=True)
+    assert site.launched["tick"] == due
 
 
 @pytest.mark.parametrize("hours", [(9, 14, 345, 681), (345, 681), (345, 681, 1_017), (9, 350, 686), (9, 681)])
