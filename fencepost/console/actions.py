@@ -251,8 +251,19 @@ def _describe_trigger(result: Triggered) -> str:
     return "The run is queued and starts when a worker has a free slot."
 
 
-def _describe_rerun(result: RunMoved) -> str:
+def _describe_warnings(result: RunMoved | Backfilled) -> str:
     return " ".join(f"Warning: {each}." for each in result.warnings or ())
+
+
+def _describe_backfill(result: Backfilled) -> str:
+    queued = f"{plural(len(result.runs), 'run is', 'runs are')} queued, oldest first."
+    return f"{queued} {_describe_warnings(result)}".rstrip()
+
+
+def _describe_empty_backfill(result: Backfilled) -> str:
+    if result.runs:
+        return ""
+    return f"No run was created: no occurrence in this period is left to run. {_describe_warnings(result)}".rstrip()
 
 
 def _is_cancelling(result: RunMoved | JobChanged) -> bool:
@@ -294,7 +305,7 @@ def _describe_freeze(result: Frozen) -> str:
     return "No new runs start until the cluster is unfrozen." if result.frozen else "Due runs start now."
 
 
-RERUN_RUN: Final = Action("rerun", RERUN, _rerun_body, _load_run, _describe_rerun, other_role="operator")
+RERUN_RUN: Final = Action("rerun", RERUN, _rerun_body, _load_run, _describe_warnings, other_role="operator")
 RESOLVE_RUN: Final = Action("resolve", RESOLVE, resolving.run_body, _load_run, resolving.describe_run)
 ACTIONS: Final[Sequence[AnyAction]] = (
     Action("cancel", CANCEL_RUN, _cancel_body, _load_run, _describe_cancel, awaits_stop=_is_cancelling),
@@ -343,10 +354,8 @@ ACTIONS: Final[Sequence[AnyAction]] = (
         BACKFILL_SCHEDULE,
         _backfill_body,
         _load_backfill,
-        describe=lambda result: f"{plural(len(result.runs), 'run is', 'runs are')} queued, oldest first.",
-        not_run=lambda result: (
-            "" if result.runs else "No run was created: no occurrence in this period is left to run."
-        ),
+        describe=_describe_backfill,
+        not_run=_describe_empty_backfill,
     ),
     Action("disable", DISABLE_SCHEDULE, _disable_body, describe=_describe_disable),
     Action("hold", DISABLE_SCHEDULE, _disable_body, describe=_describe_disable),

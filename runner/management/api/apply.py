@@ -30,6 +30,7 @@ from fencepost.runner.checkpoint.records import Head, Run, Schedule
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import format_timestamp
+from fencepost.runner.management.api import held_back
 from fencepost.runner.management.api.apply_preview import preview
 from fencepost.runner.management.api.apply_review import find_other_namespaces, read_retiming, with_retiming
 from fencepost.runner.management.api.apply_revivals import repeated_revival_warnings, revival_warnings
@@ -273,6 +274,7 @@ def _repeat_warnings(
         if row is not None and outcome != "unchanged" and _is_unchanged(spec, row):
             found += _past_warnings(spec, row, _applied_past_times(db, row))
             found += repeated_revival_warnings(db, row) if outcome == "revived" else ()
+            found += held_back.repeated_apply_warnings(row) if outcome != "changed" else ()
 
     def steps() -> Steps[Change | Read]:
         yield
@@ -345,6 +347,7 @@ def _check_slice(
     ):
         op = replace(op, force=False)  # a set field keeps it from cluster version 1, which would run it again
     found += [warning for spec in specs for warning in revival_warnings(commit, op, checks.plan, spec)]
+    found += [warning for spec in specs for warning in held_back.apply_warnings(commit, op, checks.plan, spec)]
     declared = {each.full_name: each for each in op.schedules}
     retimings = [read_retiming(commit, each, checks.plan, declared) for each in specs]
 

@@ -1,7 +1,7 @@
 """Turns a time range into a backfill operation or its dry-run result."""
 
 import sqlite3
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final
@@ -15,6 +15,7 @@ from fencepost.models.schedules import BackfillBody, BackfillForm
 from fencepost.runner.calendar import BadExpression, occurrences, timing_of
 from fencepost.runner.checkpoint.apply.new_runs.backfill import (
     DELETED,
+    Selection,
     backfill_unsupported_reason,
     backfillable_until_ms,
     check_backfill,
@@ -26,19 +27,27 @@ from fencepost.runner.checkpoint.apply.new_runs.backfill import (
 from fencepost.runner.checkpoint.apply.schedules import NO_SUCH_SCHEDULE
 from fencepost.runner.checkpoint.limits import MAX_WAITING
 from fencepost.runner.checkpoint.ops.features import Feature
+from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Backfill, SkipSlice, Unplanned
 from fencepost.runner.checkpoint.records import Head, RunState, Schedule, SkipRange
-from fencepost.runner.checkpoint.states.occurrence import RESTORED
+from fencepost.runner.checkpoint.states.occurrence import EARLIER_DEFINITION, RESTORED
 from fencepost.runner.checkpoint.states.resolution import is_done
 from fencepost.runner.checkpoint.tables import coverage, queries, resolved
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import format_timestamp
-from fencepost.runner.management.api import calendar_evidence
+from fencepost.runner.management.api import calendar_evidence, held_back
 from fencepost.runner.management.api.calendar_evidence import STEP
 from fencepost.runner.management.api.dry_run import UNSENT, dry_run
 from fencepost.runner.management.api.parameters import bad_request, parse_timestamp
 from fencepost.runner.management.api.replies import refusal_problem
-from fencepost.runner.management.api.request_kinds import Change, DeferredChange, ParsedRequest, Read, Steps
+from fencepost.runner.management.api.request_kinds import (
+    Change,
+    DeferredChange,
+    ParsedRequest,
+    Read,
+    Steps,
+    after_yield,
+)
 from fencepost.runner.management.api.restore_wait import retry_after_s
 from fencepost.runner.management.api.stored_refusals import RangeInFuture
 from fencepost.runner.workers.fleet import Fleet
@@ -87,11 +96,27 @@ def parse(body: BackfillBody, principal: Principal) -> ParsedRequest:
     query = partial(_read_recorded_times, body=body, span=span, principal=principal)
     if body.dry_run:
         return Read(query)
-    empty_change = Change(
-        lambda operation, _: Backfill(operation, span.namespace, span.name, 0, ()),
-        result_fields=_warnings,
-    )
-    return DeferredChange(query, retry=lambda _: empty_change)
+    return DeferredChange(query, retry=partial(_prepare_retry, span))
+
+
+def _prepare_retry(span: ScheduleRange, stored: OpResult) -> Steps[Change | Read]:
+    """Lead to an empty operation, which gets the key's stored result, and to the warnings, which are not stored."""
+
+    def finish(held: list[str]) -> Change:
+        return Change(
+            lambda operation, _: Backfill(operation, span.namespace, span.name, 0, ()),
+            result_fields=partial(_warnings, held=held),
+        )
+
+    def query(db: sqlite3.Connection, commit: Commit) -> Change | Read:
+        schedule = queries.schedule(db, stored.detail["schedule_id"]) if stored.kind == "done" else None
+        if schedule is None or not held_back.may_concern_backfill(commit, schedule, span.first_ms):
+            return finish([])
+        runs = filter(None, (queries.run(db, run_id) for run_id in stored.detail["runs"]))
+        chosen_ms = [run.scheduled_for_ms for run in runs if run.scheduled_for_ms is not None]
+        return held_back.read_backfill_warnings(schedule, chosen_ms, _doubted_times(stored.detail), finish)
+
+    return after_yield(Read(query, needs_commit=True))
 
 
 def _read_recorded_times(
@@ -171,8 +196,8 @@ def _change_or_preview(
     principal: Principal,
     commit: Commit,
     fleet: Fleet,
-) -> BackfillForm | Change:
-    """Return the backfill's change or dry-run result; raise `Problem` if the schedule changed since `op` was built.
+) -> BackfillForm | Change | Read:
+    """Lead to the backfill's change or dry-run result; raise `Problem` if the schedule changed since `op` was built.
 
     Both take account of `planned` times that an earlier calendar recorded at a shifted time.
     """
@@ -193,14 +218,32 @@ def _change_or_preview(
         # A set field needs cluster version 2, so an older cluster refuses exactly the backfills that it would get wrong.
         if not op.shifted and select_occurrences_v1(commit, schedule, op).chosen.keys() <= selection.chosen.keys():
             op = replace(op, shifted=UNSET)
-    if not body.dry_run:
-        return Change(
-            lambda operation, _: replace(op, operation=operation),
-            result_fields=lambda result: _warnings({**unstored, **result}),
-        )
-    _, selection = dry_run(commit, op, principal, check_backfill)
-    fields = {**selection.report, **_warnings({**unstored, **selection.report})}
+    finish: Callable[[list[str]], BackfillForm | Change] = partial(_change, op, unstored)
+    if body.dry_run:
+        finish = partial(_preview, dry_run(commit, op, principal, check_backfill)[1], unstored)
+    may_hold_back = bool(op.instants) and held_back.may_concern_backfill(commit, schedule, op.instants[0])
+    if not may_hold_back or isinstance(checked := check_backfill(commit, op), OpResult):
+        return finish([])
+    _, selection = checked
+    return held_back.read_backfill_warnings(schedule, list(selection.chosen), _doubted_times(selection.report), finish)
+
+
+def _change(op: Backfill, unstored: Mapping[str, object], held: list[str]) -> Change:
+    return Change(
+        lambda operation, _: replace(op, operation=operation),
+        result_fields=lambda result: _warnings({**unstored, **result}, held),
+    )
+
+
+def _preview(selection: Selection, unstored: Mapping[str, object], held: list[str]) -> BackfillForm:
+    fields = {**selection.report, **_warnings({**unstored, **selection.report}, held)}
     return convert({"creates": list(map(format_timestamp, selection.chosen)), **fields}, BackfillForm)
+
+
+def _doubted_times(report: Mapping[str, Any]) -> list[int]:
+    """Return the times that a backfill omits because an earlier definition or another schedule may have run them."""
+    doubted = (each for each in report["left"] if each["why"] == EARLIER_DEFINITION)
+    return [parse_timestamp(each["scheduled_for"], "left") for each in doubted]
 
 
 def _with_running(op: Backfill, head: Head, schedule: Schedule, fleet: Fleet) -> Backfill:
@@ -215,8 +258,12 @@ def _runs_restored(commit: Commit, op: Backfill) -> bool:
     return isinstance(checked, tuple) and any(each.reason == RESTORED for each in checked[1].chosen.values())
 
 
-def _warnings(report: Mapping[str, Any]) -> Mapping[str, object]:
-    """Return a `warnings` field if any occurrence predates the schedule or may have run, otherwise an empty mapping."""
+def _warnings(report: Mapping[str, Any], held: Sequence[str]) -> Mapping[str, object]:
+    """Return a `warnings` field if any occurrence predates the schedule or may have run, otherwise an empty mapping.
+
+    Args:
+        held: the warnings about dependants that are held back, which the field also has.
+    """
     warnings = []
     if count := report.get("before_creation"):
         subject, them = ("1 occurrence predates", "it") if count == 1 else (f"{count} occurrences predate", "them")
@@ -229,6 +276,7 @@ def _warnings(report: Mapping[str, Any]) -> Mapping[str, object]:
             f"{subject} may already have run and succeeded; an outcome that the cluster has no record of is unknown,"
             " so only the job's effects show whether this repeats work"
         )
+    warnings += held
     return {"warnings": warnings} if warnings else {}
 
 

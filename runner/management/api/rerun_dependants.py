@@ -1,4 +1,4 @@
-"""Foresees what a successful rerun does to the schedules downstream, with the state machine's own decision."""
+"""Foresees what a successful rerun or backfill does to the schedules downstream, with the state machine's own decision."""
 
 from collections.abc import Iterator
 
@@ -25,10 +25,11 @@ def dependants_of_rerun(commit: Commit, run: Run) -> list[DependantForm]:
         return []
     is_backfilled = commit.has(Feature.QUEUED_RERUNS) or run.backlog in BACKFILLED
     upstream = Upstream(run_id=run.run_id, at_ms=run.scheduled_for_ms, succeeded=True, is_backfilled=is_backfilled)
-    return list(_follow(commit, (run.namespace, run.schedule), upstream))
+    return list(follow_success(commit, (run.namespace, run.schedule), upstream))
 
 
-def _follow(commit: Commit, name: FullName, upstream: Upstream) -> Iterator[DependantForm]:
+def follow_success(commit: Commit, name: FullName, upstream: Upstream) -> Iterator[DependantForm]:
+    """Yield the schedules downstream of `name` that a success starts, and those that a predecessor holds back."""
     for schedule_id in commit.cache.dependants(*name):
         dependant = commit.cache.schedule(schedule_id)
         assert dependant is not None, "it was listed a moment ago"
@@ -38,6 +39,6 @@ def _follow(commit: Commit, name: FullName, upstream: Upstream) -> Iterator[Depe
         if decision.creates_run:
             yield DependantForm(dependant.spec.qualified_name, starts=True, is_newer=is_newer)
             run_id = occurrence_run_id(commit.head, dependant, upstream.at_ms)
-            yield from _follow(commit, dependant.spec.full_name, replace(upstream, run_id=run_id))
+            yield from follow_success(commit, dependant.spec.full_name, replace(upstream, run_id=run_id))
         elif records.verdict is not None and records.verdict.has_predecessor:
             yield DependantForm(dependant.spec.qualified_name, starts=False, is_newer=True)

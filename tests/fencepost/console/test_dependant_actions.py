@@ -33,3 +33,18 @@ async def test_enabling_a_dependant_shows_the_backfill_of_its_pause():
         text = await (await site.post("act/enable", **fields, because="fixed")).text()
     assert "The pause left out 2 occurrences." in text
     assert f"fencepost backfill demo/report --from {at(1)} --to {at(2)}" in text
+
+
+async def test_a_backfill_warns_of_a_dependant_that_it_holds_back():
+    driver = ScheduleDriver()
+    driver.advance(2.5)
+    await driver.apply(HOURLY, HOURLY | {"name": "old", "command": REPORT["command"]})
+    driver.advance(2.75)
+    await driver.apply(REPORT)
+    async with serve(driver) as site:
+        await site.sign_in()
+        dialog = await site.get(f"act/backfill?schedule=demo/tick&from={at(1)}&to={at(2)}")
+        outcome = await (await site.post("act/backfill", **hidden_fields(dialog), because="onboarding")).text()
+    warning = "the dependant demo/report was created or revived after 2 of the occurrences, and will not run"
+    assert warning in dialog
+    assert warning in outcome
