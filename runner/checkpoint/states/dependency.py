@@ -1,9 +1,37 @@
 """Decides what a finished upstream run means for the same occurrence of a dependent schedule.
 
-`apply.new_runs.dependants` reads the facts and acts on the decision. The preview of a rerun calls the same function,
-with the result that the rerun is meant to have. See docs/jobs/dependencies.md.
+The invariant of a chain, for each time T and each dependant:
 
-The occurrence gets at most one run, however often its upstream run is repeated.
+1. It has at most one run for T, however often the upstream run is repeated.
+2. That run is created only after the upstream's work for T has succeeded.
+3. No upstream success creates it if T's work may already be done: by an earlier trigger, a shadowed scheduler or a
+   predecessor, or in history that is lost. Only an operator's `backfill --force` can.
+4. An upstream run that finishes while the dependant is responsible for T leaves it a run or a skip, in the same command.
+   It is responsible while it is enabled and below `max_runs`, for the times that 3 does not exclude.
+
+An edit that ends the responsibility for an unfinished upstream run records that skip itself (`dependency_edits`). Where
+3 holds a dependant back for a predecessor, the request warns (`management.api.held_back`). Do the same for any other rare
+edit of a chain: warn, and add no rule here.
+
+A logged command is applied by the rules of its cluster version. "=" means as in the column to the left.
+
+| Case                                | Up to 5           | 6: DEPENDANTS_FOLLOW | 7: RECORDED_DEPENDANTS       |
+|-------------------------------------|-------------------|----------------------|------------------------------|
+| Live success, T before its creation | Nothing           | Runs                 | =                            |
+|   or its last resumption            |                   |                      |                              |
+| Backfill or rerun of a skipped T    | Runs only after   | Runs if it never     | =                            |
+|                                     | `not_succeeded`   | launched             |                              |
+| Success in a catch-up               | Overlap policy    | =                    | Queues                       |
+| Success while paused or deleted     | Nothing           | =                    | Skip `disabled`              |
+| Failure, in shadow mode             | `not_succeeded`   | Skip `shadow`        | =                            |
+| Edit of `after` while the upstream  | Skip `redefined`, | Also if stopped      | Also a caution               |
+|   runs                              | if enabled        | since T              |                              |
+| Upstream skipped                    | Nothing           | =                    | Copied for required work     |
+| Predecessor                         | Ignored           | =                    | Holds back; only a live      |
+|                                     |                   |                      | success leaves a skip        |
+
+`apply.new_runs.dependants` reads the facts and acts on the decision. The previews of a rerun and a backfill call the same
+function, with the result that they are meant to have. See docs/jobs/dependencies.md, and docs/internals/terms.md.
 """
 
 from enum import Enum, auto

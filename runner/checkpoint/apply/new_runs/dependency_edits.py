@@ -1,6 +1,7 @@
 """Records the occurrences that a dependent schedule missed or stops waiting for, when it is edited or revived.
 
-Once `after` has changed, nothing leads to the former upstream's runs but these skips.
+Once `after` has changed, nothing leads to the former upstream's runs but these skips. `states.dependency` has the
+invariant that they keep, and the rules of each cluster version.
 """
 
 import sqlite3
