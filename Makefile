@@ -4,25 +4,26 @@ VENV := .venv
 READY := $(VENV)/.ready
 # Integration tests often wait for the processes that they start.
 JOBS ?= $(if $(filter test-integration,$@),4,3)
-PARTS := seeds pairs mutants storms model host exclusive vm python lowest
+PARTS := host exhaustive exclusive vm storms python lowest seeds model mutants pairs
 PART ?= $(PARTS)
 NEWEST_PYTHON ?= /opt/newest-python/bin/python
 # Without bytecode on disk, every process that a test starts would compile the whole program again.
 TEST_ENV := PYTHONHASHSEED=0 PYTHONDONTWRITEBYTECODE=
 # No test uses these plugins, which every pytest process would import.
 NO_PLUGINS := $(addprefix -p no:,anyio platformdirs schemathesis time_machine)
-PYTEST = $(VENV)/bin/python -m pytest -q -rfEs $(NO_PLUGINS) -n $(JOBS) $(addprefix --journal=,$(TEST_JOURNAL)) $(addprefix --without=,$(TEST_WITHOUT)) $(TEST_SAMPLE)
+PYTEST = $(VENV)/bin/python -m pytest -q -rfEs $(NO_PLUGINS) -n $(JOBS) $(addprefix --journal=,$(TEST_JOURNAL)) $(addprefix --without=,$(TEST_WITHOUT))
 HOST_PYTEST = $(TEST_ENV) PYTHONPATH=$(VENV)/host $(PYTEST) --dist loadgroup
 LOCK_FLAGS := --quiet --allow-unsafe --generate-hashes --strip-extras --no-emit-index-url --no-emit-find-links --no-emit-options --no-emit-trusted-host
 
-.PHONY: help demo test test-dependencies test-integration test-extended test-processes release-check check generate docs wheel deb image search simulate simulate-calendar simulate-cluster simulate-crashes sweep mutants mutants-cluster storm bench lock clean
+.PHONY: help demo test test-dependencies test-integration test-python-only test-eager-tasks test-extended durations release-check check generate docs wheel deb image search simulate simulate-calendar simulate-cluster simulate-crashes sweep mutants mutants-cluster storm bench lock clean
 
 help:
 	@echo "make demo               Run three voters and a worker, kill the owner and check every run (30 s; DEMO_SECONDS=0 runs until Ctrl-C)"
-	@echo "make test               Run the fast tests"
-	@echo "make test-integration   Run the rest of the CI gate: slow tests, real processes, upgrades (.ci/install installs what they need)"
-	@echo "make test-extended      Run the random and long tests (PART=one of: $(PARTS); needs .ci/install --extended)"
-	@echo "make release-check      Run the gate and a sample of every extended part; resumes (FULL=1 runs everything; PART=gate or others only those)"
+	@echo "make test               Run the quick tests"
+	@echo "make test-integration   Run the rest of the CI gate: slower tests, real processes, upgrades (.ci/install installs what they need)"
+	@echo "make test-extended      Run the tests outside the gate (PART=one of: $(PARTS); needs .ci/install --extended)"
+	@echo "make release-check      Run the gate and every extended part; resumes (PART=gate or others runs only those; FRESH_SEEDS=1000)"
+	@echo "make durations          Measure the tests, and choose the quick ones again (TEST_JOURNAL=file reuses a gate's journal)"
 	@echo "make check              Run ruff, mypy and import-linter"
 	@echo "make generate           Rewrite the generated files: references, tables, OpenAPI contracts and expected CLI output"
 	@echo "make docs               Build the manual as a site in build/site, which works offline"
@@ -53,7 +54,7 @@ demo: $(READY)
 	@$(VENV)/bin/python deploy/demo/demo.py
 
 test: $(READY)
-	$(TEST_ENV) $(PYTEST) --dist load --maxschedchunk 25 --tier fast
+	$(TEST_ENV) $(PYTEST) --dist load --maxschedchunk 25 --tier quick
 
 # Packages that only the host tests need, kept out of the main environment.
 # gevent is kept off their path too, because the task server preloads less where it is installed.
@@ -72,7 +73,7 @@ test-integration: $(VENV)/host
 
 test-extended: $(addprefix extended-,$(PART))
 
-extended-seeds extended-pairs extended-mutants extended-storms extended-model extended-host extended-vm: extended-%: $(VENV)/host
+$(addprefix extended-,host exhaustive vm storms seeds model mutants pairs): extended-%: $(VENV)/host
 	$(HOST_PYTEST) --tier $*
 
 extended-exclusive: $(VENV)/host
@@ -80,22 +81,32 @@ extended-exclusive: $(VENV)/host
 
 extended-python:
 	@test -x $(NEWEST_PYTHON) || { echo "$(NEWEST_PYTHON) is missing: run .ci/install --extended, or set NEWEST_PYTHON" >&2; exit 1; }
-	$(MAKE) test test-processes PYTHON=$(NEWEST_PYTHON) VENV=$(VENV)/newest
+	$(MAKE) test-python-only test-eager-tasks PYTHON=$(NEWEST_PYTHON) VENV=$(VENV)/newest
 
 # The lowest version that pyproject.toml allows of each dependency, in an environment of its own.
 extended-lowest:
 	$(MAKE) $(VENV)/lowest/.ready VENV=$(VENV)/lowest
 	$(VENV)/lowest/bin/python -m tests.project.lowest_versions > $(VENV)/lowest/pins.txt
 	$(VENV)/lowest/bin/python -m pip install --quiet --disable-pip-version-check -r $(VENV)/lowest/pins.txt
-	$(MAKE) test VENV=$(VENV)/lowest
+	$(MAKE) test-python-only VENV=$(VENV)/lowest
 
-# Tests whose result depends on the Python version. Those of eager tasks are skipped before Python 3.12.
-test-processes: $(VENV)/host
-	$(TEST_ENV) $(PYTEST) --tier integration -m "processes and not host"
+# The gate without its host tests.
+test-python-only: $(READY)
+	$(TEST_ENV) $(PYTEST) --dist loadgroup --tier quick --tier integration -m "not host"
+
+# These host tests are skipped before Python 3.12.
+test-eager-tasks: $(VENV)/host
 	$(HOST_PYTEST) --tier host tests/worker/engine/test_task_coexistence.py
 
 extended-%:
 	@echo "make test-extended has no part '$*'; choose from: $(PARTS)" >&2; exit 2
+
+# Runs only the tests that the journal lacks. Without TEST_JOURNAL, the journal is new.
+durations: TEST_JOURNAL ?= build/durations.jsonl
+durations: $(READY)
+	@mkdir -p build && rm -f build/durations.jsonl
+	$(TEST_ENV) $(PYTEST) --dist load --tier quick --tier integration -m "not host and not processes"
+	$(VENV)/bin/python -m tests.project.durations $(TEST_JOURNAL)
 
 # A flag with a variable's value, if that was set on the command line: the environment must not narrow the check.
 option = $(if $(filter command line,$(origin $2)),$1 $($2))
@@ -104,7 +115,7 @@ option = $(if $(filter command line,$(origin $2)),$1 $($2))
 release-check:
 	@.ci/install --extended
 	@$(MAKE) --no-print-directory test-dependencies PYTHON=/usr/bin/python3
-	@$(VENV)/bin/python -m tests.release.check $(PARTS) $(call option,--only,PART) $(call option,--without,WITHOUT) $(call option,--pair-slice,PAIR_SLICE) $(call option,--full,FULL)
+	@$(VENV)/bin/python -m tests.release.check $(PARTS) $(call option,--only,PART) $(call option,--without,WITHOUT) $(call option,--fresh-seeds,FRESH_SEEDS)
 
 check: $(READY)
 	$(VENV)/bin/ruff check .

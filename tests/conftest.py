@@ -8,7 +8,6 @@ import resource
 import signal
 from collections.abc import Iterator
 from functools import cache
-from pathlib import Path
 
 import pytest
 import structlog
@@ -19,9 +18,9 @@ from xdist.scheduler import LoadScopeScheduling
 import fencepost.commands
 import fencepost.main
 from tests.support.steady_loop import SteadyLoop
-from tests.support.tiers import EXTENDED, GATE, may_have_tests, tier_of
+from tests.support.tiers import EXTENDED, GATE, read_slow_functions, tier_of
 
-pytest_plugins = ["tests.release.sampling", "tests.release.journal"]
+pytest_plugins = ["tests.release.journal"]
 
 settings.register_profile("repeatable", deadline=None, derandomize=True, suppress_health_check=[HealthCheck.too_slow])
 settings.load_profile("repeatable")
@@ -31,11 +30,10 @@ providers.is_local_module_file = lambda _: False
 # Building the parser is most of the cost of a command run in-process.
 fencepost.main.parser = fencepost.commands.parser = cache(fencepost.commands.parser)
 
-ROOT = Path(__file__).parents[1]
 SINGLE_PROCESS = ("tests/deploy/", "tests/worker/pods/")  # they share build/ and dist/, or an API server
 SIMULATIONS = "tests/explore/simulate/"
 CALLER_VARIABLES = (
-    *("TEST_JOURNAL", "TEST_WITHOUT", "TEST_SAMPLE", "FENCEPOST_CONFIG", "NOTIFY_SOCKET", "COLUMNS", "LINES"),
+    *("TEST_JOURNAL", "TEST_WITHOUT", "FENCEPOST_CONFIG", "NOTIFY_SOCKET", "COLUMNS", "LINES"),
     *(f"FENCEPOST_{kind}_SECRET{suffix}" for kind in ("WORKER", "CLIENT") for suffix in ("", "_FILE")),
     *("FENCEPOST_SLOTS", "FENCEPOST_POOLS", "FENCEPOST_DATA_DIR", "FENCEPOST_TERMINATION_GRACE"),
     *("NO_COLOR", "FORCE_COLOR", "PYTHON_COLORS", "COLORTERM", "TTY_COMPATIBLE", "TTY_INTERACTIVE"),
@@ -43,7 +41,9 @@ CALLER_VARIABLES = (
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    parser.addoption("--tier", choices=(*GATE, *EXTENDED), help="run only this tier of tests (tests/README.md)")
+    parser.addoption(
+        "--tier", action="append", choices=(*GATE, *EXTENDED), help="run only this tier; repeatable (tests/README.md)"
+    )
 
 
 def pytest_configure() -> None:
@@ -105,20 +105,8 @@ def has_module_fixture(path) -> bool:
 
 @pytest.hookimpl(optionalhook=True)
 def pytest_xdist_make_scheduler(config, log):
-    scheduler = IntegrationGroups if config.getoption("tier") == "integration" else DirectoryGroups
+    scheduler = IntegrationGroups if config.getoption("tier") == ["integration"] else DirectoryGroups
     return scheduler(config, log) if config.getvalue("dist") == "loadgroup" else None
-
-
-@cache
-def is_collected_for(tier, path) -> bool:
-    return may_have_tests(tier, path.relative_to(ROOT).as_posix(), path.read_text())
-
-
-def pytest_ignore_collect(collection_path, config):
-    tier = config.getoption("tier")
-    if tier and collection_path.match("test_*.py") and not is_collected_for(tier, collection_path):
-        return True
-    return None
 
 
 @pytest.hookimpl(wrapper=True)
@@ -135,19 +123,15 @@ def pytest_make_collect_report(collector):
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     """Select tests by tier, and start those with real processes first so that they do not run alone at the end.
 
-    Without `--tier` or `-m`, tests that need other programs are left out.
+    Without `--tier` or `-m`, the tests that need only Python and belong to the gate are selected.
     """
-    tier, has_expression = config.getoption("tier"), "-m" in config.invocation_params.args
+    tiers, has_expression = config.getoption("tier"), "-m" in config.invocation_params.args
+    slow_functions = read_slow_functions()
     selected, deselected = [], []
     for item in items:
         markers = {marker.name for marker in item.iter_markers()}
-        try:
-            own_tier = tier_of(item.nodeid, markers)
-        except ValueError as error:
-            raise pytest.UsageError(str(error)) from None
-        if tier and not is_collected_for(own_tier, item.path):  # the gate's second tier imports every file
-            raise pytest.UsageError(f"{item.nodeid} would never run: `may_have_tests` omits it from {own_tier}")
-        is_selected = own_tier == tier if tier else has_expression or "host" not in markers
+        tier = tier_of(item.nodeid, markers, slow_functions)
+        is_selected = tier in tiers if tiers else has_expression or (tier in GATE and "host" not in markers)
         (selected if is_selected else deselected).append(item)
     config.hook.pytest_deselected(items=deselected)
     items[:] = sorted(selected, key=lambda item: item.get_closest_marker("processes") is None)

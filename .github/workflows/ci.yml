@@ -41,12 +41,8 @@ jobs:
 
       - name: Gate
         if: env.IS_RELEASE_CHECK == 'false'
-        timeout-minutes: 45
+        timeout-minutes: 90
         run: .ci/run
-      - name: Long tests
-        if: env.IS_RELEASE_CHECK == 'false'
-        timeout-minutes: 45
-        run: .ci/install --extended && make test-extended PART=long
 
       # The check can outlast a job. Rerunning the job resumes it from the saved journals.
       - uses: actions/cache/restore@v4
@@ -59,7 +55,7 @@ jobs:
       - name: Release check without real Kubernetes nodes
         if: env.IS_RELEASE_CHECK == 'true'
         timeout-minutes: 340
-        run: make release-check FULL=1 WITHOUT=real_node
+        run: make release-check WITHOUT=real_node
       - uses: actions/cache/save@v4
         if: always() && env.IS_RELEASE_CHECK == 'true'
         with:

@@ -12,7 +12,7 @@ import pytest
 from bench.support.delays import DIRECT_OFFSET, Condition, Delays
 from bench.support.processes import ENVIRON, Failed, Processes, free_base_port
 
-pytestmark = [pytest.mark.extended, pytest.mark.skipif(not shutil.which("cc"), reason="needs a C compiler")]
+pytestmark = [pytest.mark.host, pytest.mark.skipif(not shutil.which("cc"), reason="needs a C compiler")]
 
 SYNC_ON_TWO_THREADS = """
 import os, threading, time

@@ -18,7 +18,6 @@ pytestmark = [pytest.mark.processes, pytest.mark.timeout(300)]
 LONG_JOB = command_schedule("long", f"{RECORD_LAUNCH}; echo hello; {WAIT_FOR_RELEASE}", every="365d")
 
 
-@pytest.mark.extended
 def test_a_remote_job_is_followed_to_its_result(tmp_path, request):
     service = RemoteService(tmp_path)
     request.addfinalizer(service.kill)
@@ -38,9 +37,8 @@ def test_a_remote_job_is_followed_to_its_result(tmp_path, request):
     assert (tmp_path / "job.effects").read_text() == "1\n"
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize(
-    "release", [None, *(pytest.param(each, marks=pytest.mark.extended) for each in ("0.4.0", "0.2.0"))]
+    "release", [None, *(pytest.param(each, marks=pytest.mark.exhaustive) for each in ("0.4.0", "0.2.0"))]
 )
 def test_a_command_is_adopted_from_the_worker_and_reported_to_the_voter_of_a_release(tmp_path, release):
     build = release_build(release) if release else ROOT
@@ -67,7 +65,6 @@ def test_a_command_is_adopted_from_the_worker_and_reported_to_the_voter_of_a_rel
         cluster.kill(*cluster.processes)
 
 
-@pytest.mark.extended
 def test_an_adopted_ledger_exposes_a_rollback_that_its_adopter_has_not_witnessed(tmp_path, request):
     request.addfinalizer(lambda: release_jobs(tmp_path))
     cluster = share_volume(Cluster(tmp_path, voters=1))
@@ -90,7 +87,6 @@ def test_an_adopted_ledger_exposes_a_rollback_that_its_adopter_has_not_witnessed
         assert rollback["worker"] == events(cluster, "worker2", "ledger_adopted")[0]["instance"]
 
 
-@pytest.mark.extended
 def test_a_drained_instance_takes_its_ledger_back_and_stays_drained(tmp_path, request):
     request.addfinalizer(lambda: release_jobs(tmp_path))
     with running_cluster(tmp_path, made=share_volume(Cluster(tmp_path, voters=1), "slots = 1\n")) as cluster:

@@ -47,7 +47,6 @@ def has_schedule(data_dir: Path) -> bool:
         return bool(db.execute("SELECT count(*) FROM schedules").fetchone()[0])
 
 
-@pytest.mark.extended
 def test_the_documented_schedule_rotates_backups_and_an_isolated_voter_gives_one(tmp_path: Path) -> None:
     with running_cluster(tmp_path) as cluster:
         folder = tmp_path / "backups"
@@ -90,7 +89,6 @@ def test_the_documented_schedule_rotates_backups_and_an_isolated_voter_gives_one
         assert (read.returncode, read.stdout) == (0, "ops backup\n"), read.stderr
 
 
-@pytest.mark.extended
 def test_an_unaccepted_disk_serves_neither_an_empty_backup_nor_an_empty_list(tmp_path: Path) -> None:
     """The voter beside it still has everything, and is asked next."""
     with running_cluster(tmp_path, workers=0) as cluster:

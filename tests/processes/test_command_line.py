@@ -133,7 +133,6 @@ def test_cancel_stops_the_whole_process_group(tmp_path: Path) -> None:
         ]
 
 
-@pytest.mark.host
 def test_a_non_owner_relays_and_a_minority_reports_stale_data(tmp_path: Path) -> None:
     with running_cluster(tmp_path, workers=0) as cluster:
         cluster.apply(command_schedule("job", RECORD_LAUNCH, every="1h"))
@@ -156,7 +155,6 @@ def test_a_non_owner_relays_and_a_minority_reports_stale_data(tmp_path: Path) ->
         assert done.returncode in {1, 3}, "a minority took a change"
 
 
-@pytest.mark.extended
 def test_a_worker_out_of_contact_is_lost(tmp_path: Path) -> None:
     cluster = Cluster(tmp_path, voters=1)
     cluster.set_timing(contact_s=5.0)

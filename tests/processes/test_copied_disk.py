@@ -11,7 +11,6 @@ from tests.support.processes import events, free_base_port, running_cluster, wai
 pytestmark = pytest.mark.processes
 
 
-@pytest.mark.extended
 def test_a_cloned_folder_is_rejected_and_reports_why_it_is_not_ready(tmp_path: Path) -> None:
     with running_cluster(tmp_path, workers=0) as cluster:
         cluster.kill("node3")

@@ -7,7 +7,7 @@ import pytest
 
 from tests.support.processes import events, running_cluster, wait_for
 
-pytestmark = [pytest.mark.processes, pytest.mark.host]
+pytestmark = pytest.mark.processes
 
 SCHEDULE = """
 [[schedule]]

@@ -14,7 +14,7 @@ from tests.processes.test_webhooks import tenant
 from tests.support.browser import accessibility_violations, browser, page
 from tests.support.processes import ENVIRON, FENCEPOST, Cluster, running_cluster, wait_for
 
-pytestmark = [pytest.mark.processes, pytest.mark.host, pytest.mark.extended, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.processes, pytest.mark.host, pytest.mark.timeout(600)]
 
 JOBS, FINISHED = range(8), range(5)
 TASKS = f"""

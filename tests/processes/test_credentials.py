@@ -108,7 +108,6 @@ def is_known(cluster: Cluster, node: int, token: str) -> bool:
         wire.close()
 
 
-@pytest.mark.host
 def test_a_host_joins_rotates_its_credential_and_is_revoked(tmp_path: Path) -> None:
     with running_cluster(tmp_path, made=Cluster(tmp_path, workers=0, tls=True), workers=0) as cluster:
         cluster.apply(HELLO)

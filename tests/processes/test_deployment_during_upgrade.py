@@ -9,7 +9,7 @@ from tests.support.processes import HANG_S, ROOT, Cluster, wait_for
 from tests.support.production import Application
 from tests.support.releases import release_build
 
-pytestmark = [pytest.mark.extended, pytest.mark.processes, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.processes, pytest.mark.exhaustive, pytest.mark.timeout(600)]
 
 OLD = '[[schedule]]\nnamespace = "shop"\nname = "payout"\nevery = "365d"\ncall.task = "shop.pay"\n'
 NEW = """

@@ -148,7 +148,6 @@ def history(tmp_path):
             history.app.close()
 
 
-@pytest.mark.extended
 def test_twenty_deployments_repeat_no_effect_and_lose_no_safeguard(history):
     history.deploy(V1, namespace=STAGING)
     history.deploy(V1)

@@ -137,7 +137,6 @@ def missing_dependency(cluster):
         (cluster.folder / "newdependency.py").touch()
 
 
-@pytest.mark.extended
 def test_a_lasting_import_error_is_reported_and_the_job_runs_once_it_is_fixed(shop):
     cluster, client = shop
     with missing_dependency(cluster):

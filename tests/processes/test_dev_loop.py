@@ -50,7 +50,6 @@ def client_of(project):
     return fencepost.Client.from_config(project / ".fencepost/operator.toml")
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("system", ["Darwin", "Linux"])
 def test_an_edit_is_loaded_once_it_is_valid_and_running_tasks_have_finished(project, system):
     with (
@@ -77,7 +76,6 @@ def client_of_started(output):
     return client_of(output.parent)
 
 
-@pytest.mark.extended
 def test_a_module_that_only_a_task_imports_is_reloaded_although_a_thread_never_ends(project):
     with (project / "jobs.py").open("a") as jobs:
         jobs.write("threading.Thread(target=threading.Event().wait).start()\n")
@@ -89,7 +87,6 @@ def test_a_module_that_only_a_task_imports_is_reloaded_although_a_thread_never_e
         wait_for_line(output, "howdy Ada")
 
 
-@pytest.mark.extended
 def test_a_tasks_log_lines_and_traceback_are_printed_once(project):
     with (project / "jobs.py").open("a") as jobs:
         jobs.write(
@@ -101,7 +98,6 @@ def test_a_tasks_log_lines_and_traceback_are_printed_once(project):
     assert [output.read_text().count(each) for each in ('"event": "noted"', "Traceback")] == [1, 1]
 
 
-@pytest.mark.extended
 def test_a_worker_that_cannot_start_waits_for_the_next_edit(project):
     with dev(project, "--tasks", "jobs") as (_, output):
         wait_for_line(output, "hello Ada")
@@ -111,7 +107,6 @@ def test_a_worker_that_cannot_start_waits_for_the_next_edit(project):
         wait_for_line(output, "hello Bob")
 
 
-@pytest.mark.extended
 def test_a_reload_does_not_wait_for_a_command(project):
     script = "echo begun >> launches; until test -e go; do sleep 0.05; done"
     (project / "schedules.toml").write_text(
@@ -135,7 +130,6 @@ class Accepting(BaseHTTPRequestHandler):
         self.end_headers()
 
 
-@pytest.mark.extended
 def test_on_macos_webhooks_run_commands_are_explained_and_the_processes_die_with_dev(project):
     with HTTPServer(("127.0.0.1", 0), Accepting) as server:
         Thread(target=server.handle_request, daemon=True).start()
@@ -165,7 +159,6 @@ def shared():
 """
 
 
-@pytest.mark.extended
 def test_a_reload_leaves_the_lifespan_before_the_new_code_enters_it(project):
     jobs = JOBS.format(parameter="name", value="Ada")
     (project / "jobs.py").write_text(jobs + LIFESPAN.format(name="first"))

@@ -103,7 +103,6 @@ def is_running(pid):
     return False
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("system", ["Linux", "Darwin"])
 def test_a_second_ctrl_c_kills_all_work_and_leaves_nothing_to_attest(project, system):
     env = environment_of(system)
@@ -165,7 +164,6 @@ def dev_in_terminal(project):
         os.close(keyboard)
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("task", ["awaiting", "plain"])
 def test_a_breakpoint_outlasts_the_timeout_and_the_workers_contact(project, monkeypatch, task):
     monkeypatch.setattr(one_machine, "BASE_PORTS", [free_base_port(3)])
@@ -195,7 +193,6 @@ def test_a_breakpoint_outlasts_the_timeout_and_the_workers_contact(project, monk
     assert "BdbQuit" in output.read_text()
 
 
-@pytest.mark.extended
 def test_without_a_terminal_a_breakpoint_is_skipped(project):
     with dev(project, "--tasks", "jobs") as (_, output):
         wait_for_text(output, "console:")
@@ -204,7 +201,6 @@ def test_without_a_terminal_a_breakpoint_is_skipped(project):
     assert "skipped a breakpoint" in output.read_text()
 
 
-@pytest.mark.extended
 def test_on_macos_an_isolated_task_runs_in_process_and_a_command_blames_the_platform(project):
     (project / "schedules.toml").write_text(COMMAND.format(folder=project).replace("365d", "5s"))
     with dev(project, "--tasks", "jobs", env=environment_of("Darwin")) as (_, output):

@@ -108,6 +108,7 @@ def import_a_model(project):
     (project / "shop/tasks.py").write_text(MODEL_TASKS)
 
 
+@pytest.mark.gate
 def test_the_app_as_a_task_module_stands_for_the_project(python, tmp_path):
     import_a_model(tmp_path)
     validate = ("-m", "fencepost", "validate", "--tasks")

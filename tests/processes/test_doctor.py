@@ -16,7 +16,6 @@ def content(folder: Path) -> dict[str, bytes]:
     return {str(path): path.read_bytes() if path.is_file() else b"" for path in sorted(folder.rglob("*"))}
 
 
-@pytest.mark.host
 def test_doctor_before_start_while_running_and_without_a_majority(tmp_path: Path) -> None:
     made = Cluster(tmp_path, workers=1, tls=True).set_timing(**STABLE_OWNER)
     tokens = [path.read_text().strip() for path in (made.dir / "credentials").iterdir()]

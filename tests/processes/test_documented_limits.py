@@ -33,7 +33,7 @@ from tests.support.processes import (
 )
 from tests.support.raw_http import request_bytes
 
-pytestmark = [pytest.mark.processes, pytest.mark.extended, pytest.mark.timeout(1_200)]
+pytestmark = [pytest.mark.processes, pytest.mark.exhaustive, pytest.mark.timeout(1_200)]
 
 INSTANCES, DEFAULT_SLOTS = 300, 8
 HELD_PER_CREDENTIAL, MAX_SLOTS = 20_000, 10_000

@@ -98,10 +98,8 @@ def assert_exactly_these_arrive_equal(cluster, job_ids):
         assert arrived == describe(application.argument(shape, int(rows))), job_id
 
 
-@pytest.mark.extended
-@pytest.mark.parametrize(
-    ("worker", "delivered"), [pytest.param("0.4.0", PLAIN, marks=pytest.mark.extended), ("0.5.0", PLAIN | SMALL)]
-)
+@pytest.mark.exhaustive
+@pytest.mark.parametrize(("worker", "delivered"), [("0.4.0", PLAIN), ("0.5.0", PLAIN | SMALL)])
 def test_a_job_waits_for_a_worker_that_can_deliver_it(tmp_path, worker, delivered):
     with shop(tmp_path, "current", worker) as cluster:
         assert submit(cluster, "current", ALL) == {}
@@ -115,10 +113,8 @@ def test_a_job_waits_for_a_worker_that_can_deliver_it(tmp_path, worker, delivere
         assert_exactly_these_arrive_equal(cluster, ALL)
 
 
-@pytest.mark.extended
-@pytest.mark.parametrize(
-    ("voter", "stored"), [pytest.param("0.4.0", PLAIN, marks=pytest.mark.extended), ("0.5.0", PLAIN | SMALL)]
-)
+@pytest.mark.exhaustive
+@pytest.mark.parametrize(("voter", "stored"), [("0.4.0", PLAIN), ("0.5.0", PLAIN | SMALL)])
 def test_an_older_voter_refuses_what_it_cannot_store(tmp_path, voter, stored):
     with shop(tmp_path, voter, "current") as cluster:
         refusals = submit(cluster, "current", ALL)
@@ -130,7 +126,7 @@ def test_an_older_voter_refuses_what_it_cannot_store(tmp_path, voter, stored):
             client.submit("upload", args={"content": b"hi"}, namespace="shop", id="bytes")
 
 
-@pytest.mark.extended
+@pytest.mark.exhaustive
 @pytest.mark.parametrize(
     ("client", "sent"),
     # A 0.5.0 client drops the marks of the others before it sends them, so no later release can restore them.
@@ -144,7 +140,7 @@ def test_the_arguments_of_an_older_client_arrive_equal_and_are_the_same_jobs(tmp
         assert submit(cluster, "current", ALL) == {}
 
 
-@pytest.mark.extended
+@pytest.mark.exhaustive
 def test_a_0_5_owner_gives_a_0_4_worker_no_unset_field_of_a_job(tmp_path):
     with shop(tmp_path, "0.5.0", "0.4.0", defaults=()) as cluster:
         assert submit(cluster, "current", SMALL) == {}

@@ -17,7 +17,6 @@ def finished(cluster: Cluster, name: str, state: str) -> dict[str, Any] | None:
     return next((run for run in cluster.runs() if run["schedule"] == name and run["state"] == state), None)
 
 
-@pytest.mark.host
 def test_an_escaped_process_is_killed_on_cancel_or_retry(tmp_path: Path) -> None:
     first, second = tmp_path / "first", tmp_path / "second"
     alive_at_retry = tmp_path / "alive_at_retry"

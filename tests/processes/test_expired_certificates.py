@@ -38,7 +38,6 @@ def cluster(tmp_path_factory):
         yield running
 
 
-@pytest.mark.extended
 def test_a_worker_starts_from_an_old_copy_of_its_directory(cluster):
     path = cluster.dir / "credentials" / "worker1.pem"
     path.write_bytes(issued_years_ago(cluster, "worker1"))
@@ -76,7 +75,7 @@ def test_renewal_needs_the_old_key_and_a_token_that_is_not_revoked(cluster):
     wait_for("the revocation", lambda: post(cluster, token, proved) == 401)
 
 
-@pytest.mark.parametrize("by_signal", [True, pytest.param(False, marks=pytest.mark.extended)])
+@pytest.mark.parametrize("by_signal", [True, False])
 def test_the_console_serves_a_renewed_certificate_without_a_restart(cluster, by_signal):
     issuer, path, config = ClusterCA(), cluster.dir / "console.pem", cluster.dir / "console.toml"
     path.write_bytes(issuer.issue_pem("first"))

@@ -41,7 +41,6 @@ command.argv = ["sh", "-c", "! env | grep operator.toml"]
 """
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("command", ["dev", "up"])
 def test_every_kind_of_task_submits_to_the_cluster_that_runs_it(tmp_path, command):
     (tmp_path / "schedules.toml").write_text(COMMAND)

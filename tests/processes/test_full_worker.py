@@ -23,7 +23,6 @@ command = { argv = ["sh", "-c", "echo $FENCEPOST_SUBJECT >> paged"] }
 """
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize(
     ("release", "slots"),
     [(None, 1), pytest.param("0.2.0", 2, marks=pytest.mark.host)],

@@ -98,6 +98,7 @@ def site(cluster, tmp_path):
         running.write({"finish": ""})
 
 
+@pytest.mark.gate
 def test_a_separate_worker_is_unaffected_by_recycling_and_reloads(site):
     site.deploy("separate", "--workers 2 --max-requests 2", "thread", is_embedded=False)
     responses = [site.get() for _ in range(8)]

@@ -30,7 +30,6 @@ async def poll_twice(http, config, number):
     return statuses
 
 
-@pytest.mark.extended
 async def test_every_instance_can_hold_a_poll(tmp_path):
     cluster = Cluster(tmp_path, voters=1).set_timing(**STABLE_OWNER)
     try:

@@ -10,7 +10,7 @@ import pytest
 from tests.support.processes import ENVIRON, FENCEPOST, Cluster, wait_for
 from tests.support.receiver import write_secret
 
-pytestmark = [pytest.mark.processes, pytest.mark.host, pytest.mark.timeout(240)]
+pytestmark = [pytest.mark.processes, pytest.mark.timeout(240)]
 
 SCHEDULE = r"""
 [[schedule]]

@@ -13,7 +13,7 @@ import fencepost
 from fencepost.config.layout import MANAGEMENT_OFFSET
 from tests.support.processes import Cluster, running_cluster, wait_for
 
-pytestmark = [pytest.mark.processes, pytest.mark.host]
+pytestmark = [pytest.mark.processes, pytest.mark.exhaustive]
 
 JOBS, CLIENTS = 5_000, 64
 KILL_AT = (1_000, 2_500, 4_000)

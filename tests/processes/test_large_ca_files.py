@@ -30,7 +30,6 @@ def redeem(cluster, invitation, *options):
         return cluster.cli("join", "--print-secret", *options)
 
 
-@pytest.mark.extended
 def test_a_secret_is_usable_or_refused_without_a_change(tmp_path):
     large, too_large = fill(tmp_path / "large.pem", 125_000), fill(tmp_path / "system.pem", 135_000)
     cluster = Cluster(tmp_path, voters=1, tls=True)

@@ -9,7 +9,7 @@ from tests.support.processes import HANG_S, STABLE_OWNER, Cluster, wait_for
 from tests.support.production import Application
 from tests.support.releases import release_build
 
-pytestmark = [pytest.mark.processes, pytest.mark.extended, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.processes, pytest.mark.exhaustive, pytest.mark.timeout(600)]
 
 JOBS = """
 import os, time

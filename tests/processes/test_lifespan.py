@@ -79,7 +79,7 @@ DJANGO = {
     "shop/tasks.py": "import jobs",
 }
 WORKER = "fencepost worker --config $WORKER_FILE --tasks jobs"
-IN_APPLICATION = pytest.param("python embedded.py", marks=pytest.mark.extended, id="embedded")
+IN_APPLICATION = pytest.param("python embedded.py", marks=pytest.mark.exhaustive, id="embedded")
 IN_DJANGO = pytest.param(
     "python -m django fencepost_worker --settings settings --config $WORKER_FILE", marks=pytest.mark.host, id="django"
 )
@@ -118,14 +118,12 @@ def test_a_worker_enters_once_and_each_isolated_process_has_its_own(app, submit,
     assert events(app) == ["enter", "task", "task", *["enter", "task", "leave"] * 2, "leave"]
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("line", [pytest.param(WORKER, id="separate"), IN_APPLICATION, IN_DJANGO])
 def test_a_failure_on_entry_stops_the_worker_with_its_traceback(app, line):
     app.write({"broken": ""})
     assert 'raise ConnectionError("the database is down")' in app.run(line, status=1).stderr
 
 
-@pytest.mark.extended
 def test_a_failure_on_entry_does_not_call_an_isolated_task(app, submit):
     app.start_worker(WORKER)
     wait_for("the entry", lambda: events(app))
@@ -137,7 +135,6 @@ def test_a_failure_on_entry_does_not_call_an_isolated_task(app, submit):
     assert events(app).count("task") == 1
 
 
-@pytest.mark.extended
 def test_sigterm_stops_a_worker_whose_lifespan_hangs(app):
     app.write({"slow": ""})
     worker = app.spawn(WORKER)
@@ -146,7 +143,6 @@ def test_sigterm_stops_a_worker_whose_lifespan_hangs(app):
     assert worker.wait(HANG_S) == 0
 
 
-@pytest.mark.extended
 def test_only_a_worker_enters_it(app):
     app.write({"jobs.py": f'{JOBS}\nfencepost.schedule("shop/nightly", "use", cron="0 3 * * *")'})
     app.run("fencepost validate --tasks jobs && fencepost apply --tasks jobs --config $OPERATOR")
@@ -157,7 +153,6 @@ def fencepost(app, arguments):
     return " ".join(app.run_on_voter(f"fencepost {arguments}").stdout.split())
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("line", [pytest.param(WORKER, id="separate"), IN_APPLICATION])
 def test_leftover_work_is_explained_and_a_shutdown_keeps_the_result(app, submit, line):
     worker = app.start_worker(line, FENCEPOST_TERMINATION_GRACE="4")

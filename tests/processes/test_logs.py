@@ -11,7 +11,6 @@ from tests.support.side_effects import WAIT_FOR_RELEASE, command_schedule, relea
 pytestmark = [pytest.mark.processes, pytest.mark.timeout(240)]
 
 
-@pytest.mark.host
 def test_output_is_readable_during_and_after_a_run_while_its_worker_is_up(tmp_path: Path) -> None:
     with running_cluster(tmp_path) as cluster:
         script = f"echo begun; echo trouble >&2; {WAIT_FOR_RELEASE}; echo done"
@@ -30,7 +29,6 @@ def test_output_is_readable_during_and_after_a_run_while_its_worker_is_up(tmp_pa
         assert f"output/*/{run_id}.1/" in away.stderr
 
 
-@pytest.mark.extended
 def test_lost_output_is_never_reported_as_nothing_written(tmp_path):
     def trigger(name):
         done = cluster.call("trigger", f"test/{name}", "--wait")

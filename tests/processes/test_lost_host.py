@@ -76,7 +76,6 @@ def effects(folder, effect):
     return Counter(int(line.split()[1]) for line in lines if line.startswith(effect))
 
 
-@pytest.mark.extended
 def test_one_attestation_recovers_32_jobs_and_spares_the_rest_of_the_fleet(tmp_path, monkeypatch):
     lost_jobs, other_jobs = range(32), range(32, 34)
     with running_cluster(tmp_path, workers=0, made=fleet(tmp_path, contact_s=5.0, poll_s=1.0)) as cluster:
@@ -112,7 +111,6 @@ def test_one_attestation_recovers_32_jobs_and_spares_the_rest_of_the_fleet(tmp_p
     assert effects(tmp_path, "shipped") == Counter([*lost_jobs, *other_jobs])
 
 
-@pytest.mark.extended
 def test_a_broken_host_fails_at_most_5_of_100_jobs(tmp_path, monkeypatch):
     with running_cluster(tmp_path, workers=0, made=fleet(tmp_path)) as cluster:
         start_instances(cluster, "broken", 1, monkeypatch)

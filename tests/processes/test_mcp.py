@@ -80,7 +80,6 @@ def odd_line(chance: random.Random) -> bytes:
     return bytes(raw).replace(b"\n", b" ") + b"\n"
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("envelope", [{}, {"params": {"_meta": ENVELOPE}}], ids=["handshake", "envelope"])
 def test_fuzzed_input_never_stops_the_server_or_corrupts_stdout(tmp_path: Path, envelope: dict[str, Any]) -> None:
     """Both generations of the protocol: the first request decides which one a connection speaks."""
@@ -111,7 +110,6 @@ def test_fuzzed_input_never_stops_the_server_or_corrupts_stdout(tmp_path: Path, 
     process.stderr.close()
 
 
-@pytest.mark.extended
 def test_invalid_json_gets_one_error_and_eof_stops_the_server(tmp_path: Path) -> None:
     with server("--config", write_operator_config(tmp_path, closed_url())) as process:
         out, log = process.communicate(b"{nonsense\nfencepost status\n", HANG_S)
@@ -120,7 +118,6 @@ def test_invalid_json_gets_one_error_and_eof_stops_the_server(tmp_path: Path) ->
     assert (process.returncode, log) == (0, b"")
 
 
-@pytest.mark.extended
 def test_a_closed_stdout_stops_the_server_silently(tmp_path: Path) -> None:
     with server("--config", write_operator_config(tmp_path, closed_url())) as process:
         assert process.stdin is not None
@@ -136,7 +133,6 @@ def test_a_closed_stdout_stops_the_server_silently(tmp_path: Path) -> None:
             process.stdin.close()
 
 
-@pytest.mark.extended
 def test_a_startup_error_is_one_line(tmp_path: Path) -> None:
     config = write_operator_config(tmp_path, closed_url())
     (tmp_path / "mcp.py").write_text("raise ModuleNotFoundError('mcp')\n")

@@ -69,7 +69,6 @@ def payments(cluster, count):
     return sorted(path.read_text().splitlines())
 
 
-@pytest.mark.extended
 def test_every_client_recognizes_the_jobs_of_every_other(tmp_path):
     with shop(tmp_path) as cluster:
         for release in RELEASES:
@@ -81,7 +80,6 @@ def test_every_client_recognizes_the_jobs_of_every_other(tmp_path):
         assert payments(cluster, 3) == ["0.3.0 EUR amount currency note", "0.4.0 EUR amount", "current EUR amount"]
 
 
-@pytest.mark.extended
 def test_an_isolated_task_gets_the_default_of_its_submitter(tmp_path):
     with shop(tmp_path, "USD", ', isolation="process"') as cluster:
         submit(cluster, "current", [("a", {})], imported=True)

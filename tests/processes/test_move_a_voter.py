@@ -49,7 +49,6 @@ def make_owner(cluster, name):
         wait_for(f"{owner} to return", lambda: cluster.is_ready(owner) and cluster.has_linked(owner))
 
 
-@pytest.mark.extended
 def test_a_replacement_at_a_new_address_is_found_and_becomes_the_owner(tmp_path):
     log = tmp_path / "launches"
     log.touch()
@@ -98,7 +97,6 @@ def test_a_replacement_at_a_new_address_is_found_and_becomes_the_owner(tmp_path)
     assert len(runs) == len(set(runs))
 
 
-@pytest.mark.extended
 def test_a_worker_that_cannot_reach_the_owner_says_so_and_doctor_explains(tmp_path):
     cluster = Cluster(tmp_path)
     blocked = f"127.0.0.1:{cluster.base + 101}"
@@ -116,7 +114,6 @@ def test_a_worker_that_cannot_reach_the_owner_says_so_and_doctor_explains(tmp_pa
         assert f"connection refused at http://127.0.0.4:{cluster.base + 101}" in doctor
 
 
-@pytest.mark.extended
 def test_the_old_host_is_rejected_and_a_voter_that_missed_a_move_forms_a_majority_with_it(tmp_path):
     with running_cluster(tmp_path, workers=0, made=Cluster(tmp_path, workers=0, tls=True)) as cluster:
         cluster.wait_for_owner()

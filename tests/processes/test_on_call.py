@@ -12,7 +12,7 @@ import fencepost
 from tests.processes.test_webhooks import tenant
 from tests.support.processes import Cluster, running_cluster, wait_for
 
-pytestmark = [pytest.mark.processes, pytest.mark.extended, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.processes, pytest.mark.timeout(600)]
 
 TASKS = """
 import pathlib, threading, fencepost

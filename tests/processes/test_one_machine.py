@@ -55,7 +55,6 @@ def test_dev_runs_a_file_follows_edits_and_resumes_after_restart(tmp_path: Path)
     assert not child_pids(tmp_path / ".fencepost")
 
 
-@pytest.mark.host
 def test_a_command_outlives_shutdown_and_is_reattached(tmp_path: Path) -> None:
     go = tmp_path / "go"
     os.mkfifo(go)
@@ -79,7 +78,6 @@ def test_a_command_outlives_shutdown_and_is_reattached(tmp_path: Path) -> None:
         wait_for("what it wrote since", lambda: "begun\nended" in asked("logs", "demo/long"))
 
 
-@pytest.mark.host
 def test_commands_survive_a_kill_and_are_reattached_on_the_next_start(tmp_path: Path) -> None:
     go = tmp_path / "go"
     os.mkfifo(go)
@@ -111,7 +109,6 @@ def test_commands_survive_a_kill_and_are_reattached_on_the_next_start(tmp_path: 
             wait_for("the end of what the first one began", lambda: "demo/long Succeeded" in output_file.read_text())
 
 
-@pytest.mark.extended
 def test_a_dead_worker_is_restarted_while_the_voter_is_unresponsive(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -138,7 +135,6 @@ def test_a_dead_worker_is_restarted_while_the_voter_is_unresponsive(
     assert sum("was restarted" in each for each in messages) == 1
 
 
-@pytest.mark.host
 def test_a_command_start_failure_is_explained_in_every_view(tmp_path: Path) -> None:
     (tmp_path / "schedules.toml").write_text(
         SCHEDULE.format(name="disk", code=0)
@@ -156,7 +152,6 @@ def test_a_command_start_failure_is_explained_in_every_view(tmp_path: Path) -> N
         assert "No such file or directory" in done.stderr
 
 
-@pytest.mark.extended
 def test_a_second_start_in_the_same_folder_is_rejected_with_a_reason(tmp_path: Path) -> None:
     (tmp_path / "schedules.toml").write_text(SCHEDULE.format(name="hello", code=0))
     with dev(tmp_path) as (_, output_file):
@@ -195,7 +190,6 @@ def test_an_invalid_file_creates_nothing(tmp_path: Path) -> None:
     assert [each.name for each in tmp_path.iterdir()] == ["schedules.toml"]
 
 
-@pytest.mark.extended
 def test_tasks_are_loaded_from_a_module_next_to_the_file(tmp_path: Path) -> None:
     (tmp_path / "jobs.py").write_text(
         "from fencepost import Run, task\n\n\n@task('demo.hello')\ndef hello(run: Run, name: str) -> str:\n    return name\n"

@@ -73,7 +73,7 @@ def run_on(system, program, folder):
     ("system", "refusal"),
     [
         ("Windows", "dev -> 1 fencepost: `fencepost dev` does not run on Windows; run it in WSL"),
-        pytest.param("Darwin", "up -> 1 fencepost: `fencepost up` requires Linux", marks=pytest.mark.extended),
+        ("Darwin", "up -> 1 fencepost: `fencepost up` requires Linux"),
     ],
     ids=["Windows", "Darwin"],
 )
@@ -84,7 +84,6 @@ def test_every_command_works_or_explains_why_not(tmp_path, system, refusal):
     assert all(each in done.stdout for each in (refusal, "--version -> 0", "\nschedules -> 0", "\nschema -> 0"))
 
 
-@pytest.mark.extended
 def test_serving_on_macos_waits_for_a_tasks_process_and_leaves_out_isolated_tasks(tmp_path):
     with running_cluster(tmp_path, workers=0, made=Cluster(tmp_path, voters=1, tls=True)):
         done = run_on("Darwin", APPLICATION, tmp_path)
@@ -94,12 +93,10 @@ def test_serving_on_macos_waits_for_a_tasks_process_and_leaves_out_isolated_task
     assert "tasks_left_out=['isolated']" in done.stderr
 
 
-@pytest.mark.extended
 def test_serving_on_windows_is_refused(tmp_path):
     assert "Unfit: workers do not run on Windows" in run_on("Windows", APPLICATION, tmp_path).stderr
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("system", ["Windows", "Darwin"])
 def test_the_test_client_runs_a_task(tmp_path, system):
     program = """

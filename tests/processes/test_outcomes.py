@@ -151,7 +151,6 @@ def assert_rerun_needs_override_only_after_success(cluster, runs):
             assert (plain.returncode != 0, "--succeeded" in plain.stderr) == (needs_override,) * 2, plain.stderr
 
 
-@pytest.mark.extended
 def test_each_reaction_to_each_stop_request(tmp_path):
     with cluster_of(tmp_path, [ROOT]) as cluster:
         runs = run_cases(cluster, list(EXPECTED))
@@ -164,7 +163,6 @@ def test_each_reaction_to_each_stop_request(tmp_path):
         assert_rerun_needs_override_only_after_success(cluster, runs)
 
 
-@pytest.mark.extended  # waits for the stop deadline
 def test_a_task_that_outlasts_its_timeout_is_unknown_until_its_late_result(tmp_path):
     case = Case("hangs", "released", "timeout")
     with cluster_of(tmp_path, [ROOT]) as cluster:

@@ -158,7 +158,6 @@ def answers(cluster: Cluster) -> Iterator[str]:
     yield backup + cluster.cli("backup", "verify", json.loads(backup)["file"]).stdout
 
 
-@pytest.mark.host
 def test_c84_planted_secrets_do_not_leak(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(ENVIRON, "PYTHONDEVMODE", "1")
     made, outputs, hooks = Cluster(tmp_path, voters=1, tls=True), list[str](), WebhookReceiver(tmp_path)

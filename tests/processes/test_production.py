@@ -184,6 +184,7 @@ def test_four_steps_reach_production_and_staging_stays_apart(app):
 
 
 @pytest.mark.host
+@pytest.mark.gate
 def test_a_django_project_takes_the_same_steps(app):
     app.write({"shop/tasks.py": (app.folder / "jobs.py").read_text()})
     app.write(
@@ -196,7 +197,6 @@ def test_a_django_project_takes_the_same_steps(app):
     assert app.lines("sent") == ["django"]
 
 
-@pytest.mark.extended
 def test_a_read_only_container_needs_one_writable_directory(app):
     require_pid_namespaces()
     variables = deploy(app, "read-only")
@@ -207,7 +207,6 @@ def test_a_read_only_container_needs_one_writable_directory(app):
     assert app.lines("tmp/sent") == ["read-only"]
 
 
-@pytest.mark.extended
 def test_a_rollout_is_retried_on_a_new_directory_but_an_exception_is_not(app):
     variables = deploy(app, "rollout") | {"FENCEPOST_TERMINATION_GRACE": "3s"}
     old = app.start_worker(RUN_WORKER, **variables)
@@ -229,7 +228,6 @@ def test_a_rollout_is_retried_on_a_new_directory_but_an_exception_is_not(app):
     assert app.lines("sent") == ["rollout"] * 2
 
 
-@pytest.mark.extended
 def test_the_run_after_a_crash_and_its_attestation_repeats_nothing(app):
     variables = deploy(app, "crash")
     app.write({"crash": ""})
@@ -247,7 +245,7 @@ def test_the_run_after_a_crash_and_its_attestation_repeats_nothing(app):
 
 @pytest.mark.parametrize(
     ("name", "line"),
-    [("separate", RUN_WORKER), pytest.param("embedded", f"python -c '{EMBEDDED}'", marks=pytest.mark.extended)],
+    [("separate", RUN_WORKER), pytest.param("embedded", f"python -c '{EMBEDDED}'", marks=pytest.mark.exhaustive)],
     ids=["separate", "embedded"],
 )
 def test_no_process_of_a_task_inherits_a_secret_but_each_can_submit(app, name, line):
@@ -288,7 +286,6 @@ def test_django_settings_read_a_secret_that_tasks_do_not_inherit(app, command, s
         assert "_SECRET" not in (app.folder / f"{task}.env").read_text().replace(f"{CLIENT}_FILE", "")
 
 
-@pytest.mark.extended
 def test_a_command_and_its_keeper_inherit_no_secret(app):
     variables = app.issue("commands")
     worker = app.start_worker("fencepost worker", **variables)
@@ -302,7 +299,6 @@ def test_a_command_and_its_keeper_inherit_no_secret(app):
     assert "_SECRET" not in seen.replace("FENCEPOST_CLIENT_SECRET_FILE", "")
 
 
-@pytest.mark.extended
 def test_a_task_that_ignores_the_shutdown_is_still_reported(app):
     app.write({"jobs.py": PROBES})
     variables = deploy(app, "stuck")
@@ -314,7 +310,6 @@ def test_a_task_that_ignores_the_shutdown_is_still_reported(app):
     assert attempts_of(app, run, "Quiesced") == ["Quiesced"]
 
 
-@pytest.mark.extended
 def test_rotation_and_revocation(app):
     first = deploy(app, "rotated")
     mounted = app.folder / "secret"
@@ -343,7 +338,6 @@ def test_rotation_and_revocation(app):
     wait_for("the worker to be rejected", lambda: "401" in app.log.read_text()[logged:])
 
 
-@pytest.mark.extended
 def test_instances_start_from_an_old_secret_with_an_expired_certificate_and_a_moved_voter(app):
     variables, folder = deploy(app, "old"), app.cluster.dir / "credentials"
     authority = Authority((folder / "ca.pem").read_bytes(), (folder / "ca.key").read_bytes())
@@ -362,7 +356,6 @@ def test_instances_start_from_an_old_secret_with_an_expired_certificate_and_a_mo
     wait_for("the warning", lambda: "the worker secret has outdated addresses" in app.log.read_text())
 
 
-@pytest.mark.extended
 def test_a_secret_that_could_not_be_printed_is_replaced_as_advised(app):
     issue = commands(PAGE, "1. Issue the secrets")[1].replace("shop", "lost")
     advice = app.run_on_voter(f"{issue} > /dev/full", status=1).stderr.split("`")[1]

@@ -16,7 +16,7 @@ from tests.support.receiver import write_secret
 from tests.support.remote_engines import TOKEN, RemoteService
 from tests.support.side_effects import WAIT_FOR_RELEASE, live_pids, release_jobs
 
-pytestmark = [pytest.mark.processes, pytest.mark.extended, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.processes, pytest.mark.timeout(300)]
 
 JOB = f"echo $$ >> job.effects; {WAIT_FOR_RELEASE}"
 TASKS = f"""

@@ -191,8 +191,6 @@ class Page:
         self.cluster.processes[name].send_signal(number)
 
 
-@pytest.mark.host
-@pytest.mark.gate
 def test_the_recovery_guide_works_as_written(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
     cluster = Cluster(tmp_path)
@@ -226,7 +224,6 @@ def test_the_recovery_guide_works_as_written(tmp_path: Path, monkeypatch: pytest
         desk.close()
 
 
-@pytest.mark.host
 def test_every_occurrence_skipped_during_an_incident_runs_once(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     cluster = Cluster(tmp_path).set_timing(**STABLE_OWNER)

@@ -29,7 +29,6 @@ fencepost.schedule("shop/wrong", "work", args={"until": 1}, every="1h")
 """
 
 
-@pytest.mark.extended
 def test_schedules_and_workers_can_be_deployed_in_either_order(tmp_path):
     def release(module, task, parameter, argument=None):
         text = SHOP.format(task=task, parameter=parameter, argument=argument or parameter)

@@ -8,7 +8,7 @@ from tests.support.processes import STABLE_OWNER, Cluster, running_cluster, wait
 from tests.support.receiver import write_secret
 from tests.support.remote_engines import TOKEN, RemoteService
 
-pytestmark = [pytest.mark.processes, pytest.mark.extended]
+pytestmark = pytest.mark.processes
 
 ENDPOINT = """
 [[endpoint]]

@@ -38,7 +38,6 @@ def follow(cluster: Cluster, words: list[str]) -> str:
     raise AssertionError(f"the page says something that this test does not know: {words}")
 
 
-@pytest.mark.host
 def test_the_documented_disk_replacement_restores_fault_tolerance(tmp_path: Path) -> None:
     with running_cluster(tmp_path, workers=0) as cluster:
         owner = cluster.wait_for_owner()
@@ -105,7 +104,6 @@ def test_a_lost_voter_is_replaced_at_another_address(
         cluster.wait_for_owner()
 
 
-@pytest.mark.extended
 def test_replacing_a_disk_in_a_restored_cluster_needs_no_generation(tmp_path: Path) -> None:
     with running_cluster(tmp_path, workers=0) as cluster:
         cluster.wait_for_owner()

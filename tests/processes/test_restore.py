@@ -81,6 +81,7 @@ def triggered(cluster: Cluster, name: str) -> str:
     return str(run_id)
 
 
+@pytest.mark.gate
 def test_workers_continue_after_a_restore_and_nothing_is_launched_twice(tmp_path: Path) -> None:
     with running_cluster(tmp_path, workers=2) as cluster:
         cluster.apply(SCHEDULES.replace("{folder}", str(tmp_path)))

@@ -51,7 +51,7 @@ def wait_for_state(cluster, run_id, state):
     wait_for(state, lambda: (cluster.json("show", run_id) or {}).get("state") == state)
 
 
-@pytest.mark.parametrize("later_epochs", [0, pytest.param(2, marks=[pytest.mark.extended, pytest.mark.timeout(300)])])
+@pytest.mark.parametrize("later_epochs", [0, pytest.param(2, marks=[pytest.mark.exhaustive, pytest.mark.timeout(300)])])
 def test_a_reverted_voter_halts_until_the_documented_recovery(tmp_path, later_epochs):
     cluster = Cluster(tmp_path, voters=1)
     data, snapshot = cluster.dir / "data" / "node1", tmp_path / "snapshot"
@@ -81,7 +81,7 @@ def test_a_reverted_voter_halts_until_the_documented_recovery(tmp_path, later_ep
         assert "fencepost restore" in refused.stderr
         assert events(cluster, "node1", "rollback detected: the voters have lost history, and no work starts")
         wait_for("the worker's error", lambda: events(cluster, "worker", STOPPED))
-        if later_epochs:  # only in the extended tier, because conditions are checked every few seconds
+        if later_epochs:  # only in the exhaustive case, because conditions are checked every few seconds
             notified = tmp_path / "notified"
             wait_for("the notification", lambda: notified.exists() and "rolled back" in notified.read_text())
 
@@ -99,7 +99,6 @@ def test_a_reverted_voter_halts_until_the_documented_recovery(tmp_path, later_ep
             wait_for("the recovery", lambda: "Resolved: rollback" in notified.read_text(), 150)
 
 
-@pytest.mark.extended
 def test_one_reverted_voter_of_three_halts_the_majority_that_it_forms(tmp_path):
     with running_cluster(tmp_path, workers=0, made=Cluster(tmp_path)) as cluster:
         cluster.apply(command_schedule("charge", RECORD_LAUNCH, every="365d"))

@@ -11,7 +11,7 @@ import pytest
 import fencepost
 from tests.support.processes import ROOT, Cluster, running_cluster, wait_for
 
-pytestmark = [pytest.mark.processes, pytest.mark.extended, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.processes, pytest.mark.exhaustive, pytest.mark.timeout(600)]
 
 COUNT = 2_000
 TASKS = """

@@ -9,7 +9,7 @@ import fencepost
 from tests.processes.test_full_disk import filled, mounts, move_to_small_disk  # noqa: F401 - a fixture
 from tests.support.processes import STABLE_OWNER, Cluster, events, running_cluster, wait_for
 
-pytestmark = [pytest.mark.processes, pytest.mark.extended, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.processes, pytest.mark.timeout(600)]
 
 DISK_MIB = 250
 

@@ -20,7 +20,6 @@ def caught_up(cluster: Cluster) -> bool:
     return status is not None and all(v["connected"] for v in status["voters"])
 
 
-@pytest.mark.host
 def test_voters_recover_after_being_suspended_for_seconds(tmp_path: Path) -> None:
     with running_cluster(tmp_path) as cluster:
         cluster.apply(command_schedule("tick", RECORD_LAUNCH))

@@ -74,7 +74,6 @@ def test_a_port_in_use_prevents_startup(tmp_path: Path) -> None:
         assert checksums(cluster.dir) == before
 
 
-@pytest.mark.host
 def test_a_second_process_on_the_same_folders_is_refused(tmp_path: Path) -> None:
     with running_cluster(tmp_path, voters=1) as cluster:
         wait_for("the worker to hold its lock", lambda: cluster.json("status")["workers"])

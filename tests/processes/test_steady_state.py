@@ -36,7 +36,7 @@ def works_for_a_while(cluster: Cluster) -> None:
     wait_for("every run to be forgotten", lambda: cluster.json("runs") == [])
 
 
-@pytest.mark.host
+@pytest.mark.exhaustive
 def test_repeated_work_leaks_no_rows_files_or_memory(tmp_path: Path) -> None:
     cluster = Cluster(tmp_path, voters=1)
     for name, timing in (("worker", "retention_s = 1\nprune_every_s = 1"), ("node1", "sweep_s = 1\nlinger_s = 0.5")):

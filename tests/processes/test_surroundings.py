@@ -65,7 +65,6 @@ def start_with_relative_paths(cluster, stderr):
     return Client.from_config(cluster.dir / "operator.toml")
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("reader", ["stalled", "exited"])
 def test_a_failed_log_reader_stops_nothing(cluster, reader):
     read_fd, write_fd = os.pipe()
@@ -86,7 +85,6 @@ def test_a_failed_log_reader_stops_nothing(cluster, reader):
         os.close(read_fd)
 
 
-@pytest.mark.extended
 def test_a_task_that_changes_directory_disturbs_no_other_work(cluster, tmp_path):
     with start_with_relative_paths(cluster, subprocess.DEVNULL) as client:
         job = client.submit("wander", namespace="test", id="1", args={"until": str(tmp_path / "done")})

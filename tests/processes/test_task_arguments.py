@@ -59,7 +59,6 @@ def only_attempt(client, job):
     return attempt
 
 
-@pytest.mark.extended
 def test_each_form_runs_on_its_own_version_at_the_first_attempt(client):
     forms = [{}, {"currency": "USD"}] * 20
     jobs = [submit(client, f"Order {n}", "10.50", **fields) for n, fields in enumerate(forms)]

@@ -26,7 +26,6 @@ if __name__ == "__main__":
 STANDALONE = [*FENCEPOST, "worker", "--config", "cluster/worker.toml", "--tasks", "jobs"]
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("command", [STANDALONE, [sys.executable, "jobs.py"]], ids=["standalone", "embedded"])
 def test_control_characters_are_escaped(tmp_path, command):
     (tmp_path / "jobs.py").write_text(JOBS)

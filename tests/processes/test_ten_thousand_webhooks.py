@@ -16,7 +16,7 @@ from tests.support.processes import Cluster, running_cluster, wait_for
 from tests.support.receiver import write_secret
 from tests.support.webhook_receiver import SECRET, Request, WebhookReceiver
 
-pytestmark = [pytest.mark.host, pytest.mark.processes, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.exhaustive, pytest.mark.processes, pytest.mark.timeout(900)]
 
 SCHEDULES, SECONDS = 100, 100
 LOST = "worker3"

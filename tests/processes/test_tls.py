@@ -34,7 +34,6 @@ def healthz(port: int, ca: Path) -> int:
         return there.getresponse().status
 
 
-@pytest.mark.host
 def test_certificates_are_renewed_under_load_without_a_lost_link_or_run(tmp_path: Path) -> None:
     cluster = Cluster(tmp_path, tls=True)
     cluster.program = [sys.executable, "-m", "tests.support.short_certificates"]

@@ -76,7 +76,6 @@ def test_a_command_receives_parameters_literally_and_again_on_rerun(tmp_path):
     assert (tmp_path / "effects.log").read_text() == f"{text} 7\n" * 2
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize(
     ("more", "fields"),
     [
@@ -106,7 +105,6 @@ def test_a_webhook_receiver_gets_signed_parameters_on_retry_and_redelivery(tmp_p
     assert json.loads(body) == {"note": text, "days": 7, "dry": True, **fields}
 
 
-@pytest.mark.extended
 def test_a_remote_engine_gets_parameters_in_its_submission(tmp_path, request):
     service = RemoteService(tmp_path, 'ž "$HOME" \\')  # its jobs write to the path in the field `place`
     request.addfinalizer(service.kill)

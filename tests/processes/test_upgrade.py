@@ -21,7 +21,9 @@ from tests.upgrades.replay import rows_of
 
 pytestmark = [pytest.mark.host, pytest.mark.processes, pytest.mark.timeout(600)]
 
-each_release = pytest.mark.parametrize("release", CLUSTER_VERSIONS)
+each_release = pytest.mark.parametrize(
+    "release", [pytest.param(each, marks=pytest.mark.gate if each == PREVIOUS else ()) for each in CLUSTER_VERSIONS]
+)
 
 CLIENT, TASKS = (ROOT / "tests" / "upgrades" / name for name in ("shop_client.py", "shop_tasks.py"))
 PAGE = (ROOT / "docs" / "operate" / "upgrade.md").read_text()
@@ -280,7 +282,7 @@ def use_existing_features(cluster, name):
     cluster.run("delete", schedule)
 
 
-@pytest.mark.parametrize("release", [*[*CLUSTER_VERSIONS][:-1], pytest.param(PREVIOUS, marks=pytest.mark.gate)])
+@each_release
 def test_rolling_upgrade_with_the_worker_first(tmp_path, release):
     with under_load(tmp_path, release) as cluster:
         cluster.restart("worker", ROOT)
@@ -300,6 +302,7 @@ def test_rolling_upgrade_with_the_worker_first(tmp_path, release):
         cluster.wait_for_versions(upgraded=3)
 
 
+@pytest.mark.gate
 def test_rolling_upgrade_with_the_voters_first(tmp_path):
     with under_load(tmp_path, PREVIOUS) as cluster:
         cluster.run_beside(ROOT)

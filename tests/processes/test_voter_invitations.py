@@ -103,7 +103,6 @@ def check_that_consoles_follow_their_voters(moved, other):
     moved.kill("console")
 
 
-@pytest.mark.extended
 def test_three_hosts_are_set_up_and_one_is_replaced_at_a_new_address(new_host):
     first, second, third = (new_host(f"node{i}") for i in (1, 2, 3))
     assert "fencepost voter invite node3" in init(first, "--local-worker", "worker1", "--remote-access")
@@ -174,7 +173,6 @@ def test_join_refuses_a_voter_at_another_hosts_address_or_without_tls(new_host):
     assert list(host.dir.iterdir()) == []
 
 
-@pytest.mark.extended
 def test_hosts_join_a_restored_cluster(new_host, tmp_path):
     first, second, third = (new_host(f"node{i}") for i in (1, 2, 3))
     init(first, "--workers", "0")

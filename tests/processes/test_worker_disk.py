@@ -79,7 +79,6 @@ def test_logs_says_that_the_oldest_output_was_evicted(cluster):
     assert "b" * 640_000 in cluster.cli("logs", newest).stdout
 
 
-@pytest.mark.extended
 @pytest.mark.timeout(240)
 def test_no_file_quotes_the_arguments_of_a_pruned_run(cluster):
     for task in ("loud", "echo"):

@@ -85,7 +85,7 @@ sentry_sdk.init = functools.partial(sentry_sdk.init, "http://key@127.0.0.1/1", *
 """
 WORKER = "fencepost worker --config $WORKER_FILE --tasks jobs"
 each_kind = pytest.mark.parametrize(
-    "line", [WORKER, pytest.param("python embedded.py", marks=pytest.mark.extended)], ids=["separate", "embedded"]
+    "line", [WORKER, pytest.param("python embedded.py", marks=pytest.mark.exhaustive)], ids=["separate", "embedded"]
 )
 
 
@@ -135,7 +135,6 @@ def test_tasks_finish_although_every_process_is_signalled_twice(app, submit, lin
     assert [jobs[task].status().state for task in ("wait", "wait-isolated")] == ["Succeeded"] * 2
 
 
-@pytest.mark.extended
 @each_kind
 def test_a_failures_record_and_printed_lines_survive_dictconfig_and_sigkill(app, submit, line):
     worker = app.start_worker(line)
@@ -147,7 +146,6 @@ def test_a_failures_record_and_printed_lines_survive_dictconfig_and_sigkill(app,
     assert "charged wait" in app.lines("log")
 
 
-@pytest.mark.extended
 def test_a_worker_exits_once_stuck_tasks_hold_every_slot(app, submit):
     app.cluster.set_timing("worker", drain_s=0.1, flush_s=3)
     worker = app.start_worker(WORKER, FENCEPOST_SLOTS="2", FENCEPOST_EXIT_WHEN_STUCK="true")
@@ -161,7 +159,6 @@ def test_a_worker_exits_once_stuck_tasks_hold_every_slot(app, submit):
     assert stuck_slots(app) == []
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize(("line", "setting"), [(WORKER, ""), ("python embedded.py", "true")])
 def test_by_default_and_in_an_application_only_doctor_fails(app, submit, line, setting):
     worker = app.start_worker(line, FENCEPOST_SLOTS="1", FENCEPOST_EXIT_WHEN_STUCK=setting)
@@ -172,7 +169,6 @@ def test_by_default_and_in_an_application_only_doctor_fails(app, submit, line, s
     assert ("restart_limits_ignored" in app.log.read_text()) is bool(setting)
 
 
-@pytest.mark.extended
 def test_a_worker_above_its_memory_limit_finishes_its_tasks_and_exits(app, submit):
     assert "raise max_memory_mib" in app.run(WORKER, status=1, FENCEPOST_MAX_MEMORY_MIB="5").stderr
     assert "such as 512" in app.run(WORKER, status=2, FENCEPOST_MAX_MEMORY_MIB="1G").stderr
@@ -185,7 +181,6 @@ def test_a_worker_above_its_memory_limit_finishes_its_tasks_and_exits(app, submi
     assert (worker.wait(HANG_S), job.status().state) == (1, "Succeeded")
 
 
-@pytest.mark.extended
 def test_a_starved_worker_names_its_tasks_and_does_not_blame_the_connection(app, submit):
     app.start_worker(WORKER, FENCEPOST_SLOTS="30")
     for _ in range(30):

@@ -28,7 +28,6 @@ command.argv = ["sh", "-c", "touch started; until [ -e release ]; do sleep 0.05;
 """
 
 
-@pytest.mark.extended
 def test_one_command_changes_the_pools_of_a_running_worker(tmp_path):
     config = tmp_path / "web3" / "worker.toml"
 

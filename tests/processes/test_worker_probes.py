@@ -95,7 +95,6 @@ def test_a_worker_is_always_live_and_ready_only_while_it_takes_work(app):
     assert worker.wait(HANG_S) == 0
 
 
-@pytest.mark.extended
 def test_an_outage_delays_readiness_but_does_not_withdraw_it(app):
     def outages():
         return app.log.read_text().count("no contact with the cluster")
@@ -113,7 +112,6 @@ def test_an_outage_delays_readiness_but_does_not_withdraw_it(app):
     assert checks(app) == READY
 
 
-@pytest.mark.extended
 def test_a_worker_with_only_a_secret_is_ready_until_its_credential_is_revoked(app):
     app.write(NO_PAUSES)
     secret = app.run_on_voter("fencepost worker add shop | fencepost join --print-secret").stdout.strip()
@@ -123,7 +121,6 @@ def test_a_worker_with_only_a_secret_is_ready_until_its_credential_is_revoked(ap
     wait_for("the rejection", lambda: checks(app) == NOT_READY)
 
 
-@pytest.mark.extended
 def test_only_a_running_worker_holds_the_port(app):
     app.write(NO_PAUSES)
     worker = app.start_worker(WORKER)

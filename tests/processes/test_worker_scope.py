@@ -9,7 +9,6 @@ from tests.support.processes import ENVIRON, FENCEPOST, running_cluster, wait_fo
 pytestmark = pytest.mark.processes
 
 
-@pytest.mark.extended
 def test_worker_add_and_status_state_each_scope(tmp_path):
     with running_cluster(tmp_path, voters=1) as cluster:
         unrestricted = cluster.cli("worker", "add", "everything", "--pools", "default,gpu")

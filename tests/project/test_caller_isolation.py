@@ -8,7 +8,6 @@ import pytest
 from tests.support.processes import ENVIRON, ROOT
 
 
-@pytest.mark.host
 @pytest.mark.processes
 def test_terminal_tests_pass_in_a_background_job_with_an_unusual_environment():
     caller = 'trap "" INT QUIT HUP; umask 077; FORCE_COLOR=1 COLUMNS=20 FENCEPOST_CONFIG=/missing exec "$@"'

@@ -27,7 +27,6 @@ def test_every_subpackage_has_tests_and_a_row() -> None:
         assert any(path.is_file() for path in (*(TESTS / subpackage).glob("test_*.py"), *map(TESTS.joinpath, examples)))
 
 
-@pytest.mark.host
 @pytest.mark.processes
 def test_examples_pass(tmp_path: Path) -> None:
     blocks = re.findall(r"^```python\n(.*?)^```$", PAGE, re.MULTILINE | re.DOTALL)

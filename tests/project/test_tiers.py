@@ -4,13 +4,26 @@ import ast
 import os
 import re
 import subprocess
+import sys
 from pathlib import Path
 
 import pytest
 
-from tests.support.tiers import EXTENDED, GATE, TIERS_BY_PATH, may_have_tests, tier_of
+from tests.project.durations import find_slow_functions, write_table
+from tests.release.journal import Entry
+from tests.support.releases import PREVIOUS
+from tests.support.tiers import EXTENDED, GATE, TIERS_BY_PATH, read_slow_functions, tier_of
 
 ROOT = Path(__file__).parents[2]
+PROMISES = (
+    "tests/processes/test_upgrade.py::test_rolling_upgrade_with_the_voters_first",
+    f"tests/processes/test_upgrade.py::test_rolling_upgrade_with_the_worker_first[{PREVIOUS}]",
+    f"tests/processes/test_upgrade.py::test_rollback_before_the_last_voter[{PREVIOUS}]",
+    f"tests/processes/test_upgrade.py::test_the_old_cli_works_against_a_new_cluster[{PREVIOUS}]",
+    "tests/upgrades/test_replay.py::test_scenarios_replay_as_the_previous_release_runs_them",
+    "tests/processes/test_restore.py::test_workers_continue_after_a_restore_and_nothing_is_launched_twice",
+)
+"""The tests of what users rely on in an upgrade or a disaster. They stay in the gate, however long they take."""
 
 
 def tiers_run_by(*words):
@@ -27,45 +40,54 @@ def test_the_gate_and_the_extended_parts_run_each_tier_once():
     assert [tiers_run_by("test-extended", f"PART={part}") for part in EXTENDED] == [[part] for part in EXTENDED]
 
 
+def test_the_gate_tests_the_promises():
+    files = sorted({test.partition("::")[0] for test in PROMISES})
+    command = [sys.executable, "-m", "pytest", "-q", "--collect-only", *(f"--tier={tier}" for tier in GATE), *files]
+    done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stdout + done.stderr
+    assert set(PROMISES) - set(done.stdout.splitlines()) == set()
+
+
 @pytest.mark.parametrize(
     ("node_id", "markers", "tier"),
     [
-        ("tests/test_a.py::test_a", set(), "fast"),
-        ("tests/test_a.py::test_a", {"processes"}, "integration"),
-        ("tests/test_a.py::test_a", {"host", "gate"}, "integration"),
-        ("tests/test_a.py::test_a", {"host", "processes"}, "host"),
-        ("tests/test_a.py::test_a", {"exclusive", "extended"}, "exclusive"),
-        ("tests/test_a.py::test_a", {"vm", "host", "processes"}, "vm"),
-        ("tests/explore/storms/test_storms.py::test_a", {"processes"}, "storms"),
-        ("tests/explore/mutants/test_sample.py::test_a", {"host"}, "mutants"),
+        ("a.py::test_unlisted", set(), "quick"),
+        ("a.py::test_slow", set(), "integration"),
+        ("a.py::test_slow[1]", set(), "integration"),
+        ("a.py::test_unlisted", {"processes"}, "integration"),
+        ("a.py::test_unlisted", {"host", "gate"}, "integration"),
+        ("a.py::test_slow", {"host", "processes"}, "host"),
+        ("a.py::test_slow", {"exhaustive"}, "exhaustive"),
+        ("a.py::test_unlisted", {"exhaustive", "host", "gate"}, "exhaustive"),
+        ("a.py::test_unlisted", {"random"}, "seeds"),
+        ("a.py::test_unlisted", {"exclusive", "exhaustive"}, "exclusive"),
+        ("a.py::test_unlisted", {"vm", "host", "processes"}, "vm"),
+        ("tests/explore/storms/test_storms.py::test_a", {"random", "processes"}, "storms"),
+        ("tests/explore/mutants/test_kills.py::test_a", {"exhaustive", "host"}, "mutants"),
+        ("tests/explore/mutants/test_new.py::test_a", set(), "quick"),
     ],
 )
-def test_markers_and_path_select_the_tier(node_id, markers, tier):
-    assert tier_of(node_id, markers) == tier
+def test_markers_path_and_duration_select_the_tier(node_id, markers, tier):
+    assert tier_of(node_id, markers, {"a.py::test_slow", "a.py::test_deleted"}) == tier
 
 
-@pytest.mark.parametrize("markers", [{"gate", "exclusive"}])
-def test_markers_of_two_tiers_are_an_error(markers):
-    with pytest.raises(ValueError, match="is in the tiers"):
-        tier_of("tests/test_a.py::test_a", markers)
+def test_the_fastest_functions_fill_the_budget_of_the_quick_tier():
+    cpu_s = {"a.py::many[1]": 2, "a.py::many[2]": 2, "a.py::one": 3, "a.py::tiny": 1, "a.py::huge": 9}
+    entries = {test: Entry("passed", cpu_s=each) for test, each in cpu_s.items()}
+    assert find_slow_functions(entries, budget_s=7) == {"a.py::many": 4, "a.py::huge": 9}
+    assert find_slow_functions(entries, budget_s=8) == {"a.py::huge": 9}
 
 
-@pytest.mark.parametrize(
-    ("path", "source", "tiers"),
-    [
-        ("tests/test_a.py", "pytestmark = [pytest.mark.timeout(9), pytest.mark.processes]", set()),
-        ("tests/test_a.py", "pytestmark = [pytest.mark.host, pytest.mark.vm]", {"vm"}),
-        ("tests/explore/simulate/test_pairs.py", "", {"fast", "pairs"}),
-    ],
-)
-def test_a_tier_imports_only_the_files_that_can_have_its_tests(path, source, tiers):
-    importing = {tier for tier in (*GATE, *EXTENDED) if may_have_tests(tier, path, source)}
-    assert importing == {"integration", "host", *tiers}
+def test_the_table_is_written_from_the_latest_entries_of_a_journal(tmp_path):
+    journal, table = tmp_path / "journal", tmp_path / "table"
+    journal.write_text('["a.py::t", "failed", "", 9]\n["a.py::u[x y]", "passed", "", 5]\n["a.py::t", "passed", "", 1]')
+    write_table(journal, table, budget_s=2)
+    assert read_slow_functions(table) == {"a.py::u"}
 
 
 @pytest.mark.parametrize("prefix", TIERS_BY_PATH)
 def test_the_tiers_by_path_are_where_the_table_says(prefix):
-    """After a rename, they would otherwise move into the gate."""
+    """After a rename, their part would otherwise be empty."""
     path, _, name = prefix.partition("::")
     assert (ROOT / path).exists()
     assert not name or f"def {name}" in (ROOT / path).read_text()

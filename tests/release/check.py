@@ -1,7 +1,6 @@
-"""`make release-check`: runs the gate and every extended part on one commit. The largest parts are sampled.
+"""`make release-check`: runs the gate and every extended part on one commit.
 
-Each part keeps a journal in build/release-check, so repeating the command resumes it, retries what did not pass, and
-extends each sample.
+Each part keeps a journal in build/release-check, so repeating the command resumes it and retries what did not pass.
 """
 
 import argparse
@@ -10,34 +9,14 @@ import os
 import subprocess
 import sys
 import time
-from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
 
-from tests.release.journal import left_out_reason, read_outcomes
-from tests.release.sampling import NOT_SAMPLED
+from tests.release.journal import Entry, left_out_reason, read_journal
 
 ROOT = Path(__file__).parents[2]
 GATE = "gate"
-PAIRS = "pairs"
-ALL = "all"
-SAMPLE_MINUTES = {
-    "seeds": 4,
-    "pairs": 8,
-    "mutants": 5,
-    "model": 2,
-    "host": 15,
-    "exclusive": 1,
-    "python": 1,
-    "lowest": 1,
-}
-"""How long each pytest session of a part starts unchanged tests. `python` has three sessions."""
-WAITING = ("vm", "host")
-"""The parts that leave a core idle for much of their time, while they wait for machines and clusters."""
-COMPUTING = ("mutants", "seeds", "pairs", "model")
-"""The parts that use that idle time. Their priority is lower, because the waiting parts have deadlines."""
-BACKGROUND = (*COMPUTING, "long")
-"""`long` has deadlines too, so it keeps its priority and comes last, when few host tests are left."""
+SEEDS = "seeds"
 OPTIONAL_MARKERS = ("real_node", "vm")
 
 
@@ -48,33 +27,34 @@ class Part:
     name: str
     commit: str | None
     exit_code: int | None
-    outcomes: dict[str, tuple[str, str]]
-    pair_slice: str = ALL
+    entries: dict[str, Entry]
+    fresh_seeds: int | None = None
+    """The number of seeds of each simulator, if it is not the default."""
 
     def tests(self, outcome):
-        return {test: reason for test, (each, reason) in self.outcomes.items() if each == outcome}
+        return {test: entry.reason for test, entry in self.entries.items() if entry.outcome == outcome}
 
 
 def load_part(folder, name):
     status = folder / f"{name}.status"
     stored = json.loads(status.read_text()) if status.exists() else {"commit": None, "exit_code": None}
-    return Part(name, outcomes=read_outcomes(folder / f"{name}.jsonl"), **stored)
+    return Part(name, entries=read_journal(folder / f"{name}.jsonl"), **stored)
 
 
-def run_part(folder, name, commit, command, *, without="", pair_slice=ALL, sample_s=None):
-    """Run a part, unless it has passed. Results from another commit or another slice of the pairs are discarded."""
-    if name != PAIRS:
-        pair_slice = ALL
+def run_part(folder, name, commit, command, *, without="", fresh_seeds=None):
+    """Run a part, unless it has passed. Results from another commit are discarded."""
+    if name != SEEDS:
+        fresh_seeds = None
     earlier = load_part(folder, name)
     journal = folder / f"{name}.jsonl"
-    if earlier.commit != commit or earlier.pair_slice != pair_slice:
+    if earlier.commit != commit:
         journal.unlink(missing_ok=True)
-    elif earlier.exit_code == 0 and not earlier.tests("skipped") and not earlier.tests(NOT_SAMPLED):
+    elif earlier.exit_code == 0 and earlier.fresh_seeds == fresh_seeds and not earlier.tests("skipped"):
         return
 
     def store(exit_code):
         draft = folder / f"{name}.draft"
-        draft.write_text(json.dumps({"commit": commit, "exit_code": exit_code, "pair_slice": pair_slice}))
+        draft.write_text(json.dumps({"commit": commit, "exit_code": exit_code, "fresh_seeds": fresh_seeds}))
         draft.replace(folder / f"{name}.status")
 
     store(None)
@@ -82,46 +62,17 @@ def run_part(folder, name, commit, command, *, without="", pair_slice=ALL, sampl
         **os.environ,
         "TEST_JOURNAL": str(journal),
         "TEST_WITHOUT": without,
-        "TEST_SAMPLE": "" if sample_s is None else f"--sample-for={sample_s} --sample-seed={commit}",
-        "MUTANT_SLICE": ALL,
-        "PAIR_SLICE": pair_slice,
+        "FRESH_SEEDS": str(fresh_seeds or ""),
         "MAKEFLAGS": "",
     }
     store(subprocess.run(command, cwd=ROOT, env=env, check=False).returncode)
 
 
-def command_of(name):
-    if name == GATE:
-        return [".ci/run"]
-    if name in COMPUTING:
-        return ["nice", "-n", "5", "make", f"extended-{name}", "JOBS=2"]
-    return ["make", f"extended-{name}"]
-
-
-def run_in_order(names, run):
-    """Call `run` for each part: the gate, then the background parts beside the waiting ones, then the others alone."""
-    if GATE in names:
-        run(GATE)
-    background = ThreadPoolExecutor(max_workers=1)
-    try:
-        started = [background.submit(run, name) for name in BACKGROUND if name in names]
-        for name in WAITING:
-            if name in names:
-                run(name)
-        for each in started:
-            each.result()
-    finally:
-        background.shutdown(cancel_futures=True)  # after Ctrl-C, no further part starts
-    for name in names:
-        if name not in {GATE, *WAITING, *BACKGROUND}:
-            run(name)
-
-
 def summarize(parts, commit, without=""):
     """Return the report's lines, and whether every part has passed.
 
-    A skipped test fails the check, unless it was not sampled, has a marker in `without`, or another part passed it, as
-    the newest Python does for its own features.
+    A skipped test fails the check, unless it has a marker in `without`, or another part passed it, as the newest
+    Python does for its own features.
     """
     passed = {test for part in parts for test in part.tests("passed")}
     passed |= {test.partition("::")[0] for test in passed}  # a module that was skipped whole, and has since run
@@ -132,8 +83,6 @@ def summarize(parts, commit, without=""):
     for part in parts:
         lines.append(describe_totals(part, commit))
         problems += [f"{part.name}: {each}" for each in find_failures(part, left_out_reasons)]
-        if part.pair_slice != ALL:
-            left_out.append(f"{part.name}: LEFT OUT two thirds of the pairs (PAIR_SLICE={part.pair_slice})")
         for test, reason in part.tests("skipped").items():
             if test in passed:
                 continue
@@ -145,8 +94,6 @@ def summarize(parts, commit, without=""):
         verdict = "The release check did not pass."
     elif left_out:
         verdict = "A partial check passed. It does not cover the tests marked LEFT OUT."
-    elif any(part.tests(NOT_SAMPLED) for part in parts):
-        verdict = "The release check passed, on the samples above. Repeat it to extend them, or add FULL=1."
     else:
         verdict = "The release check passed."
     return [*lines, *left_out, *problems, verdict], not problems
@@ -154,9 +101,8 @@ def summarize(parts, commit, without=""):
 
 def describe_totals(part, commit):
     totals = ", ".join(f"{len(part.tests(outcome)):,} {outcome}" for outcome in ("passed", "failed", "skipped"))
-    if omitted := len(part.tests(NOT_SAMPLED)):
-        total = len(part.outcomes)
-        totals += f"; sampled {total - omitted:,} of {total:,} ({100 * (total - omitted) // total}%)"
+    if part.fresh_seeds:
+        totals += f"; {part.fresh_seeds:,} seeds of each simulator"
     earlier = f", at the earlier commit {part.commit}" if part.commit not in {None, commit} else ""
     return f"{part.name:<8} {totals}{earlier}"
 
@@ -177,14 +123,15 @@ def main():
     parser.add_argument("extended", nargs="+", help="every part of `make test-extended`")
     parser.add_argument("--only", nargs="*", help="run only these parts, and report the stored results of the others")
     parser.add_argument("--without", default="", help="leave out the tests with these markers, separated by commas")
-    parser.add_argument("--pair-slice", default=ALL, choices=[ALL, "0", "1", "2"], help="run this third of the pairs")
-    parser.add_argument("--full", type=int, choices=[0, 1], default=0, help="1 runs every test instead of samples")
+    parser.add_argument("--fresh-seeds", type=int, help="run this many new seeds of each simulator")
     options = parser.parse_args()
     names = [GATE, *options.extended]
     if unknown := set(options.only or ()) - set(names):
         parser.error(f"no part is called {min(unknown)}; choose from: {' '.join(names)}")
     if unknown := set(options.without.split(",")) - {"", *OPTIONAL_MARKERS}:
         parser.error(f"{min(unknown)} cannot be left out; choose from: {','.join(OPTIONAL_MARKERS)}")
+    if options.fresh_seeds is not None and options.fresh_seeds < 1:
+        parser.error(f"FRESH_SEEDS must be at least 1, not {options.fresh_seeds}")
 
     def git(*words):
         return subprocess.check_output(["git", *words], cwd=ROOT, text=True).strip()
@@ -194,16 +141,12 @@ def main():
     commit, folder = git("rev-parse", "--short=8", "HEAD"), ROOT / "build" / "release-check"
     folder.mkdir(parents=True, exist_ok=True)
 
-    def run(name):
-        is_sampled = name in SAMPLE_MINUTES and not options.full
-        sample_s = 60 * SAMPLE_MINUTES[name] if is_sampled else None
-        limits = {"without": options.without, "pair_slice": options.pair_slice, "sample_s": sample_s}
-        run_part(folder, name, commit, command_of(name), **limits)
-        print(f"\n{name} ended after {(time.monotonic() - started_s) / 60:.1f} minutes of the check", flush=True)
-
     started_s = time.monotonic()
     try:
-        run_in_order(options.only or names, run)
+        for name in options.only or names:
+            command = [".ci/run"] if name == GATE else ["make", f"extended-{name}"]
+            run_part(folder, name, commit, command, without=options.without, fresh_seeds=options.fresh_seeds)
+            print(f"\n{name} finished after {(time.monotonic() - started_s) / 60:.1f} minutes of the check", flush=True)
     except KeyboardInterrupt:
         print("Interrupted. Repeat the command to resume.")
     lines, has_passed = summarize([load_part(folder, name) for name in names], commit, options.without)

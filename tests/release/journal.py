@@ -1,26 +1,36 @@
-"""`pytest --journal=FILE`: records each test's outcome as it finishes, and leaves out those that have already passed."""
+"""`pytest --journal=FILE`: records each test's outcome and CPU time, and leaves out those that have already passed."""
 
 import json
+import resource
+import time
 from contextlib import suppress
 from pathlib import Path
+from typing import NamedTuple
 
 import pytest
 
-from tests.release.sampling import NOT_SAMPLED
+
+class Entry(NamedTuple):
+    outcome: str
+    reason: str = ""
+    """Why the test was skipped."""
+    cpu_s: float = 0.0
 
 
-def read_outcomes(path: Path) -> dict[str, tuple[str, str]]:
-    """Return the latest outcome of each test, with the reason for a skip."""
-    outcomes = {}
+def read_journal(path: Path) -> dict[str, Entry]:
+    """Return the latest entry of each test."""
+    entries = {}
     for line in path.read_text().splitlines() if path.exists() else ():
         with suppress(ValueError):  # an interruption cut the line short, so its test runs again
-            test, outcome, reason = json.loads(line)
-            if reason == NOT_SAMPLED:
-                # A later sample that omits a test must not erase its failure.
-                outcomes.setdefault(test, (NOT_SAMPLED, ""))
-            else:
-                outcomes[test] = outcome, reason
-    return outcomes
+            test, *fields = json.loads(line)
+            entries[test] = Entry(*fields)
+    return entries
+
+
+def cpu_time_s() -> float:
+    """Return the CPU time of this process and its finished children. Unlike wall time, it hardly depends on load."""
+    children = resource.getrusage(resource.RUSAGE_CHILDREN)
+    return time.process_time() + children.ru_utime + children.ru_stime
 
 
 def left_out_reason(marker: str) -> str:
@@ -53,21 +63,33 @@ def pytest_configure(config):
 class Journal:
     def __init__(self, path, is_writer):
         self.path, self.is_writer = path, is_writer
-        self.passed_before = {test for test, (outcome, _) in read_outcomes(path).items() if outcome == "passed"}
+        self.passed_before = {test for test, entry in read_journal(path).items() if entry.outcome == "passed"}
         self.not_passed = set()
+        self.started_cpu_s = 0.0
 
     @pytest.hookimpl(trylast=True)
     def pytest_collection_modifyitems(self, config, items):
         config.hook.pytest_deselected(items=[item for item in items if item.nodeid in self.passed_before])
         items[:] = [item for item in items if item.nodeid not in self.passed_before]
 
+    @pytest.hookimpl(wrapper=True)
+    def pytest_runtest_protocol(self):
+        self.started_cpu_s = cpu_time_s()
+        return (yield)
+
+    @pytest.hookimpl(wrapper=True)
+    def pytest_runtest_makereport(self):
+        report = yield
+        report.cpu_s = round(cpu_time_s() - self.started_cpu_s, 4)  # xdist passes it on to the process that writes
+        return report
+
     def pytest_runtest_logreport(self, report):
         if report.failed:
-            self._record(report.nodeid, "failed")
+            self._record(report.nodeid, "failed", cpu_s=getattr(report, "cpu_s", 0.0))  # a crashed process has none
         elif report.skipped and not hasattr(report, "wasxfail"):
             self._record(report.nodeid, "skipped", report.longrepr[2].removeprefix("Skipped: "))
         elif report.when == "teardown" and report.nodeid not in self.not_passed:
-            self._record(report.nodeid, "passed")
+            self._record(report.nodeid, "passed", cpu_s=report.cpu_s)
 
     def pytest_collectreport(self, report):
         if report.skipped:  # a whole module
@@ -77,9 +99,9 @@ class Journal:
         if exitstatus == pytest.ExitCode.NO_TESTS_COLLECTED and self.passed_before:
             session.exitstatus = pytest.ExitCode.OK
 
-    def _record(self, test, outcome, reason=""):
+    def _record(self, test, outcome, reason="", cpu_s=0.0):
         if outcome != "passed":
             self.not_passed.add(test)
         if self.is_writer:
             with self.path.open("a") as file:
-                file.write(f"\n{json.dumps([test, outcome, reason])}")
+                file.write(f"\n{json.dumps([test, outcome, reason, cpu_s])}")

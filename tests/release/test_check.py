@@ -1,19 +1,16 @@
 """The release check resumes where it stopped, and passes only if every test of every part has passed."""
 
-import json
 import os
 import shlex
 import subprocess
 import sys
-import threading
 
 import pytest
 import yaml
 
-from tests.release.changes import changed_functions, released_text
-from tests.release.check import ROOT, Part, load_part, run_in_order, run_part, summarize
-from tests.release.journal import read_outcomes
-from tests.support.releases import PREVIOUS
+from tests.explore.fresh_seeds import batches
+from tests.release.check import ROOT, Part, load_part, run_part, summarize
+from tests.release.journal import Entry, read_journal
 
 SUITE = """
 import os
@@ -52,29 +49,35 @@ def test_plain(): pass
 @pytest.mark.real_node
 def test_pod(node): pass
 """
-SAMPLED_SUITE = """
-from pathlib import Path
+SEEDED_SUITE = """
 import pytest
+from tests.explore.fresh_seeds import batch_id, batches
 
-@pytest.mark.always_sampled(False)
-@pytest.mark.parametrize("number", range(3))
-def test_old(number):
-    assert number or not Path(__file__).with_name("broken").exists()
+@pytest.mark.parametrize("batch", batches(8), ids=batch_id)
+def test_seeds(batch, request):
+    with request.path.with_name("ran").open("a") as file:
+        print(*batch, file=file)
+"""
+BUSY_SUITE = """
+import subprocess, sys
 
-def test_new(): pass
+def test_idle(): pass
+
+def test_busy_child():
+    subprocess.run([sys.executable, "-c", "import time\\nwhile time.process_time() < 0.3: pass"], check=True)
 """
 PARTIAL = "A partial check passed. It does not cover the tests marked LEFT OUT."
-PASSED, FAILED, SKIPPED = ("passed", ""), ("failed", ""), ("skipped", "needs root")
+PASSED, FAILED, SKIPPED = Entry("passed"), Entry("failed"), Entry("skipped", "needs root")
 
 
 def suite_command(folder, suite, workers=0):
     """Write a test file, and return a command that runs it with the options that the Makefile passes."""
     (folder / "test_suite.py").write_text(suite)
     plugins = "--disable-plugin-autoload -p xdist.plugin -p no:cacheprovider"
-    plugins += " -p tests.release.sampling -p tests.release.journal"
+    plugins += " -p tests.release.journal"
     options = f'-n {workers} --rootdir {folder} -c /dev/null --journal="$TEST_JOURNAL" --without="$TEST_WITHOUT"'
     paths = f"--confcutdir {folder} --basetemp {folder}/temp {folder}"
-    return ["sh", "-c", f"{sys.executable} -m pytest {plugins} {options} $TEST_SAMPLE {paths}"]
+    return ["sh", "-c", f"{sys.executable} -m pytest {plugins} {options} {paths}"]
 
 
 def dry_run(command, **variables):
@@ -82,7 +85,7 @@ def dry_run(command, **variables):
     return subprocess.check_output([*shlex.split(command), "--dry-run"], cwd=ROOT, env=env, text=True)
 
 
-@pytest.mark.parametrize("workers", [0, pytest.param(2, marks=pytest.mark.extended)])
+@pytest.mark.parametrize("workers", [0, 2])
 def test_a_part_resumes_on_its_commit_and_starts_again_on_another(tmp_path, workers):
     command = suite_command(tmp_path, SUITE, workers)
 
@@ -119,22 +122,6 @@ def test_anything_but_a_pass_fails_the_check(part, problem, without):
     assert (problem in lines, has_passed) == (True, False)
 
 
-def test_only_a_computing_part_and_a_waiting_one_overlap():
-    both_running = threading.Barrier(2, timeout=60)
-    events = []
-
-    def run(name):
-        events.append(name)
-        if name in {"host", "seeds"}:
-            both_running.wait()
-        events.append(name)
-
-    run_in_order(["exclusive", "seeds", "host", "gate"], run)
-    assert events[:2] == ["gate"] * 2
-    assert set(events[2:4]) == set(events[4:6]) == {"host", "seeds"}
-    assert events[6:] == ["exclusive"] * 2
-
-
 def test_a_skip_is_covered_by_another_part_and_an_earlier_commit_is_named():
     parts = [Part("gate", "b", 0, {"t": PASSED, "u": SKIPPED}), Part("python", "a", 0, {"u": PASSED})]
     lines, has_passed = summarize(parts, "b")
@@ -147,7 +134,7 @@ def test_a_skipped_module_fails_the_check_until_its_tests_have_run():
     assert summarize([Part("host", "a", 0, skipped | {"b.py::t": PASSED})], "a")[1]
 
 
-@pytest.mark.parametrize("workers", [0, pytest.param(2, marks=pytest.mark.extended)])
+@pytest.mark.parametrize("workers", [0, 2])
 def test_tests_that_are_left_out_are_listed_and_fail_a_full_check(tmp_path, workers):
     command = suite_command(tmp_path, SUITE_WITH_A_NODE, workers)
 
@@ -165,75 +152,47 @@ def test_tests_that_are_left_out_are_listed_and_fail_a_full_check(tmp_path, work
 
 @pytest.mark.parametrize(("without", "has_passed"), [("vm", True), ("real_node,vm", True), ("real_node", False)])
 def test_a_whole_part_can_be_left_out(without, has_passed):
-    part = Part("vm", "a", 0, {"t": ("skipped", "left out by WITHOUT=vm")})
+    part = Part("vm", "a", 0, {"t": Entry("skipped", "left out by WITHOUT=vm")})
     lines, result = summarize([part], "a", without)
     assert (result, lines[2:] == ["vm: LEFT OUT t", PARTIAL]) == (has_passed, has_passed)
 
 
-def test_a_third_of_the_pairs_is_reported_and_never_counts_as_all(tmp_path, monkeypatch):
-    monkeypatch.setenv("PAIR_SLICE", "2")
-    line = shlex.quote(json.dumps(["slice %s", *PASSED]) + "\n")
-    command = ["sh", "-c", f'printf {line} "$PAIR_SLICE" >> "$TEST_JOURNAL"']
+def test_more_fresh_seeds_extend_a_part_that_has_passed(tmp_path, monkeypatch):
+    monkeypatch.setenv("FRESH_SEEDS", "1")  # the caller's environment does not count
+    command = suite_command(tmp_path, SEEDED_SUITE)
 
     def run(**options):
-        run_part(tmp_path, "pairs", "a", command, **options)
-        part = load_part(tmp_path, "pairs")
-        lines, _ = summarize([part], "a")
-        return [*part.outcomes, *lines[2:]]
+        (tmp_path / "ran").write_text("")
+        run_part(tmp_path, "seeds", "a", command, **options)
+        lines, _ = summarize([load_part(tmp_path, "seeds")], "a")
+        return len((tmp_path / "ran").read_text().split()), lines[1]
 
-    assert run(pair_slice="1") == ["slice 1", "pairs: LEFT OUT two thirds of the pairs (PAIR_SLICE=1)", PARTIAL]
-    assert run() == ["slice all", "The release check passed."]
-
-
-def test_a_sample_has_the_new_tests_reports_its_share_and_hides_no_failure(tmp_path):
-    command = suite_command(tmp_path, SAMPLED_SUITE)
-
-    def run(sample_s):
-        run_part(tmp_path, "host", "a", command, sample_s=sample_s)
-        return summarize([load_part(tmp_path, "host")], "a")[0][1:]
-
-    totals, verdict = run(0)
-    assert totals == "host     1 passed, 0 failed, 0 skipped; sampled 1 of 4 (25%)"
-    assert verdict.startswith("The release check passed, on the samples above.")
-    (tmp_path / "broken").touch()
-    assert run(3_600)[:2] == ["host     3 passed, 1 failed, 0 skipped", "host: FAILED test_suite.py::test_old[0]"]
-    assert run(0)[1:] == ["host: FAILED test_suite.py::test_old[0]", "The release check did not pass."]
+    assert run() == (8, "seeds    4 passed, 0 failed, 0 skipped")
+    assert run(fresh_seeds=11) == (3, "seeds    6 passed, 0 failed, 0 skipped; 11 seeds of each simulator")
 
 
-@pytest.mark.parametrize(
-    ("after", "changed"),
-    [
-        ("def test_a():\n    assert (1)  # why", set()),
-        ("@mark.slow\ndef test_a(): assert 1", set()),
-        ("@mark.parametrize('n', [1])\ndef test_a(): assert 1", {"test_a"}),
-        ("def test_a(): assert 2", {"test_a"}),
-        ("def test_a(): assert 1\nasync def test_b(): assert 1", {"test_b"}),
-    ],
-)
-def test_a_test_has_changed_if_its_code_or_parameters_have(after, changed):
-    assert changed_functions("def test_a(): assert 1", after) == changed
+@pytest.mark.parametrize("default", [4, 60, 400])
+def test_the_batches_have_each_seed_once(monkeypatch, default):
+    monkeypatch.setenv("FRESH_SEEDS", "1001")
+    assert [seed for batch in batches(default) for seed in batch] == list(range(1_001))
 
 
-def test_a_parameter_that_moves_to_another_tier_is_no_change():
-    source = "@parametrize('n', [param({}, marks={})])\ndef test_a(n): assert n".format
-    assert changed_functions(source(1, "gate"), source(1, "long")) == set()
-    assert changed_functions(source(1, "gate"), source(2, "gate")) == {"test_a"}
-
-
-def test_files_are_read_from_the_last_release():
-    assert f'version = "{PREVIOUS}"' in released_text(ROOT / "pyproject.toml")
-    assert released_text(ROOT / "absent.py") == ""
+@pytest.mark.parametrize("workers", [0, 1])
+def test_the_journal_has_the_cpu_time_of_a_test_and_its_children(tmp_path, workers):
+    run_part(tmp_path, "host", "a", suite_command(tmp_path, BUSY_SUITE, workers))
+    idle, busy = load_part(tmp_path, "host").entries.values()
+    assert idle.cpu_s < 0.3 <= busy.cpu_s
 
 
 def test_the_scheduled_job_leaves_out_real_nodes():
     steps = yaml.safe_load((ROOT / ".github/workflows/ci.yml").read_text())["jobs"]["test"]["steps"]
     (command,) = [step["run"] for step in steps if "release-check" in step.get("run", "")]
-    assert dry_run(command).split()[-4:] == ["--without", "real_node", "--full", "1"]
+    assert dry_run(command).split()[-2:] == ["--without", "real_node"]
     assert "--without=real_node" in dry_run("make extended-host", TEST_WITHOUT="real_node")
 
 
 def test_the_environment_does_not_narrow_the_check():
-    narrowed = dry_run("make release-check", PART="gate", WITHOUT="real_node", PAIR_SLICE="1")
+    narrowed = dry_run("make release-check", PART="gate", WITHOUT="real_node", FRESH_SEEDS="1")
     assert narrowed == dry_run("make release-check")
 
 
@@ -249,4 +208,4 @@ def test_exactly_the_files_that_need_cgroup_v1_have_the_node_marker():
 
 def test_a_line_that_was_cut_short_is_ignored(tmp_path):
     (tmp_path / "journal").write_text('\n["t", "passed", ""]\n["u", "pas\n["v", "failed", ""]')
-    assert read_outcomes(tmp_path / "journal") == {"t": PASSED, "v": FAILED}
+    assert read_journal(tmp_path / "journal") == {"t": PASSED, "v": FAILED}

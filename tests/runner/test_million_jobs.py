@@ -31,7 +31,7 @@ from tests.support.fake_node import FakeLog
 from tests.support.management import BEARERS, TENANT, TOKENS, decoded
 from tests.support.runner import URLS, VERSION, FakeWorker, running, voter
 
-pytestmark = [pytest.mark.extended, pytest.mark.timeout(3_600)]
+pytestmark = [pytest.mark.exhaustive, pytest.mark.timeout(3_600)]
 
 JOBS_PER_S, BURST_S = 12, 4
 FILLING_S, STEADY_S = 6 * 3_600, 5_400

@@ -26,7 +26,6 @@ def stop(cluster, *names):
         del cluster.processes[name]
 
 
-@pytest.mark.always_sampled(True)
 def test_a_cluster_is_migrated_rolled_back_and_migrated_again(tmp_path):
     old = release_build("0.0.1")
     with OldCluster(tmp_path, old).running() as cluster:

@@ -59,6 +59,7 @@ def test_logs_replay_to_the_same_results_and_rows(release):
 
 
 @pytest.mark.host
+@pytest.mark.gate
 def test_scenarios_replay_as_the_previous_release_runs_them(tmp_path, monkeypatch):
     run_recorder(PREVIOUS, "log_recorder", tmp_path)
     logs = load_logs(tmp_path)
@@ -68,7 +69,6 @@ def test_scenarios_replay_as_the_previous_release_runs_them(tmp_path, monkeypatc
         assert_same_replay(logs, "scenarios::resubmission")
 
 
-@pytest.mark.extended
 def test_this_build_can_record_the_scenarios():
     recorder = LogRecorder()
     recorder.record_scenarios()

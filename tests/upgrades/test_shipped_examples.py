@@ -45,15 +45,12 @@ DATABASES = {"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": "db"}}
 """
 
 
-def pages_on_builds(releases, latest=(pytest.mark.gate,)):
-    """Yield the pages of each release with this build and with their own. `latest` marks the newest on this build."""
+def pages_on_builds(releases):
+    """Yield the pages of each release with this build and with their own. The gate runs the newest on this build."""
     for release in releases:
-        marks = latest if release == PREVIOUS else ()
+        marks = pytest.mark.gate if release == PREVIOUS else ()
         yield pytest.param((release, "current"), id=f"{release}-on-current", marks=marks)
         yield pytest.param((release, release), id=release)
-
-
-in_the_gate = pytest.mark.parametrize("versions", list(pages_on_builds(RELEASES, [pytest.mark.gate])), indirect=True)
 
 
 @pytest.fixture(params=list(pages_on_builds(RELEASES)))
@@ -132,7 +129,6 @@ def test_every_guide_with_a_python_example_is_run_here(release):
     assert set() < pages_with_python(release, "README.md", "docs/start", "docs/jobs", "docs/operate") <= named
 
 
-@in_the_gate
 def test_the_readme(tmp_path, build, shipped):
     shipped("README.md").write_files(tmp_path)
     terminal = Terminal(tmp_path, build, PYTEST_DISABLE_PLUGIN_AUTOLOAD="1")
@@ -234,7 +230,6 @@ for closed, busy in ((True, False), (False, True), (False, False)):
 """
 
 
-@in_the_gate
 def test_retries(tmp_path, build, shipped):
     task, _ = shipped("docs/jobs/retries-and-timeouts.md").python  # the other is one line of prose
     write(tmp_path / "payouts.py", f"import fencepost\n{task}{PAYOUTS}")

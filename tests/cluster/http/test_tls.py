@@ -193,7 +193,6 @@ async def test_new_handshakes_do_not_evict_established_connections(
 
 
 @pytest.mark.parametrize(("connections", "shaking"), [(20, 4_096), (4_096, 20)])
-@pytest.mark.extended
 async def test_a_thousand_incomplete_handshakes_do_not_block_clients(
     issuer: ClusterCA, monkeypatch: pytest.MonkeyPatch, connections: int, shaking: int
 ) -> None:

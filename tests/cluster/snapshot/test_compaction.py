@@ -132,7 +132,7 @@ def test_c78_a_long_reader_keeps_the_log_until_it_ends(harness: ReplicaHarness) 
     harness.replica.close()
 
 
-@pytest.mark.host
+@pytest.mark.exhaustive
 def test_c78_50000_commands_behind_a_long_reader_survive_and_are_then_compacted(tmp_path: Path) -> None:
     harness = ReplicaHarness(tmp_path / "voter")
     harness.link("node2", "s2")

@@ -12,7 +12,7 @@ from tests.explore.changed_bytes.verdict import Fate
 
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("kind", sweep.KINDS)
-@pytest.mark.parametrize("number", [100, pytest.param(400, marks=pytest.mark.extended)])
+@pytest.mark.parametrize("number", [100, pytest.param(400, marks=pytest.mark.exhaustive)])
 def test_a_changed_byte_is_noticed_or_does_no_harm(kind: str, number: int) -> None:
     fates, harm = sweep_bytes(kind, number, seed=0)
     assert not harm, "\n".join(harm)

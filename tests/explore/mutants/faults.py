@@ -2,7 +2,7 @@
 
 import shutil
 import tomllib
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from importlib.util import cache_from_source
@@ -56,8 +56,8 @@ class Fault:
     test: str | None = None
 
 
-def read_faults(package: str, read_text: Callable[[Path], str] = Path.read_text) -> list[Fault]:
-    listed = tomllib.loads(read_text(Path(__file__).parent / f"{package}.toml"))
+def read_faults(package: str) -> list[Fault]:
+    listed = tomllib.loads((Path(__file__).parent / f"{package}.toml").read_text())
     return [_fault(**each) for each in listed["fault"]]
 
 

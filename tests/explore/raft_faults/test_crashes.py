@@ -31,7 +31,6 @@ def test_a_crash_at_any_point_keeps_synced_data_and_invents_none(seed: int) -> N
     assert reopened.opened > 120, "the ways of dying differ too little to show anything"
 
 
-@pytest.mark.extended
 def test_crashes_while_a_large_wal_shrinks_lose_no_synced_data():
     with patch.object(wal, "STEP_BYTES", 32 << 10), patch.object(wal, "_shrink", wraps=wal._shrink) as shrink:
         world, crashes, _ = run_scenario(1)
@@ -39,26 +38,22 @@ def test_crashes_while_a_large_wal_shrinks_lose_no_synced_data():
     assert (world.violations, crashes.problems) == ([], [])
 
 
-@pytest.mark.extended
 def test_crashes_while_tables_are_rewritten_deleted_or_shrunk_lose_no_synced_data():
     world, crashes, _ = run_scenario(4, small_disks=True)
     assert (world.violations, crashes.problems) == ([], [])
 
 
-@pytest.mark.extended
 def test_a_missing_log_flush_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("tests.explore.raft_faults.disk.Flush.__call__", lambda _: None)
     assert found_wrong("its disk is in 0")  # whose term the high-water mark keeps
 
 
-@pytest.mark.extended
 def test_a_missing_directory_sync_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
     """Without it a power loss takes the installed snapshot away, whose log is compacted already."""
     monkeypatch.setattr("fencepost.cluster.snapshot.installer.fsync", Unsynced)
     assert found_wrong("cannot be rebuilt")
 
 
-@pytest.mark.host
 def test_a_missing_snapshot_sync_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("fencepost.cluster.snapshot.copy.fsync", Unsynced)
     assert found_wrong("does not start")

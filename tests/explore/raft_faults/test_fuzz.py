@@ -8,7 +8,7 @@ SEEDS_PER_TEST = 10
 
 
 @pytest.mark.parametrize(
-    "first", [pytest.param(n, marks=[pytest.mark.extended] * (n >= 20)) for n in range(0, 40, SEEDS_PER_TEST)]
+    "first", [pytest.param(n, marks=[pytest.mark.exhaustive] * (n >= 20)) for n in range(0, 40, SEEDS_PER_TEST)]
 )
 def test_no_acknowledged_entry_is_lost_and_no_voter_diverges(first: int) -> None:
     acknowledged = 0

@@ -10,7 +10,7 @@ from tests.explore.mutants.run import run_mutant
 from tests.explore.search.walk import walk
 from tests.explore.search.walks import FULL
 
-pytestmark = [pytest.mark.host, pytest.mark.timeout(4 * 3_600)]
+pytestmark = [pytest.mark.exhaustive, pytest.mark.timeout(4 * 3_600)]
 
 
 @pytest.mark.parametrize("bounds", FULL, ids=lambda bounds: bounds.name)

@@ -37,13 +37,7 @@ STATES = {
 }
 
 
-MARKS = {"release": pytest.mark.host, "webhook": pytest.mark.host}
-
-
-@pytest.mark.parametrize(
-    "bounds",
-    [pytest.param(each, marks=MARKS.get(each.name, ()), id=each.name) for each in SHORT],
-)
+@pytest.mark.parametrize("bounds", SHORT, ids=lambda bounds: bounds.name)
 def test_no_interleaving_breaks_an_invariant(bounds: Bounds, record_property: Callable[[str, object], None]) -> None:
     found = walk(bounds)
     record_property("states visited", found.states)

@@ -28,7 +28,6 @@ def test_the_work_of_lost_and_partitioned_workers_is_adopted():
     assert {(row["kind"], row["state"]) for row in adopted} == {("pod", "Succeeded"), ("remote", "Succeeded")}
 
 
-@pytest.mark.extended
 def test_cancelled_work_is_not_failed_by_the_report_of_its_former_holder():
     faults = Action(5.0, "part", ("worker1", "both", "all", 2.0, 0)), Action(5.5, "cancel adopted", (3.0,))
     # The race depends on the timing of messages. If the first assertion fails, choose a seed that has it.
@@ -41,7 +40,7 @@ def test_cancelled_work_is_not_failed_by_the_report_of_its_former_holder():
     assert "Cancelled" in {row["state"] for row in adopted_attempts(plan)}
 
 
-@pytest.mark.extended
+@pytest.mark.exhaustive
 @pytest.mark.timeout(900)
 def test_fixed_seeds_violate_nothing():
     assert sum(len(adopted_attempts(draw_adoption(seed))) for seed in range(20)) > 10

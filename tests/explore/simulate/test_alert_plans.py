@@ -16,7 +16,6 @@ def run(*incidents, version=None, rules=()):
         return run_plan(replace(plan_of(0, incidents, rules=rules), version=version))
 
 
-@pytest.mark.extended
 def test_every_kind_of_problem_at_once():
     result = run(*PROBLEMS, rules=[("*", "discord", ("condition", "failed"))])
     assert result.violations == []
@@ -29,7 +28,7 @@ def test_a_flood_displaces_nothing_in_any_body():
     assert result.violations == []
 
 
-@pytest.mark.extended
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("body", [each for each in BODIES if each != "pagerduty"])
 def test_a_flood_displaces_pages_under_cluster_version_5(body):
     result = run("flood", rules=[("*", body, ("condition", "failed"))], version=5)
@@ -54,7 +53,7 @@ def test_the_success_of_another_occurrence_hides_no_failure():
     assert run("backfill", "other_rerun").violations == []
 
 
-@pytest.mark.extended
+@pytest.mark.exhaustive
 def test_a_backfill_hides_its_failure_under_cluster_version_6():
     plan = plan_of(0, ["backfill"])
     with logs_silenced():
@@ -68,7 +67,7 @@ def test_routine_events_page_nobody():
     assert {"fails", "is slow", "hangs"} <= set(result.oracle.launches())
 
 
-@pytest.mark.extended
+@pytest.mark.exhaustive
 @pytest.mark.parametrize(
     ("incident", "violation"),
     [
@@ -82,7 +81,7 @@ def test_cluster_version_4_breaks_the_invariant(incident, violation):
     assert run(incident, version=4).violations[0].startswith(f"invariant 25: {violation}")
 
 
-@pytest.mark.extended
+@pytest.mark.exhaustive
 @pytest.mark.parametrize(
     ("incident", "function", "violation"),
     [

@@ -21,7 +21,7 @@ from tests.explore.simulate.scenario import run_plan
 from tests.explore.simulate.simulate import saved_plan
 
 
-@pytest.mark.parametrize("seeds", [[1], pytest.param([0, 1, 2, 3], marks=pytest.mark.extended)], ids=["few", "all"])
+@pytest.mark.parametrize("seeds", [[1], pytest.param([0, 1, 2, 3], marks=pytest.mark.exhaustive)], ids=["few", "all"])
 def test_fixed_seeds(seeds):
     counts = Counter()
     for seed in seeds:
@@ -87,7 +87,6 @@ def batch_between_blocked_backlogs(jobs):
     return Plan(0, "backlog", actions=tuple(Action(n, kind, tuple(args)) for n, (kind, *args) in enumerate(steps)))
 
 
-@pytest.mark.extended
 def test_backlogs_beyond_every_scan_limit_idle_no_slot():
     assert max(claimable.MAX_RUNS, set_aside.MAX_PASSED_OVER) < BLOCKED_JOBS
     assert not violations_of(batch_between_blocked_backlogs(BLOCKED_JOBS))

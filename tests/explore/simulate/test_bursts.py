@@ -26,13 +26,13 @@ def test_offers_survive_lost_replies_a_crash_and_a_failover():
     assert used_offers(Plan(1, workers=2, slots=2, actions=actions)) > 0
 
 
-@pytest.mark.extended
+@pytest.mark.exhaustive
 @pytest.mark.timeout(900)
 def test_fixed_seeds_violate_nothing():
     assert sum(used_offers(draw_bursts(seed)) for seed in range(20)) > 100
 
 
-@pytest.mark.extended
+@pytest.mark.exhaustive
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize(
     ("guard", "broken", "fault", "invariant"),

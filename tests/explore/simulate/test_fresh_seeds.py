@@ -8,35 +8,34 @@ from random import SystemRandom
 
 import pytest
 
+from tests.explore.fresh_seeds import batch_id, batches
 from tests.explore.simulate import simulate
 
 ROOT = Path(__file__).parents[3]
-BATCHES = [pytest.param(batch, marks=pytest.mark.always_sampled(batch == 0)) for batch in range(4)]
-"""The seeds of each kind run in batches, of which the release check always has the first."""
+SEEDS = {
+    "faults": 20,
+    "operations": 60,
+    "jobs": 60,
+    "backlog": 20,
+    "alerts": 40,
+    "edits": 40,
+    "reverts": 60,
+    "pairs": 400,
+    "adoption": 20,
+    "bursts": 20,
+    "volumes": 60,
+    "overload": 4,
+}
+"""The default number of seeds of each kind."""
+BATCHES = [
+    pytest.param(kind, len(batch), id=f"{kind}-{batch_id(batch)}") for kind in SEEDS for batch in batches(SEEDS[kind])
+]
 
 
-@pytest.mark.extended
+@pytest.mark.random
 @pytest.mark.timeout(900)
-@pytest.mark.parametrize("batch", BATCHES)
-@pytest.mark.parametrize(
-    ("kind", "total"),
-    [
-        ("faults", 20),
-        ("operations", 60),
-        ("jobs", 60),
-        ("backlog", 20),
-        ("alerts", 40),
-        ("edits", 40),
-        ("reverts", 60),
-        ("pairs", 400),
-        ("adoption", 20),
-        ("bursts", 20),
-        ("volumes", 60),
-        ("overload", 4),
-    ],
-)
-def test_fresh_seeds_violate_nothing(record_property, kind, total, batch):
-    seeds = len(range(batch, total, len(BATCHES)))
+@pytest.mark.parametrize(("kind", "seeds"), BATCHES)
+def test_fresh_seeds_violate_nothing(record_property, kind, seeds):
     first = SystemRandom().randrange(10**9)
     record_property("fresh seeds", f"{seeds} {kind} seeds from {first}")
     options = (str(seeds), str(first), f"--kind={kind}", "--jobs=1")

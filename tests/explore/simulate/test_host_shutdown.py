@@ -8,7 +8,7 @@ from tests.explore.simulate.quiet import logs_silenced
 from tests.explore.simulate.scenario import run_plan
 
 
-@pytest.mark.parametrize("seeds", [[6], pytest.param([3, 6, 10], marks=pytest.mark.extended)], ids=["few", "all"])
+@pytest.mark.parametrize("seeds", [[6], pytest.param([3, 6, 10], marks=pytest.mark.exhaustive)], ids=["few", "all"])
 def test_jobs_that_a_shutdown_stops_are_never_a_success(seeds):
     stops = [Action(2.0 + n / 2, "drain worker", (f"worker{n % 2 + 1}", 0.2)) for n in range(16)]
     exits = set()

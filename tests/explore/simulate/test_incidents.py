@@ -26,7 +26,6 @@ def test_an_incident_is_reported(incident, expected):
     assert expected in result.world.conditions.seen
 
 
-@pytest.mark.extended
 def test_the_invariant_fails_if_a_voter_that_is_behind_counts(monkeypatch):
     monkeypatch.setattr(Lag, "sample", lambda *_: None)
     assert run("voter cannot catch up").violations[0].startswith("invariant 25: status tolerates 1")
@@ -49,7 +48,6 @@ def run_refusal(limit):
         return run_plan(Plan(0, slots=8, actions=actions))
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("limit", LIMITS)
 def test_a_refused_worker_causes_no_unknown_run(limit):
     result = run_refusal(limit)

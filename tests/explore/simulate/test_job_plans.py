@@ -147,7 +147,6 @@ def test_oracle_detects_a_refusal_by_one_release_under_cluster_version_2():
     assert "was refused although a worker accepts its arguments" in "\n".join(violations)
 
 
-@pytest.mark.extended
 def test_a_plan_with_task_threads_replays_exactly():
     with logs_silenced():
         assert run_plan(draw_jobs(3)).transcript == run_plan(draw_jobs(3)).transcript

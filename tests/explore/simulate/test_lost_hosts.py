@@ -7,7 +7,9 @@ from tests.explore.simulate.quiet import logs_silenced
 from tests.explore.simulate.scenario import run_plan
 
 
-@pytest.mark.parametrize("seeds", [[0, 3], pytest.param([0, 2, 3, 4], marks=pytest.mark.extended)], ids=["few", "all"])
+@pytest.mark.parametrize(
+    "seeds", [[0, 3], pytest.param([0, 2, 3, 4], marks=pytest.mark.exhaustive)], ids=["few", "all"]
+)
 def test_lost_hosts_are_attested(seeds):
     losses = [Action(3.0, "wipe", ("worker1", 1.0)), Action(3.2, "wipe", ("worker2", 4.0))]
     attestations = [Action(3.5 + n / 2, "attest host unseen", (f"worker{n % 2 + 1}", True)) for n in range(14)]

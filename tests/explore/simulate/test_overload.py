@@ -1,5 +1,3 @@
-import pytest
-
 from fencepost.runner.owner import op_queue
 from tests.explore.simulate.overload import Load, OverloadScenario
 
@@ -10,7 +8,6 @@ def test_an_overloaded_namespace_does_not_delay_a_quiet_one():
     assert result.overloaded == [{"load0"}, set()]
 
 
-@pytest.mark.extended
 def test_a_failover_under_overload_loses_no_occurrence_and_builds_no_backlog():
     result = OverloadScenario(Load(namespaces=2, failover_s=5.5).as_plan()).run()
     assert result.violations == []

@@ -1,11 +1,8 @@
 """Pair plans: the table has every change, a fixed sample passes, and the oracle detects earlier versions' defects."""
 
 import inspect
-import os
-import time
 from dataclasses import replace
 from pathlib import Path
-from random import Random
 from unittest.mock import AsyncMock
 
 import pytest
@@ -26,16 +23,14 @@ from tests.explore.simulate.pairs import (
 )
 from tests.explore.simulate.pairs.actions import ACTIONS
 from tests.explore.simulate.pairs.interfaces import Outcome
-from tests.explore.simulate.pairs.plans import INTERFACES, REPORT, STATES, draw_pairs, pair_plan
+from tests.explore.simulate.pairs.plans import INTERFACES, REPORT, draw_pairs, pair_plan
 from tests.explore.simulate.pairs.scenario import PairScenario
 from tests.explore.simulate.plan import Plan
 from tests.explore.simulate.quiet import logs_silenced
 from tests.explore.simulate.scenario import run_plan
 from tests.explore.simulate.simulate import REGRESSIONS
-from tests.support.releases import COMMITS, PREVIOUS, export_source, run_python
 
-EXTENDED_PARTS = 500
-NEW_PARTS = 6
+PARTS = 500
 
 # Changes that are not in the table of actions, by the reason.
 NOT_PAIRED = {
@@ -277,40 +272,8 @@ def test_oracle_uses_no_product_code():
         assert "fencepost" not in Path(module.__file__).read_text()
 
 
-def test_the_samples_together_have_every_pair_once():
-    samples = [every_pair.second_actions(("failed", "rerun"), (), each) for each in range(every_pair.SLICES)]
-    assert sorted(action for sample in samples for action in sample) == sorted(ACTIONS)
-
-
-@pytest.mark.extended
+@pytest.mark.exhaustive
 @pytest.mark.timeout(1_800)
-@pytest.mark.always_sampled(False)
-@pytest.mark.parametrize("part", range(EXTENDED_PARTS))
+@pytest.mark.parametrize("part", range(PARTS))
 def test_every_pair(part):
-    """The sample rotates daily; set PAIR_SLICE to an earlier one, or to `all`."""
-    sample = os.environ.get("PAIR_SLICE") or int(time.time() // 86_400) % every_pair.SLICES
-    options = [] if sample == "all" else [f"--sample={sample}"]
-    assert every_pair.main([str(part), str(EXTENDED_PARTS), "--jobs=1", *options]) == 0, f"PAIR_SLICE={sample}"
-
-
-@pytest.fixture
-def new_starts(tmp_path):
-    """Each action that the last release lacked, from a state in which it matters, and each new state with three."""
-    export_source(COMMITS[PREVIOUS], tmp_path / "release")
-    program = f"from {every_pair.__name__} import ACTIONS, STATES; print(*ACTIONS, *STATES, sep='\\n')"
-    listed = run_python(tmp_path / "release", "-c", program)
-    assert listed.returncode == 0, listed.stderr
-    released = set(listed.stdout.splitlines())
-    starts = [(TAKES_EFFECT_AFTER.get(action, ["scheduled"])[0], action) for action in sorted({*ACTIONS} - released)]
-    for state in sorted({*STATES} - released):
-        starts += [(state, action) for action in Random(state).sample(list(ACTIONS), 3)]
-    return starts
-
-
-@pytest.mark.extended
-@pytest.mark.timeout(1_800)
-@pytest.mark.always_sampled(True)
-@pytest.mark.parametrize("part", range(NEW_PARTS))
-def test_every_pair_after_a_new_state_or_action(new_starts, part):
-    failures = [each for start in new_starts[part::NEW_PARTS] for each in every_pair.try_pairs(start).failures]
-    assert not failures, "\n".join(f"{name}: {found[0]}\n  plan: {plan.to_json()}" for name, plan, found in failures)
+    assert every_pair.main([str(part), str(PARTS), "--jobs=1"]) == 0

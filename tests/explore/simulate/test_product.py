@@ -23,7 +23,7 @@ from tests.explore.simulate.scenario import DRAW, run_plan
 from tests.explore.simulate.shrink import kind_of, shrink
 from tests.explore.simulate.volumes.oracle import Oracle as VolumeOracle
 
-SEEDS = (2, *(pytest.param(seed, marks=pytest.mark.extended) for seed in (10, 49)))
+SEEDS = (2, *(pytest.param(seed, marks=pytest.mark.exhaustive) for seed in (10, 49)))
 LONG = ("bursts", "backlog", "alerts", "overload")
 SAVED_PLANS = [pytest.param(path, id=path.stem) for path in sorted(simulate.REGRESSIONS.glob("*.json"))]
 PLANTED_IN = {
@@ -63,7 +63,7 @@ def test_a_change_to_a_hidden_run_is_a_violation(monkeypatch):
     assert any("beyond a credential" in each for each in violations)
 
 
-@pytest.mark.parametrize("kind", [pytest.param(kind, marks=[pytest.mark.extended] * (kind in LONG)) for kind in DRAW])
+@pytest.mark.parametrize("kind", [pytest.param(kind, marks=[pytest.mark.exhaustive] * (kind in LONG)) for kind in DRAW])
 def test_a_failing_seed_is_saved_as_a_plan_that_fails_the_same_way(kind, tmp_path, monkeypatch, capsys):
     if kind in {"faults", "adoption", "bursts"}:
         monkeypatch.setattr(promises, "check_slots", lambda usage: [f"planted at {usage}"])
@@ -82,7 +82,6 @@ def test_a_failing_seed_is_saved_as_a_plan_that_fails_the_same_way(kind, tmp_pat
     assert f"seed 2: {replay_saved(saved)[0][:600]}" in printed
 
 
-@pytest.mark.extended
 def test_a_seed_replays_exactly_regardless_of_earlier_runs() -> None:
     program = """if True:
         import sys

@@ -21,7 +21,6 @@ def test_fixed_seeds():
     assert counts.keys() >= {"halts", "stopped workers", "reverts of old voters", "reruns"}
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("plan", [draw, draw_reverts])
 @pytest.mark.parametrize("seed", range(8))
 def test_compacting_every_settled_row_at_once_violates_nothing(monkeypatch, plan, seed):

@@ -21,7 +21,6 @@ def run_partition(direction, width):
     return result.transcript, [float(line.split()[0]) - FAULT_S for line in result.transcript if " submit " in line]
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("direction", ["in", "out"])
 def test_followers_forward_across_a_one_way_partition(direction):
     transcript, starts_s = run_partition(direction, "workers")
@@ -29,7 +28,6 @@ def test_followers_forward_across_a_one_way_partition(direction):
     assert not [line for line in transcript if "Unknown" in line]
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("direction", ["out", "both"])
 def test_workers_leave_a_silent_owner_before_their_requests_time_out(direction, monkeypatch):
     monkeypatch.setattr(world, "TIMINGS", replace(world.TIMINGS, reply_s=5.0))

@@ -104,7 +104,6 @@ def test_a_restarting_instance_gets_its_ledger_before_a_neighbour(neighbour, res
     assert (histories(result), result.oracle.counts["adopted ledgers"]) == (FOLLOWED, 0)
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize(("restart_s", "outage_s"), [(30, 0), (30, 20), (80, 0)], ids=["adopted", "outage", "reported"])
 def test_a_slow_restart_keeps_its_name_beside_spare_ledgers(restart_s, outage_s):
     spares = *[(2, "start", "a")] * 4, *[(3 + n, "stop", 2, True) for n in range(3)]

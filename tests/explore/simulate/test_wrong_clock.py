@@ -5,6 +5,7 @@ from random import SystemRandom
 import pytest
 
 from fencepost.runner.checkpoint.apply import rewind
+from tests.explore.fresh_seeds import batch_id, batches
 from tests.explore.simulate.quiet import logs_silenced
 from tests.explore.simulate.wrong_clock import WrongClock
 
@@ -20,10 +21,11 @@ def test_fixed_seed(seed, monkeypatch):
     assert violations_of(seed, monkeypatch) == []
 
 
-@pytest.mark.extended
+@pytest.mark.random
 @pytest.mark.timeout(900)
-def test_fresh_seeds(monkeypatch):
+@pytest.mark.parametrize("batch", batches(100), ids=batch_id)
+def test_fresh_seeds(monkeypatch, batch):
     first = SystemRandom().randrange(10**9)
-    for seed in range(first, first + 100):
+    for seed in range(first, first + len(batch)):
         with monkeypatch.context() as patched:
             assert violations_of(seed, patched) == [], f"seed {seed}"

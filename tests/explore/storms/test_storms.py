@@ -8,7 +8,7 @@ import pytest
 from tests.explore.storms.network import Unavailable
 from tests.explore.storms.storm import storm
 
-pytestmark = [pytest.mark.processes, pytest.mark.timeout(150)]
+pytestmark = [pytest.mark.random, pytest.mark.processes, pytest.mark.timeout(150)]
 SECONDS = 3.5
 
 

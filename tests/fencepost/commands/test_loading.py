@@ -3,6 +3,7 @@
 import pkgutil
 import subprocess
 import sys
+from importlib.util import find_spec
 
 import pytest
 
@@ -12,6 +13,13 @@ from fencepost.models.cluster import StatusForm
 from tests.support.scripted_voter import ScriptedVoter, responds, write_operator_config
 
 WHOLE = parser()
+SERVER_CODE = {
+    *(f"fencepost.cluster.{each}" for each in ("api", "http", "node", "raft", "snapshot", "storage", "transport")),
+    *(f"fencepost.runner.{each}" for each in ("admission", "calendar", "checkpoint", "owner", "planning", "workers")),
+    *(f"fencepost.worker.{each}" for each in ("admission", "engine.command", "invocation", "ledger", "worker")),
+    *(f"fencepost.{each}" for each in ("console", "process", "provisioning")),
+}
+"""Importing any module of a package also loads the package. Clients share a few other modules with the servers."""
 
 
 def test_every_module_has_a_command():
@@ -26,12 +34,12 @@ def test_a_command_loaded_alone_is_the_same_as_in_the_whole_parser(name):
     ]
 
 
-def test_status_loads_few_modules(tmp_path):
+def test_status_loads_no_other_command_and_no_server_code(tmp_path):
     program = "import sys; from fencepost.main import main; assert main() == 0; print(*sys.modules)"
     with ScriptedVoter(responds(StatusForm, {})) as voter:
         words = [sys.executable, "-c", program, "status", "--config", write_operator_config(tmp_path, voter.url)]
         loaded = subprocess.run(words, capture_output=True, text=True, check=True).stdout.splitlines()[-1].split()
-    own = [name for name in loaded if name.startswith("fencepost.")]
-    assert [name for name in own if name.startswith("fencepost.commands.")] == ["fencepost.commands.status"]
-    assert len(own) <= 120, own  # the standard library's count depends on the Python version
-    assert not {"asyncio", "sqlite3", "importlib.metadata", "fencepost.runner.calendar"} & set(loaded)
+    assert [name for name in loaded if name.startswith("fencepost.commands.")] == ["fencepost.commands.status"]
+    assert all(map(find_spec, SERVER_CODE)), "a module was renamed"
+    assert SERVER_CODE & set(loaded) == set()
+    assert not {"asyncio", "sqlite3", "importlib.metadata"} & set(loaded)

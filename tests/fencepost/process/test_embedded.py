@@ -136,7 +136,7 @@ atexit.register(lambda: print("running at exit:", worker.running))
 """
 
 
-@pytest.mark.host
+@pytest.mark.processes
 def test_the_host_keeps_its_settings_and_a_started_worker_drains_at_exit(offline):
     done = subprocess.run(
         [sys.executable, "-c", HOST_APPLICATION, offline], capture_output=True, text=True, check=False

@@ -154,7 +154,6 @@ def memory() -> Iterator[Path]:
         yield Path(name)
 
 
-@pytest.mark.extended
 def test_a_kill_at_any_step_is_repeatable_and_never_lets_old_and_new_both_run(memory: Path) -> None:
     (memory / "before").mkdir()
     lone(memory / "before" / "c")

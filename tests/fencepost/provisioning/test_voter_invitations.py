@@ -427,16 +427,15 @@ def test_a_damaged_invitation_file_voids_the_invitations_but_not_the_voter(invit
     inviter.join(host, inviter.invite("node2"))
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize(
     ("case", "invites_again"),
     [
         ("first disk", False),
         ("replacement", True),
-        pytest.param("first disk", True, marks=pytest.mark.extended),
-        pytest.param("replacement", False, marks=pytest.mark.extended),
-        pytest.param("surviving host", False, marks=pytest.mark.extended),
-        pytest.param("surviving host", True, marks=pytest.mark.extended),
+        pytest.param("first disk", True, marks=pytest.mark.exhaustive),
+        pytest.param("replacement", False, marks=pytest.mark.exhaustive),
+        pytest.param("surviving host", False, marks=pytest.mark.exhaustive),
+        pytest.param("surviving host", True, marks=pytest.mark.exhaustive),
     ],
 )
 def test_a_join_interrupted_at_any_sync_on_either_host_can_be_repeated(tmp_path, case, invites_again):

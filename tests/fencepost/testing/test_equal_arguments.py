@@ -54,7 +54,7 @@ def generate_cases(sizes, share, mark=()):
     [
         *generate_cases(range(1, 13), 1 / 2),
         *generate_cases(range(200, 500), 1 / 24),
-        *generate_cases(range(1_400), 1, pytest.mark.extended),
+        *generate_cases(range(1_400), 1, pytest.mark.exhaustive),
     ],
 )
 def test_a_generated_argument_arrives_equal_unless_its_set_fields_exceed_the_limit(shape, worker, by, kind, rows, seed):

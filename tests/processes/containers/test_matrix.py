@@ -140,7 +140,7 @@ EVENTS = {
     "kill-worker-only": (kill_worker_only, dict.fromkeys(ENGINES, UNKNOWN)),
 }
 GATE = [("short-drain", "init")]
-EXTENDED = [
+EXHAUSTIVE = [
     *(("stop-30s", program) for program in PROGRAMS),
     ("stop-10s", "pid-1"),
     ("kill-in-pod", "pid-1"),
@@ -155,8 +155,8 @@ EXCLUSIVE = [("kill", "pid-1"), ("kill", "embedded")]
     ("event", "program"),
     [
         *GATE,
-        *(pytest.param(*each, marks=pytest.mark.extended) for each in EXTENDED),
-        *(pytest.param(*each, marks=[pytest.mark.extended, pytest.mark.exclusive]) for each in EXCLUSIVE),
+        *(pytest.param(*each, marks=pytest.mark.exhaustive) for each in EXHAUSTIVE),
+        *(pytest.param(*each, marks=pytest.mark.exclusive) for each in EXCLUSIVE),
     ],
 )
 def test_each_engine(tmp_path, event, program):
@@ -166,7 +166,6 @@ def test_each_engine(tmp_path, event, program):
     assert scenario(tmp_path, program) == {each: expected[each] for each in engines_of(program)}
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("privileged", [False, True])
 def test_a_sidecar_prevents_a_proof_only_if_a_job_could_have_entered_it(tmp_path, privileged):
     def start(name, argv):

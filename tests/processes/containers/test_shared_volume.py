@@ -10,7 +10,7 @@ from tests.processes.containers.test_matrix import PAUSE
 from tests.support.processes import events, wait_for
 from tests.support.side_effects import release_jobs
 
-pytestmark = [pytest.mark.processes, pytest.mark.extended, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.processes, pytest.mark.timeout(300)]
 
 THREE_WORKERS = ["sh", "-c", '"$@" & "$@" & "$@" & wait', "sh", *WORKER]
 JOBS = ("command", "isolated", "cooperative")

@@ -66,7 +66,7 @@ def test_orphans_are_reaped_and_other_children_keep_their_exit_status():
     assert done.stdout.split() == [b"3", b"4", b"5"], done.stderr
 
 
-@pytest.mark.parametrize("program", ["pid-1", pytest.param("django", marks=pytest.mark.extended)])
+@pytest.mark.parametrize("program", ["pid-1", pytest.param("django", marks=pytest.mark.host)])
 def test_a_sigterm_during_startup_is_remembered(tmp_path, program):
     with running_site(tmp_path) as site:
         (tmp_path / "project.py").write_text('INSTALLED_APPS = ["fencepost.django", "jobs"]\n')
@@ -105,14 +105,12 @@ def test_a_shell_that_keeps_sigterm_from_the_worker_is_detected(script, init, is
     assert done.stdout.strip() == str(is_warned), done.stderr
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("program", ["pid-1", "embedded"])
 def test_a_worker_behind_a_shell_warns_at_startup(tmp_path, program):
     with running_site(tmp_path) as site, site.container(["sh", "-c", '"$@"; true', "sh", *PROGRAMS[program]]):
         wait_for("the warning", lambda: "sigterm_not_forwarded" in site.cluster.log("worker").read_text())
 
 
-@pytest.mark.extended
 def test_an_embedded_worker_that_is_recycled_in_a_container_hands_over_isolated_tasks(tmp_path):
     with running_site(tmp_path, termination_grace_s=10) as site, site.container([sys.executable, "-c", RECYCLING]):
         site.start_jobs(["isolated"])
@@ -134,7 +132,6 @@ def processes_in(folder, text):
     return found
 
 
-@pytest.mark.extended
 def test_a_stuck_task_is_reported_after_its_daemon_is_killed_and_a_handed_over_command_survives(tmp_path):
     with running_site(tmp_path, drain_s=0.1, flush_s=4) as site, site.cluster.log("worker").open("ab") as log:
 

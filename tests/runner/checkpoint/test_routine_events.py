@@ -98,7 +98,6 @@ def answers_after_upgrade(log, db, *, use_short_path=True):
     return answers, kinds
 
 
-@pytest.mark.extended
 def test_answers_equal_those_from_a_single_table(monkeypatch):
     kinds, db = set(), CheckpointDriver().db
     for name, log in replay.load_logs(fixtures_of("0.1.0")).items():

@@ -140,7 +140,6 @@ class Operator:
                 return await compare(self.site, "redeliver", {"endpoint": "demo/crm", "since": at(first)}, principal)
 
 
-@pytest.mark.extended
 async def test_random_dry_runs_agree_with_their_changes():
     seen = Counter()
     for seed in range(12):

@@ -70,7 +70,6 @@ def random_query(random, stored):
     return {key: value for key, value, _ in chosen}, [job for job in stored if all(test(job) for *_, test in chosen)]
 
 
-@pytest.mark.extended
 def test_no_limit_changes_a_list(monkeypatch):
     shop, random = Shop(), Random(0)
     stored = submit_random_jobs(shop, random)

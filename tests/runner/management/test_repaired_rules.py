@@ -70,7 +70,7 @@ def names(texts, name):
     return sum(f"demo/{name} failed" in each for each in texts)
 
 
-@pytest.mark.parametrize("old_status", [pytest.param(each, marks=pytest.mark.extended) for each in (200, 503)] + [410])
+@pytest.mark.parametrize("old_status", [200, 503, 410])
 @pytest.mark.parametrize("before", SERVICES)
 @pytest.mark.parametrize("after", SERVICES)
 def test_open_alerts_and_later_ones_reach_the_new_endpoint(before, after, old_status):

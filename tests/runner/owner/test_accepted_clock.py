@@ -4,8 +4,6 @@ import asyncio
 from random import Random
 from uuid import UUID
 
-import pytest
-
 from fencepost.runner import schedule_spec
 from fencepost.runner.checkpoint.ops.credential_ops import AddCredential, RevokeCredential
 from fencepost.runner.checkpoint.ops.management_ops import AcceptClock, SetFrozen
@@ -155,7 +153,6 @@ def test_a_lasting_leap_waits_for_acceptance_without_blocking_changes() -> None:
     simulate(scenario)
 
 
-@pytest.mark.extended
 def test_changes_still_work_while_a_wrong_time_is_committed() -> None:
     async def scenario() -> None:
         one = voter()

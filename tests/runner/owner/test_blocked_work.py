@@ -219,7 +219,6 @@ def cost_and_delay_beside(set_up):
     return on_site(scenario)
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize(
     "set_up",
     [

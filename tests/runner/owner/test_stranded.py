@@ -138,7 +138,7 @@ def copy_job(db, copies):
 
 
 @pytest.mark.parametrize(
-    ("jobs", "slice_rows"), [(3_000, 4), pytest.param(10**6, stranded.SLICE_ROWS, marks=pytest.mark.extended)]
+    ("jobs", "slice_rows"), [(3_000, 4), pytest.param(10**6, stranded.SLICE_ROWS, marks=pytest.mark.exhaustive)]
 )
 def test_conditions_stay_current_beside_future_jobs(monkeypatch, jobs, slice_rows):
     """One pass over these jobs takes minutes."""

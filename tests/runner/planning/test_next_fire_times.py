@@ -227,7 +227,6 @@ def test_the_event_loop_runs_between_slices(looks: list[None]) -> None:
     simulate(story)
 
 
-@pytest.mark.extended
 def test_an_occurrence_due_before_fire_times_are_computed_is_not_missed(looks: list[None]) -> None:
     async def story() -> None:
         log = FakeLog()

@@ -150,7 +150,6 @@ def test_engine_files_are_deleted_with_their_row(place: Place) -> None:
     assert (place.rows(), sorted(place.deleted)) == (["r2"], [("r1", 1), ("r3", 1)])
 
 
-@pytest.mark.host
 def test_an_unacknowledged_row_is_never_pruned(place: Place) -> None:
     place.owner.gone.add("r1")
     place.put("r1", CONSUME, RECEIPT, ENDED, answer=None)

@@ -114,7 +114,6 @@ async def test_cancellation_stops_the_process(folder, name, grace_s, evidence):
     assert evidence in outcome.evidence
 
 
-@pytest.mark.extended  # waits for the grace period
 async def test_a_host_shutdown_stops_the_process_and_is_no_cancellation(folder):
     work = await submit(engine(folder), "polite", folder.name, folder=str(folder))
     process = await started(folder)

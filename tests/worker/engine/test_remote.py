@@ -193,7 +193,6 @@ class Patient(RemoteEngine):
 
 
 @pytest.mark.parametrize("is_new", [True, False])
-@pytest.mark.extended
 def test_thousands_of_jobs_are_polled_in_turn(folder: Path, is_new: bool) -> None:
     """So many questions at once would take all connections and the whole core. A short job is still noticed soon."""
 

@@ -17,11 +17,10 @@ from starlette.responses import Response
 from starlette.routing import Route
 
 from fencepost import detached
-from tests.release.marks import needs_python
 from tests.support.handoffs import HANDOFFS, Job, cancel_during
 from tests.support.tasks import outcome_of
 
-needs_eager_tasks = needs_python((3, 12), "eager tasks need Python 3.12")
+needs_eager_tasks = pytest.mark.skipif(sys.version_info < (3, 12), reason="eager tasks need Python 3.12")
 
 
 @pytest.mark.host

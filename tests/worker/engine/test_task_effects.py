@@ -79,7 +79,6 @@ async def test_isolated(effects, folder, monkeypatch, is_forked):
     assert effects.read_text().split() == list(TASKS)
 
 
-@pytest.mark.extended  # waits for the grace period
 @pytest.mark.parametrize("is_forked", [True, False], ids=["forked", "new interpreter"])
 async def test_a_forced_exit_keeps_buffered_writes(effects, folder, monkeypatch, is_forked):
     await run_isolated(folder, monkeypatch, ["buffered_write_beside_an_endless_thread"], is_forked=is_forked)

@@ -19,7 +19,6 @@ import pytest
 from fencepost.worker.engine.signature import BadArguments, signatures
 from fencepost.worker.errors import Unfit
 from fencepost.worker.protocol.task_form import Parameter
-from tests.release.marks import needs_python
 from tests.support.tasks import outcome_of, start, until
 
 
@@ -164,7 +163,7 @@ def test_unused_annotations_and_injected_defaults_are_ignored(caplog):
     assert not caplog.records
 
 
-@needs_python((3, 14), "annotations are evaluated at definition")
+@pytest.mark.skipif(sys.version_info < (3, 14), reason="annotations are evaluated at definition")
 def test_unquoted_typing_only_annotations():
     def work(run: Absent, day: date, other: Absent): ...  # noqa: F821
 

@@ -54,6 +54,7 @@ def running_jobs(folder, program=ROOT):
         yield Jobs(kube, cluster)
 
 
+@pytest.mark.gate
 def test_results_timeouts_and_cancellations_outlast_a_worker_and_its_disk(tmp_path):
     with running_jobs(tmp_path) as jobs:
         cluster = jobs.cluster

@@ -103,7 +103,6 @@ class QuietLogs:
             self.streams -= follow
 
 
-@pytest.mark.extended
 def test_a_thousand_pods_are_all_copied_within_the_budget(loop, tmp_path):
     api, budget = QuietLogs(), LogBudget()
     status = {"containerStatuses": [{"name": "job", "containerID": "c", "state": {"running": {}}}]}

@@ -15,8 +15,6 @@ from tests.explore.simulate.quiet import logs_silenced
 from tests.explore.simulate.scenario import run_plan
 from tests.explore.simulate.shrink import kind_of
 
-SLICES = 3
-"""A sample takes every action alone from every state, and one in this many of the pairs."""
 REQUIRED_SHARE = 0.25
 """Of the states and first actions, this share has required work. Such a plan takes twice as long."""
 
@@ -41,15 +39,8 @@ class Result:
         return last
 
 
-def second_actions(start, between, sample=None):
-    """Return the actions to try after a first. The samples from 0 to `SLICES` - 1 together have each once."""
-    shuffled = Random(f"{start} {between} sample").sample(list(ACTIONS), len(ACTIONS))
-    chosen = shuffled if sample is None else shuffled[sample::SLICES]
-    return tuple(each for each in ACTIONS if each in chosen)
-
-
-def try_pairs(start, version=None, sample=None, required_share=REQUIRED_SHARE):
-    """From a state, take one action through each interface, and then each of `second_actions`.
+def try_pairs(start, version=None, required_share=REQUIRED_SHARE):
+    """From a state, take one action through each interface, and then each action as the second.
 
     A first action that changes nothing has no pairs, because each equals its second action alone. Second actions that
     change nothing share a plan with the next one. The interfaces alternate.
@@ -64,7 +55,7 @@ def try_pairs(start, version=None, sample=None, required_share=REQUIRED_SHARE):
     if not any(each and each.has_changed for each in alone):
         return result
     for between in [()] + [(REPORT,)] * any(each and each.awaits_report for each in alone):
-        seconds, random = second_actions(start, between, sample), Random(f"{start} {between}")
+        seconds, random = tuple(ACTIONS), Random(f"{start} {between}")
         result.counts["pairs"] += len(seconds)
         while seconds:
             last = run(first, *between, seconds, interface=random.choice(INTERFACES))
@@ -81,7 +72,7 @@ def starts(part=0, parts=1):
 
 def _results(options):
     chosen = [each for each in starts(options.part, options.parts) if options.state in {None, each[0]}]
-    search = partial(try_pairs, version=options.version, sample=options.sample, required_share=options.required)
+    search = partial(try_pairs, version=options.version, required_share=options.required)
     if options.jobs == 1:
         yield from map(search, chosen)
         return
@@ -94,7 +85,6 @@ def main(arguments=None):
     parser.add_argument("part", nargs="?", type=int, default=0, help="which share of the pairs, from 0")
     parser.add_argument("parts", nargs="?", type=int, default=1, help="number of shares")
     parser.add_argument("--state", choices=STATES, help="only from this state")
-    parser.add_argument("--sample", type=int, choices=range(SLICES), help="only this sample of the second actions")
     parser.add_argument("--version", type=int, help="cluster version (default: the latest)")
     parser.add_argument("--required", type=float, default=REQUIRED_SHARE, help="share of the starts with required work")
     parser.add_argument("--jobs", type=int, help="number of processes (default: one per core)")

@@ -1,7 +1,5 @@
-"""A sample of the mutants is killed. The sample rotates daily; set MUTANT_SLICE to an earlier one, or to `all`."""
+"""Every mutant is killed, and the runner reports a kill only where there is one."""
 
-import os
-import time
 from dataclasses import replace
 
 import pytest
@@ -9,14 +7,11 @@ import pytest
 from tests.explore.mutants.checkout import temporary_checkout
 from tests.explore.mutants.faults import Edit, Fault, read_faults
 from tests.explore.mutants.run import run_mutant
-from tests.release.changes import released_text
 
-pytestmark = [pytest.mark.host, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.exhaustive, pytest.mark.host, pytest.mark.timeout(600)]
 
-SLICES = 30
-SLICE = os.environ.get("MUTANT_SLICE")
 PACKAGES = ("cluster", "product")
-MUTANTS = [(package, fault) for package in PACKAGES for fault in read_faults(package)]
+MUTANTS = [pytest.param(package, fault, id=fault.name) for package in PACKAGES for fault in read_faults(package)]
 HARMLESS = Fault(
     "none",
     "adds a comment",
@@ -32,21 +27,10 @@ def checkout():
         yield copy
 
 
-def every_row():
-    """Return a parameter for each mutant. The release check always runs those that are new or edited."""
-    released = {fault for package in PACKAGES for fault in read_faults(package, released_text)}
-    return [
-        pytest.param(row, id=fault.name, marks=pytest.mark.always_sampled(fault not in released))
-        for row, (_, fault) in enumerate(MUTANTS)
-    ]
-
-
-@pytest.mark.parametrize("row", every_row() if SLICE == "all" else range(0, len(MUTANTS), SLICES))
-def test_a_sampled_mutant_is_killed(row, checkout):
-    offset = 0 if SLICE == "all" else int(SLICE or time.time() // 86_400) % SLICES
-    package, fault = MUTANTS[(row + offset) % len(MUTANTS)]
+@pytest.mark.parametrize(("package", "fault"), MUTANTS)
+def test_a_mutant_is_killed(package, fault, checkout):
     verdict = run_mutant(package, fault, checkout)
-    assert verdict.killed, f"MUTANT_SLICE={SLICE or offset}: {fault.name}: {verdict.detail}"
+    assert verdict.killed, verdict.detail
 
 
 def test_a_harmless_mutant_is_reported_as_surviving(checkout):
