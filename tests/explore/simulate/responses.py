@@ -16,6 +16,9 @@ if TYPE_CHECKING:
 
 OVERRIDABLE = ("has_succeeded", "may_have_run")
 NOT_FOUND = 404
+NOT_PROPOSED = ("upgrade_pending", "disks_low")
+"""409s that precede a proposal, and so are not stored (docs/reference/http-api.md, "Idempotency keys")."""
+STORED_HINT = " This refusal is stored under the request's key; use a new key to try again."
 
 
 @dataclass
@@ -94,10 +97,11 @@ class ResponseChecker:
         unstored = (mutation.version, mutation.path, document.get("code")) == (1, "/v1/redeliver", "conflict")
         # After a restore, the API asks for the same request and key later. `check` requires that the key stays unused.
         is_deferred = document.get("code") == "still_alive" and "retry_after_s" in document
-        if reply.status in {503, 429} or unstored or is_deferred:
+        if reply.status in {503, 429} or document.get("code") in NOT_PROPOSED or unstored or is_deferred:
             mutation.uncertain = mutation.uncertain or document["certainty"] == "unknown"
             return
-        document.pop("again", None)
+        if document.pop("again", False) and "detail" in document:
+            document["detail"] = document["detail"].removesuffix(STORED_HINT)  # `again`, in words
         document.pop("warnings", None)  # a retry gets fresh ones (docs/reference/http-api.md, "Idempotency keys")
         if mutation.key in self.spent:
             self._world.checker.expect(

@@ -63,6 +63,12 @@ def test_a_change_to_a_hidden_run_is_a_violation(monkeypatch):
     assert any("beyond a credential" in each for each in violations)
 
 
+def test_a_retry_may_add_only_the_documented_hint_to_its_detail(monkeypatch):
+    monkeypatch.setattr("tests.explore.simulate.responses.STORED_HINT", " Another sentence.")
+    violations = replay_saved(simulate.REGRESSIONS / "stored_404_is_retried.json")
+    assert any("was answered" in each for each in violations)
+
+
 @pytest.mark.parametrize("kind", [pytest.param(kind, marks=[pytest.mark.exhaustive] * (kind in LONG)) for kind in DRAW])
 def test_a_failing_seed_is_saved_as_a_plan_that_fails_the_same_way(kind, tmp_path, monkeypatch, capsys):
     if kind in {"faults", "adoption", "bursts"}:
