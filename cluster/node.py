@@ -69,7 +69,7 @@ class Node:
         self._not_ready_reason: str | None = None
         self._logged_refused_frames, self._closing = 0, False
         self._awaited_read_index: int | None = None
-        self._is_ahead = False
+        self._is_catching_up = False
         self._handshake_rejections: dict[str, str] = {}
         self._retirement = Retirement(data_dir)
 
@@ -183,8 +183,9 @@ class Node:
             for callback in self._leader_callbacks:
                 callback()
         can_read = self._awaited_read_index is not None and not self._replica.read_must_wait(self._awaited_read_index)
-        was_ahead, self._is_ahead = self._is_ahead, self._replica.log_sync.is_ahead_of_disk
-        if (now, leader, was_ahead) != (self._seen_leadership, self._seen_leader, self._is_ahead) or can_read:
+        was_catching_up, self._is_catching_up = self._is_catching_up, self._replica.log_sync.is_catching_up
+        has_changed = (now, leader) != (self._seen_leadership, self._seen_leader)
+        if has_changed or was_catching_up != self._is_catching_up or can_read:
             self._seen_leadership, self._seen_leader, self._awaited_read_index = now, leader, None
             self._notify_waiters()
 
@@ -335,9 +336,10 @@ class Node:
             NotApplied: the voter is closed or cannot make a copy now.
         """
         await self.read(lambda _: None)  # no trial is open from here until the copy starts
-        while self._replica.log_sync.is_ahead_of_disk:
+        while self._replica.log_sync.is_catching_up:
             if self._closing:
                 raise NotApplied(NotAppliedReason.CLOSED, "the voter is closed")
+            self._is_catching_up = True  # a state that begins and ends within one tick would otherwise wake nobody
             await self._changed.wait()
             await self.read(lambda _: None)
         job = self._replica.copy()

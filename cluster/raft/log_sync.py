@@ -5,7 +5,7 @@ therefore end before a slow flush does: the flush is *detached*. Until the log c
 """
 
 import math
-from collections.abc import Generator, Iterator
+from collections.abc import Callable, Generator, Iterator
 from typing import Final
 
 import structlog
@@ -14,6 +14,7 @@ from fencepost.cluster.ports import Clock, Timing
 from fencepost.cluster.raft.proposals import Proposals
 from fencepost.cluster.raft.voter import Voter
 from fencepost.cluster.storage.checkpoint_db import CheckpointStore
+from fencepost.cluster.storage.disk_space import DiskSpace
 from fencepost.cluster.storage.log_flush import DiskJob
 from fencepost.cluster.storage.raft_db import LogStore
 
@@ -37,9 +38,12 @@ class LogSync:
         checkpoint: CheckpointStore,
         voter: Voter,
         proposals: Proposals,
+        *,
         clock: Clock,
         timing: Timing,
+        disk_space: DiskSpace,
     ) -> None:
+        self._disk_space = disk_space
         self._log = log
         self._checkpoint = checkpoint
         self._voter = voter
@@ -79,9 +83,9 @@ class LogSync:
         return detached is not None and detached.is_done
 
     @property
-    def is_ahead_of_disk(self) -> bool:
-        """Whether the tables may hold entries that the log has not synced, so that they cannot be saved."""
-        return not self._checkpoint.may_commit
+    def is_catching_up(self) -> bool:
+        """Whether the tables cannot be saved until the log has synced their entries, and it has the space to do so."""
+        return not self._checkpoint.may_commit and not self._disk_space.full
 
     def deadlines(self) -> tuple[float, ...]:
         """Return when to begin a transfer of leadership, and when to give it up."""
@@ -141,8 +145,11 @@ class LogSync:
         self._ahead_since_s = began_s
         return False
 
-    def sync(self, *, is_full: bool) -> Iterator[DiskJob]:
-        """Write the log's changes and yield their flush, after any detached one; see `Replica.step`."""
+    def sync(self, may_write: Callable[[], bool]) -> Iterator[DiskJob]:
+        """Write the log's changes and yield their flush, after any detached one; see `Replica.step`.
+
+        If the disk fills during a detached flush, the changes made meanwhile stay in memory until `may_write`.
+        """
         detached = self._log.detached
         if detached is not None:
             if not detached.is_done:
@@ -151,19 +158,17 @@ class LogSync:
                 # This voter was deposed, so its messages now promise durability and must wait. Its callers need not.
                 self._proposals.deliver_outcomes()
                 yield detached
+                self._disk_space.recheck()  # the wait may have been long
             self._log.collect_detached()
             # The synced entries may complete a majority. Without another tick, they would wait for the next event.
             self._was_collected = True
         self._flush_began_s = math.inf
 
-        # Entries that a detached flush held back may be applied already. They are written even on a full disk, into its
-        # reserve, or the tables would stay ahead of the log.
-        may_write = not is_full or detached is not None
-        if may_write and self._log.write():
+        if may_write() and self._log.write():
             yield from self._flush()
 
         # After a crash, tables that were saved ahead of the log would keep this voter from starting.
-        has_caught_up = self._log.detached is None
+        has_caught_up = not self._log.is_ahead_of_disk
         self._checkpoint.may_commit = has_caught_up
         if has_caught_up:
             self._ahead_since_s = math.inf

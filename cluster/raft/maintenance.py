@@ -148,11 +148,14 @@ class Maintenance:
             self._receiver.discard_unless_verifying()
             return
         copy = self._receiver.verified_copy()
-        if not self._sender.copying and not self._wals.is_running and not self._backup_in_progress:
-            if copy is not None:
-                self._install_snapshot(copy)
-            elif self._oversized is not None:
-                self._discard_tables_for(self._oversized)
+        is_in_use = self._sender.copying or self._wals.is_running or self._backup_in_progress
+        if is_in_use or not self._checkpoint.may_commit:
+            return
+        if copy is not None:
+            self._install_snapshot(copy)
+            self._disk_space.recheck()
+        elif self._oversized is not None:
+            self._discard_tables_for(self._oversized)
 
     @property
     def _is_long_tick(self) -> bool:
@@ -163,8 +166,8 @@ class Maintenance:
         checkpoint = self._checkpoint
         if self._wals.can_finish and checkpoint.may_commit and checkpoint.request_idle():
             self._wal_checked_at = None
-            yield from self._wals.finish(is_full=self._disk_space.full and not self._is_full_of_own_wal())
-            if not self._disk_space.full:
+            yield from self._wals.finish(self._may_write_after_recheck)
+            if self._disk_space.recheck():
                 self._compact_log()
 
     def _compact_log(self) -> None:
@@ -208,6 +211,13 @@ class Maintenance:
         return self._checkpoint.finish_wal()
 
     # ---- disk space
+
+    def may_write(self) -> bool:
+        """Return whether the disk has space, or a WAL checkpoint will provide it."""
+        return not self._disk_space.full or self._is_full_of_own_wal()
+
+    def _may_write_after_recheck(self) -> bool:
+        return self._disk_space.recheck() or self._is_full_of_own_wal()
 
     def _fits_only_in_place_of_tables(self, piece: Piece) -> bool:
         """Return whether this follower should delete its tables to receive a snapshot.
@@ -304,6 +314,8 @@ class Maintenance:
         if not checkpoint.request_idle():
             self._shrink_at_s = self._now_s()  # retry as soon as no trial is open
             return False
+        if not self._disk_space.recheck():
+            return False
         until_s = self._now_s() + SHRINK_STEP_S
         checkpoint.release_free_pages(SHRINK_PAGES, lambda: self._now_s() >= until_s)
         self._is_truncation_due, self._wal_checked_at = True, None
@@ -318,6 +330,7 @@ class Maintenance:
             NotApplied: the tables may be corrupt, the disk is full, or too many copies are in progress.
             FailStop: the disk failed.
         """
+        self._disk_space.recheck()
         if (why := self._integrity.problem or self._disk_space.problem) is not None:
             raise NotApplied(NotAppliedReason.NO_COPY, why)
         if self._backup_in_progress:
@@ -417,6 +430,7 @@ class Maintenance:
             and not self._disk_space.full
             and self._checkpoint.may_commit
             and self._checkpoint.request_idle()
+            and self._disk_space.recheck()
         ):
             self._checkpoint.commit()
             self._saved_mono_s, self._saved_wall_ms = now_s, wall_ms

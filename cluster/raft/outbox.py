@@ -3,7 +3,7 @@
 from collections.abc import Mapping
 from typing import Final
 
-from fencepost.cluster.messages import Append, Frame, Message, encode_frame
+from fencepost.cluster.messages import Append, Frame, Full, Message, VoterStatus, encode_frame
 from fencepost.cluster.ports import Clock, Link
 
 
@@ -15,6 +15,7 @@ class Outbox:
         self._links: Final = links
         self._clock: Final = clock
         self._waiting: list[tuple[Link, int, Message]] = []
+        self._reported_index = 0  # the applied index at the last `send_all`
 
     def post(self, peer: str, term: int, message: Message) -> None:
         """Queue a message, or drop it if the peer is disconnected."""
@@ -43,6 +44,17 @@ class Outbox:
         waiting, self._waiting = self._waiting, []
         for link, term, message in waiting:
             self._send(link, term, message, applied_index)
+        self._reported_index = applied_index
+
+    def send_status_only(self, synced_term: int) -> None:
+        """Empty the queue of a voter that has no space to save its new term, and send only what promises nothing.
+
+        Peers must still learn that its disk is full. They get the term and the applied index that they last saw.
+        """
+        waiting, self._waiting = self._waiting, []
+        for link, _, message in waiting:
+            if isinstance(message, Full | VoterStatus):
+                self._send(link, synced_term, message, self._reported_index)
 
     def _send(self, link: Link, term: int, message: Message, applied_index: int) -> None:
         """Send a message in a frame with the term, wall clock and applied index; drop it if `link` is not current."""

@@ -101,7 +101,9 @@ class Replica:
         self._closed = False
         self._fatal_error: FailStop | None = None
         self._voter = self._create_voter(timing)
-        self.log_sync = LogSync(log, checkpoint, self._voter, self._proposals, clock, timing)
+        self.log_sync = LogSync(
+            log, checkpoint, self._voter, self._proposals, clock=clock, timing=timing, disk_space=self._disk_space
+        )
         self._maintenance = Maintenance(
             identity,
             log,
@@ -278,16 +280,17 @@ class Replica:
             # be durable: otherwise it could lead that term again after a crash, with other entries at the same indices.
             if not self._log.term_or_vote_unsynced:
                 self._outbox.send_appends_early(self._checkpoint.applied_index)
-            full = self._disk_space.full
-            assert not (full and self._log.term_or_vote_unsynced), "a full voter has changed its term or vote"
-            yield from self._hand_out(self.log_sync.sync(is_full=full))
+            yield from self._hand_out(self.log_sync.sync(self._maintenance.may_write))
             self._maintenance.after_commit()
             if self._checkpoint.idle_requested:
                 self._checkpoint.request_idle()  # clears `idle_requested` once no trial is open
 
             # Votes and acknowledgements leave only after the sync. A crash could otherwise erase a vote that elected a
             # leader, or a copy that committed an entry.
-            self._outbox.send_all(self._checkpoint.applied_index)
+            if self._disk_space.full and self._log.term_or_vote_unsynced:  # it filled while a deposed leader waited
+                self._outbox.send_status_only(self._log.synced_term)
+            else:
+                self._outbox.send_all(self._checkpoint.applied_index)
 
         self._interrupted = False
         self._timer.schedule(began_s, self._deadlines())
@@ -446,7 +449,7 @@ class Replica:
         if self._closed or self._fatal_error is not None:
             raise NotApplied(NotAppliedReason.CLOSED, "the voter is closed")
         try:
-            if not self._disk_space.full:
+            if self._checkpoint.needs_flush and self._disk_space.recheck():
                 self._checkpoint.write()
             return self._checkpoint.read(query)
         except FailStop as broken:

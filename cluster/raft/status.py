@@ -16,7 +16,7 @@ def status_message(
 ) -> VoterStatus:
     """Assemble the status that this voter sends to its peers."""
     version, disk_bytes = checkpoint.supported_version, disk_space.reported_bytes
-    last_index = log.last_index if log.detached is None else log.synced_index
+    last_index = log.last_index if log.detached is None and not disk_space.full else log.synced_index
     return VoterStatus(last_index, version, disk_space.low, integrity.is_corrupt, peers.own_tzdata, disk_bytes)
 
 

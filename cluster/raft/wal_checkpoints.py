@@ -5,7 +5,7 @@ on the loop by a follower or a single voter, which wait for their disks anyway, 
 """
 
 import sqlite3
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from concurrent.futures import Executor, Future
 
 from fencepost.cluster.errors import FailStop, fail_stop_on_error
@@ -53,11 +53,14 @@ class WalCheckpoints:
         self._checkpoint.restart_guard.hold()
         return self._checkpoint.copy_wal()
 
-    def finish(self, *, is_full: bool) -> Iterator[DiskJob]:
+    def finish(self, may_write: Callable[[], bool]) -> Iterator[DiskJob]:
         """Copy the rest of both WALs and restart them. Call it at the start of a tick, if the tables can be saved.
 
         A large remainder is left to the next background job: its reader may have finished since, and commits would
         then wait for all of it. Yields as `Replica.step` does.
+
+        Args:
+            may_write: whether the disk has space. It is asked again after each sync, during which the disk may fill.
 
         Raises:
             FailStop: the disk failed.
@@ -68,16 +71,16 @@ class WalCheckpoints:
             is_rest_small = done.result() <= wal.STEP_BYTES
         except (sqlite3.Error, OSError) as error:
             raise FailStop(f"checkpointing a WAL: {error}") from error
-        if is_full:
+        if not may_write():
             return
         if self._log_sync.may_detach:
-            yield from self._finish_off_loop(is_rest_small=is_rest_small)
+            yield from self._finish_off_loop(may_write, is_rest_small=is_rest_small)
             return
         self._log.finish_wal()
-        if is_rest_small:
+        if is_rest_small and may_write():
             self._checkpoint.finish_wal()
 
-    def _finish_off_loop(self, *, is_rest_small: bool) -> Iterator[DiskJob]:
+    def _finish_off_loop(self, may_write: Callable[[], bool], *, is_rest_small: bool) -> Iterator[DiskJob]:
         """Finish with every sync in the flush thread, or give up if copying takes too long.
 
         The WAL of checkpoint.db can restart only if nothing was applied since it was copied, so the tick waits for
@@ -89,7 +92,7 @@ class WalCheckpoints:
             began_s = self._now_s()
             is_in_time = yield from self._log_sync.run_job(DiskJob(self._copy_rest), self._patience_s)
             self._patience_s = max(PATIENCE_S, 2 * min(self._now_s() - began_s, self._patience_s))
-            if not is_in_time:
+            if not is_in_time or not may_write():
                 return
             is_restarted = self._is_copied and self._checkpoint.restart_wal()
             self._holds_spills |= is_restarted

@@ -69,6 +69,7 @@ class CheckpointStore:
         durable_index: the applied index at this process's last complete WAL checkpoint.
         cluster_version: the highest command version that every voter can apply.
         configuration: disk assignments as of the applied index.
+        needs_flush: the state machine may have cached rows that `write()` has yet to put in the tables.
         unsaved_bytes: size of the commands applied since the last `commit()`.
         kept_digests: (index, digest) at the latest multiples of `DIGEST_EVERY`, oldest first.
         idle_requested: the next batch must wait: a reader or maintenance needs the committed state, or the tick is long.
@@ -93,7 +94,7 @@ class CheckpointStore:
         """
         self._machine, self.path, self._identity = machine, path, identity
         self._log_start = log_start
-        self._in_transaction, self._needs_flush, self._trial = False, False, None
+        self._in_transaction, self.needs_flush, self._trial = False, False, None
         self.unsaved_bytes = 0
         self.idle_requested, self.may_commit = False, True
         self.scan: ContentsScan | None = None
@@ -250,7 +251,7 @@ class CheckpointStore:
             configuration.store_change(self._db, index, change)
             self.configuration = self.configuration.with_change(index, change)
             return [change.name, change.disk_id]
-        self._needs_flush = True
+        self.needs_flush = True
         return self._machine.apply(self._db, command[1:])
 
     def _raise_version(self, version: int) -> int:
@@ -286,11 +287,11 @@ class CheckpointStore:
 
     def write(self) -> None:
         """Flush cached rows into the open transaction and publish them as committed; raise `FailStop` on failure."""
-        if self._needs_flush:
+        if self.needs_flush:
             with fail_stop_on_error("writing checkpoint.db"):
                 self._machine.flush(self._db)
             self._machine.committed()
-            self._needs_flush = False
+            self.needs_flush = False
 
     @property
     def supported_version(self) -> int:

@@ -11,6 +11,7 @@ the database must not be able to switch off the check.
 Releases before 0.7.0 neither read nor write the mark.
 """
 
+import errno
 import struct
 import zlib
 from array import array
@@ -29,6 +30,10 @@ _RECORD: Final = struct.Struct("<II")  # how many numbers follow, and their CRC-
 _SMALLEST_COMMIT: Final = ORIGIN + 2
 _MARK_NUMBERS: Final = 4  # two prefixes, which differ only around a replacement of the file
 _MARK_BYTES: Final = _RECORD.size + 4 * _MARK_NUMBERS
+
+
+class NoSpaceForReplacement(OSError):
+    """The disk has no room for a new checksum file. The old one is unchanged."""
 
 
 class Prefix(NamedTuple):
@@ -138,8 +143,14 @@ def replace_file(path: Path, base: Checksums, replaced: Prefix | None) -> Checks
     content = _MAGIC + _encode_record(base)
     prefix = Prefix().followed_by(content)
     temporary = path.with_name(f"{path.name}.new")
-    temporary.write_bytes(content)
-    fsync.sync_file(temporary)
+    try:
+        temporary.write_bytes(content)
+        fsync.sync_file(temporary)
+    except OSError as error:
+        if error.errno not in {errno.ENOSPC, errno.EDQUOT}:
+            raise
+        temporary.unlink(missing_ok=True)
+        raise NoSpaceForReplacement(error.errno, error.strerror) from error
     # A crash may leave either file. The next sync drops the old one from the mark, before the database changes.
     _write_mark(path, prefix, replaced)
     temporary.replace(path)

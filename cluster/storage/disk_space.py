@@ -1,7 +1,7 @@
-"""Checks for free disk space before each tick.
+"""Checks for free disk space before each tick, and again before a write that follows a wait.
 
 A failed write terminates the process (`FailStop`), so a full disk must be detected in advance. Below the reserve, the
-voter neither appends nor acknowledges anything.
+voter neither appends nor acknowledges anything. The reserve is only a margin: any other process may use it up.
 """
 
 import os
@@ -61,6 +61,15 @@ class DiskSpace:
         self.low = self._free < enough and (self.full or self._free + self._reusable_bytes() < enough)
         if self.full != was_full:
             _log.warning(self.problem or "disk space recovered")
+
+    def recheck(self) -> bool:
+        """Notice a disk that has filled since the last check, and return whether it still has space.
+
+        Only `refresh` ends the `full` state. No trial may be open, because readers do not wait on a full disk.
+        """
+        if not self.full:
+            self.refresh()
+        return not self.full
 
     def measure_tables(self, path: Path) -> None:
         """Update `reported_bytes`."""

@@ -12,13 +12,22 @@ checkpoint.db cannot be verified and the checksums are regenerated from it.
 import zlib
 from array import array
 from collections.abc import Iterable, Iterator
+from contextlib import suppress
 from itertools import islice
 from pathlib import Path
 from typing import Final, NamedTuple
 
 import structlog
 
-from fencepost.cluster.storage.checksum_file import ORIGIN, Checksums, ChecksumWriter, Contents, read_file, replace_file
+from fencepost.cluster.storage.checksum_file import (
+    ORIGIN,
+    Checksums,
+    ChecksumWriter,
+    Contents,
+    NoSpaceForReplacement,
+    read_file,
+    replace_file,
+)
 
 PAGE_BYTES: Final = 4096  # SQLite's default
 LOCK_PAGE: Final = (1 << 30) // PAGE_BYTES  # SQLite never writes the page at 1 GiB
@@ -167,10 +176,11 @@ class PageChecksums:
     def compact(self) -> None:
         """Rewrite the checksum file as one record once it has more appended checksums than the database has pages.
 
-        The WAL must be fully copied. May raise `OSError`.
+        The WAL must be fully copied. A full disk leaves it to the next WAL checkpoint. May raise `OSError`.
         """
         if self._appended_pages > len(self._newest) and self.path.exists():
-            self._write_base_record()
+            with suppress(NoSpaceForReplacement):
+                self._write_base_record()
 
     def _write_base_record(self) -> None:
         """Replace the file with one record of all current checksums, and reset the append state."""

@@ -147,6 +147,11 @@ class LogStore:
         return self._term_or_vote_unsynced
 
     @property
+    def is_ahead_of_disk(self) -> bool:
+        """Whether a job is detached, or the log has entries or a term that are not durable."""
+        return self.detached is not None or self.synced_index < self.last_index or self._term_or_vote_unsynced
+
+    @property
     def may_vote(self) -> bool:
         """Whether the log permits voting: False after it lost synced entries, until a leader has resent them."""
         return self.floor is None
@@ -361,7 +366,7 @@ class LogStore:
             self.restart_guard.release()
             _, emptied = wal.finish(self._db, wal.size(self.path))
             if emptied and begin_next:
-                wal.commit_one_frame(self._db)
+                wal.begin_if_space(self._db)
 
     def sync(self) -> None:
         """Write and sync all pending changes, with at most one WAL fsync.

@@ -152,6 +152,15 @@ def commit_one_frame(db: sqlite3.Connection) -> None:
     db.execute("PRAGMA user_version = 0")
 
 
+def begin_if_space(db: sqlite3.Connection) -> None:
+    """Begin an empty WAL. A full disk leaves that to the next commit."""
+    try:
+        commit_one_frame(db)
+    except sqlite3.OperationalError as error:
+        if error.sqlite_errorcode != sqlite3.SQLITE_FULL:
+            raise
+
+
 def restart_unsynced(db: sqlite3.Connection, path: Path) -> bool:
     """Restart a fully copied WAL without syncing its new header; return False if it is empty or a reader uses it.
 

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from fencepost.cluster.entry import NO_OP
+from fencepost.cluster.entry import NO_OP, REGULAR
 from fencepost.cluster.errors import NotApplied, NotAppliedReason
 from fencepost.cluster.messages import (
     Alive,
@@ -22,6 +22,7 @@ from fencepost.cluster.messages import (
 )
 from fencepost.cluster.storage.disk_space import LOW_BYTES, unlimited_space
 from tests.support.raft import ReplicaHarness
+from tests.support.state_machine import appended
 
 ELECTION = (PreVote, RequestVote, Vote, WouldVote, Alive, Matched, Conflict)
 
@@ -246,3 +247,27 @@ def test_a_command_during_a_transfer_is_rejected_without_a_trial(harness: Replic
     (outcome,) = outcomes
     assert isinstance(outcome, NotApplied)
     assert outcome.why is NotAppliedReason.NOT_LEADER
+
+
+# ---- a disk that fills between two ticks
+
+
+def apply_one(harness: ReplicaHarness) -> None:
+    harness.receive("node2", 3, Append(3, 2, 3, ((3, REGULAR + b"work"),)))
+    harness.catch_up()
+
+
+def test_a_read_writes_no_cached_rows_to_a_disk_that_has_just_filled(harness: ReplicaHarness) -> None:
+    apply_one(harness)
+    harness.free_bytes = 0
+    assert harness.replica.read(appended) == []
+    empty(harness)
+    assert harness.replica.read(appended) == ["work"]
+
+
+def test_a_backup_is_refused_on_a_disk_that_has_just_filled(harness: ReplicaHarness) -> None:
+    apply_one(harness)
+    harness.free_bytes = 0
+    with pytest.raises(NotApplied, match="disk full"):
+        harness.replica.copy()
+    assert harness.checkpoint.unsaved_bytes > 0

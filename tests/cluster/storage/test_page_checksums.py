@@ -167,6 +167,20 @@ def test_the_checksum_file_stays_bounded_under_writes(file: File) -> None:
     assert started(file.killed("killed"))
 
 
+def test_a_full_disk_postpones_the_compaction_of_the_checksum_file(file: File) -> None:
+    for n in range(5):
+        file.commit(0, b"%d" % n * 2_000)
+    file.sums.sync()
+    assert wal.finish(file.db) == (True, True)
+    before, temporary = file.sums.path.read_bytes(), file.folder / "checkpoint.sums.new"
+    temporary.symlink_to("/dev/full")
+    file.sums.compact()
+    assert (file.sums.path.read_bytes(), temporary.is_symlink()) == (before, False)
+    assert started(file.killed("killed"))
+    file.sums.compact()
+    assert file.sums.path.stat().st_size < len(before)
+
+
 def test_the_page_that_sqlite_never_writes_has_no_checksum(file: File, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(page_checksums, "LOCK_PAGE", 2)
     file.commit(0)

@@ -44,6 +44,7 @@ from tests.explore.raft_faults.recording import (
 
 FILES = (RAFT, RAFT_WAL, MARK, CHECKPOINT, CHECKPOINT_WAL, INCOMING, SUMS, f"{SUMS}.new", SUMS_MARK, QUARANTINE_FILE)
 WRITES_NOTHING = ("SELECT", "PRAGMA", "ROLLBACK")
+NEEDS_NO_SPACE = ("SELECT", "WITH", "ROLLBACK", "RELEASE", "PRAGMA busy_timeout", "PRAGMA cache_spill")
 
 
 class CrashingConnection:
@@ -54,7 +55,7 @@ class CrashingConnection:
 
     def execute(self, sql: str, *args: Any) -> sqlite3.Cursor:
         self._point()
-        if not sql.lstrip().startswith(("SELECT", "WITH", "ROLLBACK", "RELEASE")) and sql != "BEGIN":
+        if not sql.lstrip().startswith(NEEDS_NO_SPACE) and sql != "BEGIN":
             self._demand_space()
         cursor = self._run(sql, *args)
         self._point()
@@ -71,7 +72,9 @@ class CrashingConnection:
     def _demand_space(self) -> None:
         """Raise SQLite's disk-full error if the simulated disk has no space."""
         if not self._has_space():
-            raise sqlite3.OperationalError("database or disk is full")
+            error = sqlite3.OperationalError("database or disk is full")
+            error.sqlite_errorcode = sqlite3.SQLITE_FULL
+            raise error
 
     @property
     def total_changes(self) -> int:

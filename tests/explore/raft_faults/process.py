@@ -111,8 +111,8 @@ class Process:
                 raise sqlite3.OperationalError(IO_ERROR)
 
     def _has_space(self) -> bool:
-        """Return whether a write succeeds. Startup, and a tick or flush that has begun, may use the reserved space."""
-        return self._uses_reserve or self.flushing or self._world.free[self.name] >= RESERVE_BYTES
+        """Return whether a write succeeds. Only startup may use the reserved space."""
+        return self._uses_reserve or self._world.free[self.name] >= RESERVE_BYTES
 
     @property
     def flushing(self) -> bool:
@@ -170,10 +170,9 @@ class Process:
     def finish_flush_if_due(self) -> None:
         """Run the started flush once its latency has passed. The failure of a detached one reaches only the replica."""
         if self._flush is not None and self._world.now_s >= max(self._flushed_s, self.disk_stalled_until_s):
-            flush, self._flush, self._uses_reserve = self._flush, None, True
+            flush, self._flush = self._flush, None
             with nullcontext() if self.flushing else suppress(FailStop):
                 flush()
-            self._uses_reserve = False
 
     def work(self) -> None:
         """Run one executor job; the voter sees the result in its next tick."""
