@@ -362,6 +362,7 @@ CHARGES = {
     "use_additions_of_0_4": ["-8", "-8", "-9", "-9"],
     "use_additions_of_0_5": ["11"],
     "use_additions_of_0_6": ["-13", "13"],
+    "use_additions_of_0_7": ["-14", "-15"],
 }
 """The orders that each program of `shop_client.py` charges."""
 FIRST_PROGRAM, *OTHER_PROGRAMS, LAST_PROGRAM = CHARGES

@@ -169,7 +169,7 @@ def burst_of_failures(count):
     send_notifications(driver)
 
 
-DEPLOYMENT_SCENARIOS = {
+SCENARIOS = {
     deployments: product(range(120)),
     reruns_with_a_dependant: product(("skip", "allow", "queue_all", "cancel_previous"), (False, True)),
     forced_dependant: product(("success", "exit", "interrupted")),

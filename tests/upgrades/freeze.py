@@ -13,21 +13,12 @@ from pathlib import Path
 
 from tests.support.processes import ENVIRON
 from tests.support.releases import COMMITS, export_source, fixtures_of
+from tests.upgrades.log_recorder import SCENARIO_MODULES
 
 HERE = Path(__file__).parent
 RELEASES = HERE / "releases"
 MANIFEST = "SHA256SUMS"
-RECORDER = (
-    "deployment_scenarios",
-    "formats",
-    "log_recorder",
-    "messages",
-    "record",
-    "record_replacement",
-    "replay",
-    "scenario_steps",
-    "scenarios",
-)
+RECORDER = ("formats", "log_recorder", "messages", "record", "record_replacement", "replay", "scenario_steps")
 
 
 def checksums(folder: Path) -> str:
@@ -38,7 +29,7 @@ def checksums(folder: Path) -> str:
 
 def install_recorder(source: Path) -> None:
     """Copy the recorder into a release's source tree, where it uses that release's test support package."""
-    for name in RECORDER:
+    for name in (*RECORDER, *SCENARIO_MODULES):
         shutil.copy(HERE / f"{name}.py", source / "tests" / "upgrades")
 
 

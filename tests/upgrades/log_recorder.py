@@ -5,6 +5,7 @@
 
 import sys
 from contextlib import contextmanager
+from importlib import import_module
 from pathlib import Path
 from unittest.mock import patch
 
@@ -13,9 +14,9 @@ import pytest
 
 from fencepost.runner.checkpoint.apply.machine import Checkpoint
 from fencepost.runner.checkpoint.apply.restore import restore
-from tests.upgrades.deployment_scenarios import DEPLOYMENT_SCENARIOS
 from tests.upgrades.replay import Log, replay, save_logs
-from tests.upgrades.scenarios import SCENARIOS
+
+SCENARIO_MODULES = sorted(path.stem for path in Path(__file__).parent.glob("*scenarios.py"))
 
 
 class LogRecorder:
@@ -51,11 +52,12 @@ class LogRecorder:
             yield
         self.logs.setdefault(name, []).extend(by_database.values())
 
-    def record_scenarios(self):
-        for scenario, cases in (SCENARIOS | DEPLOYMENT_SCENARIOS).items():
-            for case in cases:
-                with self.recording(f"scenarios::{scenario.__name__}({', '.join(map(str, case))})"):
-                    scenario(*case)
+    def record_scenarios(self, modules=SCENARIO_MODULES):
+        for module in modules:
+            for scenario, cases in import_module(f"tests.upgrades.{module}").SCENARIOS.items():
+                for case in cases:
+                    with self.recording(f"scenarios::{scenario.__name__}({', '.join(map(str, case))})"):
+                        scenario(*case)
 
 
 if __name__ == "__main__":

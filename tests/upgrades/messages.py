@@ -9,10 +9,13 @@ from fencepost.cluster import messages as voters
 from fencepost.cluster.entry import COMPARE, CONFIGURE, NO_OP, REGULAR, Change, encode_change, encode_version_raise
 from fencepost.worker import protocol as workers
 from fencepost.worker.protocol.history import HistoryMark, RollbackProof, Witnessed
+from fencepost.worker.protocol.left_out import LeftOut
+from fencepost.worker.protocol.offers import OfferRequest, Offers
 from fencepost.worker.protocol.resources import Resources
 from fencepost.worker.protocol.slots import Places, Taken
 from fencepost.worker.protocol.targets import PodTarget
 from fencepost.worker.protocol.task_form import Parameter, TaskForm, ValueType
+from fencepost.worker.protocol.worker_pod import WorkerPod
 from tests.support.fake_owner import claim
 
 
@@ -94,6 +97,8 @@ def with_workers() -> Iterator[Any]:
     places = Places(3, {"command": 2}, {"gpu": 1})
     poll = workers.Poll(1, "i", "l", 2, 3, 4, 5, held, 1.0, ["gpu"], "c", 1, ["command"], [form], 2, places, taken)
     poll = msgspec.structs.replace(poll, extensions=["webhook.method"], reserve=4, users=["ann"], code_version="v1")
+    own_pod = WorkerPod("apps", "shop-1", "uid-1", "worker")
+    poll = msgspec.structs.replace(poll, left_out=LeftOut("macOS", ("render",)), pod=own_pod)
     mark, sightings = HistoryMark(1, 4, 5, 7, "signed"), [workers.Sighting("r7", 1, "x7", adopts=True)]
     witnessed = Witnessed(4, 7, mark, RollbackProof("claim", "r1", 1))
     yield msgspec.structs.replace(
@@ -104,16 +109,20 @@ def with_workers() -> Iterator[Any]:
     reply = workers.PollReply(
         1, "node1", 4, "c", 1, claims, stops, retired=True, wanted=wanted, relist=True, urls=["https://node1.example"]
     )
+    reply = msgspec.structs.replace(reply, makes_offers=True)
     orphans = [workers.Orphan(claims[4].binding, "remote", 1, "x7", claims[4], stop_requested=True)]
     adoption = {"orphans": orphans, "adopted": orphans, "resolved": sightings}
     yield msgspec.structs.replace(reply, mark=mark, rollback=True, reads_slot_updates=True, pause_s=1.5, **adoption)
     yield workers.Permits(1, 5, [workers.PermitRequest(claims[0].binding, "x")], "c", 1)
     yield workers.Fences(1, 6, [workers.FenceRequest(claims[0].binding)], "c", 1)
-    yield workers.Reports(1, 7, reports, "c", 1, workers.SlotUpdate("i", "l", 2, 4, taken))
+    slot_update = workers.SlotUpdate("i", "l", 2, 4, taken, unlisted=[workers.AttemptRef("r6", 1)])
+    offered = [workers.PermitRequest(claims[0].binding, "x", offered=True)]
+    yield workers.Reports(1, 7, reports, "c", 1, slot_update, permits=offered, offers=OfferRequest(2, ["r2"]))
     yield workers.Outputs(
         1, 8, [workers.OutputPiece("q", 7, "aGk=", may_grow=True, is_known=True, loss="disk full")], "c", 1
     )
-    yield workers.Answers([workers.Answer("granted", token=7, mark=mark), workers.Answer("denied", "fenced")])
+    answers = [workers.Answer("granted", token=7, mark=mark), workers.Answer("denied", "fenced")]
+    yield workers.Answers(answers, permits=answers, offers=Offers(["r2", "r0"], claims[:1]))
     yield workers.NotOwner("node2", ["https://node2.example"])
 
 

@@ -18,6 +18,7 @@ import pytest
 
 import fencepost
 from fencepost.main import main
+from fencepost.worker.ledger.row import Reserve
 from fencepost.worker.protocol import PollReply
 from fencepost.worker.protocol.frozen_target import target_bytes, target_digest
 from tests.support.ledger import open_ledger
@@ -47,15 +48,23 @@ SUITES = (
     *(f"tests/runner/management/test_{name}.py" for name in ("condition_monitor", "pages", "value_changes")),
     *(f"tests/runner/management/test_{name}.py" for name in ("after_incidents", "dependants", "queued_reruns")),
     *(f"tests/fencepost/commands/test_apply_{name}.py" for name in ("advice", "renames", "retiming")),
+    *(f"tests/runner/management/test_{name}.py" for name in ("lasting_failures", "lost_work", "outstanding_alerts")),
+    *(f"tests/runner/management/test_{name}.py" for name in ("repaired_rules", "replaced_dependants", "resolving")),
+    *(f"tests/runner/management/test_{name}.py" for name in ("resolved_alerts", "runs_behind_reruns")),
+    *(f"tests/fencepost/commands/test_{name}.py" for name in ("dependent_work", "stored_refusals")),
     "--ignore=tests/runner/checkpoint/test_bounded_apply.py",
 )
 MAX_LOG_BYTES = 60_000
 MAX_LOG_ROWS = 1_000
 MAX_LOGS_PER_TEST = 12
-WITHOUT_MACHINE_ID = (
-    "from fencepost.worker.engine import host; host.machine = lambda: 'fixture'; import fencepost.__main__"
-)
-"""Starts the release without writing this machine's ID and MAC addresses to the ledger."""
+ON_A_FIXED_HOST = """
+from fencepost.worker.engine import host, own_pod
+
+host.machine = lambda: "fixture"
+own_pod.find_own_pod = lambda _: own_pod.WorkerPod("apps", "shop-1", "uid-1", "worker")
+import fencepost.__main__
+"""
+"""Starts the release as if in a pod, and without writing this machine's ID and MAC addresses to the ledger."""
 
 TASKS = """
 import os, time, fencepost
@@ -89,6 +98,7 @@ def refund():
 def wait():
     raise fencepost.RetryLater(86_400)
 """
+OFFERED_RUN_ID = "01900000-0000-7000-8000-00000000000f"
 KEPT = {"namespace": "demo", "retention": timedelta(days=3650)}
 
 SCRIPTS = {
@@ -187,6 +197,16 @@ cron = "0 0 29 2 *"
 retention = "3650d"
 command.shell = "{script}"
 """
+REQUIRED = """
+[[schedule]]
+namespace = "demo"
+name = "payout"
+cron = "0 0 29 2 *"
+required = true
+retention = "3650d"
+command.argv = ["false"]
+"""
+LEAP_DAY = ("--from", "2024-02-29T00:00:00Z", "--to", "2024-02-29T00:00:00Z")
 
 
 class Patch(pydantic.BaseModel):
@@ -283,6 +303,42 @@ def queue_corrected_rerun(cluster):
     return run["run_id"]
 
 
+def leave_required_work(cluster):
+    """Leave an outstanding run and job, a resolved run and job, and a resolved occurrence without a run."""
+    cluster.apply(REQUIRED)
+    resolved = trigger(cluster, "payout", "Failed")
+    outstanding = trigger(cluster, "payout", "Failed")
+    assert resolved != outstanding
+    with fencepost.Client.from_config(cluster.dir / "operator.toml") as client:
+        declined = fencepost.NewJob("shop.decline")
+        jobs = client.submit_many({"Withdrawn": declined, "Outstanding": declined}, required=True, **KEPT)
+        assert {job.wait(60).state for job in jobs.values()} == {"Failed"}
+        client.resolve(jobs["Withdrawn"].status().run_id, "not_needed", because="order withdrawn")
+        client.resolve(resolved, "done", because="paid by hand")
+    done = cluster.cli("resolve", "demo/payout", *LEAP_DAY, "--done", "--because", "paid by the old system")
+    assert done.returncode == 0, done.stderr
+    return {
+        "outstanding": cluster.json("runs", "--outstanding"),
+        "payouts": cluster.runs("--schedule", "demo/payout"),
+        "resolved": [cluster.json("show", run_id) for run_id in (resolved, jobs["Withdrawn"].status().run_id)],
+    }
+
+
+def store_refusal(cluster):
+    """Return the arguments of a request for an unknown schedule, whose refusal is stored under its key."""
+    words = ["backfill", "demo/absent", *LEAP_DAY, "--key", fencepost.new_key()]
+    assert cluster.cli(*words).returncode == 1
+    return words
+
+
+def reserve_offer(data_dir, launched_run_id):
+    """Add the row of an unused offer to a stopped worker's ledger. A real one lasts only milliseconds."""
+    with closing(open_ledger(data_dir, worker="worker1")) as ledger:
+        binding = msgspec.structs.replace(ledger.row(launched_run_id, 1).binding, run_id=OFFERED_RUN_ID)
+        asyncio.run(ledger.step(OFFERED_RUN_ID, 1, Reserve(binding, "offer", offered=True)))
+        assert ledger.row(OFFERED_RUN_ID, 1).offered
+
+
 def print_secrets(cluster):
     """Return a client's and a worker's secret, which deployments keep in their environment."""
     scope = ["--namespaces", "demo", "--targets", "task", "--url", f"http://127.0.0.1:{cluster.base + 201}"]
@@ -296,7 +352,7 @@ def print_secrets(cluster):
 def record_cluster(folder, out):
     """Save the data folders and a backup of three voters, and of a worker that was killed while its jobs and a pod ran."""
     cluster = Cluster(folder)
-    cluster.program = [sys.executable, "-c", WITHOUT_MACHINE_ID]
+    cluster.program = [sys.executable, "-c", ON_A_FIXED_HOST]
     (folder / "shop.py").write_text(TASKS)
     kube = PodNamespace(folder)
     config = cluster.dir / "worker.toml"
@@ -311,6 +367,8 @@ def record_cluster(folder, out):
         trigger(cluster, "corrected", "Failed")
         assert cluster.cli("credential", "add", "support", "--role", "inspector").returncode == 0
         write_json(out / "secrets.json", print_secrets(cluster))
+        write_json(out / "required.json", leave_required_work(cluster))
+        write_json(out / "refusal.json", store_refusal(cluster))
         runs = [
             trigger(cluster, "succeeds", "Succeeded"),
             trigger(cluster, "fails", "Failed"),
@@ -338,6 +396,7 @@ def record_cluster(folder, out):
         return sum(b'"exit_code": %d' % exit_code in path.read_bytes() for path in files)
 
     wait_for("the keepers' records", lambda: has_record(7) and (folder / "rendered").exists() and has_record(0))
+    reserve_offer(data / "worker1", launched_run_id=runs[0])
     shutil.copyfile(*(folder / "backups").iterdir(), out / "cluster.backup")
     with tarfile.open(out / "folders.tar.xz", "w:xz") as archive:
         for name in (*cluster.voters, "worker1"):

@@ -161,6 +161,28 @@ def use_additions_of_0_6(config):
         assert [each.state for each in client.wait(run_id, WAIT_S).attempts] == ["Failed", "Succeeded"]
 
 
+def use_additions_of_0_7(config):
+    """Call what release 0.7.0 added, on a cluster as for `use_everything`."""
+    with fencepost.Client.from_config(config) as client:
+        required = {"required": True, **SHOP}
+        first = client.submit("shop.charge", id="customer-7/14", args={"order": -14}, **required).wait(WAIT_S)
+        second = client.submit("shop.charge", id="customer-7/15", args={"order": -15}, **required).wait(WAIT_S)
+        assert {job.id for job in client.jobs(outstanding=True, **SHOP)} == {first.id, second.id}
+        client.resolve(first.run_id, "done", because="paid by hand")
+        assert [run.run_id for run in client.runs(outstanding=True, **SHOP)] == [second.run_id]
+        with pytest.raises(fencepost.Conflict):
+            client.rerun(first.run_id)
+        assert len(client.resolve_many("not_needed", because="withdrawn", outstanding=True, **SHOP).changed) == 1
+        assert list(client.jobs(outstanding=True, **SHOP)) == []
+        resolution = client.get_run(first.run_id).resolution
+        assert (resolution.outcome, resolution.because) == ("done", "paid by hand")
+
+        client.put_schedule("shop/leap", task="shop.absent", cron="0 0 29 2 *", required=True)
+        leap_day = datetime(2024, 2, 29, tzinfo=UTC)
+        client.resolve_range("shop/leap", "done", since=leap_day, until=leap_day, because="done by the old system")
+        assert [run.resolution.outcome for run in client.runs("shop/leap")] == ["done"]
+
+
 def submit_orders(config):
     """Submit a few jobs each second until standard input is closed; wait for them, and print their number."""
     with fencepost.Client.from_config(config, timeout=WAIT_S) as client:
@@ -176,6 +198,12 @@ def submit_orders(config):
 
 
 if __name__ == "__main__":
-    additions = (use_additions_of_0_3, use_additions_of_0_4, use_additions_of_0_5, use_additions_of_0_6)
+    additions = (
+        use_additions_of_0_3,
+        use_additions_of_0_4,
+        use_additions_of_0_5,
+        use_additions_of_0_6,
+        use_additions_of_0_7,
+    )
     programs = {each.__name__: each for each in (use_everything, *additions, submit_orders)}
     programs[sys.argv[1]](sys.argv[2])

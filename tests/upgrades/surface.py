@@ -98,6 +98,15 @@ VERSION_6_COMMANDS = (
     "apply -f unstated.toml --set shop --prune --strict --yes",
     "rerun $succeeded --succeeded --current",
 )
+LEAP_DAY = "--from 2024-02-29T00:00:00Z --to 2024-02-29T00:00:00Z"
+VERSION_7_COMMANDS = (
+    *("runs --outstanding --json", "rerun --outstanding --dry-run --json"),
+    *("resolve --outstanding --done --because paid --dry-run --json", "resolve $succeeded --done --because paid"),
+    *("resolve $failed --done --because paid", "show $failed --json", "rerun $failed"),
+    *("resolve $failed --undo --because unpaid", "resolve --outstanding --not-needed --because withdrawn"),
+    *(f"resolve ops/payout {LEAP_DAY} --done --because paid", f"resolve ops/none {LEAP_DAY} --done --because x"),
+    *("cancel --schedule ops/payout --backfilled --dry-run --json", "delete ops/payout"),
+)
 CORRECTED_DEFAULTS = {
     "rerun --namespace ops --ended-since 1d --dry-run --json": " --state Failed --state Quiesced",
 }
@@ -224,6 +233,12 @@ def observed(build, folder):
                 (folder / "unstated.toml").write_text(schedule("unstated", argv))
                 names["succeeded"] = cluster.wait_state("again", "Succeeded")
                 yield from _commands(cluster, VERSION_6_COMMANDS, expand)
+            if version >= 7:
+                cluster.define(schedule("payout", '["false"]', more="required = true", when='cron = "0 0 29 2 *"'))
+                cluster.cli("trigger", "ops/payout")
+                names["failed"] = cluster.wait_state("payout", "Failed")
+                yield from wait_for("the metric", lambda: [each for each in _metrics(cluster) if "outstanding" in each])
+                yield from _commands(cluster, VERSION_7_COMMANDS, expand)
 
 
 def _run_command(cluster, words):

@@ -17,6 +17,7 @@ from fencepost.worker.ledger.recovery import work_ref
 from fencepost.worker.ledger.row import RowState
 from tests.support.ledger import open_ledger
 from tests.support.releases import CLUSTER_VERSIONS, fixtures_of
+from tests.upgrades.record import OFFERED_RUN_ID
 from tests.upgrades.test_saved import holds
 
 
@@ -84,6 +85,14 @@ def test_a_compacted_ledger_keeps_its_consumed_permits(tmp_path, release):
     with closing(open_ledger(tmp_path / "worker1", worker="worker1")) as ledger:
         rows = [ledger.row(run_id, attempt) for run_id, attempt, _ in saved]
     assert [(row.is_compact, row.token) for row in rows] == [(True, token) for _, _, token in saved] != []
+
+
+@releases_since(7)
+def test_a_ledger_keeps_its_unused_offer(tmp_path, release):
+    unpack(release, "folders.tar.xz", tmp_path)
+    with closing(open_ledger(tmp_path / "worker1", worker="worker1")) as ledger:
+        row = ledger.row(OFFERED_RUN_ID, 1)
+    assert (row.state, row.offered, row.token) == (RowState.RESERVED, True, None)
 
 
 @releases_since(6)

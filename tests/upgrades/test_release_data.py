@@ -111,6 +111,27 @@ def assert_corrected_rerun_runs(cluster, run_id):
     assert [each["exit_code"] for each in cluster.json("show", run_id)["attempts"]] == [5, 0]
 
 
+def assert_version_7_features_kept(cluster, release, saved):
+    """Check the worker's pod, outstanding and resolved work, and the stored refusal."""
+    (attempt,) = cluster.json("show", saved["loses-its-keeper"]["run_id"])["attempts"]
+    assert attempt["worker_pod"] == {"namespace": "apps", "name": "shop-1", "uid": "uid-1", "container": "worker"}
+
+    required = json.loads((fixtures_of(release) / "required.json").read_text())
+    outstanding = [run["run_id"] for run in required["outstanding"]]
+    assert [run["run_id"] for run in cluster.json("runs", "--outstanding")] == outstanding != []
+    for run in required["resolved"]:
+        assert cluster.json("show", run["run_id"])["resolution"] == run["resolution"]
+    listed = [(run["run_id"], run.get("resolution")) for run in cluster.runs("--schedule", "demo/payout")]
+    assert listed == [(run["run_id"], run.get("resolution")) for run in required["payouts"]]
+    for run_id in outstanding:
+        assert cluster.cli("resolve", run_id, "--not-needed", "--because", "withdrawn").returncode == 0
+    assert cluster.json("runs", "--outstanding") == []
+
+    cluster.apply('[[schedule]]\nnamespace = "demo"\nname = "absent"\ncron = "0 0 29 2 *"\ncommand.argv = ["true"]')
+    repeated = cluster.cli(*json.loads((fixtures_of(release) / "refusal.json").read_text()))
+    assert (repeated.returncode, "no schedule" in repeated.stderr) == (1, True), repeated.stderr
+
+
 def assert_version_5_features_kept(cluster, release):
     """Check the inspector and the printed secrets, and roll back the rename of a paused schedule."""
     assert_listed_as_before(cluster, release, "credentials", "name", "support", ("role",))
@@ -204,6 +225,8 @@ def test_a_cluster_continues_from_the_data_folders(tmp_path, monkeypatch, releas
             assert_partial_update_delivered(cluster)
         if CLUSTER_VERSIONS[release] >= 6:
             assert_computed_default_delivered(cluster)
+        if CLUSTER_VERSIONS[release] >= 7:
+            assert_version_7_features_kept(cluster, release, saved)
 
 
 @pytest.mark.parametrize("release", CLUSTER_VERSIONS)
@@ -225,3 +248,5 @@ def test_a_cluster_is_restored_from_the_backup(tmp_path, monkeypatch, release):
             assert_version_4_features_kept(cluster, release, saved)
         if CLUSTER_VERSIONS[release] >= 5:
             assert_version_5_features_kept(cluster, release)
+        if CLUSTER_VERSIONS[release] >= 7:
+            assert_version_7_features_kept(cluster, release, saved)

@@ -32,6 +32,7 @@ PINNED = {
     "releases/eab74386": "bc815221b2fb3162b67112ada92b761a6cb4fea8161e366302cd367c86767ec6",
     "releases/75f278d1": "33c84e873d50ac3913caa963bd7a56021f0d551c96de42eb44e9ec546c91d9c7",
     "releases/c7c48549": "60e2602993dc9c6c191d2d5741251e1641600d4fdf2e5cda518f9a02757989b6",
+    "releases/511af674": "0ebcea39d46f2aa1473708d31931fa9ff25a112baa22426ed857f631e1ceb437",
 }
 """The SHA-256 of each folder's checksum list. Add a line for a new release; never change one."""
 
@@ -155,7 +156,25 @@ def test_replay_detects_a_behavior_missing_from_version_6(monkeypatch, feature, 
 
 
 @pytest.mark.parametrize(
-    ("release", "count"), [("0.1.0", 34), ("0.2.0", 40), ("0.3.0", 43), ("0.4.0", 48), ("0.5.0", 49), ("0.6.0", 49)]
+    ("feature", "scenario"),
+    [
+        (Feature.LASTING_FAILURES, "success_of_another_occurrence"),
+        (Feature.ORDERED_JOB_WRITES, "batch_of_jobs"),
+        (Feature.RECORDED_DEPENDANTS, "tenants_with_the_same_dependant(command, ran, False)"),
+        (Feature.REPAIRED_RULES, "repaired_rule"),
+        (Feature.STORED_REFUSALS, "deployments"),
+        (Feature.UNCERTAIN_HOLDERS, "live_runs_behind_a_rerun"),
+    ],
+)
+def test_replay_detects_a_behavior_missing_from_version_7(monkeypatch, feature, scenario):
+    monkeypatch.setattr(feature, "since", 8)
+    with pytest.raises(AssertionError, match=r": (result|rows) of"):
+        assert_same_replay(logs_of("0.7.0"), f"scenarios::{scenario}")
+
+
+@pytest.mark.parametrize(
+    ("release", "count"),
+    [("0.1.0", 34), ("0.2.0", 40), ("0.3.0", 43), ("0.4.0", 48), ("0.5.0", 49), ("0.6.0", 49), ("0.7.0", 53)],
 )
 def test_the_logs_cover_every_operation_type(release, count):
     structs = json.loads((fixtures_of(release) / "formats.json").read_text())["structs"]

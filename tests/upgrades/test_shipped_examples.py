@@ -1,8 +1,8 @@
 """The tutorials and Python examples of each release since 0.4.0 keep their effects and exit codes.
 
-The gate runs the last release's pages on the current build. The host tier adds the earlier pages, and runs the same
-assertions on each release's own build, which shows that the expected values are the release's. Only what a page leaves
-to its reader is added here.
+The gate runs all pages of the previous release on the current build. The release check adds the earlier releases'
+pages, and runs the same assertions on each release's own build, which shows that the expected values are the release's.
+Only what a page leaves to its reader is added here.
 """
 
 import base64
@@ -117,6 +117,11 @@ def run_job(terminal, task, **options):
     return terminal.run(f'python -c "import fencepost; print({submit}.wait(60).state)"').strip()
 
 
+def job_id_in(example):
+    """Return the ID of the job that an example submits."""
+    return re.search(r'\bid="(.*?)"', example)[1]
+
+
 def sql(terminal, statement):
     with closing(sqlite3.connect(terminal.folder / "db")) as db, db:
         return db.execute(statement).fetchall()
@@ -213,7 +218,7 @@ def test_scheduling_from_python(cluster, terminal, shipped):
         assert "billing/retired" in terminal.run(preview, exit_code=10)
         terminal.run(deploy)
     assert effects(terminal)[:3] == ["charge 1", "charge 1", "report"]
-    assert cluster.json("job", "show", "shop/Order-42")["state"] == "Scheduled"
+    assert cluster.json("job", "show", f"shop/{job_id_in(submit)}")["state"] == "Scheduled"
     assert {(each["namespace"], each["name"], each["enabled"]) for each in cluster.json("schedules")} == {
         ("billing", "yearly", True),
         ("reports", "daily", False),
@@ -322,15 +327,42 @@ def send_mail(user: int):
     print("mail to", user)
 
 {submit}
-print(client.job("Reset-42", namespace="shop-urgent").wait().state)
+print(client.job("{job_id}", namespace="shop-urgent").wait().state)
 """
 
 
 @pytest.mark.parametrize("versions", list(pages_on_builds(RELEASES[2:])), indirect=True)
-def test_an_urgent_job(tmp_path, build, shipped):
-    (submit,) = shipped("docs/jobs/limit-concurrency.md").python
-    write(tmp_path / "urgent.py", "import fencepost\n" + URGENT.format(submit=submit))
-    assert Terminal(tmp_path, build).run("python urgent.py") == "mail to 42\nSucceeded\n"
+def test_an_urgent_job(tmp_path, build, shipped, versions):
+    submit = shipped("docs/jobs/limit-concurrency.md").python[-1]
+    write(tmp_path / "urgent.py", "import fencepost\n" + URGENT.format(submit=submit, job_id=job_id_in(submit)))
+    user = 42 if versions[0] == "0.6.0" else 7
+    assert Terminal(tmp_path, build).run("python urgent.py") == f"mail to {user}\nSucceeded\n"
+
+
+SYNC = f"""
+import fencepost
+{EFFECT}
+@fencepost.task("shop.sync")
+def sync(document: int):
+    effect(document)
+"""
+REQUEST_SYNCS = """
+import fencepost, syncing
+
+with fencepost.Client.from_config("app.toml") as client:
+    for document in (1, 1, 1, 1, 2):
+        syncing.request_sync(client, document)
+"""
+
+
+@pytest.mark.parametrize("versions", list(pages_on_builds(RELEASES[3:])), indirect=True)
+def test_one_running_job_per_key(cluster, terminal, shipped):
+    write(terminal.folder / "syncing.py", SYNC + shipped("docs/jobs/limit-concurrency.md").python[0])
+    write(terminal.folder / "request_syncs.py", REQUEST_SYNCS)
+    terminal.run("python request_syncs.py")
+    with terminal.background("fencepost worker --config worker.toml --tasks syncing", stop=signal.SIGTERM):
+        wait_for("the runs", lambda: {run["state"] for run in cluster.runs()} == {"Succeeded", "Skipped"})
+    assert sorted(effects(terminal)) == ["1", "1", "2"]
 
 
 FLASK_SHOP = {
@@ -357,6 +389,7 @@ from shop.flask_app import db
 class Order(db.Model):
     __tablename__ = "orders"
     id = db.Column(db.Integer, primary_key=True)
+    customer_id = db.Column(db.Integer)
     item = db.Column(db.Text)
 
 class Invoice(db.Model):
@@ -365,29 +398,31 @@ class Invoice(db.Model):
     "invoices.py": "from shop.models import Invoice\ninvoice_for = lambda order_id: Invoice(order_id=order_id)\n",
 }
 PLACE_ORDER = """
+import sys
 from flask_views import orders
 from shop.flask_app import create_app
 
 app = create_app()
 app.register_blueprint(orders)
-print(app.test_client().post("/orders?item=tea").json["order"])
+print(app.test_client().post(f"{sys.argv[1]}?item=tea").json["order"])
 """
 
 
 @pytest.mark.parametrize("versions", list(pages_on_builds(RELEASES[2:])), indirect=True)
 @pytest.mark.usefixtures("with_secrets")
-def test_flask_and_sqlalchemy(cluster, terminal, shipped):
+def test_flask_and_sqlalchemy(cluster, terminal, shipped, versions):
     """Runs the synchronous examples, on SQLite."""
     shipped("docs/jobs/flask-and-fastapi.md").write_files(terminal.folder)
     for name, text in FLASK_SHOP.items():
         write(terminal.folder / "shop" / name, text)
     write(terminal.folder / "place_order.py", PLACE_ORDER)
     terminal.env["DATABASE_URL"] = f"sqlite:///{terminal.folder / 'db'}"
-    sql(terminal, "CREATE TABLE orders (id INTEGER PRIMARY KEY, item)")
+    sql(terminal, "CREATE TABLE orders (id INTEGER PRIMARY KEY, customer_id, item)")
     sql(terminal, "CREATE TABLE invoice (order_id)")
+    route = "/orders" if versions[0] == "0.6.0" else "/customers/7/orders"
     for module in ("flask_jobs", "session_jobs", "scoped_jobs"):
         with terminal.background(f"fencepost worker --tasks {module}", stop=signal.SIGTERM):
-            terminal.run("python place_order.py")
+            terminal.run(f"python place_order.py {route}")
             wait_for("the job", lambda: {job["state"] for job in cluster.json("jobs")} == {"Succeeded"})
     assert sql(terminal, "SELECT order_id FROM invoice") == [(1,), (2,), (3,)]
 
@@ -412,6 +447,10 @@ def test_django(terminal, shipped):
     assert sql(terminal, "SELECT session_key FROM django_session") == [("valid",)]
 
 
+ORDER_MODEL = """
+class Order(models.Model):
+    customer_id = models.IntegerField(default=7)
+"""
 ORDERS = """
 from datetime import timedelta
 from shop import orders, outbox
@@ -425,7 +464,7 @@ def test_the_transactional_outbox(cluster, terminal, shipped):
     write_django_project(terminal.folder, shipped)
     page = shipped("docs/jobs/transactional-outbox.md")
     page.write_files(terminal.folder)
-    write(terminal.folder / "shop" / "models.py", "class Order(models.Model):\n    pass\n")
+    write(terminal.folder / "shop" / "models.py", ORDER_MODEL)
     write(terminal.folder / "shop" / "payments.py", f"{EFFECT}\ncharge = effect\n")
     write(terminal.folder / "orders.py", ORDERS)
     issue, *others = page.commands
