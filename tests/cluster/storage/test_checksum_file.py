@@ -282,6 +282,8 @@ def test_a_lone_base_record_of_an_earlier_release_causes_no_warning(store, write
         assert start(write(as_earlier_release({**files_of(again), SUMS: base}))) == (False, 0)
 
 
+@pytest.mark.host
+@pytest.mark.gate
 def test_the_previous_release_verifies_with_our_checksums(store, write):
     script = (
         "import pathlib, sys; from fencepost.cluster.storage.page_checksums import PageChecksums;"
