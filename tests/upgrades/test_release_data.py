@@ -129,7 +129,7 @@ def assert_version_7_features_kept(cluster, release, saved):
 
     cluster.apply('[[schedule]]\nnamespace = "demo"\nname = "absent"\ncron = "0 0 29 2 *"\ncommand.argv = ["true"]')
     repeated = cluster.cli(*json.loads((fixtures_of(release) / "refusal.json").read_text()))
-    assert (repeated.returncode, "no schedule" in repeated.stderr) == (1, True), repeated.stderr
+    assert (repeated.returncode, "no such schedule" in repeated.stderr) == (1, True), repeated.stderr
 
 
 def assert_version_5_features_kept(cluster, release):
