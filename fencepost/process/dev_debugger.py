@@ -1,15 +1,17 @@
-"""Makes `breakpoint()` work in the worker of `fencepost dev`, whose terminal belongs to `dev` (`dev_terminal`)."""
+"""Makes `pdb` work in the worker of `fencepost dev`, whose terminal belongs to `dev` (`dev_terminal`)."""
 
+import bdb
+import code
 import os
 import pdb  # noqa: T100 - this module provides the debugger
 import sys
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from queue import Empty
 from types import FrameType, TracebackType
-from typing import IO, Final, cast
+from typing import IO, ClassVar, Final, cast
 
 from fencepost import dev_link
 from fencepost.worker.engine import task_hooks
@@ -78,33 +80,78 @@ class _Streams:
         return self._terminal.ask("".join(written))
 
 
+class _Console(code.InteractiveConsole):
+    """The interpreter of the `interact` command. That of `pdb` reads the real standard input."""
+
+    def __init__(self, names: dict[str, object], streams: IO[str]) -> None:
+        super().__init__({"exit": sys.exit, "quit": sys.exit, **names})  # the built-in ones close `sys.stdin`
+        self._streams = streams
+
+    def write(self, data: str) -> None:
+        self._streams.write(data)
+
+    def raw_input(self, prompt: str = "") -> str:
+        self.write(prompt)
+        if line := self._streams.readline():
+            return line.removesuffix("\n")
+        raise EOFError
+
+
 class _TaskDebugger(pdb.Pdb):
-    def __init__(self, terminal: SharedTerminal, on_pause: Callable[[Run], None]) -> None:
-        streams = cast("IO[str]", _Streams(terminal))
-        super().__init__(stdin=streams, stdout=streams, nosigint=True)  # the worker needs its own signal handlers
-        self._terminal = terminal
-        self._on_pause = on_pause
+    """A debugger on `dev`'s terminal. `install_debugger` sets the class's attributes."""
+
+    terminal: ClassVar[SharedTerminal]
+    on_pause: ClassVar["staticmethod[[Run], None]"]
+    worker_pid: ClassVar[int]
+
+    def __init__(self, *, skip: Iterable[str] | None = None, readrc: bool = True, **_: object) -> None:
+        """Ignore the options for a real terminal, such as the `mode` in which `quit` exits the process."""
+        streams = cast("IO[str]", _Streams(self.terminal))
+        # The worker needs its own signal handlers.
+        super().__init__(stdin=streams, stdout=streams, skip=skip, nosigint=True, readrc=readrc)
         self._is_stepping = False
 
+    def set_trace(self, frame: FrameType | None = None, *, commands: Iterable[str] | None = None) -> None:
+        """Pause in a frame. From Python 3.14, the inherited method would make other tasks reuse this debugger."""
+        if not self._skip_in_child():
+            self.rcLines.extend(commands or ())
+            bdb.Bdb.set_trace(self, frame or sys._getframe(1))  # noqa: SLF001 - documented, despite its name
+
+    def do_interact(self, arg: str) -> None:  # noqa: ARG002 - the signature of every command
+        """Start an interpreter with the current frame's names. Ctrl-D or exit() returns to the debugger."""
+        assert self.curframe is not None, "commands run in a frame"
+        console = _Console({**self.curframe.f_globals, **self.curframe.f_locals}, self.stdout)
+        with suppress(SystemExit):
+            console.interact("*interactive*", exitmsg="")
+
     def interaction(self, frame: FrameType | None, traceback: TracebackType | BaseException | None) -> None:
-        """Prompt for commands until one resumes the task."""
+        """Prompt for commands until one resumes the task. After an exception, there is no `frame`."""
+        if frame is None and self._skip_in_child():
+            return
         if frame is not None and _is_past_the_task(frame):
             self.set_continue()  # further steps would lead through the worker
             return
         run = CURRENT_RUN.get()
         if run is not None:
-            self._on_pause(run)
-        if self._terminal.acquire(self) and run is not None:
+            self.on_pause(run)
+        if self.terminal.acquire(self) and run is not None:
             self.message(f"task {run.task}, run {run.id}, attempt {run.attempt}, is paused in the debugger")
         self._is_stepping = True
         try:
             super().interaction(frame, cast("TracebackType | None", traceback))
         finally:
-            self._terminal.release(after_s=_STEP_S if self._is_stepping and not self.quitting else 0.0)
+            self.terminal.release(after_s=_STEP_S if self._is_stepping and not self.quitting else 0.0)
 
     def set_continue(self) -> None:
         self._is_stepping = False
         super().set_continue()
+
+    def _skip_in_child(self) -> bool:
+        """Return True, after printing why, in a forked child. It would never receive its input."""
+        if os.getpid() == self.worker_pid:
+            return False
+        sys.stderr.write("skipped a breakpoint in a child process\n")
+        return True
 
 
 def _is_past_the_task(frame: FrameType) -> bool:
@@ -114,20 +161,19 @@ def _is_past_the_task(frame: FrameType) -> bool:
 
 
 def install_debugger(terminal: SharedTerminal, on_pause: Callable[[Run], None]) -> None:
-    """Replace `pdb.set_trace`, which `breakpoint()` calls unless `PYTHONBREAKPOINT` names something else.
+    """Make `pdb.Pdb()` return a debugger on `dev`'s terminal. `breakpoint()` and `pdb.post_mortem()` both call it.
+
+    That also covers the functions that were imported by name. Subclasses, and a `Pdb` with its own streams, are unchanged.
 
     Args:
         on_pause: called in a task's thread whenever the task stops at a prompt.
     """
-    worker_pid = os.getpid()
+    _TaskDebugger.terminal = terminal
+    _TaskDebugger.on_pause = staticmethod(on_pause)
+    _TaskDebugger.worker_pid = os.getpid()
+    pdb.Pdb.__new__ = staticmethod(_new_debugger)  # type: ignore[assignment,method-assign]  # no hook exists
 
-    def set_trace(*, header: str | None = None, **_: object) -> None:
-        if os.getpid() != worker_pid:  # a forked child would never receive its input
-            sys.stderr.write("skipped a breakpoint in a child process\n")
-            return
-        debugger = _TaskDebugger(terminal, on_pause)
-        if header is not None:
-            debugger.message(header)
-        debugger.set_trace(sys._getframe(1))  # noqa: SLF001 - documented, despite its name
 
-    pdb.set_trace = set_trace
+def _new_debugger(kind: type[pdb.Pdb], /, *args: object, **options: object) -> pdb.Pdb:
+    may_have_streams = bool(args) or "stdin" in options or "stdout" in options
+    return object.__new__(_TaskDebugger if kind is pdb.Pdb and not may_have_streams else kind)

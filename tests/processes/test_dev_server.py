@@ -14,12 +14,13 @@ import pytest
 import fencepost
 from fencepost.process import one_machine
 from tests.support.one_machine import child_pids, dev, environment_of
-from tests.support.processes import ENVIRON, FENCEPOST, free_base_port, wait_for
+from tests.support.processes import ENVIRON, FENCEPOST, HANG_S, free_base_port, wait_for
 
 pytestmark = pytest.mark.processes
 
 JOBS = """
 import asyncio, os, pathlib, re, signal, subprocess, time
+from pdb import post_mortem
 import fencepost
 
 def began(name, pid=None):
@@ -54,6 +55,24 @@ async def awaiting(order: int):
     breakpoint()
     order += 1
     await asyncio.sleep(0.1)
+
+@fencepost.task("examine", timeout=2)
+def examine(order: int):
+    try:
+        divide(order)
+    except ZeroDivisionError:
+        post_mortem()
+
+def divide(amount):
+    return amount / 0
+
+@fencepost.task("fork")
+def fork():
+    if (pid := os.fork()) == 0:
+        breakpoint()
+        examine(1)
+        os._exit(0)
+    assert os.waitpid(pid, 0)[1] == 0
 
 @fencepost.task("chat")
 def chat():
@@ -178,6 +197,8 @@ def test_a_breakpoint_outlasts_the_timeout_and_the_workers_contact(project, monk
         wait_for_state(other, "Pending" if task == "awaiting" else "Succeeded")
         assert job.status().state == "Active"
         assert output.read_text().endswith("(Pdb) ")
+        if sys.version_info >= (3, 13):  # it pauses on the line of the breakpoint, not on the next
+            type_keys("next\n")
         type_keys("next\np order * 100\n")
         wait_for_text(output, "4200")
         type_keys("continue\n" if task == "awaiting" else "next\nnext\n")  # the last step leaves the function
@@ -191,6 +212,42 @@ def test_a_breakpoint_outlasts_the_timeout_and_the_workers_contact(project, monk
         type_keys("\x03")
         assert process.wait(30) == 0
     assert "BdbQuit" in output.read_text()
+
+
+def test_interact_and_post_mortem_use_the_terminal(project):
+    def answer(prompt, keys):
+        """Type at a prompt that follows the `seen` characters. Return the screen's length before that."""
+        wait_for(f"{prompt!r} in {output}", lambda: output.read_text()[seen:].endswith(prompt))
+        length = len(output.read_text())
+        type_keys(keys)
+        return length
+
+    with dev_in_terminal(project) as (_, output, type_keys), client_of(project) as client:
+        seen, job = 0, client.submit("plain", args={"order": 41}, namespace="demo", id="a")
+        for prompt, keys in [
+            ("(Pdb) ", "interact\n"),
+            (">>> ", "for factor in (100,):\n"),
+            ("... ", "    order * factor\n"),
+            ("... ", "\n"),
+            (">>> ", "missing\n"),
+            (">>> ", "\x04"),
+            ("(Pdb) ", "interact\n"),
+            (">>> ", "exit()\n"),
+            ("(Pdb) ", "continue\n"),
+        ]:
+            seen = answer(prompt, keys)
+        assert job.wait(HANG_S).state == "Succeeded"
+        assert "4100" in output.read_text().partition("NameError: name 'missing'")[0]
+        assert "NameError" in output.read_text()
+
+        job = client.submit("examine", args={"order": 43}, namespace="demo", id="b")
+        seen = answer("(Pdb) ", "p amount * 100\n")
+        assert job.status().state == "Active"
+        answer("4300\n(Pdb) ", "continue\n")
+        assert job.wait(HANG_S).state == "Succeeded"
+
+        assert client.submit("fork", namespace="demo", id="c").wait(HANG_S).state == "Succeeded"
+        wait_for_text(output, "skipped a breakpoint in a child process", times=2)
 
 
 def test_without_a_terminal_a_breakpoint_is_skipped(project):
