@@ -10,7 +10,7 @@ from contextlib import AbstractContextManager, ExitStack
 from contextvars import copy_context
 from typing import Any
 
-from fencepost.worker.engine import flask_context
+from fencepost.worker.engine import django_caches, flask_context
 from fencepost.worker.engine.shared_objects import ASGIREF_LOCAL, warn_about_shared_objects
 from fencepost.worker.engine.task_log import IN_TASK_PROCESS
 from fencepost.worker.task import Run
@@ -25,10 +25,12 @@ def separate_context(_run: Run) -> AbstractContextManager[object]:
     inherited = copy_context()
     _copy_decimal_context()
     _copy_asgiref_locals()
-    if _is_django_configured():
-        _drop_cache_clients()
-        _drop_database_connections()
     with ExitStack() as stack:
+        if _is_django_configured():
+            _drop_database_connections()
+            caches = _find("django.core.cache", "caches")
+            if hasattr(caches, "__delitem__"):  # from Django 3.2
+                stack.enter_context(django_caches.separate_clients(caches))
         if fork_scopes := _find("sentry_sdk", "isolation_scope"):
             stack.enter_context(fork_scopes())
         stack.enter_context(flask_context.replace_app_context())
@@ -57,18 +59,8 @@ def _is_django_configured() -> bool:
     return settings is not None and bool(settings.configured)
 
 
-def _drop_cache_clients() -> None:
-    """Make Django create new cache clients on first use. The inherited ones stay open for their owner."""
-    caches = _find("django.core.cache", "caches")
-    if hasattr(caches, "__delitem__"):  # from Django 3.2
-        for alias in caches:
-            # asgiref hides another thread's client from `del`, but `sync_to_async` would reveal it again.
-            caches[alias] = None
-            del caches[alias]
-
-
 def _drop_database_connections() -> None:
-    """Do the same for connections on an event loop. Elsewhere they belong to a thread, and are not inherited."""
+    """Make Django create new connections on an event loop. Elsewhere they belong to a thread, and are not inherited."""
     connections = _find("django.db", "connections")
     if connections is None or _find("django", "VERSION") < (4, 1):  # it cannot list them without creating them
         return

@@ -1,0 +1,165 @@
+"""A worker holds about one connection per slot to the server of each of Django's built-in network caches."""
+
+import subprocess
+import sys
+from contextlib import closing, contextmanager, suppress
+from importlib import import_module
+
+import pytest
+
+import fencepost
+from tests.support.django_state import import_path
+from tests.support.processes import ENVIRON, HANG_S, STABLE_OWNER, Cluster, free_base_port, wait_for
+
+pytestmark = [pytest.mark.host, pytest.mark.gate, pytest.mark.processes]
+
+SLOTS = 4
+SETTINGS = """
+import gc, json, os
+gc.disable()  # garbage collection would hide leaked connections
+SECRET_KEY = "test"
+INSTALLED_APPS = os.environ["APPS"].split()
+CACHES = {
+    "default": {"BACKEND": os.environ["BACKEND"], "LOCATION": os.environ["LOCATION"]},
+    "unused": {"BACKEND": "missing.Cache"},
+}
+if "Redis" in os.environ["BACKEND"]:  # enough for a pool that no two attempts use at once
+    CACHES["default"]["OPTIONS"] = {"max_connections": 1}
+"""
+TASKS = """
+import asyncio
+import django
+django.setup()
+
+from django.core.cache import cache
+from django.core.cache.backends.redis import RedisCache
+
+import fencepost
+
+class PrefixedRedisCache(RedisCache):
+    def __init__(self, server, params):
+        super().__init__(server, params | {"KEY_PREFIX": "shop"})
+
+@fencepost.task("plain")
+def plain(n: int):
+    cache.set(f"k{n}", n)
+    assert cache.get(f"k{n}") == n
+
+@fencepost.task("async")
+async def remember(n: int):
+    await cache.aset(f"k{n}", n)
+    assert await cache.aget(f"k{n}") == n
+
+@fencepost.task("child")
+async def child(n: int):
+    await asyncio.gather(remember(n))
+"""
+JOBS = ["plain", "async", "child"] * 5 * SLOTS
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory):
+    made = Cluster(tmp_path_factory.mktemp("shop"), voters=1).set_timing(**STABLE_OWNER)
+    (made.dir / "settings.py").write_text(SETTINGS)
+    (made.dir / "jobs.py").write_text(TASKS)
+    try:
+        made.start_voters()
+        yield made
+    finally:
+        made.stop()
+
+
+@contextmanager
+def serving(argv, read_counts):
+    """Run a server. Yield a function that returns its open and total connections, less those at its start."""
+
+    def try_to_read():
+        with suppress(OSError, import_module("redis").ConnectionError):
+            return read_counts()
+
+    with subprocess.Popen(argv, stdout=subprocess.DEVNULL) as server:
+        try:
+            wait_for(argv[0], try_to_read)
+            before = read_counts()
+            yield lambda: [now - then for now, then in zip(read_counts(), before, strict=True)]
+        finally:
+            server.kill()
+
+
+@contextmanager
+def redis_server(port):
+    def read_counts():
+        info = client.info()
+        return info["connected_clients"], info["total_connections_received"]
+
+    argv = ["redis-server", "--bind", "127.0.0.1", "--port", str(port), "--save", ""]
+    with closing(import_module("redis").Redis("127.0.0.1", port)) as client, serving(argv, read_counts) as counts:
+        yield counts
+
+
+@contextmanager
+def memcached_server(port):
+    def read_counts():
+        stats = client.stats()
+        return stats[b"curr_connections"], stats[b"total_connections"]
+
+    argv = ["memcached", "--listen=127.0.0.1", f"--port={port}", "--user=nobody", "--threads=1"]
+    with (
+        closing(import_module("pymemcache").Client(("127.0.0.1", port))) as client,
+        serving(argv, read_counts) as counts,
+    ):
+        yield counts
+
+
+def run_jobs(cluster, backend, location, asgiref, apps, then):
+    """Run `JOBS` on a new worker, and call `then` while it is idle."""
+    variables = {"BACKEND": backend, "LOCATION": location, "APPS": apps, "DJANGO_SETTINGS_MODULE": "settings"}
+    env = (
+        ENVIRON
+        | variables
+        | {"PYTHONPATH": import_path(asgiref), "HOME": str(cluster.dir), "FENCEPOST_SLOTS": str(SLOTS)}
+    )
+    argv = [sys.executable, "-m", "fencepost", "worker", "--config", "worker.toml", "--tasks", "jobs"]
+    log = cluster.log("project")
+    with (
+        log.open("w") as output,
+        subprocess.Popen(argv, stdout=output, stderr=output, cwd=cluster.dir, env=env) as worker,
+        fencepost.Client.from_config(cluster.dir / "operator.toml") as client,
+    ):
+        try:
+            jobs = {f"{worker.pid}-{n}": fencepost.NewJob(task, {"n": n}) for n, task in enumerate(JOBS)}
+            for job in client.submit_many(jobs, namespace="shop").values():
+                assert job.wait(HANG_S).state == "Succeeded", log.read_text()[-4000:]
+            then()
+        finally:
+            worker.terminate()
+
+
+@pytest.mark.parametrize(
+    ("backend", "asgiref", "apps"),
+    [
+        ("django.core.cache.backends.redis.RedisCache", "newest", "fencepost.django"),
+        ("django.core.cache.backends.redis.RedisCache", "oldest", "fencepost.django"),
+        ("jobs.PrefixedRedisCache", "newest", ""),
+    ],
+    ids=["newest", "oldest", "subclass without the app"],
+)
+def test_attempts_reuse_redis_connections(cluster, backend, asgiref, apps):
+    def check():
+        still_open, opened = counts()
+        assert 1 <= still_open <= opened <= SLOTS
+
+    port = free_base_port(1) + 1
+    with redis_server(port) as counts:
+        run_jobs(cluster, backend, f"redis://127.0.0.1:{port}", asgiref, apps, check)
+
+
+@pytest.mark.parametrize("backend", ["PyMemcacheCache", "PyLibMCCache"])
+def test_each_attempt_closes_its_own_memcached_connection(cluster, backend):
+    def check():
+        assert counts()[1] == len(JOBS)
+        wait_for("the connections to close", lambda: counts()[0] == 0)
+
+    port, backend = free_base_port(1) + 1, f"django.core.cache.backends.memcached.{backend}"
+    with memcached_server(port) as counts:
+        run_jobs(cluster, backend, f"127.0.0.1:{port}", "newest", "fencepost.django", check)
