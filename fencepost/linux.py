@@ -7,6 +7,7 @@ from typing import Final
 
 _MFD_CLOEXEC: Final = 1
 _PR_SET_CHILD_SUBREAPER: Final = 36
+_PR_GET_CHILD_SUBREAPER: Final = 37
 _PIDFD_SEND_SIGNAL: Final = 424  # called by number, because glibc has pidfd wrappers only since 2.36
 _PIDFD_OPEN: Final = 434
 
@@ -20,6 +21,13 @@ def _libc() -> ctypes.CDLL:
 def become_subreaper() -> bool:
     """Make this process the parent of its orphaned descendants; return False if the kernel refuses."""
     return bool(_libc().prctl(_PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0) == 0)
+
+
+def is_subreaper() -> bool:
+    """Return whether this process adopts its orphaned descendants, other than by being PID 1."""
+    flag = ctypes.c_int()
+    _libc().prctl(_PR_GET_CHILD_SUBREAPER, ctypes.byref(flag), 0, 0, 0)
+    return bool(flag.value)
 
 
 def stop_being_subreaper() -> None:

@@ -7,6 +7,7 @@ import ctypes
 import gc
 import multiprocessing
 import os
+import pickle
 import resource
 import signal
 import subprocess
@@ -197,6 +198,20 @@ def had_helper(run, place: Path, how: str, age_s: float):
     (place / "started").write_text(f"{os.getpid()}\n")
     while not run._cancelled.is_announced:
         time.sleep(0.01)
+
+
+@task("keeps-builtins", isolation="process")
+def keeps_builtins():
+    """Keep functions of `os` in a class, as a finalizer does to survive the interpreter's exit, and pickle them."""
+
+    class Child:
+        waitpid = os.waitpid
+        system = os.system
+
+    pid = os.posix_spawnp("true", ["true"], os.environ)
+    assert Child().waitpid(pid, 0) == (pid, 0)
+    assert Child().system("true") == 0
+    assert pickle.loads(pickle.dumps([os.waitpid, os.system])) == [os.waitpid, os.system]
 
 
 @task("mail", isolation="process", retry_on=())

@@ -25,6 +25,7 @@ from pathlib import Path
 from types import CodeType, SimpleNamespace
 from typing import Any, Final
 
+from fencepost.worker.engine.builtin_wrapper import BuiltinWrapper
 from fencepost.worker.engine.task_result import exit_status
 from fencepost.worker.engine.tracking import Tracker
 from fencepost.worker.task import CURRENT_TRACKER, detached
@@ -80,7 +81,7 @@ def _install_for_processes() -> None:
     _patch_with_tracking(BaseProcess, "start", _start_process)
     _patch_with_tracking(asyncio.subprocess.Process, "__init__", _start_asyncio_process)  # uvloop does not use Popen
     _patch_with_tracking(os, "system", _run_shell)
-    os.system.__module__ = "os"  # where pickle must find it, as in `pool.map(os.system, commands)`
+    os.system = BuiltinWrapper(os.system, "os")
 
 
 def install_on_loop(loop: asyncio.AbstractEventLoop) -> None:
@@ -253,7 +254,7 @@ def _start_process(tracker: Tracker, start: Original, process: Any, /, *args: An
     tracker.watch_exit(process.pid, handle, circumstances)
     if _called_by_application(tracker) or any((module, code.co_name) in _WAITING_CALLS for module, code in _callers()):
         is_joined = isinstance(process, BaseProcess) and not process.daemon
-        tracker.add_process(process.pid, handle, background=True, delays_exit=is_joined)
+        tracker.add_process(process.pid, handle, is_background=lambda: True, delays_exit=is_joined)
 
 
 def _run_shell(tracker: Tracker, system: Original, /, *args: Any, **kwargs: Any) -> Any:
@@ -272,7 +273,8 @@ def _start_asyncio_process(
 ) -> None:
     """Initialize an asyncio subprocess and track it, unless it belongs to anyio's process pool.
 
-    A library's is background work, because it may be a helper that later tasks share, such as Playwright's driver.
+    A library's is background work while it can be sent more input. It then looks like a helper that later tasks share,
+    such as Playwright's driver.
     """
     init(process, transport, *args, **kwargs)
     # anyio keeps its pool workers for reuse, and itself kills and awaits one whose job is cancelled.
@@ -281,7 +283,19 @@ def _start_asyncio_process(
         if not isinstance(transport, BaseSubprocessTransport):
             _wrap_native_signals()
         tracker.watch_exit(process.pid, process, tracker.before_process())
-        tracker.add_process(process.pid, process, background=_called_by_library(tracker))
+        is_of_library = _called_by_library(tracker)
+        tracker.add_process(process.pid, process, is_background=lambda: is_of_library and _accepts_input(process))
+
+
+def _accepts_input(process: asyncio.subprocess.Process) -> bool:
+    """Return whether a process's standard input is a pipe that has not been closed."""
+    if process.stdin is None or process.stdin.is_closing():
+        return False
+    try:
+        process.stdin.write(b"")  # sends nothing; on uvloop, only this reveals an earlier `write_eof`
+    except RuntimeError:
+        return False
+    return True
 
 
 @cache

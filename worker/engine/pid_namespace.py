@@ -15,6 +15,7 @@ from typing import Final
 
 from fencepost.worker.engine import host
 from fencepost.worker.engine.container import Container
+from fencepost.worker.engine.sentinel import is_own_sentinel
 
 _OWN_NAMESPACES: Final = ("cgroup", "ipc", "mnt", "net", "user", "uts")
 _CAP_SYS_ADMIN: Final = 1 << 21
@@ -108,7 +109,7 @@ def _has_no_survivor(earlier: Container) -> bool:
 
 def _finds_possible_survivor(earlier: Container) -> bool:
     """Scan once. Raises OSError."""
-    later = host.unrelated_processes(earlier.worker_ticks)
+    later = [each for each in host.unrelated_processes(earlier.worker_ticks) if not is_own_sentinel(each.pid)]
     if earlier.mount is None:
         return bool(later)
     # Only another container's mount rules a process out. A job can lose its own, for example with chroot.

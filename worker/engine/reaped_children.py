@@ -16,6 +16,7 @@ from pathlib import Path
 from time import monotonic
 from typing import Any
 
+from fencepost.worker.engine.builtin_wrapper import BuiltinWrapper
 from fencepost.worker.engine.subprocess_exits import SIGNAL_WAIT_S
 
 
@@ -29,9 +30,9 @@ class ReapedChildren:
 
     def install(self) -> None:
         """Wrap the calls that wait for a subprocess. `Popen.wait` and `multiprocessing` use `os.waitpid`."""
-        for owner, name in ((os, "waitpid"), (os, "system"), (subprocess.Popen, "poll")):
-            setattr(owner, name, self._checking_after(getattr(owner, name)))
-        os.waitpid.__module__ = "os"  # where pickle must find it
+        for name in ("waitpid", "system"):
+            setattr(os, name, BuiltinWrapper(self._checking_after(getattr(os, name)), "os"))
+        subprocess.Popen.poll = self._checking_after(subprocess.Popen.poll)  # type: ignore[method-assign]  # no hook exists
         wait = asyncio.subprocess.Process.wait
 
         @wraps(wait)

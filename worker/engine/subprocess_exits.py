@@ -3,6 +3,7 @@
 The worker cannot see who else received its signal, so it judges by how and when each subprocess exited.
 """
 
+import os
 import signal
 import threading
 from collections.abc import Callable
@@ -10,15 +11,15 @@ from time import monotonic
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 if TYPE_CHECKING:
-    from subprocess import Popen
-
-    from fencepost.worker.engine.sentinel import Sentinels
+    from fencepost.worker.engine.sentinel import Sentinel, Sentinels
     from fencepost.worker.engine.tracked_process import TrackedProcess
 
 SIGNAL_WAIT_S: Final = 1.0
 """How much later than a subprocess its worker may learn of the signal."""
 _ERROR_WAIT_S: Final = 0.1
 """Shorter, because an error status is routine for programs such as `grep`, and the wait holds a slot."""
+APPLICATION_WAIT_S: Final = 30.0
+"""How much later an embedded worker without a sentinel may learn of it: the usual time between SIGTERM and SIGKILL."""
 _TERMINATED: Final = (-signal.SIGTERM, 128 + signal.SIGTERM)  # the latter from a shell or the JVM
 _MIN_POLL_AT: Final = 32
 
@@ -27,27 +28,24 @@ class Start(NamedTuple):
     """The circumstances in which a subprocess started.
 
     Attributes:
-        sentinel: in an embedded worker, a process that any later signal to the whole application kills.
+        sentinel: in an embedded worker, a process that reports any later signal to the whole application.
     """
 
     preceded_shutdown: bool
-    sentinel: "Popen[bytes] | None" = None
+    sentinel: "Sentinel | None" = None
 
 
 class SubprocessExits:
-    """The exits of one attempt's subprocesses, including those of libraries, for which it does not wait. Thread-safe.
-
-    Attributes:
-        signal_wait_s: how long to wait for a shutdown that would explain an exit, before a return counts as a success.
-    """
+    """The exits of one attempt's subprocesses, including those of libraries, for which it does not wait. Thread-safe."""
 
     def __init__(self, is_worker_stopping: Callable[[], bool], sentinels: "Sentinels | None" = None) -> None:
         """`sentinels` is for a worker that does not itself handle the signal."""
         self._is_worker_stopping = is_worker_stopping
         self._sentinels = sentinels
-        self.signal_wait_s = _ERROR_WAIT_S
         self._running: dict[TrackedProcess, Start] = {}
         self._recent_exits: set[Start] = set()
+        self._recent_terminations: set[Start] = set()  # the recent exits that were by SIGTERM
+        self._ignored_sentinels: set[Sentinel] = set()
         self._expires_at_s: float | None = None
         self._poll_at = _MIN_POLL_AT
         self._lock = threading.RLock()  # a finalizer may start or signal a process while the lock is held
@@ -63,11 +61,14 @@ class SubprocessExits:
             if len(self._running) >= self._poll_at:
                 self._record_new_exits()
 
-    def ignore(self, pid: int) -> None:
-        """Stop watching a process that the task itself is about to signal, unless it has exited already."""
+    def ignore(self, target: int) -> None:
+        """Stop watching what the task itself is about to signal, unless it has exited. `target` is as in kill(2)."""
         with self._lock:
+            for sentinel in {each.sentinel for each in (*self._running.values(), *self._recent_exits)}:
+                if sentinel is not None and _is_target(sentinel.pid, target) and sentinel.is_watching():
+                    self._ignored_sentinels.add(sentinel)
             for each in self._running.copy():
-                if each.key[0] == pid and each.is_running():
+                if _is_target(each.key[0], target) and each.is_running():
                     self._running.pop(each, None)
 
     def record(self, status: int | None, start: Start) -> None:
@@ -77,7 +78,12 @@ class SubprocessExits:
             with self._lock:
                 self._recent_exits.add(start)
                 self._expires_at_s = None
-                self.signal_wait_s = SIGNAL_WAIT_S if is_terminated else self.signal_wait_s
+                if is_terminated:
+                    self._recent_terminations.add(start)
+
+    def signal_wait_s(self) -> float:
+        """Return how long to wait for a shutdown that would explain an exit, before a return counts as a success."""
+        return self._signal_delay_s() if self._recent_terminations else _ERROR_WAIT_S
 
     def forget_old_exits(self) -> None:
         """Forget the exits that no shutdown has followed. Call this regularly, from the worker's event loop.
@@ -87,13 +93,11 @@ class SubprocessExits:
         with self._lock:
             if not self.may_have_been_signalled() or self.has_shutdown_begun():
                 return
-            if self._sentinels is not None and any(each.sentinel is None for each in self._recent_exits):
-                return  # the application may have received the signal, and stop this worker much later
             if self._expires_at_s is None:
-                self._expires_at_s = monotonic() + SIGNAL_WAIT_S
+                self._expires_at_s = monotonic() + self._signal_delay_s()
             if monotonic() >= self._expires_at_s:
                 self._recent_exits.clear()
-                self.signal_wait_s = _ERROR_WAIT_S
+                self._recent_terminations.clear()
 
     def may_have_been_signalled(self) -> bool:
         """Return whether a shutdown's signal would explain an exit."""
@@ -102,8 +106,20 @@ class SubprocessExits:
 
     def has_shutdown_begun(self) -> bool:
         """Return whether the worker is stopping, or its application was signalled during a subprocess that failed."""
-        sentinels = [each.sentinel for each in self._recent_exits.copy() if each.sentinel is not None]
-        return self._is_worker_stopping() or any(each.poll() is not None for each in sentinels)
+        sentinels = filter(None, map(self._sentinel_of, self._recent_exits.copy()))
+        return self._is_worker_stopping() or any(each.saw_shutdown() for each in sentinels)
+
+    def _sentinel_of(self, start: Start) -> "Sentinel | None":
+        return None if start.sentinel in self._ignored_sentinels else start.sentinel
+
+    def _signal_delay_s(self) -> float:
+        """Return how much later than the recent exits the worker may learn of a signal that caused one.
+
+        A mere error status never gets the long delay, which would hold up or interrupt every task that runs `grep`.
+        """
+        sentinels = map(self._sentinel_of, self._recent_terminations.copy())
+        is_blind = self._sentinels is not None and any(each is None or not each.is_watching() for each in sentinels)
+        return APPLICATION_WAIT_S if is_blind else SIGNAL_WAIT_S
 
     def _record_new_exits(self) -> None:
         with self._lock:
@@ -112,3 +128,13 @@ class SubprocessExits:
                     self._running.pop(each, None)
                     self.record(each.status, start)
             self._poll_at = max(_MIN_POLL_AT, 2 * len(self._running))
+
+
+def _is_target(pid: int, target: int) -> bool:
+    """Return whether `os.kill(target, ...)` addresses a process: -1 means all, 0 this group, and -N group N."""
+    if target > 0:
+        return pid == target
+    try:
+        return target == -1 or os.getpgid(pid) == (-target or os.getpgrp())
+    except OSError:
+        return False

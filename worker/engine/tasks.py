@@ -53,6 +53,7 @@ LEFTOVERS_AFTER_S: Final = 5.0
 """How long a call waits for tracked work before it reports that to the cluster."""
 _FIRST_POLL_S: Final = 0.001
 _MAX_POLL_S: Final = 0.25
+_SIGNAL_POLL_S: Final = 0.1
 _NOT_CALLED: Final = "the attempt was stopped, or its permit expired, before the task was called"
 
 T = TypeVar("T")
@@ -215,6 +216,7 @@ class Call:
         self.result: Result | None = None
         self._report_leftovers_at_s = float("inf")
         self._has_reported_leftovers = self._has_awaited_signal = False
+        self._awaited_signal_s = 0.0
         self._note = note
         self.receipt = _receipt(clock)
         self._function = function
@@ -393,8 +395,9 @@ class Call:
                 stop_request(self._run).reached_subprocesses = True
                 self._request_stop(StopCause.SHUTDOWN)
             elif not self._has_awaited_signal:
-                self._has_awaited_signal = True
-                self._loop.call_later(exits.signal_wait_s, self._finish_when_idle, result, cause)
+                self._awaited_signal_s += _SIGNAL_POLL_S
+                self._has_awaited_signal = self._awaited_signal_s >= exits.signal_wait_s()
+                self._loop.call_later(_SIGNAL_POLL_S, self._finish_when_idle, result, cause)
                 return
         completed = result is not None and self._ending(result) is Ending.COMPLETED
         running = self._tracker.close_if_idle(ignore_background=completed)

@@ -25,7 +25,7 @@ class _Item:
     name: str
     is_running: Callable[[], bool]
     has_failed: Callable[[], bool]
-    background: bool
+    is_background: Callable[[], bool]
     delays_exit: bool = False
     is_process: bool = False
     in_flight: bool = False
@@ -69,7 +69,9 @@ class Tracker:
     def add_future(self, future: Future[Any] | asyncio.Future[Any], name: str, *, background: bool = False) -> None:
         """Track the work's own future until it is done. One that only wraps it can be cancelled while the work runs."""
         has_failed = partial(_has_failed, future)
-        self._add(future, _Item(name, lambda: not future.done(), has_failed, background, delays_exit=not background))
+        self._add(
+            future, _Item(name, lambda: not future.done(), has_failed, lambda: background, delays_exit=not background)
+        )
         future.add_done_callback(self._finish)
 
     def add_task(self, task: asyncio.Task[Any], name: str, *, tracked: bool) -> None:
@@ -81,20 +83,24 @@ class Tracker:
 
     def add_thread(self, thread: threading.Thread, has_failed: Callable[[], bool]) -> None:
         """Track a started thread as background work."""
-        item = _Item(f"thread {thread.name}", thread.is_alive, has_failed, background=True)
+        item = _Item(f"thread {thread.name}", thread.is_alive, has_failed, is_background=lambda: True)
         item.delays_exit, item.thread_id = not thread.daemon, thread.ident
         self._add(id(thread), item)
 
     def add_pool_job(self, is_running: Callable[[], bool], has_failed: Callable[[], bool]) -> None:
         """Track a job of a `multiprocessing` pool as background work."""
-        self._add(is_running, _Item("multiprocessing pool job", is_running, has_failed, background=True))
+        self._add(is_running, _Item("multiprocessing pool job", is_running, has_failed, is_background=lambda: True))
 
-    def add_process(self, pid: int, handle: "ProcessHandle", *, background: bool, delays_exit: bool = False) -> None:
-        """Track a process that the task started."""
+    def add_process(
+        self, pid: int, handle: "ProcessHandle", *, is_background: Callable[[], bool], delays_exit: bool = False
+    ) -> None:
+        """Track a process that the task started. `is_background` is called each time that the attempt could finish."""
         from fencepost.worker.engine.tracked_process import TrackedProcess  # noqa: PLC0415 - only for Unix
 
         process = TrackedProcess(pid, handle)
-        item = _Item(f"process {pid}", process.is_running, process.has_failed, background, delays_exit, is_process=True)
+        item = _Item(
+            f"process {pid}", process.is_running, process.has_failed, is_background, delays_exit, is_process=True
+        )
         self._add(process, item)
 
     def before_process(self) -> "Start | None":
@@ -109,10 +115,10 @@ class Tracker:
             self.exits.watch(TrackedProcess(pid, handle), start)
 
     def before_signal(self, pid: int, *, orphans: bool) -> None:
-        """Note that the task is about to signal a process. For `orphans`, see `add_descendants`."""
+        """Note that the task is about to signal a process, or unless `orphans`, a group. See `add_descendants`."""
         self.add_descendants(pid, orphans=orphans)
         if self.exits is not None:
-            self.exits.ignore(abs(pid))  # a negative one names the leader of a group
+            self.exits.ignore(pid if orphans else -pid)
 
     def add_descendants(self, pid: int | None = None, *, orphans: bool = False) -> None:
         """Track the descendants of one tracked process, or of all, before the task kills a shell and orphans them.
@@ -130,7 +136,9 @@ class Tracker:
             for each in root.descendants():
                 if each.key not in known:
                     process = known[each.key] = TrackedProcess(each.pid, ancestor=root)
-                    item = _Item(f"process {each.pid}", process.is_running, process.has_failed, background=True)
+                    item = _Item(
+                        f"process {each.pid}", process.is_running, process.has_failed, is_background=lambda: True
+                    )
                     item.in_flight = tracked[root].in_flight
                     self._add(process, item)
                 if orphans:
@@ -192,7 +200,7 @@ class Tracker:
                 return ""
             self._prune()
             running = self.running_work()
-            if all(ignore_background and each.background for each in self._items.copy().values()):
+            if all(ignore_background and each.is_background() for each in self._items.copy().values()):
                 self.is_closed = True
                 self._items.clear()
         return running

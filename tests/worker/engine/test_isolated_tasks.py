@@ -364,6 +364,11 @@ async def test_a_subprocess_counts_unless_it_is_known_to_have_exited_before_the_
     assert (await work.observe()).reason == reason
 
 
+async def test_the_wrapped_functions_of_os_work_as_class_attributes_and_in_pickles(folder):
+    outcome = await (await submit(engine(folder), "keeps-builtins", folder.name)).observe()
+    assert outcome.succeeded, outcome.evidence
+
+
 async def test_a_return_after_a_platform_killed_the_tasks_subprocess_is_interrupted(folder):
     work = await submit(engine(folder, drain_s=3600), "unaware", folder.name, place=str(folder), how="subprocess")
     pid, _ = await started(folder)

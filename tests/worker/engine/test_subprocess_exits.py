@@ -10,10 +10,13 @@ from contextlib import closing
 
 import pytest
 
-from fencepost.worker.engine import sentinel, subprocess_exits
+from fencepost.worker.engine import host, pid_namespace, sentinel, subprocess_exits
+from fencepost.worker.engine.container import Container
 from fencepost.worker.engine.signature import signatures
 from fencepost.worker.engine.tasks import TaskEngine
+from fencepost.worker.task import CURRENT_TRACKER
 from tests.support.commands import HostClock
+from tests.support.processes import wait_for
 from tests.support.tasks import submit, until
 
 STARTERS = {
@@ -140,7 +143,7 @@ async def test_an_embedded_worker_dates_the_shutdown_from_the_signal(
     call, outcome = await launch(work, sentinels)
     await until(died.is_set)
     if reaches_all:
-        witness.wait()
+        await until(witness.saw_shutdown)
     call.poll_subprocesses()
     if is_stopped:
         stopping.set()
@@ -152,39 +155,111 @@ async def test_an_error_after_the_applications_signal_does_not_count(launch, sen
     def work():
         subprocess.call(["true"])
         witness = sentinels.current()
-        witness.terminate()
-        witness.wait()
+        subprocess.call(["sh", "-c", f"kill {witness.pid}"])
+        wait_for("its report", witness.saw_shutdown)
         subprocess.call(["false"])
 
     _, outcome = await launch(work, sentinels)
     assert (await outcome).succeeded
 
 
-def test_without_a_sentinel_an_embedded_worker_forgets_no_exit(monkeypatch, sentinels):
-    monkeypatch.setattr(subprocess_exits, "SIGNAL_WAIT_S", 0)
-    monkeypatch.setattr(sentinel.shutil, "which", lambda _: "/missing/cat")
-    exits = subprocess_exits.SubprocessExits(lambda: False, sentinels)
-    exits.record(-signal.SIGTERM, exits.before_start())
-    exits.forget_old_exits()
-    assert exits.may_have_been_signalled()
+@pytest.mark.parametrize("sender", ["task", "SIGKILL", "SIGUSR1"])
+async def test_a_sentinels_death_is_not_always_a_shutdown(launch, sentinels, sender):
+    def work():
+        subprocess.call(["false"])
+        witness = sentinels.current()
+        if sender == "task":
+            os.kill(witness.pid, signal.SIGTERM)
+        else:
+            subprocess.call(["sh", "-c", f"kill -{signal.Signals[sender]:d} {witness.pid}"])
+        wait_for("its exit", lambda: not witness.is_watching())
+
+    _, outcome = await launch(work, sentinels)
+    assert (await outcome).succeeded
+
+
+async def test_a_tasks_own_signal_does_not_hide_an_earlier_shutdown(launch, sentinels):
+    def work():
+        witness = sentinels.current()
+        key = host.key_of(witness.pid)
+        subprocess.call(["sh", "-c", f"kill {witness.pid}; exit 20"])
+        wait_for("its exit", lambda: not host.is_alive(key))
+        CURRENT_TRACKER.get().before_signal(-1, orphans=True)  # as before `os.kill(-1, ...)`
+
+    _, outcome = await launch(work, sentinels)
+    assert (await outcome).reason == "interrupted"
+
+
+@pytest.mark.parametrize(("status", "shutdown_s", "counts"), [(143, 29, True), (143, 31, False), (1, 2, False)])
+@pytest.mark.parametrize("is_lost", [False, True])
+def test_without_a_sentinel_a_sigterm_counts_for_30_s(monkeypatch, sentinels, status, shutdown_s, counts, is_lost):
+    now_s = 0
+    monkeypatch.setattr(subprocess_exits, "monotonic", lambda: now_s)
+    exits = subprocess_exits.SubprocessExits(lambda: now_s >= shutdown_s, sentinels)
+    if not is_lost:
+        sentinels.close()
+    start = exits.before_start()
+    sentinels.close()
+    exits.record(status, start)
+    for now_s in range(60):  # noqa: B007 - the clock reads it
+        exits.forget_old_exits()
+    assert exits.may_have_been_signalled() == counts
+
+
+@pytest.mark.parametrize(("is_stopped", "reason"), [(True, "interrupted"), (False, None)])
+async def test_without_a_sentinel_a_result_waits_for_the_application(
+    launch, stopping, sentinels, monkeypatch, is_stopped, reason
+):
+    monkeypatch.setattr(subprocess_exits, "APPLICATION_WAIT_S", 3600 if is_stopped else 0.3)
+    sentinels.close()
+    call, outcome = await launch(lambda: subprocess.call(["sh", "-c", "kill $$"]), sentinels)
+    await until(lambda: call._awaited_signal_s > 0.2)
+    if is_stopped:
+        stopping.set()
+    assert (await outcome).reason == reason
 
 
 @pytest.mark.parametrize("program", ["uwsgi", None])
-def test_without_cat_the_application_is_not_started_as_a_sentinel(monkeypatch, tmp_path, sentinels, program):
-    (tmp_path / "uwsgi").write_text("#!/bin/sh\n")
+def test_without_a_shell_the_application_is_not_started_as_a_sentinel(monkeypatch, tmp_path, sentinels, program):
+    (tmp_path / "uwsgi").write_text(f"#!/bin/sh\n: > {tmp_path}/started\n")
     (tmp_path / "uwsgi").chmod(0o700)
-    monkeypatch.setenv("PATH", "")
+    monkeypatch.setattr(sentinel, "_SHELL", "/missing/sh")
     monkeypatch.setattr(sentinel.sys, "executable", program and str(tmp_path / program))
+    assert sentinels.current() is None
+    assert not (tmp_path / "started").exists()
+
+
+def test_a_launcher_that_fails_leaves_no_sentinel(monkeypatch, sentinels):
+    monkeypatch.setattr(sentinel, "_SHELL", "/bin/false")
     assert sentinels.current() is None
 
 
-@pytest.mark.parametrize("has_cat", [True, False])
-def test_a_sentinel_exits_when_its_worker_does(monkeypatch, sentinels, has_cat):
-    if not has_cat:
-        monkeypatch.setenv("PATH", "")
-    process = sentinels.current()
-    process.stdin.close()
-    assert process.wait() == 0
+@pytest.mark.parametrize("shell", ["/bin/sh", "/bin/bash", "/missing/sh"])
+@pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT, None])
+def test_a_sentinel_is_an_orphan_in_this_group_until_a_signal_or_its_workers_exit(
+    monkeypatch, sentinels, shell, number
+):
+    monkeypatch.setattr(sentinel, "_SHELL", shell)
+    previous = signal.signal(signal.SIGINT, signal.default_int_handler)  # a background job ignores it
+    witness = sentinels.current()
+    signal.signal(signal.SIGINT, previous)
+    process = host.read_process(witness.pid)
+    assert process.group == os.getpgrp()
+    assert process.key not in [each.key for each in host.descendants(host.key_of(os.getpid()))]
+    wait_for("it to read", lambda: host.read_process(witness.pid).state == "S")
+    if number is None:
+        sentinels.close()
+    else:
+        os.kill(witness.pid, number)
+    wait_for("its exit", lambda: not host.is_alive(process.key))
+    assert witness.saw_shutdown() == (number is not None)
+
+
+def test_a_sentinel_is_no_survivor_of_an_earlier_worker(monkeypatch, sentinels):
+    pid, scan = sentinels.current().pid, host.unrelated_processes
+    monkeypatch.setattr(host, "unrelated_processes", lambda since: [each for each in scan(since) if each.pid == pid])
+    assert host.unrelated_processes(0)
+    assert not pid_namespace._finds_possible_survivor(Container(1, 0, 0))
 
 
 async def test_the_tasks_own_signal_and_a_completed_subprocess_do_not_count(launch, stopping):
@@ -199,4 +274,9 @@ async def test_the_tasks_own_signal_and_a_completed_subprocess_do_not_count(laun
 
 async def test_os_system_can_still_be_sent_to_a_process_pool(launch):
     _, outcome = await launch(lambda: pickle.dumps(os.system))
+    assert (await outcome).succeeded
+
+
+async def test_os_system_does_not_become_a_method_of_a_class_that_keeps_it(launch):
+    _, outcome = await launch(lambda: type("Shell", (), {"system": os.system})().system("true"))
     assert (await outcome).succeeded

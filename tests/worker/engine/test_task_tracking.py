@@ -161,18 +161,32 @@ async def test_a_process_that_a_library_starts_in_an_executor_is_not_awaited(tmp
     assert (await outcome_of(tmp_path, work)).reason == "raised"
 
 
-async def library_subprocess(job):
+async def library_subprocess(job, stdin):
     library = {"__name__": "browser", "asyncio": asyncio}
-    source = "async def launch(script): return await asyncio.create_subprocess_shell(script)"
+    source = "async def launch(script, stdin): return await asyncio.create_subprocess_shell(script, stdin=stdin)"
     exec(compile(source, "/venv/site-packages/browser.py", "exec"), library)
-    return await library["launch"](job.script)
+    return await library["launch"](job.script, stdin)
 
 
-async def test_only_a_failure_waits_for_a_librarys_asyncio_subprocess(tmp_path, job):
+@pytest.mark.parametrize("loop", ["asyncio", pytest.param("uvloop", marks=pytest.mark.host)])
+@pytest.mark.parametrize("pipe_ended_by", [None, "close", "write_eof"])
+def test_success_waits_for_a_librarys_asyncio_subprocess_that_has_all_its_input(tmp_path, job, loop, pipe_ended_by):
+    async def work(_):
+        job.process = await library_subprocess(job, pipe_ended_by and subprocess.PIPE)
+        if pipe_ended_by:
+            getattr(job.process.stdin, pipe_ended_by)()
+
+    async def scenario():
+        return await outcome_after_release(job, *await start(tmp_path, work))
+
+    assert import_module(loop).run(scenario()).succeeded
+
+
+async def test_only_a_failure_waits_for_a_helper_that_a_library_drives_through_a_pipe(tmp_path, job):
     started = []
 
     async def work(_):
-        started.append(await library_subprocess(job))
+        started.append(await library_subprocess(job, subprocess.PIPE))
         if started[1:]:
             raise ValueError
 
@@ -188,11 +202,18 @@ async def subprocess_as_its_own_task(job):
     job.process = await asyncio.create_task(asyncio.create_subprocess_shell(job.script))
 
 
+async def subprocess_with_an_open_pipe(job):
+    job.process = await asyncio.create_subprocess_shell(job.script, stdin=subprocess.PIPE)
+
+
 async def anyio_subprocess(job):
     job.process = await anyio.open_process(job.script, stdin=None, stdout=None, stderr=None)
 
 
-@pytest.mark.parametrize("handoff", [nested_executor, asyncio_subprocess, subprocess_as_its_own_task, anyio_subprocess])
+@pytest.mark.parametrize(
+    "handoff",
+    [nested_executor, asyncio_subprocess, subprocess_as_its_own_task, subprocess_with_an_open_pipe, anyio_subprocess],
+)
 async def test_success_waits_for_executor_jobs_and_asyncio_subprocesses(tmp_path, job, handoff):
     async def work(_):
         await handoff(job)
