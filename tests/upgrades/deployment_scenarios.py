@@ -144,7 +144,7 @@ def rerun_before_a_dependants_creation(predecessor):
     driver.now_ms = 5_000
     if predecessor == "deleted":
         driver.do(Delete(driver.operation(), "demo", "timed"))
-    driver.apply(spec("dependant", trigger=After("tick"), target=target))
+    driver.apply(spec("dependant", schedule_id="id of dependant", trigger=After("tick"), target=target))
     driver.do(Rerun(driver.operation(), run_id))
     driver.finish(run_id, launch(driver, run_id))
 
