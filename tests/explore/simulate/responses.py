@@ -18,6 +18,7 @@ OVERRIDABLE = ("has_succeeded", "may_have_run")
 NOT_FOUND = 404
 NOT_PROPOSED = ("upgrade_pending", "disks_low")
 """409s that precede a proposal, and so are not stored (docs/reference/http-api.md, "Idempotency keys")."""
+STORES_CAUTIONS = 6  # the first cluster version that keeps them in the result of an apply
 STORED_HINT = " This refusal is stored under the request's key; use a new key to try again."
 
 
@@ -103,6 +104,8 @@ class ResponseChecker:
         if document.pop("again", False) and "detail" in document:
             document["detail"] = document["detail"].removesuffix(STORED_HINT)  # `again`, in words
         document.pop("warnings", None)  # a retry gets fresh ones (docs/reference/http-api.md, "Idempotency keys")
+        if mutation.version < STORES_CAUTIONS:
+            document.pop("cautions", None)  # the same warnings as fields
         if mutation.key in self.spent:
             self._world.checker.expect(
                 "status" in document or not was_spent,
