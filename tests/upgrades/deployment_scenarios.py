@@ -3,7 +3,7 @@
 import random
 from itertools import product
 
-from fencepost.runner.checkpoint.ops.management_ops import CancelOp, Rerun
+from fencepost.runner.checkpoint.ops.management_ops import Rerun
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Backfill, Delete, Origin, Pruning, SetEnabled, Trigger
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.schedule_spec import After, Cron, Retry
@@ -113,28 +113,6 @@ def shared_defaults(second, is_computed):
     launch(driver, run_id)
 
 
-def live_runs_behind_a_rerun(overlap, holder):
-    """Let occurrences fall due, and trigger a run, while a rerun holds the slot. Then free the slot."""
-    driver = webhook_checkpoint(spec(overlap=overlap), spec("dependant", trigger=After("tick")), RULE)
-    run_id = driver.create_run(1_000)
-    fail(driver, run_id, launch(driver, run_id), reason="exit", exit_code=1)
-    driver.do(Rerun(driver.operation(), run_id))
-    attempt = launch(driver, run_id)
-    if holder == "Unknown":
-        driver.lose(run_id, attempt)
-    elif holder == "Cancelling":
-        driver.do(CancelOp(driver.operation(), run_id))
-    for instant_ms in (2_000, 3_000):
-        driver.now_ms = instant_ms
-        driver.materialise(instant_ms)
-    driver.do(Trigger(driver.operation(), "demo", "tick"))
-    if holder == "Unknown":
-        driver.attest(run_id, attempt)
-    else:
-        driver.finish(run_id, attempt)
-    send_notifications(driver)
-
-
 def rerun_before_a_dependants_creation(predecessor):
     """Rerun an occurrence that is older than a dependant, whose target another schedule had."""
     target = CommandTarget(("pay",))
@@ -176,9 +154,6 @@ SCENARIOS = {
     edited_arguments: product(("--retry 3", "--password example", "-u admin:example")),
     unset_fields: product(("omit", "send"), (False, True)),
     shared_defaults: product(("same", "other_default", "marked", "set", "bytes"), (False, True)),
-    live_runs_behind_a_rerun: product(
-        ("skip", "allow", "queue_one", "queue_all", "cancel_previous"), ("Active", "Unknown", "Cancelling")
-    ),
     rerun_before_a_dependants_creation: product(("kept", "deleted")),
     webhook_backfill_after_restore: product((False, True)),
     burst_of_failures: product((2, 25)),

@@ -33,13 +33,13 @@ def install_recorder(source: Path) -> None:
         shutil.copy(HERE / f"{name}.py", source / "tests" / "upgrades")
 
 
-def run_recorder(release: str, module: str, out: Path) -> None:
+def run_recorder(release: str, module: str, out: Path, *arguments: str) -> None:
     """Run a module of the recorder inside a release's source tree. It writes to the folder `out`."""
     with tempfile.TemporaryDirectory() as work:
         source = Path(work, "source")
         export_source(COMMITS[release], source)
         install_recorder(source)
-        command = [sys.executable, "-m", f"tests.upgrades.{module}", out]
+        command = [sys.executable, "-m", f"tests.upgrades.{module}", out, *arguments]
         subprocess.run(command, cwd=source, env={**ENVIRON, "PYTHONPATH": str(source)}, check=True)
 
 

@@ -1,6 +1,6 @@
 """Records the commands that a build applies to its state machines. Runs under the current build and under a release.
 
-`python -m tests.upgrades.log_recorder FOLDER` writes the logs of the scenarios alone.
+`python -m tests.upgrades.log_recorder FOLDER [MODULE...]` writes only the logs of the scenarios, by default of all modules.
 """
 
 import sys
@@ -62,5 +62,5 @@ class LogRecorder:
 
 if __name__ == "__main__":
     recorder = LogRecorder()
-    recorder.record_scenarios()
+    recorder.record_scenarios(sys.argv[2:] or SCENARIO_MODULES)
     save_logs(Path(sys.argv[1]), {name: replay(log) for name, (log,) in recorder.logs.items()})

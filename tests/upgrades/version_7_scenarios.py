@@ -7,7 +7,7 @@ from itertools import product
 
 from msgspec.structs import replace
 
-from fencepost.runner.checkpoint.ops.management_ops import Rerun
+from fencepost.runner.checkpoint.ops.management_ops import CancelOp, Rerun
 from fencepost.runner.checkpoint.ops.schedule_ops import (
     AlertMember,
     AlertUpdate,
@@ -15,14 +15,26 @@ from fencepost.runner.checkpoint.ops.schedule_ops import (
     Backfill,
     ConditionChanged,
     Delete,
+    Origin,
+    Pruning,
     SetEnabled,
+    Trigger,
 )
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.schedule_spec import After, OnEvents, PoolSpec, Retry
 from fencepost.worker.protocol import CommandTarget, WebhookTarget
 from tests.support import rows
 from tests.support.checkpoint import spec, webhook_checkpoint
-from tests.upgrades.scenario_steps import RULE, TARGETS, fail, launch, notifications, send_notifications
+from tests.upgrades.scenario_steps import (
+    JOBS,
+    RULE,
+    TARGETS,
+    fail,
+    launch,
+    notifications,
+    pending_run,
+    send_notifications,
+)
 
 
 def repaired_rule(repair, service, stage):
@@ -157,7 +169,45 @@ def success_of_another_occurrence(how):
     send_notifications(driver)
 
 
+def live_runs_behind_a_rerun(overlap, holder):
+    """Let occurrences fall due, and trigger a run, while a rerun holds the slot. Then free the slot."""
+    driver = webhook_checkpoint(spec(overlap=overlap), spec("dependant", trigger=After("tick")), RULE)
+    run_id = driver.create_run(1_000)
+    fail(driver, run_id, launch(driver, run_id), reason="exit", exit_code=1)
+    driver.do(Rerun(driver.operation(), run_id))
+    attempt = launch(driver, run_id)
+    if holder == "Unknown":
+        driver.lose(run_id, attempt)
+    elif holder == "Cancelling":
+        driver.do(CancelOp(driver.operation(), run_id))
+    for instant_ms in (2_000, 3_000):
+        driver.now_ms = instant_ms
+        driver.materialise(instant_ms)
+    driver.do(Trigger(driver.operation(), "demo", "tick"))
+    if holder == "Unknown":
+        driver.attest(run_id, attempt)
+    else:
+        driver.finish(run_id, attempt)
+    send_notifications(driver)
+
+
+def pruned_schedule(is_replaced):
+    driver = webhook_checkpoint(RULE)
+    deployment = {"origin": Origin("file", "shop"), "pruning": Pruning({"file": ("demo",)})}
+    for schedules in ((spec(),), (spec("tock"),) if is_replaced else ()):
+        driver.do(Apply(driver.operation(), (), schedules, **deployment))
+
+
+def stored_job(kind):
+    succeed(*pending_run(kind))
+
+
 SCENARIOS = {
+    stored_job: product(JOBS),
+    pruned_schedule: product((False, True)),
+    live_runs_behind_a_rerun: product(
+        ("skip", "allow", "queue_one", "queue_all", "cancel_previous"), ("Active", "Unknown", "Cancelling")
+    ),
     repaired_rule: product(
         ("endpoint", "pool", "format", "command", "url", "restore"),
         ("plain", "pagerduty"),
