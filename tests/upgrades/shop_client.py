@@ -179,8 +179,10 @@ def use_additions_of_0_7(config):
 
         client.put_schedule("shop/leap", task="shop.absent", cron="0 0 29 2 *", required=True)
         leap_day = datetime(2024, 2, 29, tzinfo=UTC)
-        client.resolve_range("shop/leap", "done", since=leap_day, until=leap_day, because="done by the old system")
-        assert [run.resolution.outcome for run in client.runs("shop/leap")] == ["done"]
+        span = {"since": leap_day, "until": leap_day}
+        assert client.resolve_range("shop/leap", "done", because="done by the old system", **span).changed
+        assert client.resolve_range("shop/leap", "undo", because="it was not done", **span).changed
+        assert not client.resolve_range("shop/leap", "undo", because="it was not done", **span).changed
 
 
 def submit_orders(config):
