@@ -137,7 +137,6 @@ def missing_dependency(cluster):
         (cluster.folder / "newdependency.py").touch()
 
 
-@pytest.mark.extended
 def test_a_lasting_import_error_is_reported_and_the_job_runs_once_it_is_fixed(shop):
     cluster, client = shop
     with missing_dependency(cluster):
@@ -149,7 +148,6 @@ def test_a_lasting_import_error_is_reported_and_the_job_runs_once_it_is_fixed(sh
     assert len(charged(cluster, "import")) == 1
 
 
-@pytest.mark.long
 def test_a_renamed_task_and_a_foreign_user_are_reported_before_they_are_due(shop, caplog):
     cluster, client = shop
     command = 'command = { argv = ["true"], user = "backup" }'

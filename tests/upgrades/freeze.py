@@ -13,21 +13,12 @@ from pathlib import Path
 
 from tests.support.processes import ENVIRON
 from tests.support.releases import COMMITS, export_source, fixtures_of
+from tests.upgrades.log_recorder import SCENARIO_MODULES
 
 HERE = Path(__file__).parent
 RELEASES = HERE / "releases"
 MANIFEST = "SHA256SUMS"
-RECORDER = (
-    "deployment_scenarios",
-    "formats",
-    "log_recorder",
-    "messages",
-    "record",
-    "record_replacement",
-    "replay",
-    "scenario_steps",
-    "scenarios",
-)
+RECORDER = ("formats", "log_recorder", "messages", "record", "record_replacement", "replay", "scenario_steps")
 
 
 def checksums(folder: Path) -> str:
@@ -38,17 +29,17 @@ def checksums(folder: Path) -> str:
 
 def install_recorder(source: Path) -> None:
     """Copy the recorder into a release's source tree, where it uses that release's test support package."""
-    for name in RECORDER:
+    for name in (*RECORDER, *SCENARIO_MODULES):
         shutil.copy(HERE / f"{name}.py", source / "tests" / "upgrades")
 
 
-def run_recorder(release: str, module: str, out: Path) -> None:
+def run_recorder(release: str, module: str, out: Path, *arguments: str) -> None:
     """Run a module of the recorder inside a release's source tree. It writes to the folder `out`."""
     with tempfile.TemporaryDirectory() as work:
         source = Path(work, "source")
         export_source(COMMITS[release], source)
         install_recorder(source)
-        command = [sys.executable, "-m", f"tests.upgrades.{module}", out]
+        command = [sys.executable, "-m", f"tests.upgrades.{module}", out, *arguments]
         subprocess.run(command, cwd=source, env={**ENVIRON, "PYTHONPATH": str(source)}, check=True)
 
 

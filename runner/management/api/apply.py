@@ -30,6 +30,7 @@ from fencepost.runner.checkpoint.records import Head, Run, Schedule
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import format_timestamp
+from fencepost.runner.management.api import held_back
 from fencepost.runner.management.api.apply_preview import preview
 from fencepost.runner.management.api.apply_review import find_other_namespaces, read_retiming, with_retiming
 from fencepost.runner.management.api.apply_revivals import repeated_revival_warnings, revival_warnings
@@ -51,7 +52,7 @@ from fencepost.runner.management.definitions.policies import MAX_INTEGER, Invali
 from fencepost.runner.management.definitions.schedule import calendar_warnings, former_names, spec_of, target_warning
 from fencepost.runner.management.definitions.triggers import BadCalendar, Calendars
 from fencepost.runner.management.forms.blocked import describe_problem
-from fencepost.runner.management.forms.deployment_text import describe_caution
+from fencepost.runner.management.forms.deployment_text import describe_caution, explain_strict_refusal
 from fencepost.runner.params import default_target, has_required_params
 from fencepost.runner.schedule_spec import (
     After,
@@ -273,6 +274,7 @@ def _repeat_warnings(
         if row is not None and outcome != "unchanged" and _is_unchanged(spec, row):
             found += _past_warnings(spec, row, _applied_past_times(db, row))
             found += repeated_revival_warnings(db, row) if outcome == "revived" else ()
+            found += held_back.repeated_apply_warnings(row) if outcome != "changed" else ()
 
     def steps() -> Steps[Change | Read]:
         yield
@@ -345,6 +347,7 @@ def _check_slice(
     ):
         op = replace(op, force=False)  # a set field keeps it from cluster version 1, which would run it again
     found += [warning for spec in specs for warning in revival_warnings(commit, op, checks.plan, spec)]
+    found += [warning for spec in specs for warning in held_back.apply_warnings(commit, op, checks.plan, spec)]
     declared = {each.full_name: each for each in op.schedules}
     retimings = [read_retiming(commit, each, checks.plan, declared) for each in specs]
 
@@ -378,7 +381,8 @@ def _conclude(checks: _Checks, commit: Commit) -> Change | Read:
     reviewed = [each.caution for each in checks.review.findings if each.holds_at(commit.now_ms)]
     cautions = [*checks.plan.cautions, *reviewed]
     if checks.review.is_strict and cautions:
-        raise refusal_problem(STRICT, strict_refusal(cautions).detail)
+        listed = {spec.qualified_name for spec in op.schedules if isinstance(spec.trigger, At)}
+        raise refusal_problem(STRICT, strict_refusal(cautions).detail, explain_strict_refusal(cautions, listed))
     if not commit.has(Feature.CHECKED_DEPLOYMENTS):  # which cannot record that an occurrence was left out
         cautions = [replace(each, needs_force=each.first_missed is not None) for each in cautions]
     else:  # also without findings, because another apply may outdate that

@@ -17,9 +17,6 @@ from fencepost.cluster.http.load_limits import DEFAULT_LIMITS, Limits
 from tests.support.certificates import YEAR_MS, ClusterCA
 from tests.support.peer_links import until
 
-pytestmark = pytest.mark.slow
-
-
 TOKENS = {name: f"tok-{name * 3}" for name in ("worker1", "cluster", "invited")}
 ROLES = {"worker1": "worker", "cluster": "cluster", "invited": "invited"}
 
@@ -196,7 +193,6 @@ async def test_new_handshakes_do_not_evict_established_connections(
 
 
 @pytest.mark.parametrize(("connections", "shaking"), [(20, 4_096), (4_096, 20)])
-@pytest.mark.extended
 async def test_a_thousand_incomplete_handshakes_do_not_block_clients(
     issuer: ClusterCA, monkeypatch: pytest.MonkeyPatch, connections: int, shaking: int
 ) -> None:

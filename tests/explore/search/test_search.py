@@ -37,14 +37,7 @@ STATES = {
 }
 
 
-MARKS = {"one": (), "release": pytest.mark.host, "webhook": pytest.mark.host}
-MARKS |= dict.fromkeys(["adopt", "compact", "freeze", "rerun", "rewind", "rollback"], pytest.mark.long)
-
-
-@pytest.mark.parametrize(
-    "bounds",
-    [pytest.param(each, marks=MARKS.get(each.name, pytest.mark.slow), id=each.name) for each in SHORT],
-)
+@pytest.mark.parametrize("bounds", SHORT, ids=lambda bounds: bounds.name)
 def test_no_interleaving_breaks_an_invariant(bounds: Bounds, record_property: Callable[[str, object], None]) -> None:
     found = walk(bounds)
     record_property("states visited", found.states)

@@ -10,15 +10,12 @@ from tests.explore.simulate.plan import Action
 from tests.explore.simulate.quiet import logs_silenced
 from tests.explore.simulate.scenario import run_plan
 
-pytestmark = pytest.mark.slow
-
 
 def run(*incidents, version=None, rules=()):
     with logs_silenced():
         return run_plan(replace(plan_of(0, incidents, rules=rules), version=version))
 
 
-@pytest.mark.extended
 def test_every_kind_of_problem_at_once():
     result = run(*PROBLEMS, rules=[("*", "discord", ("condition", "failed"))])
     assert result.violations == []
@@ -26,13 +23,12 @@ def test_every_kind_of_problem_at_once():
     assert all(any(name.replace("_", "") in work for work in paged) for name in PROBLEMS)
 
 
-@pytest.mark.long
 def test_a_flood_displaces_nothing_in_any_body():
     result = run("flood", rules=[("*", body, kinds) for body in BODIES for kinds in SUBSCRIPTIONS])
     assert result.violations == []
 
 
-@pytest.mark.extended
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("body", [each for each in BODIES if each != "pagerduty"])
 def test_a_flood_displaces_pages_under_cluster_version_5(body):
     result = run("flood", rules=[("*", body, ("condition", "failed"))], version=5)
@@ -57,7 +53,7 @@ def test_the_success_of_another_occurrence_hides_no_failure():
     assert run("backfill", "other_rerun").violations == []
 
 
-@pytest.mark.extended
+@pytest.mark.exhaustive
 def test_a_backfill_hides_its_failure_under_cluster_version_6():
     plan = plan_of(0, ["backfill"])
     with logs_silenced():
@@ -71,7 +67,7 @@ def test_routine_events_page_nobody():
     assert {"fails", "is slow", "hangs"} <= set(result.oracle.launches())
 
 
-@pytest.mark.extended
+@pytest.mark.exhaustive
 @pytest.mark.parametrize(
     ("incident", "violation"),
     [
@@ -85,7 +81,7 @@ def test_cluster_version_4_breaks_the_invariant(incident, violation):
     assert run(incident, version=4).violations[0].startswith(f"invariant 25: {violation}")
 
 
-@pytest.mark.extended
+@pytest.mark.exhaustive
 @pytest.mark.parametrize(
     ("incident", "function", "violation"),
     [

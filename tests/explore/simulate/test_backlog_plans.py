@@ -20,10 +20,8 @@ from tests.explore.simulate.quiet import logs_silenced
 from tests.explore.simulate.scenario import run_plan
 from tests.explore.simulate.simulate import saved_plan
 
-pytestmark = pytest.mark.slow
 
-
-@pytest.mark.parametrize("seeds", [[1], pytest.param([0, 1, 2, 3], marks=pytest.mark.extended)], ids=["few", "all"])
+@pytest.mark.parametrize("seeds", [[1], pytest.param([0, 1, 2, 3], marks=pytest.mark.exhaustive)], ids=["few", "all"])
 def test_fixed_seeds(seeds):
     counts = Counter()
     for seed in seeds:
@@ -89,7 +87,6 @@ def batch_between_blocked_backlogs(jobs):
     return Plan(0, "backlog", actions=tuple(Action(n, kind, tuple(args)) for n, (kind, *args) in enumerate(steps)))
 
 
-@pytest.mark.extended
 def test_backlogs_beyond_every_scan_limit_idle_no_slot():
     assert max(claimable.MAX_RUNS, set_aside.MAX_PASSED_OVER) < BLOCKED_JOBS
     assert not violations_of(batch_between_blocked_backlogs(BLOCKED_JOBS))

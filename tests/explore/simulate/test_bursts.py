@@ -7,8 +7,6 @@ from tests.explore.simulate.plan import Action, Plan
 from tests.explore.simulate.quiet import logs_silenced
 from tests.explore.simulate.scenario import run_plan
 
-pytestmark = pytest.mark.slow
-
 
 def used_offers(plan):
     """Run a plan, which must violate nothing."""
@@ -18,7 +16,6 @@ def used_offers(plan):
     return ended.world.checker.offers.counts["permits in the command of their claim"]
 
 
-@pytest.mark.long
 def test_offers_survive_lost_replies_a_crash_and_a_failover():
     actions = (
         Action(1.5, "burst", (80,)),
@@ -29,13 +26,13 @@ def test_offers_survive_lost_replies_a_crash_and_a_failover():
     assert used_offers(Plan(1, workers=2, slots=2, actions=actions)) > 0
 
 
-@pytest.mark.extended
+@pytest.mark.exhaustive
 @pytest.mark.timeout(900)
 def test_fixed_seeds_violate_nothing():
     assert sum(used_offers(draw_bursts(seed)) for seed in range(20)) > 100
 
 
-@pytest.mark.extended
+@pytest.mark.exhaustive
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize(
     ("guard", "broken", "fault", "invariant"),

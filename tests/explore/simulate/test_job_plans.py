@@ -17,10 +17,7 @@ from tests.explore.simulate.quiet import logs_silenced
 from tests.explore.simulate.scenario import run_plan
 from tests.explore.simulate.simulate import saved_plan
 
-pytestmark = pytest.mark.slow
 
-
-@pytest.mark.long
 def test_fixed_seeds():
     counts = Counter()
     for seed in range(10):
@@ -150,7 +147,6 @@ def test_oracle_detects_a_refusal_by_one_release_under_cluster_version_2():
     assert "was refused although a worker accepts its arguments" in "\n".join(violations)
 
 
-@pytest.mark.extended
 def test_a_plan_with_task_threads_replays_exactly():
     with logs_silenced():
         assert run_plan(draw_jobs(3)).transcript == run_plan(draw_jobs(3)).transcript

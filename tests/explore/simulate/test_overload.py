@@ -1,19 +1,13 @@
-import pytest
-
 from fencepost.runner.owner import op_queue
 from tests.explore.simulate.overload import Load, OverloadScenario
 
-pytestmark = pytest.mark.slow
 
-
-@pytest.mark.long
 def test_an_overloaded_namespace_does_not_delay_a_quiet_one():
     result = OverloadScenario(Load().as_plan()).run()
     assert result.violations == []
     assert result.overloaded == [{"load0"}, set()]
 
 
-@pytest.mark.extended
 def test_a_failover_under_overload_loses_no_occurrence_and_builds_no_backlog():
     result = OverloadScenario(Load(namespaces=2, failover_s=5.5).as_plan()).run()
     assert result.violations == []
@@ -30,7 +24,6 @@ def test_the_stall_check_fails_if_operations_are_not_weighed(monkeypatch):
     assert violation.startswith("stall:")
 
 
-@pytest.mark.long
 def test_paced_namespaces_share_the_slots_equally_across_a_failover():
     load = Load(schedules=400, namespaces=2, slots=50, failover_s=4.0, paced=True)
     assert OverloadScenario(load.as_plan()).run().violations == []

@@ -11,7 +11,6 @@ from tests.explore.simulate.reverts.plans import draw_reverts
 from tests.explore.simulate.scenario import run_plan
 
 
-@pytest.mark.long
 def test_fixed_seeds():
     counts = Counter()
     for seed in range(8):
@@ -22,7 +21,6 @@ def test_fixed_seeds():
     assert counts.keys() >= {"halts", "stopped workers", "reverts of old voters", "reruns"}
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("plan", [draw, draw_reverts])
 @pytest.mark.parametrize("seed", range(8))
 def test_compacting_every_settled_row_at_once_violates_nothing(monkeypatch, plan, seed):

@@ -13,8 +13,6 @@ from tests.explore.simulate.scenario import run_plan
 from tests.explore.simulate.volumes.plans import draw_volumes
 from tests.explore.simulate.volumes.scenario import VolumeScenario
 
-pytestmark = pytest.mark.slow
-
 START = (0, "start", "a")
 BUSY = START, (1, "trigger", "hold", 50, 1)
 FOLLOWED = {("Active", "Succeeded"): 1}
@@ -59,7 +57,6 @@ def test_fixed_seeds(seed):
     assert not result.violations, result.plan.to_json()
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("incident", INCIDENTS)
 def test_an_incident_is_resolved_only_by_adoption(incident):
     steps, expected = INCIDENTS[incident]
@@ -107,7 +104,6 @@ def test_a_restarting_instance_gets_its_ledger_before_a_neighbour(neighbour, res
     assert (histories(result), result.oracle.counts["adopted ledgers"]) == (FOLLOWED, 0)
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize(("restart_s", "outage_s"), [(30, 0), (30, 20), (80, 0)], ids=["adopted", "outage", "reported"])
 def test_a_slow_restart_keeps_its_name_beside_spare_ledgers(restart_s, outage_s):
     spares = *[(2, "start", "a")] * 4, *[(3 + n, "stop", 2, True) for n in range(3)]

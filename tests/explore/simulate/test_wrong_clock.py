@@ -5,9 +5,9 @@ from random import SystemRandom
 import pytest
 
 from fencepost.runner.checkpoint.apply import rewind
+from tests.explore.fresh_seeds import batch_id, batches
 from tests.explore.simulate.quiet import logs_silenced
 from tests.explore.simulate.wrong_clock import WrongClock
-from tests.release.marks import long_except
 
 
 def violations_of(seed, monkeypatch):
@@ -16,16 +16,16 @@ def violations_of(seed, monkeypatch):
         return WrongClock(seed).run().violations
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("seed", long_except(range(6), [0]))
+@pytest.mark.parametrize("seed", range(6))
 def test_fixed_seed(seed, monkeypatch):
     assert violations_of(seed, monkeypatch) == []
 
 
-@pytest.mark.extended
+@pytest.mark.random
 @pytest.mark.timeout(900)
-def test_fresh_seeds(monkeypatch):
+@pytest.mark.parametrize("batch", batches(100), ids=batch_id)
+def test_fresh_seeds(monkeypatch, batch):
     first = SystemRandom().randrange(10**9)
-    for seed in range(first, first + 100):
+    for seed in range(first, first + len(batch)):
         with monkeypatch.context() as patched:
             assert violations_of(seed, patched) == [], f"seed {seed}"

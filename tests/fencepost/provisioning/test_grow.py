@@ -26,8 +26,6 @@ from tests.support.inserted_rows import insert_schedule, spec
 from tests.support.kill_points import kill_at_each_change
 from tests.support.processes import ENVIRON, FENCEPOST, free_base_port
 
-pytestmark = pytest.mark.slow
-
 HOSTS = ["--host=node1=10.0.0.1", "--host=node2=10.0.0.2", "--host=node3=10.0.0.3"]
 NAMES = {"node1", "node2", "node3"}
 
@@ -156,7 +154,6 @@ def memory() -> Iterator[Path]:
         yield Path(name)
 
 
-@pytest.mark.extended
 def test_a_kill_at_any_step_is_repeatable_and_never_lets_old_and_new_both_run(memory: Path) -> None:
     (memory / "before").mkdir()
     lone(memory / "before" / "c")

@@ -17,9 +17,6 @@ from tests.support.clock import simulate
 from tests.support.rows import spec
 from tests.support.runner import Voter, operation, running, voter
 
-pytestmark = pytest.mark.slow
-
-
 HOUR_MS = 3_600_000
 
 
@@ -141,7 +138,6 @@ def test_a_leap_that_reverts_leaves_no_trace() -> None:
     simulate(scenario)
 
 
-@pytest.mark.long
 def test_a_lasting_leap_waits_for_acceptance_without_blocking_other_changes() -> None:
     async def scenario() -> None:
         one = voter()
@@ -162,7 +158,6 @@ def test_a_lasting_leap_waits_for_acceptance_without_blocking_other_changes() ->
     simulate(scenario)
 
 
-@pytest.mark.extended
 def test_changes_still_work_while_a_wrong_time_is_committed() -> None:
     async def scenario() -> None:
         one = voter()

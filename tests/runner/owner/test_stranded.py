@@ -22,8 +22,6 @@ from tests.support.monitored import monitored, status
 from tests.support.rows import NOON_MS, spec
 from tests.support.runner import FakeWorker, operation, tick, trigger_run, voter
 
-pytestmark = pytest.mark.slow
-
 DAY_MS = 86_400_000
 MAIL = TaskForm("mail", (Parameter("to", ("string",)), Parameter("tone", ("string",), ("warm",), required=False)))
 GOOD = TaskTarget("mail", {"to": "a"})
@@ -140,7 +138,7 @@ def copy_job(db, copies):
 
 
 @pytest.mark.parametrize(
-    ("jobs", "slice_rows"), [(3_000, 4), pytest.param(10**6, stranded.SLICE_ROWS, marks=pytest.mark.extended)]
+    ("jobs", "slice_rows"), [(3_000, 4), pytest.param(10**6, stranded.SLICE_ROWS, marks=pytest.mark.exhaustive)]
 )
 def test_conditions_stay_current_beside_future_jobs(monkeypatch, jobs, slice_rows):
     """One pass over these jobs takes minutes."""
@@ -279,7 +277,6 @@ BEGUN = (
 OVER = "Work in namespace demo recovered, or was removed, from this problem: no worker has the task post."
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(
     ("watching", "expected"),
     [

@@ -47,9 +47,6 @@ from tests.support.clock import VirtualClock, VirtualLoop
 from tests.support.fake_owner import claim
 from tests.support.worker import START_MS
 
-pytestmark = pytest.mark.slow
-
-
 CONSUME = Consume("i1", 7, 1.0, 60.0)
 ENDED = StoreOutcome(Outcome(succeeded=True, reason=None, exit_code=0, ended_ms=9))
 RECEIPT = StoreReceipt(Receipt(execution_id="x", started_ms=4))
@@ -153,7 +150,6 @@ def test_engine_files_are_deleted_with_their_row(place: Place) -> None:
     assert (place.rows(), sorted(place.deleted)) == (["r2"], [("r1", 1), ("r3", 1)])
 
 
-@pytest.mark.host
 def test_an_unacknowledged_row_is_never_pruned(place: Place) -> None:
     place.owner.gone.add("r1")
     place.put("r1", CONSUME, RECEIPT, ENDED, answer=None)

@@ -114,7 +114,6 @@ async def test_cancellation_stops_the_process(folder, name, grace_s, evidence):
     assert evidence in outcome.evidence
 
 
-@pytest.mark.extended  # waits for the grace period
 async def test_a_host_shutdown_stops_the_process_and_is_no_cancellation(folder):
     work = await submit(engine(folder), "polite", folder.name, folder=str(folder))
     process = await started(folder)
@@ -363,6 +362,11 @@ async def test_a_subprocess_counts_unless_it_is_known_to_have_exited_before_the_
     pid, _ = await started(folder)
     os.killpg(os.getpgid(pid), signal.SIGTERM)
     assert (await work.observe()).reason == reason
+
+
+async def test_the_wrapped_functions_of_os_work_as_class_attributes_and_in_pickles(folder):
+    outcome = await (await submit(engine(folder), "keeps-builtins", folder.name)).observe()
+    assert outcome.succeeded, outcome.evidence
 
 
 async def test_a_return_after_a_platform_killed_the_tasks_subprocess_is_interrupted(folder):
