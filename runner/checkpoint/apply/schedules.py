@@ -371,7 +371,13 @@ def _build_edit(
         return edit
     is_replacement = spec.full_name in found.replaced
     until_ms = predecessors.until_ms_after(
-        commit.tables, spec, stored, commit.now_ms, is_replacement=is_replacement, same_namespace=op.bounded
+        commit.tables,
+        spec,
+        stored,
+        commit.now_ms,
+        commit.version,
+        is_replacement=is_replacement,
+        same_namespace=op.bounded,
     )
     return msgspec.structs.replace(edit, predecessor_until_ms=until_ms)
 

@@ -217,3 +217,5 @@ class Feature(Enum):
     """A job's target is stored under its time-ordered ID, and the results of a batch in the order of the jobs' names."""
     IDEMPOTENT_WORK = 8
     """Work can declare whether a repeat is harmless, which decides the failures and stops that are retried."""
+    SHARED_TARGETS = 8
+    """Another namespace's enabled schedule is no predecessor of a dependant, and required work that is held back is recorded."""

@@ -15,20 +15,23 @@ edit of a chain: warn, and add no rule here.
 
 A logged command is applied by the rules of its cluster version. "=" means as in the column to the left.
 
-| Case                                | Up to 5           | 6: DEPENDANTS_FOLLOW | 7: RECORDED_DEPENDANTS       |
-|-------------------------------------|-------------------|----------------------|------------------------------|
-| Live success, T before its creation | Nothing           | Runs                 | =                            |
-|   or its last resumption            |                   |                      |                              |
-| Backfill or rerun of a skipped T    | Runs only after   | Runs if it never     | =                            |
-|                                     | `not_succeeded`   | launched             |                              |
-| Success in a catch-up               | Overlap policy    | =                    | Queues                       |
-| Success while paused or deleted     | Nothing           | =                    | Skip `disabled`              |
-| Failure, in shadow mode             | `not_succeeded`   | Skip `shadow`        | =                            |
-| Edit of `after` while the upstream  | Skip `redefined`, | Also if stopped      | Also a caution               |
-|   runs                              | if enabled        | since T              |                              |
-| Upstream skipped                    | Nothing           | =                    | Copied for required work     |
-| Predecessor                         | Ignored           | =                    | Holds back; only a live      |
-|                                     |                   |                      | success leaves a skip        |
+| Case                         | Up to 5           | 6: DEPENDANTS_FOLLOW | 7: RECORDED_DEPENDANTS | 8: SHARED_TARGETS |
+|------------------------------|-------------------|----------------------|------------------------|-------------------|
+| Live success for a T before  | Nothing           | Runs                 | =                      | =                 |
+|   its creation or resumption |                   |                      |                        |                   |
+| Backfill or rerun of a       | Runs only after   | Runs if it never     | =                      | =                 |
+|   skipped T                  | `not_succeeded`   | launched             |                        |                   |
+| Success in a catch-up        | Overlap policy    | =                    | Queues                 | =                 |
+| Success while it is stopped  | Nothing           | =                    | Skip `disabled`        | =                 |
+| Failure, in shadow mode      | `not_succeeded`   | Skip `shadow`        | =                      | =                 |
+| Edit of `after` while the    | Skip `redefined`, | Also if it was       | Also a caution         | =                 |
+|   upstream runs              | if enabled        | stopped after T      |                        |                   |
+| Upstream skipped             | Nothing           | =                    | Copied for required    | =                 |
+|                              |                   |                      | work (REQUIRED_WORK)   |                   |
+| Predecessor                  | Ignored           | =                    | Holds back; skip only  | Skip also for     |
+|                              |                   |                      | after a live success   | required work     |
+| Enabled schedule of another  | Ignored           | =                    | Is a predecessor       | Is none           |
+|   namespace, same target     |                   |                      |                        |                   |
 
 `apply.new_runs.dependants` reads the facts and acts on the decision. The previews of a rerun and a backfill call the same
 function, with the result that they are meant to have. See docs/jobs/dependencies.md, and docs/internals/terms.md.
@@ -82,11 +85,13 @@ class Records(Struct, frozen=True, kw_only=True):
     Attributes:
         skip: the skip that starts at its time.
         verdict: its class; None unless `needs_verdict`.
+        leads_to_required: the dependant is required, or one downstream is. It is read only if there is a predecessor.
     """
 
     has_run: bool
     skip: SkipRange | None
     verdict: Verdict | None
+    leads_to_required: bool = False
 
 
 class Action(Enum):
@@ -135,7 +140,7 @@ def decide(head: Head, dependant: Schedule, upstream: Upstream, records: Records
 
     verdict = records.verdict
     if verdict is not None and _is_in_the_past(dependant, upstream, verdict) and is_decided(verdict):
-        return _record_doubt(upstream, verdict, version)
+        return _record_doubt(upstream, verdict, version, is_required=records.leads_to_required)
     reason = _skip_reason(head, dependant, upstream, records.skip, version)
     if reason is not None:
         return Decision(Action.SKIP, reason)
@@ -202,12 +207,14 @@ def _is_in_the_past(dependant: Schedule, upstream: Upstream, verdict: Verdict) -
     return upstream.at_ms <= dependant.watermark_ms or verdict.has_predecessor
 
 
-def _record_doubt(upstream: Upstream, verdict: Verdict, version: int) -> Decision:
+def _record_doubt(upstream: Upstream, verdict: Verdict, version: int, *, is_required: bool) -> Decision:
     """Return the decision for an occurrence that has a record or may have run. It gets no run in either case."""
     if verdict.record is not None or not Feature.RECORDED_DEPENDANTS.is_in(version):
         return _NOTHING
-    # Someone expects the run that follows a live success. A backfill of years past would only fill the history.
-    if upstream.succeeded and not upstream.is_backfilled:
+    # Someone expects the run that follows a live success. A backfill of years past would only fill the history, but
+    # required work needs the skip to be outstanding.
+    is_expected = not upstream.is_backfilled or (is_required and Feature.SHARED_TARGETS.is_in(version))
+    if upstream.succeeded and is_expected:
         return Decision(Action.SKIP, verdict.reason)
     return _NOTHING
 

@@ -36,10 +36,16 @@ def apply_warnings(commit: Commit, op: Apply, plan: Deployment, spec: ScheduleSp
     stored = plan.rows.get(spec.full_name)
     is_replacement = spec.full_name in plan.replaced
     until_ms = predecessors.until_ms_after(
-        commit.tables, spec, stored, commit.now_ms, is_replacement=is_replacement, same_namespace=op.bounded
+        commit.tables,
+        spec,
+        stored,
+        commit.now_ms,
+        commit.version,
+        is_replacement=is_replacement,
+        same_namespace=op.bounded,
     )
     known_ms = None if stored is None else stored.predecessor_until_ms
-    return [] if until_ms in {None, known_ms} else [_describe_predecessor(spec)]
+    return [] if until_ms in {None, known_ms, predecessors.SHARED} else [_describe_predecessor(spec)]
 
 
 def repeated_apply_warnings(row: Schedule) -> list[str]:

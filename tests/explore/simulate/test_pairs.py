@@ -120,6 +120,9 @@ VERSION_6_DEFECTS = {
     ("succeeded, with a paused dependant", "resume the dependant"): "rule 4: the paused dependant recorded nothing",
     ("paused for three periods, with a slow dependant", "resume --catch-up"): "rule 4: the dependant did not follow",
 }
+VERSION_7_DEFECTS = {
+    ("failed, and a new dependant has a tenant's target", "rerun"): "rule 4: the dependant did not follow",
+}
 PAIRS_WARNED_OF = {
     ("running, with a dependant", "add a check"): "rule 4: an edit skipped a waiting occurrence",
     ("succeeded today, from a list", "retime later"): "rule 4: a period ran twice",
@@ -136,6 +139,7 @@ WARNED_OF = {
 SAMPLE = [
     *VERSION_4_DEFECTS,
     *VERSION_6_DEFECTS,
+    *VERSION_7_DEFECTS,
     *PAIRS_WARNED_OF,
     ("unknown after a crash", "rename", "trigger"),
     ("running and paused", "rename and edit", "roll back"),
@@ -217,6 +221,11 @@ def test_oracle_detects_defect_of_version_4(case):
 @pytest.mark.parametrize("case", VERSION_6_DEFECTS, ids="; ".join)
 def test_oracle_detects_defect_of_version_6(case):
     assert VERSION_6_DEFECTS[case] in "\n".join(run(pair_plan(*case, version=6)).violations)
+
+
+@pytest.mark.parametrize("case", VERSION_7_DEFECTS, ids="; ".join)
+def test_oracle_detects_defect_of_version_7(case):
+    assert VERSION_7_DEFECTS[case] in "\n".join(run(pair_plan(*case, version=7)).violations)
 
 
 @pytest.mark.parametrize("case", PAIRS_WARNED_OF, ids="; ".join)

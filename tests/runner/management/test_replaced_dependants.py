@@ -80,11 +80,13 @@ async def test_the_rule_outlives_the_replaced_schedule_and_an_edit_of_the_target
     assert "successor" not in site.launched
 
 
-async def test_a_schedule_of_another_namespace_counts(site):
+@pytest.mark.parametrize(("version", "hours"), [(7, None), (8, [1])])
+async def test_an_enabled_schedule_of_another_namespace_counts_only_at_version_7(site, version, hours):
+    site.live.version = version
     run_id = await fail_first_hour(site, PAYOUT | {"namespace": "old"})
     await site.apply(SUCCESSOR)
     await rerun(site, run_id)
-    assert "successor" not in site.launched
+    assert site.launched.get("successor") == hours
 
 
 @pytest.mark.parametrize(("version", "hours"), [(6, [1]), (7, None)])

@@ -4,6 +4,7 @@ from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint.apply.new_runs.backfill import clear_skips, enqueue_past_run
 from fencepost.runner.checkpoint.apply.new_runs.materialise import insert_skip
 from fencepost.runner.checkpoint.apply.new_runs.new_run import NewRunPlacement, planned_run, start_at_once_ms
+from fencepost.runner.checkpoint.apply.outstanding import has_required_dependant
 from fencepost.runner.checkpoint.apply.overlap import Displaced, blocking_run, cancel_previous, slot_state_of
 from fencepost.runner.checkpoint.apply.write_run import insert_run
 from fencepost.runner.checkpoint.ops.features import Feature
@@ -71,8 +72,13 @@ def read_records(commit: Commit, schedule: Schedule, upstream: Upstream) -> Reco
         verdict = coverage.classify(
             commit.tables, commit.head, schedule, at_ms, version=commit.version, assumed_success=success
         )
-    has_run = commit.cache.has_run(schedule.schedule_id, at_ms)
-    return Records(has_run=has_run, skip=commit.cache.skip_at(schedule.schedule_id, at_ms), verdict=verdict)
+    is_held_back = verdict is not None and verdict.has_predecessor and schedule.enabled and not schedule.spec.shadow
+    return Records(
+        has_run=commit.cache.has_run(schedule.schedule_id, at_ms),
+        skip=commit.cache.skip_at(schedule.schedule_id, at_ms),
+        verdict=verdict,
+        leads_to_required=is_held_back and (bool(schedule.spec.required) or has_required_dependant(commit, schedule)),
+    )
 
 
 def _carry_out(

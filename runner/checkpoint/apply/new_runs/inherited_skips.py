@@ -11,10 +11,18 @@ from fencepost.runner.checkpoint.apply.new_runs.materialise import insert_skip
 from fencepost.runner.checkpoint.apply.new_runs.skip_ranges import Part
 from fencepost.runner.checkpoint.apply.outstanding import heirs_of
 from fencepost.runner.checkpoint.limits import MAX_WAITING
+from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.records import Schedule, SkipRange
-from fencepost.runner.checkpoint.states.occurrence import NOT_SUCCEEDED, RETIMED, coverage_of, is_inherited
+from fencepost.runner.checkpoint.states.dependency import Upstream, is_followed
+from fencepost.runner.checkpoint.states.occurrence import (
+    EARLIER_DEFINITION,
+    NOT_SUCCEEDED,
+    RETIMED,
+    coverage_of,
+    is_inherited,
+)
 from fencepost.runner.checkpoint.states.outstanding import KEPT
-from fencepost.runner.checkpoint.tables import coverage, outstanding
+from fencepost.runner.checkpoint.tables import coverage, outstanding, predecessors
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit
 from fencepost.runner.schedule_spec import After
 
@@ -33,7 +41,8 @@ def _copy_to_dependants(commit: Commit, skip: SkipRange) -> None:
     schedule = commit.cache.schedule(skip.schedule_id)
     assert schedule is not None, "it has just skipped"
     for dependant in heirs_of(commit, schedule, skip):
-        if skip.last_ms <= coverage_of(dependant).served_until_ms and not _lost_to_retiming(commit, dependant, skip):
+        is_earlier = skip.last_ms <= coverage_of(dependant).served_until_ms
+        if is_earlier and not (_lost_to_retiming(commit, dependant, skip) or _is_held_back(commit, dependant, skip)):
             continue  # it did not exist yet, or had another trigger
         span_ms = (skip.first_ms, skip.last_ms)
         if not coverage.recorded_times(commit.tables, dependant.schedule_id, span_ms, 1, newest=False):
@@ -44,10 +53,24 @@ def _copy_to_dependants(commit: Commit, skip: SkipRange) -> None:
 def _lost_to_retiming(commit: Commit, dependant: Schedule, skip: SkipRange) -> bool:
     """Return whether a retiming has moved an occurrence that a new dependant awaited to before its creation."""
     covered = coverage_of(dependant)
-    if covered.created_ms < covered.served_until_ms or dependant.predecessor_until_ms is not None:
+    if covered.created_ms < covered.served_until_ms or predecessors.has_known_predecessor(dependant):
         return False  # an earlier definition may have done that period's work
     original = commit.cache.skip_at(coverage.root_of(commit.tables, dependant).schedule_id, skip.first_ms)
     return original is not None and original.reason == RETIMED
+
+
+def _is_held_back(commit: Commit, dependant: Schedule, skip: SkipRange) -> bool:
+    """Return whether a success would have reached a newer dependant, had a predecessor not held back one above it."""
+    success = Upstream(run_id="", at_ms=skip.first_ms, succeeded=True)
+    if not commit.has(Feature.SHARED_TARGETS) or not is_followed(dependant, success, commit.version):
+        return False
+    link = dependant
+    while (upstream := coverage.upstream_of(commit.tables, link)) is not None:
+        record = commit.cache.skip_at(upstream.schedule_id, skip.first_ms)
+        if record is None or not is_inherited(record):
+            return record is not None and record.reason == EARLIER_DEFINITION
+        link = upstream
+    return False
 
 
 def _split_twins(commit: Commit, old: SkipRange) -> None:

@@ -202,6 +202,19 @@ class Operator:
         self.project.has_predecessor, self.project.has_dependant = False, True
         await self.apply()
 
+    async def deploy_tenant(self):
+        """Deploy a chain in another namespace, whose dependant has the target of the project's. It is never due."""
+        declarations = {
+            "tenant/import": self.project.settings("import") | {"cron": "0 0 29 2 *"},
+            "tenant/confirm": self.project.settings(DEPENDANT) | {"after": "import"},
+        }
+        outcome = await self._apply("apply --set tenant", declarations, {})
+        assert outcome.succeeded, outcome
+
+    async def add_dependant(self):
+        self.project.has_dependant = True
+        await self.apply()
+
     async def add_check(self):
         """Make the dependant, if there is one, follow the schedule through a new one."""
         self.project.has_check = self.project.has_dependant

@@ -64,6 +64,10 @@ _BASIC = {
         {"script": ["fails"], "has_predecessor": True},
         (*_FINISH, ("replace_predecessor",)),
     ),
+    "failed, and a new dependant has a tenant's target": (
+        {"script": ["fails"], "has_tenant": True},
+        (*_FINISH, ("add_dependant",)),
+    ),
     "succeeded, with a paused dependant": ({"has_dependant": True}, (("operator", "pause the dependant"), *_LAUNCH)),
     "paused for three periods, with a slow dependant": (
         {"has_dependant": True, "dependant_script": ["overruns"], "policies": {"catch_up": {"policy": "all"}}},

@@ -150,10 +150,13 @@ class PairScenario(Deployment):
             today = timetable.period_of(self.began_s + FIRST_DUE_S)
             timetable = timetable._replace(listed=range(today, today + days))
         has_predecessor = settings.pop("has_predecessor", False)
+        has_tenant = settings.pop("has_tenant", False)
         project = Project(self.home, timetable, **settings)
         project.has_predecessor = has_predecessor
         self.operator = Operator(self, project, uses_python=interface == "python")
         self.oracle.attempts = self.operator.project.attempts
+        if has_tenant:
+            await self.operator.deploy_tenant()
         await self.operator.set_up()
         self._quiet_commands = QuietCommands(
             self.oracle, self.cluster.now_s, keeps_history=not {"keep", "retention"} & project.policies.keys()
@@ -163,6 +166,9 @@ class PairScenario(Deployment):
 
     async def do_replace_predecessor(self):
         await self._operate(Operator.replace_predecessor)
+
+    async def do_add_dependant(self):
+        await self._operate(Operator.add_dependant)
 
     async def do_submit_webhook(self):
         await self._operate(Operator.submit_webhook)

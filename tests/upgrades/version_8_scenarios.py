@@ -1,0 +1,32 @@
+"""Scenarios whose results differ between cluster versions 7 and 8. As in `scenarios.py`, they assert nothing.
+
+Release 0.7.0 runs them too, so they use only what it had.
+"""
+
+from itertools import product
+
+from fencepost.runner.checkpoint.ops.schedule_ops import Backfill
+from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.schedule_spec import After
+from fencepost.worker.protocol import CommandTarget
+from tests.support.checkpoint import spec, webhook_checkpoint
+from tests.upgrades.scenario_steps import launch
+
+
+def backfill_before_a_dependants_creation(namespace, required):
+    """Backfill a time before a chain, whose first dependant has the target of an enabled schedule of this namespace."""
+    target = CommandTarget(("pay",))
+    driver = webhook_checkpoint(spec(), spec("timed", namespace=namespace, target=target))
+    driver.now_ms = 5_000
+    chain = {"pay": {"trigger": After("tick"), "target": target}, "mail": {"trigger": After("pay")}}
+    chain[required]["required"] = True
+    driver.apply(*(spec(name, schedule_id=f"id of {name}", **settings) for name, settings in chain.items()))
+    revision = queries.schedule_named(driver.db, "demo", "tick").definition_revision
+    driver.do(Backfill(driver.operation(), "demo", "tick", revision, (0,)))
+    for run_id in driver.claimable():
+        driver.finish(run_id, launch(driver, run_id))
+
+
+SCENARIOS = {
+    backfill_before_a_dependants_creation: product(("demo", "tenant"), ("pay", "mail")),
+}
