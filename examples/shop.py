@@ -14,7 +14,7 @@ from pathlib import Path
 import fencepost
 
 
-@fencepost.task("billing.charge")
+@fencepost.task("billing.charge", idempotent=False)
 def charge(run: fencepost.Run, order: int) -> None:
     """Append the charge to charges.log, which stands in for a payment provider."""
     with Path("charges.log").open("a") as log:

@@ -289,7 +289,7 @@ def task(
 
     Args:
         retry: default keys of the retry policy, such as `{"attempts": 5, "backoff": 30}`.
-        retry_on: retry only these exceptions and `RetryLater`; by default any confirmed failure is retried.
+        retry_on: retry only these exceptions and `RetryLater`; by default any, or none if `idempotent` is False.
         timeout: the default limit on each attempt.
         aliases: earlier names, by which stored jobs and schedules may still call it.
         required: by default, a job or occurrence that fails or is skipped stays outstanding until it succeeds or is

@@ -1,0 +1,40 @@
+"""An example that moves money, is required or is retried says whether a repeat is harmless."""
+
+import ast
+import re
+import tomllib
+
+from tests.support.processes import ROOT
+
+PAGES = [ROOT / "README.md", *(ROOT / "docs").rglob("*.md")]
+MONEY = re.compile(r"pay|charge|refund|invoice|ledger")
+
+
+def sources(language, *files):
+    """Yield the name and text of these files, and of the manual's code blocks in a language."""
+    for file in files:
+        yield file.name, file.read_text()
+    for page in PAGES:
+        for block in re.findall(rf"(?ms)^```{language}\n(.*?)^```$", page.read_text()):
+            yield page.name, block
+
+
+def tasks():
+    for page, text in sources("python", *(ROOT / "examples").glob("*.py")):
+        for decorator in re.findall(r"(?ms)^@(fencepost\.task\(.*?)^(?:@|def |async def )", text):
+            call = ast.parse(decorator, mode="eval").body
+            yield page, call.args[0].value, {each.arg for each in call.keywords}
+
+
+def schedules():
+    for page, text in sources("toml", ROOT / "deploy/demo/schedules.toml"):
+        for schedule in tomllib.loads(text)["schedule"] if "[[schedule]]" in text else ():
+            if "webhook" not in schedule:
+                yield page, schedule["name"], {*schedule, *schedule.get("call", ())}
+
+
+def test_examples_declare_idempotent():
+    examples = [*tasks(), *schedules()]
+    risky = [each for each in examples if MONEY.search(each[1]) or each[2] & {"retry", "retry_on", "required"}]
+    assert {"README.md", "required-work.md", "shop.py", "schedules.toml"} <= {page for page, _, _ in risky}
+    assert [(page, name) for page, name, keys in risky if "idempotent" not in keys] == []
