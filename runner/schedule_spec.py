@@ -30,6 +30,7 @@ _FILE_KEYS: Final = MappingProxyType(
         "end_ms": "end",
         "expect_s": "expect",
         "jitter_ms": "jitter",
+        "required_within_s": "required_within",
         "retention_s": "retention",
         "start_ms": "start",
         "target": "command, webhook, call or remote",
@@ -181,6 +182,7 @@ class ScheduleSpec(Struct, frozen=True):
         params: declared parameters. `target` excludes their values; see `fencepost.runner.params`.
         required: its occurrences can be outstanding; see `checkpoint.states.outstanding`. It is never False.
         idempotent: whether a repeat of its work is harmless; see `checkpoint.states.repeats`.
+        required_within_s: required work is late after this long; see `checkpoint.states.lateness` for the default.
     """
 
     namespace: str
@@ -212,6 +214,7 @@ class ScheduleSpec(Struct, frozen=True):
     params: dict[str, Param] | UnsetType = UNSET
     required: bool | UnsetType = UNSET
     idempotent: bool | UnsetType = UNSET
+    required_within_s: Annotated[int, Meta(ge=1)] | UnsetType = UNSET
 
     @property
     def full_name(self) -> FullName:

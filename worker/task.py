@@ -278,6 +278,7 @@ def task(
     timeout: Duration | None = None,
     aliases: str | Collection[str] = (),
     required: bool = False,
+    required_within: Duration | None = None,
     idempotent: bool | None = None,
 ) -> Callable[[F], F]:
     """Register a function under the name that schedules call it by, and return it unchanged.
@@ -294,6 +295,7 @@ def task(
         aliases: earlier names, by which stored jobs and schedules may still call it.
         required: by default, a job or occurrence that fails or is skipped stays outstanding until it succeeds or is
             resolved.
+        required_within: the default time after which such work is late if it is unfinished.
         idempotent: whether a repeat is harmless. If True, an attempt that was cut off or lost is retried once it has
             stopped. If False, only an attempt that asks for it is retried, and no job or schedule can override that.
 
@@ -306,7 +308,9 @@ def task(
     names = _checked_names(name, aliases)
     if isolation not in {None, "process"}:
         raise ValueError(f'task {name}: invalid isolation {isolation!r}; use "process" or leave it out')
-    policy = build_policy(name, retry, retry_on, timeout, required=required, idempotent=idempotent)
+    policy = build_policy(
+        name, retry, retry_on, timeout, required=required, required_within=required_within, idempotent=idempotent
+    )
 
     def register(function: F) -> F:
         """Register and return the function; reject a generator or a name used elsewhere."""

@@ -45,7 +45,7 @@ class RetryLater(Exception):
 
 @dataclass(frozen=True, slots=True)
 class TaskPolicy:
-    """What `@task` declares. `retry` and `timeout` are spelled as in a schedule file.
+    """What `@task` declares. `retry` and the durations are spelled as in a schedule file.
 
     Attributes:
         retry_on: the exceptions that may be retried; None for any failure.
@@ -57,6 +57,7 @@ class TaskPolicy:
     timeout: str | None = None
     required: bool = False
     idempotent: bool | None = None
+    required_within: str | None = None
 
     @property
     def defaults(self) -> tuple[str, ...]:
@@ -69,7 +70,14 @@ _policies: Final[dict[str, TaskPolicy]] = {}
 
 
 def build_policy(
-    task: str, retry: object, retry_on: object, timeout: object, *, required: object = False, idempotent: object = None
+    task: str,
+    retry: object,
+    retry_on: object,
+    timeout: object,
+    *,
+    required: object = False,
+    required_within: object = None,
+    idempotent: object = None,
 ) -> TaskPolicy:
     """Check the types of `@task`'s arguments, or raise TypeError or ValueError. Ranges are checked on submission."""
     if not isinstance(retry, Mapping | None):
@@ -78,6 +86,8 @@ def build_policy(
         raise TypeError(f"task {task}: required must be True or False, not {required!r}")
     if not isinstance(idempotent, bool | None):
         raise TypeError(f"task {task}: idempotent must be True, False or None, not {idempotent!r}")
+    if required_within is not None and not required:
+        raise ValueError(f"task {task}: required_within applies only to required work; add required=True")
     table = dict(retry or {})
     for key, value in table.items():
         if key not in _RETRY_KEYS:
@@ -88,7 +98,8 @@ def build_policy(
             raise ValueError(f"task {task}: retry {key} is {value!r}; use a number of at least 1")
     timeout_text = None if timeout is None else _duration_text(f"task {task}: timeout", timeout)
     exceptions = None if retry_on is None else _exception_classes(f"task {task}: retry_on", retry_on)
-    return TaskPolicy(table, exceptions, timeout_text, required, idempotent)
+    within_text = None if required_within is None else _duration_text(f"task {task}: required_within", required_within)
+    return TaskPolicy(table, exceptions, timeout_text, required, idempotent, within_text)
 
 
 def set_policy(task: str, policy: TaskPolicy) -> None:
@@ -117,6 +128,9 @@ def with_task_defaults(definition: Any) -> Any:  # noqa: ANN401 - not validated 
         merged["retry"] = {**{key: each for key, each in policy.retry.items() if f"{key}_ms" not in own}, **own}
     if policy.required and definition.get("required") is None:
         merged["required"] = True
+    has_limit = any(definition.get(key) is not None for key in ("required_within", "required_within_s"))
+    if policy.required_within is not None and merged.get("required") and not has_limit:
+        merged["required_within"] = policy.required_within
     if policy.idempotent is False and definition.get("idempotent") is True:
         raise ValueError(
             f"task {call['task']} declares idempotent=False, which a job or schedule cannot override;"

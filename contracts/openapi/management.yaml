@@ -6854,6 +6854,10 @@ components:
           description: whether a repeat is harmless. If true, work that was cut off or lost is retried once it has
             stopped. If false, only a failure that asks for it is retried. Not valid for webhooks.
           type: boolean
+        required_within_s:
+          description: required work that is unfinished this long after it fell due is late. By default 24 hours,
+            or the timeout if that is longer.
+          type: integer
     JobChanged:
       description: A job as of the commit of a submission, rescheduling or cancellation; see `JobForm`.
       type: object
@@ -7040,6 +7044,9 @@ components:
         idempotent:
           description: present if the submission declared it.
           type: boolean
+        required_within_s:
+          description: likewise.
+          type: integer
     JobName:
       description: Identifies a job. Body of POST /v1/jobs/cancel.
       type: object
@@ -7094,6 +7101,80 @@ components:
         certificate:
           description: host certificate in PEM, if requested and the cluster uses TLS.
           type: string
+    LateGroupForm:
+      description: The occurrences of one schedule, or the one-off jobs of one task, that are unfinished after `required_within`.
+      type: object
+      required:
+      - namespace
+      - name
+      - schedule_id
+      - count
+      - has_more
+      - since
+      - latest
+      - run_id
+      - waits_for
+      - upstream
+      - task
+      - pool
+      - state
+      - worker
+      properties:
+        namespace:
+          type: string
+        name:
+          description: the schedule, or the jobs' task or `endpoint:NAME`.
+          type: string
+        schedule_id:
+          description: null for one-off jobs.
+          type:
+          - string
+          - 'null'
+        count:
+          type: integer
+        has_more:
+          description: counting stopped at `count`.
+          type: boolean
+        since:
+          description: when the first became late. `run_id` and `waits_for` describe that one.
+          type: string
+        latest:
+          description: when the last that was found did.
+          type: string
+        run_id:
+          description: its run, or the upstream run that it waits for; null if there is neither.
+          type:
+          - string
+          - 'null'
+        waits_for:
+          description: what holds it up, to follow the words "It waits for".
+          type: string
+        upstream:
+          description: the schedule of that upstream run.
+          type:
+          - string
+          - 'null'
+        task:
+          description: of that run; null for other targets.
+          type:
+          - string
+          - 'null'
+        pool:
+          description: of that run.
+          type:
+          - string
+          - 'null'
+        state:
+          description: of that run, if the others that were examined have the same state and schedule; otherwise
+            null.
+          type:
+          - string
+          - 'null'
+        worker:
+          description: of that run's last attempt.
+          type:
+          - string
+          - 'null'
     Launch:
       title: Launch
       description: Whether an occurrence was launched.
@@ -7784,25 +7865,31 @@ components:
           - string
           - 'null'
     PausedForm:
-      description: A schedule (`NAMESPACE/NAME`) that has been paused for over a day, without an end; `since` may
-        be unrecorded.
+      description: A schedule (`NAMESPACE/NAME`) that has been paused for over a day, without an end.
       type: object
       required:
       - name
       - schedule_id
       - since
       - has_expect
+      - stops
       properties:
         name:
           type: string
         schedule_id:
           type: string
         since:
+          description: null if it was not recorded.
           type:
           - string
           - 'null'
         has_expect:
           type: boolean
+        stops:
+          description: the required schedules that the pause stops, which may include this one.
+          type: array
+          items:
+            type: string
     PlacesForm:
       description: A worker's total and occupied slots, as of its last poll.
       type: object
@@ -9139,6 +9226,10 @@ components:
           description: whether a repeat is harmless. If true, work that was cut off or lost is retried once it has
             stopped. If false, only a failure that asks for it is retried. Not valid for webhooks.
           type: boolean
+        required_within_s:
+          description: required work that is unfinished this long after it fell due is late. By default 24 hours,
+            or the timeout if that is longer.
+          type: integer
         command:
           anyOf:
           - $ref: '#/components/schemas/CommandTarget'
@@ -9367,6 +9458,10 @@ components:
           description: whether a repeat is harmless. If true, work that was cut off or lost is retried once it has
             stopped. If false, only a failure that asks for it is retried. Not valid for webhooks.
           type: boolean
+        required_within_s:
+          description: required work that is unfinished this long after it fell due is late. By default 24 hours,
+            or the timeout if that is longer.
+          type: integer
         schedule_id:
           type: string
         enabled:
@@ -9843,6 +9938,9 @@ components:
       - outstanding
       - outstanding_counts
       - outstanding_groups
+      - late
+      - unknown_required
+      - unpaged_namespaces
       - quotas
       - notifies_conditions
       - checked_at
@@ -10004,7 +10102,7 @@ components:
           items:
             $ref: '#/components/schemas/TroubledForm'
         paused:
-          description: schedules whose pause has no end and has lasted a day, those with `expect` first.
+          description: schedules whose pause has no end and has lasted a day, those that raise `pause_overdue` first.
           type: array
           items:
             $ref: '#/components/schemas/PausedForm'
@@ -10089,6 +10187,21 @@ components:
           type: array
           items:
             $ref: '#/components/schemas/OutstandingGroupForm'
+        late:
+          description: required work that is unfinished after its `required_within`; long lists are truncated.
+          type: array
+          items:
+            $ref: '#/components/schemas/LateGroupForm'
+        unknown_required:
+          description: required work that awaits attestation, and is not outstanding.
+          type: array
+          items:
+            $ref: '#/components/schemas/UnknownGroupForm'
+        unpaged_namespaces:
+          description: the first namespaces with required work whose conditions no enabled rule receives.
+          type: array
+          items:
+            type: string
         quotas:
           description: those that are at least half used, of namespaces that have credentials of their own.
           type: array
@@ -10679,6 +10792,33 @@ components:
         will_retry:
           description: present if the run is idempotent, and is retried once this attempt is attested.
           type: boolean
+    UnknownGroupForm:
+      description: The required runs of one schedule, or of the one-off jobs of one task, that await attestation.
+      type: object
+      required:
+      - namespace
+      - name
+      - count
+      - run_id
+      - claimed_at
+      - worker
+      properties:
+        namespace:
+          type: string
+        name:
+          description: the schedule, or the jobs' task.
+          type: string
+        count:
+          type: integer
+        run_id:
+          description: the run that was claimed last.
+          type: string
+        claimed_at:
+          description: when that was.
+          type: string
+        worker:
+          description: its worker; empty if a restore lost that.
+          type: string
     UnresolvedForm:
       description: Skipped occurrences between two times that cannot be replayed because their original times are
         unknown.

@@ -63,6 +63,20 @@ tests:
           - {labels: 'ALERTS{alertname="FencepostOutstandingWork", alertstate="firing", job="fencepost", namespace="billing", severity="critical"}', value: 1}
       - {expr: 'ALERTS{alertstate="firing"}', eval_time: 12m}
 
+  - name: A required payout is late, and finishes ten minutes later.
+    interval: 15s
+    input_series:
+      - *owner
+      - *other
+      - {series: 'fencepost_late_occurrences{job="fencepost", instance="a", namespace="billing"}', values: '1x40 stale'}
+      - {series: 'fencepost_condition{job="fencepost", instance="a", condition="late", severity="critical", namespace="billing", subject="payout", symptom="false"}', values: '1x40 stale'}
+    promql_expr_test:
+      - expr: 'ALERTS{alertstate="firing"}'
+        eval_time: 6m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="FencepostLateWork", alertstate="firing", job="fencepost", namespace="billing", severity="critical"}', value: 1}
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 12m}
+
   - name: The owner moves.
     interval: 15s
     input_series:

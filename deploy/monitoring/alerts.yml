@@ -27,7 +27,7 @@ groups:
         expr: >-
           max by (cluster, job, condition, severity, namespace, exported_namespace, subject) (
           max_over_time(fencepost_condition{symptom="false", severity!="info",
-          condition!~"no_owner|voter_unreachable|not_ready|disk_low|disk_full|overloaded|stranded|long_wait|clock_stepped|clock_behind|clock_skew|certificate|worker_out_of_contact|unresolved|outstanding|unhealthy_schedules|endpoint|backup_old|frozen"}[1m])
+          condition!~"no_owner|voter_unreachable|not_ready|disk_low|disk_full|overloaded|stranded|long_wait|clock_stepped|clock_behind|clock_skew|certificate|worker_out_of_contact|unresolved|outstanding|late|unhealthy_schedules|endpoint|backup_old|frozen"}[1m])
           and on (cluster, job, instance) max_over_time(fencepost_owner[1m]) == 1) > 0
         for: 5m
         annotations:
@@ -155,6 +155,16 @@ groups:
           summary: "{{ $value }} occurrences of required work are outstanding in {{ or $labels.exported_namespace $labels.namespace }}."
           description: >-
             They stay so until each succeeds or is resolved. `fencepost runs --outstanding` lists the commands for both.
+
+      - alert: FencepostLateWork
+        expr: max by (cluster, job, namespace, exported_namespace) (fencepost_late_occurrences) > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "At least {{ $value }} occurrences of required work are late in {{ or $labels.exported_namespace $labels.namespace }}."
+          description: >-
+            They are unfinished after their `required_within`. `fencepost status` shows what they wait for.
 
       - alert: FencepostUnknownRun
         expr: max by (cluster, job) (fencepost_unresolved_attempts) > 0

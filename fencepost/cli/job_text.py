@@ -46,6 +46,7 @@ def job_fields(job: JobForm) -> output.Page:
     """Format a job's fields that apply to it, and the command that shows its run."""
     values = asdict(job) | {"call": None, "resolution": None}
     values |= {"required": bool(job.required), "outstanding": bool(job.outstanding)}
+    values["required_within_s"] = job.required_within_s or None
     values["idempotent"] = None if job.idempotent is UNSET else describe_idempotent(idempotent=job.idempotent)
     if job.resolution:
         values |= {"resolution": job.resolution.summary, "because": job.resolution.because}

@@ -13,6 +13,13 @@ SOON_S: Final = 30.0
 """Long enough for a burst to be counted together."""
 
 
+class LateSpan(NamedTuple):
+    """The times between which an occurrence was late."""
+
+    from_ms: int
+    until_ms: int
+
+
 @dataclass(frozen=True, slots=True)
 class Finding:
     """One occurrence of a condition.
@@ -33,6 +40,8 @@ class Finding:
         part: tells apart findings with the same subject or schedule that are announced independently.
         may_heal: it is listed, but calls for no page yet.
         began: when its latest part began. If that is after its page, or `size` has grown, it is announced again.
+        upstream: the schedule in its namespace that this required work waits for.
+        was_late: if this outstanding work was late before it ended.
     """
 
     cause: str
@@ -52,6 +61,8 @@ class Finding:
     names: str = ""
     exception: str | None = None
     part: str = ""
+    upstream: str | None = None
+    was_late: LateSpan | None = None
 
 
 Detector = Callable[[StatusForm], Iterable[Finding]]

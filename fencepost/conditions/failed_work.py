@@ -2,15 +2,16 @@
 
 import shlex
 from collections.abc import Iterator
+from dataclasses import replace
 from functools import cache, partial
 from typing import Final
 
-from fencepost.conditions import health, outstanding
+from fencepost.conditions import health, late, outstanding
 from fencepost.conditions.definition import SOON_S, Catalog, Finding
 from fencepost.conditions.health import WorkerState
 from fencepost.models.cluster import StatusForm, TroubledForm
 from fencepost.models.conditions import ConditionKey, PausedForm, UnsuccessfulJobsForm
-from fencepost.models.wording import plural
+from fencepost.models.wording import abbreviate, plural
 
 _CHECK_EFFECTS: Final = "Nothing retries such work, and it may be partly or fully done: check its effects"
 _NEVER_LAUNCHED: Final = "Its worker stopped before the launch, and nothing retries it: rerun it if it is still needed"
@@ -194,6 +195,8 @@ def _unhealthy_schedules(status: StatusForm) -> Iterator[Finding]:
         namespace, _, name = each.name.partition("/")
         never_started = each.state in {None, "Pending", "Skipped"} and (each.problem or each.by) != "failed"
         causes = [*halts(), *_obstacles(each, namespace)] if never_started else _faults(each, namespace, name, status)
+        if each.state in {"Pending", "Active", "Cancelling", "Unknown"}:
+            causes = [*late.keys_of(namespace, name), *causes]
         if each.is_outstanding:
             causes = [outstanding.key_of(namespace, name), *causes]
         yield Finding(
@@ -252,25 +255,32 @@ def _describe_schedule(each: TroubledForm) -> str:
     "pause_overdue",
     "warning",
     subject="schedule",
-    cause="A schedule with `expect` has been paused for over a day, without an end.",
+    cause="A schedule has been paused for over a day, without an end. It has `expect`, or it is `required`, or a"
+    " required schedule runs after it.",
     next_step="Resume with `fencepost enable NS/NAME`, or set an end with `fencepost disable NS/NAME --until TIME`.",
     notify_after_s=SOON_S,
 )
 def _pause_overdue(status: StatusForm) -> Iterator[Finding]:
-    cause = "Paused for over a day, although a success is expected: {}."
-    return (_paused_finding(cause, each) for each in status.paused if each.has_expect)
+    for each in status.paused:
+        if each.stops:
+            finding = _paused_finding("Paused for over a day, which stops required work: {}.", each)
+            dependants = [name for name in each.stops if name != each.name]
+            yield replace(finding, label=f"{finding.label} and {abbreviate(dependants)}") if dependants else finding
+        elif each.has_expect:
+            yield _paused_finding("Paused for over a day, although a success is expected: {}.", each)
 
 
 @catalog.define(
     "paused_schedules",
     "info",
     subject="schedule",
-    cause="A schedule without `expect` has been paused for over a day, without an end.",
+    cause="Any other schedule has been paused for over a day, without an end.",
     next_step="Resume with `fencepost enable NS/NAME`.",
     notify_after_s=None,
 )
 def _paused_schedules(status: StatusForm) -> Iterator[Finding]:
-    yield from (_paused_finding("Paused for over a day: {}.", each) for each in status.paused if not each.has_expect)
+    others = (each for each in status.paused if not each.has_expect and not each.stops)
+    yield from (_paused_finding("Paused for over a day: {}.", each) for each in others)
     if "paused" in status.truncated:
         yield Finding(f"More than these {len(status.paused)} are paused.", "*", next_step="See `fencepost schedules`.")
 

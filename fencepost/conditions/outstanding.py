@@ -50,6 +50,7 @@ def _outstanding(status: StatusForm) -> Iterator[Finding]:
             detail=_describe_latest(group),
             run_id=group.latest.run_id,
             schedule_id=group.schedule_id,
+            upstream=group.upstream,
             # One stage's cause must not silence the work at another.
             part=group.stage,
             may_heal=is_running or group.is_under_review,

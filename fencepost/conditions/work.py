@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from functools import cache, partial
 from typing import Final
 
-from fencepost.conditions import health
+from fencepost.conditions import health, late
 from fencepost.conditions.definition import SOON_S, Catalog, Finding
 from fencepost.manual import cite
 from fencepost.models.cluster import StatusForm, StrandedForm
@@ -119,7 +119,7 @@ def _overloaded(status: StatusForm) -> Iterator[Finding]:
 @catalog.define(
     "unresolved",
     "critical",
-    subject="host",
+    subject="host; in a namespace, a required schedule or task",
     cause="Runs have an unknown outcome, and stay unresolved until their worker reports or an operator attests.",
     next_step="See `fencepost unknown`.",
     notify_after_s=2 * SOON_S,
@@ -144,6 +144,7 @@ def _unresolved(status: StatusForm) -> Iterator[Finding]:
             began=each.claimed_at,
             size=each.attempts,
         )
+    yield from late.unknown_work(status)
     if status.unresolved and not status.unresolved_hosts and not status.past_timeout:  # from an older voter
         yield Finding(f"{plural(status.unresolved, 'run')} with an unknown outcome.", count=status.unresolved)
 

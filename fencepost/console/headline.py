@@ -63,7 +63,9 @@ def findings(
     unhealthy = [
         each for problem in _SCHEDULE_PROBLEMS for each in status.troubled if (each.problem or each.by) == problem
     ]
-    unknown_runs = unknown_runs or sum(each.finding.count for each in conditions if each.name == "unresolved")
+    # Those of a namespace repeat the runs of the hosts.
+    of_hosts = (each for each in conditions if each.name == "unresolved" and not each.finding.namespace)
+    unknown_runs = unknown_runs or sum(each.finding.count for each in of_hosts)
     others = [each.causes[0].cause for each in problems if each.name not in OWN_HEADLINE]
     if unknown_runs or others:
         count, noun = (len(problems), "problem") if others else (unknown_runs, "run")

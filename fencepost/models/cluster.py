@@ -20,6 +20,7 @@ from fencepost.models.conditions import (
     UnsuccessfulJobsForm,
 )
 from fencepost.models.consoles import ConsoleForm
+from fencepost.models.late import LateGroupForm, UnknownGroupForm
 from fencepost.models.outstanding import OutstandingForm, OutstandingGroupForm
 
 ALLOW_POOL_HINT = (
@@ -322,7 +323,7 @@ class StatusForm(Struct, frozen=True, kw_only=True):
         timing: effective timing settings, in seconds.
         unresolved: attempts in the caller's namespaces that await attestation; `fencepost unknown` lists them.
         troubled: unhealthy enabled schedules, sorted by name; long lists are truncated.
-        paused: schedules whose pause has no end and has lasted a day, those with `expect` first.
+        paused: schedules whose pause has no end and has lasted a day, those that raise `pause_overdue` first.
         truncated: the names of the incomplete lists, and `runs` if its largest counts are lower bounds.
         held_up: failing endpoints, and disabled ones with waiting deliveries; long lists are truncated.
         uncovered_namespaces: namespaces with no notification rule for failures; long lists are truncated.
@@ -336,6 +337,9 @@ class StatusForm(Struct, frozen=True, kw_only=True):
         outstanding: the oldest outstanding work in the caller's namespaces; `GET /v1/runs?outstanding=true` lists all.
         outstanding_counts: the exact number of outstanding occurrences in each of those namespaces that has some.
         outstanding_groups: that work by schedule or task; long lists are truncated.
+        late: required work that is unfinished after its `required_within`; long lists are truncated.
+        unknown_required: required work that awaits attestation, and is not outstanding.
+        unpaged_namespaces: the first namespaces with required work whose conditions no enabled rule receives.
         contradicted: the oldest resolutions that a later report contradicts.
         quotas: those that are at least half used, of namespaces that have credentials of their own.
         notifies_conditions: whether a rule for all namespaces subscribes to `condition`; null for a
@@ -396,6 +400,9 @@ class StatusForm(Struct, frozen=True, kw_only=True):
     outstanding: list[OutstandingForm] = []
     outstanding_counts: dict[str, int] = {}
     outstanding_groups: list[OutstandingGroupForm] = []
+    late: list[LateGroupForm] = []
+    unknown_required: list[UnknownGroupForm] = []
+    unpaged_namespaces: list[str] = []
     quotas: list[QuotaForm] = []
     notifies_conditions: bool | None = None
     checked_at: str | None = None

@@ -133,12 +133,18 @@ class ContradictedForm(Struct, frozen=True, kw_only=True):
 
 
 class PausedForm(Struct, frozen=True):
-    """A schedule (`NAMESPACE/NAME`) that has been paused for over a day, without an end; `since` may be unrecorded."""
+    """A schedule (`NAMESPACE/NAME`) that has been paused for over a day, without an end.
+
+    Attributes:
+        since: null if it was not recorded.
+        stops: the required schedules that the pause stops, which may include this one.
+    """
 
     name: str
     schedule_id: str
     since: str | None
     has_expect: bool
+    stops: list[str] = []
 
 
 class FailingWorkerForm(Struct, frozen=True):

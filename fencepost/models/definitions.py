@@ -119,6 +119,8 @@ class ScheduleSettings(Struct, frozen=True, forbid_unknown_fields=True, kw_only=
         required: an occurrence that fails or is skipped stays outstanding until it succeeds or is resolved.
         idempotent: whether a repeat is harmless. If true, work that was cut off or lost is retried once it has stopped.
             If false, only a failure that asks for it is retried. Not valid for webhooks.
+        required_within_s: required work that is unfinished this long after it fell due is late. By default 24 hours,
+            or the timeout if that is longer.
     """
 
     namespace: Name
@@ -152,6 +154,7 @@ class ScheduleSettings(Struct, frozen=True, forbid_unknown_fields=True, kw_only=
     params: dict[str, Param] | UnsetType = UNSET
     required: bool | UnsetType = UNSET
     idempotent: bool | UnsetType = UNSET
+    required_within_s: int | UnsetType = UNSET
 
 
 class ScheduleBody(ScheduleSettings, frozen=True, kw_only=True):

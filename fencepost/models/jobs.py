@@ -62,6 +62,8 @@ class JobBody(JobName, frozen=True, kw_only=True, omit_defaults=True):
         required: if the job ends without success, it stays outstanding until it succeeds or is resolved.
         idempotent: whether a repeat is harmless. If true, work that was cut off or lost is retried once it has stopped.
             If false, only a failure that asks for it is retried. Not valid for webhooks.
+        required_within_s: required work that is unfinished this long after it fell due is late. By default 24 hours,
+            or the timeout if that is longer.
     """
 
     call: TaskTarget | None = None
@@ -75,6 +77,7 @@ class JobBody(JobName, frozen=True, kw_only=True, omit_defaults=True):
     on_unknown: Literal["hold", "prove", "release"] | None = None
     required: bool | UnsetType = UNSET
     idempotent: bool | UnsetType = UNSET
+    required_within_s: int | UnsetType = UNSET
 
 
 class RescheduleBody(JobName, frozen=True, kw_only=True, omit_defaults=True):
@@ -114,6 +117,7 @@ class JobForm(Struct, frozen=True, kw_only=True):
         required: present if the job is required.
         outstanding: present while the job is outstanding.
         idempotent: present if the submission declared it.
+        required_within_s: likewise.
     """
 
     namespace: str
@@ -140,6 +144,7 @@ class JobForm(Struct, frozen=True, kw_only=True):
     required: bool | UnsetType = UNSET
     outstanding: OutstandingForm | UnsetType = UNSET
     idempotent: bool | UnsetType = UNSET
+    required_within_s: int | UnsetType = UNSET
 
 
 class JobChanged(Struct, frozen=True, kw_only=True):

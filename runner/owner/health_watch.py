@@ -65,7 +65,8 @@ class HealthWatch:
             undecided: names of conditions whose absence from `conditions` proves nothing.
         """
         self._watched_s, self._undecided = self._watched_s + elapsed_s, undecided
-        yield from advance(self._problems, conditions, elapsed_s)
+        ranks_required = Feature.LATE_WORK.is_in(status.cluster_version)
+        yield from advance(self._problems, conditions, elapsed_s, ranks_required=ranks_required)
         events = dict(_single_events(status, conditions))
         for key in self._events.keys() - events.keys():
             self._events[key].absent_s += elapsed_s
@@ -78,6 +79,7 @@ class HealthWatch:
 
     def absent_members(self, recorded: OpenAlerts) -> list[AlertMember]:
         """Return the members of open alerts whose problem is over, and whose ending `changes` needs."""
+        continuing = [each for each in self._problems.values() if each.conditions[0].finding.was_late]
         return [
             member
             for alerts in recorded.conditions.values()
@@ -85,6 +87,7 @@ class HealthWatch:
             for member in (alert.members if self._is_decided(key.name) else ())
             if member.ending is None
             and (member.problem not in self._problems or self._problems[member.problem].is_over)
+            and not (key.name == "late" and any(each.continues(member) for each in continuing))
         ]
 
     def changes(

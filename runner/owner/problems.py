@@ -7,9 +7,12 @@ from typing import Final
 
 from fencepost.conditions.definition import Condition
 from fencepost.models.conditions import ConditionKey
+from fencepost.runner.checkpoint.ops.schedule_ops import AlertMember
 
 CLEAR_AFTER_S: Final = 60.0
 """A problem is over only after this long, so that one that comes and goes stays one alert."""
+REQUIRED_WORK: Final = frozenset({"outstanding", "late"})
+"""The conditions for which no warning stands in."""
 FLAPPING_S: Final = 900.0
 """A schedule that fails again within this time must stay healthy twice as long as it did, before it is over."""
 
@@ -50,6 +53,15 @@ class Problem:
         began = self.conditions[0].finding.began
         return 0 if began is None else parse_ms(began)
 
+    def continues(self, member: AlertMember) -> bool:
+        """Return whether this is outstanding work that the page of a `late` alert covered, and so the same incident."""
+        first = self.conditions[0]
+        if (span := first.finding.was_late) is None or self.is_over:
+            return False
+        # Cluster time stands still while nothing happens. The size is the time at which the page's last work became late.
+        was_paged = span.from_ms <= max(member.seen_ms, member.size) and member.seen_ms <= span.until_ms
+        return member.problem == late_problem_id(first) and was_paged
+
     def grow_older(self, elapsed_s: float, *, is_present: bool) -> bool:
         """Begin a check; return whether the problem is still worth remembering."""
         self.wait_s.clear()
@@ -74,10 +86,15 @@ class Problem:
                 self.wait_s[scope] = delay_s - self.counted_s[scope]
 
 
-def advance(problems: dict[str, Problem], conditions: Iterable[Condition], elapsed_s: float) -> Iterator[None]:
+def advance(
+    problems: dict[str, Problem], conditions: Iterable[Condition], elapsed_s: float, *, ranks_required: bool = True
+) -> Iterator[None]:
     """Update `problems`, by `problem_id`, with a check that came `elapsed_s` after the previous one.
 
     Every schedule can fail at once, so it yields after each step, where the caller may pause.
+
+    Args:
+        ranks_required: the cluster version lets `REQUIRED_WORK` page in place of a warning that explains it.
     """
     present, seen = dict[ConditionKey, Condition](), dict[str, list[Condition]]()
     for each in conditions:
@@ -89,10 +106,22 @@ def advance(problems: dict[str, Problem], conditions: Iterable[Condition], elaps
         if not problems[name].grow_older(elapsed_s, is_present=name in seen):
             del problems[name]
         yield
+    replacing: dict[ConditionKey, list[Condition]] = {}
+    for each in present.values() if ranks_required else ():
+        if each.name in REQUIRED_WORK and not each.finding.may_heal:
+            for warning in filter(_is_warning, _causes(each, present)):
+                replacing.setdefault(warning.key, []).append(each)
+        yield
     for name, found in seen.items():
         problem = problems.setdefault(name, Problem(found))
         problem.conditions = found
-        causes = [[*_notified_causes(each, problem.age_s, present, problems)] for each in found]
+        if ranks_required and found[0].name in REQUIRED_WORK:
+            causes = [_critical_causes(each, present) for each in found]
+        else:
+            causes = [
+                [*_notified_causes(each, problem.age_s, present, problems), *_replacements(each, replacing)]
+                for each in found
+            ]
         problem.record_sighting(causes, elapsed_s)
         yield
 
@@ -108,21 +137,51 @@ def problem_id(condition: Condition) -> str:
     return f"{name}#{part}" if part else name
 
 
+def late_problem_id(outstanding: Condition) -> str:
+    """Return the `problem_id` that the same schedule or task has when it is late."""
+    return f"late/{outstanding.finding.schedule_id or f'{outstanding.finding.namespace}/{outstanding.finding.subject}'}"
+
+
 def _notified_causes(
     symptom: Condition, age_s: float, present: Mapping[ConditionKey, Condition], problems: Mapping[str, Problem]
 ) -> Iterator[Condition]:
-    """Yield a symptom's cause, that one's cause and so on, except those that are never notified.
+    """Yield the causes that page in place of a symptom.
 
     A warning that was due before a critical symptom began does not stand for it: a worker that was lost last week must
     not hide that its pool has now stopped.
     """
+    for cause in _causes(symptom, present):
+        is_worse = symptom.type.severity == "critical" and _is_warning(cause)
+        known = problems.get(problem_id(cause))
+        if is_worse and known is not None and known.age_s - age_s > (cause.type.notify_after_s or 0):
+            return
+        yield cause
+
+
+def _causes(symptom: Condition, present: Mapping[ConditionKey, Condition]) -> Iterator[Condition]:
+    """Yield a symptom's cause, that one's cause and so on, except those that are never notified."""
     cause, visited = symptom, {symptom.key}
     while cause.caused_by is not None and cause.caused_by not in visited:
         visited.add(cause.caused_by)
         cause = present[cause.caused_by]
         if cause.type.notify_after_s is not None:
-            is_worse = (symptom.type.severity, cause.type.severity) == ("critical", "warning")
-            known = problems.get(problem_id(cause))
-            if is_worse and known is not None and known.age_s - age_s > cause.type.notify_after_s:
-                return
             yield cause
+
+
+def _is_warning(condition: Condition) -> bool:
+    return condition.type.severity == "warning"
+
+
+def _critical_causes(required: Condition, present: Mapping[ConditionKey, Condition]) -> list[Condition]:
+    """Return the causes that may page in place of required work. One that a warning explains may get no page itself."""
+    causes: list[Condition] = []
+    for cause in _causes(required, present):
+        causes = [] if _is_warning(cause) else [*causes, cause]
+    return causes
+
+
+def _replacements(warning: Condition, replacing: Mapping[ConditionKey, Sequence[Condition]]) -> Iterator[Condition]:
+    """Yield the required work that waits for this warning's schedule. Other schedules may share the warning's key."""
+    for each in replacing.get(warning.key, ()):
+        if warning.names == f"{each.finding.namespace}/{each.finding.upstream}":
+            yield each

@@ -19,7 +19,7 @@ from fencepost.conditions.pages import console_path, page_names, page_text
 from fencepost.models.conditions import ConditionKey
 from fencepost.runner.checkpoint.ops.schedule_ops import AlertMember, AlertUpdate, ConditionChanged, Ending
 from fencepost.runner.checkpoint.tables.alerts import LOG, OpenAlert
-from fencepost.runner.owner.problems import Problem
+from fencepost.runner.owner.problems import Problem, late_problem_id
 
 MAX_SEPARATE: Final = 5
 """The first subjects of a condition have an alert each, up to this many. More share the alert of `OTHERS`."""
@@ -114,6 +114,8 @@ class RuleAlerts:
 
     def _is_new(self, name: str, problem: Problem) -> bool:
         """Return whether no open alert has announced the problem, or it has grown or begun again since."""
+        if any(map(problem.continues, self._announced.get(late_problem_id(problem.conditions[0]), ()))):
+            return False
         if not (earlier := self._announced.get(name)):
             return True
         seen_ms = max(each.seen_ms for each in earlier)

@@ -19,7 +19,7 @@ RetryOn: TypeAlias = type[BaseException] | Sequence[type[BaseException] | str]
 
 _UNITS_PER_SECOND: Final = {
     **dict.fromkeys(("backoff", "jitter", "max", "timeout"), 1_000),
-    **dict.fromkeys(("cpu", "deadline", "every", "expect", "retention", "window"), 1),
+    **dict.fromkeys(("cpu", "deadline", "every", "expect", "required_within", "retention", "window"), 1),
 }
 """The duration keys of definitions, with the resolution of each."""
 _TABLES: Final = frozenset(

@@ -109,6 +109,7 @@ class AsyncClient(BaseClient[SessionPool]):
         pool: str | None = None,
         retention: Duration | None = None,
         required: bool | None = None,
+        required_within: Duration | None = None,
         idempotent: bool | None = None,
         key: str | None = None,
     ) -> AsyncJob:
@@ -116,7 +117,9 @@ class AsyncClient(BaseClient[SessionPool]):
 
         See `Client.submit`.
         """
-        options = JobOptions(namespace, id, delay, at, deadline, retry, pool, retention, key, required, idempotent)
+        options = JobOptions(
+            namespace, id, delay, at, deadline, retry, pool, retention, key, required, idempotent, required_within
+        )
         steps = self._operations.submit(
             task, options, args=args, run_timeout=run_timeout, retry_on=retry_on, on_unknown=on_unknown
         )
@@ -137,6 +140,7 @@ class AsyncClient(BaseClient[SessionPool]):
         pool: str | None = None,
         retention: Duration | None = None,
         required: bool | None = None,
+        required_within: Duration | None = None,
         idempotent: bool | None = None,
         key: str | None = None,
     ) -> dict[str, AsyncJob]:
@@ -144,7 +148,9 @@ class AsyncClient(BaseClient[SessionPool]):
 
         See `Client.submit_many`.
         """
-        options = JobOptions(namespace, "", delay, at, deadline, retry, pool, retention, key, required, idempotent)
+        options = JobOptions(
+            namespace, "", delay, at, deadline, retry, pool, retention, key, required, idempotent, required_within
+        )
         steps = self._operations.submit_many(jobs, options, CallOptions(run_timeout, retry_on, on_unknown))
         return self._all_submitted(await self._run(steps))
 
@@ -163,13 +169,16 @@ class AsyncClient(BaseClient[SessionPool]):
         pool: str | None = None,
         retention: Duration | None = None,
         required: bool | None = None,
+        required_within: Duration | None = None,
         key: str | None = None,
     ) -> AsyncJob:
         """Submit a one-off job that delivers a webhook at least once.
 
         See `Client.submit_webhook`.
         """
-        options = JobOptions(namespace, id, delay, at, deadline, retry, pool, retention, key, required)
+        options = JobOptions(
+            namespace, id, delay, at, deadline, retry, pool, retention, key, required, None, required_within
+        )
         return self._submitted(
             await self._run(self._operations.submit_webhook(endpoint, options, body=body, method=method))
         )

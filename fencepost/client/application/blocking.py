@@ -113,6 +113,7 @@ class Client(BaseClient[ConnectionPool]):
         pool: str | None = None,
         retention: Duration | None = None,
         required: bool | None = None,
+        required_within: Duration | None = None,
         idempotent: bool | None = None,
         key: str | None = None,
     ) -> Job:
@@ -133,6 +134,7 @@ class Client(BaseClient[ConnectionPool]):
             pool: the worker pool; by default `default`.
             retention: how long the finished job is kept and its `id` deduplicated; by default 7 days.
             required: unless it succeeds, the job stays outstanding until it is resolved. It overrides the task's.
+            required_within: a required job that is unfinished this long after its due time is late; by default 24 hours.
             idempotent: whether a repeat is harmless; by default as the task declares.
             key: the idempotency key of an earlier call to repeat.
 
@@ -144,7 +146,9 @@ class Client(BaseClient[ConnectionPool]):
         Example:
             job = client.submit(fencepost.call(charge, order=42), namespace="shop", id="customer-7/order-42", delay=60)
         """
-        options = JobOptions(namespace, id, delay, at, deadline, retry, pool, retention, key, required, idempotent)
+        options = JobOptions(
+            namespace, id, delay, at, deadline, retry, pool, retention, key, required, idempotent, required_within
+        )
         steps = self._operations.submit(
             task, options, args=args, run_timeout=run_timeout, retry_on=retry_on, on_unknown=on_unknown
         )
@@ -165,6 +169,7 @@ class Client(BaseClient[ConnectionPool]):
         pool: str | None = None,
         retention: Duration | None = None,
         required: bool | None = None,
+        required_within: Duration | None = None,
         idempotent: bool | None = None,
         key: str | None = None,
     ) -> dict[str, Job]:
@@ -183,7 +188,9 @@ class Client(BaseClient[ConnectionPool]):
         Example:
             client.submit_many({f"customer-7/order-{n}": fencepost.call(charge, order=n) for n in orders}, namespace="shop")
         """
-        options = JobOptions(namespace, "", delay, at, deadline, retry, pool, retention, key, required, idempotent)
+        options = JobOptions(
+            namespace, "", delay, at, deadline, retry, pool, retention, key, required, idempotent, required_within
+        )
         steps = self._operations.submit_many(jobs, options, CallOptions(run_timeout, retry_on, on_unknown))
         return self._all_submitted(self._run(steps))
 
@@ -202,6 +209,7 @@ class Client(BaseClient[ConnectionPool]):
         pool: str | None = None,
         retention: Duration | None = None,
         required: bool | None = None,
+        required_within: Duration | None = None,
         key: str | None = None,
     ) -> Job:
         """Submit a one-off job that delivers a webhook at least once.
@@ -211,7 +219,9 @@ class Client(BaseClient[ConnectionPool]):
             body: a `str` or UTF-8 `bytes` is sent verbatim, and any other value as JSON.
             deadline: how long after its due time the webhook is retried. The other options are those of `submit`.
         """
-        options = JobOptions(namespace, id, delay, at, deadline, retry, pool, retention, key, required)
+        options = JobOptions(
+            namespace, id, delay, at, deadline, retry, pool, retention, key, required, None, required_within
+        )
         return self._submitted(self._run(self._operations.submit_webhook(endpoint, options, body=body, method=method)))
 
     def put_schedule(

@@ -46,6 +46,7 @@ class ScheduleOptions(TypedDict, total=False):
     expect: Duration | None
     shadow: bool | None
     required: bool | None
+    required_within: Duration | None
     idempotent: bool | None
 
     # Its history
@@ -62,4 +63,5 @@ class PutScheduleOptions(ScheduleOptions, total=False):
     jitter_ms: int
     deadline_s: int | None
     expect_s: int | None
+    required_within_s: int
     retention_s: int

@@ -58,6 +58,7 @@ class JobOptions(NamedTuple):
     key: str | None = None
     required: bool | None = None
     idempotent: bool | None = None
+    required_within: Duration | None = None
 
 
 class CallOptions(NamedTuple):
@@ -94,6 +95,7 @@ def job_body(target: Mapping[str, object], options: JobOptions) -> bytes:
         "delay_ms": to_whole_units("delay", options.delay, per_second=1_000),
         "deadline_s": to_whole_units("deadline", options.deadline),
         "retention_s": to_whole_units("retention", options.retention),
+        "required_within_s": to_whole_units("required_within", options.required_within),
     }
     return to_json(with_durations(with_task_defaults(without_none(body)), allow_null=True)).encode()
 

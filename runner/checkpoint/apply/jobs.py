@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from fencepost.models.facts import Fact
 from fencepost.models.jobs import SCHEDULED
 from fencepost.runner.checkpoint.apply import cancel, endpoints, prune
+from fencepost.runner.checkpoint.apply.deadlines import track_job
 from fencepost.runner.checkpoint.apply.expired import ExpiredRun
 from fencepost.runner.checkpoint.apply.freeze import FROZEN
 from fencepost.runner.checkpoint.apply.idempotency import key_time_ms
@@ -32,7 +33,7 @@ from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.records import Run, RunState, Schedule
 from fencepost.runner.checkpoint.states.outstanding import KEPT
 from fencepost.runner.checkpoint.states.run import TERMINAL
-from fencepost.runner.checkpoint.tables import deliveries, jobs, payloads, queries, routine_events
+from fencepost.runner.checkpoint.tables import deliveries, job_deadlines, jobs, payloads, queries, routine_events
 from fencepost.runner.checkpoint.tables.cache import Cache
 from fencepost.runner.checkpoint.tables.insert_buffer import JobRow
 from fencepost.runner.checkpoint.tables.jobs import Job
@@ -86,6 +87,7 @@ def submit(commit: Commit, op: SubmitJob) -> OpResult:
     )
     row = _new_row(commit, job, _encoder.encode(settings), has_delay=bool(op.delay_ms))
     commit.cache.insert_job(row, target)
+    track_job(commit, job.spec, max(job.at_ms, commit.now_ms))
     if not starts_now:
         _audit(commit, job, op, SCHEDULED)
         return _job_result(commit, job, None, created=True)
@@ -121,6 +123,8 @@ def _stored_settings(spec: ScheduleSpec, trigger: TriggerSpec) -> dict[str, Any]
         settings["required"] = True
     if spec.idempotent is not msgspec.UNSET:
         settings["idempotent"] = spec.idempotent
+    if spec.required_within_s:
+        settings["required_within_s"] = spec.required_within_s
     return settings
 
 
@@ -255,6 +259,7 @@ def reschedule(commit: Commit, op: RescheduleJob) -> OpResult:
         commit.tables.execute(_RESCHEDULE, (due_ms, job.spec.schedule_id))  # flushes the watermark for `jobs.by_name`
         if commit.has(Feature.CLOCK_REWIND):
             commit.tables.execute(_DELAYED, (None if op.delay_ms is None else commit.now_ms, job.spec.schedule_id))
+        track_job(commit, job.spec, due_ms)
         _audit(commit, job, op, SCHEDULED)
     return _current_result(commit, replace(job, watermark_ms=due_ms))
 
@@ -271,6 +276,8 @@ def cancel_job(commit: Commit, op: CancelJob) -> OpResult:
     if job.is_scheduled:
         check_ms = commit.now_ms + job.spec.retention_s * 1_000
         commit.cache.db.execute(_CANCEL, (commit.now_ms, check_ms, job.spec.schedule_id))
+        if job.spec.required:
+            job_deadlines.remove(commit.cache.db, job.spec.schedule_id)
         _audit(commit, job, op, RunState.CANCELLED.value)
     elif run is not None and run.state is not RunState.CANCELLED:
         result = cancel.cancel(commit, CancelOp(op.operation, run.run_id, op.only_pending))

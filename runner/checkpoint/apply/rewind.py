@@ -27,7 +27,7 @@ from fencepost.runner.checkpoint.records import Schedule, SkipRange
 from fencepost.runner.checkpoint.states import run as run_states
 from fencepost.runner.checkpoint.states.occurrence import DELIBERATE, UNKNOWN_TIMES, is_reproducible
 from fencepost.runner.checkpoint.states.outstanding import is_outstanding
-from fencepost.runner.checkpoint.tables import coverage, time_jumps
+from fencepost.runner.checkpoint.tables import coverage, job_deadlines, time_jumps
 from fencepost.runner.checkpoint.tables.schedule_health import EXPECTED_MS
 from fencepost.runner.checkpoint.tables.schema import NOT_JOB, RUNS_AFTER
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit, Handlers
@@ -160,6 +160,7 @@ def rewind(commit: Commit, op: RewindClock) -> OpResult:
         return OpResult("done", detail={**detail, "now": detail["before"], "finished": False})
     for statement in _MOVE_BACK:
         commit.db.execute(statement, values)
+    job_deadlines.rewind(commit.tables, op.to_ms)
     time_jumps.record(commit.tables, commit.now_ms, op.to_ms)
     commit.cache.credentials_changed = True
     head = commit.head

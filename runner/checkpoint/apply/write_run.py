@@ -18,7 +18,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from fencepost.runner.checkpoint.apply import notifications, outstanding
+from fencepost.runner.checkpoint.apply import deadlines, notifications, outstanding
 from fencepost.runner.checkpoint.apply.new_runs.new_run import repeat_policy
 from fencepost.runner.checkpoint.ops import VERSION
 from fencepost.runner.checkpoint.ops.features import Feature
@@ -222,6 +222,10 @@ def _put_run(
     # This must precede passing the slot on, or a finished run would still be first in the queue.
     commit.cache.put_run(after)
     commit.mark_changed(f"run:{run.run_id}")
+    if run.is_job and run.ended_ms is not None and not ended:
+        deadlines.track_job(commit, commit.cache.schedule_of(run).spec, commit.now_ms, after)
+    elif run.is_delivery and ended and not run.is_job:
+        deadlines.note_turn(commit, run.schedule_id)  # deliveries queue at their endpoint, and not for the slot
 
     if after.state is not run.state or after.reason != run.reason:
         notifications.on_run_changed(commit, after, history.attempts, run.state)
@@ -286,4 +290,7 @@ def pass_slot_to_next_run(commit: Commit, schedule_id: str) -> None:
     Any current holder must already be stored as finished or released. The slot is never free in between, so no new run
     can jump the queue. Unknown runs that a restore left in the queue come before Pending ones, as they may be running.
     """
-    commit.set_slot_holder(schedule_id, commit.cache.next_queued_run(schedule_id))
+    next_run_id = commit.cache.next_queued_run(schedule_id)
+    commit.set_slot_holder(schedule_id, next_run_id)
+    if next_run_id is not None:
+        deadlines.note_turn(commit, schedule_id)

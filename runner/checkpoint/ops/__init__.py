@@ -46,6 +46,7 @@ Op = (
     | schedule_ops.Prune
     | job_ops.StartJobs
     | job_ops.PruneJobs
+    | job_ops.TrackJobs
     | schedule_ops.Overdue
     | schedule_ops.EndPause
     | schedule_ops.PinZone

@@ -219,3 +219,5 @@ class Feature(Enum):
     """Work can declare whether a repeat is harmless, which decides the failures and stops that are retried."""
     SHARED_TARGETS = 8
     """Another namespace's enabled schedule is no predecessor of a dependant, and required work that is held back is recorded."""
+    LATE_WORK = 8
+    """Required work has `required_within`, and pages when it is late, Unknown or paused. No warning stands in for it."""

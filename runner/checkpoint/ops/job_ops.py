@@ -73,6 +73,12 @@ class StartJobs(Struct, frozen=True, tag="start_jobs"):
     schedule_ids: tuple[str, ...]
 
 
+class TrackJobs(Struct, frozen=True, tag="track_jobs"):
+    """Store when these required jobs are late. They were submitted before the cluster version did that."""
+
+    schedule_ids: tuple[str, ...]
+
+
 class PruneJobs(Struct, frozen=True, tag="prune_jobs"):
     """Examine up to `limit` jobs, and delete those whose retention ended by `before_ms`."""
 

@@ -19,7 +19,15 @@ from fencepost.runner.checkpoint.ops.attempt_ops import (
 )
 from fencepost.runner.checkpoint.ops.credential_ops import AddCredential, SetWorkerPools
 from fencepost.runner.checkpoint.ops.features import Feature
-from fencepost.runner.checkpoint.ops.job_ops import CancelJob, JobQuota, PruneJobs, RescheduleJob, StartJobs, SubmitJob
+from fencepost.runner.checkpoint.ops.job_ops import (
+    CancelJob,
+    JobQuota,
+    PruneJobs,
+    RescheduleJob,
+    StartJobs,
+    SubmitJob,
+    TrackJobs,
+)
 from fencepost.runner.checkpoint.ops.management_ops import (
     AttestHostOp,
     AttestIncarnationOp,
@@ -147,6 +155,8 @@ SINCE: Final[Mapping[type[Struct] | tuple[type[Struct], str], Feature]] = {
     SkipCut: Feature.RESOLUTIONS,
     (Rerun, "unless_resolved"): Feature.RESOLUTIONS,
     (ScheduleSpec, "idempotent"): Feature.IDEMPOTENT_WORK,
+    (ScheduleSpec, "required_within_s"): Feature.LATE_WORK,
+    TrackJobs: Feature.LATE_WORK,
     (AdmitOp, "idempotent"): Feature.IDEMPOTENT_WORK,
     (Finish, "failure_kind"): Feature.IDEMPOTENT_WORK,
     (CannotTell, "process_exited"): Feature.IDEMPOTENT_WORK,

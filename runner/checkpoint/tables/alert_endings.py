@@ -9,6 +9,7 @@ from typing import Final
 from fencepost.models.conditions import JobOutcome
 from fencepost.runner.checkpoint.ops.schedule_ops import AlertMember, Ending
 from fencepost.runner.checkpoint.records import RunState, Schedule
+from fencepost.runner.checkpoint.states.outstanding import is_outstanding
 from fencepost.runner.checkpoint.states.resolution import is_resolved
 from fencepost.runner.checkpoint.tables import outstanding, queries, schedule_lists, unsuccessful_jobs
 from fencepost.runner.checkpoint.tables.stalls import SOON_MS
@@ -81,6 +82,17 @@ def _of_outstanding(db: sqlite3.Connection, subject: str, _member: AlertMember, 
     return "superseded" if stages else "resolved"
 
 
+def _of_late(db: sqlite3.Connection, _subject: str, member: AlertMember, _now_ms: int) -> Ending | None:
+    """Work that failed after its page does not get here, unless a later page covers it; see `Problem.continues`."""
+    if (run := queries.run(db, member.example)) is None:
+        return "resolved"
+    if run.ended_ms is None:
+        return None
+    if run.state is RunState.SUCCEEDED or is_resolved(run):
+        return "resolved"
+    return "superseded" if is_outstanding(run) else "removed"
+
+
 def _of_waiting_work(db: sqlite3.Connection, _subject: str, member: AlertMember, _now_ms: int) -> Ending | None:
     namespace, _, name = member.example.partition("/")
     if (row := queries.schedule_named(db, namespace, name)) is None:  # renamed
@@ -124,6 +136,7 @@ def _of_contradiction(db: sqlite3.Connection, _subject: str, member: AlertMember
 _READERS: Final[dict[str, Callable[[sqlite3.Connection, str, AlertMember, int], Ending | None]]] = {
     "unhealthy_schedules": _of_schedule,
     "outstanding": _of_outstanding,
+    "late": _of_late,
     "pause_overdue": _of_pause,
     "task_failing": partial(_of_jobs, unsuccessful_jobs.FAILURES),
     "jobs_interrupted": partial(_of_jobs, ("interrupted",)),

@@ -143,6 +143,11 @@ def logged_subjects(db: sqlite3.Connection, name: str) -> set[str]:
     return {of.removeprefix(prefix) for (of,) in rows}
 
 
+def watched_namespaces(db: sqlite3.Connection) -> set[str | None]:
+    """Return the namespaces whose conditions an enabled rule receives. None stands for all."""
+    return {namespace for _, namespace, enabled in db.execute(_SUBSCRIBERS) if enabled}
+
+
 def has_global_subscriber(db: sqlite3.Connection) -> bool:
     """Return whether an enabled rule receives the conditions of the cluster and of every namespace."""
-    return any(namespace is None and enabled for _, namespace, enabled in db.execute(_SUBSCRIBERS))
+    return None in watched_namespaces(db)

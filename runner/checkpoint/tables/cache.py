@@ -22,7 +22,15 @@ from fencepost.runner.checkpoint.records import (
 )
 from fencepost.runner.checkpoint.states.attempt import holds_capacity
 from fencepost.runner.checkpoint.states.attempt_numbers import find_attempt, with_attempt
-from fencepost.runner.checkpoint.tables import events, jobs, outstanding, queries, routine_events, slot_queue
+from fencepost.runner.checkpoint.tables import (
+    events,
+    job_deadlines,
+    jobs,
+    outstanding,
+    queries,
+    routine_events,
+    slot_queue,
+)
 from fencepost.runner.checkpoint.tables import rows as writing
 from fencepost.runner.checkpoint.tables.batch_writes import execute_for_rows
 from fencepost.runner.checkpoint.tables.cache_contents import CachedRows, Changes
@@ -336,9 +344,19 @@ class Cache:
             self._update_in_flight(before, run)
         if before.outstanding_revision is not None or run.outstanding_revision is not None:
             outstanding.update(self.db, run)
+        if run.ended_ms is not None and before.ended_ms is None and self._is_required_job(run):
+            job_deadlines.remove(self._db, run.schedule_id)
         if run.run_id not in self._changes.new_runs:
             self._changes.runs.setdefault(run.run_id, before)
         self._cache_run(run, self._cached.attempts[run.run_id])
+
+    def _is_required_job(self, run: Run) -> bool:
+        spec = self.schedule_of(run).spec
+        return spec.required is True and spec.is_job
+
+    def put_deadline(self, deadline: job_deadlines.JobDeadline) -> None:
+        """Write a job's deadline at once, without writing the buffered jobs of its batch."""
+        job_deadlines.put(self._db, deadline)
 
     def put_attempt(self, attempt: Attempt) -> None:
         """Add or replace an attempt in the cache and update its pool's occupied slots; the next flush writes it."""

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint import legacy_text
-from fencepost.runner.checkpoint.records import Event, Schedule
+from fencepost.runner.checkpoint.records import Event, Run, Schedule
 from fencepost.runner.checkpoint.tables.routine_events import DECODED, OF_RUN, run_key
 from fencepost.runner.checkpoint.tables.schema import EXPIRING, FACT_NAME
 
@@ -116,3 +116,12 @@ def has_event(db: sqlite3.Connection, event: Event) -> bool:
     at_cursor = f"SELECT * FROM {ALL_EVENTS if is_split else 'events'} WHERE revision = ? AND ordinal = ?"
     stored = replace(event, fact=None) if event.op in {"claim", "admit"} else event  # their facts are derived
     return [Event(*row) for row in db.execute(at_cursor, (event.revision, event.ordinal))] == [stored]
+
+
+def requested_ms(db: sqlite3.Connection, run: Run) -> int:
+    """Return when a run was last asked for: its rerun, redelivery or backfill, or else its creation."""
+    query = (
+        "SELECT MAX(at_ms) FROM events INDEXED BY events_of_run WHERE run_id = ? AND run_id IS NOT NULL"
+        " AND op IN ('rerun', 'redeliver', 'backfill', 'after')"
+    )
+    return db.execute(query, (run.run_id,)).fetchone()[0] or run.created_ms

@@ -31,6 +31,7 @@ CREATE TABLE pools (
 # `beside_limit`: the slot holder starts only while there are fewer concurrent runs than this.
 # `tail_skip_ms`: start of the skip range that contains the latest occurrence, if that was skipped.
 # `has_own_payload`: it is a job whose target is in `job_payloads`.
+# `turn_ms`: when its queue last moved, if it is required or leads to required work; see `states.lateness`.
 # `listens`: see `listens_of`. `job_due_ms` is set until a one-off job gets its run or is cancelled; from then on,
 # `job_check_ms` is the earliest time at which its retention can end. `job_delayed_ms`: the time from which its delay counts.
 _SCHEDULES: Final = """
@@ -56,6 +57,7 @@ CREATE TABLE schedules (
     predecessor_until_ms INTEGER,
     has_kept_work INTEGER,
     has_own_payload INTEGER,
+    turn_ms INTEGER,
     UNIQUE (namespace, name)
 ) STRICT, WITHOUT ROWID"""
 
@@ -167,6 +169,13 @@ CREATE TABLE outstanding_totals (
     PRIMARY KEY (namespace, work, stage)
 ) STRICT, WITHOUT ROWID"""
 
+# See `job_deadlines.py`.
+_JOB_DEADLINES: Final = """
+CREATE TABLE job_deadlines (
+    schedule_id TEXT PRIMARY KEY, namespace TEXT NOT NULL, task TEXT NOT NULL,
+    is_repeat INTEGER NOT NULL, from_ms INTEGER NOT NULL, late_ms INTEGER NOT NULL
+) STRICT, WITHOUT ROWID"""
+
 # `ended_ms` is set in terminal states. Indexes use it, so they do not change while an attempt runs.
 _ATTEMPTS: Final = """
 CREATE TABLE attempts (
@@ -233,6 +242,7 @@ IS_RULE: Final = "listens > 0"
 IS_NAMESPACE_RULE: Final = "listens = 1"
 IS_GLOBAL_RULE: Final = "listens = 3"
 WATCHES_CLUSTER: Final = "listens >= 2"
+IS_REQUIRED: Final = "json_extract(spec, '$.required') IS 1"
 IS_DELIVERY: Final = "endpoint IS NOT NULL"
 NOT_DELIVERY: Final = "endpoint IS NULL"
 
@@ -439,6 +449,7 @@ _INDEXES: Final = (
     f"CREATE INDEX schedules_after ON schedules (namespace, {RUNS_AFTER}) WHERE {RUNS_AFTER} IS NOT NULL",
     f"CREATE INDEX schedules_defined ON schedules (schedule_id, enabled) WHERE {NOT_JOB}",
     f"CREATE INDEX schedules_sending ON schedules (namespace, {TARGET_ENDPOINT}) WHERE {NOT_JOB} AND {TARGET_ENDPOINT} IS NOT NULL",
+    f"CREATE INDEX schedules_required ON schedules (listens, namespace, name) WHERE {IS_REQUIRED}",
     "CREATE INDEX jobs_due ON schedules (job_due_ms) WHERE job_due_ms IS NOT NULL",
     "CREATE INDEX jobs_due_in_namespace ON schedules (namespace, job_due_ms) WHERE job_due_ms IS NOT NULL",
     f"CREATE INDEX jobs_due_by_need ON schedules ({JOB_NEED}, job_due_ms) WHERE job_due_ms IS NOT NULL",
@@ -460,6 +471,7 @@ _INDEXES: Final = (
     "CREATE INDEX outstanding_by_time ON outstanding (namespace, at_ms, is_run, id)",
     "CREATE INDEX outstanding_of_work ON outstanding (namespace, work, at_ms, is_run, id)",
     "CREATE INDEX outstanding_by_revision ON outstanding (namespace, work, stage, revision)",
+    "CREATE INDEX job_deadlines_of_task ON job_deadlines (namespace, task, is_repeat, late_ms)",
     f"CREATE INDEX attempts_holding ON attempts (authority) WHERE {HOLDING}",
     f"CREATE INDEX attempts_exempt ON attempts (authority) WHERE {HOLDING} AND exempt = 1",
     f"CREATE INDEX attempts_failed ON attempts (ended_ms) WHERE {FAILED_ATTEMPT}",
@@ -511,6 +523,7 @@ STATEMENTS: Final = (
     _QUEUED_EVENTS,
     _OUTSTANDING,
     _OUTSTANDING_TOTALS,
+    _JOB_DEADLINES,
     *_INDEXES,
     *_TRIGGERS,
 )

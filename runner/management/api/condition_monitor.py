@@ -1,9 +1,10 @@
 """Evaluates the conditions on the owner, from the same status that operators see, and submits their notifications."""
 
 import asyncio
+import dataclasses
 import sqlite3
 import sys
-from collections.abc import AsyncIterator, Callable, Iterable, Sequence
+from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import Final, NoReturn, TypeVar
@@ -13,21 +14,26 @@ from msgspec.structs import replace
 from fencepost.cluster.errors import NotApplied, OutcomeUnknown
 from fencepost.cluster.http.auth import Principal
 from fencepost.conditions import find_conditions, find_of_type
-from fencepost.conditions.definition import Condition
+from fencepost.conditions.definition import Condition, LateSpan
 from fencepost.models.cluster import StatusForm
 from fencepost.models.conditions import PausedForm
+from fencepost.models.late import LateGroupForm
 from fencepost.runner.authorization import VIEWER
+from fencepost.runner.checkpoint.ops.features import Feature
+from fencepost.runner.checkpoint.ops.job_ops import TrackJobs
 from fencepost.runner.checkpoint.ops.schedule_ops import AlertMember, Ending
-from fencepost.runner.checkpoint.tables import outstanding, queries
+from fencepost.runner.checkpoint.tables import job_deadlines, outstanding, queries
 from fencepost.runner.checkpoint.tables.alert_endings import find_ending
 from fencepost.runner.checkpoint.tables.alerts import Members, open_alerts, read_members
+from fencepost.runner.management.api import late as late_work
+from fencepost.runner.management.api import late_search
 from fencepost.runner.management.api.outstanding import group_forms
 from fencepost.runner.management.api.probes import status_query
 from fencepost.runner.management.api.schedule_problems import find_suspects, paused_forms, troubled_forms
 from fencepost.runner.management.api.service import Management
 from fencepost.runner.management.forms.lost_work import is_under_review
 from fencepost.runner.owner.health_watch import HealthWatch
-from fencepost.runner.owner.problems import parse_ms
+from fencepost.runner.owner.problems import REQUIRED_WORK, parse_ms
 
 T = TypeVar("T")
 R = TypeVar("R")
@@ -38,6 +44,8 @@ ROWS_PER_READ: Final = 5
 STEPS_PER_SLICE: Final = 2_000
 SLICE_REST_S: Final = 0.01
 OPS_PER_COMMAND: Final = 20
+JOBS_PER_READ: Final = 200
+JOB_READS_PER_CHECK: Final = 100
 _READER: Final = Principal("conditions", VIEWER)
 """Sees every namespace, but no job output or operator's note, which must not reach a chat."""
 
@@ -45,13 +53,34 @@ _READER: Final = Principal("conditions", VIEWER)
 async def monitor_conditions(management: Management) -> NoReturn:
     """Check every `CHECK_EVERY_S` while this voter is the owner. Cluster time may stand still, so checks are counted."""
     epoch, watch = None, HealthWatch()
+    untracked_after: tuple[str, str] | None = None
     while True:
         await asyncio.sleep(CHECK_EVERY_S)
         if management.owner.epoch != epoch:
             epoch, watch = management.owner.epoch, HealthWatch(management.console_url)
+            untracked_after = ("", "")
         if epoch is not None:
             with suppress(NotApplied, OutcomeUnknown):  # the next check compares with what was recorded
                 await _check(management, watch, epoch)
+                if untracked_after is not None:
+                    untracked_after = await _track_stored_jobs(management, untracked_after)
+
+
+async def _track_stored_jobs(management: Management, after: tuple[str, str]) -> tuple[str, str] | None:
+    """Have deadlines stored for the next required jobs that predate them. Return the name to go on from, or None."""
+    if not Feature.LATE_WORK.is_in(management.node.status().cluster_version):
+        return after
+    for _ in range(JOB_READS_PER_CHECK):
+        found, last = await management.node.read(
+            partial(job_deadlines.find_untracked, after=after, limit=JOBS_PER_READ)
+        )
+        if found and (await management.owner.submit(TrackJobs(tuple(found)))).kind != "done":
+            break
+        if last is None:
+            return None
+        after = last
+        await asyncio.sleep(SLICE_REST_S)
+    return after
 
 
 async def _check(management: Management, watch: HealthWatch, epoch: int) -> None:
@@ -77,7 +106,7 @@ def _undecided(management: Management, status: StatusForm) -> set[str]:
     if not management.failures.is_complete:
         undecided |= {"task_failing", "worker_failing"}
     if status.clock != "ok":  # a wrong clock would make these expire
-        undecided |= {"task_failing", "jobs_interrupted", "pause_overdue"}
+        undecided |= {"task_failing", "jobs_interrupted", "pause_overdue", "late"}
     if any(each.is_serving is None for each in status.consoles):
         undecided |= {"no_console", "console_down"}
     if any(each.certificate_days is None for each in status.consoles):
@@ -90,7 +119,7 @@ async def _all_conditions(management: Management, status: StatusForm, now_ms: in
     groups = await management.node.read(lambda db: list(outstanding.groups(db, None)))
     describe = partial(group_forms, now_ms=now_ms, is_running=management.owner.is_still_running)
     described = await _read_in_slices(management, describe, groups)
-    status = replace(status, outstanding_groups=described)
+    status = replace(status, outstanding_groups=described, late=await _late_groups(management, status, now_ms))
     conditions = find_conditions(status)
     present = {each.key for each in conditions}
 
@@ -104,13 +133,43 @@ async def _all_conditions(management: Management, status: StatusForm, now_ms: in
 
     suspects = await management.node.read(partial(find_suspects, namespaces=None, now_ms=now_ms))
     conditions += await _read_in_slices(management, unhealthy, suspects)
-    if any(each.upstream_problem == "unhealthy" for each in described):
+    if any(each.upstream_problem == "unhealthy" for each in described) or any(each.upstream for each in status.late):
         # Their cause was not among the conditions when they were first found.
         present |= {each.key for each in conditions}
-        others = [each for each in conditions if each.name != "outstanding"]
-        conditions = others + find_of_type("outstanding", status, present)
-    paused = await management.node.read(lambda db: list(paused_forms(db, None, now_ms, has_expect=True)))
+        others = [each for each in conditions if each.name not in REQUIRED_WORK]
+        conditions = others + [each for name in sorted(REQUIRED_WORK) for each in find_of_type(name, status, present)]
+    if Feature.LATE_WORK.is_in(status.cluster_version):
+        spans = dict(await _read_in_slices(management, _late_spans, groups))
+        conditions = [_with_late_span(each, spans) if each.name == "outstanding" else each for each in conditions]
+    version = status.cluster_version
+    paused = await management.node.read(lambda db: list(paused_forms(db, None, now_ms, version, is_overdue=True)))
     return conditions + await _read_in_slices(management, overdue, paused)
+
+
+async def _late_groups(management: Management, status: StatusForm, now_ms: int) -> list[LateGroupForm]:
+    def describe(db: sqlite3.Connection, suspects: Sequence[late_search.Suspect]) -> Iterable[LateGroupForm]:
+        fleet = management.owner.fleet(queries.drained_workers(db))
+        return late_work.late_forms(db, suspects, now_ms, fleet.diagnose, status.cluster_version)
+
+    suspects = await management.node.read(lambda db: late_work.find_suspects(db, status, None, now_ms))
+    return await _read_in_slices(management, describe, suspects)
+
+
+def _late_spans(
+    db: sqlite3.Connection, groups: Sequence[outstanding.Group]
+) -> Iterable[tuple[tuple[str, ...], LateSpan]]:
+    """Yield the namespace, work and stage of each outstanding group whose newest occurrence was late, and when."""
+    for group in groups:
+        newest = outstanding.newest(db, group)
+        if newest is not None and (span := late_search.late_span_ms(db, newest[1])) is not None:
+            yield (group.namespace, group.work, group.stage), LateSpan(*span)
+
+
+def _with_late_span(condition: Condition, spans: Mapping[tuple[str, ...], LateSpan]) -> Condition:
+    finding = condition.finding
+    work = finding.schedule_id or f"{outstanding.TASK_PREFIX}{finding.subject}"
+    span = spans.get((finding.namespace, work, finding.part))
+    return condition._replace(finding=dataclasses.replace(finding, was_late=span))
 
 
 async def _paced(steps: Iterable[T]) -> AsyncIterator[T]:

@@ -247,7 +247,7 @@ class _StatusCollector(Collector):
         yield _labelled_gauge(
             "fencepost_certificate_days", "Days until a certificate expires.", "holder", form.certificates
         )
-        yield _outstanding_gauge(form.outstanding_counts)
+        yield from (_outstanding_gauge(form.outstanding_counts), _late_gauge(form))
         yield _condition_gauge(form.conditions)
         yield from _resource_gauges(form)
         if form.workers is not None:
@@ -294,6 +294,14 @@ def _worker_label(name: str) -> str:
     """Instance names change with each deployment, so they share a series."""
     credential, is_instance, _ = name.partition("/")
     return f"{credential}/*" if is_instance else credential
+
+
+def _late_gauge(form: StatusForm) -> GaugeMetricFamily:
+    counts: dict[str, int] = {}
+    for group in form.late:
+        counts[group.namespace] = counts.get(group.namespace, 0) + group.count
+    help_text = "Occurrences of required work that are unfinished after required_within; a lower bound."
+    return _labelled_gauge("fencepost_late_occurrences", help_text, "namespace", counts)
 
 
 def _outstanding_gauge(counts: Mapping[str, int]) -> GaugeMetricFamily:

@@ -14,6 +14,7 @@ from fencepost.models.queries import MetricsQuery, NoQuery
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.job_ops import FIXED_QUOTA
 from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.management.api.late import with_late, with_required_work
 from fencepost.runner.management.api.measurements import leftover_work_forms
 from fencepost.runner.management.api.metrics import (
     CONTENT_TYPE,
@@ -92,7 +93,7 @@ def status_query(
 ) -> Callable[[sqlite3.Connection], StatusForm]:
     """Capture this voter's status and return a query that completes the status form from the database.
 
-    Without `troubled`, it lists no schedules and no outstanding work.
+    Without `troubled`, it lists no schedules, and no outstanding or late work.
     """
     clock, now_ms = management.clock, management.clock.wall_ms()
     build_form = partial(
@@ -114,6 +115,9 @@ def status_query(
         if troubled is not None:
             form = with_schedules(db, form, principal, wall_ms, troubled)
             form = with_outstanding(db, form, principal.namespaces, wall_ms, management.owner.is_still_running)
+            fleet = management.owner.fleet(queries.drained_workers(db))
+            form = with_late(db, form, principal.namespaces, wall_ms, fleet.diagnose)
+        form = with_required_work(db, form, principal.namespaces)
         form = replace(
             form, leftover_work=list(leftover_work_forms(db, management.memory.open_attempts(db), principal))
         )

@@ -2,6 +2,7 @@
 
 # ruff: noqa: S608 -- every statement is put together from constants; values are always bound
 
+import json
 import sqlite3
 from collections.abc import Collection, Iterable, Iterator
 from contextlib import closing
@@ -13,11 +14,12 @@ from fencepost.models.conditions import PausedForm, plain_reason
 from fencepost.runner.calendar import BadExpression
 from fencepost.runner.calendar.definition import timing_of
 from fencepost.runner.calendar.timing import next_run
+from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.records import Run, RunState, Schedule
 from fencepost.runner.checkpoint.states.evidence import exception_class
 from fencepost.runner.checkpoint.states.outstanding import is_outstanding
 from fencepost.runner.checkpoint.states.run import MISSED_WINDOW
-from fencepost.runner.checkpoint.tables import open_failures, queries, schedule_lists, stalls
+from fencepost.runner.checkpoint.tables import open_failures, queries, required_chains, schedule_lists, stalls
 from fencepost.runner.checkpoint.tables.schema import FACT_NAME, PAUSED
 from fencepost.runner.checkpoint.tables.stalls import SLOWER, SOON_MS, Stall
 from fencepost.runner.checkpoint.tables.time_jumps import BEFORE_NOW
@@ -42,8 +44,9 @@ _LAST_UNDATED_PAUSE: Final = (
 )
 """Cluster version 1 stored no `paused_ms`, but no such pause is later than the last one that it audited."""
 _PAUSED: Final = (
-    f"SELECT namespace, name, schedule_id, paused_ms FROM schedules INDEXED BY schedules_paused WHERE {PAUSED}"
-    f" AND (well_ms IS NOT NULL) = ? AND COALESCE(paused_ms, ({_LAST_UNDATED_PAUSE}), 0) <= ? ORDER BY namespace, name"
+    "SELECT namespace, name, schedule_id, paused_ms, well_ms IS NOT NULL FROM schedules INDEXED BY schedules_paused"
+    f" WHERE {PAUSED} AND (well_ms IS NOT NULL OR schedule_id IN (SELECT value FROM json_each(?))) = ?"
+    f" AND COALESCE(paused_ms, ({_LAST_UNDATED_PAUSE}), 0) <= ? ORDER BY namespace, name"
 )
 _RUNS: Final = f"FROM runs WHERE schedule_id = :id AND run_id < {BEFORE_NOW} AND state ="
 _LAST_SUCCESS: Final = (
@@ -89,14 +92,22 @@ def _is_reported_as_outstanding(row: Schedule, problem: str, run: Run | None) ->
 
 
 def paused_forms(
-    db: sqlite3.Connection, namespaces: Collection[str] | None, now_ms: int, *, has_expect: bool
+    db: sqlite3.Connection, namespaces: Collection[str] | None, now_ms: int, version: int, *, is_overdue: bool
 ) -> Iterator[PausedForm]:
-    """Yield the schedules, by name, whose pause has no end and has lasted `LONG_PAUSE_MS`."""
-    with closing(db.execute(_PAUSED, (has_expect, now_ms - LONG_PAUSE_MS))) as rows:
-        for namespace, name, schedule_id, paused_ms in rows:
+    """Yield the schedules, by name, whose pause has no end and has lasted `LONG_PAUSE_MS`.
+
+    Args:
+        is_overdue: those that have `expect` or stop required work; otherwise the rest.
+    """
+    has_pause = db.execute(f"SELECT 1 FROM schedules INDEXED BY schedules_paused WHERE {PAUSED} LIMIT 1").fetchone()
+    stopped = required_chains.stopped_work(db) if has_pause and Feature.LATE_WORK.is_in(version) else {}
+    with closing(db.execute(_PAUSED, (json.dumps([*stopped]), is_overdue, now_ms - LONG_PAUSE_MS))) as rows:
+        for namespace, name, schedule_id, paused_ms, has_expect in rows:
             if namespaces is None or namespace in namespaces:
                 since = None if paused_ms is None else format_timestamp(paused_ms // 1000 * 1000)
-                yield PausedForm(f"{namespace}/{name}", schedule_id, since, has_expect)
+                yield PausedForm(
+                    f"{namespace}/{name}", schedule_id, since, bool(has_expect), stopped.get(schedule_id, [])
+                )
 
 
 @dataclass(frozen=True, slots=True)

@@ -347,5 +347,9 @@ def with_schedules(
     now_ms, namespaces = max(wall_ms, queries.head(db).now_ms), principal.namespaces
     cap = _ListCap(MAX_LISTED, {*form.truncated})
     troubled = cap.first("troubled", unhealthy)
-    pauses = (each for first in (True, False) for each in paused_forms(db, namespaces, now_ms, has_expect=first))
+    pauses = (
+        each
+        for first in (True, False)
+        for each in paused_forms(db, namespaces, now_ms, form.cluster_version, is_overdue=first)
+    )
     return replace(form, troubled=troubled, paused=cap.first("paused", pauses), truncated=sorted(cap.truncated))

@@ -11,6 +11,7 @@ from fencepost.runner.management.definitions.policies import (
     MAX_RETENTION_S,
     InvalidDefinition,
     check_webhook_is_undeclared,
+    checked_required_within,
     checked_retention,
     checked_retry,
     default_on_unknown,
@@ -62,6 +63,7 @@ def job_spec(body: JobBody, at_ms: int) -> ScheduleSpec:
         catch_up=CatchUp(window_s=deadline_s),
         required=body.required or UNSET,
         idempotent=body.idempotent,
+        required_within_s=checked_required_within(body.required_within_s, required=body.required),
     )
 
 

@@ -123,6 +123,20 @@ def checked_deadline(deadline_s: int | None) -> int:
     return deadline_s
 
 
+def checked_required_within(within_s: int | UnsetType, *, required: bool | UnsetType) -> int | UnsetType:
+    """Return `within_s` unchanged; raise InvalidDefinition if it is out of range, or set for work that is not required."""
+    if within_s is UNSET:
+        return UNSET
+    if required is not True:
+        raise InvalidDefinition(
+            ("required_within_s",), "applies only to required work; set required too, or leave it out"
+        )
+    if not 1 <= within_s <= MAX_RETENTION_S:
+        message = f"{within_s} s is out of range; use 1 s to {MAX_RETENTION_S // 86_400} d"
+        raise InvalidDefinition(("required_within_s",), message)
+    return within_s
+
+
 def checked_expect(expect_s: int | None) -> int | None:
     """Return the longest allowed time between successes unchanged; raise InvalidDefinition if it is out of range."""
     if expect_s is not None and not 1 <= expect_s <= MAX_RETENTION_S:

@@ -25,6 +25,7 @@ from fencepost.runner.management.definitions.policies import (
     checked_max_concurrent,
     checked_max_runs,
     checked_queue_limit,
+    checked_required_within,
     checked_retention,
     checked_retry,
     default_on_unknown,
@@ -104,6 +105,7 @@ def spec_of(body: ScheduleBody, calendars: Calendars, schedule_id: str) -> Sched
         params=checked_params(body, target),
         required=body.required or msgspec.UNSET,
         idempotent=body.idempotent,
+        required_within_s=checked_required_within(body.required_within_s, required=body.required),
     )
 
 

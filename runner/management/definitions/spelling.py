@@ -31,6 +31,7 @@ DURATION_KEYS: Final = {
     "expect_s": "expect",
     "jitter_ms": "jitter",
     "max_ms": "max",
+    "required_within_s": "required_within",
     "retention_s": "retention",
     "timeout_ms": "timeout",
     "window_s": "window",

@@ -65,6 +65,7 @@ FORMS = {
 }
 HOOK = {"webhook": '{ endpoint = "ledger" }'}
 NEEDS = {
+    "required_within": {"required": "true"},
     "max_concurrent": {"overlap": '"allow"'},
     "queue_limit": {"overlap": '"queue_all"'},
     "deadline": HOOK,

@@ -135,7 +135,8 @@ async def test_a_dependant_is_a_symptom_of_its_outstanding_upstream(one, worker)
 
 
 @scenario
-async def test_a_dependant_pages_once_its_upstream_is_healthy_again(one, worker):
+async def test_below_cluster_version_8_a_dependant_pages_once_its_upstream_is_healthy_again(one, worker):
+    one.node.cluster_version = 7
     await apply_chain(one)
     assert alerts(await serve(worker, 150, failing(worker))) == [("trigger", "demo/unhealthy_schedules/load")]
     await trigger_run(one, name="load")

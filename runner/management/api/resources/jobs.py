@@ -233,6 +233,7 @@ def job_form(
         resolution=resolution_form(run, with_reason=reader is not None and may_read_output(reader, run)),
         required=spec.required,
         idempotent=spec.idempotent,
+        required_within_s=spec.required_within_s,
         outstanding=UNSET if run is None else describe_if_outstanding(db, run, is_running),
     )
     return form if run is None else with_cancelled_work(form, db, run)

@@ -275,7 +275,7 @@ def show_run(
     attempts, zones = redact_output(principal, run, queries.attempts(db, run_id)), timezones(db, {run.schedule_id})
     commit = Commit.read_only(db, 0, version)
     will_retry = is_retried_once_attested(commit, run)
-    waiting = _read_waiting_reason(db, run, diagnose, version)
+    waiting = read_waiting_reason(db, run, diagnose, version)
     form = show_form(run, attempts, events, waiting, zones[run.schedule_id], will_retry=will_retry)
     is_finished = run.state in TERMINAL  # a later edit did not decide its result
     idempotent = run.idempotent if is_finished else effective_idempotent(run, commit.cache.schedule_of(run).spec)
@@ -299,9 +299,7 @@ def show_run(
     return replace(form, restored=True) if is_from_backup(db, queries.head(db), run) else form
 
 
-def _read_waiting_reason(
-    db: sqlite3.Connection, run: Run, diagnose: DiagnoseTarget, version: int
-) -> WaitingForm | None:
+def read_waiting_reason(db: sqlite3.Connection, run: Run, diagnose: DiagnoseTarget, version: int) -> WaitingForm | None:
     """Return why a Pending run has not started, or None for a run in any other state."""
     if run.state is not RunState.PENDING:
         return None

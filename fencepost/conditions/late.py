@@ -1,0 +1,107 @@
+"""The conditions of required work that has no result yet, and of required work that nobody would be paged for."""
+
+from collections.abc import Iterator
+from datetime import datetime
+from typing import Final
+
+from fencepost.conditions import health
+from fencepost.conditions.definition import SOON_S, Catalog, Finding
+from fencepost.manual import cite
+from fencepost.models.cluster import StatusForm
+from fencepost.models.conditions import ConditionKey
+from fencepost.models.late import LateGroupForm
+from fencepost.models.wording import plural
+
+NAME: Final = "late"
+
+catalog: Final = Catalog()
+
+
+def keys_of(namespace: str, name: str) -> list[ConditionKey]:
+    """Return the conditions that report the unfinished runs of a required schedule or task."""
+    return [ConditionKey("unresolved", namespace, name), ConditionKey(NAME, namespace, name)]
+
+
+@catalog.define(
+    NAME,
+    "critical",
+    subject="schedule, or a one-off job's task or `endpoint:NAME`",
+    cause="`required` work is still unfinished after its `required_within`, whatever holds it up. Nothing is stopped.",
+    next_step="`fencepost status` shows what it waits for or, once it has failed, how to run or resolve it.",
+    notify_after_s=SOON_S,
+    is_failed_work=True,
+)
+def _late(status: StatusForm) -> Iterator[Finding]:
+    for group in status.late:
+        unit = "job" if group.schedule_id is None else "occurrence"
+        number = f"{group.count:,} or more {unit}s" if group.has_more else plural(group.count, unit)
+        subject = "It" if group.count == 1 else "The first"
+        yield Finding(
+            f"Required work is late: {group.namespace}/{group.name} ({number}, since {group.since})."
+            f" {subject} waits for {group.waits_for}.",
+            group.name,
+            group.namespace,
+            next_step=f"See `fencepost show {group.run_id}`." if group.run_id else "",
+            count=group.count,
+            explained_by=_causes(group, status),
+            run_id=group.run_id,
+            schedule_id=group.schedule_id,
+            upstream=group.upstream,
+            # The count would miss an occurrence that replaces a finished one.
+            size=round(datetime.fromisoformat(group.latest).timestamp() * 1000),
+        )
+    if "late" in status.truncated:
+        yield Finding("More schedules or tasks than these have late work.", "*")
+
+
+def _causes(group: LateGroupForm, status: StatusForm) -> list[ConditionKey]:
+    """Return the conditions that would already have paged for the group. None does if its runs wait for several things."""
+    namespace, causes = group.namespace, []
+    if group.state is None:
+        return []
+    if group.upstream is not None:
+        causes += keys_of(namespace, group.upstream)
+    if group.state in {"Unknown", "Cancelling"}:
+        causes.append(ConditionKey("unresolved", namespace, group.name))
+        causes += _hosts_of(group.worker, status)
+        causes.append(ConditionKey("past_timeout", namespace, group.task or ""))
+    if group.state == "Pending":
+        causes += [ConditionKey("stranded", namespace, each) for each in (f"task/{group.task}", f"pool/{group.pool}")]
+    if group.upstream is not None:
+        causes.append(ConditionKey("unhealthy_schedules", namespace, group.task or group.upstream))
+    return causes
+
+
+def _hosts_of(worker: str | None, status: StatusForm) -> list[ConditionKey]:
+    return [health.unresolved_key(host) for host in status.unresolved_hosts if worker in host.workers]
+
+
+def unknown_work(status: StatusForm) -> Iterator[Finding]:
+    """Yield `unresolved` for required work in its namespace, whose rules do not receive the host's condition."""
+    for group in status.unknown_required:
+        yield Finding(
+            "Required work has an unknown outcome: {}.",
+            group.name,
+            group.namespace,
+            label=f"{group.namespace}/{group.name} ({plural(group.count, 'run')})",
+            count=group.count,
+            explained_by=[*_hosts_of(group.worker, status), ConditionKey("past_timeout", group.namespace, group.name)],
+            detail=f"The latest is run {group.run_id}.",
+            run_id=group.run_id,
+            began=group.claimed_at,
+            size=group.count,
+        )
+
+
+@catalog.define(
+    "required_unpaged",
+    "info",
+    subject="namespace",
+    cause="A namespace has `required` work, and no enabled notification rule receives its conditions.",
+    next_step='Add a rule with `on = ["condition"]`, unless Prometheus pages for it; see'
+    f" {cite('docs/jobs/notifications.md')}.",
+    notify_after_s=None,
+)
+def _required_unpaged(status: StatusForm) -> Iterator[Finding]:
+    for namespace in status.unpaged_namespaces:
+        yield Finding("No notification rule would page for the required work in {}.", "", namespace, label=namespace)

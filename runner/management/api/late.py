@@ -1,0 +1,131 @@
+"""Describes required work that has no result yet: what is late or Unknown, and what no rule would page for.
+
+Pages are replicated, so these lists stay empty until the cluster version has `Feature.LATE_WORK`.
+"""
+
+import sqlite3
+from collections.abc import Collection, Iterable, Iterator
+from itertools import islice
+from typing import Final
+
+from msgspec.structs import replace
+
+from fencepost.models.cluster import StatusForm
+from fencepost.models.late import LateGroupForm, UnknownGroupForm
+from fencepost.runner.checkpoint.apply.freeze import current_freeze
+from fencepost.runner.checkpoint.ops.features import Feature
+from fencepost.runner.checkpoint.records import Run, RunState
+from fencepost.runner.checkpoint.tables import alerts, queries, required_chains
+from fencepost.runner.checkpoint.tables.outstanding import TASK_PREFIX
+from fencepost.runner.checkpoint.tables.schema import ATTESTABLE, IS_JOB, IS_REQUIRED, NOT_DELIVERY
+from fencepost.runner.ids import format_timestamp
+from fencepost.runner.management.api import late_search
+from fencepost.runner.management.api.request_kinds import DiagnoseTarget
+from fencepost.runner.management.api.resources.runs import read_waiting_reason
+from fencepost.runner.management.forms.explain import frozen_waiting_reason, waiting_text
+
+MAX_GROUPS: Final = 100
+_NEEDS_ATTESTATION: Final = "a report or an attestation; see `fencepost unknown`"
+_WAITS_FOR: Final = {
+    RunState.ACTIVE: "its attempt, which is still running",
+    RunState.CANCELLING: "the confirmation that its work has stopped",
+    RunState.UNKNOWN: _NEEDS_ATTESTATION,
+}
+# An outstanding run that is Unknown again is reported as outstanding.
+_UNKNOWN: Final = (
+    f"SELECT runs.namespace, IIF({IS_JOB}, needs, name), COUNT(DISTINCT run_id), MAX(claimed_ms), run_id, worker"  # noqa: S608 -- constants
+    f" FROM (SELECT run_id, claimed_ms, worker FROM attempts INDEXED BY attempts_attestable WHERE {ATTESTABLE} AND released = 0)"
+    " CROSS JOIN runs USING (run_id) CROSS JOIN schedules USING (schedule_id)"
+    f" WHERE {IS_REQUIRED} AND outstanding_revision IS NULL AND {NOT_DELIVERY} GROUP BY 1, 2"
+)
+
+
+def find_suspects(
+    db: sqlite3.Connection, status: StatusForm, namespaces: Collection[str] | None, now_ms: int
+) -> list[late_search.Suspect]:
+    """Return the work that may be late; none while the clocks are in doubt."""
+    if not Feature.LATE_WORK.is_in(status.cluster_version) or status.clock not in {None, "ok"}:
+        return []
+    freeze = current_freeze(db)
+    return late_search.suspects(db, namespaces, now_ms, None if freeze is None else freeze.since_ms)
+
+
+def with_late(
+    db: sqlite3.Connection, form: StatusForm, namespaces: Collection[str] | None, wall_ms: int, diagnose: DiagnoseTarget
+) -> StatusForm:
+    """Add the first groups of late work to a status."""
+    now_ms = max(wall_ms, queries.head(db).now_ms)
+    found = late_forms(db, find_suspects(db, form, namespaces, now_ms), now_ms, diagnose, form.cluster_version)
+    groups = list(islice(found, MAX_GROUPS + 1))
+    truncated = sorted([*form.truncated, "late"]) if len(groups) > MAX_GROUPS else form.truncated
+    return replace(form, late=groups[:MAX_GROUPS], truncated=truncated)
+
+
+def late_forms(
+    db: sqlite3.Connection, suspects: Iterable[late_search.Suspect], now_ms: int, diagnose: DiagnoseTarget, version: int
+) -> Iterator[LateGroupForm]:
+    """Describe those suspects that have late work."""
+    for suspect in suspects:
+        if (found := late_search.find(db, suspect, now_ms)) is None:
+            continue
+        schedule = None if suspect.work.startswith(TASK_PREFIX) else queries.schedule(db, suspect.work)
+        form = LateGroupForm(
+            namespace=suspect.namespace,
+            name=suspect.work.removeprefix(TASK_PREFIX) if schedule is None else schedule.spec.name,
+            schedule_id=None if schedule is None else schedule.schedule_id,
+            count=found.number,
+            has_more=found.has_more,
+            since=format_timestamp(found.first[0].late_ms),
+            latest=format_timestamp(found.latest_ms),
+            waits_for=_describe_wait(db, found.first[0].run, diagnose, version),
+        )
+        yield _with_run(db, form, [each.run for each in found.first])
+
+
+def _with_run(db: sqlite3.Connection, form: LateGroupForm, runs: list[Run | None]) -> LateGroupForm:
+    if (run := runs[0]) is None:
+        return form
+    if form.schedule_id not in {None, run.schedule_id}:
+        upstream = f"run {run.run_id} of {run.namespace}/{run.schedule}, which waits for {form.waits_for}"
+        form = replace(form, upstream=run.schedule, waits_for=upstream)
+    is_uniform = all(
+        each and each.state is run.state and (run.is_job or each.schedule == run.schedule) for each in runs
+    )
+    attempts = queries.attempts(db, run.run_id)
+    return replace(
+        form,
+        run_id=run.run_id,
+        task=run.needs if run.kind == "task" else None,
+        pool=run.pool,
+        state=run.state.value if is_uniform else None,
+        worker=attempts[-1].worker if attempts else None,
+    )
+
+
+def _describe_wait(db: sqlite3.Connection, run: Run | None, diagnose: DiagnoseTarget, version: int) -> str:
+    if run is None:
+        freeze = current_freeze(db)
+        return "the owner to create its run" if freeze is None else waiting_text(frozen_waiting_reason(freeze))
+    waiting = read_waiting_reason(db, run, diagnose, version)
+    return _WAITS_FOR[run.state] if waiting is None else waiting_text(waiting)
+
+
+def with_required_work(db: sqlite3.Connection, form: StatusForm, namespaces: Collection[str] | None) -> StatusForm:
+    """Add the Unknown runs of required work, and the namespaces for whose required work no rule would page."""
+    watched = alerts.watched_namespaces(db)
+    required = [] if None in watched else required_chains.namespaces(db)
+    unpaged = [each for each in required if each not in watched and (namespaces is None or each in namespaces)]
+    rows = db.execute(_UNKNOWN) if Feature.LATE_WORK.is_in(form.cluster_version) else ()
+    unknown = [
+        UnknownGroupForm(
+            namespace=namespace,
+            name=name,
+            count=count,
+            run_id=run_id,
+            claimed_at=format_timestamp(at_ms),
+            worker=worker,
+        )
+        for namespace, name, count, at_ms, run_id, worker in rows
+        if namespaces is None or namespace in namespaces
+    ]
+    return replace(form, unknown_required=unknown, unpaged_namespaces=unpaged[:MAX_GROUPS])

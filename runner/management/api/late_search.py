@@ -1,0 +1,248 @@
+"""Finds late work. Each schedule or task takes a bounded number of rows, however much of its work is late.
+
+Schedules need no stored deadline: their runs are indexed in order of time, and share one limit. So an edit of
+`required` or `required_within` applies at once. One-off jobs are found through `job_deadlines`.
+"""
+
+# ruff: noqa: S608 -- statements are built from constants; values are always bound
+
+import sqlite3
+from collections.abc import Collection, Iterator
+from contextlib import suppress
+from itertools import islice
+from typing import Final, NamedTuple
+
+from fencepost.runner.calendar import BadExpression, next_run, timing_of
+from fencepost.runner.calendar.definition import jittered_starts_ms
+from fencepost.runner.checkpoint.ops import VERSION
+from fencepost.runner.checkpoint.records import Run, Schedule, SkipRange
+from fencepost.runner.checkpoint.states import lateness
+from fencepost.runner.checkpoint.states.dependency import Upstream, is_followed
+from fencepost.runner.checkpoint.states.outstanding import is_outstanding
+from fencepost.runner.checkpoint.tables import coverage, events, job_deadlines, queries, time_jumps
+from fencepost.runner.checkpoint.tables.outstanding import TASK_PREFIX
+from fencepost.runner.checkpoint.tables.required_chains import CHAINS
+from fencepost.runner.checkpoint.tables.schema import JOB_RUN, JOB_TASK
+from fencepost.runner.schedule_spec import After, Manual, max_lateness_ms
+
+MAX_EXAMINED: Final = 20
+"""Runs of one kind, per schedule or task."""
+
+
+def _id_bound(at_ms: str) -> str:
+    """Return SQL for a text above the IDs of all runs up to a time. Runs that a rewind left ahead may be due too."""
+    prefix = f"printf('%08x-%04x~', MAX({at_ms}, 0) >> 16, MAX({at_ms}, 0) & 0xffff)"
+    return f"IIF({time_jumps.BEFORE_NOW} = '~', {prefix}, '~')"
+
+
+_OPEN: Final = "FROM runs INDEXED BY runs_open WHERE ended_ms IS NULL AND beside IN (0, 1) AND apart IN (0, 1)"
+_SUSPECTS: Final = (
+    f"{CHAINS} SELECT DISTINCT namespace, name, required_id FROM chains WHERE :frozen + within_ms <= :now"
+    f" OR EXISTS (SELECT 1 {_OPEN} AND schedule_id = link_id AND run_id < {_id_bound(':now - within_ms')}) ORDER BY 1, 2"
+)
+_IS_REPEAT: Final = (
+    "(IFNULL(backlog, 'delayed') != 'delayed' OR reopened_after > 0 OR outstanding_revision IS NOT NULL)"
+)
+_OLD_RUNS: Final = f"SELECT run_id {_OPEN} AND schedule_id = :id AND run_id < {_id_bound(':due')}"
+_FIRST_RUNS: Final = f"{_OLD_RUNS} AND NOT {_IS_REPEAT} LIMIT {MAX_EXAMINED}"
+# A repeat that waits for the overlap slot has not had its turn.
+_REPEATS: Final = f"{_OLD_RUNS} AND {_IS_REPEAT} AND (beside = 1 OR run_id = :slot) LIMIT {MAX_EXAMINED}"
+_TASK_MOVED: Final = (
+    f"SELECT MAX(ended_ms) FROM runs INDEXED BY runs_of_job_task WHERE {JOB_RUN} AND {JOB_TASK} = ? AND state = ?"
+)
+_REWOUND_TO: Final = "SELECT MAX(to_ms) FROM time_jumps WHERE to_ms < from_ms AND from_ms >= ?"
+
+
+class Suspect(NamedTuple):
+    """Required work that may be late. `work` is as in `outstanding`: a schedule's ID, or a prefixed task."""
+
+    namespace: str
+    work: str
+
+
+class LateOccurrence(NamedTuple):
+    """A late occurrence.
+
+    Attributes:
+        late_ms: when it became late.
+        run: its own, or the upstream run that it waits for; None if neither has been created.
+    """
+
+    late_ms: int
+    run: Run | None
+
+
+class LateWork(NamedTuple):
+    """The late occurrences of one schedule, or of the one-off jobs of one task.
+
+    Attributes:
+        first: those that were examined, oldest first.
+        number: a lower bound if `has_more`.
+        latest_ms: when the last that is known became late.
+    """
+
+    first: list[LateOccurrence]
+    number: int
+    has_more: bool
+    latest_ms: int
+
+
+def suspects(
+    db: sqlite3.Connection, namespaces: Collection[str] | None, now_ms: int, frozen_ms: int | None
+) -> list[Suspect]:
+    """Return the schedules, and then the tasks, that `find` must examine. `frozen_ms` is the start of any freeze."""
+    rows = db.execute(_SUSPECTS, {"now": now_ms, "frozen": frozen_ms})
+    found = [Suspect(namespace, schedule_id) for namespace, _, schedule_id in rows]
+    found += [Suspect(namespace, f"{TASK_PREFIX}{task}") for namespace, task in job_deadlines.tasks(db)]
+    return [each for each in found if namespaces is None or each.namespace in namespaces]
+
+
+def find(db: sqlite3.Connection, suspect: Suspect, now_ms: int) -> LateWork | None:
+    """Return a suspect's late occurrences, or None if it has none."""
+    if suspect.work.startswith(TASK_PREFIX):
+        return _of_task(db, suspect.namespace, suspect.work.removeprefix(TASK_PREFIX), now_ms)
+    schedule = queries.schedule(db, suspect.work)
+    if schedule is None or not schedule.spec.required:
+        return None
+    found = [each for each in _unfinished_occurrences(db, schedule, now_ms) if each.late_ms <= now_ms]
+    found.sort(key=lambda each: each.late_ms)
+    return LateWork(found, len(found), len(found) >= MAX_EXAMINED, found[-1].late_ms) if found else None
+
+
+def late_span_ms(db: sqlite3.Connection, record: Run | SkipRange) -> tuple[int, int] | None:
+    """Return from when and until when a finished or skipped occurrence was late; None if it never was."""
+    schedule = queries.schedule(db, record.schedule_id)
+    assert schedule is not None, "a schedule's row outlives its records"
+    if isinstance(record, Run):
+        late_ms, ended_ms = _start_ms(db, schedule, record) + _allowed_ms(db, schedule, record), record.ended_ms
+    else:
+        query = "SELECT MAX(at_ms) FROM events WHERE revision = ? AND ordinal = ?"
+        ended_ms = db.execute(query, (record.line_revision, record.line_ordinal)).fetchone()[0]
+        late_ms = record.first_ms + lateness.allowed_ms(schedule.spec, schedule.spec.target)
+    return None if ended_ms is None or ended_ms < late_ms else (late_ms, ended_ms)
+
+
+def _of_task(db: sqlite3.Connection, namespace: str, task: str, now_ms: int) -> LateWork | None:
+    number, latest_ms = job_deadlines.count_late(db, namespace, task, now_ms)
+    entries = job_deadlines.passed(db, namespace, task, now_ms, MAX_EXAMINED, is_repeat=False)
+    found = [LateOccurrence(each.late_ms, _run_of_job(db, each.schedule_id)) for each in entries]
+    # Repeats are claimed in order, so the first ones are late if any is.
+    repeats = []
+    for entry in job_deadlines.passed(db, namespace, task, now_ms, MAX_EXAMINED, is_repeat=True):
+        run = _run_of_job(db, entry.schedule_id)
+        assert run is not None, "only a run can be repeated"
+        late_ms = entry.late_ms - entry.from_ms + _turn_ms(db, run, entry.from_ms)
+        if late_ms <= now_ms:
+            repeats.append(LateOccurrence(late_ms, run))
+    if not (found := sorted(found + repeats, key=lambda each: each.late_ms)):
+        return None
+    has_more = number == job_deadlines.MAX_COUNTED or len(repeats) == MAX_EXAMINED
+    return LateWork(found, number + len(repeats), has_more, max(latest_ms or 0, found[-1].late_ms))
+
+
+def _run_of_job(db: sqlite3.Connection, schedule_id: str) -> Run | None:
+    row = db.execute("SELECT run_id FROM runs WHERE schedule_id = ?", (schedule_id,)).fetchone()
+    return None if row is None else queries.run(db, row[0])
+
+
+def _unfinished_occurrences(db: sqlite3.Connection, schedule: Schedule, now_ms: int) -> Iterator[LateOccurrence]:
+    """Yield a schedule's old runs, the upstream runs that it waits for, and the occurrences that a freeze holds back."""
+    spec = schedule.spec
+    allowed_ms = lateness.allowed_ms(spec, spec.target)
+    due_ms = now_ms - (allowed_ms if spec.required_within_s else lateness.DEFAULT_WITHIN_MS)
+    for run in _old_runs(db, schedule, due_ms):
+        yield LateOccurrence(_start_ms(db, schedule, run) + _allowed_ms(db, schedule, run), run)
+    chain = [schedule]
+    while _is_running(chain[-1]) and (upstream := coverage.upstream_of(db, chain[-1])) is not None:
+        for run in _old_runs(db, upstream, due_ms):
+            if all(_awaits(db, link, run) for link in chain):
+                yield LateOccurrence(_start_ms(db, upstream, run) + allowed_ms, run)
+        chain.append(upstream)
+    if queries.head(db).frozen and _is_running(chain[-1]):
+        with suppress(BadExpression):  # it cannot be planned, which is reported as such
+            for at_ms in islice(_unplanned_starts_ms(chain[-1], due_ms), MAX_EXAMINED):
+                yield LateOccurrence(at_ms + allowed_ms, None)
+
+
+def _is_running(schedule: Schedule) -> bool:
+    """Return whether its occurrences are due. Those of a pause are excused."""
+    return schedule.enabled and not schedule.spec.shadow and not schedule.reached_max_runs
+
+
+def _old_runs(db: sqlite3.Connection, schedule: Schedule, due_ms: int) -> list[Run]:
+    values = {"id": schedule.schedule_id, "due": due_ms, "slot": schedule.slot_run_id}
+    rows = db.execute(_FIRST_RUNS, values).fetchall()
+    if len(rows) < MAX_EXAMINED:  # otherwise the search would pass over any number of them
+        rows += db.execute(_REPEATS, values).fetchall()
+    return queries.runs_by_id(db, [run_id for (run_id,) in rows])
+
+
+def _awaits(db: sqlite3.Connection, dependant: Schedule, run: Run) -> bool:
+    """Return whether a success of this run, further up its chain, would start an occurrence that is still owed."""
+    if run.scheduled_for_ms is None:
+        return False
+    success = Upstream(
+        run_id=run.run_id, at_ms=run.scheduled_for_ms, succeeded=True, is_backfilled=lateness.is_repeat(run)
+    )
+    record = queries.run_or_skip_at(db, dependant.schedule_id, run.scheduled_for_ms)
+    is_owed = isinstance(record, SkipRange) and (is_outstanding(record) or not dependant.spec.required)
+    return (record is None or is_owed) and is_followed(dependant, success, VERSION)
+
+
+def _unplanned_starts_ms(root: Schedule, until_ms: int) -> Iterator[int]:
+    if isinstance(root.spec.trigger, After | Manual):
+        return
+    timing = timing_of(root.spec, root.anchor_ms, root.defined_ms, offsets=root.zone_offsets)
+    at_ms = root.watermark_ms
+    while (found := next_run(timing, at_ms)) is not None and found.at_ms <= until_ms:
+        at_ms = found.at_ms
+        yield _jittered_ms(root, at_ms)
+
+
+def _allowed_ms(db: sqlite3.Connection, schedule: Schedule, run: Run) -> int:
+    is_current = run.digest == schedule.digest
+    frozen = None if is_current else queries.verified_target(db, run.schedule_id, run.digest)
+    return lateness.allowed_ms(schedule.spec, run.with_timeout(frozen or schedule.spec.target))
+
+
+def _start_ms(db: sqlite3.Connection, schedule: Schedule, run: Run) -> int:
+    """Return the time from which a run's limit counts."""
+    if lateness.is_repeat(run):
+        return _turn_ms(db, run, _before_rewind_ms(db, events.requested_ms(db, run)))
+    root = schedule
+    while (upstream := coverage.upstream_of(db, root)) is not None:
+        root = upstream
+    due_ms = run.triggered_ms or run.scheduled_for_ms or 0
+    if run.scheduled_for_ms is not None:
+        with suppress(BadExpression):
+            due_ms = _jittered_ms(root, due_ms)
+    return _before_rewind_ms(db, max(due_ms, min(schedule.created_ms or 0, run.created_ms)))
+
+
+def _jittered_ms(root: Schedule, at_ms: int) -> int:
+    """Compute an occurrence's jittered start again, because a retry replaces the stored one."""
+    if not root.spec.jitter_ms:
+        return at_ms
+    timing = timing_of(root.spec, root.anchor_ms, root.defined_ms, offsets=root.zone_offsets)
+    return jittered_starts_ms(root.spec, root.schedule_id, timing, max_lateness_ms(root.spec), (at_ms,))[0]
+
+
+def _turn_ms(db: sqlite3.Connection, run: Run, asked_ms: int) -> int:
+    if run.ended_ms is not None:
+        return asked_ms  # its own end has moved the queue, so its turn is no longer known
+    if run.is_job:
+        task = f"{run.namespace}/{f'endpoint:{run.endpoint}' if run.is_delivery else run.needs}"
+        moved_ms = max(db.execute(_TASK_MOVED, (task, state)).fetchone()[0] or 0 for state in ("Succeeded", "Failed"))
+    else:
+        moved_ms = db.execute("SELECT turn_ms FROM schedules WHERE schedule_id = ?", (run.schedule_id,)).fetchone()[0]
+    attempts = queries.attempts(db, run.run_id)
+    first_claim_ms = min((each.claimed_ms for each in attempts if each.n > run.reopened_after), default=None)
+    return lateness.turn_ms(asked_ms, moved_ms and _before_rewind_ms(db, moved_ms), first_claim_ms)
+
+
+def _before_rewind_ms(db: sqlite3.Connection, at_ms: int) -> int:
+    """Return a time or, if a clock rewind left it in the future, the time of that rewind."""
+    present_ms = time_jumps.present_ms(db)
+    if present_ms is None or at_ms <= present_ms:
+        return at_ms
+    return db.execute(_REWOUND_TO, (at_ms,)).fetchone()[0] or at_ms
