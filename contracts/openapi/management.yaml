@@ -2914,6 +2914,13 @@ paths:
         schema:
           type: boolean
           default: false
+      - name: may_have_run
+        in: query
+        required: false
+        description: As in the batch of a rerun.
+        schema:
+          type: boolean
+          default: false
       - name: undo
         in: query
         required: false
@@ -4538,6 +4545,67 @@ components:
           schema:
             $ref: '#/components/schemas/Problem'
   schemas:
+    ActionForm:
+      description: A command that runs past work, with what to know before you run it. Every interface words it
+        through this class.
+      type: object
+      required:
+      - verb
+      - caution
+      - run_id
+      - schedule
+      - from
+      - to
+      - endpoint
+      - include_skipped
+      - force
+      - current
+      properties:
+        verb:
+          enum:
+          - backfill
+          - redeliver
+          - rerun
+          - trigger
+        caution:
+          description: a sentence on why the command may repeat an effect; null only if it cannot.
+          type:
+          - string
+          - 'null'
+        run_id:
+          description: for `rerun` and `redeliver`.
+          type:
+          - string
+          - 'null'
+        schedule:
+          description: NAMESPACE/NAME, for `backfill` and `trigger`.
+          type:
+          - string
+          - 'null'
+        from:
+          description: the start of a backfill, or of an endpoint's redelivery.
+          type:
+          - string
+          - 'null'
+        to:
+          description: the end of a backfill.
+          type:
+          - string
+          - 'null'
+        endpoint:
+          description: NAMESPACE/NAME, for the redelivery of all that it has not received.
+          type:
+          - string
+          - 'null'
+        include_skipped:
+          description: as in a backfill.
+          type: boolean
+        force:
+          description: as in a backfill.
+          type: boolean
+        current:
+          description: as in a rerun.
+          type: boolean
     AddCredentialBody:
       description: Body of POST /v1/credentials/add.
       type: object
@@ -5064,6 +5132,12 @@ components:
           description: present if the run is Quiesced, but a rerun without an override would be refused with this
             code.
           type: string
+        action:
+          description: the rerun of a Quiesced run, with its caution; present unless that would be refused.
+          $ref: '#/components/schemas/ActionForm'
+        needs_single_rerun:
+          description: present if a bulk rerun passes over the run, because it is not idempotent.
+          type: boolean
     AttestedAttempt:
       description: An attested attempt and its run's new state.
       type: object
@@ -5087,6 +5161,12 @@ components:
           description: present if the run is Quiesced, but a rerun without an override would be refused with this
             code.
           type: string
+        action:
+          description: the rerun of a Quiesced run, with its caution; present unless that would be refused.
+          $ref: '#/components/schemas/ActionForm'
+        needs_single_rerun:
+          description: present if a bulk rerun passes over the run, because it is not idempotent.
+          type: boolean
     AttestedBody:
       description: An attempt covered by an attestation, as listed by `GET /v1/unknown`.
       type: object
@@ -5181,6 +5261,9 @@ components:
         may_have_run:
           description: how many of them need `force`, because they may already have run.
           type: integer
+        caution:
+          description: present if another run may have done their work; one sentence.
+          type: string
     Backfilled:
       description: The created runs and the omitted occurrences.
       type: object
@@ -6747,6 +6830,14 @@ components:
           type: array
           items:
             $ref: '#/components/schemas/DependantForm'
+        actions:
+          description: '`commands` as fields, each with its caution.'
+          type: array
+          items:
+            $ref: '#/components/schemas/ActionForm'
+        in_doubt:
+          description: present if its rerun may repeat an effect.
+          type: boolean
       required:
       - run_id
       - job
@@ -6890,7 +6981,8 @@ components:
           description: this is the stored response to an earlier request with the same Idempotency-Key.
           type: boolean
         warnings:
-          description: why no connected worker could start the new job; omitted if there are none.
+          description: why no connected worker could start the new job, or that the job which already had its ID
+            ended without success; omitted if there are none.
           type: array
           items:
             type: string
@@ -7283,6 +7375,9 @@ components:
           type: array
           items:
             $ref: '#/components/schemas/DependantForm'
+        in_doubt:
+          description: present if its rerun may repeat an effect. The run's details have the reason, as `caution`.
+          type: boolean
       required:
       - run
       - job
@@ -7679,10 +7774,11 @@ components:
           - string
           - 'null'
         may_have_run:
-          description: the work may be partly or fully done, so check its effects before you run it.
+          description: the work may be partly or fully done, because it was cut off or another run may have done
+            it.
           type: boolean
         note:
-          description: what to know or do first, in full sentences; may be empty.
+          description: what to know or do first, in full sentences, including the caution of `action`; may be empty.
           type: string
         run_command:
           description: runs it; null if it cannot run now, or only with an override.
@@ -7694,6 +7790,9 @@ components:
           type:
           - string
           - 'null'
+        action:
+          description: '`run_command` as fields, with its caution; present if there is one.'
+          $ref: '#/components/schemas/ActionForm'
     OutstandingGroupForm:
       description: The outstanding occurrences of one schedule, or of the one-off jobs of one task, that wait for
         the same thing.
@@ -8300,6 +8399,7 @@ components:
       - changed
       - left
       - commands
+      - actions
       properties:
         again:
           description: this is the stored response to an earlier request with the same Idempotency-Key.
@@ -8317,6 +8417,11 @@ components:
           type: array
           items:
             type: string
+        actions:
+          description: '`commands` as fields, each with its caution.'
+          type: array
+          items:
+            $ref: '#/components/schemas/ActionForm'
     Ready:
       description: The voter is ready; includes the current leader.
       type: object
@@ -8559,6 +8664,10 @@ components:
           - string
           - 'null'
           default: null
+        may_have_run:
+          description: also rerun work with `idempotent = false` that may have had an effect.
+          type: boolean
+          default: false
     RerunBody:
       description: Body of POST /v1/rerun.
       type: object
@@ -8746,6 +8855,7 @@ components:
       - state
       - resolution
       - commands
+      - actions
       properties:
         again:
           description: this is the stored response to an earlier request with the same Idempotency-Key.
@@ -8765,6 +8875,11 @@ components:
           type: array
           items:
             type: string
+        actions:
+          description: '`commands` as fields, each with its caution.'
+          type: array
+          items:
+            $ref: '#/components/schemas/ActionForm'
     RetiredIncarnation:
       description: A worker process that may launch nothing more.
       type: object
@@ -9843,6 +9958,9 @@ components:
         will_retry:
           description: present if it is idempotent, and is retried once its Unknown attempt is attested.
           type: boolean
+        caution:
+          description: present if it ended without success, and running it again may repeat an effect; one sentence.
+          type: string
     SkippedMeanwhile:
       description: Occurrences skipped while an attested run was open, or a dependant was paused; a backfill with
         `include_skipped` runs them.
@@ -9861,6 +9979,9 @@ components:
           type: string
         count:
           type: integer
+        action:
+          description: that backfill, with its caution.
+          $ref: '#/components/schemas/ActionForm'
     SpanForm:
       description: Occurrence counts for one time bucket.
       type: object
@@ -10540,6 +10661,12 @@ components:
         queued_behind:
           description: present if it cannot start yet, because this run of the schedule must finish first.
           type: string
+        warnings:
+          description: that the schedule has outstanding work, which this run does not settle; omitted if there
+            are none.
+          type: array
+          items:
+            type: string
     TroubledForm:
       description: An unhealthy schedule (`NAMESPACE/NAME`).
       type: object
@@ -10910,6 +11037,7 @@ components:
       - never_launched
       - is_under_review
       - is_outstanding
+      - needs_single_rerun
       properties:
         namespace:
           type: string
@@ -10967,6 +11095,9 @@ components:
           type: boolean
         is_outstanding:
           description: the latest is outstanding.
+          type: boolean
+        needs_single_rerun:
+          description: the latest is not idempotent and may have had an effect, so a bulk rerun passes over it.
           type: boolean
     UpcomingForm:
       description: A schedule that is due soon, and its next occurrence.

@@ -197,7 +197,7 @@ groups:
           description: >-
             `fencepost logs {{ or $labels.exported_namespace $labels.namespace }}/{{ $labels.schedule }}` shows the last run's output, and
             `fencepost why {{ or $labels.exported_namespace $labels.namespace }}/{{ $labels.schedule }}` lists missed occurrences.
-            An interrupted run may have done its work, so check its effects first. Once the cause is fixed: `fencepost trigger {{ or $labels.exported_namespace $labels.namespace }}/{{ $labels.schedule }}`, or wait for the next run.
+            A run that failed or was interrupted may have done its work, so check its effects first. Once the cause is fixed: `fencepost trigger {{ or $labels.exported_namespace $labels.namespace }}/{{ $labels.schedule }}`, or wait for the next run.
 
       - alert: FencepostScheduleStalled
         expr: max by (cluster, job, namespace, exported_namespace, schedule) (max_over_time(fencepost_schedule_stalled[1m])) == 1

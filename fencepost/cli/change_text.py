@@ -7,13 +7,13 @@ from msgspec import UNSET, Struct, structs
 
 from fencepost.cli.output import Bad, Good, Page, Part
 from fencepost.cli.resolution_text import format_resolved
-from fencepost.client.formatting import backfill_command, cell, plural, replay_command
+from fencepost.client.formatting import cell, plural
 from fencepost.client.lost_hosts import rerun_command
 from fencepost.client.queued_runs import name_runs
 from fencepost.client.records import describe_cancel_reply
 from fencepost.client.rerun_dependants import describe_starts
 from fencepost.client.results import Result
-from fencepost.models.common import Decided
+from fencepost.models.common import ActionForm, Decided
 from fencepost.models.definitions import AppliedSchedule, PreviewForm, PrunedSchedule
 from fencepost.models.deliveries import NotSent, RedeliveryForm
 from fencepost.models.jobs import JobChanged
@@ -52,6 +52,7 @@ _OMITTED: Final = {
     "resolved_not_needed": "resolved as not needed",
 }
 _UNLISTED: Final = (
+    "action",
     "again",
     "before_creation",
     "cautions",
@@ -59,6 +60,7 @@ _UNLISTED: Final = (
     "dependants",
     "freed_pools",
     "may_have_run",
+    "needs_single_rerun",
     "rerun_refusal",
     "queued",
 )
@@ -98,15 +100,7 @@ def _format_fields(result: Result[Struct]) -> Page:
         status = f"{status} (earlier request with this key)"
     lines = [status, *_field_lines(result)]
     if isinstance(value, Attested | IncarnationAttested | HostAttested):
-        lines += [f"to run them: {replay_command(skipped)}" for skipped in value.skipped or ()]
-        for queue in value.queued or ():
-            lines += [
-                f"{plural(queue.count, 'queued run')} of {cell(queue.schedule)} can now start:",
-                *name_runs(queue),
-            ]
-        for pool in value.freed_pools or ():
-            lines.append(f"Pending runs of the full pool {cell(pool)} may now start; see `fencepost runs`")
-        lines += _follow_up_commands(value)
+        lines += _attestation_hints(value)
     if isinstance(value, Triggered) and value.queued_behind:
         withdraw = f"fencepost cancel {value.run_id} --pending"
         lines.append(f"queued: it starts after the schedule's earlier runs have finished; to withdraw it: {withdraw}")
@@ -118,10 +112,28 @@ def _format_fields(result: Result[Struct]) -> Page:
     return lines
 
 
+def _attestation_hints(value: Attested | IncarnationAttested | HostAttested) -> Iterator[str]:
+    """Yield the work that an attestation lets start, and the commands that follow it."""
+    for skipped in value.skipped or ():
+        yield from _offer("to run them", skipped.backfill(include_skipped=True))
+    for queue in value.queued or ():
+        yield f"{plural(queue.count, 'queued run')} of {cell(queue.schedule)} can now start:"
+        yield from name_runs(queue)
+    for pool in value.freed_pools or ():
+        yield f"Pending runs of the full pool {cell(pool)} may now start; see `fencepost runs`"
+    yield from _follow_up_commands(value)
+
+
+def _offer(purpose: str, action: ActionForm) -> list[str]:
+    """Return the line with a command, after that of its caution."""
+    caution = [] if action.caution is None else [Bad(f"caution: {cell(action.caution)}")]
+    return [*caution, f"{purpose}: {cell(action.command)}"]
+
+
 def _dependant_hints(value: Struct | None) -> list[str]:
     """Return the backfill of what a dependant's pause left out, or the dependants that a rerun starts."""
     if isinstance(value, ScheduleSwitched) and value.skipped:
-        return [f"to run them: {backfill_command(value.skipped)}"]
+        return _offer("to run them", value.skipped.backfill(include_skipped=False))
     return describe_starts(value.dependants or ()) if isinstance(value, RunMoved) else []
 
 
@@ -131,22 +143,37 @@ def _follow_up_commands(value: Attested | IncarnationAttested | HostAttested) ->
     for each in attempts:
         if each.run_state == "Pending":
             yield f"run {cell(each.run_id)} is idempotent, and will be retried"
-    refusals = {each.run_id: each.rerun_refusal or None for each in attempts if each.run_state == "Quiesced"}
-    if not refusals:
+    stopped = list({each.run_id: each for each in attempts if each.run_state == "Quiesced"}.values())
+    if not stopped:
         return
     yield "next: find out whether each run's work was done; a rerun needs an operator credential"
-    refused = {run_id: code for run_id, code in refusals.items() if code is not None}
-    is_listed = len(refusals) <= _MAX_FOLLOW_UPS
-    for run_id in refusals if is_listed else ["RUN"]:
-        yield f"if it was: fencepost resolve {cell(run_id)} --done --because TEXT"
-        if run_id in refused:
-            yield f"if it was not: {_describe_refused_rerun(run_id, refused[run_id])}"
-        elif is_listed or len(refused) < len(refusals):
-            yield f"if it was not: fencepost rerun {cell(run_id)}"
-    for run_id, code in () if is_listed else refused.items():
-        yield f"no plain rerun: {_describe_refused_rerun(run_id, code)}"
-    if isinstance(value, HostAttested) and len(refusals) > 1 and not refused:
+    if len(stopped) <= _MAX_FOLLOW_UPS:
+        for each in stopped:
+            yield f"if it was: fencepost resolve {cell(each.run_id)} --done --because TEXT"
+            yield from _offer_rerun("if it was not", each)
+    else:
+        yield from _summarize_follow_ups(stopped)
+    # A bulk rerun would refuse or pass over the others, so each of them has its own line above.
+    is_plain = [not (each.rerun_refusal or each.needs_single_rerun) for each in stopped]
+    if isinstance(value, HostAttested) and len(stopped) > 1 and all(is_plain):
+        yield Bad("caution: this runs each of them again, including any whose work was done")
         yield f"to rerun all that you have not resolved: {rerun_command(value)}"
+
+
+def _summarize_follow_ups(stopped: Sequence[Attested | AttestedAttempt]) -> Iterator[str]:
+    """Yield the commands with a placeholder, and then those of the runs that a bulk rerun would not take."""
+    yield "if it was: fencepost resolve RUN --done --because TEXT"
+    singles = [each for each in stopped if each.rerun_refusal or each.needs_single_rerun]
+    if len(singles) < len(stopped):
+        yield "if it was not: fencepost rerun RUN"
+    for each in singles:
+        yield from _offer_rerun("no plain rerun" if each.rerun_refusal else "if it was not", each)
+
+
+def _offer_rerun(purpose: str, attested: Attested | AttestedAttempt) -> list[str]:
+    if attested.rerun_refusal:
+        return [f"{purpose}: {_describe_refused_rerun(attested.run_id, attested.rerun_refusal)}"]
+    return _offer(purpose, attested.action or ActionForm(verb="rerun", run_id=attested.run_id))
 
 
 def _describe_refused_rerun(run_id: str, code: str) -> str:
@@ -243,6 +270,7 @@ def backfill_preview(preview: BackfillForm) -> Page:
         *(f"would create {at}" for at in preview.creates),
         *(f"would omit {_describe_item(item)}" for item in (*preview.left, *(preview.unresolved or ()))),
         *(Bad(f"warning: {warning}") for warning in preview.warnings or ()),
+        *([Bad(f"caution: {preview.caution}")] if preview.caution else ()),
         *_backfill_hints(preview.left),
     ]
     return lines if preview.creates else [Bad("no run would be created"), *(lines or [NO_OCCURRENCES])]

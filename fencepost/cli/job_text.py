@@ -57,7 +57,7 @@ def job_fields(job: JobForm) -> output.Page:
         rows.append(("started", job.started))
     fields = output.Table((), rows)
     commands = list(outstanding_text.commands(job.outstanding)) if job.outstanding else []
-    note = [job.outstanding.note] if job.outstanding and job.outstanding.note else []
+    note = [job.outstanding.full_note] if job.outstanding and job.outstanding.full_note else []
     return (
         [fields]
         if job.run_id is None

@@ -36,7 +36,7 @@ def items(forms: Sequence[OutstandingForm]) -> Iterator[Part]:
     for each in forms:
         reason = f" ({each.reason})" if each.reason else ""
         due = each.at if each.until is None else f"{each.at} to {each.until}, {each.count:,} times"
-        yield Bad(f"{each.name}, due {due}: {each.state}{reason}. {each.note}".rstrip())
+        yield Bad(f"{each.name}, due {due}: {each.state}{reason}. {each.full_note}".rstrip())
         yield from commands(each)
     if any(each.resolve_command for each in forms):
         yield _NOT_NEEDED

@@ -5,6 +5,7 @@ from typing import Final
 
 from fencepost.cli.output import Bad, Good, Page, Part, ShellCommand
 from fencepost.client.formatting import cell, plural
+from fencepost.models.common import cautioned_commands
 from fencepost.models.resolutions import OccurrencesForm, RangePreview, RangeResolved, Resolved, outcome_text
 
 _LEFT: Final = {
@@ -17,12 +18,13 @@ _LEFT: Final = {
 
 def format_resolved(result: Resolved | RangeResolved) -> Page:
     """Format a committed resolution, and the commands that run the dependants."""
+    hints = dependant_hints(cautioned_commands(result.actions, result.commands))
     again = " (earlier request with this key)" if result.again else ""
     if isinstance(result, RangeResolved):
         status = Good(f"done{again}") if result.changed else Bad(f"nothing was changed{again}")
-        return [status, *_range_lines(result, "changed", "left"), *dependant_hints(result.commands)]
+        return [status, *_range_lines(result, "changed", "left"), *hints]
     change = "is no longer resolved" if result.resolution is None else f"is {result.resolution.summary}"
-    return [Good(f"done{again}"), f"run {result.run_id} ({result.state}) {change}", *dependant_hints(result.commands)]
+    return [Good(f"done{again}"), f"run {result.run_id} ({result.state}) {change}", *hints]
 
 
 def range_preview(preview: RangePreview) -> Page:
@@ -30,9 +32,12 @@ def range_preview(preview: RangePreview) -> Page:
     return lines if preview.changed else [Bad("nothing would be changed"), *lines]
 
 
-def dependant_hints(commands: Iterable[str]) -> list[Part]:
-    """Introduce the backfills of dependants, if there are any."""
-    listed = [ShellCommand(f"  {cell(command)}") for command in commands]
+def dependant_hints(commands: Iterable[tuple[str | None, str]]) -> list[Part]:
+    """Introduce the backfills of dependants, each after its caution, if there are any."""
+    listed: list[Part] = []
+    for caution, command in commands:
+        listed += [Bad(caution)] if caution else []
+        listed.append(ShellCommand(f"  {cell(command)}"))
     return ["No dependant was started. To run those that are still needed:", *listed] if listed else []
 
 

@@ -48,7 +48,7 @@ from fencepost.models.common import MAX_ATTESTED
 from fencepost.models.definitions import RetryBody
 from fencepost.models.jobs import JobForm
 from fencepost.models.recovery_advice import RecoveryAdvice, pod_checks
-from fencepost.models.resolutions import DONE
+from fencepost.models.resolutions import DONE, RESOLVABLE
 from fencepost.models.runs import AttemptForm, AttemptInFull, EventForm, RangeForm, ShowForm, UnknownForm
 from fencepost.models.wording import abbreviate
 from fencepost.worker.protocol.worker_pod import WorkerPod
@@ -260,20 +260,34 @@ def _duplicate_warnings(details: ShowForm) -> list[Part]:
     if details.resolution:  # a person has checked the work since
         is_done = details.resolution.outcome == DONE
         return [*page, "", _repeat_warning(details)] if is_done or may_be_complete(details) else page
-    if details.restored:
-        page += ["", "This result comes from a backup; the job may have run between that backup and the restore."]
-    if details.maybe_delivered:
-        page += ["", "This webhook may have been delivered. Check the receiver for its idempotency key."]
-    if may_be_complete(details) and not details.endpoint:
-        page += ["", "The work may be complete. Check its effects before `fencepost rerun --succeeded` repeats it."]
-    is_unreported = details.state == "Cancelled" and details.started is not False and not details.reported_result
-    if is_unreported and not (details.endpoint or details.maybe_delivered or may_be_complete(details)):
-        page += ["", "No result was reported, so the work may be complete. Check its effects before a rerun."]
-    if details.definition_changed and details.state in {"Failed", "Cancelled", "Quiesced", "Skipped"}:
+    for doubt in _doubts(details):
+        page += ["", doubt]
+    has_advice = bool(details.outstanding and details.outstanding.action)  # its note says this too
+    if details.definition_changed and details.state in RESOLVABLE and not has_advice:
         page += ["", "The schedule has been edited since. `fencepost rerun --current` uses its current definition."]
     if started := [each.schedule for each in details.dependants or () if each.starts]:
         page += ["", f"A successful rerun also starts {', '.join(started)}."]
     return page
+
+
+def _doubts(details: ShowForm) -> list[str]:
+    """Return the reasons for which an unresolved run's work may be done."""
+    found = []
+    if details.restored:
+        found.append("This result comes from a backup; the job may have run between that backup and the restore.")
+    if details.maybe_delivered:
+        found.append("This webhook may have been delivered. Check the receiver for its idempotency key.")
+    if may_be_complete(details) and not details.endpoint:
+        found.append("The work may be complete. Check its effects before `fencepost rerun --succeeded` repeats it.")
+    if found or details.outstanding:  # the note of outstanding work has its caution
+        return found
+    if details.caution:
+        return [f"Before you run it again: {details.caution}"]
+    # Voters before 0.8.0 send no caution.
+    is_unreported = details.state == "Cancelled" and details.started is not False and not details.reported_result
+    if is_unreported and not details.endpoint:
+        return ["No result was reported, so the work may be complete. Check its effects before a rerun."]
+    return []
 
 
 def _repeat_warning(details: ShowForm) -> str:
@@ -297,7 +311,7 @@ def run(details: ShowForm, recovery_config: str | None = None, job: JobForm | No
             page += _quoted_block(f"Evidence for attempt {attempt.n}", _evidence_text(attempt))
         page += _quoted_block(f"{'Result' if details.endpoint else 'Last output'} of attempt {attempt.n}", attempt.tail)
     if details.outstanding:
-        page += ["", Bad(f"It is required, and outstanding. {details.outstanding.note}".rstrip())]
+        page += ["", Bad(f"It is required, and outstanding. {details.outstanding.full_note}".rstrip())]
         page += outstanding_text.commands(details.outstanding)
     if queued := list(preview_queues([details])):
         page += ["", *queued]

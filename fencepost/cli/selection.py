@@ -4,13 +4,14 @@ from argparse import Namespace
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
+from itertools import chain
 from typing import Final
 
 from fencepost.cli import output, resolution_text, run_text, whole_days
 from fencepost.cli.arguments import query_time, schedule_or_job_name
 from fencepost.cli.parser import Parser, text_argument
 from fencepost.cli.restore_wait import send_after_reports
-from fencepost.cli.shell import Shell, add_output_options
+from fencepost.cli.shell import PAGE, Shell, add_output_options
 from fencepost.client import api, bulk, rerun_dependants
 from fencepost.client.bulk import BulkResult
 from fencepost.client.formatting import plural
@@ -18,8 +19,9 @@ from fencepost.client.records import printed_name
 from fencepost.errors import Exit, Failure, InputError, OutputError, Uncertain
 from fencepost.models.bulk import DEFAULT_STATES, MAX_BATCH, STATES, BatchResult, BulkAction, MatchesForm, MatchForm
 from fencepost.models.calls import Change, Read
-from fencepost.models.resolutions import UNDO, Decision, outcome_text
-from fencepost.models.runs import DEFINITION_CHANGED
+from fencepost.models.common import cautioned_commands
+from fencepost.models.resolutions import RESOLVABLE, UNDO, Decision, outcome_text
+from fencepost.models.runs import DEFINITION_CHANGED, RangeForm
 from fencepost.runner.ids import format_timestamp
 
 PROGRESS_INTERVAL_MS: Final = 1_000
@@ -36,6 +38,8 @@ _FILTERS: Final = {
     "until": ("TIME", "latest due time: as for --since, but write a duration as '18h ago'"),
     "ended_since": ("TIME", "only work that finished at or after this time, written as for --since"),
 }
+_OUTSTANDING_STATES: Final = (*RESOLVABLE, "Unknown", "Cancelling")
+"""Those of outstanding work that is not being run again."""
 _TIMES: Final = ("since", "until", "ended_since")
 _SELECTORS: Final = ("schedule", *_FILTERS, "outstanding", "one_off", "state")
 BULK_ARGUMENTS: Final = (*_SELECTORS, "dry_run", "as_of")
@@ -123,6 +127,8 @@ def run_bulk_action(
         if result.outdated:
             reruns = plural(len(result.outdated), "rerun")
             shell.warn(f"{reruns} would keep a definition that has been edited; add --current to use the current one")
+        _warn_of_doubt(result, shell)
+        _warn_of_outstanding(selection, result, shell)
         _warn_of_live_runs(found.matches, result, "would cancel", "add --backfilled to leave it", shell)
         _warn_of_dependants(result, shell)
         accepted = [each for each in found.matches if each.refusal is None]
@@ -133,6 +139,7 @@ def run_bulk_action(
     batches = bulk.batches(selection, found.matches, timeout_ms, decision)
     is_complete = _send_batches(batches, found, result, arguments, shell)
     print_changes(result, action, arguments, shell, decision)
+    _warn_of_outstanding(selection, result, shell)
     _warn_of_live_runs(found.matches, result, "cancelled", "`fencepost rerun RUN` runs it after all", shell)
     is_refused = any(refusal.code not in bulk.EXPECTED_REFUSALS for refusal, _ in result.refusals())
     return Exit.DONE if is_complete and not is_refused else Exit.REFUSED
@@ -206,7 +213,9 @@ def print_changes(
     if result.outdated:
         shell.warn(f"{plural(len(result.outdated), 'run')}: {DEFINITION_CHANGED}")
     summary = _summarize(result, action) if decision is None else _summarize_resolutions(result, decision)
-    hints = resolution_text.dependant_hints(command for each in result.changed for command in each.commands or ())
+    backfills = (cautioned_commands(each.actions or (), each.commands or ()) for each in result.changed)
+    hints = resolution_text.dependant_hints(chain.from_iterable(backfills))
+    _warn_of_doubt(result, shell)
     _warn_of_dependants(result, shell)
     # A repeated request returns its first result, so the run may have moved on since.
     lines = [
@@ -216,6 +225,8 @@ def print_changes(
         {"run_id": each.run_id, "state": each.state}
         | ({"job": each.job} if each.job else {})
         | ({"commands": each.commands} if each.commands else {})
+        | ({"actions": each.actions} if each.actions else {})
+        | ({"in_doubt": True} if each.in_doubt else {})
         for each in result.changed
     ]
     try:
@@ -250,6 +261,35 @@ def _warn_of_refusals(result: BulkResult, shell: Shell) -> None:
     for refusal, count in result.refusals():
         first = next(each.run_id or each.job for each in result.left if each.refusal == refusal)
         shell.warn(f"left {f'run {first}' if count == 1 else f'{count:,} runs, such as {first}'}: {refusal.message}")
+
+
+def _warn_of_doubt(result: BulkResult, shell: Shell) -> None:
+    if doubted := result.in_doubt:
+        shell.warn(f"{bulk.describe_doubt(len(doubted))}; for a reason, see `fencepost show {doubted[0].run_id}`")
+
+
+def _warn_of_outstanding(selection: Read[MatchesForm], result: BulkResult, shell: Shell) -> None:
+    """Count the outstanding work that passes a rerun's filters, but has no run or is in a state that it did not select."""
+    if selection.query["action"] != "rerun" or not selection.query.get("outstanding"):
+        return
+    filters = {name: value for name, value in selection.query.items() if name in {"schedule", "outstanding", *_FILTERS}}
+    reported = {each.run_id for each in (*result.changed, *result.left)}
+    left = Counter[str]()
+    try:
+        for state in _OUTSTANDING_STATES:
+            for row in shell.client.read_history(api.runs(state=state, limit=PAGE).with_query(**filters)):
+                is_selected = row.outstanding and (row.outstanding.job_id or not selection.query.get("one_off"))
+                if is_selected and isinstance(row, RangeForm):
+                    left["skipped without a run"] += row.count
+                elif is_selected and row.run_id not in reported:
+                    left[state] += 1
+    except Failure as error:  # the reruns are queued, so this must not fail the command
+        shell.warn(f"cannot count the outstanding work that is left; see `fencepost runs --outstanding`: {error}")
+        return
+    if left:
+        kinds = ", ".join(f"{count:,} {kind}" for kind, count in left.items())
+        occurrences = plural(left.total(), "outstanding occurrence")
+        shell.warn(f"left {occurrences} ({kinds}); `fencepost runs --outstanding` has the command for each")
 
 
 def _warn_of_live_runs(matches: Sequence[MatchForm], result: BulkResult, verb: str, advice: str, shell: Shell) -> None:

@@ -30,6 +30,8 @@ from fencepost.models.resolutions import Decision
 from fencepost.models.runs import DependantForm
 
 NO_SUCH_SCHEDULE: Final = "no_such_schedule"
+RERUN_OPTIONS: Final = ("succeeded", "force", "permanent", "current", "may_have_run")
+"""The switches that a rerun passes both to its selection and to its batches."""
 EXPECTED_REFUSALS: Final = frozenset(
     {"terminal", "not_pending", "not_ended", "no_such_run", "no_such_job", "permanent", NOT_SELECTED.code}
     | {"resolved", "not_resolved", "already_succeeded"}
@@ -69,6 +71,11 @@ class BulkResult:
         return [each for each in self.changed if each.definition_changed]
 
     @property
+    def in_doubt(self) -> list[ItemResult]:
+        """The changed items whose rerun may repeat an effect."""
+        return [each for each in self.changed if each.in_doubt]
+
+    @property
     def dependants(self) -> list[DependantForm]:
         """The dependants that the reruns concern, each once per rerun."""
         return [dependant for each in self.changed for dependant in each.dependants or ()]
@@ -102,6 +109,11 @@ def describe_not_cancelled(states: Mapping[str, int]) -> list[str]:
         (finished, f"{plural(finished, 'run keeps', 'runs keep')} the result of an earlier attempt"),
     )
     return [text for count, text in counted if count]
+
+
+def describe_doubt(count: int) -> str:
+    """Describe the reruns that may repeat an effect."""
+    return f"{plural(count, 'rerun')} may repeat an effect of an earlier attempt or of another run"
 
 
 class Listing:
@@ -150,6 +162,7 @@ def preview(match: MatchForm) -> ItemResult:
         refusal=match.refusal,
         definition_changed=match.definition_changed,
         dependants=match.dependants,
+        in_doubt=match.in_doubt,
     )
 
 
@@ -170,7 +183,7 @@ def batches(
         batch = matches[start : start + MAX_BATCH]
         run_ids = [each.run.run_id for each in batch if each.run is not None]
         if query["action"] == "rerun":
-            options = {name: bool(query.get(name)) for name in ("succeeded", "force", "permanent", "current")}
+            options = {name: bool(query.get(name)) for name in RERUN_OPTIONS}
             yield RERUN_BATCH.call(RerunBatchBody(run_ids, timeout_ms=timeout_ms, schedule=None, **options))
         elif query["action"] == "resolve":
             assert decision is not None, "a resolution has no default outcome"

@@ -3,10 +3,9 @@
 from collections.abc import Sequence
 
 from fencepost.models.cluster import PlacesForm
-from fencepost.models.recovery import SkippedMeanwhile
 from fencepost.models.wording import format_duration, plural
 
-__all__ = ["cell", "format_duration", "format_slots", "format_worker_scope", "plural", "printable", "replay_command"]
+__all__ = ["cell", "format_duration", "format_slots", "format_worker_scope", "plural", "printable"]
 
 
 def printable(text: str) -> str:
@@ -25,16 +24,6 @@ def format_slots(groups: Sequence[PlacesForm], *, hide_unused: bool = False) -> 
         for group in groups
         if group.taken or not hide_unused
     )
-
-
-def backfill_command(skipped: SkippedMeanwhile) -> str:
-    """Return the command that runs the occurrences which a pause left out."""
-    return f"fencepost backfill {skipped.schedule} --from {skipped.first} --to {skipped.last}"
-
-
-def replay_command(skipped: SkippedMeanwhile) -> str:
-    """Return the command that runs the occurrences which an attestation lists as skipped."""
-    return f"{backfill_command(skipped)} --include-skipped"
 
 
 def cell(value: object) -> str:

@@ -7,6 +7,7 @@ from fencepost.cli.parser import Commands, text_argument
 from fencepost.cli.restore_wait import send_after_reports
 from fencepost.cli.run_lookup import RUN_HELP, resolve_run_for_change
 from fencepost.cli.shell import Shell, add_change
+from fencepost.client import bulk
 from fencepost.commands.logs import WAIT_HELP, finished_attempts, follow_run, sleep_for_wait
 from fencepost.duration import BadDuration, parse_duration_ms
 from fencepost.errors import Exit, InputError
@@ -36,6 +37,8 @@ def register(commands: Commands) -> None:
     rerun.add_argument(
         "--permanent", action="store_true", help="with filters, include tasks that raised PermanentError"
     )
+    description = "with filters, include work with `idempotent = false` that may have had an effect"
+    rerun.add_argument("--may-have-run", action="store_true", help=description)
 
 
 def _rerun(arguments: Namespace, shell: Shell) -> Exit:
@@ -44,7 +47,7 @@ def _rerun(arguments: Namespace, shell: Shell) -> Exit:
     if selection.is_bulk(arguments):
         if arguments.wait or arguments.despite is not None:
             raise InputError("--wait and --despite-evidence apply to one run; give RUN in place of the filters")
-        options = {name: getattr(arguments, name) for name in ("succeeded", "force", "permanent", "current")}
+        options = {name: getattr(arguments, name) for name in bulk.RERUN_OPTIONS}
         return selection.run_bulk_action("rerun", arguments.state, arguments, shell, timeout_ms, **options)
     run_id = resolve_run_for_change(arguments, shell, lambda name: RERUN.call(RerunBody(name)))
     body = RerunBody(run_id, arguments.succeeded, arguments.despite, arguments.force, timeout_ms, arguments.current)

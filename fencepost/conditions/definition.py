@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, Self
 
 from fencepost.models.cluster import StatusForm
 from fencepost.models.conditions import ConditionForm, ConditionKey, Severity
@@ -20,6 +20,48 @@ class LateSpan(NamedTuple):
     until_ms: int
 
 
+class Link(NamedTuple):
+    """The words that name a command, and the label and path of the console page that replaces them."""
+
+    text: str
+    label: str
+    path: str
+
+
+class Message(str):  # noqa: SLOT000 -- a subclass of str cannot have slots
+    """The text for a shell, which remembers the parts that it was joined from."""
+
+    parts: tuple[str | Link, ...]
+
+    def __new__(cls, *parts: str | Link) -> Self:
+        flat = tuple(piece for part in parts for piece in parts_of(part))
+        message = super().__new__(cls, "".join(each.text if isinstance(each, Link) else each for each in flat))
+        message.parts = flat
+        return message
+
+
+def parts_of(text: str | Link) -> tuple[str | Link, ...]:
+    return text.parts if isinstance(text, Message) else (text,)
+
+
+def join(sentences: Iterable[str]) -> Message:
+    """Join the sentences that are not empty with spaces, keeping their links."""
+    spaced = [part for each in sentences if each for part in (" ", each)]
+    return Message(*spaced[1:])
+
+
+def show_run(run_id: str | None, label: str = "the run") -> Link:
+    return Link(f"`fencepost show {run_id}`", label, f"runs/{run_id}")
+
+
+def unknown_runs(host: str | None = None) -> Link:
+    return Link(f"`fencepost unknown --host {host}`" if host else "`fencepost unknown`", "the Unknown page", "unknown")
+
+
+def on_cluster_page(command: str, path: str = "cluster") -> Link:
+    return Link(f"with `fencepost {command}`", "on the Cluster page", path)
+
+
 @dataclass(frozen=True, slots=True)
 class Finding:
     """One occurrence of a condition.
@@ -27,7 +69,7 @@ class Finding:
     Attributes:
         cause: full sentences, with commands in backticks.
         subject: identifies it within its type and namespace, and stays the same while it lasts; "" for the cluster.
-        next_step: replaces the type's; "" if `cause` already includes one.
+        next_step: replaces the type's; "" if `cause` already includes one. Like `detail`, it may be a `Message`.
         label: fills `{}` in `cause`, which must then be constant. Findings that differ only in it share a line.
         names: the work, hosts or workers that its page names, unless that is the subject. The ending repeats them.
         count: the runs, jobs or schedules that it stands for.
@@ -123,7 +165,7 @@ class Condition(NamedTuple):
 
     @property
     def message(self) -> str:
-        return f"{self.cause} {self.next_step}".rstrip()
+        return join((self.cause, self.next_step))
 
     def form(self) -> ConditionForm:
         return ConditionForm(
@@ -133,7 +175,7 @@ class Condition(NamedTuple):
             subject=self.finding.subject or None,
             count=self.finding.count,
             cause=self.cause,
-            next_step=self.finding.next_step or self.type.next_step,
+            next_step=str(self.finding.next_step or self.type.next_step),
             is_symptom=self.is_symptom,
             key=str(self.key),
             caused_by=None if self.caused_by is None else str(self.caused_by),

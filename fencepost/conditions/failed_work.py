@@ -5,11 +5,13 @@ from collections.abc import Iterator
 from dataclasses import replace
 from functools import cache, partial
 from typing import Final
+from urllib.parse import urlencode
 
 from fencepost.conditions import health, late, outstanding
-from fencepost.conditions.definition import SOON_S, Catalog, Finding
+from fencepost.conditions.definition import SOON_S, Catalog, Finding, Link, Message, show_run
 from fencepost.conditions.health import WorkerState
 from fencepost.models.cluster import StatusForm, TroubledForm
+from fencepost.models.common import ActionForm
 from fencepost.models.conditions import ConditionKey, PausedForm, UnsuccessfulJobsForm
 from fencepost.models.wording import abbreviate, plural
 
@@ -25,6 +27,11 @@ _RUNS: Final = {
     "behind": "is late, and later occurrences wait for it",
 }
 """What each problem of a schedule means for the run that it names."""
+_PAUSED: Final = "schedules?only=disabled"
+_ENABLE: Final = Link("with `fencepost enable NS/NAME`", "a paused schedule", _PAUSED)
+_SEE_SCHEDULES: Final = Message(
+    "See ", Link("`fencepost schedules`", "the unhealthy schedules", "schedules?only=troubled"), "."
+)
 
 catalog: Final = Catalog()
 
@@ -35,7 +42,8 @@ catalog: Final = Catalog()
     subject="task, or `endpoint:NAME`",
     cause="One-off jobs of a task failed or expired in the last 24 hours and were neither rerun nor resolved: 1,000 or more, at least"
     " 10 that made up a tenth of its jobs at the time, or 10 of 20 consecutive jobs.",
-    next_step="Fix the cause, and run the `fencepost rerun` command that it prints, or `redeliver` for webhooks.",
+    next_step="Fix the cause and check the jobs' effects. Then run the `fencepost rerun` command that it prints, or"
+    " `redeliver` for webhooks.",
     notify_after_s=SOON_S,
     is_failed_work=True,
 )
@@ -51,7 +59,7 @@ def _task_failing(status: StatusForm) -> Iterator[Finding]:
             f"{_describe_jobs(jobs)}{error}.",
             each.task,
             each.namespace,
-            next_step=f"See `fencepost show {each.run_id}`. Once the cause is fixed, run `{_recovery_command(jobs)}`.",
+            next_step=Message("See ", show_run(each.run_id), ". ", _recovery_step(jobs)),
             count=each.failed,
             explained_by=_outstanding_key(jobs)
             + causes
@@ -80,7 +88,7 @@ def _jobs_failed(status: StatusForm) -> Iterator[Finding]:
                 f"{_describe_jobs(jobs)} in the last 24 hours.",
                 task,
                 namespace,
-                next_step=f"See `fencepost show {jobs[0].run_id}`.",
+                next_step=Message("See ", show_run(jobs[0].run_id), "."),
                 count=sum(each.count for each in jobs),
                 explained_by=_outstanding_key(jobs),
                 run_id=jobs[0].run_id,
@@ -100,14 +108,13 @@ def _jobs_failed(status: StatusForm) -> Iterator[Finding]:
 def _jobs_interrupted(status: StatusForm) -> Iterator[Finding]:
     for each in status.unsuccessful_jobs:
         if each.outcome == "interrupted":
-            selection = f"--namespace {each.namespace} --task {shlex.quote(each.task)} --state {each.state}"
-            others = f", and list them with `fencepost jobs {selection}`" if each.count > 1 else ""
+            others = Message(", and ", _list_jobs(each, "the others")) if each.count > 1 else ""
             advice = _NEVER_LAUNCHED if each.never_launched and each.count == 1 else _CHECK_EFFECTS
             yield Finding(
                 f"{_count_jobs([each])} {'was' if each.count == 1 else 'were'} interrupted.",
                 each.task,
                 each.namespace,
-                next_step=f"{advice}. See `fencepost show {each.run_id}`{others}.",
+                next_step=Message(f"{advice}. See ", show_run(each.run_id), others, "."),
                 count=each.count,
                 detail=_describe_latest(each),
                 run_id=each.run_id,
@@ -162,13 +169,35 @@ def _reason_suffix(work: TroubledForm | UnsuccessfulJobsForm) -> str:
     return f" ({work.reason.replace('_', ' ')})" if work.reason and work.reason != "interrupted" else ""
 
 
-def _recovery_command(jobs: list[UnsuccessfulJobsForm]) -> str:
-    """Return a command that selects only work which reported a failure or never started."""
+def _recovery_step(jobs: list[UnsuccessfulJobsForm]) -> Message:
+    """Advise a command that selects only work which reported a failure or never started.
+
+    It covers more jobs than a status can examine, so it always has a caution.
+    """
     namespace, task = jobs[0].namespace, jobs[0].task
     if (endpoint := task.removeprefix("endpoint:")) != task:
-        return f"fencepost redeliver --endpoint {namespace}/{endpoint} --since TIME"
+        action = ActionForm(verb="redeliver", endpoint=f"{namespace}/{endpoint}", first="TIME")
+        redeliver = Link(f"run `{action.command}`", "redeliver them", "deliveries")
+        return Message("Some may have been delivered, under the same keys. Once the cause is fixed, ", redeliver, ".")
+    if passed_over := next((each for each in jobs if each.needs_single_rerun), None):
+        caution = "They are not idempotent and may have had effects, so a bulk rerun passes over them."
+        return Message(f"{caution} To check and rerun each, ", _list_jobs(passed_over, "see these jobs"), ".")
     states = " ".join(sorted(f"--state {each.state}" for each in jobs))
-    return f"fencepost rerun --namespace {namespace} --task {shlex.quote(task)} --one-off {states} --ended-since 24h"
+    command = f"fencepost rerun --namespace {namespace} --task {shlex.quote(task)} --one-off {states} --ended-since 24h"
+    if len(jobs) == 1:
+        rerun = Link(f"run `{command}`", "rerun these jobs", _jobs_page(namespace, task, state=jobs[0].state))
+    else:
+        rerun = Link(f"run `{command}`", "rerun the Failed and the Skipped jobs", _jobs_page(namespace, task))
+    return Message("Some may have had effects; the rerun's preview counts them. Once the cause is fixed, ", rerun, ".")
+
+
+def _list_jobs(jobs: UnsuccessfulJobsForm, label: str) -> Link:
+    command = f"fencepost jobs --namespace {jobs.namespace} --task {shlex.quote(jobs.task)} --state {jobs.state}"
+    return Link(f"list them with `{command}`", label, _jobs_page(jobs.namespace, jobs.task, state=jobs.state))
+
+
+def _jobs_page(namespace: str, task: str, **filters: str) -> str:
+    return "jobs?" + urlencode({"namespace": namespace, "task": task, **filters})
 
 
 def _failing_worker(name: str | None, namespace: str, work: str, status: StatusForm) -> list[ConditionKey]:
@@ -185,7 +214,7 @@ def _failing_worker(name: str | None, namespace: str, work: str, status: StatusF
     subject="task, or else schedule",
     cause="A schedule failed, was interrupted, missed an occurrence, is overdue or had an Unknown run, and has not"
     " recovered since. Or its occurrences are blocked by an earlier run, or fall behind.",
-    next_step="See `fencepost schedules`.",
+    next_step=_SEE_SCHEDULES,
     notify_after_s=SOON_S,
     is_failed_work=True,
 )
@@ -245,10 +274,14 @@ def _faults(schedule: TroubledForm, namespace: str, name: str, status: StatusFor
 def _describe_schedule(each: TroubledForm) -> str:
     success = f"Last success: {each.last_success or 'none recorded'}."
     if each.run_id is None:
-        return f"{success} `fencepost why {each.name}` explains each occurrence."
+        return Message(
+            f"{success} ",
+            Link(f"`fencepost why {each.name}`", "Its page", f"schedules/{each.name}"),
+            " explains each occurrence.",
+        )
     what = f"A run of {each.name} {_RUNS.get(each.problem or '', 'did not succeed')}{_reason_suffix(each)}."
     advice = f" {_NEVER_LAUNCHED if each.never_launched else _CHECK_EFFECTS}." if each.problem == "interrupted" else ""
-    return f"{what} {success}{advice} Start with `fencepost show {each.run_id}`."
+    return Message(f"{what} {success}{advice} Start with ", show_run(each.run_id), ".")
 
 
 @catalog.define(
@@ -257,7 +290,7 @@ def _describe_schedule(each: TroubledForm) -> str:
     subject="schedule",
     cause="A schedule has been paused for over a day, without an end. It has `expect`, or it is `required`, or a"
     " required schedule runs after it.",
-    next_step="Resume with `fencepost enable NS/NAME`, or set an end with `fencepost disable NS/NAME --until TIME`.",
+    next_step=Message("Resume ", _ENABLE, ", or set an end with `fencepost disable NS/NAME --until TIME`."),
     notify_after_s=SOON_S,
 )
 def _pause_overdue(status: StatusForm) -> Iterator[Finding]:
@@ -275,14 +308,18 @@ def _pause_overdue(status: StatusForm) -> Iterator[Finding]:
     "info",
     subject="schedule",
     cause="Any other schedule has been paused for over a day, without an end.",
-    next_step="Resume with `fencepost enable NS/NAME`.",
+    next_step=Message("Resume ", _ENABLE, "."),
     notify_after_s=None,
 )
 def _paused_schedules(status: StatusForm) -> Iterator[Finding]:
     others = (each for each in status.paused if not each.has_expect and not each.stops)
     yield from (_paused_finding("Paused for over a day: {}.", each) for each in others)
     if "paused" in status.truncated:
-        yield Finding(f"More than these {len(status.paused)} are paused.", "*", next_step="See `fencepost schedules`.")
+        yield Finding(
+            f"More than these {len(status.paused)} are paused.",
+            "*",
+            next_step=Message("See ", Link("`fencepost schedules`", "the paused schedules", _PAUSED), "."),
+        )
 
 
 def _paused_finding(cause: str, paused: PausedForm) -> Finding:

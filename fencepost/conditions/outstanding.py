@@ -4,13 +4,17 @@ from collections.abc import Iterator
 from typing import Final
 
 from fencepost.conditions import health
-from fencepost.conditions.definition import SOON_S, Catalog, Finding
+from fencepost.conditions.definition import SOON_S, Catalog, Finding, Link, Message
 from fencepost.models.cluster import StatusForm
 from fencepost.models.conditions import ConditionKey
 from fencepost.models.outstanding import OutstandingGroupForm
 
 NAME: Final = "outstanding"
-_LIST: Final = "`fencepost runs --outstanding` lists the commands that run or resolve each."
+_LIST: Final = Link(
+    "`fencepost runs --outstanding` lists the commands that run or resolve each",
+    "Run or resolve it",
+    "runs?outstanding=true",
+)
 _CAUSES: Final = {
     "ended": "Required work is outstanding: {}.",
     "upstream": "Required work is outstanding, because its upstream has no recorded success: {}.",
@@ -32,7 +36,7 @@ def key_of(namespace: str, name: str) -> ConditionKey:
     subject="schedule, or a one-off job's task or `endpoint:NAME`",
     cause="An occurrence of `required` work ended without success or was skipped, and has neither succeeded nor been"
     " resolved since.",
-    next_step=_LIST,
+    next_step=Message(_LIST, "."),
     notify_after_s=SOON_S,
     is_failed_work=True,
 )
@@ -86,7 +90,7 @@ def _describe_latest(group: OutstandingGroupForm) -> str:
     due = latest.at if latest.until is None else f"{latest.at} to {latest.until}"
     parts = (
         f"The latest of {group.namespace}/{group.name}, due {due}, is {latest.state}{reason}.",
-        latest.note,
+        latest.full_note,
         latest.run_command and f"To run it: `{latest.run_command}`.",
         latest.resolve_command and f"If it was done: `{latest.resolve_command}`.",
     )

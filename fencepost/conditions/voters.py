@@ -6,7 +6,7 @@ from math import inf
 from typing import Final
 
 from fencepost.conditions import health
-from fencepost.conditions.definition import SOON_S, Catalog, Finding
+from fencepost.conditions.definition import SOON_S, Catalog, Finding, Message, on_cluster_page
 from fencepost.manual import cite
 from fencepost.models.cluster import StatusForm
 from fencepost.models.conditions import ConditionKey
@@ -42,7 +42,7 @@ def _no_owner(status: StatusForm) -> Iterator[Finding]:
     "warning",
     subject="cluster",
     cause="An operator froze the cluster.",
-    next_step="Resume with `fencepost unfreeze`.",
+    next_step=Message("Resume ", on_cluster_page("unfreeze", "cluster#freeze"), "."),
     notify_after_s=_HOUR_S,
 )
 def _frozen(status: StatusForm) -> Iterator[Finding]:

@@ -6,7 +6,7 @@ from functools import cache, partial
 from typing import Final
 
 from fencepost.conditions import health, late
-from fencepost.conditions.definition import SOON_S, Catalog, Finding
+from fencepost.conditions.definition import SOON_S, Catalog, Finding, Message, show_run, unknown_runs
 from fencepost.manual import cite
 from fencepost.models.cluster import StatusForm, StrandedForm
 from fencepost.models.conditions import CALENDAR_WARNING, ConditionKey, is_calendar_ending
@@ -22,6 +22,8 @@ _LISTS: Final = {
     "rollback_reports": "workers that report a rollback",
     "calendars": "calendars that end soon",
 }
+
+_STUCK_LINE: Final = " has the line at which it is stuck. Restart its worker if it does not return."
 
 catalog: Final = Catalog()
 
@@ -121,13 +123,13 @@ def _overloaded(status: StatusForm) -> Iterator[Finding]:
     "critical",
     subject="host; in a namespace, a required schedule or task",
     cause="Runs have an unknown outcome, and stay unresolved until their worker reports or an operator attests.",
-    next_step="See `fencepost unknown`.",
+    next_step=Message("See ", unknown_runs(), "."),
     notify_after_s=2 * SOON_S,
 )
 def _unresolved(status: StatusForm) -> Iterator[Finding]:
     for each in status.unresolved_hosts:
         runs, place = plural(each.attempts, "run"), each.host or each.workers[0]
-        next_step = each.host and f"See `fencepost unknown --host {each.host}`."
+        next_step = each.host and Message("See ", unknown_runs(each.host), ".")
         on_place = f" on {place}" if place else ""  # a restore's placeholders have neither host nor worker
         if pods := each.worker_pods:
             on_place = f" in {'pod' if len(pods) == 1 else 'pods'} {abbreviate(pods)}{on_place}"
@@ -154,7 +156,7 @@ def _unresolved(status: StatusForm) -> Iterator[Finding]:
     "critical",
     subject="task",
     cause="A task is still running after its timeout. It keeps its slot.",
-    next_step="`fencepost show RUN` has the line at which it is stuck. Restart its worker if it does not return.",
+    next_step=f"`fencepost show RUN`{_STUCK_LINE}",
     notify_after_s=SOON_S,
     is_failed_work=True,
 )
@@ -164,8 +166,7 @@ def _past_timeout(status: StatusForm) -> Iterator[Finding]:
             f"Task {each.task} in {each.namespace} does not stop: {plural(each.attempts, 'run')} past the timeout.",
             each.task,
             each.namespace,
-            next_step=f"`fencepost show {each.run_id}` has the line at which it is stuck. Restart its worker if it does"
-            " not return.",
+            next_step=Message(show_run(each.run_id, "The run"), _STUCK_LINE),
             count=each.attempts,
             run_id=each.run_id,
             size=each.attempts,
@@ -186,7 +187,7 @@ def _leftover_work(status: StatusForm) -> Iterator[Finding]:
             f"Task {each.task} in {each.namespace} has {plural(each.runs, 'run')} with leftover work: {each.says}.",
             each.task,
             each.namespace,
-            next_step=f"If the work never finishes, restart the worker that `fencepost show {each.run_id}` names.",
+            next_step=Message("If the work never finishes, restart the worker that ", show_run(each.run_id), " names."),
             count=each.runs,
             run_id=each.run_id,
         )

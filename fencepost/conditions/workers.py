@@ -6,7 +6,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from fencepost.conditions import health
-from fencepost.conditions.definition import SOON_S, Catalog, Finding
+from fencepost.conditions.definition import SOON_S, Catalog, Finding, Message, on_cluster_page, show_run, unknown_runs
 from fencepost.conditions.health import WorkerState
 from fencepost.manual import cite
 from fencepost.models.cluster import ALLOW_POOL_HINT, SERVE_POOL_HINT, StatusForm, WorkerForm
@@ -65,8 +65,8 @@ def _worker_out_of_contact(status: StatusForm) -> Iterator[Finding]:
         for name in each.workers
     }
     if status.unresolved:
-        next_step = (
-            f"Restart the worker, and see `fencepost unknown`. If its host is lost, see {cite('docs/recovery.md')}."
+        next_step = Message(
+            "Restart the worker, and see ", unknown_runs(), f". If its host is lost, see {cite('docs/recovery.md')}."
         )
     labels = {}
     for name, instances in health.workers_by_credential(status).items():
@@ -180,7 +180,13 @@ def _worker_failing(status: StatusForm) -> Iterator[Finding]:
                 f"{worker.name} fails {each.namespace}/{each.work}, which other workers complete:"
                 f" {plural(each.failed, 'run')} in a row.",
                 worker.host or worker.name,
-                next_step=f"See `fencepost show {each.run_id}`, and give it no more work with `fencepost drain {worker.name}`.",
+                next_step=Message(
+                    "See ",
+                    show_run(each.run_id),
+                    ", and give it no more work ",
+                    on_cluster_page(f"drain {worker.name}"),
+                    ".",
+                ),
                 count=each.failed,
             )
 
@@ -215,9 +221,10 @@ def _pool_blocked(status: StatusForm) -> Iterator[Finding]:
             f"Pool {full.name} is full (limit {full.limit}), and runs with an unknown outcome hold"
             f" {plural(full.unresolved, 'slot')}{impact}."
         )
-        next_step = (
-            "Resolve them with `fencepost unknown`. To raise the limit, apply a file with"
-            f' [[pool]] name = "{full.name}" and a higher limit.'
+        next_step = Message(
+            "Resolve them with ",
+            unknown_runs(),
+            f'. To raise the limit, apply a file with [[pool]] name = "{full.name}" and a higher limit.',
         )
         holders = [health.unresolved_key(each) for each in status.unresolved_hosts if full.name in each.pools]
         holders += [
@@ -245,7 +252,7 @@ def _pool_stalled(status: StatusForm) -> Iterator[Finding]:
                 continue  # `stranded` gives the same fix, with counts
             fix = f"To serve the pool, {SERVE_POOL_HINT}. {_unseen_hint(status)}".rstrip()
         elif drained:
-            fix = f"Drained: {abbreviate(drained)}. Resume with `fencepost undrain {drained[0]}`."
+            fix = Message(f"Drained: {abbreviate(drained)}. Resume ", on_cluster_page(f"undrain {drained[0]}"), ".")
         causes = health.worker_faults(pool, status)
         if not drained:  # otherwise it is their cause, so that all namespaces share one alert
             unserved = (each for each in status.stranded or () if (each.cause, each.subject) == ("pool", pool))

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from typing import Any, Final, Generic, TypeAlias, TypeVar
 
 from fencepost.client import api
-from fencepost.client.formatting import backfill_command, plural
+from fencepost.client.formatting import plural
 from fencepost.client.records import describe_cancel_reply, may_be_complete
 from fencepost.console import attestation, bulk, resolving
 from fencepost.console.bulk import dependants_data, run_timeout_ms
@@ -51,6 +51,7 @@ T = TypeVar("T")
 Form: TypeAlias = Mapping[str, str]
 DialogData: TypeAlias = Mapping[str, object]
 
+MAX_UNSETTLED: Final = 2
 MAX_BULK: Final = 400
 """Schedules per bulk action; a credential's rate limit allows a burst of 500."""
 
@@ -153,14 +154,18 @@ async def _frozen_since(ctx: PageContext) -> str | None:
 
 
 async def _load_trigger(ctx: PageContext) -> DialogData:
-    """Fetch the schedule's parameters. If that fails or the cluster is frozen, the dialog offers no run."""
+    """Fetch the schedule's parameters and outstanding work. Without the former, or in a freeze, no run is offered."""
     name = ctx.params["schedule"]
-    since, found = await asyncio.gather(_frozen_since(ctx), ctx.fetch(api.schedules(schedule=name)))
+    unsettled = api.runs(schedule=name, limit=MAX_UNSETTLED).with_query(outstanding=True)
+    since, found, listed = await asyncio.gather(
+        _frozen_since(ctx), ctx.fetch(api.schedules(schedule=name)), ctx.fetch(unsettled)
+    )
     params = (found.rows[0].params or {}) if found.rows and not since else {}
     return {
         "fields": {"schedule": name},  # a link cannot add hidden parameter values
         "inputs": [param_input(*each) for each in params.items()],
         "frozen": since,
+        "outstanding": [row.outstanding for row in listed.rows if row.outstanding],
         "error": found.error,
         "count": 0 if since or found.error else 1,
     }
@@ -246,9 +251,10 @@ def _describe_cancel(result: RunMoved | JobChanged) -> str:
 
 
 def _describe_trigger(result: Triggered) -> str:
+    queued = "The run is queued and starts when a worker has a free slot."
     if result.queued_behind:
-        return "The run is queued behind an earlier run of this schedule, and starts after that has finished."
-    return "The run is queued and starts when a worker has a free slot."
+        queued = "The run is queued behind an earlier run of this schedule, and starts after that has finished."
+    return " ".join([queued, *(f"Warning: {each}." for each in result.warnings or ())])
 
 
 def _describe_warnings(result: RunMoved | Backfilled) -> str:
@@ -290,7 +296,9 @@ def _describe_enable(result: ScheduleSwitched) -> str:
     if not result.skipped:
         return ""
     left_out = plural(result.skipped.count, "occurrence")
-    return f"The pause left out {left_out}. To run that work: `{backfill_command(result.skipped)}`."
+    return (
+        f"The pause left out {left_out}. {result.skipped.backfill(include_skipped=False).advise('To run that work')}."
+    )
 
 
 def _describe_drain(result: Drained) -> str:

@@ -10,7 +10,7 @@ from fencepost.console.account import Account
 from fencepost.console.context import PageContext
 from fencepost.console.filters import selection_filter
 from fencepost.console.form_keys import FormKey
-from fencepost.console.resolving import decision
+from fencepost.console.resolving import decision, offer_backfills
 from fencepost.duration import parse_duration_ms
 from fencepost.errors import Failure
 from fencepost.models.bulk import CANCEL_BATCH, RERUN_BATCH, RESOLVE_BATCH, BatchResult, BulkAction, MatchesForm
@@ -64,6 +64,7 @@ async def load_dialog(action: BulkAction, ctx: PageContext) -> Mapping[str, obje
         "first_matches": [each for each in found.matches if each.refusal is None][:MAX_NAMED],
         "delayed": sum(each.delayed is True for each in found.matches),
         "outdated": len(result.outdated),
+        "doubt": bulk.describe_doubt(len(result.in_doubt)) if result.in_doubt else "",
         "more": more,
         "refusals": result.refusals(),
         "error": None,
@@ -82,7 +83,8 @@ class BulkRun:
         states: the number of changed runs in each resulting state.
         left: the number of refused runs by reason.
         warnings: the number of reruns that no worker can start, by reason.
-        commands: the backfills that run the dependants of resolved runs, as keys.
+        commands: the offers to backfill the dependants of resolved runs, as keys.
+        in_doubt: the number of reruns that may repeat an effect.
     """
 
     def __init__(self, action: BulkAction, form: Mapping[str, str]) -> None:
@@ -92,12 +94,13 @@ class BulkRun:
         self.states, self.left = _counts(form.get("states", "{}")), _counts(form.get("left", "{}"))
         self.warnings = _counts(form.get("warnings", "{}"))
         self.commands = _counts(form.get("commands", "{}"))
+        self.in_doubt = int(form.get("in_doubt", "0"))
         self._outcome = decision(form) if action == "resolve" else None
 
     @property
     def fields(self) -> dict[str, str]:
         """The form of the next request. It includes an unconfirmed batch, whose runs may no longer match."""
-        position = {"after": self._after or "", "batch": self._batch.decode()}
+        position = {"after": self._after or "", "batch": self._batch.decode(), "in_doubt": str(self.in_doubt)}
         counts = {"states": self.states, "left": self.left, "warnings": self.warnings, "commands": self.commands}
         return {**self._form, **position, **{name: json.dumps(each) for name, each in counts.items()}}
 
@@ -120,6 +123,7 @@ class BulkRun:
             self.states.update(str(each.state) for each in results if each.refusal is None)
             self.left.update(each.refusal.message for each in results if each.refusal is not None)
             self.warnings.update(each.warning for each in results if each.warning)
-            self.commands.update(command for each in results for command in each.commands or ())
+            self.commands.update(offer for each in results for offer in offer_backfills(each))
+            self.in_doubt += sum(each.in_doubt is True for each in results)
             self._batch = b""
         return self._after is not None

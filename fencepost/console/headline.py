@@ -6,7 +6,6 @@ from typing import Final, Literal
 
 from fencepost.client.formatting import plural
 from fencepost.conditions import health
-from fencepost.console.command_links import Part, link_commands
 from fencepost.console.frame import ASK_ANOTHER_VOTER
 from fencepost.console.members import WorkerRow, worker_rows
 from fencepost.console.problems import Problem
@@ -39,10 +38,6 @@ class Finding:
     detail: str
     to: str = ""
     link: str = ""
-
-    @property
-    def parts(self) -> list[Part]:
-        return list(link_commands(self.detail))
 
 
 def findings(

@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any, Final, Literal
 
-from fencepost.client.bulk import describe_not_cancelled
+from fencepost.client.bulk import describe_doubt, describe_not_cancelled
 from fencepost.console.account import Account
 from fencepost.console.actions import Action, AnyAction, SelectionAction
 from fencepost.console.attestation import review_query
@@ -106,6 +106,7 @@ async def _perform_batch(action: SelectionAction, fields: Mapping[str, str], key
 
 def _finished_batches(action: SelectionAction, run: BulkRun, progress: str) -> Outcome:
     warnings = [f"Warning: {count} cannot start: {reason}." for reason, count in run.warnings.most_common()]
+    warnings += [f"Warning: {describe_doubt(run.in_doubt)}."] if run.in_doubt else []
     left = [f"{count} left: {reason}." for reason, count in run.left.most_common()]
     detail = " ".join([*warnings, *left, describe_dependants(list(run.commands))]).rstrip()
     if run.left and not run.states:

@@ -1,12 +1,9 @@
-"""Chooses the dialog that runs outstanding work."""
+"""Chooses the dialog that runs past work."""
 
-import re
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
+from fencepost.models.common import ActionForm
 from fencepost.models.outstanding import OutstandingForm
-
-_RUN_COMMAND: Final = re.compile(r"fencepost (rerun|redeliver) (\S+)")
-_BACKFILL_COMMAND: Final = re.compile(r"fencepost backfill (\S+) --from (\S+) --to (\S+) --include-skipped")
 
 
 class RunButton(NamedTuple):
@@ -18,19 +15,23 @@ class RunButton(NamedTuple):
 
 
 def run_button(work: OutstandingForm) -> RunButton | None:
-    """Return the equivalent of `run_command`; None if there is none.
+    """Return the button for an item's action; None if it has none.
 
-    The voters choose that command, because they know what would be refused. For a dependant it may run the upstream.
+    The voters choose the action, because they know what would be refused. For a dependant it may run the upstream.
     """
-    command = work.run_command or ""
-    if found := _RUN_COMMAND.fullmatch(command):
-        action, run_id = found.groups()
-        label = action.capitalize() if run_id == work.run_id else "Run the upstream"
-        return RunButton(action, label, {"run_id": run_id})
-    if found := _BACKFILL_COMMAND.fullmatch(command):
-        schedule, first, last = found.groups()
-        label = "Backfill" if schedule == work.name else "Run the upstream"
-        return RunButton(
-            "backfill", label, {"schedule": schedule, "from": first, "to": last, "include_skipped": "true"}
-        )
-    return None
+    if not (action := work.action):
+        return None
+    is_own = action.run_id == work.run_id if action.run_id else action.schedule == work.name
+    return RunButton(action.verb, action.verb.capitalize() if is_own else "Run the upstream", dialog_fields(action))
+
+
+def dialog_fields(action: ActionForm) -> dict[str, str]:
+    fields = {
+        "run_id": action.run_id,
+        "schedule": action.schedule,
+        "from": action.first,
+        "to": action.last,
+        "include_skipped": "true" if action.include_skipped else None,
+        "prefer_current": "true" if action.current else None,  # it ticks a box, which the user can clear
+    }
+    return {name: value for name, value in fields.items() if value is not None}

@@ -7,8 +7,7 @@ from typing import Final
 from urllib.parse import urlencode
 
 from fencepost.conditions import summarize, voters, workers
-from fencepost.conditions.definition import Condition
-from fencepost.console.command_links import Part, link_commands
+from fencepost.conditions.definition import Condition, Link, join, parts_of
 from fencepost.models.conditions import ConditionKey
 
 MAX_ROWS_PER_TYPE: Final = 10
@@ -41,15 +40,15 @@ class Problem:
         return any(each.type.severity == "critical" for each in (*self.causes, *self.symptoms))
 
     @property
-    def message(self) -> list[Part]:
+    def message(self) -> Sequence[str | Link]:
         first, *others = self.causes
         if self.name == "unhealthy_schedules" and first.finding.run_id and not others:
-            return list(link_commands(first.finding.detail))
-        return list(link_commands(" ".join(message for _, message in summarize(self.causes))))
+            return parts_of(first.finding.detail)
+        return parts_of(join(message for _, message in summarize(self.causes)))
 
     @property
-    def symptom_messages(self) -> list[list[Part]]:
-        return [list(link_commands(message)) for _, message in summarize(self.symptoms, MAX_SYMPTOMS_PER_TYPE)]
+    def symptom_messages(self) -> list[Sequence[str | Link]]:
+        return [parts_of(message) for _, message in summarize(self.symptoms, MAX_SYMPTOMS_PER_TYPE)]
 
     @property
     def stalled_pools(self) -> set[str]:
@@ -67,7 +66,7 @@ class Problem:
             links.append(("jobs?" + urlencode({**task, "state": state}), "Show these jobs"))
         if self.name in _PAGES:
             links.append(_PAGES[self.name])
-        linked = {part.path for part in self.message}
+        linked = {part.path for part in self.message if isinstance(part, Link)}
         return [(path, label) for path, label in links if path not in linked]
 
 

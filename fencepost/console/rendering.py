@@ -10,12 +10,12 @@ from typing import Final
 from jinja2 import Environment, PackageLoader, StrictUndefined
 from markupsafe import Markup
 
-from fencepost.client.formatting import plural, replay_command
+from fencepost.client.formatting import plural
 from fencepost.client.records import printed_name
 from fencepost.console.causes import run_time
 from fencepost.console.jobs import job_arguments, job_note, job_url, split_job_name, work_name
 from fencepost.console.output import plain
-from fencepost.console.outstanding import run_button
+from fencepost.console.outstanding import dialog_fields, run_button
 from fencepost.console.run_rows import describe_contradiction, describe_skip
 from fencepost.console.tasks import task_bars, task_url
 from fencepost.console.times import duration
@@ -53,14 +53,12 @@ class Renderer:
             auto_reload=False,
             finalize=strip_controls,
         )
-        self._templates.globals.update(
-            shared, duration=duration, static=static, run_time=run_time, replay_command=replay_command, plural=plural
-        )
+        self._templates.globals.update(shared, duration=duration, static=static, run_time=run_time, plural=plural)
         self._templates.globals.update(
             job_arguments=job_arguments, job_note=job_note, job_url=job_url, split_job_name=split_job_name
         )
         self._templates.globals.update(task_bars=task_bars, task_url=task_url, contradiction=describe_contradiction)
-        self._templates.globals.update(run_button=run_button, skip_reason=describe_skip)
+        self._templates.globals.update(run_button=run_button, dialog_fields=dialog_fields, skip_reason=describe_skip)
         self._templates.filters["printed_name"] = printed_name
         self._templates.filters["work_name"] = work_name
         self._templates.filters["plain"] = plain

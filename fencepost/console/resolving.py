@@ -7,6 +7,8 @@ from fencepost.client import api
 from fencepost.client.formatting import plural
 from fencepost.console.context import PageContext
 from fencepost.console.filters import to_utc
+from fencepost.models.bulk import ItemResult
+from fencepost.models.common import cautioned_commands
 from fencepost.models.resolutions import (
     Decision,
     OccurrencesForm,
@@ -47,23 +49,28 @@ async def load_range(ctx: PageContext) -> Mapping[str, object]:
 
 def describe_run(result: Resolved) -> str:
     removed = "" if result.resolution else "The resolution is removed."
-    return removed or describe_dependants(result.commands)
+    return removed or describe_dependants(offer_backfills(result))
 
 
 def describe_range(result: RangeResolved) -> str:
     left = f" {plural(_count(result.left), 'other is', 'others are')} unchanged." if result.left else ""
     changed = plural(_count(result.changed), "occurrence is", "occurrences are")
-    return f"{changed} updated.{left} {describe_dependants(result.commands)}".rstrip()
+    return f"{changed} updated.{left} {describe_dependants(offer_backfills(result))}".rstrip()
 
 
 def describe_empty_range(result: RangeResolved) -> str:
     return "" if result.changed else "No occurrence in this period could be changed."
 
 
-def describe_dependants(commands: Sequence[str]) -> str:
-    """Return the commands that run the dependants of work that is done; empty if there are none."""
-    listed = " and ".join(f"`{each}`" for each in commands)
-    return listed and f"Its dependants do not start by themselves. To run them: {listed}."
+def offer_backfills(result: Resolved | RangeResolved | ItemResult) -> list[str]:
+    """Return the sentences that offer each backfill of a dependant of work that is done."""
+    found = cautioned_commands(result.actions or (), result.commands or ())
+    return [f"{caution or ''} To run them: `{command}`.".lstrip() for caution, command in found]
+
+
+def describe_dependants(offers: Sequence[str]) -> str:
+    """Introduce the `offer_backfills` of resolved work; empty if there are none."""
+    return " ".join(["Its dependants do not start by themselves.", *offers]) if offers else ""
 
 
 def _count(occurrences: Sequence[OccurrencesForm]) -> int:

@@ -76,7 +76,8 @@ class Question:
         effects = [*describe_starts(dependants), *describe_warnings(dependants)]
         if self.run.definition_changed:
             effects.append("it keeps its earlier definition; to use the current one, open the run")
-        return [f"{each[0].upper()}{each[1:]}." for each in effects]
+        sentences = [f"{each[0].upper()}{each[1:]}." for each in effects]
+        return [self.run.caution, *sentences] if self.run.caution else sentences
 
 
 async def with_job(question: Question, fetch: Callable[[Read[JobForm]], Awaitable[Fetched[JobForm]]]) -> Question:

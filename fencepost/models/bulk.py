@@ -5,7 +5,7 @@ from typing import Annotated, Final, Literal, TypeAlias
 from msgspec import UNSET, Meta, Struct, UnsetType
 
 from fencepost.models.calls import Mutation
-from fencepost.models.common import JobStateName, RunId
+from fencepost.models.common import ActionForm, JobStateName, RunId
 from fencepost.models.jobs import SCHEDULED, JobForm, JobName
 from fencepost.models.resolutions import RESOLVABLE, Decision
 from fencepost.models.runs import DependantForm, RunForm, RunTimeoutMs
@@ -45,6 +45,7 @@ class MatchForm(Struct, frozen=True, kw_only=True):
         definition_changed: present if its rerun would keep a definition that its schedule no longer has.
         delayed: present if a cancellation matches a live or triggered run that queued behind a backfill or rerun.
         dependants: the schedules that the success of its rerun concerns; omitted if there are none.
+        in_doubt: present if its rerun may repeat an effect. The run's details have the reason, as `caution`.
     """
 
     run: RunForm | None = None
@@ -53,6 +54,7 @@ class MatchForm(Struct, frozen=True, kw_only=True):
     definition_changed: bool | UnsetType = UNSET
     delayed: bool | UnsetType = UNSET
     dependants: list[DependantForm] | UnsetType = UNSET
+    in_doubt: bool | UnsetType = UNSET
 
 
 class MatchesForm(Struct, frozen=True):
@@ -78,6 +80,12 @@ NOT_SELECTED: Final = RefusalForm(
     "check its effects, then select it with --state Quiesced",
 )
 
+NOT_IDEMPOTENT: Final = RefusalForm(
+    NOT_SELECTED.code,  # released clients know that this code does not affect the exit code
+    "the work is not idempotent, and may have had an effect; "
+    "check each run's effects, then rerun it by its ID, or include all with --may-have-run",
+)
+
 
 def without_unselected(page: MatchesForm, action: BulkAction) -> MatchesForm:
     """Return a page of a selection without `state`, with its runs in `COUNTED_STATES` moved to `unselected`."""
@@ -98,6 +106,7 @@ class RerunBatchBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defau
         succeeded: also rerun work that reported success.
         force: also rerun runs whose result was restored from a backup.
         permanent: also rerun runs that failed with `PermanentError`.
+        may_have_run: also rerun work with `idempotent = false` that may have had an effect.
         timeout_ms: as in a single rerun.
         current: as in a single rerun.
         schedule: NAMESPACE/NAME that the selection names. If there is none, the request is refused with 404. Unless the
@@ -111,6 +120,7 @@ class RerunBatchBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defau
     timeout_ms: RunTimeoutMs | None = None
     current: bool = False
     schedule: str | None = None
+    may_have_run: bool = False
 
 
 class CancelBatchBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
@@ -152,6 +162,8 @@ class ItemResult(Struct, frozen=True, kw_only=True):
         definition_changed: present if its rerun keeps a definition that its schedule no longer has.
         commands: the backfills that run the dependants of a run that is resolved as done; omitted if there are none.
         dependants: the schedules that the success of its rerun concerns; omitted if there are none.
+        actions: `commands` as fields, each with its caution.
+        in_doubt: present if its rerun may repeat an effect.
     """
 
     run_id: str | None = None
@@ -163,6 +175,8 @@ class ItemResult(Struct, frozen=True, kw_only=True):
     definition_changed: bool | UnsetType = UNSET
     commands: list[str] | UnsetType = UNSET
     dependants: list[DependantForm] | UnsetType = UNSET
+    actions: list[ActionForm] | UnsetType = UNSET
+    in_doubt: bool | UnsetType = UNSET
 
 
 class BatchResult(Struct, frozen=True):

@@ -1,5 +1,7 @@
 """Limits, enumerations and base types shared by the API's resources and the scheduler."""
 
+import shlex
+from collections.abc import Sequence
 from enum import StrEnum
 from typing import TYPE_CHECKING, Annotated, Final, Literal, TypeAlias, get_args
 
@@ -78,3 +80,69 @@ JOB_PREFIX: Final = "job:"
 """The prefix of the schedule names of one-off jobs. It is invalid in any other name."""
 LOST_RESULT_CODES: Final = frozenset({"job_outcome_unknown", "key_before_restore", "key_too_old"})
 """Error codes of a change whose result was pruned or lost in a restore. Its outcome is unknown, and stays so on a retry."""
+
+
+UNCHECKED: Final = "Another run may have done this work; check its effects first."
+"""The caution of a command whose work nothing has examined, such as one that an older voter suggests."""
+
+
+class ActionForm(Struct, frozen=True, kw_only=True, rename={"first": "from", "last": "to"}):
+    """A command that runs past work, with what to know before you run it. Every interface words it through this class.
+
+    Attributes:
+        caution: a sentence on why the command may repeat an effect; null only if it cannot.
+        run_id: for `rerun` and `redeliver`.
+        schedule: NAMESPACE/NAME, for `backfill` and `trigger`.
+        first: the start of a backfill, or of an endpoint's redelivery.
+        last: the end of a backfill.
+        endpoint: NAMESPACE/NAME, for the redelivery of all that it has not received.
+        include_skipped: as in a backfill.
+        force: as in a backfill.
+        current: as in a rerun.
+    """
+
+    verb: Literal["rerun", "redeliver", "backfill", "trigger"]
+    caution: str | None = UNCHECKED
+    run_id: str | None = None
+    schedule: str | None = None
+    first: str | None = None
+    last: str | None = None
+    endpoint: str | None = None
+    include_skipped: bool = False
+    force: bool = False
+    current: bool = False
+
+    @property
+    def command(self) -> str:
+        """The command line. Never print it without its caution."""
+        words = ["fencepost", self.verb, self.run_id or self.schedule]
+        if self.endpoint is not None:
+            words += ["--endpoint", self.endpoint, "--since", self.first]
+        elif self.first is not None:
+            words += ["--from", self.first, "--to", self.last]
+        flags = {"--include-skipped": self.include_skipped, "--force": self.force, "--current": self.current}
+        words += [flag for flag, is_set in flags.items() if is_set]
+        return shlex.join(filter(None, words))
+
+    @property
+    def caution_clause(self) -> str | None:
+        """The caution in lower case and without its full stop."""
+        return self.caution and self.caution[0].lower() + self.caution[1:].removesuffix(".")
+
+    def advise(self, purpose: str) -> str:
+        """Return the caution and then the command, for running text, without a final full stop.
+
+        Args:
+            purpose: introduces the command, such as `To run it`.
+        """
+        offer = f"{purpose}: `{self.command}`"
+        return offer if self.caution is None else f"{self.caution} {offer}"
+
+    def advise_in_clause(self, purpose: str) -> str:
+        """Like `advise`, for a message that is one lower-case sentence."""
+        return "; ".join(filter(None, (self.caution_clause, f"{purpose}, run `{self.command}`")))
+
+
+def cautioned_commands(actions: Sequence[ActionForm], commands: Sequence[str]) -> list[tuple[str | None, str]]:
+    """Return the caution and command of each backfill that a resolution suggests. Older voters send only `commands`."""
+    return [(each.caution, each.command) for each in actions] or [(UNCHECKED, command) for command in commands]

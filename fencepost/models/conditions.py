@@ -92,6 +92,7 @@ class UnsuccessfulJobsForm(Struct, frozen=True):
         never_launched: the ledger of its lost worker shows that the latest never launched.
         is_under_review: the latest was attested in the last 15 minutes, so notifications wait for the attester.
         is_outstanding: the latest is outstanding.
+        needs_single_rerun: the latest is not idempotent and may have had an effect, so a bulk rerun passes over it.
     """
 
     namespace: str
@@ -111,6 +112,7 @@ class UnsuccessfulJobsForm(Struct, frozen=True):
     never_launched: bool = False
     is_under_review: bool = False
     is_outstanding: bool = False
+    needs_single_rerun: bool = False
 
 
 class ContradictedForm(Struct, frozen=True, kw_only=True):

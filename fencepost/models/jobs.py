@@ -9,7 +9,7 @@ from fencepost.models.calls import Mutation, Subject
 from fencepost.models.common import JobStateName, Name
 from fencepost.models.definitions import RetryBody
 from fencepost.models.outstanding import OutstandingForm
-from fencepost.models.resolutions import ResolutionForm
+from fencepost.models.resolutions import RESOLVABLE, ResolutionForm
 from fencepost.models.uuid7 import derive_key
 from fencepost.worker.protocol.targets import TaskTarget, WebhookTarget
 
@@ -28,6 +28,16 @@ def describe_unchecked_bytes(base64_args: Collection[str]) -> str:
         f"the bytes in argument {', '.join(map(repr, sorted(base64_args)))} were not checked, because no connected"
         " worker has the task; a parameter that pydantic validates would get their Base64 text,"
         " so import the task where you submit or apply it"
+    )
+
+
+def describe_unsuccessful_duplicate(job_id: str, state: str) -> str | None:
+    """Return the warning for submitting the ID of a job that ended without success; None for any other state."""
+    if state not in RESOLVABLE:
+        return None
+    return (
+        f"job {job_id!r} already exists and is {state}, so this submission runs nothing;"
+        " `fencepost job show` has its result and what to do"
     )
 
 
@@ -153,7 +163,8 @@ class JobChanged(Struct, frozen=True, kw_only=True):
     Attributes:
         created: this request created the job.
         again: this is the stored response to an earlier request with the same Idempotency-Key.
-        warnings: why no connected worker could start the new job; omitted if there are none.
+        warnings: why no connected worker could start the new job, or that the job which already had its ID ended
+            without success; omitted if there are none.
         required: present, and false, if the submission is required but the job that already had its ID is not.
         idempotent: present if the submission sets it, but the job that already had its ID has this other setting.
     """

@@ -2,7 +2,9 @@
 
 from typing import Literal, TypeAlias
 
-from msgspec import Struct
+from msgspec import UNSET, Struct, UnsetType
+
+from fencepost.models.common import UNCHECKED, ActionForm
 
 Stage: TypeAlias = Literal["ended", "upstream", "unknown", "rerunning"]
 """What an outstanding occurrence waits for: a person's decision, its upstream, an attestation, or its rerun."""
@@ -20,10 +22,11 @@ class OutstandingForm(Struct, frozen=True, kw_only=True):
         until: the last occurrence of a range; null if there is only one.
         state: of the run; `Skipped` for a range.
         reason: reason code for the state.
-        may_have_run: the work may be partly or fully done, so check its effects before you run it.
-        note: what to know or do first, in full sentences; may be empty.
+        may_have_run: the work may be partly or fully done, because it was cut off or another run may have done it.
+        note: what to know or do first, in full sentences, including the caution of `action`; may be empty.
         run_command: runs it; null if it cannot run now, or only with an override.
         resolve_command: records that it was done; null while it cannot be resolved.
+        action: `run_command` as fields, with its caution; present if there is one.
     """
 
     namespace: str
@@ -40,6 +43,13 @@ class OutstandingForm(Struct, frozen=True, kw_only=True):
     note: str = ""
     run_command: str | None = None
     resolve_command: str | None = None
+    action: ActionForm | UnsetType = UNSET
+
+    @property
+    def full_note(self) -> str:
+        """What to print before the commands. Voters before 0.8.0 send no action, and miss most reasons for caution."""
+        is_unchecked = self.run_command is not None and not self.action and not self.may_have_run
+        return f"{self.note} {UNCHECKED}".lstrip() if is_unchecked else self.note
 
     @property
     def name(self) -> str:

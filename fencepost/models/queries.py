@@ -163,6 +163,7 @@ class MatchesQuery(FilterQuery, kw_only=True):
         force: As in the batch of a rerun.
         permanent: As in the batch of a rerun.
         current: As in the batch of a rerun.
+        may_have_run: As in the batch of a rerun.
         undo: For `resolve`: select the runs whose resolution is to be removed.
         as_of: From the first page. Excludes runs that finished later from a rerun, and later work from a cancellation.
         after: `next` of the previous page.
@@ -178,6 +179,7 @@ class MatchesQuery(FilterQuery, kw_only=True):
     force: bool = False
     permanent: bool = False
     current: bool = False
+    may_have_run: bool = False
     undo: bool = False
     as_of: str | None = None
     after: str | None = None

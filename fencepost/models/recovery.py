@@ -5,7 +5,7 @@ from typing import Annotated, Final, Literal
 from msgspec import UNSET, Meta, Struct, UnsetType
 
 from fencepost.models.calls import Mutation
-from fencepost.models.common import MAX_ATTEMPT, MAX_ATTESTED, AuditText, Decided, RunId
+from fencepost.models.common import MAX_ATTEMPT, MAX_ATTESTED, ActionForm, AuditText, Decided, RunId
 from fencepost.models.runs import QueuedRuns
 from fencepost.worker.protocol import HostName
 
@@ -79,6 +79,8 @@ class AttestedAttempt(Struct):
     Attributes:
         run_state: `Pending` if the run is idempotent and will be retried.
         rerun_refusal: present if the run is Quiesced, but a rerun without an override would be refused with this code.
+        action: the rerun of a Quiesced run, with its caution; present unless that would be refused.
+        needs_single_rerun: present if a bulk rerun passes over the run, because it is not idempotent.
     """
 
     run_id: str
@@ -86,15 +88,28 @@ class AttestedAttempt(Struct):
     state: Literal["Quiesced"]
     run_state: str
     rerun_refusal: str | UnsetType = UNSET
+    action: ActionForm | UnsetType = UNSET
+    needs_single_rerun: bool | UnsetType = UNSET
 
 
 class SkippedMeanwhile(Struct, rename={"first": "from", "last": "to"}):
-    """Occurrences skipped while an attested run was open, or a dependant was paused; a backfill with `include_skipped` runs them."""
+    """Occurrences skipped while an attested run was open, or a dependant was paused; a backfill with `include_skipped` runs them.
+
+    Attributes:
+        action: that backfill, with its caution.
+    """
 
     schedule: str
     first: str
     last: str
     count: int
+    action: ActionForm | UnsetType = UNSET
+
+    def backfill(self, *, include_skipped: bool) -> ActionForm:
+        """Return `action`, or for an older voter a backfill with the default caution."""
+        return self.action or ActionForm(
+            verb="backfill", schedule=self.schedule, first=self.first, last=self.last, include_skipped=include_skipped
+        )
 
 
 class Attested(Decided):
@@ -106,6 +121,8 @@ class Attested(Decided):
         queued: the runs that were waiting, and can now start.
         freed_pools: the full pools with Pending runs in which it freed a slot.
         rerun_refusal: present if the run is Quiesced, but a rerun without an override would be refused with this code.
+        action: the rerun of a Quiesced run, with its caution; present unless that would be refused.
+        needs_single_rerun: present if a bulk rerun passes over the run, because it is not idempotent.
     """
 
     run_id: str
@@ -117,6 +134,8 @@ class Attested(Decided):
     queued: list[QueuedRuns] | UnsetType = UNSET
     freed_pools: list[str] | UnsetType = UNSET
     rerun_refusal: str | UnsetType = UNSET
+    action: ActionForm | UnsetType = UNSET
+    needs_single_rerun: bool | UnsetType = UNSET
 
 
 class IncarnationAttested(Decided):

@@ -5,7 +5,7 @@ from typing import Final, Literal, TypeAlias
 from msgspec import Struct, field
 
 from fencepost.models.calls import Mutation, Subject
-from fencepost.models.common import Decided, RunId, RunStateName, ScheduleName
+from fencepost.models.common import ActionForm, Decided, RunId, RunStateName, ScheduleName
 
 Outcome: TypeAlias = Literal["done", "not_needed"]
 Decision: TypeAlias = Literal["done", "not_needed", "undo"]
@@ -80,12 +80,14 @@ class Resolved(Decided):
         state: the run's state, which a resolution does not change.
         resolution: null after `undo`.
         commands: the backfills that run the dependants of work that is done.
+        actions: `commands` as fields, each with its caution.
     """
 
     run_id: str
     state: RunStateName
     resolution: ResolutionForm | None = None
     commands: list[str] = field(default_factory=list)
+    actions: list[ActionForm] = field(default_factory=list)
 
 
 class ResolveRangeBody(
@@ -141,11 +143,13 @@ class RangeResolved(Decided):
 
     Attributes:
         commands: the backfills that run the dependants of work that is done.
+        actions: `commands` as fields, each with its caution.
     """
 
     changed: list[OccurrencesForm]
     left: list[OccurrencesForm]
     commands: list[str] = field(default_factory=list)
+    actions: list[ActionForm] = field(default_factory=list)
 
 
 RESOLVE: Final = Mutation("/v1/resolve", ResolveBody, Resolved, Subject.RUN)

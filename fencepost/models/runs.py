@@ -350,6 +350,7 @@ class ShowForm(RunFields, frozen=True, kw_only=True):
         still_running: present if a worker lists an attempt as running that was attested, or lost in a restore.
         idempotent: the setting that applies to it, if any.
         will_retry: present if it is idempotent, and is retried once its Unknown attempt is attested.
+        caution: present if it ended without success, and running it again may repeat an effect; one sentence.
     """
 
     not_before: str
@@ -377,6 +378,7 @@ class ShowForm(RunFields, frozen=True, kw_only=True):
     still_running: bool | UnsetType = UNSET
     idempotent: bool | UnsetType = UNSET
     will_retry: bool | UnsetType = UNSET
+    caution: str | UnsetType = UNSET
 
 
 class OutputForm(Struct, frozen=True, kw_only=True):

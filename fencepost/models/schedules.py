@@ -234,6 +234,7 @@ class Triggered(Decided):
         cancelled: runs that are being cancelled in its favor.
         displaced: queued runs that it replaced.
         queued_behind: present if it cannot start yet, because this run of the schedule must finish first.
+        warnings: that the schedule has outstanding work, which this run does not settle; omitted if there are none.
     """
 
     run_id: str
@@ -243,6 +244,7 @@ class Triggered(Decided):
     cancelled: list[str] | UnsetType = UNSET
     displaced: list[str] | UnsetType = UNSET
     queued_behind: str | UnsetType = UNSET
+    warnings: list[str] | UnsetType = UNSET
 
 
 class EnableBody(ScheduleName, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
@@ -351,6 +353,7 @@ class BackfillForm(Struct, frozen=True, kw_only=True):
         creates: the occurrences that would get a run, oldest first.
         before_creation: how many of them predate the schedule.
         may_have_run: how many of them need `force`, because they may already have run.
+        caution: present if another run may have done their work; one sentence.
     """
 
     dry_run: Literal[True] = True
@@ -360,6 +363,7 @@ class BackfillForm(Struct, frozen=True, kw_only=True):
     unresolved: list[UnresolvedForm] | UnsetType = UNSET
     warnings: list[str] | UnsetType = UNSET
     may_have_run: int | UnsetType = UNSET
+    caution: str | UnsetType = UNSET
 
 
 class Backfilled(Decided):

@@ -95,13 +95,17 @@ class Site:
         """Plan an occurrence, and return its run's ID; None if it was skipped."""
         return next(iter(self._plan(name, minute, due=(self.at_ms(minute),))), None)
 
-    def skip(self, first, last, reason="missed_window", name="payout"):
-        self._plan(name, last, missed=(Missed(self.at_ms(first), self.at_ms(last), last - first + 1, reason),))
+    def skip(self, first, last, reason="missed_window", name="payout", every=1):
+        count = (last - first) // every + 1
+        self._plan(name, last, missed=(Missed(self.at_ms(first), self.at_ms(last), count, reason),))
 
-    def launch(self, run_id):
+    def launch(self, run_id, host=None):
         head, run = queries.head(self.db), queries.run(self.db, run_id)
         n = next_attempt_number(head, run, queries.attempts(self.db, run_id))
-        assert self.live.commit(ClaimOp(run_id, n, "w1", "a", "l1", ("default",))).kind == "claimed"
+        assert (
+            self.live.commit(ClaimOp(run_id, n, "w1", "a", "l1", ("default",), **({"host": host} if host else {}))).kind
+            == "claimed"
+        )
         binding = binding_of(head, run, queries.attempts(self.db, run_id)[-1])
         assert self.live.commit(AdmitOp("w1", binding, f"{run_id}.{n}")).kind == "granted"
         return run_id

@@ -50,7 +50,8 @@ class AsyncJob:
 
     Attributes:
         created: the submission that returned this handle created the job, rather than finding it.
-        warnings: why no worker could start the job when it was created, and defaults of its task that it lacks.
+        warnings: why no worker could start the job when it was created, defaults of its task that it lacks, or that
+            its ID belongs to a job that ended without success.
             Each is also logged once, to `fencepost.client`.
         state: as of that submission; None for a handle from `job`. `status` fetches the current one.
         at: the due time in RFC 3339, likewise. Submitting an existing job again does not change it.
@@ -287,6 +288,7 @@ class AsyncClient(BaseClient[SessionPool]):
         succeeded: bool = False,
         force: bool = False,
         permanent: bool = False,
+        may_have_run: bool = False,
         current: bool = False,
         run_timeout: Duration | None = None,
         dry_run: bool = False,
@@ -301,7 +303,13 @@ class AsyncClient(BaseClient[SessionPool]):
         options = BulkOptions(filters, schedule, one_off, state, dry_run, progress, key)
         return await self._run(
             self._operations.rerun_many(
-                options, succeeded=succeeded, force=force, permanent=permanent, current=current, run_timeout=run_timeout
+                options,
+                succeeded=succeeded,
+                force=force,
+                permanent=permanent,
+                may_have_run=may_have_run,
+                current=current,
+                run_timeout=run_timeout,
             )
         )
 

@@ -105,6 +105,8 @@ def _log_warnings(result: BulkResult) -> None:
     logger = logging.getLogger("fencepost.client")
     if result.outdated:
         logger.warning("%d of the reruns: %s", len(result.outdated), DEFINITION_CHANGED)
+    if result.in_doubt:
+        logger.warning("%s", bulk.describe_doubt(len(result.in_doubt)))
     for warning in rerun_dependants.describe_warnings(result.dependants):
         logger.warning("%s", warning)
 

@@ -69,6 +69,7 @@ from fencepost.models.jobs import (
     JobName,
     JobOrder,
     RescheduleBody,
+    describe_unsuccessful_duplicate,
     key_in_batch,
 )
 from fencepost.models.resolutions import (
@@ -227,7 +228,10 @@ class Operations:
             ):
                 raise
         found = {name: getattr(job, name) for name in ("namespace", "id", "state", "run_id", "at")}
-        return JobChanged(**found, created=False, again=False)
+        warning = describe_unsuccessful_duplicate(job.id, job.state)
+        return _log_warnings(
+            JobChanged(**found, created=False, again=False, warnings=[warning] if warning else msgspec.UNSET)
+        )
 
     def submit_webhook(
         self, endpoint: str, options: JobOptions, *, body: object = "{}", method: str | None = None
@@ -336,7 +340,7 @@ class Operations:
     ) -> Steps[Triggered]:
         values = dict(sorted((params or {}).items()))
         body = ManualBody(*split_name(schedule), "allow" if allow_overlap else None, values)
-        return self.retrier.change(TRIGGER_SCHEDULE.call(body), key)
+        return _logging_trigger_warnings(self.retrier.change(TRIGGER_SCHEDULE.call(body), key))
 
     def cancel(self, run_id: str, *, key: str | None = None) -> Steps[RunMoved]:
         return self.retrier.change(CANCEL_RUN.call(CancelBody(run_id)), key)
@@ -362,6 +366,7 @@ class Operations:
         succeeded: bool,
         force: bool,
         permanent: bool,
+        may_have_run: bool,
         current: bool,
         run_timeout: Duration | None,
     ) -> Steps[BulkResult]:
@@ -374,6 +379,7 @@ class Operations:
             succeeded=succeeded,
             force=force,
             permanent=permanent,
+            may_have_run=may_have_run,
             current=current,
         )
 
@@ -470,10 +476,20 @@ def _set_fields(struct: msgspec.Struct) -> dict[str, object]:
 
 
 def _logging_warnings(submission: Steps[JobChanged]) -> Steps[JobChanged]:
-    job = yield from submission
+    return _log_warnings((yield from submission))
+
+
+def _log_warnings(job: JobChanged) -> JobChanged:
     for warning in job.warnings or ():
         _log_once("a job submitted to namespace %s: %s", job.namespace, warning)
     return job
+
+
+def _logging_trigger_warnings(trigger: Steps[Triggered]) -> Steps[Triggered]:
+    run = yield from trigger
+    for warning in run.warnings or ():
+        _log_once("%s", warning)
+    return run
 
 
 def _logging_rerun_warnings(rerun: Steps[RunMoved]) -> Steps[RunMoved]:

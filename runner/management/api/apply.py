@@ -152,7 +152,7 @@ def prepare(_: sqlite3.Connection, body: ApplyBody, principal: Principal, option
             *_check_calls(body, fleet, base64_args),
             *source_warnings(matched, plan, commit.now_ms),
             *reused_name_warnings(db, matched, plan),
-            *outstanding_warnings(db, plan),
+            *outstanding_warnings(db, matched, plan),
             *check_skip_limit(commit, matched, plan),
         ]
         cautions = (

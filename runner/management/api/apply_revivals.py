@@ -8,6 +8,7 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
+from fencepost.models.common import ActionForm
 from fencepost.runner.calendar import BadExpression, next_run, timing_of
 from fencepost.runner.calendar.retiming import last_occurrence_ms
 from fencepost.runner.checkpoint.apply.deployment.plan import Deployment
@@ -103,8 +104,9 @@ def _missed_by_calendar(spec: ScheduleSpec, row: Schedule, after_ms: int, until_
 def _describe(spec: ScheduleSpec, missed: _Missed, *, was_replaced: bool) -> str:
     name, first, last = spec.qualified_name, format_timestamp(missed.first_ms), format_timestamp(missed.last_ms)
     occurrences = f"the occurrence of {first}" if first == last else f"the occurrences from {first} to {last}"
-    command = f"backfill {name} --from {first} --to {last}" if missed.can_backfill else f"trigger {name}"
-    advice = f"if that work is still needed, run `fencepost {command}`"
+    backfill = ActionForm(verb="backfill", schedule=name, first=first, last=last)
+    action = backfill if missed.can_backfill else ActionForm(verb="trigger", schedule=name)
+    advice = action.advise_in_clause("if that work is still needed")
     if was_replaced:
         advice = "another schedule had its target meanwhile, so check the job's effects before you make up for that"
     return f"{name}: it missed {occurrences} while it was pruned; {advice}"

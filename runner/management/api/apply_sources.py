@@ -18,6 +18,7 @@ from fencepost.runner.checkpoint.apply.deployment.former_names import source_of
 from fencepost.runner.checkpoint.apply.deployment.plan import Deployment
 from fencepost.runner.checkpoint.apply.write_schedules import pause_after
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Origin, Pruning
+from fencepost.runner.checkpoint.states.occurrence import has_same_times
 from fencepost.runner.checkpoint.tables import outstanding, schedule_lists
 from fencepost.runner.ids import NAME
 from fencepost.runner.management.api.permissions import require_access
@@ -134,8 +135,17 @@ def reused_name_warnings(db: sqlite3.Connection, op: Apply, found: Deployment) -
                 )
 
 
-def outstanding_warnings(db: sqlite3.Connection, found: Deployment) -> Iterator[str]:
-    """Yield a warning for each schedule that the apply deletes while it has outstanding work."""
+def outstanding_warnings(db: sqlite3.Connection, op: Apply, found: Deployment) -> Iterator[str]:
+    """Yield a warning for each schedule whose outstanding work the apply makes harder or impossible to run."""
+    for spec in op.schedules:
+        stored = found.rows.get(spec.full_name)
+        is_retimed = stored is not None and stored.has_kept_work and not has_same_times(spec, stored)
+        if stored is not None and is_retimed and outstanding.has_long_range(db, spec.namespace, stored.schedule_id):
+            yield (
+                f"{spec.qualified_name}: once its times change, only the first and last of its consecutive outstanding"
+                " skips can be backfilled without --force; backfill or resolve them before you apply this; see"
+                " `fencepost runs --outstanding`"
+            )
     for row in found.removed:
         if count := outstanding.count_of_work(db, row.spec.namespace, row.schedule_id):
             yield (

@@ -39,6 +39,7 @@ from fencepost.runner.management.api import calendar_evidence, held_back
 from fencepost.runner.management.api.calendar_evidence import STEP
 from fencepost.runner.management.api.dry_run import UNSENT, dry_run
 from fencepost.runner.management.api.parameters import bad_request, parse_timestamp
+from fencepost.runner.management.api.repeat_evidence import doubt_of_occurrences
 from fencepost.runner.management.api.replies import refusal_problem
 from fencepost.runner.management.api.request_kinds import (
     Change,
@@ -220,7 +221,10 @@ def _change_or_preview(
             op = replace(op, shifted=UNSET)
     finish: Callable[[list[str]], BackfillForm | Change] = partial(_change, op, unstored)
     if body.dry_run:
-        finish = partial(_preview, dry_run(commit, op, principal, check_backfill)[1], unstored)
+        _, selection = dry_run(commit, op, principal, check_backfill)
+        times_ms = selection.chosen
+        caution = doubt_of_occurrences(db, schedule, min(times_ms), max(times_ms)).caution if times_ms else None
+        finish = partial(_preview, selection, unstored, caution)
     may_hold_back = bool(op.instants) and held_back.may_concern_backfill(commit, schedule, op.instants[0])
     if not may_hold_back or isinstance(checked := check_backfill(commit, op), OpResult):
         return finish([])
@@ -235,8 +239,11 @@ def _change(op: Backfill, unstored: Mapping[str, object], held: list[str]) -> Ch
     )
 
 
-def _preview(selection: Selection, unstored: Mapping[str, object], held: list[str]) -> BackfillForm:
+def _preview(
+    selection: Selection, unstored: Mapping[str, object], caution: str | None, held: list[str]
+) -> BackfillForm:
     fields = {**selection.report, **_warnings({**unstored, **selection.report}, held)}
+    fields |= {} if caution is None else {"caution": caution}
     return convert({"creates": list(map(format_timestamp, selection.chosen)), **fields}, BackfillForm)
 
 

@@ -8,7 +8,7 @@ import hashlib
 import sqlite3
 from collections.abc import Sequence
 from functools import partial
-from typing import TypeAlias
+from typing import Final, NamedTuple, TypeAlias
 
 from msgspec import UNSET
 from msgspec.structs import replace
@@ -16,8 +16,8 @@ from msgspec.structs import replace
 from fencepost.cluster.errors import NotApplied, OutcomeUnknown
 from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.listener import Reply, Request
-from fencepost.models.bulk import BatchResult, ItemResult, RefusalForm
-from fencepost.models.common import LOST_RESULT_CODES
+from fencepost.models.bulk import NOT_IDEMPOTENT, BatchResult, ItemResult, RefusalForm
+from fencepost.models.common import LOST_RESULT_CODES, ActionForm
 from fencepost.models.uuid7 import derive_key
 from fencepost.runner.checkpoint.apply import cancel, reopen, resolve
 from fencepost.runner.checkpoint.apply.jobs import NO_SUCH_JOB
@@ -37,6 +37,7 @@ from fencepost.runner.management.api.dependant_backfills import backfills_after_
 from fencepost.runner.management.api.idempotency_key import operation_of, reject_lost_key
 from fencepost.runner.management.api.permissions import may_access
 from fencepost.runner.management.api.ports import Voter
+from fencepost.runner.management.api.repeat_evidence import needs_single_rerun
 from fencepost.runner.management.api.replies import (
     json_reply,
     not_applied,
@@ -49,6 +50,23 @@ from fencepost.runner.management.forms.refusal_text import explain_refusal
 from fencepost.worker.protocol import PERMANENT
 
 Item: TypeAlias = Rerun | CancelOp | CancelJob | Resolve
+
+_NOT_IDEMPOTENT: Final = "not_idempotent"
+
+
+class Includes(NamedTuple):
+    """The runs that a bulk rerun passes over unless it is asked to include them. A single rerun has no such check.
+
+    Attributes:
+        permanent: a run that `is_declared_permanent`.
+        may_have_run: a run that `needs_single_rerun`.
+    """
+
+    permanent: bool = False
+    may_have_run: bool = False
+
+
+_DEFAULT_INCLUDES: Final = Includes()
 
 
 def _with_own_key(op: Item, request: Operation) -> Item:
@@ -65,11 +83,10 @@ def _action(op: Item) -> str:
     return "rerun" if isinstance(op, Rerun) else "cancel"
 
 
-def predict_refusal(commit: Commit, op: Item, principal: Principal, *, permanent: bool) -> OpResult | None:
-    """Return the refusal that an operation would get now, or None.
-
-    Unless `permanent` is set, the rerun of a run that `is_declared_permanent` is refused too.
-    """
+def predict_refusal(
+    commit: Commit, op: Item, principal: Principal, includes: Includes = _DEFAULT_INCLUDES
+) -> OpResult | None:
+    """Return the refusal that an operation of a batch would get now, or None."""
     if isinstance(op, CancelJob):
         if (
             not may_access(principal, op.namespace)
@@ -81,16 +98,21 @@ def predict_refusal(commit: Commit, op: Item, principal: Principal, *, permanent
         return OpResult("refused", cancel.NO_SUCH_RUN)
     if principal.targets is not None and (refusal := ScopeCheck(commit, principal.targets).check_change(op)):
         return refusal
-    return None if run is None else _refusal_for_run(commit, op, run, permanent=permanent)
+    return None if run is None else _refusal_for_run(commit, op, run, includes)
 
 
-def _refusal_for_run(commit: Commit, op: Item, run: Run, *, permanent: bool) -> OpResult | None:
+def _refusal_for_run(commit: Commit, op: Item, run: Run, includes: Includes) -> OpResult | None:
     if isinstance(op, Resolve):
         return resolve.check_resolve(commit, op)
     if not isinstance(op, Rerun):
         return cancel.check_cancel(run, only_pending=op.only_pending is True)
-    is_left = not permanent and is_declared_permanent(run, commit.cache.attempts(run.run_id))
-    return reopen.foresee_refusal(commit, op) or (OpResult("refused", PERMANENT) if is_left else None)
+    if (refusal := reopen.foresee_refusal(commit, op)) is not None:
+        return refusal
+    if not includes.permanent and is_declared_permanent(run, commit.cache.attempts(run.run_id)):
+        return OpResult("refused", PERMANENT)
+    if not includes.may_have_run and needs_single_rerun(commit, run):
+        return OpResult("refused", _NOT_IDEMPOTENT)
+    return None
 
 
 def refusal_form(result: OpResult | None) -> RefusalForm | None:
@@ -98,13 +120,15 @@ def refusal_form(result: OpResult | None) -> RefusalForm | None:
     if result is None or result.kind == "done":
         return None
     code = result.reason or result.kind
+    if code == _NOT_IDEMPOTENT:
+        return NOT_IDEMPOTENT
     if code == "still_alive":  # only a single rerun has the override
         return RefusalForm(code, "the job may still be running; check it with `fencepost show`, and rerun it by its ID")
     return RefusalForm(code, str(explain_refusal(code, {})))
 
 
 async def submit_batch(
-    voter: Voter, request: Request, items: Sequence[Item], schedule: str | None, *, permanent: bool = False
+    voter: Voter, request: Request, items: Sequence[Item], schedule: str | None, includes: Includes = _DEFAULT_INCLUDES
 ) -> Reply:
     """Submit a batch and return each result. Foreseen refusals are not submitted, so they store nothing.
 
@@ -116,11 +140,11 @@ async def submit_batch(
     async with voter.batch_turns.take(principal.account):
         if not await voter.confirm_leadership():
             raise unavailable("This voter could not confirm that it still leads")
-        preview = partial(_preview, voter=voter, request=operation, ops=ops, principal=principal, permanent=permanent)
+        preview = partial(_preview, voter=voter, request=operation, ops=ops, principal=principal, includes=includes)
         known, warnings = await voter.node.read(preview)
         if schedule is not None:
             await require_schedule(voter, operation, principal, schedule)
-        commands = await voter.node.read(partial(_commands, ops=ops))
+        backfills = await voter.node.read(partial(_dependant_backfills, ops=ops))
         unsent = [index for index in _submission_order(ops) if known[index] is None]
         if unsent:
             await record_start(voter, operation)
@@ -128,7 +152,7 @@ async def submit_batch(
     results = [result or submitted[index] for index, result in enumerate(known)]
     if lost := next((each.reason for each in results if each.reason in LOST_RESULT_CODES), None):
         raise refusal_problem(lost)
-    return json_reply(BatchResult(list(map(_item_result, ops, results, warnings, commands))))
+    return json_reply(BatchResult(list(map(_item_result, ops, results, warnings, backfills))))
 
 
 def _submission_order(ops: Sequence[Item]) -> list[int]:
@@ -137,7 +161,7 @@ def _submission_order(ops: Sequence[Item]) -> list[int]:
     return sorted(range(len(ops)), key=lambda index: run_ids[index])
 
 
-def _commands(db: sqlite3.Connection, *, ops: Sequence[Item]) -> list[list[str]]:
+def _dependant_backfills(db: sqlite3.Connection, *, ops: Sequence[Item]) -> list[list[ActionForm]]:
     commit = Commit.read_only(db, 0, VERSION)
     return [backfills_after_run(commit, op) if isinstance(op, Resolve) else [] for op in ops]
 
@@ -149,7 +173,7 @@ def _preview(
     request: Operation,
     ops: Sequence[Item],
     principal: Principal,
-    permanent: bool,
+    includes: Includes,
 ) -> tuple[list[OpResult | None], list[RerunWarnings]]:
     """Return each operation's foreseen refusal, and its warnings.
 
@@ -161,7 +185,7 @@ def _preview(
     refusals = [
         None
         if queries.stored_result(db, op.operation.key) is not None
-        else predict_refusal(commit, op, principal, permanent=permanent)
+        else predict_refusal(commit, op, principal, includes)
         for op in ops
     ]
     diagnose = voter.owner.fleet(queries.drained_workers(db)).diagnose
@@ -180,7 +204,7 @@ async def submit_all(voter: Voter, ops: Sequence[Item | SubmitJob]) -> Sequence[
         raise outcome_unknown(f"Part of the batch may have been applied ({error})") from error
 
 
-def _item_result(op: Item, result: OpResult, warnings: RerunWarnings, commands: list[str]) -> ItemResult:
+def _item_result(op: Item, result: OpResult, warnings: RerunWarnings, backfills: list[ActionForm]) -> ItemResult:
     refusal = refusal_form(result)
     return ItemResult(
         run_id=result.detail.get("run_id") if isinstance(op, CancelJob) else op.run_id,
@@ -190,6 +214,8 @@ def _item_result(op: Item, result: OpResult, warnings: RerunWarnings, commands: 
         again=result.again,
         warning=UNSET if refusal else warnings.cannot_start or UNSET,
         definition_changed=UNSET if refusal else warnings.definition_changed or UNSET,
-        commands=UNSET if refusal else commands or UNSET,
+        commands=UNSET if refusal else [each.command for each in backfills] or UNSET,
+        actions=UNSET if refusal else backfills or UNSET,
+        in_doubt=UNSET if refusal else warnings.in_doubt or UNSET,
         dependants=UNSET if refusal else list(warnings.dependants) or UNSET,
     )

@@ -2,17 +2,19 @@
 
 from collections.abc import Sequence
 
-from fencepost.models.common import Launch
+from msgspec import to_builtins
+
+from fencepost.models.common import ActionForm, Launch
 from fencepost.models.resolutions import DONE
 from fencepost.runner.checkpoint.ops.resolution_ops import Resolve
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.states.occurrence import NOT_SUCCEEDED
 from fencepost.runner.checkpoint.tables import coverage
 from fencepost.runner.checkpoint.tables.transaction import Commit
-from fencepost.runner.ids import format_timestamp
+from fencepost.runner.management.api.repeat_evidence import backfill_action
 
 
-def backfills_after_run(commit: Commit, op: Resolve) -> list[str]:
+def backfills_after_run(commit: Commit, op: Resolve) -> list[ActionForm]:
     """Return the backfills that become possible if a run's resolution is stored."""
     run = commit.cache.run(op.run_id)
     if op.outcome != DONE or run is None or run.scheduled_for_ms is None:
@@ -20,18 +22,20 @@ def backfills_after_run(commit: Commit, op: Resolve) -> list[str]:
     return backfills_after(commit, commit.cache.schedule_of(run), [run.scheduled_for_ms])
 
 
-def backfills_after(commit: Commit, upstream: Schedule, times_ms: Sequence[int]) -> list[str]:
+def backfills_after(commit: Commit, upstream: Schedule, times_ms: Sequence[int]) -> list[ActionForm]:
     """Return a backfill of the span of these ascending times for each dependant that provably did not run one of them."""
-    commands = []
+    actions = []
     for schedule_id in commit.cache.dependants(upstream.spec.namespace, upstream.spec.name):
         dependant = commit.cache.schedule(schedule_id)
         assert dependant is not None, "it was listed a moment ago"
         if not dependant.spec.shadow and any(_never_ran(commit, dependant, at_ms) for at_ms in times_ms):
-            span = f"--from {format_timestamp(times_ms[0])} --to {format_timestamp(times_ms[-1])}"
-            commands.append(
-                f"fencepost backfill {upstream.spec.namespace}/{dependant.spec.name} {span} --include-skipped"
-            )
-    return commands
+            actions.append(backfill_action(commit.tables, dependant, times_ms[0], times_ms[-1]))
+    return actions
+
+
+def response_fields(actions: Sequence[ActionForm]) -> dict[str, object]:
+    """Return the fields with which a resolution's response offers these backfills."""
+    return {"commands": [each.command for each in actions], "actions": to_builtins(actions)}
 
 
 def _never_ran(commit: Commit, dependant: Schedule, at_ms: int) -> bool:

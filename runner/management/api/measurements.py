@@ -22,6 +22,7 @@ from fencepost.models.conditions import (
 )
 from fencepost.models.wording import MAX_NAMED
 from fencepost.runner.checkpoint.limits import MAX_DEFINITION_BYTES, MAX_DEFINITIONS
+from fencepost.runner.checkpoint.ops import VERSION
 from fencepost.runner.checkpoint.ops.job_ops import JobQuota
 from fencepost.runner.checkpoint.records import Attempt, Run, SkipRange
 from fencepost.runner.checkpoint.states.evidence import ALIVE, exception_class
@@ -31,8 +32,10 @@ from fencepost.runner.checkpoint.tables.attestable import RUN_NAMESPACE
 from fencepost.runner.checkpoint.tables.failures import Failures, find_failures
 from fencepost.runner.checkpoint.tables.open_attempts import AttemptsByWorker, all_attempts
 from fencepost.runner.checkpoint.tables.schema import ATTESTABLE, JOB_RUN, RUN_TASK
+from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.api.permissions import may_access, may_read_output, visible_error
+from fencepost.runner.management.api.repeat_evidence import needs_single_rerun
 from fencepost.runner.management.forms.leftover_work import describe_leftovers
 from fencepost.runner.management.forms.lost_work import is_under_review, never_launched
 from fencepost.runner.management.forms.resolutions import resolution_form
@@ -104,12 +107,13 @@ def failing_task_forms(db: sqlite3.Connection, found: Failures, principal: Princ
 def unsuccessful_job_forms(
     db: sqlite3.Connection, found: Failures, principal: Principal, now_ms: int
 ) -> Iterator[UnsuccessfulJobsForm]:
+    commit = Commit.read_only(db, now_ms, VERSION)
     for each in found.jobs:
         namespace, _, task = each.key.partition("/")
         if may_access(principal, namespace):
             attempts = queries.attempts(db, each.run_id)
             last = next(reversed(attempts), None)
-            success_ms = each.last_success_ms
+            success_ms, run = each.last_success_ms, queries.run(db, each.run_id)
             yield UnsuccessfulJobsForm(
                 namespace=namespace,
                 task=task,
@@ -125,7 +129,8 @@ def unsuccessful_job_forms(
                 exception=exception_class(last) if last else None,
                 never_launched=never_launched(queries.head(db), attempts),
                 is_under_review=is_under_review(attempts, now_ms),
-                is_outstanding=(run := queries.run(db, each.run_id)) is not None and is_outstanding(run),
+                is_outstanding=run is not None and is_outstanding(run),
+                needs_single_rerun=run is not None and needs_single_rerun(commit, run),
                 has_more=each.has_more,
                 last_success=None if success_ms is None else format_timestamp(success_ms // 1000 * 1000),
             )

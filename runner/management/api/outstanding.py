@@ -1,7 +1,7 @@
 """Describes outstanding work, with the commands that run or resolve it.
 
-A command is offered only if the check that it would meet accepts it. None has an override flag: work that may have run
-gets a note instead, because only a person can check its effects.
+A command is offered only if the check that it would meet accepts it. None has an override flag: work that needs one
+gets a note instead, because only a person can check its effects. `forms.caution` decides what precedes a command.
 """
 
 import sqlite3
@@ -13,29 +13,29 @@ from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
 from fencepost.models.cluster import StatusForm
-from fencepost.models.common import Launch
+from fencepost.models.common import ActionForm, Launch
 from fencepost.models.conditions import plain_reason
 from fencepost.models.outstanding import OutstandingForm, OutstandingGroupForm
-from fencepost.runner.calendar import BadExpression, occurrences, timing_of
+from fencepost.runner.calendar import BadExpression, next_occurrence, next_run, occurrences, timing_of
 from fencepost.runner.checkpoint.apply.new_runs.backfill import backfill_unsupported_reason
 from fencepost.runner.checkpoint.apply.reopen import check_rerun
 from fencepost.runner.checkpoint.limits import MAX_WAITING
 from fencepost.runner.checkpoint.ops import VERSION
 from fencepost.runner.checkpoint.ops.management_ops import Rerun
 from fencepost.runner.checkpoint.records import Run, RunState, Schedule, SkipRange
-from fencepost.runner.checkpoint.states.attempt import was_launched
 from fencepost.runner.checkpoint.states.completion import HAS_SUCCEEDED, STILL_ALIVE
 from fencepost.runner.checkpoint.states.dependency import Upstream, is_followed
 from fencepost.runner.checkpoint.states.occurrence import NOT_SUCCEEDED, RESTORED, UNKNOWN_TIMES, is_reproducible
 from fencepost.runner.checkpoint.states.outstanding import is_outstanding
 from fencepost.runner.checkpoint.states.run import MISSED_WINDOW, TERMINAL
 from fencepost.runner.checkpoint.tables import coverage, outstanding, queries
-from fencepost.runner.checkpoint.tables.deliveries import may_have_been_delivered
 from fencepost.runner.checkpoint.tables.outstanding import TASK_PREFIX, Group
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import format_timestamp, job_id
 from fencepost.runner.management.api.dry_run import UNSENT
+from fencepost.runner.management.api.repeat_evidence import backfill_action, doubt_of_occurrences, doubt_of_run
 from fencepost.runner.management.api.request_kinds import IsStillRunning
+from fencepost.runner.management.api.rerun_advice import EDITED, rerun_action
 from fencepost.runner.management.forms import lost_work
 from fencepost.worker.protocol import TaskTarget
 
@@ -45,12 +45,12 @@ FIRST_BACKFILLED: Final = 100
 """How many occurrences the printed backfill covers, if the range is too long for one."""
 
 _RESOLVE: Final = "--done --because TEXT"
-_CHECK_EFFECTS: Final = "It may have run: check its effects first."
 _OVERRIDES: Final = "If it was not done, `fencepost docs reference/overrides` explains how to run it."
 _ASK_OWNER: Final = (
     "Only the owner knows whether it is still running: run `fencepost show {}` when the owner is reachable."
 )
 _DELETED: Final = "Its schedule was deleted, so it cannot run until that is applied again."
+_EXCLUDED: Final = "The schedule now excludes it, so no backfill runs it. Resolve it, or remove the exclusion."
 _UNKNOWN_TIMES: Final = (
     "A wrong clock skipped this period, and the schedule's times have changed since, so the count is an estimate."
     " Do the work that its former times had in the period, for example with `fencepost trigger`, and then resolve it."
@@ -64,10 +64,10 @@ _REFUSED_RERUNS: Final = {
 
 
 class _Advice(NamedTuple):
-    """Whether and how an occurrence can be run."""
+    """Whether and how an occurrence can be run. The action's caution is not part of `note`."""
 
     note: str = ""
-    command: str | None = None
+    action: ActionForm | None = None
     may_have_run: bool = False
 
 
@@ -112,6 +112,7 @@ def describe(db: sqlite3.Connection, record: Run | SkipRange, is_running: IsStil
     """Describe an outstanding run or skip range."""
     schedule = _schedule_of(db, record)
     spec, advice = schedule.spec, _advise(db, schedule, record, is_running)
+    action = advice.action
     is_range = isinstance(record, SkipRange) and record.first_ms < record.last_ms
     return OutstandingForm(
         namespace=spec.namespace,
@@ -125,15 +126,18 @@ def describe(db: sqlite3.Connection, record: Run | SkipRange, is_running: IsStil
         state=record.state.value if isinstance(record, Run) else RunState.SKIPPED.value,
         reason=plain_reason(record.reason),
         may_have_run=advice.may_have_run,
-        note=advice.note,
-        run_command=advice.command,
-        resolve_command=_resolve_command(db, schedule, record),
+        note=_sentences(advice.note, action.caution if action else None),  # all that older clients show
+        run_command=action.command if action else None,
+        resolve_command=resolve_command(db, record),
+        action=action or UNSET,
     )
 
 
-def _resolve_command(db: sqlite3.Connection, schedule: Schedule, record: Run | SkipRange) -> str | None:
+def resolve_command(db: sqlite3.Connection, record: Run | SkipRange) -> str | None:
+    """Return the command that resolves a record as done; None while that would be refused."""
     if isinstance(record, Run):
         return f"fencepost resolve {record.run_id} {_RESOLVE}" if record.state in TERMINAL else None
+    schedule = _schedule_of(db, record)
     if record.last_ms > queries.head(db).now_ms or coverage.is_upstream_running(db, schedule, record.first_ms):
         return None
     return f"fencepost resolve {schedule.spec.qualified_name} {_span(record.first_ms, record.last_ms)} {_RESOLVE}"
@@ -141,7 +145,13 @@ def _resolve_command(db: sqlite3.Connection, schedule: Schedule, record: Run | S
 
 def _advise(db: sqlite3.Connection, schedule: Schedule, record: Run | SkipRange, is_running: IsStillRunning) -> _Advice:
     if isinstance(record, SkipRange):
-        return _advise_backfill(db, schedule, record, is_running)
+        advice = _advise_backfill(db, schedule, record, is_running)
+        if advice.may_have_run:
+            return advice
+        # The doubt matters without a command too, for the person who resolves the work or does it by hand.
+        doubt = doubt_of_occurrences(db, schedule, record.first_ms, record.last_ms)
+        is_unsaid = doubt.may_have_run and advice.action is None
+        return _Advice(_sentences(advice.note, doubt.caution if is_unsaid else None), advice.action, doubt.may_have_run)
     if record.state in {RunState.UNKNOWN, RunState.CANCELLING}:
         note = "It may have run, and may still be running. Attest it first: `fencepost unknown` prints the command."
         return _Advice(note, may_have_run=True)
@@ -159,26 +169,21 @@ def _advise_rerun(db: sqlite3.Connection, run: Run, is_running: IsStillRunning) 
     refusal = check_rerun(commit, rerun)
     if refusal is not None and refusal.reason in _REFUSED_RERUNS:
         return _Advice(f"{_REFUSED_RERUNS[refusal.reason]} {_OVERRIDES}", may_have_run=True)
-    # A Failed run reported its result. A forced backfill may have run before, whatever became of this run.
-    was_stopped = run.state is not RunState.FAILED and any(map(was_launched, attempts))
-    may_have_run = run.backlog == "forced" or (was_stopped and not lost_work.never_launched(commit.head, attempts))
+    action, may_have_run = rerun_action(db, run)
     if refusal is not None:  # of the other refusals, only this one can apply to an outstanding run
-        may_have_run |= coverage.is_from_backup(db, commit.head, run)
-        return _Advice(f"{_CHECK_EFFECTS} {_DELETED}" if may_have_run else _DELETED, may_have_run=may_have_run)
+        return _Advice(_sentences(action.caution, _DELETED), None, may_have_run)
     if is_listed is None:  # workers poll only the owner, which may refuse the rerun
-        note = _ASK_OWNER.format(run.run_id)
-        return _Advice(f"{_CHECK_EFFECTS} {note}" if may_have_run else note, may_have_run=may_have_run)
-    return _Advice(_CHECK_EFFECTS if may_have_run else "", f"fencepost rerun {run.run_id}", may_have_run)
+        return _Advice(_sentences(action.caution, _ASK_OWNER.format(run.run_id)), None, may_have_run)
+    return _Advice(EDITED if action.current else "", action, may_have_run)
 
 
 def _advise_redelivery(db: sqlite3.Connection, run: Run) -> _Advice:
-    may_have_run = may_have_been_delivered(db, run)
-    notes = ["It may have been delivered; a redelivery has the same idempotency key."] if may_have_run else []
+    caution, may_have_run = doubt_of_run(db, run)
     endpoint = queries.endpoint(db, run.namespace, run.endpoint or "")
     if endpoint is None or endpoint.off:
-        notes.append(f"Its endpoint {run.namespace}/{run.endpoint} is {'disabled' if endpoint else 'deleted'}.")
-        return _Advice(" ".join(notes), None, may_have_run)
-    return _Advice(" ".join(notes), f"fencepost redeliver {run.run_id}", may_have_run)
+        obstacle = f"Its endpoint {run.namespace}/{run.endpoint} is {'disabled' if endpoint else 'deleted'}."
+        return _Advice(_sentences(caution, obstacle), None, may_have_run)
+    return _Advice("", ActionForm(verb="redeliver", run_id=run.run_id, caution=caution), may_have_run)
 
 
 def _advise_backfill(
@@ -206,20 +211,42 @@ def _advise_backfill(
     }
     if (note := next((note for note, applies in obstacles.items() if applies), None)) is not None:
         return _Advice(note)
-    return _advise_upstream(db, schedule, skip, is_running) if verdict.forbidden else _backfill(schedule, skip)
+    return _advise_upstream(db, schedule, skip, is_running) if verdict.forbidden else _backfill(db, schedule, skip)
 
 
-def _backfill(schedule: Schedule, skip: SkipRange) -> _Advice:
+def _backfill(db: sqlite3.Connection, schedule: Schedule, skip: SkipRange) -> _Advice:
     """Return the backfill of a range that never launched, or of as much of it as one request can run."""
     note, last_ms = "", skip.last_ms
     has_known_times = is_reproducible(schedule, skip) and skip.reason != NOT_SUCCEEDED
+    first_ms = _first_backfilled_ms(db, schedule, skip, has_known_times=has_known_times)
+    if first_ms is None:
+        return _Advice(_EXCLUDED)
     if skip.count > 2 and not has_known_times:  # noqa: PLR2004 - a range stores its two ends
         note = "Only the first and last of these times are known, so the backfill runs only those."
     elif skip.count > MAX_WAITING:
         note = f"The backfill runs the first {FIRST_BACKFILLED}; one request can run up to {MAX_WAITING:,}."
-        last_ms = _nth_occurrence_ms(schedule, skip.first_ms, FIRST_BACKFILLED)
-    command = f"fencepost backfill {schedule.spec.qualified_name} {_span(skip.first_ms, last_ms)} --include-skipped"
-    return _Advice(note, command)
+        last_ms = min(last_ms, _nth_occurrence_ms(schedule, first_ms, FIRST_BACKFILLED))
+    return _Advice(note, backfill_action(db, schedule, first_ms, last_ms))
+
+
+def _first_backfilled_ms(
+    db: sqlite3.Connection, schedule: Schedule, skip: SkipRange, *, has_known_times: bool
+) -> int | None:
+    """Return the first time of a range that a backfill would run; None if the schedule has excluded all of them since."""
+    if not (schedule.spec.exclude or schedule.spec.calendars):
+        return skip.first_ms
+    try:
+        timing = timing_of(schedule.spec, schedule.anchor_ms, offsets=schedule.zone_offsets)
+        found = next_run(timing, skip.first_ms - 1) if has_known_times else None
+        times_ms = [found.at_ms] if found is not None and found.at_ms <= skip.last_ms else []
+        for end_ms in (skip.first_ms, skip.last_ms):  # these run even if the calendar no longer has them
+            due = next_occurrence(timing, end_ms - 1)
+            is_excluded = due is not None and due.at_ms == end_ms and due.skipped is not None
+            if not is_excluded and not isinstance(queries.run_or_skip_at(db, schedule.schedule_id, end_ms), Run):
+                times_ms.append(end_ms)
+    except BadExpression:
+        return skip.first_ms
+    return min(times_ms, default=None)
 
 
 def _nth_occurrence_ms(schedule: Schedule, first_ms: int, n: int) -> int:
@@ -246,9 +273,12 @@ def _advise_upstream(
             f"It waits for {name} to succeed for this time; see `fencepost why {name}`. It then needs a backfill,"
             " because its chain is paused or has changed."
         )
-    if advice.command is None or advice.may_have_run:
+    if (action := advice.action) is None:
         return _Advice(f"It waits for {name} to succeed for this time; see `fencepost why {name}`.")
-    return _Advice(f"It waits for {name} to succeed for this time, so the command runs that.", advice.command)
+    own = doubt_of_occurrences(db, schedule, skip.first_ms, skip.last_ms)
+    action = replace(action, caution=f"{name}: {action.caution}" if action.caution else own.caution)
+    note = f"It waits for {name} to succeed for this time, so the command runs that."
+    return _Advice(_sentences(note, advice.note), action, own.may_have_run)
 
 
 def _is_started_by(db: sqlite3.Connection, dependant: Schedule, upstream: Schedule, at_ms: int) -> bool:
@@ -323,6 +353,10 @@ def _with_upstream(db: sqlite3.Connection, form: OutstandingGroupForm, skip: Ski
     else:
         return form
     return replace(form, upstream=upstream.spec.name, upstream_task=_task_of(upstream), upstream_problem=problem)
+
+
+def _sentences(*parts: str | None) -> str:
+    return " ".join(filter(None, parts))
 
 
 def _schedule_of(db: sqlite3.Connection, record: Run | SkipRange) -> Schedule:

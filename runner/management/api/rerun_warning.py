@@ -12,6 +12,7 @@ from fencepost.runner.checkpoint.ops.management_ops import Rerun
 from fencepost.runner.checkpoint.records import Run, RunState
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.transaction import Commit
+from fencepost.runner.management.api.repeat_evidence import is_in_doubt
 from fencepost.runner.management.api.request_kinds import DiagnoseTarget
 from fencepost.runner.management.api.rerun_dependants import dependants_of_rerun
 from fencepost.worker.protocol import Target
@@ -24,11 +25,13 @@ class RerunWarnings(NamedTuple):
         cannot_start: why none of the pool's workers can run it; None if one can, or the pool has none.
         definition_changed: it keeps a definition that its schedule no longer has.
         dependants: the schedules that its success concerns.
+        in_doubt: it may repeat an effect. Only a bulk rerun reports that; a single one was preceded by the caution.
     """
 
     cannot_start: str | None = None
     definition_changed: bool = False
     dependants: Sequence[DependantForm] = ()
+    in_doubt: bool = False
 
     def sentences(self) -> list[str]:
         found = [] if self.cannot_start is None else [self.cannot_start]
@@ -41,7 +44,8 @@ def rerun_warnings(commit: Commit, op: Rerun, diagnose: DiagnoseTarget) -> Rerun
     """Return the warnings for a rerun that has yet to be applied."""
     if (run := commit.cache.run(op.run_id)) is None:
         return RerunWarnings()
-    return _target_warnings(commit, run, op, diagnose)._replace(dependants=dependants_of_rerun(commit, run))
+    warnings = _target_warnings(commit, run, op, diagnose)
+    return warnings._replace(dependants=dependants_of_rerun(commit, run), in_doubt=is_in_doubt(commit, run))
 
 
 def _target_warnings(commit: Commit, run: Run, op: Rerun, diagnose: DiagnoseTarget) -> RerunWarnings:

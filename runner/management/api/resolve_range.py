@@ -20,7 +20,7 @@ from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.management.api import calendar_evidence
 from fencepost.runner.management.api.backfill import ScheduleRange, parse_range, too_many_occurrences, unprocessable
 from fencepost.runner.management.api.calendar_evidence import STEP
-from fencepost.runner.management.api.dependant_backfills import backfills_after
+from fencepost.runner.management.api.dependant_backfills import backfills_after, response_fields
 from fencepost.runner.management.api.dry_run import UNSENT, dry_run
 from fencepost.runner.management.api.replies import refusal_problem
 from fencepost.runner.management.api.request_kinds import Change, DeferredChange, ParsedRequest, Read, Steps
@@ -150,8 +150,8 @@ def _change_or_preview(
     selection = dry_run(commit, op, principal, check_range)
     if is_dry_run:
         return convert(selection.report(), RangePreview)
-    commands = backfills_after(commit, selection.schedule, _ends_ms(selection)) if op.outcome == DONE else []
-    return Change(lambda operation, _: replace(op, operation=operation), {"commands": commands})
+    actions = backfills_after(commit, selection.schedule, _ends_ms(selection)) if op.outcome == DONE else []
+    return Change(lambda operation, _: replace(op, operation=operation), response_fields(actions))
 
 
 def _ends_ms(selection: RangeSelection) -> list[int]:

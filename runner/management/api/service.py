@@ -56,6 +56,7 @@ from fencepost.runner.management.api.replies import (
     unavailable,
 )
 from fencepost.runner.management.api.request_kinds import Change, DeferredChange, OwnerRequest, ParsedRequest, Read
+from fencepost.runner.management.api.result_advice import ADVISERS
 from fencepost.runner.management.api.router import Endpoint
 from fencepost.runner.management.api.stored_refusals import store_refusal
 from fencepost.runner.management.forms.explain import FIRST_ELECTION
@@ -283,10 +284,16 @@ class Management:
             result = await self.node.read(lambda db: review(db, result, self.owner.fleet()))
         if result.kind == "refused" and isinstance(op, Apply) and decode_query(request, ApplyQuery).prune:
             await self.node.read(partial(reject_partial_apply, key=operation.key, refusal=result))
-        fields = {**change.extra_fields, **change.result_fields(result.detail), **join_fields}
+        return result_reply(result, model, await self._response_fields(change, op, result) | dict(join_fields))
+
+    async def _response_fields(self, change: Change, op: Op, result: OpResult) -> dict[str, object]:
+        """Return the fields that a response adds to a committed result, none of which is stored."""
+        fields = {**change.extra_fields, **change.result_fields(result.detail)}
         if change.warnings is not None and (warnings := change.warnings(result.detail, self.owner.fleet())):
             fields["warnings"] = warnings
-        return result_reply(result, model, fields)
+        if result.kind == "done" and (advise := ADVISERS.get(type(op))) is not None:
+            fields |= await self.node.read(lambda db: advise(db, {**result.detail, **fields}))
+        return fields
 
     async def _build_or_refuse(
         self, endpoint: Endpoint, parsed: Change | DeferredChange, operation: Operation, request: Request

@@ -6,13 +6,15 @@ from dataclasses import dataclass, replace
 from functools import partial
 from typing import Final
 
+from msgspec import structs
+
 from fencepost.cluster.http.auth import Principal
-from fencepost.models.common import Launch
+from fencepost.models.common import ActionForm, Launch
 from fencepost.models.schedules import BlockedForm, ExplainedForm, PlannedForm, WhyForm
 from fencepost.runner.calendar import BadExpression, occurrences, timing_of
 from fencepost.runner.checkpoint.limits import MAX_WAITING
 from fencepost.runner.checkpoint.records import Head, Run, Schedule, SkipRange
-from fencepost.runner.checkpoint.states.occurrence import HAS_RUN, Verdict
+from fencepost.runner.checkpoint.states.occurrence import DELIBERATE, HAS_RUN, Verdict
 from fencepost.runner.checkpoint.states.run import TERMINAL
 from fencepost.runner.checkpoint.tables import coverage, queries
 from fencepost.runner.checkpoint.tables.coverage import recorded_times
@@ -21,7 +23,9 @@ from fencepost.runner.management.api import calendar_evidence
 from fencepost.runner.management.api.backfill import ScheduleRange, parse_range, too_many_occurrences, unprocessable
 from fencepost.runner.management.api.calendar_evidence import STEP
 from fencepost.runner.management.api.dependency_chains import Chain, DependencyChains, describe_slot_holder
+from fencepost.runner.management.api.parameters import parse_timestamp
 from fencepost.runner.management.api.permissions import may_read_output, visible_schedule
+from fencepost.runner.management.api.repeat_evidence import doubt_of_occurrences
 from fencepost.runner.management.api.replies import refusal_problem
 from fencepost.runner.management.api.request_kinds import DiagnoseTarget, Read, Steps
 from fencepost.runner.management.forms.leftover_work import leftovers_of_run
@@ -200,7 +204,7 @@ def _explain_all(
     blocked = chains.first_blocker(chain)
     head = queries.head(db)
     shifted = calendar_evidence.shifted_occurrences(db, chain[-1], list(planned))
-    rows: list[tuple[WhyForm, str | None]] = []
+    rows: list[tuple[WhyForm, ActionForm | None]] = []
     for at_ms in times_ms:
         form = _explain_one(db, head, chain, at_ms, planned.get(at_ms), blocked, with_evidence=with_reasons)
         decided = _deciding_schedule(
@@ -208,8 +212,17 @@ def _explain_all(
         )
         if decided is not None and decided[0] is chain[0]:
             form = with_resolution(form, decided[1].record, with_reason=with_reasons)
-        rows.append((form, None) if decided is None else with_verdict(form, *decided))
-    return with_backfill_commands(rows)
+        form, action = (form, None) if decided is None else with_verdict(form, *decided)
+        # A backfill omits what the calendar has excluded since. That of a dependant has no calendar.
+        is_excluded = at_ms in planned and planned[at_ms].skipped in DELIBERATE
+        rows.append((form, None if is_excluded and decided is not None and decided[0] is chain[-1] else action))
+    return with_backfill_commands(rows, partial(_with_caution, db, chain))
+
+
+def _with_caution(db: sqlite3.Connection, chain: Chain, backfill: ActionForm) -> ActionForm:
+    schedule = next(each for each in chain if each.spec.qualified_name == backfill.schedule)
+    first_ms, last_ms = (parse_timestamp(each or "", "at") for each in (backfill.first, backfill.last))
+    return structs.replace(backfill, caution=doubt_of_occurrences(db, schedule, first_ms, last_ms).caution)
 
 
 def _deciding_schedule(

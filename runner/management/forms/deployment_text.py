@@ -5,6 +5,7 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
+from fencepost.models.common import ActionForm
 from fencepost.models.definitions import Caution
 from fencepost.models.wording import MAX_NAMED
 from fencepost.runner.management.forms.advice import Advice
@@ -109,7 +110,8 @@ def _word_repeat(caution: Caution) -> _Wording:
 
 
 def _word_redefined(caution: Caution) -> _Wording:
-    after = f"if that work is needed, run `fencepost trigger {caution.schedule}` once {caution.other} has succeeded"
+    trigger = ActionForm(verb="trigger", schedule=caution.schedule)
+    after = f"{trigger.advise_in_clause('if it is needed')} once {caution.other} has succeeded"
     if caution.kind == "frozen_upstream":
         problem = (
             f"it leaves out the occurrences of {caution.other} from {caution.old_time} on, which the freeze holds back"
@@ -120,24 +122,33 @@ def _word_redefined(caution: Caution) -> _Wording:
     times = caution.old_time if is_single else f"{caution.old_time} to {caution.last_missed}"
     problem = f"it no longer waits for {caution.other}, which is unfinished, and skips {times} (redefined)"
     if caution.first_missed is not None:
-        span = f"--from {caution.first_missed} --to {caution.last_missed}"
+        backfill = _backfill(caution, include_skipped=True)
         after = (
-            f"unless the new trigger does that work, run `fencepost backfill {caution.schedule} {span} --include-skipped`"
-            f" once {caution.other} has succeeded"
+            f"{backfill.advise_in_clause('unless the new trigger does that work')} once {caution.other} has succeeded"
         )
     return _Wording(problem, f"to keep that work, apply after {caution.other} has finished", after)
 
 
 def _word_gap(caution: Caution) -> _Wording:
     problem = f"a period is left out: it no longer runs at {caution.old_time}, and next runs at {caution.new_time}"
-    backfill = f"fencepost backfill {caution.schedule} --from {caution.first_missed} --to {caution.last_missed}"
     if caution.first_missed is None:
-        after = f"to make up for it, run `fencepost trigger {caution.schedule}`"
-    elif caution.needs_force:
-        after = f"if no earlier run has done its work, run `{backfill} --force`"
+        action = ActionForm(verb="trigger", schedule=caution.schedule)
     else:
-        after = f"to make up for it, run `{backfill}`"
+        action = _backfill(caution, force=bool(caution.needs_force))
+    after = action.advise_in_clause("to make up for it")
     return _Wording(problem, f"to keep that run, apply after {caution.old_time}", after)
+
+
+def _backfill(caution: Caution, *, include_skipped: bool = False, force: bool = False) -> ActionForm:
+    """Return the backfill of what an edit leaves out. A changed trigger always leaves doubt, so it keeps its caution."""
+    return ActionForm(
+        verb="backfill",
+        schedule=caution.schedule,
+        first=caution.first_missed,
+        last=caution.last_missed,
+        include_skipped=include_skipped,
+        force=force,
+    )
 
 
 def explain_deployment_refusal(reason: str, detail: Mapping[str, Any]) -> Advice | None:

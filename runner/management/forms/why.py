@@ -1,13 +1,13 @@
 """Explains one occurrence: a code, and a sentence with the next command."""
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from itertools import groupby
 from types import MappingProxyType
 from typing import Final
 
 from msgspec.structs import replace
 
-from fencepost.models.common import Launch
+from fencepost.models.common import ActionForm, Launch
 from fencepost.models.resolutions import UNRECORDED
 from fencepost.models.schedules import BlockedForm, ExplainedForm, WhyForm
 from fencepost.runner.checkpoint.apply.new_runs.backfill import backfill_unsupported_reason
@@ -33,6 +33,7 @@ from fencepost.runner.management.forms.occurrence_lists import schedule_name
 from fencepost.runner.management.forms.resolutions import resolution_form
 from fencepost.runner.schedule_spec import After
 
+MAX_EXAMINED: Final = 50
 _WAS_DISABLED: Final = "the schedule was disabled then"
 _DISABLED_OR_MAX_RUNS: Final = "the schedule was disabled then, or had reached `max_runs`"
 _SKIPPED: Final = MappingProxyType(
@@ -89,8 +90,9 @@ def explain_skip(
         return WhyForm(form.at, skip.reason, skip.blocked_by, f"blocked by a run that {since}")
     message = form.because if form.skipped == skip.reason and form.because else None
     if endpoint is not None and skip.reason == MISSED_WINDOW and skip.resolution is None:
-        again = f"fencepost redeliver --endpoint {skip.namespace}/{endpoint} --since {form.at}"
-        message = f"its deadline passed before it was planned; `{again}` sends it and later undelivered webhooks"
+        again = ActionForm(verb="redeliver", endpoint=f"{skip.namespace}/{endpoint}", first=form.at)
+        advice = again.advise_in_clause("to send it and later undelivered webhooks")
+        message = f"its deadline passed before it was planned; {advice}"
     return _explain_without_run(form.at, skip.reason, message)
 
 
@@ -141,14 +143,14 @@ def explain_unplanned(form: ExplainedForm, row: Schedule, at_ms: int) -> WhyForm
     )
 
 
-def with_verdict(form: WhyForm, row: Schedule, verdict: Verdict) -> tuple[WhyForm, str | None]:
+def with_verdict(form: WhyForm, row: Schedule, verdict: Verdict) -> tuple[WhyForm, ActionForm | None]:
     """Add to an explanation whether the occurrence launched. "May have run" replaces any claim that it did not.
 
     Args:
         row: the schedule that the verdict is about; for an `after` schedule it may be one upstream.
 
     Returns:
-        The explanation, and the backfill that would run it, with `{span}` for its times. None is offered for an
+        The explanation, and the backfill that would run it, without its times. None is offered for an
         occurrence that may have run, here or under another scheduler.
     """
     form, record = replace(form, launch=verdict.launch), verdict.record
@@ -167,7 +169,7 @@ def with_verdict(form: WhyForm, row: Schedule, verdict: Verdict) -> tuple[WhyFor
         return replace(form, launch=Launch.DECLINED), None
     if verdict.upstream_reported_success:
         form = replace(form, says=f"{form.says}; the upstream work reported success, so check that it is complete")
-    return form, _backfill_command(row, verdict)
+    return form, _backfill(row, verdict)
 
 
 def with_resolution(form: WhyForm, record: Run | SkipRange | None, *, with_reason: bool) -> WhyForm:
@@ -178,33 +180,42 @@ def with_resolution(form: WhyForm, record: Run | SkipRange | None, *, with_reaso
     return replace(form, says=f"{resolution.summary}; {form.says}", resolution=resolution)
 
 
-def _backfill_command(row: Schedule, verdict: Verdict) -> str | None:
-    """Return a backfill command with a `{span}` placeholder, or None if backfill does not apply.
+def _backfill(row: Schedule, verdict: Verdict) -> ActionForm | None:
+    """Return a backfill without its times, or None if backfill does not apply.
 
     It is offered only for an occurrence since the schedule's creation that certainly never launched.
     """
     record = verdict.record
     can_run = row.deleted_ms is None and backfill_unsupported_reason(row, replays=True) is None
     if verdict.upstream_reported_success and can_run:
-        return f"fencepost backfill {schedule_name(row)} {{span}} --force"
+        return ActionForm(verb="backfill", schedule=schedule_name(row), force=True)
     if verdict.launch is not Launch.NEVER or verdict.reason == BEFORE_CREATION or not can_run:
         return None
     if record is not None and row.spec.is_delivery and verdict.reason == MISSED_WINDOW:
         return None  # `redeliver` sends it
     replays = verdict.reason != DISABLED and (record is not None or isinstance(row.spec.trigger, After))
-    return f"fencepost backfill {schedule_name(row)} {{span}}{' --include-skipped' if replays else ''}"
+    return ActionForm(verb="backfill", schedule=schedule_name(row), include_skipped=replays)
 
 
-def with_backfill_commands(rows: Iterable[tuple[WhyForm, str | None]]) -> list[WhyForm]:
-    """Append the backfill command to each explanation; neighbours with the same explanation share one."""
+def with_backfill_commands(
+    rows: Iterable[tuple[WhyForm, ActionForm | None]], examine: Callable[[ActionForm], ActionForm]
+) -> list[WhyForm]:
+    """Append the backfill command to each explanation; neighbours with the same explanation share one.
+
+    Args:
+        examine: replaces the default caution of a backfill. It is called for the first `MAX_EXAMINED`.
+    """
     answer: list[WhyForm] = []
-    for (_, message, command), group in groupby(rows, key=lambda each: (each[0].what, each[0].says, each[1])):
+    examined = 0
+    for (_, message, action), group in groupby(rows, key=lambda each: (each[0].what, each[0].says, each[1])):
         same = [form for form, _ in group]
-        if command is not None:
-            filled = command.format(span=f"--from {same[0].at} --to {same[-1].at}")
-            same = [
-                replace(each, says=f"{message}; `{filled}` would run {'them' if same[1:] else 'it'}") for each in same
-            ]
+        if action is not None:
+            backfill = replace(action, first=same[0].at, last=same[-1].at)
+            if (examined := examined + 1) <= MAX_EXAMINED:
+                backfill = examine(backfill)
+            offer = f"`{backfill.command}` would run {'them' if same[1:] else 'it'}"
+            says = "; ".join(filter(None, (message, backfill.caution_clause, offer)))
+            same = [replace(each, says=says) for each in same]
         answer += same
     return answer
 

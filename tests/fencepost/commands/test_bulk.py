@@ -37,6 +37,10 @@ def shop(monkeypatch):
     return Shop()
 
 
+def printed_json(output):
+    return json.loads(re.sub(r"(?m)^fencepost: .*", "", output))
+
+
 def test_lists_and_reruns_select_the_same_jobs(shop):
     runs, times = {}, {}
     for name, task, host in [
@@ -58,7 +62,7 @@ def test_lists_and_reruns_select_the_same_jobs(shop):
         "--namespace none": set(),
     }.items():
         for command in ("jobs --state Failed", "runs --state Failed", "rerun --dry-run"):
-            found = [runs[each["run_id"]] for each in json.loads(shop.cli(f"{command} {filters} --json"))]
+            found = [runs[each["run_id"]] for each in printed_json(shop.cli(f"{command} {filters} --json"))]
             assert sorted(found) == sorted(expected), (command, filters)
     assert shop.ids("Pending") == []
 

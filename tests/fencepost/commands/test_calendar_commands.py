@@ -16,7 +16,7 @@ from tests.support.responses import build
 from tests.support.scripted_voter import KEY, ScriptedVoter, hangs_up, responds, responds_json, write_operator_config
 
 NAME = {"namespace": "demo", "name": "close"}
-SPAN = ["--from", "2026-01-01", "--to", "2026-01-02T12:00:00+02:00"]
+SPAN = ["--from", "2026-01-01T00:00", "--to", "2026-01-02T12:00:00+02:00"]
 INSTANTS = {"from": "2026-01-01T00:00:00Z", "to": "2026-01-02T10:00:00Z"}
 
 

@@ -67,6 +67,10 @@ async def test_attesting_a_host_in_a_browser():
         await window.click("text=Sign in >> nth=-1")
         await window.wait_for_selector("text=Review and attest web-1")
         await window.click("text=Review and attest web-1")
+        await window.set_viewport_size({"width": 1280, "height": 720})
+        button = await window.locator("dialog >> button:has-text('Attest 4')").bounding_box()
+        frame = await window.locator("#question").bounding_box()
+        assert button["y"] + button["height"] <= frame["y"] + frame["height"] <= 720
         await window.check("input[name=ground] >> nth=0")
         await window.fill("input[name=evidence]", "instance terminated, OPS-9")
         await window.fill("input[name=statement]", HOST_STATEMENT)

@@ -4,7 +4,6 @@ import re
 
 import pytest
 
-from fencepost.console.command_links import link_commands
 from fencepost.worker.protocol import Interruption, Quiet, TaskTarget
 from tests.fencepost.console.test_incident_overview import section
 from tests.fencepost.console.test_pages_in_browser import signed_in
@@ -12,8 +11,6 @@ from tests.support import incident
 from tests.support.browser import SIZES, accessibility_violations, browser, page
 from tests.support.console import console
 from tests.support.jobs import submit
-
-RUN = "01a281de-ec00-8c3f-bc95-ce15cba6619d"
 
 
 def six_problems():
@@ -29,15 +26,6 @@ def six_problems():
         else:
             driver.report(Quiet, run_id, interrupted=Interruption("unknown", driver.now_ms))
     return driver
-
-
-def test_only_commands_that_have_a_page_become_links():
-    parts = link_commands(f"It hangs. `fencepost show {RUN}` has the line. Run `fencepost doctor`.")
-    assert list(parts) == [
-        ("It hangs. ", None),
-        ("The run", f"runs/{RUN}"),
-        (" has the line. Run `fencepost doctor`.", None),
-    ]
 
 
 async def test_problems_have_working_links_instead_of_commands_and_run_ids():

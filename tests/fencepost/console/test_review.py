@@ -2,6 +2,7 @@
 
 import html
 import re
+import sys
 
 import pytest
 
@@ -191,3 +192,14 @@ async def test_an_outage_is_not_reported_as_nothing_to_answer(shop):
         assert ("Unavailable." in text, "left to answer" in text) == (True, False)
         assert "3 answers need your attention" in await send(site, form)
     assert outcomes(shop) == UNTOUCHED
+
+
+async def test_questions_are_sorted_by_job_id_across_pages_and_show_each_idempotency_key(shop, monkeypatch):
+    monkeypatch.setattr(sys.modules["fencepost.console.pages.review"], "MAX_QUESTIONS", 3)
+    async with serve(shop) as site:
+        await site.sign_in()
+        first = await site.get("review")
+        text = first + await site.get(html.unescape(re.search(r'href="[./]*([^"]+)" rel="next"', first)[1]))
+    assert re.findall(r'target="_blank">shop/(\w+)', text) == sorted(NAMES)
+    runs = [decoded(await shop.owner.ask("GET", f"/v1/runs/{shop.runs[name]}")) for name in sorted(NAMES)]
+    assert re.findall("Idempotency key <code>(.*?)<", text) == [run["idempotency_key"] for run in runs]

@@ -94,7 +94,7 @@ async def test_only_a_persons_cancellation_excuses_a_run():
     site.due(4)
     site.report(running, ConfirmStopped, consumed=True, ended_ms=site.clock.now_ms)
     assert await site.summary() == [("payout", 2, 1, "Cancelled"), ("payout", 3, 1, "superseded")]
-    assert [each["may_have_run"] for each in await site.items()] == [True, False]
+    assert [each["may_have_run"] for each in await site.items()] == [True, True]
 
 
 async def test_deliberate_skips_are_excused_and_a_growing_range_is_counted():

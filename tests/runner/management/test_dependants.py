@@ -111,9 +111,10 @@ async def test_no_backfill_is_suggested_for_occurrences_before_an_upstream_renam
     (redefined,) = await why(owner, "report", "01:00", "01:00")
     at = "2026-01-01T01:00:00Z"
     again = f"`fencepost backfill demo/report --from {at} --to {at} --include-skipped` would run it"
+    caution = f"the schedule's times changed at {at}; a run at another time may have done this work"
     assert redefined == (
         "redefined",
-        f"it waited for run {one} of demo/tick when the schedule was edited; {again}",
+        f"it waited for run {one} of demo/tick when the schedule was edited; {caution}; {again}",
     )
     ((what, says),) = await why(owner, "report", "00:00", "00:00")
     assert (what, "backfill" in says) == ("before_definition", False)

@@ -190,7 +190,7 @@ async def test_dead_letters_are_listed_and_redelivered_from_a_given_time() -> No
     since = format_timestamp(first_ms + 2 * 60_000)
     span = {"namespace": "demo", "name": "close", "from": since, "to": since}
     (explanation,) = decoded(await owner.ask("GET", "/v1/why", **span))
-    assert f"`fencepost redeliver --endpoint demo/ledger --since {since}` sends it" in explanation["says"]
+    assert f"run `fencepost redeliver --endpoint demo/ledger --since {since}`" in explanation["says"]
     would = decoded(await owner.ask("POST", "/v1/redeliver", ALL | {"since": since, "dry_run": True}, key=None))
     assert (would["count"], would["runs"], would["missed"][0]["count"], would["more_from"]) == (4, [run_id], 3, None)
     done = decoded(await change(owner, "/v1/redeliver", ALL | {"since": since}, 2))

@@ -103,7 +103,9 @@ async def test_the_attestation_of_a_rerun_lists_only_the_skips_since_it_started(
     lose(site, rerun := site.start())
     site.advance(4, 5)
     reply = await attest(site, rerun)
-    assert reply["skipped"] == [{"schedule": "demo/tick", "from": at(4), "to": at(5), "count": 2}]
+    (skipped,) = reply["skipped"]
+    assert skipped.pop("action")["caution"].startswith("An overlapping run ended as Quiesced")
+    assert skipped == {"schedule": "demo/tick", "from": at(4), "to": at(5), "count": 2}
 
 
 async def test_runs_that_queued_earlier_keep_their_turn_and_are_previewed(site):

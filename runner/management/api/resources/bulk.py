@@ -37,11 +37,12 @@ from fencepost.runner.checkpoint.tables.selection import Selection, page_of_jobs
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import job_name
 from fencepost.runner.management.api import restore_wait
-from fencepost.runner.management.api.batches import Item, predict_refusal, refusal_form, submit_batch
+from fencepost.runner.management.api.batches import Includes, Item, predict_refusal, refusal_form, submit_batch
 from fencepost.runner.management.api.dry_run import UNSENT
 from fencepost.runner.management.api.filters import selection_of
 from fencepost.runner.management.api.parameters import bad_request, body_without_query, name_parts
 from fencepost.runner.management.api.permissions import require_access, visible_schedule
+from fencepost.runner.management.api.repeat_evidence import is_in_doubt
 from fencepost.runner.management.api.request_kinds import OwnerRequest, ParsedRequest, Read
 from fencepost.runner.management.api.rerun_dependants import dependants_of_rerun
 from fencepost.runner.management.api.resources.jobs import job_form
@@ -96,7 +97,13 @@ def post_rerun_batch(request: Request) -> ParsedRequest:
     rerun = partial(Rerun, succeeded=body.succeeded, force=body.force or UNSET, timeout_ms=body.timeout_ms or UNSET)
     ops = [rerun(UNSENT, run_id, current=body.current or UNSET, unless_resolved=True) for run_id in body.run_ids]
     return OwnerRequest(
-        partial(submit_batch, request=request, items=ops, schedule=body.schedule, permanent=body.permanent),
+        partial(
+            submit_batch,
+            request=request,
+            items=ops,
+            schedule=body.schedule,
+            includes=Includes(body.permanent, body.may_have_run),
+        ),
         is_change=True,
     )
 
@@ -170,7 +177,7 @@ def _job_matches(
     schedule_ids, following = page_of_jobs(db, selection, after, limit)
     for job in jobs.by_ids(db, schedule_ids):
         op = CancelJob(UNSENT, job.spec.namespace, job.spec.name)
-        refusal = refusal_form(predict_refusal(commit, op, principal, permanent=False))
+        refusal = refusal_form(predict_refusal(commit, op, principal))
         matches.append(MatchForm(job=job_form(db, commit.head.cluster_id, job), refusal=refusal))
     return matches, following
 
@@ -189,7 +196,7 @@ def _run_matches(
     matches: list[MatchForm] = []
     for run in runs:
         op = _previewed_op(query, principal, run.run_id)
-        refusal = refusal_form(predict_refusal(commit, op, principal, permanent=query.permanent))
+        refusal = refusal_form(predict_refusal(commit, op, principal, Includes(query.permanent, query.may_have_run)))
         form = run_form(run, commit.cache.attempts(run.run_id), zones[run.schedule_id])
         is_outdated = is_rerun and not query.current and has_earlier_definition(commit, run)
         is_delayed = not is_rerun and run.backlog == "delayed"
@@ -197,7 +204,9 @@ def _run_matches(
             run=form, refusal=refusal, definition_changed=is_outdated or UNSET, delayed=is_delayed or UNSET
         )
         if is_rerun and refusal is None:
-            match = structs.replace(match, dependants=dependants_of_rerun(commit, run) or UNSET)
+            match = structs.replace(
+                match, dependants=dependants_of_rerun(commit, run) or UNSET, in_doubt=is_in_doubt(commit, run) or UNSET
+            )
         matches.append(match)
     return matches, following
 

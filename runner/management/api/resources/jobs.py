@@ -19,6 +19,7 @@ from fencepost.models.jobs import (
     JobBody,
     JobForm,
     RescheduleBody,
+    describe_unsuccessful_duplicate,
 )
 from fencepost.models.queries import GET_JOB, LIST_JOBS, JobQuery, JobsQuery, SubmitQuery
 from fencepost.runner.checkpoint.apply.jobs import ignored_settings
@@ -149,7 +150,9 @@ def get_job(request: Request, query: JobQuery) -> ParsedRequest:
 def submission_warnings(spec: ScheduleSpec, body: JobBody, result: Mapping[str, Any], fleet: Fleet) -> list[str]:
     """Warn if a new job lacks its task's defaults, or no worker could start it. The worker may be deployed next."""
     if not result.get("created"):
-        return [warning for setting, warning in _IGNORED.items() if setting in result]
+        ignored = [warning for setting, warning in _IGNORED.items() if setting in result]
+        unsuccessful = describe_unsuccessful_duplicate(body.id, result.get("state", ""))
+        return ignored if unsuccessful is None else [*ignored, unsuccessful]
     problem = fleet.diagnose(spec.target, spec.pool, spec.namespace, not_idempotent=spec.idempotent is False)
     waits = f"{problem.message}; the job waits for a compatible worker" if problem and problem.waits else None
     missed = None if body.call is None else fleet.describe_missed_defaults(body.call, body)

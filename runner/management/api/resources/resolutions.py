@@ -14,7 +14,7 @@ from fencepost.runner.checkpoint.ops.resolution_ops import Resolve
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.management.api import resolve_range
 from fencepost.runner.management.api.batches import submit_batch
-from fencepost.runner.management.api.dependant_backfills import backfills_after_run
+from fencepost.runner.management.api.dependant_backfills import backfills_after_run, response_fields
 from fencepost.runner.management.api.dry_run import UNSENT
 from fencepost.runner.management.api.parameters import BECAUSE, bad_request, body_without_query, namespaced_body
 from fencepost.runner.management.api.permissions import require_visible_runs
@@ -51,7 +51,9 @@ def post_resolve(request: Request) -> ParsedRequest:
 
 
 def _resolve_with_commands(_db: sqlite3.Connection, op: Resolve, commit: Commit) -> Change:
-    return Change(lambda operation, _: replace(op, operation=operation), {"commands": backfills_after_run(commit, op)})
+    return Change(
+        lambda operation, _: replace(op, operation=operation), response_fields(backfills_after_run(commit, op))
+    )
 
 
 @router.post(RESOLVE_BATCH)

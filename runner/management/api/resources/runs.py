@@ -74,6 +74,7 @@ from fencepost.runner.management.api.permissions import (
     visible_run,
 )
 from fencepost.runner.management.api.pool_queues import pool_queues
+from fencepost.runner.management.api.repeat_evidence import doubt_of_run
 from fencepost.runner.management.api.request_kinds import (
     Change,
     DeferredChange,
@@ -294,6 +295,8 @@ def show_run(
     if not will_retry:  # a retry keeps the overlap slot
         form = replace(form, queued=queued_behind(commit, run) or UNSET)
     form = replace(form, pool_queue=next(iter(pool_queues(db, principal, attempts).values()), UNSET))
+    if run.state in TERMINAL and run.state is not RunState.SUCCEEDED:
+        form = replace(form, caution=doubt_of_run(db, run).caution or UNSET)
     if run.state in TERMINAL and (dependants := dependants_of_rerun(commit, run)):
         form = replace(form, dependants=dependants)
     return replace(form, restored=True) if is_from_backup(db, queries.head(db), run) else form

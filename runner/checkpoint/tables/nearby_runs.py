@@ -1,0 +1,61 @@
+"""Finds the runs of a schedule around a time, for advice. Each query seeks, and reads at most `MAX_NEARBY` rows."""
+
+# ruff: noqa: S608 -- statements are built from constants; values are always bound
+
+import sqlite3
+from typing import Final
+
+from fencepost.runner.checkpoint.tables.schema import RUNS_AFTER
+
+MAX_NEARBY: Final = 10
+
+_NOT_ENDED_BEFORE: Final = "IFNULL(ended_ms, :since) >= :since"
+# A trigger's ID is its idempotency key, which sorts by time.
+_MANUAL: Final = f"""
+    SELECT run_id FROM (
+        SELECT run_id, ended_ms FROM runs INDEXED BY runs_triggered WHERE schedule_id = :id AND trigger_id IS NOT NULL
+        ORDER BY trigger_id DESC LIMIT {MAX_NEARBY}
+    ) WHERE {_NOT_ENDED_BEFORE}"""
+_SCHEDULED: Final = "SELECT run_id, created_ms, ended_ms FROM runs WHERE schedule_id = :id AND scheduled_for_ms"
+_AROUND: Final = f"""
+    SELECT run_id FROM (
+        SELECT * FROM ({_SCHEDULED} < :first ORDER BY scheduled_for_ms DESC LIMIT {MAX_NEARBY})
+        UNION ALL SELECT * FROM ({_SCHEDULED} > :last ORDER BY scheduled_for_ms LIMIT {MAX_NEARBY})
+    ) WHERE {_NOT_ENDED_BEFORE} AND created_ms <= :until"""
+_FROM: Final = f"SELECT run_id FROM ({_SCHEDULED} >= :first ORDER BY scheduled_for_ms LIMIT {MAX_NEARBY})"
+_PREVIOUS: Final = """
+    SELECT MAX(at_ms) FROM (
+        SELECT MAX(scheduled_for_ms) AS at_ms FROM runs WHERE schedule_id = :id AND scheduled_for_ms < :at
+        UNION ALL SELECT MAX(first_ms) FROM skips WHERE schedule_id = :id AND first_ms < :at
+        UNION ALL SELECT MAX(last_ms) FROM skips WHERE schedule_id = :id AND last_ms < :at)"""
+_DEPENDANTS: Final = (
+    f"SELECT schedule_id FROM schedules INDEXED BY schedules_after WHERE namespace = ? AND {RUNS_AFTER} = ?"
+    f" AND {RUNS_AFTER} IS NOT NULL AND deleted_ms IS NULL"
+)
+
+
+def manual(db: sqlite3.Connection, schedule_id: str, since_ms: int) -> list[str]:
+    """Return the IDs of the latest manual runs that had not finished before a time, newest first."""
+    return [run_id for (run_id,) in db.execute(_MANUAL, {"id": schedule_id, "since": since_ms})]
+
+
+def around(db: sqlite3.Connection, schedule_id: str, due_ms: tuple[int, int], open_ms: tuple[int, int]) -> list[str]:
+    """Return the IDs of the scheduled runs next to the span `due_ms` that were unfinished during the span `open_ms`."""
+    values = {"id": schedule_id, "first": due_ms[0], "last": due_ms[1], "since": open_ms[0], "until": open_ms[1]}
+    return [run_id for (run_id,) in db.execute(_AROUND, values)]
+
+
+def scheduled_from(db: sqlite3.Connection, schedule_id: str, first_ms: int) -> list[str]:
+    """Return the IDs of the first scheduled runs at or after a time."""
+    return [run_id for (run_id,) in db.execute(_FROM, {"id": schedule_id, "first": first_ms})]
+
+
+def previous_occurrence_ms(db: sqlite3.Connection, schedule_id: str, at_ms: int) -> int | None:
+    """Return the latest recorded occurrence before a time. Of a skip range, only the ends are recorded."""
+    found: int | None = db.execute(_PREVIOUS, {"id": schedule_id, "at": at_ms}).fetchone()[0]
+    return found
+
+
+def dependants(db: sqlite3.Connection, namespace: str, name: str) -> list[str]:
+    """Return the IDs of the schedules that run directly after this one, of which an apply allows only a few dozen."""
+    return [schedule_id for (schedule_id,) in db.execute(_DEPENDANTS, (namespace, name))]

@@ -1,0 +1,242 @@
+"""Reads the evidence by which `forms.caution` decides whether running past work may repeat an effect.
+
+The *period* of an occurrence begins at the occurrence before it, because a person may do the work early. It has no end,
+because a person may make up for the work at any later time. Every search is bounded, and one that stops early counts
+as doubt.
+"""
+
+import sqlite3
+from collections import deque
+from collections.abc import Iterable, Sequence
+from typing import Final
+
+from msgspec.structs import replace
+
+from fencepost.models.common import ActionForm
+from fencepost.runner.checkpoint.apply.new_runs.new_run import repeat_policy
+from fencepost.runner.checkpoint.apply.write_run import effective_idempotent
+from fencepost.runner.checkpoint.records import Attempt, Head, Run, Schedule
+from fencepost.runner.checkpoint.states.occurrence import coverage_of
+from fencepost.runner.checkpoint.states.repeats import may_have_had_effect
+from fencepost.runner.checkpoint.states.resolution import is_done, is_resolved
+from fencepost.runner.checkpoint.states.run import TERMINAL
+from fencepost.runner.checkpoint.tables import coverage, nearby_runs, queries
+from fencepost.runner.checkpoint.tables.deliveries import may_have_been_delivered
+from fencepost.runner.checkpoint.tables.nearby_runs import MAX_NEARBY
+from fencepost.runner.checkpoint.tables.transaction import Commit
+from fencepost.runner.ids import MAX_TIMESTAMP_MS, format_timestamp
+from fencepost.runner.management.forms import caution, lost_work
+from fencepost.runner.management.forms.caution import Doubt, Evidence, Rival
+
+MAX_DEPENDANTS: Final = 64
+"""How many schedules down a chain are searched for manual runs."""
+_OVERLAP_REASONS: Final = frozenset({"overlap", "queue_full", "superseded"})
+
+Span = tuple[int, int]
+
+
+def doubt_of_run(db: sqlite3.Connection, run: Run) -> Doubt:
+    """Decide about the rerun or redelivery of a finished run."""
+    head, schedule, attempts = queries.head(db), _schedule(db, run.schedule_id), queries.attempts(db, run.run_id)
+    if run.is_job or run.is_notification:  # it has no period, and no other run
+        evidence = Evidence(restored_ms=_if_since(head.restored_ms, run.created_ms))
+    elif run.scheduled_for_ms is None:
+        evidence = _evidence_for_manual_run(db, head, schedule, run)
+    else:
+        due_ms = (run.scheduled_for_ms, run.scheduled_for_ms)
+        rival = _find_overlap(db, run.schedule_id, due_ms, [due_ms, *_busy_spans(run, attempts)])
+        if rival is None and run.reason in _OVERLAP_REASONS:
+            rival = Rival("overlapping", None)
+        evidence = _evidence_for_period(db, head, schedule, due_ms, rival)
+    if coverage.is_from_backup(db, head, run, attempts):  # after a rewind, times do not show that
+        evidence = replace(evidence, restored_ms=head.restored_ms)
+    evidence = replace(
+        evidence,
+        is_forced=run.backlog == "forced",
+        effects=() if run.is_delivery else _effects(head, run, attempts),
+        is_idempotent=_is_idempotent(run, schedule),
+        may_be_delivered=may_have_been_delivered(db, run),
+    )
+    return caution.decide(evidence)
+
+
+def doubt_of_occurrences(db: sqlite3.Connection, schedule: Schedule, first_ms: int, last_ms: int) -> Doubt:
+    """Decide about a backfill of the occurrences in an inclusive span that never launched."""
+    due_ms = (first_ms, last_ms)
+    rival = _find_blocker(db, schedule, due_ms) or _find_overlap(db, schedule.schedule_id, due_ms, [due_ms])
+    return caution.decide(_evidence_for_period(db, queries.head(db), schedule, due_ms, rival))
+
+
+def backfill_action(
+    db: sqlite3.Connection, schedule: Schedule, first_ms: int, last_ms: int, *, include_skipped: bool = True
+) -> ActionForm:
+    """Return the backfill of an inclusive span, with its caution."""
+    return ActionForm(
+        verb="backfill",
+        caution=doubt_of_occurrences(db, schedule, first_ms, last_ms).caution,
+        schedule=schedule.spec.qualified_name,
+        first=format_timestamp(first_ms),
+        last=format_timestamp(last_ms),
+        include_skipped=include_skipped,
+    )
+
+
+def is_in_doubt(commit: Commit, run: Run) -> bool:
+    """Return whether `doubt_of_run` has a caution. Most runs of a bulk rerun show that by their cached attempts."""
+    effects = _effects(commit.head, run, commit.cache.attempts(run.run_id))
+    own = Evidence(effects=effects, is_idempotent=_is_idempotent(run, commit.cache.schedule_of(run)))
+    # Not `commit.tables`: its flush would evict the finished runs.
+    return caution.decide(own).caution is not None or doubt_of_run(commit.cache.db, run).caution is not None
+
+
+def needs_single_rerun(commit: Commit, run: Run) -> bool:
+    """Return whether a bulk rerun passes over a run, because it is not idempotent and may have had an effect."""
+    if effective_idempotent(run, commit.cache.schedule_of(run).spec) is not False:
+        return False
+    return bool(_effects(commit.head, run, commit.cache.attempts(run.run_id)))
+
+
+def _is_idempotent(run: Run, schedule: Schedule) -> bool:
+    """Return whether the run and its schedule both say so. After an edit, the advice runs the current definition."""
+    return effective_idempotent(run, schedule.spec) is True and schedule.spec.idempotent is True
+
+
+def _effects(head: Head, run: Run, attempts: Sequence[Attempt]) -> list[Attempt]:
+    if lost_work.never_launched(head, attempts):
+        return []
+    policy = repeat_policy(run)
+    return [attempt for attempt in attempts if may_have_had_effect(policy, attempt)]
+
+
+def _evidence_for_period(
+    db: sqlite3.Connection, head: Head, schedule: Schedule, due_ms: Span, overlap: Rival | None
+) -> Evidence:
+    since_ms = _period_start_ms(db, schedule, due_ms[0])
+    return replace(
+        _evidence_of_schedule(db, head, schedule, since_ms, due_ms[0]),
+        rival=_find_manual_run(db, schedule.schedule_id, since_ms) or overlap,
+        dependant_rival=_find_dependant_rival(db, schedule, since_ms, due_ms),
+    )
+
+
+def _evidence_for_manual_run(db: sqlite3.Connection, head: Head, schedule: Schedule, run: Run) -> Evidence:
+    """A manual run has no period of its own. It may stand for the latest occurrence, or for a later one."""
+    previous_ms = nearby_runs.previous_occurrence_ms(db, run.schedule_id, run.created_ms + 1)
+    since_ms = run.created_ms if previous_ms is None else previous_ms
+    scheduled = nearby_runs.scheduled_from(db, run.schedule_id, since_ms)
+    instant_ms = (run.created_ms, run.created_ms)
+    rival = (
+        _find_manual_run(db, run.schedule_id, since_ms, besides=run.run_id)
+        or _first_rival(db, "scheduled", scheduled)
+        or _find_overlap(db, run.schedule_id, instant_ms, [instant_ms])
+    )
+    evidence = _evidence_of_schedule(db, head, schedule, since_ms, run.created_ms)
+    # `keep` prunes scheduled runs sooner than retention prunes manual ones.
+    has_lost_runs = _if_since(schedule.pruned_before_ms, run.created_ms) is not None
+    return replace(evidence, rival=rival, is_pruned=has_lost_runs)
+
+
+def _evidence_of_schedule(
+    db: sqlite3.Connection, head: Head, schedule: Schedule, since_ms: int, at_ms: int
+) -> Evidence:
+    """Return the reasons for which another run may have done work that was due at `at_ms`, without a record of it."""
+    # A dependant has the times of the schedule at the start of its chain.
+    covered = [coverage_of(each) for each in (schedule, coverage.root_of(db, schedule))]
+    retimed_ms = max((each.retimed_ms for each in covered if each.retimed_ms != each.created_ms), default=None)
+    # Only retention deletes manual runs, whereas `keep` also advances `pruned_before_ms`.
+    is_past_retention = at_ms + schedule.spec.retention_s * 1_000 <= head.now_ms
+    return Evidence(
+        restored_ms=_if_since(head.restored_ms, since_ms),
+        retimed_ms=_if_since(retimed_ms, since_ms),
+        max_runs=schedule.spec.max_runs,
+        is_pruned=is_past_retention and _if_since(schedule.pruned_before_ms, at_ms) is not None,
+    )
+
+
+def _period_start_ms(db: sqlite3.Connection, schedule: Schedule, at_ms: int) -> int:
+    """Return the time of the previous occurrence or, if none is recorded, the earliest that it can have had."""
+    starts_ms = (
+        nearby_runs.previous_occurrence_ms(db, schedule.schedule_id, at_ms),
+        coverage_of(schedule).created_ms,
+        schedule.pruned_before_ms,
+    )
+    return max((each for each in starts_ms if each is not None and each < at_ms), default=at_ms)
+
+
+def _find_manual_run(db: sqlite3.Connection, schedule_id: str, since_ms: int, besides: str = "") -> Rival | None:
+    run_ids = nearby_runs.manual(db, schedule_id, since_ms)
+    rival = _first_rival(db, "manual", [each for each in run_ids if each != besides])
+    return Rival("manual", None) if rival is None and len(run_ids) == MAX_NEARBY else rival
+
+
+def _first_rival(db: sqlite3.Connection, kind: caution.RivalKind, run_ids: Sequence[str]) -> Rival | None:
+    """Return the first of these runs that may have done any work, or still can."""
+    for run in _runs(db, run_ids):
+        if _may_do_work(db, run):
+            return Rival(kind, run)
+    return Rival(kind, None) if len(run_ids) == MAX_NEARBY else None
+
+
+def _may_do_work(db: sqlite3.Connection, run: Run) -> bool:
+    if run.state not in TERMINAL or is_done(run):
+        return True
+    return bool(_effects(queries.head(db), run, queries.attempts(db, run.run_id)))
+
+
+def _find_blocker(db: sqlite3.Connection, schedule: Schedule, due_ms: Span) -> Rival | None:
+    """Return the run in whose favor the overlap policy skipped some of these occurrences."""
+    skips = coverage.skips_within(db, schedule.schedule_id, *due_ms, MAX_NEARBY)
+    for skip in (each for each in skips if each.reason in _OVERLAP_REASONS):
+        blocker = None if skip.blocked_by is None else queries.run(db, skip.blocked_by)
+        if blocker is None or _may_do_work(db, blocker):
+            return Rival("overlapping", blocker)
+    return Rival("overlapping", None) if len(skips) == MAX_NEARBY else None
+
+
+def _find_overlap(db: sqlite3.Connection, schedule_id: str, due_ms: Span, spans: Sequence[Span]) -> Rival | None:
+    """Return a neighbouring occurrence's run that was executing during one of these spans."""
+    open_ms = (min(first_ms for first_ms, _ in spans), max(last_ms for _, last_ms in spans))
+    for run in _runs(db, nearby_runs.around(db, schedule_id, due_ms, open_ms)):
+        for start_ms, end_ms in map(_attempt_span, _effects(queries.head(db), run, queries.attempts(db, run.run_id))):
+            if any(start_ms < last_ms and first_ms < end_ms for first_ms, last_ms in spans):
+                return Rival("overlapping", run)
+    return None
+
+
+def _busy_spans(run: Run, attempts: Sequence[Attempt]) -> list[Span]:
+    """Return when a run was executing or, if it has no attempt, waiting."""
+    return list(map(_attempt_span, attempts)) or [(run.created_ms, run.ended_ms or MAX_TIMESTAMP_MS)]
+
+
+def _attempt_span(attempt: Attempt) -> Span:
+    return attempt.claimed_ms, attempt.ended_ms or MAX_TIMESTAMP_MS
+
+
+def _find_dependant_rival(db: sqlite3.Connection, upstream: Schedule, since_ms: int, due_ms: Span) -> Rival | None:
+    """Return a manual run of a schedule down the chain that the upstream's success for these times would start."""
+    waiting = deque(nearby_runs.dependants(db, *upstream.spec.full_name))
+    for _ in range(MAX_DEPENDANTS):
+        if not waiting:
+            return None
+        dependant = _schedule(db, waiting.popleft())
+        record = queries.run_or_skip_at(db, dependant.schedule_id, due_ms[0])
+        if due_ms[0] == due_ms[1] and (isinstance(record, Run) or is_resolved(record)):
+            continue  # it is not started again, so neither are its own dependants
+        if (rival := _find_manual_run(db, dependant.schedule_id, since_ms)) is not None:
+            return rival
+        waiting += nearby_runs.dependants(db, *dependant.spec.full_name)
+    return Rival("manual", None) if waiting else None
+
+
+def _if_since(at_ms: int | None, since_ms: int) -> int | None:
+    return at_ms if at_ms is not None and at_ms >= since_ms else None
+
+
+def _runs(db: sqlite3.Connection, run_ids: Iterable[str]) -> Iterable[Run]:
+    return filter(None, (queries.run(db, run_id) for run_id in run_ids))
+
+
+def _schedule(db: sqlite3.Connection, schedule_id: str) -> Schedule:
+    schedule = queries.schedule(db, schedule_id)
+    assert schedule is not None, "a schedule's row outlives its records"
+    return schedule

@@ -1,0 +1,81 @@
+"""Adds advice to the response of a committed change. It is read after the commit, so no voter stores or hashes it."""
+
+import sqlite3
+from collections.abc import Callable, Mapping
+from typing import Any, Final, TypeAlias
+
+from msgspec import to_builtins
+
+from fencepost.runner.calendar.timestamps import parse_utc_ms
+from fencepost.runner.checkpoint.ops import VERSION
+from fencepost.runner.checkpoint.ops.management_ops import AttestHostOp, AttestIncarnationOp, AttestOp
+from fencepost.runner.checkpoint.ops.schedule_ops import SetEnabled, Trigger
+from fencepost.runner.checkpoint.records import RunState
+from fencepost.runner.checkpoint.tables import outstanding, queries
+from fencepost.runner.checkpoint.tables.transaction import Commit
+from fencepost.runner.management.api.outstanding import resolve_command
+from fencepost.runner.management.api.repeat_evidence import backfill_action, needs_single_rerun
+from fencepost.runner.management.api.rerun_advice import rerun_action
+
+Fields: TypeAlias = Mapping[str, Any]
+
+
+def _advise_trigger(db: sqlite3.Connection, result: Fields) -> Fields:
+    """Warn that a manual run leaves its schedule's outstanding work as it is."""
+    run = queries.run(db, result.get("run_id", ""))
+    if run is None or run.state is RunState.SKIPPED:
+        return {}
+    stages = outstanding.stages_of_work(db, run.namespace, run.schedule_id)
+    groups = (outstanding.Group(run.namespace, run.schedule_id, stage, 0) for stage in stages)
+    newest = max(
+        filter(None, (outstanding.newest(db, group) for group in groups)), key=lambda each: each[0], default=None
+    )
+    if newest is None:
+        return {}
+    name, count = f"{run.namespace}/{run.schedule}", outstanding.count_of_work(db, run.namespace, run.schedule_id)
+    parts = [f"{name} has outstanding work ({count:,} in all), which a manual run does not settle"]
+    if (command := resolve_command(db, newest[1])) is not None:
+        parts.append(f"once this run has done {'that work' if count == 1 else 'the latest of it'}, run `{command}`")
+    parts.append(f"see `fencepost runs --outstanding --schedule {name}`")
+    return {"warnings": ["; ".join(parts)]}
+
+
+def _advise_enable(db: sqlite3.Connection, result: Fields) -> Fields:
+    skipped = result.get("skipped")
+    return {"skipped": _with_backfill(db, skipped, include_skipped=False)} if skipped else {}
+
+
+def _advise_attestation(db: sqlite3.Connection, result: Fields) -> Fields:
+    fields = dict(_rerun_fields(db, result)) if "run_id" in result else {}
+    if attested := result.get("attested"):
+        fields["attested"] = [{**each, **_rerun_fields(db, each)} for each in attested]
+    if skipped := result.get("skipped"):
+        fields["skipped"] = [_with_backfill(db, each, include_skipped=True) for each in skipped]
+    return fields
+
+
+def _rerun_fields(db: sqlite3.Connection, attested: Fields) -> Fields:
+    run = queries.run(db, attested["run_id"])
+    if run is None or run.state is not RunState.QUIESCED or attested.get("rerun_refusal"):
+        return {}
+    action = rerun_action(db, run).action
+    is_passed_over = needs_single_rerun(Commit.read_only(db, 0, VERSION), run)
+    return {"action": to_builtins(action), **({"needs_single_rerun": True} if is_passed_over else {})}
+
+
+def _with_backfill(db: sqlite3.Connection, skipped: Fields, *, include_skipped: bool) -> Fields:
+    namespace, _, name = skipped["schedule"].partition("/")
+    schedule = queries.schedule_named(db, namespace, name)
+    first_ms, last_ms = parse_utc_ms(skipped["from"]), parse_utc_ms(skipped["to"])
+    if schedule is None or first_ms is None or last_ms is None:  # a stored result may be older than a rename
+        return skipped
+    action = backfill_action(db, schedule, first_ms, last_ms, include_skipped=include_skipped)
+    return {**skipped, "action": to_builtins(action)}
+
+
+ADVISERS: Final[Mapping[type, Callable[[sqlite3.Connection, Fields], Fields]]] = {
+    Trigger: _advise_trigger,
+    SetEnabled: _advise_enable,
+    **dict.fromkeys((AttestOp, AttestIncarnationOp, AttestHostOp), _advise_attestation),
+}
+"""By type of operation. Each takes the fields of the response, and returns those to add or replace."""

@@ -1,0 +1,155 @@
+"""Decides whether a command that runs past work needs a caution. All advice to rerun, backfill or redeliver uses this.
+
+A caution is the default. It is omitted only if both of these hold:
+
+1. Nothing else can have done the work. That includes idempotent work, because another run has another key.
+2. The work is idempotent, or none of its own attempts can have had an effect. Failed does not show that.
+
+This only words advice: it refuses nothing and changes no state. `api.repeat_evidence` reads the evidence.
+"""
+
+from collections.abc import Iterator, Sequence
+from typing import Final, Literal, NamedTuple, TypeAlias
+
+from msgspec import Struct
+
+from fencepost.models.wording import format_duration
+from fencepost.runner.checkpoint.records import Attempt, AttemptState, Run, RunState
+from fencepost.runner.checkpoint.states.attempt_commands import EXIT
+from fencepost.runner.checkpoint.states.run import TERMINAL
+from fencepost.runner.ids import format_timestamp
+from fencepost.worker.protocol import CUT_OFF, PERMANENT
+
+RivalKind: TypeAlias = Literal["manual", "scheduled", "overlapping"]
+
+_OWN_FAILURES: Final = frozenset({EXIT, "raised", "remote", PERMANENT, None})
+"""The reasons with which work reports its own failure. Any other, such as a timeout, means that it was cut off."""
+_SIGNAL_EXIT: Final = 128
+"""A shell exits with a higher code if a signal killed its command."""
+_RIVALS: Final = {"manual": "A manual run", "scheduled": "A scheduled run", "overlapping": "An overlapping run"}
+
+
+class Rival(NamedTuple):
+    """Another run of the same schedule, which may have done the work or is still to run.
+
+    Attributes:
+        run: None if it is no longer on record.
+    """
+
+    kind: RivalKind
+    run: Run | None
+
+
+class Evidence(Struct, frozen=True, kw_only=True):
+    """What is known about a run, or about occurrences that have none.
+
+    Attributes:
+        restored_ms: a restore since the work's period began, which may have lost any run.
+        retimed_ms: a change of the schedule's times since then.
+        max_runs: the schedule's limit. It does not count skips, backfills or reruns, so a later run replaces them.
+        is_pruned: retention may have deleted a manual run since the work was due.
+        is_forced: it was backfilled although it may have run.
+        effects: its own attempts that may have had an effect, oldest first.
+        may_be_delivered: it is a webhook that its receiver may have accepted.
+        dependant_rival: a manual run of a dependant that the work's success would start again.
+    """
+
+    rival: Rival | None = None
+    restored_ms: int | None = None
+    retimed_ms: int | None = None
+    max_runs: int | None = None
+    is_pruned: bool = False
+    is_forced: bool = False
+    effects: Sequence[Attempt] = ()
+    is_idempotent: bool = False
+    may_be_delivered: bool = False
+    dependant_rival: Rival | None = None
+
+
+class Doubt(NamedTuple):
+    """The decision.
+
+    Attributes:
+        caution: one sentence to print before the command; None if the command is safe to paste.
+        may_have_run: the work was cut off, or another run may have done it.
+    """
+
+    caution: str | None
+    may_have_run: bool
+
+
+def decide(evidence: Evidence) -> Doubt:
+    """Return the most serious reason to check the work's effects before running it."""
+    if (other_run := next(_other_run_cautions(evidence), None)) is not None:
+        return Doubt(other_run, may_have_run=True)
+    if evidence.may_be_delivered:
+        return Doubt("It may have been delivered; a redelivery has the same idempotency key.", may_have_run=True)
+    cut_off = [attempt for attempt in evidence.effects if _was_cut_off(attempt)]
+    if evidence.effects and not evidence.is_idempotent:
+        return Doubt(_describe_attempt((cut_off or evidence.effects)[-1]), may_have_run=bool(cut_off))
+    if evidence.dependant_rival is not None:
+        return Doubt(_describe_dependant(evidence.dependant_rival.run), may_have_run=bool(cut_off))
+    return Doubt(None, may_have_run=bool(cut_off))
+
+
+def _other_run_cautions(evidence: Evidence) -> Iterator[str]:
+    """Yield each way in which another run may have done the work, the most specific first."""
+    if evidence.rival is not None:
+        yield _describe_rival(evidence.rival)
+    if evidence.is_forced:
+        yield "It was backfilled with an override; it may have run before that."
+    if evidence.restored_ms is not None:
+        restore = f"The cluster was restored at {_format_time(evidence.restored_ms)}"
+        yield f"{restore}; this work may have run or been resolved after the backup."
+    if evidence.retimed_ms is not None:
+        change = f"The schedule's times changed at {_format_time(evidence.retimed_ms)}"
+        yield f"{change}; a run at another time may have done this work."
+    if evidence.max_runs is not None:
+        yield f"The schedule has max_runs = {evidence.max_runs}; another run may take the place of this work."
+    if evidence.is_pruned:
+        yield "The schedule's history of that time has been pruned; a manual run may have done this work."
+
+
+def _describe_rival(rival: Rival) -> str:
+    subject = _RIVALS[rival.kind]
+    if rival.run is None:
+        return f"{subject} may have done this work."
+    return f"{subject} {_describe_result(rival.run)}; it may {'have done' if rival.run.state in TERMINAL else 'do'} this work."
+
+
+def _describe_dependant(run: Run | None) -> str:
+    if run is None:
+        return "Its success starts its dependants, whose work a manual run may have done."
+    return f"Its success starts {run.namespace}/{run.schedule}, whose manual run {_describe_result(run)}."
+
+
+def _describe_result(run: Run) -> str:
+    if run.state not in TERMINAL or run.ended_ms is None:
+        return f"is {run.state.value}"
+    ended = "succeeded" if run.state is RunState.SUCCEEDED else f"ended as {run.state.value}"
+    return f"{ended} at {_format_time(run.ended_ms)}"
+
+
+def _was_cut_off(attempt: Attempt) -> bool:
+    """Return whether an attempt stopped in any way other than a failure that the work itself reported."""
+    if attempt.state is not AttemptState.FAILED or attempt.failure_kind == CUT_OFF:
+        return True
+    was_signalled = attempt.exit_code is not None and not 0 <= attempt.exit_code <= _SIGNAL_EXIT
+    return was_signalled or attempt.reason not in _OWN_FAILURES
+
+
+def _describe_attempt(attempt: Attempt) -> str:
+    if attempt.state is AttemptState.SUCCEEDED:
+        return "An earlier attempt succeeded; the work is probably done."
+    if attempt.state is not AttemptState.FAILED:
+        return "It was stopped or lost without a result; it may have run, and may have finished."
+    ran = "It ran"
+    if attempt.started_ms is not None and attempt.ended_ms is not None:
+        ran += f" for {format_duration(max(0, attempt.ended_ms - attempt.started_ms) / 1_000)}"
+    if _was_cut_off(attempt):
+        return f"{ran} and {'timed out' if attempt.reason == 'timeout' else 'was killed'}; it may have finished."
+    return f"{ran} and failed; it may have had effects before that."
+
+
+def _format_time(at_ms: int) -> str:
+    return format_timestamp(at_ms // 1_000 * 1_000)
