@@ -110,7 +110,9 @@ def _prepare_retry(span: ScheduleRange, stored: OpResult) -> Steps[Change | Read
         )
 
     def query(db: sqlite3.Connection, commit: Commit) -> Change | Read:
-        schedule = queries.schedule(db, stored.detail["schedule_id"]) if stored.kind == "done" else None
+        # The key may have been used for another kind of change, which the operation then refuses.
+        is_backfill = stored.kind == "done" and {"schedule_id", "runs"} <= stored.detail.keys()
+        schedule = queries.schedule(db, stored.detail["schedule_id"]) if is_backfill else None
         if schedule is None or not held_back.may_concern_backfill(commit, schedule, span.first_ms):
             return finish([])
         runs = filter(None, (queries.run(db, run_id) for run_id in stored.detail["runs"]))
