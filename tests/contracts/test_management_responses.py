@@ -41,6 +41,7 @@ from tests.support.live_management import change, live_cluster
 from tests.support.management import Voter
 from tests.support.occurrences import FIXED, HOURLY, ScheduleDriver
 from tests.support.raw_http import RawResponse, request_bytes, send_raw
+from tests.support.required import JOB, site_with
 
 
 async def reads(at: Rig, incident: IncidentDriver) -> None:
@@ -480,7 +481,7 @@ async def outdated_rerun() -> Rig:
 async def required_work() -> Rig:
     """Fail a required run, list it, and ask to make an existing job required."""
     site = ScheduleDriver()
-    await site.apply(HOURLY | {"required": True, "idempotent": False})
+    await site.apply(HOURLY | {"required": True, "required_within_s": 600, "idempotent": False})
     site.finish(site.block(2), succeeded=False)
     job = {"namespace": "demo", "id": "j", "call": {"task": "pay"}}
     async with serving(site.owner) as at:
@@ -488,6 +489,21 @@ async def required_work() -> Rig:
             await at.ask(200, f"GET /v1/{path}")
         for body in (job, job | {"required": True, "idempotent": False}):
             await at.ask(200, "POST /v1/jobs", body, key=site.key())
+        await at.ask(200, "POST /v1/trigger", {name: HOURLY[name] for name in ("namespace", "name")}, key=site.key())
+    return at
+
+
+async def attested_charges() -> Rig:
+    """Attest two jobs that are not idempotent, which a bulk rerun would pass over."""
+    site, rows = await site_with(), []
+    for job_id in ("a", "b"):
+        run_id = (await site.post("/v1/jobs", JOB | {"id": job_id, "idempotent": False}))["run_id"]
+        site.live.commit(LoseOp(site.launch(run_id, host="web-1"), 1, "worker_out_of_contact"))
+        rows.append({"run_id": run_id, "attempt": 1, "row_revision": queries.attempts(site.db, run_id)[0].revision})
+    site.clock.now_ms += 120_000
+    async with serving(site.voter) as at:
+        await at.ask(200, "POST /v1/attest", STATEMENT | rows[0], key=site.key())
+        await at.ask(200, "POST /v1/attest/host", STATEMENT | {"host": "web-1", "attempts": rows[1:]}, key=site.key())
     return at
 
 
@@ -545,7 +561,7 @@ async def test_every_status_of_every_path_matches_the_document(monkeypatch: pyte
         await refused_alike(at, monkeypatch)
     seen = at.seen | await without_room(owner)
     at.members |= (await cautions()).members | (await outdated_rerun()).members
-    at.members |= (await wait_after_restore()).members
+    at.members |= (await wait_after_restore()).members | (await attested_charges()).members
     at.members |= (await required_work()).members | (await refused_reruns()).members
     resolved = await resolutions()
     at.members, seen = at.members | resolved.members, seen | resolved.seen

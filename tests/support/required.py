@@ -59,10 +59,12 @@ class Site:
     def at(self, minute):
         return format_timestamp(self.at_ms(minute))
 
-    async def send(self, path, body, **query):
+    def key(self):
         stamp = f"{self.clock.now_ms:012x}"
-        key = f"{stamp[:8]}-{stamp[8:]}-7000-8000-{next(self._keys):012x}"
-        return await self.voter.ask("POST", path, body, key=key, because="test", **query)
+        return f"{stamp[:8]}-{stamp[8:]}-7000-8000-{next(self._keys):012x}"
+
+    async def send(self, path, body, **query):
+        return await self.voter.ask("POST", path, body, key=self.key(), because="test", **query)
 
     async def post(self, path, body, **query):
         reply = await self.send(path, body, **query)
