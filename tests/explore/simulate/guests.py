@@ -15,6 +15,7 @@ if TYPE_CHECKING:
 
 OK = 200
 UNAUTHORIZED = 401
+REVOKE = "/v1/credentials/revoke"
 RETRYABLE = frozenset({503, 429})
 
 
@@ -41,12 +42,19 @@ class Guests:
                 await self._join(name, f"renewal of {name}", f"second-value-of-{name}")
         await asyncio.sleep(stay_s)
         await self._trigger_as(name)
-        if _is_done(await self._operators.change("/v1/credentials/revoke", {"name": name})):
+        if _is_done(await self._operators.change(REVOKE, {"name": name})):
             for value in (f"first-value-of-{name}", f"second-value-of-{name}"):
                 world.tokens[name] = value.encode()
                 reply = await self._trigger_as(name)
                 refused = reply is None or reply.status in {UNAUTHORIZED, *RETRYABLE}
-                world.checker.expect(refused, f"{name} was revoked and is answered {reply}")
+                is_in_order = refused or self._has_restore_lost_revocation(name)
+                world.checker.expect(is_in_order, f"{name} was revoked and is answered {reply}")
+
+    def _has_restore_lost_revocation(self, name: str) -> bool:
+        """Credentials revert to the backup (docs/incidents/disaster-recovery.md)."""
+        answers = self._world.checker.answers
+        revocations = [each for each in answers.changes if each.path == REVOKE and each.body["name"] == name]
+        return revocations[-1].key in answers.spent
 
     async def _join(self, name: str, invitation: str, value: str) -> bool:
         """Redeem an invitation for the token `value`, check that it cannot be reused, and return whether it worked."""
