@@ -25,6 +25,8 @@ voters. Each checker yields violations, prefixed with the invariant's number.
 | 23 | `check_turn` | `simulate` |
 | 24 | `check_delivery_delay` | `simulate` |
 | 29 | `check_required_work` | `simulate` |
+| 32 | `check_single_effect` | `simulate` |
+| 33 | `check_retry_follows_stop` | `simulate` |
 
 9 and 11 concern future behaviour, so each caller tests them by sending a late proposal and running to quiescence.
 """
@@ -85,6 +87,7 @@ class Run(NamedTuple):
         allowed: attempts in all, where failures are confirmed; None for no limit.
         delivers: the target is a webhook.
         releases: it holds no slot while its outcome is unknown.
+        idempotent: it has declared `idempotent = true`.
     """
 
     state: str
@@ -93,6 +96,7 @@ class Run(NamedTuple):
     allowed: int | None
     delivers: bool
     releases: bool = False
+    idempotent: bool = False
 
 
 def check_attempt(attempt: Attempt) -> Iterator[str]:
@@ -129,16 +133,20 @@ def check_run(run: Run, attempts: Sequence[Attempt]) -> Iterator[str]:
     """Yield inconsistencies between a run and its attempts, which must be ordered oldest first."""
     for attempt, _ in pairwise(attempts):
         has_arrived = run.delivers and run.state == "Succeeded" and attempt.state == "Succeeded"
-        if attempt.state not in {"Failed", "NotLaunched"} and attempt.n > run.reopened_after and not has_arrived:
+        may_follow = attempt.state in {"Failed", "NotLaunched"} or _is_retried_stop(run, attempt)
+        if not may_follow and attempt.n > run.reopened_after and not has_arrived:
             yield f"invariant 4: a next attempt exists although {attempt.n} is {attempt.state}"
     if any(attempt.released for attempt in attempts) and not run.releases:
         yield "invariant 7: an attempt holds nothing, and its schedule did not let go of it"
     since = [attempt for attempt in attempts if attempt.n > run.reopened_after]
     failed = [attempt for attempt in since[:-1] if attempt.state == "Failed" and attempt.reason not in NEVER_RAN]
+    failed += [attempt for attempt in since[:-1] if _is_retried_stop(run, attempt)]
     if run.allowed is not None and len(failed) >= run.allowed:
         yield f"invariant 4: a next attempt exists after {len(failed)} confirmed failures"
     open_ones = [attempt for attempt in attempts if attempt.state not in ENDED]
-    attested = any(attempt.state == "Quiesced" for attempt in since)
+    # The worker of an interrupted attempt saw it stop, so the failure of its retry hides no doubt about that.
+    retried = [each for each in since[:-1] if each.reason == "interrupted" and _is_retried_stop(run, each)]
+    attested = any(attempt.state == "Quiesced" and attempt not in retried for attempt in since)
     if run.state in BUSY_RUN and not open_ones:
         yield f"invariant 11: run {run.state} with nothing open: no row leads on"
     if run.delivers and run.state in {"Unknown", "Quiesced"}:
@@ -151,6 +159,11 @@ def check_run(run: Run, attempts: Sequence[Attempt]) -> Iterator[str]:
         yield "promise 2: run Failed although what became of an earlier attempt is not known"
     if run.state == "Quiesced" and any(attempt.state == "Succeeded" for attempt in since):
         yield "promise 2: run Quiesced although an attempt succeeded"
+
+
+def _is_retried_stop(run: Run, attempt: Attempt) -> bool:
+    """Return whether `idempotent = true` lets another attempt follow one that stopped without a result."""
+    return run.idempotent and attempt.state == "Quiesced" and not attempt.released and attempt.reason != "restored"
 
 
 class Delivery(NamedTuple):
@@ -250,6 +263,18 @@ def check_repeat(*, completed: bool, retry: bool, rerun: bool, overridden: bool)
         yield "invariant 21: completed work was repeated without an override or a documented retry"
     elif not (retry or rerun):
         yield "invariant 4: launched again without a retry or a rerun"
+
+
+def check_single_effect(effects: int) -> Iterator[str]:
+    """Yield a violation if work under `idempotent = false` took effect again since a person last asked for it."""
+    if effects > 1:
+        yield "invariant 32: paid twice under `false`, and nobody asked for another payment"
+
+
+def check_retry_follows_stop(*, is_running: bool, is_falsely_attested: bool) -> Iterator[str]:
+    """Yield a violation if an idempotent retry starts beside the function or command of an earlier attempt."""
+    if is_running and not is_falsely_attested:
+        yield "invariant 33: a retry started while the attempt before it was running"
 
 
 def check_notification_delay(waited_s: float, limit_s: float) -> Iterator[str]:

@@ -88,6 +88,7 @@ class AttestationChecker:
             if self.vouched.get(key) != OVERRIDDEN:
                 self.vouched[key] = OVERRIDDEN if insists else UNCONTRADICTED
             self._clear_liveness(key)
+            self._world.bank.attested(key[0])
 
     def _check_host(self, op: Row, keys: Iterable[Key]) -> None:
         """Check that a host's attestation covers only its work, and retires no incarnation that was just in contact."""

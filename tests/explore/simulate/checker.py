@@ -129,6 +129,7 @@ class Checker:
             promises.check_scope(self._world.scope_of(claim.binding.worker), [claim.binding.namespace]),
         )
         self.submissions[key].append(host)
+        self._world.bank.submitted(claim)
         is_consumed = any(key in process.disk.consumed for process in self._world.live_workers.values())
         self.expect(is_consumed, f"{key} is submitted before it is consumed on disk")
         if self._is_earlier_generation(claim):  # its row may be lost, so check only that it launches once
@@ -266,6 +267,7 @@ class Checker:
     def _check_rerun(self, op: Row, result: Row) -> None:
         """Check that work which is known to have completed is rerun only with `--succeeded`."""
         if op["type"] == "rerun" and result["kind"] == "done" and not result.get("again"):
+            self._world.bank.requested(op["run_id"])
             completed = any(
                 row["state"] == "Succeeded"
                 or (row["state"] == "Cancelled" and (row["run_id"], row["n"]) in self._completed_after_cancel)
@@ -329,6 +331,7 @@ class Checker:
             row["attempts_allowed"],
             row["endpoint"] is not None,
             row["on_unknown"] == "release",
+            run_id in self.rows.idempotent,
         )
         self.report_all(run_id, promises.check_run(run, attempts))
         if self.version == 1 and run.state == "Cancelled":

@@ -148,6 +148,7 @@ class Machine:
         world.checker.report_all(self.name, promises.check_slots(slot_usage(world.plan, mine)))
         world.note("work starts", host=self.name, run=key)
         world.checker.started(key)
+        world.bank.started(work)
         world.loop.after(behaviour.lasts_s, None, self._finish, work)
         return work
 
@@ -164,6 +165,7 @@ class Machine:
             work.alive, work.exit_code = False, exit_code
             work.ended_ms = self._world.clocks[self.name].wall_ms()
             work.ended.set()
+            self._world.bank.stopped(work)
             self.on_exit(work)
             self._world.note("work ends", host=self.name, run=work.key, exit=exit_code)
 

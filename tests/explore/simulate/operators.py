@@ -58,11 +58,19 @@ class Operators:
     async def apply(self, variant: int) -> None:
         """Apply a variant of this tenant's schedule file."""
         drawn = schedule_file if self._namespace == HOME else neighbours_file
-        await self.change("/v1/apply", drawn(self._world.plan.seed, variant))
+        await self._apply_work(drawn(self._world.plan.seed, variant))
 
     async def apply_elsewhere(self) -> None:
         """Apply the schedules of pods and remote jobs."""
-        await self.change("/v1/apply", elsewhere_file(self._world.plan.seed))
+        await self._apply_work(elsewhere_file(self._world.plan.seed))
+
+    async def _apply_work(self, body: dict[str, Any]) -> None:
+        """Apply schedules. With a bank they declare `idempotent`, unless the cluster's version is too old for that."""
+        if self._world.plan.bank:
+            reply = await self.change("/v1/apply", self._world.bank.with_settings(body))
+            if self._world.plan.version is None or (reply is not None and reply.status == 200):
+                return
+        await self.change("/v1/apply", body)
 
     async def trigger(self, name: str) -> None:
         await self.change("/v1/trigger", {"namespace": self._namespace, "name": name})
@@ -70,12 +78,12 @@ class Operators:
     async def apply_overlap(self, variant: int) -> None:
         """Apply a variant of the schedule whose runs overlap."""
         self._has_overlap_schedule = True
-        await self.change("/v1/apply", {"schedules": [overlapping_schedule(self._world.plan.seed, variant)]})
+        await self._apply_work({"schedules": [overlapping_schedule(self._world.plan.seed, variant)]})
 
     async def apply_dependencies(self, variant: int) -> None:
         """Apply a variant of the dependent schedules."""
         self._has_dependencies = True
-        await self.change("/v1/apply", dependency_file(self._world.plan.seed, variant))
+        await self._apply_work(dependency_file(self._world.plan.seed, variant))
 
     async def trigger_concurrent(self, name: str) -> None:
         """Trigger a manual run that bypasses the overlap policy."""
@@ -83,7 +91,7 @@ class Operators:
 
     async def trigger_burst(self, runs: int) -> None:
         """Trigger many short runs at once."""
-        await self.change("/v1/apply", burst_file(self._namespace))
+        await self._apply_work(burst_file(self._namespace))
         await asyncio.gather(*(self.trigger_concurrent(BURST) for _ in range(runs)))
 
     async def set_enabled(self, name: str, enabled: bool) -> None:

@@ -48,7 +48,7 @@ class Plan:
     """A scenario.
 
     Attributes:
-        kind: a key of `scenario.DRAW`. All but "faults" use only `version`, `cache` and `actions`.
+        kind: a key of `scenario.DRAW`. All but "faults" use only `version`, `cache`, `bank` and `actions`.
         version: the cluster version to start with; None for the latest.
         cache: the number of rows at which voters trim their row cache; None for the production limit.
         slots: each worker's general slots.
@@ -57,6 +57,7 @@ class Plan:
         wild: the share of jobs and deliveries that may misbehave.
         power: whether a crash may be a power loss.
         tenants: whether there is a second tenant, with some workers restricted to one.
+        bank: whether work moves money, and may declare `idempotent`.
     """
 
     seed: int
@@ -71,6 +72,7 @@ class Plan:
     webhooks: int = 0
     small: int = 0
     cache: int | None = None
+    bank: bool = False
     actions: tuple[Action, ...] = ()
 
     def only(self, numbers: list[int]) -> "Plan":
@@ -81,7 +83,7 @@ class Plan:
         """Serialize the plan, so that it can be replayed even if the generator changes."""
         own = {each.name: getattr(self, each.name) for each in fields(self) if each.name != "actions"}
         if self.kind != "faults":
-            own = {key: own[key] for key in ("seed", "kind", "version", "cache")}
+            own = {key: own[key] for key in ("seed", "kind", "version", "cache", "bank")}
         actions = [[action.at_s, action.kind, *action.args] for action in self.actions]
         return json.dumps({**own, "actions": actions})
 

@@ -129,6 +129,7 @@ class ResponseChecker:
         is_lost = row.get("reason") == "no_answer"  # a delivery attempt, which is then Failed or Cancelled
         fits = {
             "finish": state in {"Succeeded", "Failed"}
+            or (state, item.get("failure_kind")) == ("Quiesced", "cut_off")  # `rules.py` requires `false` for this
             or (state == "Cancelled" and row["adopted_from"] and not item.get("succeeded")),
             "confirm_stopped": state == "Cancelled",
             "forfeit": state == "Cancelled" or row.get("reason") == "not_consumed",

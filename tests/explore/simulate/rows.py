@@ -43,6 +43,7 @@ class Rows:
         self.tokens: dict[int, Key] = {}
         self.forgotten: set[str] = set()  # runs that were pruned
         self.lost: set[str] = set()  # runs that became Unknown while a notification rule was active
+        self.idempotent: set[str] = set()  # runs that have stored `true`, even if an edit has since made it `false`
         self.claimed: set[Key] = set()  # by the latest command, which may also have permitted them
         self.newest_token = 0
         self._generation = 1  # before the command
@@ -248,6 +249,8 @@ class Rows:
         if not row:  # pruned
             return
         self.runs[run_id] = row
+        if row.get("idempotent"):
+            self.idempotent.add(run_id)
         self._world.checker.causes.on_run_written(before, row)
         if before is not None and before["state"] == "Pending" and row["state"] == "Active":
             self._launched.append(run_id)

@@ -44,6 +44,8 @@ class AttemptRules:
             self._expect(work is None or not work.alive, f"{key} is proved quiet, and its work is alive")
             holds = self._rows.runs[key[0]]["on_unknown"] != "prove"
             self._expect(not holds, f"{key} is Quiesced by a proof, and its run waits for a human")
+        elif state == "Quiesced" and row.get("failure_kind") == "cut_off":
+            self._check_cut_off(key)
         elif state == "Quiesced" and row["reason"] == "interrupted":
             work = self._rows._world.work_of(key)
             fits = work is not None and (work.alive, work.cause) == (False, StopCause.SHUTDOWN)
@@ -54,6 +56,18 @@ class AttemptRules:
             self._expect(fits, f"{key} is attested while {was}, its stop may still be confirmed")
         if row["timeout_ms"] is not None:
             self._expect(state not in {"Unknown", "Quiesced"}, f"{key} is a delivery's, and waits for a human")
+
+    def _check_cut_off(self, key: Key) -> None:
+        """Check that a failure is Quiesced only under `false`, and only after a shutdown or a signal stopped its work."""
+        work, run = self._rows._world.work_of(key), self._rows.runs[key[0]]
+        fits = work is not None and not work.alive and work.exit_code not in {None, 0}
+        fits = fits and (work.cause is not None or work.exit_code < 0)
+        self._expect(fits, f"{key} is cut off, but neither a stop request nor a signal made its work fail: {work}")
+        is_under_false = False in {
+            run["idempotent"],
+            self._rows.schedules[run["schedule_id"]]["spec"].get("idempotent"),
+        }
+        self._expect(is_under_false, f"{key} is Quiesced after a failure, and its run is not under `false`")
 
     def _expect(self, condition: object, message: str) -> None:
         self._rows._expect(condition, message)

@@ -19,6 +19,7 @@ from tests.explore.simulate.alerts.plans import draw_alerts
 from tests.explore.simulate.alerts.scenario import AlertScenario
 from tests.explore.simulate.backlog.plans import draw_backlog
 from tests.explore.simulate.backlog.scenario import BacklogScenario
+from tests.explore.simulate.bank.plans import with_charges, with_command_bank, with_payments
 from tests.explore.simulate.bursts.plans import draw_bursts
 from tests.explore.simulate.edits.plans import draw_edits
 from tests.explore.simulate.edits.scenario import EditScenario
@@ -43,15 +44,15 @@ from tests.explore.simulate.world import CLUSTER_ID, World
 MEMORY = Path("/dev/shm")
 DRAW = {
     "operations": lambda seed: with_cache_size(draw_operations(seed)),
-    "faults": draw,
-    "jobs": lambda seed: with_cache_size(draw_jobs(seed)),
+    "faults": lambda seed: with_command_bank(draw(seed)),
+    "jobs": lambda seed: with_cache_size(with_payments(draw_jobs(seed))),
     "backlog": lambda seed: with_cache_size(draw_backlog(seed)),
     "edits": lambda seed: with_cache_size(draw_edits(seed)),
     "alerts": lambda seed: with_cache_size(draw_alerts(seed)),
     "reverts": draw_reverts,
-    "pairs": lambda seed: with_cache_size(draw_pairs(seed)),
-    "adoption": draw_adoption,
-    "bursts": draw_bursts,
+    "pairs": lambda seed: with_cache_size(with_charges(draw_pairs(seed))),
+    "adoption": lambda seed: with_command_bank(draw_adoption(seed)),
+    "bursts": lambda seed: with_command_bank(draw_bursts(seed)),
     "volumes": lambda seed: with_cache_size(draw_volumes(seed)),
     "overload": draw_overload,
 }

@@ -39,6 +39,7 @@ def run_one(kind, seed):
         totals = {
             "submissions": len(checker.submissions),
             **checker.offers.counts,
+            **result.world.bank.counts,
             "adopted attempts": sum(bool(row["adopted_from"]) for row in checker.rows.attempts.values()),
             "operations checked for linearizability": checker.linear.count(),
             "virtual seconds": round(result.world.loop.now_s - 1000),

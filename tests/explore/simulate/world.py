@@ -17,6 +17,7 @@ from tests.explore.raft_faults.disk import Disk
 from tests.explore.raft_faults.recording import History
 from tests.explore.simulate.adoption.kubernetes import ELSEWHERE, Kubernetes
 from tests.explore.simulate.backups import Backups
+from tests.explore.simulate.bank.commands import CommandBank
 from tests.explore.simulate.bursts.plans import BURST
 from tests.explore.simulate.checker import Checker
 from tests.explore.simulate.conditions import ConditionChecker
@@ -54,6 +55,7 @@ class World:
         self.random = Random(f"{self.plan.seed} world")
         self.network = Network(self.loop, Random(f"{self.plan.seed} network"))
         self.checker = Checker(self)
+        self.bank = CommandBank(self)
         self.backups = Backups(self)
         self.coverage = Coverage()
         self.receivers = Receivers(self)

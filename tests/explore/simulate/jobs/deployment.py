@@ -119,6 +119,13 @@ class Deployment:
         await self.cluster.start()
 
     async def do_attest(self):
-        """Attest every Unknown attempt. The cluster refuses those that a worker reports as running."""
+        """Attest every Unknown attempt. The cluster refuses those that a worker reports as running.
+
+        Returns the IDs of the attested runs.
+        """
+        attested = []
         for row in (await self.cluster.get("/v1/unknown"))[1]:
-            await self._post("attest", {key: row[key] for key in ("run_id", "attempt", "row_revision")} | STATEMENT)
+            body = {key: row[key] for key in ("run_id", "attempt", "row_revision")} | STATEMENT
+            if (await self._post("attest", body))[0]:
+                attested.append(row["run_id"])
+        return attested

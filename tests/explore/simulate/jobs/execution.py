@@ -23,6 +23,8 @@ class Execution:
         cancelled_s: when the first cancellation after its start was accepted.
         shutdown_s: when its worker's drain period ends.
         worker_died_s: when its worker's process exited or was killed.
+        declared: for a task that moves money, the `idempotent` of its job or definition.
+            Its `behaviour` is a `Charge`, and `completed` means that it has paid.
     """
 
     token: int | None
@@ -40,6 +42,7 @@ class Execution:
     cancelled_s: float = math.inf
     shutdown_s: float = math.inf
     worker_died_s: float = math.inf
+    declared: bool | None = None
 
     @property
     def failed_permanently(self):

@@ -4,6 +4,7 @@ import asyncio
 import json
 from datetime import datetime
 
+from tests.explore.simulate.bank.payers import Payers
 from tests.explore.simulate.jobs.deployment import Deployment, endpoint
 from tests.explore.simulate.jobs.oracle import Oracle
 from tests.explore.simulate.jobs.plans import WORKERS
@@ -14,13 +15,14 @@ SETTLE_STEPS = 20
 CLAIMED_WITHIN_S = 0.5
 
 
-class JobScenario(Deployment):
+class JobScenario(Payers, Deployment):
     def _create_oracle(self):
         return Oracle(self.cluster.now_s, self.report)
 
     async def _set_up(self):
         self._requests, self._backup, self._bulk_actions = [], None, []
         self._schedules = ScheduleOracle(self.oracle.counts, self.report)
+        self._set_up_payers()
         await self._require("apply", {"endpoints": [endpoint("shop")]})
         for name in WORKERS:
             self._add_worker(name, 30)
@@ -30,14 +32,18 @@ class JobScenario(Deployment):
         await super()._act(kind, *args)
 
     def launched(self, execution):
-        if execution.token < FIRST_TOKEN:
+        if isinstance(execution.token, tuple):
+            self.payment_launched(execution)
+        elif execution.token < FIRST_TOKEN:
             super().launched(execution)
         else:
             self.note(f"launch once-{execution.token}")
             self._schedules.launched(execution)
 
     def ended(self, execution):
-        if execution.token < FIRST_TOKEN:
+        if isinstance(execution.token, tuple):
+            self.payment_ended(execution)
+        elif execution.token < FIRST_TOKEN:
             super().ended(execution)
 
     async def _inspect(self):
@@ -62,7 +68,7 @@ class JobScenario(Deployment):
             await asyncio.sleep(50)
             await self._inspect()
             waiting = [each for each in waiting if not self.oracle.is_settled(each, await self._job(each))]
-            if not waiting:
+            if not waiting and not (self.plan.bank and await self._has_unfinished_payer()):
                 break
         await asyncio.sleep(5)  # for the report of work that has just finished
         await self._inspect()
@@ -164,7 +170,7 @@ class JobScenario(Deployment):
                 self.oracle.cancelled(job_id, result["state"])
 
     async def do_attest(self):
-        await super().do_attest()
+        self._payers_attested(await super().do_attest())
         self.oracle.attested()
 
     def do_drain(self, worker):
@@ -200,12 +206,14 @@ class JobScenario(Deployment):
 
     def do_backup(self):
         self._backup = self.cluster.log.db.serialize(), self.oracle.snapshot()
+        self._payers_backed_up()
 
     async def do_restore(self, freeze):
         """Replace the voters. Workers and their work carry on."""
         if self._backup is not None:
             self.cluster.restore(self._backup[0], freeze=freeze)
             self.oracle.restored(self._backup[1], freeze=freeze)
+            self._payers_restored()
             self._schedules.restored(self.cluster.now_s())
             await self.cluster.start()
 

@@ -3,6 +3,7 @@
 import asyncio
 import json
 import threading
+from contextlib import contextmanager
 from dataclasses import dataclass
 from types import SimpleNamespace
 from typing import Annotated
@@ -12,6 +13,7 @@ from msgspec import Meta
 
 from fencepost.worker.task import CURRENT_TRACKER, PermanentError
 from fencepost.worker.task_policy import RetryLater, TaskPolicy
+from tests.explore.simulate.bank import charges
 from tests.explore.simulate.jobs.execution import RETRY_LATER_S, Execution
 from tests.explore.simulate.loop import INCARNATION
 
@@ -140,6 +142,8 @@ class Application:
         """Return the tasks that a release advertises, and those that it can call."""
         current = {"blocking": self.blocking, "async": self.awaited}
         strict = dict.fromkeys(current, _rejects_every_token)
+        if self._observer.plan.bank:
+            current |= {"charge_blocking": self.charge_blocking, "charge_async": self.charge_async}
         releases = {"current": (current, current), "strict": (strict, strict), "unloadable": (current, {})}
         releases["renamed"] = ({"renamed": self.awaited},) * 2
         return releases.get(release, ({}, {}))
@@ -182,6 +186,36 @@ class Application:
                     return
         self._finish(execution, behaviour)
 
+    def charge_blocking(self, run, name: str, script: list, declared: bool | None = None):
+        thread = SteppedThread.current()
+        with self._charging(run, (name, run.instant.timestamp()), script, declared, thread) as (charge, pay):
+            charges.call_blocking(charge, run, thread.sleep, pay)
+
+    async def charge_async(self, run, name: str, script: list, declared: bool | None = None):
+        with self._charging(run, (name, run.instant.timestamp()), script, declared) as (charge, pay):
+            await charges.call_async(charge, run, pay)
+
+    @contextmanager
+    def _charging(self, run, token, script, declared, thread=None):
+        """Yield a launch's `Charge` and the function that moves its money, and record how the block ends."""
+
+        def pay():
+            execution.completed = True
+            self._observer.paid(execution)
+
+        execution = self._begin(token, script, run.id, run.attempt, run.idempotency_key, thread, declared=declared)
+        how = "failed"
+        try:
+            yield charges.Charge(*execution.behaviour), pay
+            how = "returned"
+        except (asyncio.CancelledError, ConnectionAbortedError):
+            how = "stopped"
+            raise
+        finally:
+            if execution.end is None:  # otherwise its process has died
+                execution.saw_stop = run.cancelled
+                self._end(execution, how)
+
     async def send(self, _method, request):
         """Receive a webhook, in place of the engine's HTTP client."""
         body, headers = json.loads(request.body), request.headers
@@ -214,9 +248,10 @@ class Application:
             if thread is not None:
                 thread.kill()
 
-    def _begin(self, token, script, run_id, attempt, key, thread=None, body=None):
+    def _begin(self, token, script, run_id, attempt, key, thread=None, body=None, declared=None):
         count = self._launches[token] = self._launches.get(token, 0) + 1
         execution = Execution(token, run_id, attempt, key, script[min(count, len(script)) - 1], self._now_s(), body)
+        execution.declared = declared
         self._running[execution] = INCARNATION.get()
         self._started.setdefault(INCARNATION.get(), []).append((execution, thread))
         self._observer.launched(execution)

@@ -3,6 +3,7 @@
 import asyncio
 import logging
 from contextlib import ExitStack, contextmanager
+from dataclasses import replace
 from functools import partialmethod
 from random import Random
 from threading import get_ident
@@ -25,6 +26,7 @@ from fencepost.worker.protocol import NotOwner
 from fencepost.worker.protocol.slots import Places
 from fencepost.worker.timing import Timing
 from fencepost.worker.worker import Worker
+from tests.explore.simulate.bank.charges import FORBIDS_REPEAT
 from tests.explore.simulate.jobs.work import POLICY, SteppedThread
 from tests.explore.simulate.loop import Incarnation
 
@@ -32,6 +34,15 @@ from tests.explore.simulate.loop import Incarnation
 TIMING = Timing(poll_wait_s=600, backoff_most_s=0.5, drain_s=3, flush_s=12, prune_every_s=3_600)
 RESTART_S = 2
 STANDALONE = 0.5  # share of processes that can end their own threads; the others are embedded
+
+
+class _Policies(dict):
+    """What the tasks declare. The workers share this process, so each one's own `idempotent` is in its context."""
+
+    def get(self, task, default):
+        policy = super().get(task, default)
+        is_forbidden = FORBIDS_REPEAT.get() and task.startswith("charge")
+        return replace(policy, idempotent=False) if is_forbidden else policy
 
 
 @contextmanager
@@ -47,7 +58,7 @@ def deterministic_engines():
         stack.enter_context(patch.object(tasks.TaskEngine, "has_disk_space", lambda _: True))
         stack.enter_context(patch.object(lost_work, "CHECK_INTERVAL_S", 120))
         stack.enter_context(patch.object(logging.getLogger("fencepost.tasks"), "disabled", new=True))
-        stack.enter_context(patch.dict(task_policy._policies, {"blocking": POLICY, "async": POLICY}))
+        stack.enter_context(patch.object(task_policy, "_policies", _Policies({"blocking": POLICY, "async": POLICY})))
         yield
 
 
@@ -109,6 +120,8 @@ class WorkerHost:
     Attributes:
         lives: its processes, oldest first.
         release: the application's version in the next process (`Application.tasks`).
+        forbids_repeat: its tasks that move money then declare `idempotent=False`.
+        boots: a process that starts with a higher number can prove that all earlier work has stopped.
     """
 
     def __init__(self, scenario, name, slots, pools=None):
@@ -116,6 +129,7 @@ class WorkerHost:
         self._scenario, self._name, self.slots = scenario, name, slots
         self._loop, self._random = asyncio.get_running_loop(), Random(f"{scenario.plan.seed} {name}")
         self.lives, self.release = [], "current"
+        self.forbids_repeat, self.boots = False, 1
         self._start()
 
     def is_serving_for(self, duration_s):
@@ -136,18 +150,23 @@ class WorkerHost:
             life.alive = False
             self._admission.disconnect()
             self._scenario.application.kill(life, task_end)
+            self._process_lock.release()
             self.ledger.close()
             self._loop.after(RESTART_S, self._scenario.life, self._start)
 
     def _start(self):
         scenario, life = self._scenario, Incarnation(self._name)
         clock, folder = scenario.cluster.clock, scenario.home / self._name
+        life.context.run(FORBIDS_REPEAT.set, self.forbids_repeat)
         self.lives.append(life)
         self._is_draining, self._started_s = False, self._loop.time()
         self.ledger = Ledger.open(folder, worker=self._name, clock=clock, randomness=self._random)
         self._admission = DirectAdmission(scenario.cluster, scenario.life.context, self._name, self._pools)
         advertised, loadable = map(signatures, scenario.application.tasks(self.release))
         task_engine = tasks.TaskEngine(loadable, clock, folder)
+        self._process_lock = task_engine.process_lock
+        if scenario.plan.bank:
+            self._process_lock.acquire()
         webhooks = WebhookEngine(SecretFiles(folder / "secrets"), networks=(), clock=clock)
         webhooks._client = scenario.application
         self._worker = Worker(
@@ -160,7 +179,7 @@ class WorkerHost:
             timing=TIMING,
             serves=("task", "webhook"),
             tasks=[each.form for each in advertised.values()],
-            host=Host(self._name, "boot 1"),
+            host=Host(self._name, f"boot {self.boots}"),
             host_id=self._name,
             code_version=self.release,
         )

@@ -151,6 +151,7 @@ class Operator:
         names = self._oracle.intent.names | {release.name}
         self._oracle.ask(name=release.name, names=names, is_defined=True, pruned_s=None, **changes)
         self._oracle.ask(call=release.call, timetable=release.timetable, required=release.required)
+        self._oracle.ask(idempotent=self.project.idempotent)
 
     async def apply(self):
         """Deploy the schedule unchanged, which brings it back if it was removed."""
@@ -158,6 +159,10 @@ class Operator:
 
     async def edit(self):
         await self._deploy(self.project.edited())
+
+    async def declare(self, idempotent):
+        self.project.idempotent = idempotent
+        await self.apply()
 
     async def toggle_required(self):
         latest = self.project.latest

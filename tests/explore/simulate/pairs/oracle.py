@@ -7,6 +7,7 @@ from collections import Counter
 from dataclasses import dataclass, field, replace
 from typing import NamedTuple
 
+from tests.explore.simulate.bank.accounts import Bank
 from tests.explore.simulate.pairs.timetable import Timetable
 
 # What the cluster knows about a launch. Each but FAILED is also the override that allows repeating it.
@@ -49,6 +50,7 @@ class Launch:
         is_awaited: the dependant was enabled when its result arrived, and no restore has cast doubt on its time.
         is_left_out: likewise, but the dependant was paused.
         waived: the overrides under which it has been repeated.
+        payment: the bank's record of it.
     """
 
     execution: object
@@ -63,6 +65,7 @@ class Launch:
     is_awaited: bool = False
     is_left_out: bool = False
     waived: set = field(default_factory=set)
+    payment: object = None
 
     @property
     def work(self):
@@ -71,6 +74,15 @@ class Launch:
     @property
     def known(self):
         return ALIVE if self.is_listed and self.execution.end is None else self.reported
+
+
+def _is_idempotent_retry(launch, last, known):
+    """Return whether `true` retries the last launch, by what the cluster knew of it at the permit.
+
+    A success that followed a stop request may only mean that the task gave up.
+    """
+    is_interrupted = known.get(last) == SUCCEEDED and last.execution.saw_stop
+    return launch.execution.declared is True and (known.get(last) == UNKNOWN or is_interrupted)
 
 
 class Call(NamedTuple):
@@ -97,6 +109,7 @@ class Intent:
         pruned_s: since when it has been pruned; None if it is not, or a restore or clock change followed.
         drained: the runs that the worker had when it was drained; None unless it is.
         required: the schedules that are. New jobs and webhooks follow the first schedule.
+        idempotent: the schedule's current setting.
     """
 
     name: str = SCHEDULE
@@ -118,6 +131,7 @@ class Intent:
     drained: frozenset | None = None
     required: tuple = ()
     has_required_webhook: bool = False
+    idempotent: bool | None = None
 
     @property
     def follows(self):
@@ -154,6 +168,7 @@ class Oracle:
         self.has_had_doubt = self.was_warned_of_redefinition = False
         self._predecessor_until_s = 0
         self.resolved = self.required = None
+        self.bank = Bank(report, self.counts)
 
     def launches(self):
         return self._launches
@@ -216,6 +231,7 @@ class Oracle:
         self.required.requested(command, work)
         if work == WEBHOOK_JOB or work.startswith(WEBHOOK_SCHEDULE):
             return  # rules 1 to 3 are about work that is launched at most once
+        self.bank.requested(work)
         self.owed[work], self._overrides[work] = command, set(overrides)
         self.ask(cancelled=self.intent.cancelled - {work})
         self._rerun_together.discard(work)
@@ -248,7 +264,9 @@ class Oracle:
     def attested(self, run_id):
         self.holds.pop(run_id, None)
         for launch in self._launches:
-            launch.holds_slot &= launch.execution.run_id != run_id
+            if launch.execution.run_id == run_id:
+                launch.holds_slot = False
+                self.bank.attested(launch.work)
 
     def clock_jumped(self):
         """Jobs may now be due, and the catch-up window of other work may have closed."""
@@ -269,7 +287,10 @@ class Oracle:
         self.due_s, self.owed, self.holds, self._overrides, self._slots = dict(due_s), {}, {}, {}, set()
         now_s = self._clock.wall_ms() / 1000
         self._restored_s = max(self._restored_s, now_s)
-        self._launches = [each for each in self._launches if each in reported or each.due_s <= now_s]
+        kept = [each for each in self._launches if each in reported or each.due_s <= now_s]
+        for work in {each.work for each in self._launches if each not in kept}:
+            self.bank.requested(work)  # the restore's assumption about the clock is violated
+        self._launches = kept
         for launch in self._launches:
             launch.reported = reported.get(launch, UNKNOWN)
             launch.is_awaited = launch.is_left_out = False
@@ -289,12 +310,30 @@ class Oracle:
         self._check_promises(launch)
         self.owed.pop(work, None)
         self._launches.append(launch)
+        is_forbidden = work.startswith(SCHEDULE) and self.intent.idempotent is False
+        launch.payment = self.bank.submitted(work, False if is_forbidden else launch.execution.declared)
+        self.bank.started(launch.payment)
+
+    def paid(self, execution):
+        for launch in self._launches:
+            if launch.execution is execution:
+                self.bank.take(launch.payment)
+
+    def ended(self, execution):
+        for launch in self._launches:
+            if launch.execution is execution:
+                self.bank.stopped(launch.payment, execution.end, was_asked=execution.saw_stop)
 
     def _check_repeat(self, launch, overrides, known):
         """Rule 1. A launch without cause is a violation once it and an earlier one have both had their effect."""
         earlier = [each for each in self._launches if each.work == launch.work]
         self._tries[launch.work] = 1 if overrides is not None else self._tries[launch.work] + 1
-        is_retry = earlier and known.get(earlier[-1]) == FAILED and self._tries[launch.work] <= self.attempts
+        if earlier and overrides is None and _is_idempotent_retry(launch, earlier[-1], known):
+            earlier[-1].waived.add(known[earlier[-1]])
+            is_retry = True
+        else:
+            is_retry = earlier and known.get(earlier[-1]) == FAILED
+        is_retry = is_retry and self._tries[launch.work] <= self.attempts
         for each in earlier:
             what = known.get(each, ALIVE)
             if overrides is None and not is_retry:

@@ -47,6 +47,7 @@ class Project:
 
     Attributes:
         has_predecessor: a cron schedule does the dependant's work.
+        idempotent: what all its work declares.
         has_check: the dependant follows the schedule through another one.
     """
 
@@ -62,7 +63,9 @@ class Project:
         policies=None,
         set_name=None,
         required=(),
+        idempotent=None,
     ):
+        self.idempotent = idempotent
         self._folder, self.attempts, self._timeout_s, self.has_dependant = folder, attempts, timeout_s, has_dependant
         self.has_predecessor = self.has_check = False
         self.policies, self.set_name = policies or {}, set_name
@@ -94,7 +97,10 @@ class Project:
         """Return the arguments that `submit`, `put_schedule` and `fencepost.schedule` share."""
         retry = {"attempts": self.attempts, "backoff": f"{BACKOFF_S}s"}
         timeout = {"run_timeout": self._timeout_s} if self._timeout_s else {}
-        return {"task": call.task, "args": {"name": name, "version": call.version}, "retry": retry, **timeout}
+        settings = {"task": call.task, "args": {"name": name, "version": call.version}, "retry": retry, **timeout}
+        if self.idempotent is not None:
+            settings["idempotent"] = settings["args"]["declared"] = self.idempotent  # the argument is for the bank
+        return settings
 
     def declarations(self, release):
         """Return the arguments of `fencepost.schedule`, by the schedule's full name."""

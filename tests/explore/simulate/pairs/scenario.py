@@ -2,6 +2,7 @@
 
 import asyncio
 from dataclasses import replace
+from functools import partial
 from typing import NamedTuple
 
 from tests.explore.simulate.jobs.deployment import TIMING, Deployment, endpoint
@@ -84,6 +85,11 @@ class PairScenario(Deployment):
 
     def ended(self, execution):
         self.note(f"{execution.end} {execution.token}, attempt {execution.attempt}: effect {execution.completed}")
+        self.oracle.ended(execution)
+
+    def paid(self, execution):
+        self.note(f"paid {execution.token}, attempt {execution.attempt}")
+        self.oracle.paid(execution)
 
     def _running(self):
         return list(self.application._running)
@@ -169,6 +175,9 @@ class PairScenario(Deployment):
 
     async def do_add_dependant(self):
         await self._operate(Operator.add_dependant)
+
+    async def do_declare(self, idempotent):
+        await self._operate(partial(Operator.declare, idempotent=idempotent))
 
     async def do_submit_webhook(self):
         await self._operate(Operator.submit_webhook)
@@ -311,6 +320,8 @@ class PairScenario(Deployment):
         """Check that restraints hold until the next occurrence, and that without them all promised work launches."""
         oracle = self.oracle
         self.note("finish")
+        if self.plan.bank:
+            self.application.scripts.clear()  # the next occurrence must succeed
         if self._is_clock_wrong or await self.is_clock_behind():
             await self._operate(Operator.rewind_clock)
         await self._reconnect()
@@ -341,6 +352,8 @@ class PairScenario(Deployment):
         """Account for each due occurrence, wait for its page, and then close what is outstanding as it is printed."""
         required = self.oracle.required
         await self.do_wait(self._restore_wait_s())
+        while self.is_waiting_for_workers():  # a new owner defers planning until they have reported
+            await self.do_wait(5)
         required.check_due(history := await self.read_history())
         unpaged, since_s = required.unpaged(history, self.pager), self.cluster.clock.mono_s()
         is_attested = any(history.row_of(each)["state"] == "Quiesced" for each in history.runs)

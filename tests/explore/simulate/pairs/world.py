@@ -5,6 +5,7 @@ from dataclasses import dataclass
 from fencepost.cluster.http.auth import Principal
 from fencepost.runner.management.api.condition_monitor import monitor_conditions
 from fencepost.worker.protocol import Answers, ConfirmStopped, Finish, NotOwner, Quiet
+from tests.explore.simulate.bank.charges import PAYS, call_async
 from tests.explore.simulate.jobs.work import Application
 from tests.explore.simulate.jobs.worker_host import permit_requests
 from tests.explore.simulate.operations.cluster import Cluster
@@ -96,6 +97,7 @@ class Shop(Application):
 
     Attributes:
         scripts: by name, the scripts of that schedule's or job's next new works. Any other work is quick.
+            In a plan with a bank, a script that names no behaviour lists charges.
         calls: by run ID, the `version` argument and the scheduled time of its latest call.
     """
 
@@ -106,15 +108,19 @@ class Shop(Application):
     def tasks(self, _release):
         return ({TASK: self.pay},) * 2
 
-    async def pay(self, run, name: str, version: int):
+    async def pay(self, run, name: str, version: int, declared: bool | None = None):
         due_s = run.instant.timestamp()
         occurrence = run.id if due_s % 60 else timestamp(due_s)  # no plan triggers on the minute
         work = name if name.startswith("job:") else f"{name} {occurrence}"
         if work not in self._script_of:
             scripts = self.scripts.get(name)
-            self._script_of[work] = [*(scripts.pop(0) if scripts else ()), "quick"]
-        self.calls[run.id] = version, due_s
-        await self.awaited(run, work, self._script_of[work])
+            self._script_of[work] = scripts.pop(0) if scripts else []
+        self.calls[run.id], script = (version, due_s), self._script_of[work]
+        if self._observer.plan.bank and not any(isinstance(each, str) for each in script):
+            with self._charging(run, work, [*script, PAYS], declared) as (charge, pay):
+                await call_async(charge, run, pay)
+        else:
+            await self.awaited(run, work, [*script, "quick"])
 
 
 async def _get(cluster, path, **query):

@@ -1,0 +1,119 @@
+"""Adds the bank to a drawn plan. Its choices have their own random stream, so the rest of the plan stays as it was."""
+
+from dataclasses import replace
+from random import Random
+
+from tests.explore.simulate.bank.charges import NEVER, PAYS, STEPS, Charge, draw_charge
+from tests.explore.simulate.jobs.plans import LENGTH_S, WORKERS
+from tests.explore.simulate.plan import Action
+
+P_BANK = 0.6  # per plan
+P_UPGRADE = 0.2  # per job plan with a bank
+WITHOUT_SETTING = 7
+"""The last cluster version that cannot store `idempotent`."""
+_SETTINGS = (False, False, None, True, True)
+_KINDS_OF_PAYER = ("pay", "pay", "pay_on_schedule")
+_CHARGES = {
+    "finishes": Charge(STEPS, on_stop="aborts"),
+    "finishes anyway": Charge(STEPS),
+    "overruns": Charge(STEPS, on_stop="aborts", step_s=20),
+    "fails": Charge(NEVER, "is declined", "aborts"),
+    "fails late": Charge(STEPS, "loses the reply", "aborts"),
+    "hands off": Charge(STEPS, on_stop="aborts"),
+}
+"""What replaces each behaviour in the script of a pair plan's state."""
+_PAIR_EVENTS = (
+    *(("declare", False), ("declare", False), ("declare", True), ("kill", "w1"), ("shut_down", "w1")),
+    *(("operator", "attest"), ("wait", 25), ("report",)),
+)
+
+
+def with_command_bank(plan):
+    """Return a fault plan whose schedules may declare `idempotent`, unless it cannot reach a version that stores that."""
+    can_declare = plan.version in {None, WITHOUT_SETTING}
+    return replace(plan, bank=can_declare and Random(f"{plan.seed} bank").random() < P_BANK)
+
+
+def with_payments(plan):
+    """Return a job plan, perhaps with jobs and schedules that pay, and with incidents in the middle of their launches."""
+    random = Random(f"{plan.seed} bank")
+    if random.random() >= P_BANK:
+        return plan
+    added, version = [], None
+    if random.random() < P_UPGRADE:
+        version = WITHOUT_SETTING
+        added.append(Action(random.randrange(1, LENGTH_S // 2), "upgrade"))
+    for batch in range(6):
+        at_s = random.randrange(1, LENGTH_S)
+        names = [f"pay-{batch}{each}" for each in "abcd"]
+        added += [Action(at_s, random.choice(_KINDS_OF_PAYER), (name, _payer(random))) for name in names]
+        for kind, *args in random.choice(_incidents(random, names)):
+            at_s += args[0] if kind == "wait" else random.randrange(1, 14)
+            added += [Action(at_s, kind, tuple(args))] * (kind != "wait")
+    actions = sorted((*plan.actions, *added), key=lambda action: action.at_s)
+    return replace(plan, bank=True, version=version, actions=tuple(actions))
+
+
+def with_charges(plan):
+    """Return a pair plan, perhaps with work that declares `idempotent` and may pay before it finishes."""
+    random = Random(f"{plan.seed} bank")
+    if random.random() >= P_BANK or plan.version is not None:
+        return plan
+    actions = [_charging_set_up(random, each) if each.kind == "set_up" else each for each in plan.actions]
+    last_of_state = next(n for n, each in enumerate(actions) if each.kind == "backup")
+    for kind, *args in random.sample(_PAIR_EVENTS, 2):
+        actions.insert(random.randint(last_of_state + 1, len(actions)), Action(0, kind, tuple(args)))
+    return replace(plan, bank=True, actions=tuple(actions))
+
+
+def _charging_set_up(random, action):
+    interface, settings = action.args
+    added = {"idempotent": random.choice(_SETTINGS), "attempts": random.choice((1, 3, 3))}
+    if random.random() < 0.4:
+        added["timeout_s"] = 12
+    script = settings.get("script") or random.choices(list(_CHARGES), k=random.choice((0, 1, 1)))
+    if _CHARGES.keys() >= set(script):
+        added |= {"script": [_as_charge(random, each) for each in script], "scripted": 3}
+    return Action(0, "set_up", (interface, settings | added))
+
+
+def _as_charge(random, behaviour):
+    charge = _CHARGES[behaviour]
+    if charge.pays_at != NEVER:
+        charge = charge._replace(pays_at=random.randint(0, STEPS))
+    if charge.on_stop == "aborts":
+        charge = charge._replace(on_stop=random.choice(("aborts", "aborts", "checks", "returns")))
+    return list(charge)
+
+
+def _payer(random):
+    return {
+        "kind": random.choice(("blocking", "async")),
+        "script": [*(draw_charge(random) for _ in range(random.choice((1, 2)))), list(PAYS)],
+        "idempotent": random.choice(_SETTINGS),
+        "attempts": random.choice((None, 2, 3, 3)),
+        "backoff_s": random.choice((4, 4, 45)),
+        "timeout_s": random.choice((None, None, 12)),
+        "lists_declined": random.random() < 0.4,
+        "on_unknown": random.choice((None, None, None, "hold", "prove", "release")),
+    }
+
+
+def _incidents(random, names):
+    worker = random.choice(WORKERS)
+    drain, kill, reboot = ("drain", worker), ("kill", worker), ("reboot", worker)
+    edits = [("edit_payer", name, random.choice((False, False, True))) for name in names[:3]]
+    cancels, reruns = ([(kind, name) for name in names[:2]] for kind in ("cancel_payer", "rerun_payer"))
+    declares = [("declare", each, True) for each in WORKERS]
+    return [
+        [drain, ("wait", 30), *reruns],
+        [kill, ("attest",), *reruns],
+        [reboot, kill],
+        [random.choice((drain, kill)), *edits],
+        [*edits, random.choice((drain, kill)), ("attest",)],
+        [("wait", 15), *edits],
+        [*declares, ("wait", 90), *(("declare", each, False) for each in WORKERS)],
+        [kill, *cancels, ("attest",), *reruns],
+        [*cancels, kill, ("attest",)],
+        [("wait", 55), ("attest_despite_evidence",)],
+    ]

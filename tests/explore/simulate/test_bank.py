@@ -1,0 +1,71 @@
+"""The bank's saved plans contain the retries that they are named for. `test_product.py` requires that they pass."""
+
+from pathlib import Path
+
+import pytest
+
+from tests.explore.simulate.bank import accounts
+from tests.explore.simulate.bank.accounts import Bank
+from tests.explore.simulate.quiet import logs_silenced
+from tests.explore.simulate.scenario import run_plan
+from tests.explore.simulate.simulate import saved_plan
+
+RETRIES = {
+    "bank_reply_is_lost": {"false, last launch failed": 4},
+    "bank_charge_is_cut_off": {"false, last launch stopped": 1, "true, last launch stopped": 1},
+    "bank_worker_is_killed": {"true, last launch killed": 3},
+    "bank_task_outlasts_its_timeout": {"true, last launch returned after a stop request": 1},
+    "bank_lost_attempt_is_falsely_attested": {"true, last launch falsely attested": 2},
+    "bank_lost_attempt_reports_success_late": {},
+    "bank_lost_attempt_is_still_running": {},
+}
+
+
+@pytest.mark.parametrize("name", RETRIES)
+def test_a_saved_plan_has_exactly_these_retries(name):
+    with logs_silenced():
+        counts = run_plan(saved_plan(name)).oracle.counts
+    prefix = "bank: retries under "
+    assert {key.removeprefix(prefix): n for key, n in counts.items() if key.startswith(prefix)} == RETRIES[name]
+
+
+def pay(bank, idempotent, **options):
+    payment = bank.submitted("rent", idempotent, **options)
+    bank.started(payment)
+    bank.take(payment)
+    return payment
+
+
+@pytest.mark.parametrize(
+    ("settings", "is_violation"),
+    [((None, None), False), ((True, True), False), ((False, None), True), ((None, False), True)],
+)
+def test_a_second_payment_is_a_violation_if_either_launch_was_under_false(settings, is_violation):
+    bank = Bank((violations := []).append)
+    for idempotent in settings:
+        bank.stopped(pay(bank, idempotent), "failed")
+    assert [each.partition(":")[0] for each in violations] == ["invariant 32"] * is_violation
+
+
+def test_a_request_allows_one_more_payment():
+    bank = Bank((violations := []).append)
+    pay(bank, False)
+    bank.requested("rent")
+    pay(bank, False)
+    assert violations == []
+    pay(bank, False)
+    assert len(violations) == 1
+
+
+def test_an_attestation_excuses_an_overlap_only_with_the_launch_that_it_was_about():
+    bank = Bank((violations := []).append)
+    pay(bank, True)
+    bank.attested("rent")
+    pay(bank, True)
+    assert violations == []
+    pay(bank, True)
+    assert [each.partition(":")[0] for each in violations] == ["invariant 33"]
+
+
+def test_the_bank_uses_no_product_code():
+    assert "fencepost" not in Path(accounts.__file__).read_text()
