@@ -174,7 +174,7 @@ groups:
         annotations:
           summary: The outcome of {{ $value }} attempts is unknown. Their schedules may be blocked until they are resolved.
           description: >-
-            These runs will not be retried automatically, so take time to investigate.
+            These runs are not retried while they are Unknown, so take time to investigate.
             `fencepost unknown` lists them. Restart their workers first; if any is still listed a minute later, follow `fencepost docs recovery`.
 
       - alert: FencepostScheduleOverdue
