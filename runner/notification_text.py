@@ -77,6 +77,10 @@ _TEXTS: Final = {
     "test": ("Test notification from {name}", "No action is needed."),
 }
 """Headline and advice, by kind or by `kind:variant`."""
+_WILL_RETRY: Final = (
+    "It is idempotent, and is retried once its stop is proved or attested. "
+    "See `fencepost show {run_id}` for evidence and next steps."
+)
 _OBSTACLES: Final = {
     "pool": "no available worker serves pool {}",
     "kind": "no worker runs {} targets",
@@ -139,7 +143,7 @@ def _fits(draft: Draft) -> bool:
 
 def _entry_text(entry: Entry) -> str:
     """Return an event's text, preceded by the count of any that were folded into it."""
-    return _repeats_prefix(entry) + event_text(entry.event, entry.exception)
+    return _repeats_prefix(entry) + event_text(entry.event, entry.exception, will_retry=entry.will_retry)
 
 
 def _repeats_prefix(entry: Entry) -> str:
@@ -149,9 +153,11 @@ def _repeats_prefix(entry: Entry) -> str:
     return f"{entry.repeats + 1:,} times{of_task}, most recently: "
 
 
-def event_text(event: NotificationEvent, exception: str | None = None) -> str:
+def event_text(event: NotificationEvent, exception: str | None = None, *, will_retry: bool = False) -> str:
     """Return an event's headline, followed by any advice."""
     headline, advice = _headline_and_advice(event, exception)
+    if will_retry:
+        advice = _WILL_RETRY.format(run_id=event.run_id)
     # Retries can reorder chat messages, and a late "Resolved" must not pass for the present state.
     as_of = f"As of {format_timestamp(event.at_ms // 1000 * 1000)}." if event.kind == CONDITION else ""
     return " ".join(filter(None, (f"{headline}.", advice, as_of, event.detail.link if event.detail else None)))

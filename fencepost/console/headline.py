@@ -64,7 +64,7 @@ def findings(
     others = [each.causes[0].cause for each in problems if each.name not in OWN_HEADLINE]
     if unknown_runs or others:
         count, noun = (len(problems), "problem") if others else (unknown_runs, "run")
-        note = ["A run with an unknown outcome is never retried automatically."] if unknown_runs else []
+        note = ["No run is retried while its outcome is unknown."] if unknown_runs else []
         title = f"{plural(count, f'{noun} needs', f'{noun}s need')} attention"
         yield Finding("human", title, " ".join([*note, *others[:1]]))
     if outstanding := sum(status.outstanding_counts.values()):

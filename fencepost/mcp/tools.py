@@ -100,7 +100,10 @@ READ_TOOLS: Final = (
     Tool(
         name="unknown",
         command="unknown",
-        description="{} Each may have been launched and is never relaunched automatically. Use `show` for the evidence.",
+        description=(
+            "{} Each may have been launched, and is not retried while it is Unknown. One with `will_retry` is retried "
+            "once it is attested. Use `show` for the evidence."
+        ),
     ),
     Tool(name="runs", command="runs"),
     Tool(

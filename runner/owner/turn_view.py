@@ -25,11 +25,12 @@ from fencepost.runner.checkpoint.tables.claimable import (
     has_pending_notifications,
 )
 from fencepost.runner.checkpoint.tables.deliverable import EndpointKey, find_deliverable
-from fencepost.runner.checkpoint.tables.notifications import Draft, drafts
+from fencepost.runner.checkpoint.tables.notifications import Draft
 from fencepost.runner.checkpoint.tables.open_attempts import AttemptsByWorker, all_attempts
 from fencepost.runner.checkpoint.tables.planned import KnownScopes
 from fencepost.runner.checkpoint.tables.schema import Lane
 from fencepost.runner.checkpoint.tables.set_aside import SetAside
+from fencepost.runner.owner.notification_drafts import read_drafts
 from fencepost.runner.owner.pacing import DueByNeed, FreeSlots
 from fencepost.runner.owner.retention import ScanResult, scan_expired
 from fencepost.runner.owner.stranded import StrandedWatch
@@ -245,7 +246,7 @@ def read_view(db: sqlite3.Connection, query: TurnQuery, memory: CheckpointCache)
         closing=tuple(queries.expired_pending_run_ids(db, query.now_ms, MAX_CLOSING)),
         overdue=tuple(queries.overdue_schedule_ids(db, query.now_ms, MAX_CLOSING)),
         resuming=tuple(coverage.expired_pauses(db, query.now_ms, MAX_CLOSING)),
-        drafts=drafts(db, [each.run_id for each in claimable if each.lane == Lane.NOTIFICATION]),
+        drafts=read_drafts(db, [each.run_id for each in claimable if each.lane == Lane.NOTIFICATION]),
         jobs=due_jobs,
         expired=_scan_retention(db, query),
         rejections=_history(db, query).rejections(query.refusals) if query.refusals else {},

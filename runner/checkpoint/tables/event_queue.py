@@ -51,12 +51,14 @@ class Entry(Struct, frozen=True, omit_defaults=True):
     Attributes:
         task: of a one-off job; `endpoint:NAME` for a webhook job.
         exception: the class that a failed task raised. The owner adds it for rendering, and it is never stored.
+        will_retry: its Unknown run is retried once it has stopped. Like `exception`, it is never stored.
     """
 
     event: NotificationEvent
     task: str | None = None
     repeats: int = 0
     exception: str | None = None
+    will_retry: bool = False
 
     @property
     def topic(self) -> str:

@@ -50,6 +50,17 @@ async def test_the_preview_names_the_runs_that_will_be_retried(lost):
             assert (run_id in listed) is (run_id == harmless)
 
 
+async def test_the_unknown_list_names_the_runs_that_will_be_retried(lost):
+    shop, harmless, other = lost
+    async with serve(shop) as site:
+        await site.sign_in()
+        pages = [await site.get(f"unknown?run={run_id}&attempt=1") for run_id in (harmless, other)]
+    assert "1 idempotent run is retried once confirmed stopped" in pages[0]
+    assert pages[0].count("; retried once confirmed stopped") == 1
+    assert ["is then retried" in each for each in pages] == [True, False]
+    assert ["then asked whether its work was done" in each for each in pages] == [False, True]
+
+
 async def test_a_retried_run_is_not_reviewed(attested):
     shop, harmless, other = attested
     async with serve(shop) as site:

@@ -7,13 +7,15 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from fencepost.runner.checkpoint.ops.job_ops import SubmitJob
+from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.management.api.resources import runs
-from fencepost.runner.schedule_spec import At, Retry
-from fencepost.worker.protocol import IDEMPOTENT_EXTENSION, CannotTell, TaskTarget
+from fencepost.runner.schedule_spec import At, OnEvents, Retry
+from fencepost.worker.protocol import IDEMPOTENT_EXTENSION, CannotTell, Quiet, TaskTarget
 from fencepost.worker.protocol.targets import supported_extensions
 from fencepost.worker.protocol.task_form import TaskForm
 from tests.support.clock import simulate
 from tests.support.management import OPERATOR
+from tests.support.rows import spec
 from tests.support.runner import FakeWorker, operation, running, tick, trigger_run, voter
 
 TASKS = [TaskForm("pay", ())]
@@ -99,5 +101,28 @@ def test_a_restarted_worker_has_time_to_report_on_idempotent_work(idempotent, de
             if idempotent:
                 retry = await successor.launched()
                 assert (retry.binding.attempt, retry.idempotency_key) == (2, claim.idempotency_key)
+
+    simulate(scenario)
+
+
+@pytest.mark.parametrize(
+    ("idempotent", "attempts", "is_proved_meanwhile", "will_retry"),
+    [(True, 3, False, True), (True, 3, True, True), (True, 1, False, False), (UNSET, 3, False, False)],
+)
+def test_the_unknown_notification_says_whether_a_retry_follows(idempotent, attempts, is_proved_meanwhile, will_retry):
+    async def scenario():
+        one = voter()
+        async with running(one):
+            work = replace(payout(idempotent), retry=Retry(attempts=attempts))
+            await one.apply(work, spec("on-call", trigger=OnEvents(("unknown",))))
+            run_id = await trigger_run(one)
+            lost = FakeWorker(one, tasks=TASKS, serves=["task"])
+            await lost.report(lost.cannot_tell(await lost.launched()))
+            if is_proved_meanwhile:
+                await lost.report(Quiet(run_id=run_id, attempt=1, incarnation=lost.incarnation, ledger=lost.ledger))
+            assert queries.run(one.log.db, run_id).state.value == ("Pending" if is_proved_meanwhile else "Unknown")
+            text = (await FakeWorker(one, "w2", "i2", "l2").claim()).target.env["FENCEPOST_NOTICE"]
+            assert ("is retried once its stop is proved" in text) is will_retry
+            assert ("will not be retried" in text) is not will_retry
 
     simulate(scenario)
