@@ -129,6 +129,8 @@ MANAGEMENT: Final[RoutePermissions] = MappingProxyType(
         ("POST", "/v1/rerun"): _CHANGE_FOUND,
         ("POST", "/v1/cancel/batch"): _CHANGE_FOUND,
         ("POST", "/v1/rerun/batch"): _CHANGE_FOUND,
+        ("POST", "/v1/retry-now"): _CHANGE_FOUND,
+        ("POST", "/v1/retry-now/batch"): _CHANGE_FOUND,
         ("POST", "/v1/redeliver"): _CHANGE_FOUND,
         ("POST", "/v1/resolve"): _RESOLVE_RUNS,
         ("POST", "/v1/resolve/batch"): _RESOLVE_RUNS,

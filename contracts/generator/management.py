@@ -126,6 +126,10 @@ REFUSED: Final = {
     "row_revision": {"description": "The attempt's current revision.", "type": "integer"},
     "after": {"description": "Earliest time of an attestation.", "type": "string"},
     "heard": {"description": "The last report that the work is running.", "type": "string"},
+    "retry_at": {
+        "description": "When the retry is due for which a run waits, if a rerun is refused.",
+        "type": "string",
+    },
     "retry_after_s": {
         "description": "After a restore: repeat the request, and its key, this much later.",
         "type": "integer",

@@ -86,6 +86,8 @@ BODIES: Final[dict[str, dict[str, Any]]] = {
     "/v1/jobs/cancel": {"namespace": "ops", "id": "Order-42"},
     "/v1/cancel": {"run_id": "r1"},
     "/v1/rerun": {"run_id": "r1", "succeeded": True, "despite_evidence": "seen"},
+    "/v1/retry-now": {"run_id": "r1"},
+    "/v1/retry-now/batch": {"run_ids": ["r1", "r2"]},
     "/v1/rerun/batch": {"run_ids": ["r1", "r2"]},
     "/v1/cancel/batch": {"run_ids": ["r1"], "jobs": [{"namespace": "ops", "id": "Order-42"}]},
     "/v1/resolve": {"run_id": "r1", "outcome": "done"},

@@ -248,11 +248,19 @@ OPERATIONS: Final = {
     ),
     ("GET", "/v1/matches"): _read(
         "list_matches",
-        "Select the runs and Scheduled jobs to rerun, cancel or resolve",
+        "Select the runs and Scheduled jobs to rerun, retry now, cancel or resolve",
         description="This is also the dry run. A run whose state changes between pages may appear twice.",
         refusals=(404,),
     ),
     ("POST", "/v1/rerun/batch"): _change("rerun_batch", "Rerun up to 200 runs", "404 409", description=_BATCH),
+    ("POST", "/v1/retry-now"): _change(
+        "retry_now",
+        "End a run's wait for its next retry",
+        description="Returns 409 unless the run is Pending after a failed attempt, and its retry is not due yet.",
+    ),
+    ("POST", "/v1/retry-now/batch"): _change(
+        "retry_now_batch", "End the wait of up to 200 retries", "404 409", description=_BATCH
+    ),
     ("POST", "/v1/cancel/batch"): _change(
         "cancel_batch", "Cancel up to 200 runs and 200 jobs", "404 409", description=_BATCH
     ),

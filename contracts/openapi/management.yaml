@@ -2779,7 +2779,7 @@ paths:
   /v1/matches:
     get:
       operationId: list_matches
-      summary: Select the runs and Scheduled jobs to rerun, cancel or resolve
+      summary: Select the runs and Scheduled jobs to rerun, retry now, cancel or resolve
       description: This is also the dry run. A run whose state changes between pages may appear twice.
       security:
       - bearer:
@@ -2853,6 +2853,7 @@ paths:
           - cancel
           - rerun
           - resolve
+          - retry_now
       - name: schedule
         in: query
         required: false
@@ -2883,7 +2884,8 @@ paths:
       - name: state
         in: query
         required: false
-        description: Comma-separated states. Defaults to Failed, or to Scheduled, Pending and Active.
+        description: Comma-separated states. Defaults to Failed, or to all that a cancellation or `retry_now` can
+          select.
         schema:
           type: string
       - name: succeeded
@@ -2931,8 +2933,8 @@ paths:
       - name: as_of
         in: query
         required: false
-        description: From the first page. Excludes runs that finished later from a rerun, and later work from a
-          cancellation.
+        description: From the first page. Excludes later work from a cancellation, and otherwise runs that changed
+          later.
         schema:
           type: string
       - name: after
@@ -2994,6 +2996,117 @@ paths:
           application/json:
             schema:
               $ref: '#/components/schemas/RerunBatchBody'
+      responses:
+        '200':
+          description: Success.
+          headers:
+            Fencepost-Relayed:
+              $ref: '#/components/headers/Fencepost-Relayed'
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/BatchResult'
+        '400':
+          $ref: '#/components/responses/BadRequest'
+        '401':
+          $ref: '#/components/responses/Unauthorized'
+        '403':
+          $ref: '#/components/responses/Forbidden'
+        '404':
+          $ref: '#/components/responses/NotFound'
+        '408':
+          $ref: '#/components/responses/Timeout'
+        '409':
+          $ref: '#/components/responses/Conflict'
+        '413':
+          $ref: '#/components/responses/TooLarge'
+        '415':
+          $ref: '#/components/responses/UnsupportedMediaType'
+        '421':
+          $ref: '#/components/responses/Misdirected'
+        '429':
+          $ref: '#/components/responses/TooManyRequests'
+        '431':
+          $ref: '#/components/responses/HeadersTooLarge'
+        '500':
+          $ref: '#/components/responses/Failed'
+        '503':
+          $ref: '#/components/responses/Unavailable'
+  /v1/retry-now:
+    post:
+      operationId: retry_now
+      summary: End a run's wait for its next retry
+      description: Returns 409 unless the run is Pending after a failed attempt, and its retry is not due yet.
+      security:
+      - bearer:
+        - operator
+      parameters:
+      - $ref: '#/components/parameters/because'
+      - $ref: '#/components/parameters/key'
+      requestBody:
+        description: At most 1048576 bytes.
+        required: true
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/RetryNowBody'
+      responses:
+        '200':
+          description: Success.
+          headers:
+            Fencepost-Relayed:
+              $ref: '#/components/headers/Fencepost-Relayed'
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/RunMoved'
+        '400':
+          $ref: '#/components/responses/BadRequest'
+        '401':
+          $ref: '#/components/responses/Unauthorized'
+        '403':
+          $ref: '#/components/responses/Forbidden'
+        '404':
+          $ref: '#/components/responses/NotFound'
+        '408':
+          $ref: '#/components/responses/Timeout'
+        '409':
+          $ref: '#/components/responses/Conflict'
+        '413':
+          $ref: '#/components/responses/TooLarge'
+        '415':
+          $ref: '#/components/responses/UnsupportedMediaType'
+        '421':
+          $ref: '#/components/responses/Misdirected'
+        '422':
+          $ref: '#/components/responses/Unprocessable'
+        '429':
+          $ref: '#/components/responses/TooManyRequests'
+        '431':
+          $ref: '#/components/responses/HeadersTooLarge'
+        '500':
+          $ref: '#/components/responses/Failed'
+        '503':
+          $ref: '#/components/responses/Unavailable'
+  /v1/retry-now/batch:
+    post:
+      operationId: retry_now_batch
+      summary: End the wait of up to 200 retries
+      description: 'Each item is decided as by a single request. Send all batches of one action under one Idempotency-Key:
+        no run or job is changed twice under it.'
+      security:
+      - bearer:
+        - operator
+      parameters:
+      - $ref: '#/components/parameters/because'
+      - $ref: '#/components/parameters/key'
+      requestBody:
+        description: At most 1048576 bytes.
+        required: true
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/RetryNowBatchBody'
       responses:
         '200':
           description: Success.
@@ -6814,7 +6927,7 @@ components:
           description: an earlier request with the same Idempotency-Key decided this.
           type: boolean
         warning:
-          description: why no connected worker can start its rerun; omitted otherwise.
+          description: why its rerun or retry cannot start; omitted otherwise.
           type: string
         definition_changed:
           description: present if its rerun keeps a definition that its schedule no longer has.
@@ -7404,7 +7517,8 @@ components:
           - string
           - 'null'
         unselected:
-          description: the Quiesced runs that a rerun without `state` leaves, although they satisfy its filters.
+          description: the Quiesced runs that a rerun without `state` leaves, although they satisfy its filters;
+            for `retry_now`, every run with a refusal. Do not send them.
           type: array
           items:
             $ref: '#/components/schemas/MatchForm'
@@ -8933,6 +9047,37 @@ components:
           description: maximum random addition to each delay.
           type: integer
           minimum: 0
+    RetryNowBatchBody:
+      description: Body of POST /v1/retry-now/batch.
+      type: object
+      required:
+      - run_ids
+      additionalProperties: false
+      properties:
+        run_ids:
+          type: array
+          items:
+            type: string
+            maxLength: 64
+            minLength: 1
+          maxItems: 200
+        schedule:
+          description: as in a batch of reruns.
+          type:
+          - string
+          - 'null'
+          default: null
+    RetryNowBody:
+      description: Body of POST /v1/retry-now.
+      type: object
+      required:
+      - run_id
+      additionalProperties: false
+      properties:
+        run_id:
+          type: string
+          maxLength: 64
+          minLength: 1
     RevokeCredentialBody:
       description: Body of POST /v1/credentials/revoke; `older` revokes only the token from before the last rotation.
       type: object
@@ -9149,8 +9294,8 @@ components:
         state:
           type: string
         warnings:
-          description: why no connected worker can start a rerun, that it keeps an earlier definition, or that a
-            dependant is newer than the occurrence; omitted if there are none.
+          description: why a rerun or retry cannot start, that a rerun keeps an earlier definition, or that a dependant
+            is newer than the occurrence; omitted if there are none.
           type: array
           items:
             type: string
@@ -11609,6 +11754,9 @@ components:
           type: string
         heard:
           description: The last report that the work is running.
+          type: string
+        retry_at:
+          description: When the retry is due for which a run waits, if a rerun is refused.
           type: string
         retry_after_s:
           description: 'After a restore: repeat the request, and its key, this much later.'

@@ -32,6 +32,7 @@ EXAMPLES: Final = (
     "cancel --schedule billing/payout --backfilled --pending --dry-run",
     "rerun accb96c4 --wait",
     "rerun --namespace shop --task charge --ended-since 24h --dry-run",
+    "rerun --namespace shop --task charge --state Pending",
     "resolve accb96c4 --done --because 'paid by hand, ticket 4711'",
     "resolve billing/payout --from 2026-03-01T06:00Z --to 2026-03-03T06:00Z --not-needed --because 'holiday'",
     "resolve --namespace shop --task charge --ended-since 24h --not-needed --dry-run",

@@ -40,6 +40,8 @@ _FILTERS: Final = {
 }
 _OUTSTANDING_STATES: Final = (*RESOLVABLE, "Unknown", "Cancelling")
 """Those of outstanding work that is not being run again."""
+_VERBS: Final = {"retry_now": "end the wait of"}
+_PARTICIPLES: Final = {"rerun": "rerun", "retry_now": "retried", "cancel": "cancelled"}
 _TIMES: Final = ("since", "until", "ended_since")
 _SELECTORS: Final = ("schedule", *_FILTERS, "outstanding", "one_off", "state")
 BULK_ARGUMENTS: Final = (*_SELECTORS, "dry_run", "as_of")
@@ -70,7 +72,11 @@ def add_bulk_options(command: Parser, action: BulkAction) -> None:
     add_filters(command)
     command.add_argument("--one-off", action="store_true", help="only one-off jobs, and no runs of schedules")
     description = f"only this state; repeatable (default: {', '.join(DEFAULT_STATES[action])})"
-    command.add_argument("--state", action="append", type=str.capitalize, choices=STATES[action], help=description)
+    states = STATES[action]
+    if action == "rerun":
+        states += STATES["retry_now"]
+        description += "; Pending, also with RUN, only ends the wait of a run that is to be retried"
+    command.add_argument("--state", action="append", type=str.capitalize, choices=states, help=description)
     command.add_argument("--dry-run", action="store_true", help="list the matches without changing them")
     description = "with --key, resume an interrupted command without adding later matches"
     command.add_argument("--as-of", metavar="MARK", type=text_argument, help=description)
@@ -132,7 +138,7 @@ def run_bulk_action(
         _warn_of_live_runs(found.matches, result, "would cancel", "add --backfilled to leave it", shell)
         _warn_of_dependants(result, shell)
         accepted = [each for each in found.matches if each.refusal is None]
-        verb = "remove the resolution of" if decision == UNDO else action
+        verb = "remove the resolution of" if decision == UNDO else _VERBS.get(action, action)
         starts = rerun_dependants.describe_starts(result.dependants)
         page = [*_tables(accepted), *starts, f"would {verb} {plural(len(accepted), 'run')}"]
         return shell.show_local(arguments, [each.run or each.job for each in accepted], page)
@@ -209,7 +215,7 @@ def print_changes(
     """Print each changed run and the totals. A failure to print only warns, because the changes are made."""
     _warn_of_refusals(result, shell)
     for warning, count in Counter(each.warning for each in result.changed if each.warning).items():
-        shell.warn(f"{plural(count, 'rerun')} cannot start: {warning}")
+        shell.warn(f"{plural(count, 'run' if action == 'retry_now' else 'rerun')} cannot start: {warning}")
     if result.outdated:
         shell.warn(f"{plural(len(result.outdated), 'run')}: {DEFINITION_CHANGED}")
     summary = _summarize(result, action) if decision is None else _summarize_resolutions(result, decision)
@@ -241,15 +247,17 @@ def _summarize(result: BulkResult, action: BulkAction) -> str:
     """Return the totals. A rerun is only queued, and only a run that is Cancelled counts as cancelled."""
     if result.matched and not result.changed:
         matches = "the only match was" if result.matched == 1 else f"all {result.matched:,} matches were"
-        return f"nothing was {'rerun' if action == 'rerun' else 'cancelled'}: {matches} left"
+        return f"nothing was {_PARTICIPLES[action]}: {matches} left"
     if action == "rerun":
         done, summary = result.changed, f"queued {plural(len(result.changed), 'rerun')}"
+    elif action == "retry_now":
+        done, summary = result.changed, f"ended the wait of {plural(len(result.changed), 'run')}"
     else:
         done, summary = result.cancelled, f"cancelled {plural(len(result.cancelled), 'run')}"
     if earlier := sum(each.again for each in done):
         summary += f", {earlier:,} of them in an earlier try with this key"
     others = bulk.describe_not_cancelled(Counter(str(each.state) for each in result.changed))
-    return summary if action == "rerun" else "; ".join((summary, *others))
+    return "; ".join((summary, *others)) if action == "cancel" else summary
 
 
 def _summarize_resolutions(result: BulkResult, decision: Decision) -> str:

@@ -14,6 +14,7 @@ from fencepost.models.bulk import (
     NOT_SELECTED,
     RERUN_BATCH,
     RESOLVE_BATCH,
+    RETRY_NOW_BATCH,
     BatchResult,
     CancelBatchBody,
     ItemResult,
@@ -22,6 +23,7 @@ from fencepost.models.bulk import (
     RefusalForm,
     RerunBatchBody,
     ResolveBatchBody,
+    RetryNowBatchBody,
     without_unselected,
 )
 from fencepost.models.calls import Change, Read
@@ -34,7 +36,7 @@ RERUN_OPTIONS: Final = ("succeeded", "force", "permanent", "current", "may_have_
 """The switches that a rerun passes both to its selection and to its batches."""
 EXPECTED_REFUSALS: Final = frozenset(
     {"terminal", "not_pending", "not_ended", "no_such_run", "no_such_job", "permanent", NOT_SELECTED.code}
-    | {"resolved", "not_resolved", "already_succeeded"}
+    | {"resolved", "not_resolved", "already_succeeded", "not_retrying", "retry_already_due"}
 )
 """Codes of work that has moved on since it was listed, or that the caller did not ask for."""
 
@@ -185,6 +187,8 @@ def batches(
         if query["action"] == "rerun":
             options = {name: bool(query.get(name)) for name in RERUN_OPTIONS}
             yield RERUN_BATCH.call(RerunBatchBody(run_ids, timeout_ms=timeout_ms, schedule=None, **options))
+        elif query["action"] == "retry_now":
+            yield RETRY_NOW_BATCH.call(RetryNowBatchBody(run_ids))
         elif query["action"] == "resolve":
             assert decision is not None, "a resolution has no default outcome"
             yield RESOLVE_BATCH.call(ResolveBatchBody(run_ids, decision))
@@ -198,6 +202,8 @@ def empty_batch(selection: Read[MatchesForm], decision: Decision | None = None) 
     action, schedule = selection.query["action"], str(selection.query["schedule"])
     if action == "rerun":
         return RERUN_BATCH.call(RerunBatchBody([], schedule=schedule))
+    if action == "retry_now":
+        return RETRY_NOW_BATCH.call(RetryNowBatchBody([], schedule))
     if action == "cancel":
         return CANCEL_BATCH.call(CancelBatchBody(schedule=schedule))
     assert decision is not None, "a resolution has no default outcome"

@@ -19,7 +19,7 @@ _UPGRADE_ADVICE: Final = {
 _UNKNOWN_NAME: Final = re.compile(
     r"This listener serves no such path"
     r"|The query parameter '\w+' is unknown"
-    r"|action is 'resolve'; write one of"
+    r"|action is '(?:resolve|retry_now)'; write one of"
     r"|Invalid request body: Object contains unknown field"
 )
 """How released voters refuse a route, parameter or field of a later release. A mistyped field reads the same."""

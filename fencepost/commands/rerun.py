@@ -8,6 +8,7 @@ from fencepost.cli.restore_wait import send_after_reports
 from fencepost.cli.run_lookup import RUN_HELP, resolve_run_for_change
 from fencepost.cli.shell import Shell, add_change
 from fencepost.client import bulk
+from fencepost.commands import retry_now
 from fencepost.commands.logs import WAIT_HELP, finished_attempts, follow_run, sleep_for_wait
 from fencepost.duration import BadDuration, parse_duration_ms
 from fencepost.errors import Exit, InputError
@@ -43,6 +44,8 @@ def register(commands: Commands) -> None:
 
 def _rerun(arguments: Namespace, shell: Shell) -> Exit:
     """Request another attempt of a run; with --wait, follow it without repeating earlier attempts' output."""
+    if retry_now.is_requested(arguments):
+        return retry_now.retry_now(arguments, shell)
     timeout_ms = None if arguments.run_timeout is None else _parse_timeout_ms(arguments.run_timeout)
     if selection.is_bulk(arguments):
         if arguments.wait or arguments.despite is not None:

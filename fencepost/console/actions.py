@@ -31,7 +31,7 @@ from fencepost.models.deliveries import ENABLE_ENDPOINT, REDELIVER, RedeliverBod
 from fencepost.models.jobs import CANCEL_JOB, JobChanged, JobName
 from fencepost.models.recovery import ATTEST, ATTEST_HOST
 from fencepost.models.resolutions import RESOLVE, RESOLVE_RANGE
-from fencepost.models.runs import CANCEL_RUN, RERUN, CancelBody, RerunBody, RunMoved
+from fencepost.models.runs import CANCEL_RUN, RERUN, RETRY_NOW, CancelBody, RerunBody, RetryNowBody, RunMoved
 from fencepost.models.schedules import (
     BACKFILL_SCHEDULE,
     DISABLE_SCHEDULE,
@@ -337,6 +337,8 @@ ACTIONS: Final[Sequence[AnyAction]] = (
     ),
     RERUN_RUN,
     SelectionAction("rerun-all", "rerun"),
+    Action("retry-now", RETRY_NOW, lambda form: RetryNowBody(form["run_id"]), _load_run, _describe_warnings),
+    SelectionAction("retry-now-all", "retry_now"),
     RESOLVE_RUN,
     SelectionAction("resolve-all", "resolve"),
     Action(

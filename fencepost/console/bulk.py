@@ -13,14 +13,27 @@ from fencepost.console.form_keys import FormKey
 from fencepost.console.resolving import decision, offer_backfills
 from fencepost.duration import parse_duration_ms
 from fencepost.errors import Failure
-from fencepost.models.bulk import CANCEL_BATCH, RERUN_BATCH, RESOLVE_BATCH, BatchResult, BulkAction, MatchesForm
+from fencepost.models.bulk import (
+    CANCEL_BATCH,
+    RERUN_BATCH,
+    RESOLVE_BATCH,
+    RETRY_NOW_BATCH,
+    BatchResult,
+    BulkAction,
+    MatchesForm,
+)
 from fencepost.models.calls import Change, Read
 from fencepost.models.runs import DependantForm
 
 MAX_COUNTED_PAGES: Final = 100
 """The dialog counts no further. The action itself has no limit."""
 MAX_NAMED: Final = 10
-_BATCHES: Final = {"rerun": RERUN_BATCH.path, "cancel": CANCEL_BATCH.path, "resolve": RESOLVE_BATCH.path}
+_BATCHES: Final = {
+    "rerun": RERUN_BATCH.path,
+    "cancel": CANCEL_BATCH.path,
+    "resolve": RESOLVE_BATCH.path,
+    "retry_now": RETRY_NOW_BATCH.path,
+}
 
 
 def _selection(action: BulkAction, form: Mapping[str, str]) -> Read[MatchesForm]:

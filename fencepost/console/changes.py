@@ -33,6 +33,7 @@ _VERBS: Final = MappingProxyType(
         "replace_voter": "replaced",
         "rerun": "reran",
         "restore": "restored",
+        "retry_now": "ended the wait of",
         "revoke": "revoked",
         "rotate": "rotated",
         "trigger": "triggered",
@@ -40,7 +41,9 @@ _VERBS: Final = MappingProxyType(
         "unfreeze": "unfroze the cluster",
     }
 )
-_RUN_OPERATIONS: Final = frozenset({"attest", "backfill", "cancel", "redeliver", "rerun", "resolve", "trigger"})
+_RUN_OPERATIONS: Final = frozenset(
+    {"attest", "backfill", "cancel", "redeliver", "rerun", "resolve", "retry_now", "trigger"}
+)
 
 
 @dataclass(frozen=True, slots=True)

@@ -20,7 +20,8 @@ from fencepost.models.uuid7 import derive_key
 
 CONCURRENCY: Final = 20
 MAX_REASONS: Final = 3
-_PARTICIPLES: Final = {"rerun": "rerun", "cancel": "cancelled", "resolve": "resolved"}
+_PROGRESS: Final = {"rerun": "Queued {} for rerun", "resolve": "Resolved {}", "retry_now": "Ended the wait of {}"}
+_PARTICIPLES: Final = {"rerun": "rerun", "cancel": "cancelled", "resolve": "resolved", "retry_now": "retried"}
 
 
 @dataclass(frozen=True, slots=True)
@@ -82,10 +83,8 @@ async def _perform_batch(action: SelectionAction, fields: Mapping[str, str], key
     of_total = f" of {total}" if (total := fields.get("total")) else ""
 
     def progress() -> str:
-        if action.verb == "rerun":
-            return f"Queued {run.states.total()}{of_total} for rerun"
-        if action.verb == "resolve":
-            return f"Resolved {run.states.total()}{of_total}"
+        if action.verb != "cancel":
+            return _PROGRESS[action.verb].format(f"{run.states.total()}{of_total}")
         return "; ".join((f"Cancelled {run.states['Cancelled']}{of_total}", *describe_not_cancelled(run.states)))
 
     try:

@@ -92,6 +92,9 @@ class Times:
         at = parse_time(timestamp).astimezone(self._display_zone(None))
         return f"{at:%H:%M}" if at.minute else f"{at:%H}"
 
+    def is_future(self, timestamp: str) -> bool:
+        return parse_time(timestamp) > self.now
+
     def age(self, timestamp: str | None, kind: Age) -> Markup | str:
         """Return a `<time>` element that the browser keeps current, such as `4 s ago`; a dash for None."""
         if not timestamp:

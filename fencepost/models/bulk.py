@@ -10,17 +10,23 @@ from fencepost.models.jobs import SCHEDULED, JobForm, JobName
 from fencepost.models.resolutions import RESOLVABLE, Decision
 from fencepost.models.runs import DependantForm, RunForm, RunTimeoutMs
 
-BulkAction: TypeAlias = Literal["rerun", "cancel", "resolve"]
+BulkAction: TypeAlias = Literal["rerun", "cancel", "resolve", "retry_now"]
 
 MAX_BATCH: Final = 200
 STATES: Final = {
     "rerun": ("Failed", "Quiesced", "Cancelled", "Skipped", "Succeeded"),
     "cancel": (SCHEDULED, "Pending", "Active"),
     "resolve": RESOLVABLE,
+    "retry_now": ("Pending",),
 }
 """The states that each action can select."""
-DEFAULT_STATES: Final = {"rerun": ("Failed",), "cancel": STATES["cancel"], "resolve": ("Failed",)}
-COUNTED_STATES: Final = {"rerun": ("Quiesced",), "cancel": (), "resolve": ("Quiesced",)}
+DEFAULT_STATES: Final = {
+    "rerun": ("Failed",),
+    "cancel": STATES["cancel"],
+    "resolve": ("Failed",),
+    "retry_now": ("Pending",),
+}
+COUNTED_STATES: Final = {"rerun": ("Quiesced",), "cancel": (), "resolve": ("Quiesced",), "retry_now": ()}
 """The states that a selection without `state` reports as left."""
 
 
@@ -63,7 +69,8 @@ class MatchesForm(Struct, frozen=True):
     Attributes:
         as_of: identifies the moment of the selection; pass it with every later page.
         next: the next page's `after`; null on the last page.
-        unselected: the Quiesced runs that a rerun without `state` leaves, although they satisfy its filters.
+        unselected: the Quiesced runs that a rerun without `state` leaves, although they satisfy its filters; for
+            `retry_now`, every run with a refusal. Do not send them.
         retry_after_s: a match was restored from a backup, and its rerun is refused for this long, while workers report.
     """
 
@@ -123,6 +130,17 @@ class RerunBatchBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defau
     may_have_run: bool = False
 
 
+class RetryNowBatchBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
+    """Body of POST /v1/retry-now/batch.
+
+    Attributes:
+        schedule: as in a batch of reruns.
+    """
+
+    run_ids: Annotated[list[RunId], Meta(max_length=MAX_BATCH)]
+    schedule: str | None = None
+
+
 class CancelBatchBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
     """Body of POST /v1/cancel/batch.
 
@@ -158,7 +176,7 @@ class ItemResult(Struct, frozen=True, kw_only=True):
         job: NAMESPACE/ID, if it was named as a job.
         state: its state after the change; null if it was refused.
         again: an earlier request with the same Idempotency-Key decided this.
-        warning: why no connected worker can start its rerun; omitted otherwise.
+        warning: why its rerun or retry cannot start; omitted otherwise.
         definition_changed: present if its rerun keeps a definition that its schedule no longer has.
         commands: the backfills that run the dependants of a run that is resolved as done; omitted if there are none.
         dependants: the schedules that the success of its rerun concerns; omitted if there are none.
@@ -186,5 +204,6 @@ class BatchResult(Struct, frozen=True):
 
 
 RERUN_BATCH: Final = Mutation("/v1/rerun/batch", RerunBatchBody, BatchResult)
+RETRY_NOW_BATCH: Final = Mutation("/v1/retry-now/batch", RetryNowBatchBody, BatchResult)
 CANCEL_BATCH: Final = Mutation("/v1/cancel/batch", CancelBatchBody, BatchResult)
 RESOLVE_BATCH: Final = Mutation("/v1/resolve/batch", ResolveBatchBody, BatchResult)

@@ -158,14 +158,14 @@ class MatchesQuery(FilterQuery, kw_only=True):
         worker: Only runs with an attempt on this worker.
         one_off: Only one-off jobs.
         backfilled: Only runs that were backfilled or rerun.
-        state: Comma-separated states. Defaults to Failed, or to Scheduled, Pending and Active.
+        state: Comma-separated states. Defaults to Failed, or to all that a cancellation or `retry_now` can select.
         succeeded: As in the batch of a rerun.
         force: As in the batch of a rerun.
         permanent: As in the batch of a rerun.
         current: As in the batch of a rerun.
         may_have_run: As in the batch of a rerun.
         undo: For `resolve`: select the runs whose resolution is to be removed.
-        as_of: From the first page. Excludes runs that finished later from a rerun, and later work from a cancellation.
+        as_of: From the first page. Excludes later work from a cancellation, and otherwise runs that changed later.
         after: `next` of the previous page.
     """
 

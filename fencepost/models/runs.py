@@ -437,6 +437,12 @@ class RerunBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=T
     current: bool = False
 
 
+class RetryNowBody(Struct, frozen=True, forbid_unknown_fields=True):
+    """Body of POST /v1/retry-now."""
+
+    run_id: RunId
+
+
 DEFINITION_CHANGED: Final = (
     "the schedule has been edited, but a rerun keeps the run's earlier definition; "
     "to run the current one, cancel the rerun or let it finish, and rerun with --current"
@@ -447,7 +453,7 @@ class RunMoved(Decided):
     """The run's new state.
 
     Attributes:
-        warnings: why no connected worker can start a rerun, that it keeps an earlier definition, or that a dependant is
+        warnings: why a rerun or retry cannot start, that a rerun keeps an earlier definition, or that a dependant is
             newer than the occurrence; omitted if there are none.
         dependants: the schedules that the success of a rerun concerns; omitted if there are none.
     """
@@ -459,4 +465,5 @@ class RunMoved(Decided):
 
 
 CANCEL_RUN: Final = Mutation("/v1/cancel", CancelBody, RunMoved, Subject.RUN)
+RETRY_NOW: Final = Mutation("/v1/retry-now", RetryNowBody, RunMoved, Subject.RUN)
 RERUN: Final = Mutation("/v1/rerun", RerunBody, RunMoved, Subject.RUN)

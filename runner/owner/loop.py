@@ -15,7 +15,7 @@ from fencepost.log import get_logger
 from fencepost.runner.checkpoint.ops import Op
 from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp
 from fencepost.runner.checkpoint.ops.job_ops import SubmitJob
-from fencepost.runner.checkpoint.ops.management_ops import Note, Redeliver, Refuse, Rerun, SetDrained
+from fencepost.runner.checkpoint.ops.management_ops import Note, Redeliver, Refuse, Rerun, RetryNow, SetDrained
 from fencepost.runner.checkpoint.ops.results import NotificationEvent, OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Backfill, SetEnabled, Trigger
 from fencepost.runner.owner.op_queue import MAX_OP_BYTES, OpQueue, QueuedOp, answer_all, await_results
@@ -38,7 +38,7 @@ from fencepost.runner.settings import Timing
 # These terminate the epoch. After other errors, such as a full queue or disk, the next turn retries.
 _ENDS_EPOCH: Final = frozenset({NotAppliedReason.NOT_LEADER, NotAppliedReason.CLOSED})
 _NEEDS_DISK_SPACE: Final[frozenset[type[Op]]] = frozenset(
-    {Apply, Trigger, Backfill, Rerun, Redeliver, Note, SubmitJob, Refuse}
+    {Apply, Trigger, Backfill, Rerun, RetryNow, Redeliver, Note, SubmitJob, Refuse}
 )
 """Rejected while disk space is low. Includes `Note`, which unauthenticated callers can cause at will."""
 

@@ -478,6 +478,29 @@ async def outdated_rerun() -> Rig:
     return at
 
 
+async def waiting_retry() -> Rig:
+    """Fail a run that has attempts left, and end its wait."""
+    site = ScheduleDriver()
+    await site.apply(HOURLY | {"retry": {"attempts": 2, "backoff": "1m"}})
+    site.advance(1)
+    attempt = site.start()
+    site.finish(attempt, succeeded=False)
+    run, runs = {"run_id": attempt[0]}, {"run_ids": [attempt[0]]}
+    async with serving(site.owner) as at:
+        with patch.object(at.voter.owner, "submit", side_effect=NotApplied(NotAppliedReason.STORE_LOW)):
+            await at.ask(409, "POST /v1/retry-now/batch", runs, key=site.key())
+        for status, path, body in (
+            (409, "rerun", run),
+            (200, "retry-now", run),
+            (409, "retry-now", run),
+            (404, "retry-now", {"run_id": "none"}),
+            (200, "retry-now/batch", runs),
+            (404, "retry-now/batch", {"run_ids": [], "schedule": "no/such"}),
+        ):
+            await at.ask(status, f"POST /v1/{path}", body, key=site.key())
+    return at
+
+
 async def required_work() -> Rig:
     """Fail a required run, list it, and ask to make an existing job required."""
     site = ScheduleDriver()
@@ -563,8 +586,8 @@ async def test_every_status_of_every_path_matches_the_document(monkeypatch: pyte
     at.members |= (await cautions()).members | (await outdated_rerun()).members
     at.members |= (await wait_after_restore()).members | (await attested_charges()).members
     at.members |= (await required_work()).members | (await refused_reruns()).members
-    resolved = await resolutions()
-    at.members, seen = at.members | resolved.members, seen | resolved.seen
+    for rig in (await resolutions(), await waiting_retry()):
+        at.members, seen = at.members | rig.members, seen | rig.seen
     for attestation in ("attest", "attest/incarnation", "attest/host"):
         replayed = await replays(attestation)
         at.members, seen = at.members | replayed.members, seen | replayed.seen

@@ -371,6 +371,10 @@ class Operations:
         run_timeout: Duration | None,
     ) -> Steps[BulkResult]:
         timeout_ms = to_whole_units("run_timeout", run_timeout, per_second=1_000)
+        if options.state == "Pending" or set(options.state or ()) == {"Pending"}:
+            if any((succeeded, force, permanent, may_have_run, current, timeout_ms)):
+                raise TypeError('state="Pending" only ends the wait of retries, and takes no option of a rerun')
+            return bulk_steps(self.retrier, "retry_now", options)
         return bulk_steps(
             self.retrier,
             "rerun",

@@ -46,6 +46,7 @@ from fencepost.runner.checkpoint.apply import (
     reports,
     resolve,
     resolve_range,
+    retry_now,
     rewind,
     schedules,
     short_path,
@@ -74,6 +75,7 @@ from fencepost.runner.checkpoint.ops.management_ops import (
     ForgetOperations,
     Note,
     Rerun,
+    RetryNow,
     RewindClock,
 )
 from fencepost.runner.checkpoint.ops.results import CommandResult, OpResult
@@ -257,7 +259,7 @@ def _apply_command(cache: Cache, command: ops.Command, short_handlers: short_pat
     commit = _begin_revision(cache, command)
     # These three change no result. They replace a query per operation by one per command.
     cache.load_schedules([op.schedule_id for op in command.ops if type(op) is Materialise])
-    cache.load_runs([op.run_id for op in command.ops if type(op) is Rerun])
+    cache.load_runs([op.run_id for op in command.ops if type(op) is Rerun or type(op) is RetryNow])
     cache.look_up_submissions([op for op in command.ops if type(op) is SubmitJob])
     handlers = short_handlers if short_path.applies_to(commit) else {}
     results = []
@@ -433,6 +435,7 @@ _CHANGES: Final[Handlers] = {
     **reopen.CHANGES,
     **resolve.CHANGES,
     **resolve_range.CHANGES,
+    **retry_now.CHANGES,
     **rewind.CHANGES,
     **schedules.CHANGES,
     AcceptClock: _accept_clock,

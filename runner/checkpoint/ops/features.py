@@ -221,3 +221,5 @@ class Feature(Enum):
     """Another namespace's enabled schedule is no predecessor of a dependant, and required work that is held back is recorded."""
     LATE_WORK = 8
     """Required work has `required_within`, and pages when it is late, Unknown or paused. No warning stands in for it."""
+    RETRY_NOW = 8
+    """An operator can end a run's wait for its next retry."""

@@ -8,7 +8,7 @@ from msgspec import UNSET, Struct, UnsetType, field
 
 from fencepost.models.calls import Mutation
 from fencepost.models.cluster import ACCEPT_CLOCK, DRAIN, FREEZE, RECORD_BACKUP, UNDRAIN, UNFREEZE
-from fencepost.models.runs import CANCEL_RUN
+from fencepost.models.runs import CANCEL_RUN, RETRY_NOW
 from fencepost.runner.schedule_spec import Missed
 
 B = TypeVar("B")
@@ -196,6 +196,13 @@ class Rerun(Struct, frozen=True, tag="rerun"):
     unless_resolved: bool | UnsetType = UNSET
 
 
+class RetryNow(Struct, frozen=True, tag="retry_now"):
+    """End the delay that a Pending run waits out after a failed attempt."""
+
+    operation: Operation
+    run_id: str
+
+
 class AcceptClock(Struct, frozen=True, tag="accept_clock"):
     """Record that an operator accepted a clock step. Writes only an audit event."""
 
@@ -316,6 +323,7 @@ ManagementChange = (
     | SetFrozen
     | Redeliver
     | Rerun
+    | RetryNow
     | AcceptClock
     | RewindClock
     | NoteBackup
@@ -325,6 +333,7 @@ ManagementChange = (
 
 ROUTES: Final = (
     DeclaredRoute(CANCEL_RUN, lambda operation, body: CancelOp(operation, body.run_id, body.only_pending or UNSET)),
+    DeclaredRoute(RETRY_NOW, lambda operation, body: RetryNow(operation, body.run_id)),
     DeclaredRoute(FREEZE, lambda operation, _: SetFrozen(operation, frozen=True)),
     DeclaredRoute(UNFREEZE, lambda operation, _: SetFrozen(operation, frozen=False)),
     DeclaredRoute(DRAIN, lambda operation, body: SetDrained(operation, body.worker, drained=True)),

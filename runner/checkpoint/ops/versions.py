@@ -40,6 +40,7 @@ from fencepost.runner.checkpoint.ops.management_ops import (
     Refuse,
     Rerun,
     ReserveKey,
+    RetryNow,
     RewindClock,
 )
 from fencepost.runner.checkpoint.ops.resolution_ops import Resolve, ResolveRange, SkipCut
@@ -160,6 +161,7 @@ SINCE: Final[Mapping[type[Struct] | tuple[type[Struct], str], Feature]] = {
     (AdmitOp, "idempotent"): Feature.IDEMPOTENT_WORK,
     (Finish, "failure_kind"): Feature.IDEMPOTENT_WORK,
     (CannotTell, "process_exited"): Feature.IDEMPOTENT_WORK,
+    RetryNow: Feature.RETRY_NOW,
 }
 """The feature that introduced a struct or field. A field counts only when it is set."""
 EVENTS_SINCE: Final[Mapping[str, Feature]] = {STRANDED: Feature.STRANDED_WORK, CONDITION: Feature.CONDITIONS}

@@ -52,6 +52,7 @@ from fencepost.runner.checkpoint.tables.schema import (
     PENDING_BY_POOL,
     REPLACEMENTS,
     RESOLUTIONS,
+    RETRIES_NOW,
     RUNS_AFTER,
     SENDING,
     WATCHES_CLUSTER,
@@ -60,6 +61,8 @@ from fencepost.runner.checkpoint.tables.time_jumps import BEFORE_NOW
 from fencepost.worker.protocol import Target
 from fencepost.worker.protocol.frozen_target import digest_of
 
+_LATER_CHANGES: Final = (REPLACEMENTS, RESOLUTIONS, RETRIES_NOW)
+"""The changes that `CHANGES` misses. Each has its own index."""
 _HEAD: Final = f"SELECT {', '.join(Head.__struct_fields__)} FROM head"
 _RUNS: Final = f"SELECT {RUN_COLUMNS} FROM runs JOIN schedules USING (schedule_id)"
 _OPEN_STATES: Final = ", ".join(f"'{state.value}'" for state in RunState if state not in ENDED)
@@ -423,7 +426,7 @@ def events(
     rows = db.execute(f"{SELECT_EVENTS} {where} {newest}", (*values, limit)).fetchall()
     key = None if run_id is None else run_key(run_id)
     if changes:
-        for later_kind in (REPLACEMENTS, RESOLUTIONS):  # each has its own index
+        for later_kind in _LATER_CHANGES:
             where, values = _where({"run_id": run_id}, (*older, (later_kind,)))
             rows += db.execute(f"{SELECT_EVENTS} {where} {newest}", (*values, limit))
     elif run_id is None or key is not None:
@@ -432,7 +435,7 @@ def events(
     found = [Event(*row) for row in sorted(rows, reverse=True)[: None if limit < 0 else limit]]
     if changes and len(found) == limit:
         of_last = ("revision = ? AND ordinal < ?", found[-1].revision, found[-1].ordinal)
-        where, values = _where({"run_id": run_id}, (of_last, (f"({CHANGES} OR {REPLACEMENTS} OR {RESOLUTIONS})",)))
+        where, values = _where({"run_id": run_id}, (of_last, (f"({' OR '.join((CHANGES, *_LATER_CHANGES))})",)))
         found += [Event(*row) for row in db.execute(f"{SELECT_EVENTS} {where} ORDER BY ordinal DESC", values)]
     return found
 

@@ -332,6 +332,8 @@ REPLACEMENTS: Final = "op = 'replace_voter'"
 """SQL: the event records a disk replacement. `CHANGES` misses these, and is frozen because a released index uses it."""
 RESOLUTIONS: Final = "op = 'resolve'"
 """SQL: the event records a resolution, which `CHANGES` misses too."""
+RETRIES_NOW: Final = "op = 'retry_now'"
+"""SQL: the event records that an operator ended a retry's wait; likewise."""
 
 FACT_NAME: Final = "(json_extract(fact, '$.namespace') || '/' || json_extract(fact, '$.name'))"
 RESTORES: Final = "op = 'restore' AND run_id IS NULL"
@@ -487,6 +489,7 @@ _INDEXES: Final = (
     f"CREATE INDEX events_of_changes ON events (revision, ordinal) WHERE {CHANGES}",
     f"CREATE INDEX events_of_replacements ON events (revision, ordinal) WHERE {REPLACEMENTS}",
     f"CREATE INDEX events_of_resolutions ON events (revision, ordinal) WHERE {RESOLUTIONS}",
+    f"CREATE INDEX events_of_retries_now ON events (revision, ordinal) WHERE {RETRIES_NOW}",
     f"CREATE INDEX events_of_restores ON events (at_ms) WHERE {RESTORES}",
     f"CREATE INDEX events_expiring ON events (at_ms) WHERE {EXPIRING}",
     "CREATE INDEX events_of_refusals ON events (revision, ordinal) WHERE op = 'refused'",

@@ -91,7 +91,7 @@ class Selection:
         backfilled: the run was backfilled or rerun.
         created_by: the job was submitted, or the schedule's run created, by this revision. The time counts only for a
             run from before cluster version 5 that has changed since.
-        ended_by: the run had its current result at this revision.
+        ended_by: the run had its current result, or its current wait, at this revision.
         changed_after: a Pending run matches only if it changed after this revision.
         awaits_result: for unfinished states: the work is required, and has not been outstanding.
     """

@@ -24,7 +24,7 @@ from fencepost.runner.checkpoint.apply.jobs import NO_SUCH_JOB
 from fencepost.runner.checkpoint.apply.target_scope import ScopeCheck
 from fencepost.runner.checkpoint.ops import VERSION
 from fencepost.runner.checkpoint.ops.job_ops import CancelJob, SubmitJob
-from fencepost.runner.checkpoint.ops.management_ops import CancelOp, Operation, Rerun
+from fencepost.runner.checkpoint.ops.management_ops import CancelOp, Operation, Rerun, RetryNow
 from fencepost.runner.checkpoint.ops.resolution_ops import Resolve
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.records import Run
@@ -32,6 +32,7 @@ from fencepost.runner.checkpoint.states.completion import is_declared_permanent
 from fencepost.runner.checkpoint.tables import jobs, queries
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import job_id
+from fencepost.runner.management.api import retry_now
 from fencepost.runner.management.api.bulk_start import record_start, require_schedule
 from fencepost.runner.management.api.dependant_backfills import backfills_after_run
 from fencepost.runner.management.api.idempotency_key import operation_of, reject_lost_key
@@ -45,11 +46,12 @@ from fencepost.runner.management.api.replies import (
     refusal_problem,
     unavailable,
 )
+from fencepost.runner.management.api.request_kinds import DiagnoseTarget
 from fencepost.runner.management.api.rerun_warning import RerunWarnings, rerun_warnings
 from fencepost.runner.management.forms.refusal_text import explain_refusal
 from fencepost.worker.protocol import PERMANENT
 
-Item: TypeAlias = Rerun | CancelOp | CancelJob | Resolve
+Item: TypeAlias = Rerun | RetryNow | CancelOp | CancelJob | Resolve
 
 _NOT_IDEMPOTENT: Final = "not_idempotent"
 
@@ -80,6 +82,8 @@ def _with_own_key(op: Item, request: Operation) -> Item:
 def _action(op: Item) -> str:
     if isinstance(op, Resolve):
         return f"resolve {op.outcome}"
+    if isinstance(op, RetryNow):
+        return "retry_now"
     return "rerun" if isinstance(op, Rerun) else "cancel"
 
 
@@ -98,10 +102,18 @@ def predict_refusal(
         return OpResult("refused", cancel.NO_SUCH_RUN)
     if principal.targets is not None and (refusal := ScopeCheck(commit, principal.targets).check_change(op)):
         return refusal
-    return None if run is None else _refusal_for_run(commit, op, run, includes)
+    if run is None:
+        return None
+    return (
+        retry_now.foresee_refusal(commit, run)
+        if isinstance(op, RetryNow)
+        else _refusal_for_run(commit, op, run, includes)
+    )
 
 
-def _refusal_for_run(commit: Commit, op: Item, run: Run, includes: Includes) -> OpResult | None:
+def _refusal_for_run(
+    commit: Commit, op: Rerun | CancelOp | CancelJob | Resolve, run: Run, includes: Includes
+) -> OpResult | None:
     if isinstance(op, Resolve):
         return resolve.check_resolve(commit, op)
     if not isinstance(op, Rerun):
@@ -189,8 +201,13 @@ def _preview(
         for op in ops
     ]
     diagnose = voter.owner.fleet(queries.drained_workers(db)).diagnose
-    warnings = [rerun_warnings(commit, op, diagnose) if isinstance(op, Rerun) else RerunWarnings() for op in ops]
-    return refusals, warnings
+    return refusals, [_warnings(commit, op, diagnose) for op in ops]
+
+
+def _warnings(commit: Commit, op: Item, diagnose: DiagnoseTarget) -> RerunWarnings:
+    if isinstance(op, RetryNow):
+        return RerunWarnings(cannot_start=retry_now.remaining_obstacle(commit, op.run_id))
+    return rerun_warnings(commit, op, diagnose) if isinstance(op, Rerun) else RerunWarnings()
 
 
 async def submit_all(voter: Voter, ops: Sequence[Item | SubmitJob]) -> Sequence[OpResult]:

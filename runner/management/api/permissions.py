@@ -18,6 +18,7 @@ from fencepost.runner.checkpoint.ops.management_ops import (
     CancelOp,
     Redeliver,
     Rerun,
+    RetryNow,
 )
 from fencepost.runner.checkpoint.ops.resolution_ops import Resolve
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Delete, SetEnabled
@@ -32,7 +33,7 @@ MAX_ERROR_CHARS: Final = 200
 LOCAL: Final = Principal(name="local stdin", role="stdin")
 """The principal of a runner's standard input. No credential can have this name or role."""
 
-_RunOp = CancelOp | AttestOp | AttestHostOp | AttestIncarnationOp | Rerun | Redeliver | Resolve
+_RunOp = CancelOp | AttestOp | AttestHostOp | AttestIncarnationOp | Rerun | RetryNow | Redeliver | Resolve
 
 
 def may_access(principal: Principal, namespace: str) -> bool:

@@ -8,7 +8,7 @@ from msgspec import to_builtins
 
 from fencepost.runner.calendar.timestamps import parse_utc_ms
 from fencepost.runner.checkpoint.ops import VERSION
-from fencepost.runner.checkpoint.ops.management_ops import AttestHostOp, AttestIncarnationOp, AttestOp
+from fencepost.runner.checkpoint.ops.management_ops import AttestHostOp, AttestIncarnationOp, AttestOp, RetryNow
 from fencepost.runner.checkpoint.ops.schedule_ops import SetEnabled, Trigger
 from fencepost.runner.checkpoint.records import RunState
 from fencepost.runner.checkpoint.tables import outstanding, queries
@@ -16,6 +16,7 @@ from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.management.api.outstanding import resolve_command
 from fencepost.runner.management.api.repeat_evidence import backfill_action, needs_single_rerun
 from fencepost.runner.management.api.rerun_advice import rerun_action
+from fencepost.runner.management.api.retry_now import remaining_obstacle
 
 Fields: TypeAlias = Mapping[str, Any]
 
@@ -43,6 +44,11 @@ def _advise_trigger(db: sqlite3.Connection, result: Fields) -> Fields:
 def _advise_enable(db: sqlite3.Connection, result: Fields) -> Fields:
     skipped = result.get("skipped")
     return {"skipped": _with_backfill(db, skipped, include_skipped=False)} if skipped else {}
+
+
+def _advise_retry_now(db: sqlite3.Connection, result: Fields) -> Fields:
+    obstacle = remaining_obstacle(Commit.read_only(db, 0, VERSION), result["run_id"])
+    return {} if obstacle is None else {"warnings": [obstacle]}
 
 
 def _advise_attestation(db: sqlite3.Connection, result: Fields) -> Fields:
@@ -76,6 +82,7 @@ def _with_backfill(db: sqlite3.Connection, skipped: Fields, *, include_skipped: 
 ADVISERS: Final[Mapping[type, Callable[[sqlite3.Connection, Fields], Fields]]] = {
     Trigger: _advise_trigger,
     SetEnabled: _advise_enable,
+    RetryNow: _advise_retry_now,
     **dict.fromkeys((AttestOp, AttestIncarnationOp, AttestHostOp), _advise_attestation),
 }
 """By type of operation. Each takes the fields of the response, and returns those to add or replace."""

@@ -59,6 +59,7 @@ _WHY: Final = {
     "resolved:undo": "resolution removed" + _RESOLVED_RANGE,
     "restored": "generation {generation}",
     "resumed": "monitored by {worker}/{incarnation}",
+    "retry_now": "it would have waited until {until}",
     "retry_withdrawn:has_succeeded": "the work of a lost attempt reported success",
     "retry_withdrawn:not_idempotent": "the work is not idempotent, and an earlier attempt may have had an effect",
     "retry_withdrawn:still_alive": "a lost attempt was still running",

@@ -174,6 +174,7 @@ _ADVICE: Final = {
     ),
     "not_quiesced": Advice("recovery staff may resolve only Quiesced runs", "use an operator's credential"),
     "not_resolved": Advice("the run has no resolution to remove"),
+    "not_retrying": Advice("the run is queued or due later, and is not waiting after a failed attempt"),
     "not_yet": Advice(
         "the range includes occurrences that are not planned yet",
         "choose an earlier end, and leave later ones to the catch-up policy",
@@ -205,6 +206,7 @@ _ADVICE: Final = {
     "resolved_done": Advice(
         "a person has resolved its work as done", "to repeat it, pass --succeeded to rerun, or --delivered to redeliver"
     ),
+    "retry_already_due": Advice("the retry is already due", "for what it waits for, see {}", "fencepost show"),
     "role_not_yours": Advice(
         "your role cannot manage this credential",
         "recovery staff manage recovery credentials, and operators manage all others",
@@ -265,6 +267,9 @@ _ADVICE: Final = {
     "unknown_endpoint": Advice("the target's endpoint does not exist", "add an [[endpoint]] or name an existing one"),
     "unknown_pool": Advice("the pool does not exist", "add a [[pool]] or name an existing one"),
     "until_has_passed": Advice("--until is in the past", "give a future time"),
+    "upgrade_pending": Advice(
+        "this needs a later cluster version", "upgrade every voter, and check with {}", "fencepost status"
+    ),
     "value_taken": Advice("another credential has this token", "join again"),
 }
 _VIOLATIONS: Final = {
@@ -295,6 +300,9 @@ def explain_refusal(reason: str, detail: Mapping[str, Any]) -> Advice:
         advice = _ADVICE.get(reason, Advice(reason.replace("_", " ")))
         if "retry_after_s" in detail:  # time resolves it, so an override would only remove a safeguard
             advice = Advice(advice.summary, f"retry in {detail['retry_after_s']} s")
+        if "retry_at" in detail:
+            command = f"fencepost rerun {detail['run_id']} --state Pending"
+            advice = Advice(f"the run waits for a retry at {detail['retry_at']}", "to retry it now, run {}", command)
         subjects = ", ".join(f"{key} {detail[key]}" for key in _SUBJECTS if key in detail)
     notes = [note.format(detail[key]) for key, note in _NOTES.items() if detail.get(key)]
     if detail.get("violation") in _VIOLATIONS:

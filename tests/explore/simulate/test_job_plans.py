@@ -2,7 +2,7 @@
 
 from collections import Counter
 from dataclasses import replace
-from itertools import product
+from itertools import pairwise, product
 
 import pytest
 
@@ -31,6 +31,7 @@ def test_fixed_seeds():
         *("rescheduled", "rescheduling refused: job_already_due", "rescheduling refused: job_due_later"),
         *("reruns with --succeeded", "reruns of Quiesced", "rerun refused: has_succeeded"),
         *("bulk rerun", "bulk rerun: not repeated", "bulk rerun: refused", "bulk cancel"),
+        *("retry now", "retry now refused: not_pending"),
         *("unconfirmed timeouts", "scheduled launches"),
     }
 
@@ -84,6 +85,29 @@ def test_a_claim_does_not_outlast_its_deadline(kind):
     assert current.violations == []
     late = ["once-1000", *(["Late"] if kind == "webhook" else [])]
     assert sorted(released.violations) == sorted(f"{name} launched out of time" for name in late)
+
+
+@pytest.mark.parametrize("kind", ["async", "webhook"])
+@pytest.mark.parametrize("fault", ["none", "failover", "freeze", "restore"])
+def test_a_retry_now_survives_a_failover_waits_for_an_unfreeze_and_is_lost_with_a_restore(kind, fault):
+    (submit,) = saved_plan("task_gives_up_at_its_timeout").actions
+    failure = "unavailable" if kind == "webhook" else "retries later"
+    job = submit.args[1] | {"kind": kind, "script": [failure] * 3 + ["quick"], "attempts": 3, "timeout_s": None}
+    faults = {
+        "failover": [Action(at_s, "failover", ()) for at_s in (12, 22)],
+        "freeze": [Action(5, "freeze", ()), Action(70, "unfreeze", ())],
+        "restore": [Action(5, "backup", ()), Action(30, "restore", (False,))],
+    }
+    requests = [Action(at_s, "retry_now", ("a", at_s % 4 == 0)) for at_s in range(2, 80, 2)]
+    actions = [Action(1, "submit", ("a", job, False)), *requests, *faults.get(fault, ())]
+    with logs_silenced():
+        result = run_plan(Plan(0, "jobs", actions=tuple(sorted(actions, key=lambda each: each.at_s))))
+    assert result.violations == []
+    assert result.oracle.counts["retry now"]
+    if kind == "async" and fault == "none":
+        launches = result.oracle.launches()
+        assert len(launches) == 3
+        assert all(retry.started_s - failed.ended_s < 3 for failed, retry in pairwise(launches))
 
 
 def test_a_delivery_that_a_restore_interrupts_is_retried_after_a_minute_and_its_timeout():

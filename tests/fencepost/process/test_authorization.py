@@ -57,6 +57,8 @@ CHANGES: Final[dict[str, Any]] = {
     "/v1/rerun": {"run_id": "RUN"},
     "/v1/cancel/batch": {"run_ids": ["RUN"]},
     "/v1/rerun/batch": {"run_ids": ["RUN"]},
+    "/v1/retry-now": {"run_id": "RUN"},
+    "/v1/retry-now/batch": {"run_ids": ["RUN"]},
     "/v1/redeliver": {"run_id": "RUN"},
     "/v1/resolve": {"run_id": "RUN", "outcome": "done"},
     "/v1/resolve/batch": {"run_ids": ["RUN"], "outcome": "done"},

@@ -311,3 +311,13 @@ def test_without_retry_on_no_exception_asks_for_a_retry(client, space):
     runpy.run_module("tests.support.payment_tasks")
     job = client.submit("pay.false-without-list", args={"how": "listed"}, namespace=space, id="a")
     assert [each.state for each in attempts(client, job)] == ["Failed"]
+
+
+def test_a_rerun_of_pending_runs_ends_their_backoff(client, shop, space):
+    job = client.submit(fencepost.call(shop.flaky, 1), namespace=space, id="a", retry={"attempts": 2, "backoff": "5m"})
+    if hasattr(client, "advance"):
+        client.advance()
+    with pytest.raises(TypeError, match="takes no option of a rerun"):
+        client.rerun_many(namespace=space, state="Pending", force=True)
+    wait_for("the backoff", lambda: client.rerun_many(namespace=space, state=["Pending"]).changed)
+    assert [each.state for each in attempts(client, job)] == ["Failed", "Succeeded"]

@@ -30,6 +30,7 @@ from fencepost.runner.checkpoint.ops.management_ops import (
     Operation,
     Redeliver,
     Rerun,
+    RetryNow,
     RewindClock,
     SetDrained,
     SetFrozen,
@@ -99,9 +100,10 @@ def test_evidence_of_an_event_is_bounded() -> None:
     assert line[3] == "x" * MAX_EVIDENCE_CHARS
 
 
-def lost(driver: CheckpointDriver, name: str, worker: str) -> str:
+def lost(driver: CheckpointDriver, name: str, worker: str, at_ms: int = 1_000) -> str:
     """Return a run whose only attempt is Unknown."""
-    (run_id,) = driver.materialise(1_000, name=name).detail["runs"]
+    driver.now_ms = max(driver.now_ms, at_ms)
+    (run_id,) = driver.materialise(at_ms, name=name).detail["runs"]
     assert isinstance(run_id, str)
     driver.claim(run_id, worker=worker, host="web-1")
     driver.admit(run_id, worker=worker.partition("/")[0])
@@ -118,6 +120,9 @@ def test_every_kind_of_change_is_audited_with_its_actor() -> None:
     one, _ = lost(driver, "other", "w1/a"), lost(driver, "third", "w2/b")
     on_host = driver.attempt(lost(driver, "fourth", "w3/c"))
     driver.now_ms = 100_000  # no permit may be used any more
+    assert driver.apply(spec("fifth", schedule_id="s5", retry=Retry(attempts=2))).kind == "done"
+    retried = lost(driver, "fifth", "w4/d", at_ms=101_000)
+    driver.finish(retried, succeeded=False)
     words, other = ("Rita", "gone", "ticket 7"), ("demo", "other")
     (row,) = attestable.of_incarnation(driver.db, "w2", "b", 9)
     schedule = queries.schedule_named(driver.db, *other)
@@ -130,6 +135,7 @@ def test_every_kind_of_change_is_audited_with_its_actor() -> None:
         lambda by: Resolve(by, one, "not_needed"),
         lambda by: ResolveRange(by, *other, "done", 700, 700, schedule.definition_revision, (700,)),
         lambda by: Rerun(by, one),
+        lambda by: RetryNow(by, retried),
         lambda by: replace(submission(driver, delay_ms=1), operation=by),
         lambda by: RescheduleJob(by, "demo", "job:Order-42", 200_000),
         lambda by: CancelJob(by, "demo", "job:Order-42"),

@@ -29,6 +29,7 @@ from fencepost.runner.checkpoint.ops.management_ops import (
     Refuse,
     Rerun,
     ReserveKey,
+    RetryNow,
     SetFrozen,
 )
 from fencepost.runner.checkpoint.ops.resolution_ops import Resolve, ResolveRange, SkipCut
@@ -238,6 +239,7 @@ def _recover(draw: Any, driver: CheckpointDriver) -> ops.Op:
         SetFrozen(operation, frozen=draw(st.integers(0, 3)) == 0),
         _redeliver(draw, driver, operation),
         Rerun(operation, where["run_id"], draw(st.booleans())),
+        RetryNow(operation, where["run_id"]),
     )
     return draw(st.sampled_from(made))
 

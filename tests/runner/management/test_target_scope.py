@@ -117,6 +117,8 @@ def test_every_target_kind_and_namespaced_change_is_covered_here():
         "/v1/jobs/reschedule",
         "/v1/cancel/batch",
         "/v1/rerun/batch",
+        "/v1/retry-now",
+        "/v1/retry-now/batch",
         "/v1/resolve/batch",
     }
     assert routes == changes_of("", "").keys() | others
@@ -157,6 +159,14 @@ async def test_a_batch_changes_only_what_is_within_the_scope(api, kind):
     for outcome in ("done", "undo"):
         assert await outcomes("/v1/resolve/batch", runs | {"outcome": outcome}) == ["out_of_scope", "Cancelled"]
     assert await outcomes("/v1/rerun/batch", runs) == ["out_of_scope", "Pending"]
+
+
+@pytest.mark.parametrize("kind", FORBIDDEN)
+async def test_only_a_run_within_the_scope_is_considered_for_a_retry_now(api, kind):
+    theirs, mine = await api.start("theirs", FORBIDDEN[kind]), await api.start("mine", CHARGE)
+    assert await api.violation("/v1/retry-now", {"run_id": theirs}) == "target"
+    results = (await api.done("/v1/retry-now/batch", {"run_ids": [theirs, mine]}, APP))["results"]
+    assert [each["refusal"]["code"] for each in results] == ["out_of_scope", "not_retrying"]
 
 
 async def test_dependencies_do_not_lead_out_of_the_scope(api):

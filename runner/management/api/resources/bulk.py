@@ -17,11 +17,13 @@ from fencepost.models.bulk import (
     DEFAULT_STATES,
     MAX_BATCH,
     RERUN_BATCH,
+    RETRY_NOW_BATCH,
     STATES,
     CancelBatchBody,
     MatchesForm,
     MatchForm,
     RerunBatchBody,
+    RetryNowBatchBody,
     without_unselected,
 )
 from fencepost.models.jobs import SCHEDULED
@@ -29,7 +31,7 @@ from fencepost.models.queries import LIST_MATCHES, MatchesQuery
 from fencepost.models.resolutions import DONE, UNDO
 from fencepost.runner.checkpoint.apply.follow_edit import has_earlier_definition
 from fencepost.runner.checkpoint.ops.job_ops import CancelJob
-from fencepost.runner.checkpoint.ops.management_ops import CancelOp, Rerun
+from fencepost.runner.checkpoint.ops.management_ops import CancelOp, Rerun, RetryNow
 from fencepost.runner.checkpoint.records import RunState
 from fencepost.runner.checkpoint.tables import jobs, queries
 from fencepost.runner.checkpoint.tables.schedule_zones import timezones
@@ -63,11 +65,13 @@ def get_matches(request: Request, query: MatchesQuery) -> ParsedRequest:
     if empty := [name for name, value in request.query.items() if not value]:
         raise bad_request(f"{empty[0]} is empty; give it a value, or leave it out.")
     default = DEFAULT_STATES[query.action] + COUNTED_STATES[query.action]
-    if query.outstanding and query.action != "cancel":
+    if query.outstanding and query.action in {"rerun", "resolve"}:
         default += (RunState.SKIPPED.value,)  # an expired run is as outstanding as a failed one
     states = default if query.state is None else tuple(dict.fromkeys(query.state.split(",")))
     if other := [state for state in states if state not in STATES[query.action]]:
         raise bad_request(f"state is {other[0]!r}; to {query.action}, write any of: {', '.join(STATES[query.action])}.")
+    if query.action == "retry_now" and query.ended_since is not None:
+        raise bad_request("ended_since matches no Pending run; select by due time, with since and until.")
     if query.as_of is not None and _AS_OF.fullmatch(query.as_of) is None:
         raise bad_request(f"as_of is {query.as_of[:100]!r}; use the value from the first page or try.")
     if query.namespace is not None:
@@ -108,6 +112,13 @@ def post_rerun_batch(request: Request) -> ParsedRequest:
     )
 
 
+@router.post(RETRY_NOW_BATCH)
+def post_retry_now_batch(request: Request) -> ParsedRequest:
+    body = body_without_query(request, RetryNowBatchBody)
+    ops = [RetryNow(UNSENT, run_id) for run_id in body.run_ids]
+    return OwnerRequest(partial(submit_batch, request=request, items=ops, schedule=body.schedule), is_change=True)
+
+
 @router.post(CANCEL_BATCH)
 def post_cancel_batch(request: Request) -> ParsedRequest:
     body = body_without_query(request, CancelBatchBody)
@@ -143,8 +154,17 @@ def list_matches(
         matches += found
         if following is not None or index + 1 == len(passes):
             page = MatchesForm(matches, as_of, None if following is None else f"{index}:{following}")
+            if query.action == "retry_now":
+                return _without_refused(page)
             return page if query.state else without_unselected(page, query.action)
         index, position = index + 1, ""
+
+
+def _without_refused(page: MatchesForm) -> MatchesForm:
+    """Move the refused matches to `unselected`. If it were sent, a queued run that fails meanwhile would lose its backoff."""
+    accepted = [each for each in page.matches if each.refusal is None]
+    refused = [each for each in page.matches if each.refusal is not None]
+    return structs.replace(page, matches=accepted, unselected=refused)
 
 
 def _passes(query: MatchesQuery, selection: Selection, revision: int, at_ms: int) -> Sequence[Selection]:
@@ -153,7 +173,7 @@ def _passes(query: MatchesQuery, selection: Selection, revision: int, at_ms: int
     A cancellation takes waiting work first, so that none starts in a slot that a cancelled run frees. Its last scan also
     finds runs that were Active during the scan before, and now await a retry.
     """
-    if query.action == "resolve":
+    if query.action in {"resolve", "retry_now"}:
         return [replace(selection, ended_by=revision)]
     if query.action == "rerun":
         # Before 0.6.0, the first scan listed reruns newest first. It stays empty, so that no owner reads another
@@ -199,7 +219,7 @@ def _run_matches(
         refusal = refusal_form(predict_refusal(commit, op, principal, Includes(query.permanent, query.may_have_run)))
         form = run_form(run, commit.cache.attempts(run.run_id), zones[run.schedule_id])
         is_outdated = is_rerun and not query.current and has_earlier_definition(commit, run)
-        is_delayed = not is_rerun and run.backlog == "delayed"
+        is_delayed = query.action == "cancel" and run.backlog == "delayed"
         match = MatchForm(
             run=form, refusal=refusal, definition_changed=is_outdated or UNSET, delayed=is_delayed or UNSET
         )
@@ -215,6 +235,8 @@ def _previewed_op(query: MatchesQuery, principal: Principal, run_id: str) -> Ite
     """Return the operation that the action's batch would submit for a run."""
     if query.action == "cancel":
         return CancelOp(UNSENT, run_id)
+    if query.action == "retry_now":
+        return RetryNow(UNSENT, run_id)
     if query.action == "resolve":  # both outcomes have the same refusals
         return resolve_op(principal, run_id, UNDO if query.undo else DONE, is_bulk=True)
     return Rerun(

@@ -90,6 +90,7 @@ from fencepost.runner.management.api.request_kinds import (
 from fencepost.runner.management.api.rerun_dependants import dependants_of_rerun
 from fencepost.runner.management.api.rerun_warning import rerun_warnings
 from fencepost.runner.management.api.restore_wait import require_visible_and_reported
+from fencepost.runner.management.api.retry_now import waiting_retry_time, with_retry_time
 from fencepost.runner.management.api.router import Router
 from fencepost.runner.management.api.run_reference import resolve_name, resolve_run
 from fencepost.runner.management.forms.cancelled_work import with_cancelled_work
@@ -178,7 +179,11 @@ def post_rerun(request: Request) -> ParsedRequest:
 
 
 def _rerun_with_warnings(_db: sqlite3.Connection, op: Rerun, commit: Commit, diagnose: DiagnoseTarget) -> Change:
-    change = Change(lambda operation, _: replace(op, operation=operation))
+    retry_at = waiting_retry_time(commit, op.run_id)
+    change = Change(
+        lambda operation, _: replace(op, operation=operation),
+        review_refusal=lambda _db, refusal, _fleet: with_retry_time(refusal, retry_at),
+    )
     warnings = rerun_warnings(commit, op, diagnose)
     fields = {"warnings": warnings.sentences(), "dependants": warnings.dependants}
     return dataclasses.replace(change, extra_fields={name: value for name, value in fields.items() if value})

@@ -6,7 +6,7 @@ from copy import copy
 from dataclasses import dataclass
 
 from tests import promises
-from tests.explore.simulate.jobs.execution import RETRY_LATER_S
+from tests.explore.simulate.jobs.execution import RETRY_LATER_S, Execution
 from tests.explore.simulate.operations.timetable import seconds
 
 KEY_KEPT_S = 7 * 86_400
@@ -40,6 +40,7 @@ class Job:
         in_doubt: a restore came after its due time, so a task must not launch without a rerun.
         launches: of its task, since its creation or its last rerun.
         overridden: its last rerun was an informed decision to risk a repeat.
+        wait_ended_after: the execution after which an operator last ended its wait.
     """
 
     token: int
@@ -60,6 +61,7 @@ class Job:
     reruns: int = 0
     overridden: bool = False
     may_be_refused: bool = False
+    wait_ended_after: Execution | None = None
 
     def may_be_pruned(self, now_s):
         """Whether its retention can have ended."""
@@ -174,6 +176,13 @@ class Oracle:
         job.cancelled, job.in_doubt, job.launches, job.reruns = False, False, 0, job.reruns + 1
         job.ended_s, job.starts_by_s = self._now_s() - 1, math.inf
 
+    def ended_wait(self, job_id):
+        """Record a retry now. It excuses only the delay before the next launch, which every other check still covers."""
+        job = self.jobs[job_id]
+        self.counts["retry now"] += 1
+        self.require(job.due_s <= self._now_s() and not job.cancelled, f"{job_id} had no retry to wait for")
+        job.wait_ended_after = next(reversed(self._executions[job.token]), None)
+
     def attested(self):
         for job in self.jobs.values():
             job.may_have_ended(self._now_s() - 1)
@@ -237,7 +246,12 @@ class Oracle:
             is_retry = 0 < job.launches < job.attempts and last.end in {"failed", "stopped"}
             is_retry = is_retry and not last.failed_permanently
             is_retry = is_retry and not last.raised_unlisted_after(job.timeout_s, RACE_S)
-            if is_retry and last.end == "failed" and last.behaviour == "retries later":
+            if (
+                is_retry
+                and last.end == "failed"
+                and last.behaviour == "retries later"
+                and job.wait_ended_after is not last
+            ):
                 self.counts["retries after a chosen delay"] += 1
                 self.require(self._now_s() >= last.ended_s + RETRY_LATER_S - 1, f"{job_id} was retried too early")
         is_rerun = job.reruns > 0 and job.launches == 0

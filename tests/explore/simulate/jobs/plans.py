@@ -31,6 +31,7 @@ def draw_jobs(seed):
     steps += _reschedulings(Random(f"{seed} reschedulings"), steps)
     steps += _bulk_actions(Random(f"{seed} bulk actions"), tokens)
     steps += _late_claims(Random(f"{seed} late claims"), tokens)
+    steps += _retries_now(Random(f"{seed} retries now"), steps, tokens)
     actions = (Action(at_s, kind, tuple(args)) for at_s, kind, *args in sorted(steps, key=lambda step: step[0]))
     return Plan(seed, "jobs", actions=tuple(actions))
 
@@ -43,6 +44,19 @@ def _reschedulings(random, steps):
         for at_s, job_id in delayed
         for _ in range(random.choice((0, 1, 2)))
     ]
+
+
+def _retries_now(random, steps, tokens):
+    """End the waits of a job that asks for long ones, and ask the same of other jobs, whatever their state."""
+    patient = {"kind": "async", "script": ["retries later"] * 3 + ["quick"], "attempts": 3, "timeout_s": None}
+    added = [(random.randrange(1, LENGTH_S), "submit", "Patient", _job(random, next(tokens), 0) | patient, False)]
+    submitted = [(at_s, args[0]) for at_s, kind, *args in (*steps, *added * 6) if kind == "submit"]
+    added += [
+        (at_s + random.randrange(1, 60), "retry_now", job_id, random.random() < 0.15)
+        for at_s, job_id in submitted
+        if random.random() < 0.5
+    ]
+    return [*added, *((random.choice(submitted)[0] + random.randrange(1, 60), "retry_all_now") for _ in range(2))]
 
 
 def _bulk_actions(random, tokens):

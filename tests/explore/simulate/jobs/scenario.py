@@ -133,6 +133,24 @@ class JobScenario(Payers, Deployment):
             else:
                 self.oracle.counts[f"rerun refused: {reply.get('reason')}"] += 1
 
+    async def do_retry_now(self, job_id, loses_reply):
+        """Ask to end the wait of a job's run, whatever its state."""
+        if run_id := (await self._job(job_id)).get("run_id"):
+            self.cluster.loses_reply = loses_reply
+            accepted, reply = await self._post("retry-now", {"run_id": run_id})
+            if accepted:
+                self.oracle.ended_wait(job_id)
+            else:
+                self.oracle.counts[f"retry now refused: {reply.get('code')}"] += 1
+
+    async def do_retry_all_now(self):
+        _, page = await self.cluster.get("/v1/matches", action="retry_now", one_off="true")
+        runs = {each["run"]["run_id"]: each["run"]["schedule"].removeprefix("job:") for each in page["matches"]}
+        _, reply = await self._post("retry-now/batch", {"run_ids": list(runs)})
+        for result in reply.get("results", ()):
+            if result["refusal"] is None:
+                self.oracle.ended_wait(runs[result["run_id"]])
+
     async def do_bulk(self, action, prefix, state):
         """Rerun or cancel every match under a new key."""
         self._bulk_actions.append((action, prefix, state, self.cluster.new_key(), set()))
