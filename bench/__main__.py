@@ -23,6 +23,7 @@ from bench.scenarios import (
     filtered_lists,
     idle,
     idle_workers,
+    late,
     listing,
     next_run,
     outstanding,
@@ -75,7 +76,15 @@ TARGET_SCENARIOS = (
     "apply-stall",
     "realistic",
 )
-SCALING_SCENARIOS = ("filtered-lists", "blocked-work", "submit-scaling", "stored-jobs", "large-burst", "outstanding")
+SCALING_SCENARIOS = (
+    "filtered-lists",
+    "blocked-work",
+    "submit-scaling",
+    "stored-jobs",
+    "large-burst",
+    "outstanding",
+    "late",
+)
 SUBMISSION_SCENARIOS = ("submit-cost", "submit-many", "submit-to-result")
 OPTIONAL_SCENARIOS = (
     "submissions",
@@ -183,7 +192,9 @@ def _add_target_arguments(parser: ArgumentParser) -> None:
     names = ", ".join(fault.value for fault in outages)
     parser.add_argument("--outages", nargs="+", type=failover.Fault, default=outages, help=f"failover: any of {names}")
     parser.add_argument("--blocked", type=int, default=100_000, help="blocked-work: waiting jobs of another task")
-    parser.add_argument("--outstanding", type=int, default=100_000, help="outstanding: failed required runs")
+    parser.add_argument(
+        "--outstanding", type=int, default=100_000, help="outstanding, late: failed or unfinished required runs"
+    )
     parser.add_argument("--stall", type=float, default=1.0, help="disk-stall, embedded: seconds")
     parser.add_argument(
         "--conditions",
@@ -311,6 +322,7 @@ def _measure_scaling(options: Namespace, folder: Path) -> None:
     runs = {
         "filtered-lists": lambda: filtered_lists.run(folder, rounds),
         "outstanding": lambda: outstanding.run(folder, rounds, options.outstanding),
+        "late": lambda: late.run(folder, rounds, options.outstanding),
         "blocked-work": lambda: blocked_work.run(folder, rounds, options.blocked),
         "submit-scaling": lambda: submit_cost.run_scaling(folder, rounds, build, options.jobs),
         "stored-jobs": lambda: stored_jobs.run(folder, rounds, build, options.jobs),

@@ -72,7 +72,7 @@ _REFUSED_RERUNS: Final = {
 _MAX_FOLLOW_UPS: Final = 20
 _NOT_CANCELLED: Final = frozenset({"Cancelling", "Succeeded", "Failed", "Quiesced"})
 """The states other than Cancelled that a cancellation returns. A rerun or a rescheduling returns none of them."""
-_LABELS: Final = {"resolved": "passed over, because resolved", "left": "omitted"}
+_LABELS: Final = {"resolved": "passed over, because resolved", "left": "omitted", "notes": "note"}
 """Text labels for response fields whose JSON names are unclear."""
 _SKIPPED: Final = {
     "overlap": "overlap: an earlier run of this schedule has not finished",
@@ -262,7 +262,8 @@ def apply_preview(preview: PreviewForm) -> list[Part]:
     ):
         lines += [f"would {'create' if name in new else 'change'} {kind} {name}" for name in names]
     lines += [f"unchanged {name}" for name in preview.unchanged]
-    return [*lines, *map(Bad, preview.warnings), *(Bad(f"would delete {name}") for name in preview.deletes or ())]
+    lines += [*map(Bad, preview.warnings), *(Bad(f"would delete {name}") for name in preview.deletes or ())]
+    return [*lines, *(f"note: {each}" for each in preview.notes or ())]
 
 
 def backfill_preview(preview: BackfillForm) -> Page:

@@ -29,6 +29,7 @@ from fencepost.runner.ids import NAME
 from fencepost.runner.management.definitions.schedule import spec_of
 from fencepost.runner.management.definitions.triggers import Calendars
 from fencepost.runner.management.forms.schedules import body_of
+from fencepost.schedules.expect_notes import expect_notes
 from fencepost.schedules.file_text import file_text
 from fencepost.schedules.importing.files import STDIN
 
@@ -76,6 +77,8 @@ def _apply(arguments: Namespace, shell: Shell) -> Exit:
     allow_empty = bool(arguments.namespace)
     loaded = shell.body or msgspec.json.encode(load_sources(arguments.file, arguments.tasks, allow_empty=allow_empty))
     body, key = msgspec.Raw(loaded), shell.key(arguments)
+    if b'"expect' in loaded:
+        _note_short_expect(body, shell)
     try:
         # Voters reject the options that they lack, so each refusal reveals an older release.
         for send in (_send_with_strict, _send_before_strict):
@@ -90,6 +93,12 @@ def _apply(arguments: Namespace, shell: Shell) -> Exit:
         return _send_before_sets(arguments, shell, body, key)
     except Unprocessable as error:
         raise Unprocessable(f"{', '.join(map(str, [*arguments.file, *arguments.tasks]))}: {error}") from error
+
+
+def _note_short_expect(body: msgspec.Raw, shell: Shell) -> None:
+    with suppress(InputError):  # the cluster accepts more spellings, and reports what is invalid
+        for note in expect_notes(_decode_definitions(body), shell.now_ms()):
+            shell.warn(f"note: {note}")
 
 
 def _source_options(arguments: Namespace) -> dict[str, str | int | None]:
@@ -130,7 +139,10 @@ def _send(
         return _print_preview(client.read(preview, key), body, shell)
     change = api.apply(body, force=arguments.force).with_query(**options)
     if arguments.prune and not arguments.yes:
-        deletes = shell.client.read(preview, key).value.deletes or []
+        previewed = shell.client.read(preview, key).value
+        deletes = previewed.deletes or []
+        for note in previewed.notes or ():
+            shell.warn(f"note: {note}")
         _confirm_prune(deletes, shell)
         change = change.with_query(max_deletions=len(deletes))
     _submit(change, key, arguments.because, shell)

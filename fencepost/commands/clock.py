@@ -37,5 +37,6 @@ def _rewind(arguments: Namespace, shell: Shell) -> Exit:
             raise Failure(message, code=error.code) from error
     runs = f"fencepost runs --until {step.value.before}"
     page = [Good("done"), f"cluster time is {step.value.now}", f"to list the runs from the wrong time: {runs}"]
+    page += [f"note: {each}" for each in step.value.notes or ()]
     shell.write(shell.render(page, False), step.json)  # noqa: FBT003 -- signature of `Render`
     return Exit.DONE

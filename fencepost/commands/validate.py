@@ -12,6 +12,7 @@ from fencepost.cli.parser import Commands, Parser, add_command
 from fencepost.cli.stdio import warn, write_stdout
 from fencepost.errors import Exit, InputError
 from fencepost.models.definitions import ApplyBody
+from fencepost.schedules.expect_notes import expect_notes
 from fencepost.schedules.idempotent_notes import listed_failure_notes, undeclared_notes
 from fencepost.schedules.json_schema import schedule_file_schema
 from fencepost.schedules.schedule_set import load_schedule_files
@@ -58,7 +59,8 @@ def load_sources(files: Sequence[Path], modules: Sequence[str], *, allow_empty: 
 def validate_files(arguments: Namespace) -> Exit:
     """Check schedule files offline, print each next occurrence and any warnings and notes; raise InputError if invalid."""
     body = load_sources([*arguments.file, *arguments.more_files], arguments.tasks)
-    report = validate(body, time.time_ns() // 1_000_000)
+    now_ms = time.time_ns() // 1_000_000
+    report = validate(body, now_ms)
     if arguments.tasks:
         from fencepost.process.code_checks import code_warnings
         from fencepost.process.definitions import compare_second_import
@@ -68,6 +70,8 @@ def validate_files(arguments: Namespace) -> Exit:
     for warning in report.warnings:
         warn(f"warning: {warning}")
     for note in (*undeclared_notes(body, undeclared_tasks(registered())), *listed_failure_notes(body)):
+        warn(f"note: {note}")
+    for note in expect_notes(body, now_ms):
         warn(f"note: {note}")
     return Exit.DONE
 

@@ -283,6 +283,11 @@ def _describe_redelivery(result: Redelivered) -> str:
 
 
 def _describe_disable(result: ScheduleSwitched) -> str:
+    notes = [f"Note: {each}." for each in result.notes or ()]
+    return " ".join(filter(None, (*notes, _describe_paused_runs(result))))
+
+
+def _describe_paused_runs(result: ScheduleSwitched) -> str:
     """Return how many runs the pause holds or lets start, or an empty string if there are none."""
     if result.held:
         return f"{plural(result.pending_runs or 0, 'run is', 'runs are')} held until the schedule is enabled."

@@ -469,11 +469,13 @@ class Rewound(Decided):
         before: cluster time before this request.
         now: cluster time after it.
         finished: false while schedules remain; then repeat the request with a new Idempotency-Key.
+        notes: the required work that will not run at some future times, in sentences.
     """
 
     before: str
     now: str
     finished: bool
+    notes: list[str] | UnsetType = UNSET
 
 
 class ReplaceBody(Struct, frozen=True, forbid_unknown_fields=True):

@@ -310,6 +310,7 @@ class PreviewForm(Struct, frozen=True, kw_only=True):
         renames: the old name of each schedule that would be renamed, by its new one; it is also changed or revived.
         deletes: schedules and rules that would be pruned.
         warnings: the `cautions` as sentences, and other problems, such as targets that no worker can run.
+        notes: the required work that the pruning would stop, in sentences.
     """
 
     dry_run: Literal[True] = True
@@ -326,6 +327,7 @@ class PreviewForm(Struct, frozen=True, kw_only=True):
     renames: dict[str, str] | UnsetType = UNSET
     deletes: list[str] | UnsetType = UNSET
     cautions: list[Caution] | UnsetType = UNSET
+    notes: list[str] | UnsetType = UNSET
 
 
 class AppliedSchedule(Struct):
@@ -369,6 +371,7 @@ class Applied(Decided):
     Attributes:
         warnings: the `cautions` as sentences, and other problems, such as targets that no worker can run.
         deleted: what was pruned.
+        notes: the required work that the pruning stops, in sentences. `strict` ignores them.
     """
 
     pools: list[str]
@@ -377,6 +380,7 @@ class Applied(Decided):
     warnings: list[str] | UnsetType = UNSET
     deleted: list[PrunedSchedule] | UnsetType = UNSET
     cautions: list[Caution] | UnsetType = UNSET
+    notes: list[str] | UnsetType = UNSET
 
 
 APPLY: Final = Mutation("/v1/apply", ApplyBody, Applied)

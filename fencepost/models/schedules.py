@@ -277,6 +277,7 @@ class ScheduleSwitched(Decided):
         pending_runs: how many of `open_runs` wait for their first or next attempt.
         held: none of its runs starts until it is enabled.
         skipped: the occurrences of a dependant that the pause left out, which a plain backfill runs; omitted if none.
+        notes: the required work that the pause stops, in sentences.
     """
 
     schedule_id: str
@@ -287,6 +288,7 @@ class ScheduleSwitched(Decided):
     pending_runs: int | UnsetType = UNSET
     held: bool | UnsetType = UNSET
     skipped: SkippedMeanwhile | UnsetType = UNSET
+    notes: list[str] | UnsetType = UNSET
 
 
 class ScheduleDeleted(Decided):
@@ -295,12 +297,14 @@ class ScheduleDeleted(Decided):
     Attributes:
         unchanged: it was already deleted.
         pending_runs: how many of `open_runs` wait for their first or next attempt.
+        notes: the required work that this stops, in sentences.
     """
 
     schedule_id: str
     open_runs: int
     unchanged: bool
     pending_runs: int | UnsetType = UNSET
+    notes: list[str] | UnsetType = UNSET
 
 
 class BackfillBody(

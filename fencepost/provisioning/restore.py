@@ -33,6 +33,7 @@ from fencepost.runner.checkpoint.apply.restore import Restore, restore
 from fencepost.runner.checkpoint.ops import VERSION
 from fencepost.runner.checkpoint.records import Event
 from fencepost.runner.checkpoint.tables import events, queries, schema_upgrade
+from fencepost.runner.checkpoint.tables.required_chains import stopped_work
 from fencepost.runner.checkpoint.tables.schema import NOT_JOB
 from fencepost.runner.ids import format_timestamp
 
@@ -90,6 +91,7 @@ class LoadedBackup(NamedTuple):
     runs: Mapping[str, int]
     scheduled_jobs: int
     frozen: bool
+    paused_required: Sequence[str] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -106,6 +108,7 @@ class Restored:
         aside: where the old data folders were moved.
         scheduled_jobs: number of one-off jobs that are not due yet.
         frozen: the cluster starts frozen.
+        paused_required: the required schedules that a pause in the backup stops.
     """
 
     taken_ms: int
@@ -119,6 +122,7 @@ class Restored:
     aside: tuple[Path, ...]
     scheduled_jobs: int
     frozen: bool
+    paused_required: Sequence[str] = ()
 
 
 def restore_backup(
@@ -165,7 +169,7 @@ def restore_backup(
             raise Failure(f"{error.filename or request.folder}: cannot be restored: {error.strerror}") from error
     backup_stats = origin.taken_ms, loaded.changed_ms, loaded.schedules
     folders = data_dirs, placement, aside
-    upcoming = loaded.scheduled_jobs, loaded.frozen
+    upcoming = loaded.scheduled_jobs, loaded.frozen, loaded.paused_required
     return Restored(*backup_stats, operation.now_ms, operation.generation, loaded.runs, *folders, *upcoming)
 
 
@@ -247,7 +251,8 @@ def _load_backup(
             ).fetchone()
             runs = restore(db, operation)
             (jobs,) = db.execute("SELECT COUNT(*) FROM schedules WHERE job_due_ms IS NOT NULL").fetchone()
-            loaded = LoadedBackup(origin, operation, changed_ms, schedules, runs, jobs, queries.head(db).frozen)
+            paused = sorted({name for names in stopped_work(db).values() for name in names})
+            loaded = LoadedBackup(origin, operation, changed_ms, schedules, runs, jobs, queries.head(db).frozen, paused)
             db.execute("COMMIT")
     except InvalidCopy as error:
         raise Failure(f"{request.backup}: {error}; nothing was restored, take another backup") from error
@@ -330,12 +335,17 @@ def next_steps(restored: Restored, started: Sequence[str] = ()) -> str:
     jobs = f"  scheduled one-off jobs: {restored.scheduled_jobs}; they run even if they were cancelled or postponed after the backup"
     if not restored.frozen:
         jobs += " (to review them first, repeat the restore with --freeze)"
+    paused = (
+        f"  required work that stays paused: {', '.join(restored.paused_required)};"
+        " if its pause had ended since the backup, run `fencepost enable` again"
+    )
     lines = [
         f"restored the backup of {format_timestamp(restored.taken_ms)} as generation {restored.generation}",
         f"  schedules: {restored.schedules}; newest change: {format_timestamp(restored.changed_ms)}",
         f"  unfinished runs: {runs}",
         f"  commands due between the backup and {format_timestamp(restored.restored_ms)} may have run, and are skipped",
         *([jobs] if restored.scheduled_jobs else []),
+        *([paused] if restored.paused_required else []),
         *(f"  moved aside: {old}" for old in restored.aside),
         *(f"  updated addresses: {file}" for file in placement.texts),
         *(f"  started {unit}" for unit in started),

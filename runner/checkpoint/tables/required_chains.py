@@ -22,7 +22,7 @@ _STOPPED: Final = (
     f"{CHAINS} SELECT link_id, chains.namespace || '/' || chains.name FROM chains"
     " CROSS JOIN schedules AS link ON link.schedule_id = link_id"
     " CROSS JOIN schedules AS own ON own.schedule_id = required_id"
-    " WHERE link.enabled = 0 AND (own.deleted_ms IS NULL OR link_id = required_id)"
+    " WHERE link.enabled = 0 AND own.deleted_ms IS NULL"
     " AND json_extract(own.spec, '$.shadow') IS NOT 1 ORDER BY link_id != required_id, 2"
 )
 _NEXT_NAMESPACE: Final = (
@@ -31,7 +31,7 @@ _NEXT_NAMESPACE: Final = (
 
 
 def stopped_work(db: sqlite3.Connection) -> dict[str, list[str]]:
-    """Return the names of the required schedules that each paused or deleted schedule stops, by its ID."""
+    """Return the names of the required schedules that each paused schedule stops, by its ID."""
     stopped: dict[str, list[str]] = {}
     for schedule_id, name in db.execute(_STOPPED):
         stopped.setdefault(schedule_id, []).append(name)

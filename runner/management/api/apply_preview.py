@@ -21,6 +21,7 @@ from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.management.api.dry_run import dry_run
 from fencepost.runner.management.api.permissions import protect_global_rules
 from fencepost.runner.management.api.request_kinds import Read
+from fencepost.runner.management.api.stopped_work import notes_on_stop
 from fencepost.runner.management.forms.deployment_text import describe_caution
 from fencepost.runner.management.forms.fact_text import describe_keys
 from fencepost.runner.schedule_spec import EndpointSpec, ScheduleSpec
@@ -62,6 +63,7 @@ def preview(principal: Principal, op: Apply, warnings: list[str], cautions: list
             cautions=cautions or UNSET,
             renames={name: _full_name(row.spec) for name, row in renames.items() if row} or UNSET,
             deletes=sorted(map("/".join, plan.deployment.pruned_names)) or UNSET,
+            notes=notes_on_stop(db, plan.deployment.pruned_names) or UNSET,
         )
 
     return Read(query, needs_commit=True, needs_clock=True)

@@ -58,6 +58,7 @@ from fencepost.runner.management.api.replies import (
 from fencepost.runner.management.api.request_kinds import Change, DeferredChange, OwnerRequest, ParsedRequest, Read
 from fencepost.runner.management.api.result_advice import ADVISERS
 from fencepost.runner.management.api.router import Endpoint
+from fencepost.runner.management.api.stopped_work import NOTED_OPS, notes_on
 from fencepost.runner.management.api.stored_refusals import store_refusal
 from fencepost.runner.management.forms.explain import FIRST_ELECTION
 from fencepost.runner.owner.successor import has_disk_space
@@ -293,6 +294,9 @@ class Management:
             fields["warnings"] = warnings
         if result.kind == "done" and (advise := ADVISERS.get(type(op))) is not None:
             fields |= await self.node.read(lambda db: advise(db, {**result.detail, **fields}))
+        if result.kind == "done" and isinstance(op, NOTED_OPS):
+            notes = await self.node.read(lambda db: notes_on(db, op, result.detail))
+            fields |= {"notes": notes} if notes else {}
         return fields
 
     async def _build_or_refuse(

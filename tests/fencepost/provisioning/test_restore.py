@@ -23,8 +23,9 @@ from fencepost.provisioning import restore as restoring
 from fencepost.provisioning import voter_folders
 from fencepost.runner.checkpoint.apply.freeze import current_freeze
 from fencepost.runner.checkpoint.apply.machine import Checkpoint
+from fencepost.runner.checkpoint.ops.schedule_ops import SetEnabled
 from fencepost.runner.checkpoint.tables import queries
-from tests.support.checkpoint import CheckpointDriver
+from tests.support.checkpoint import CheckpointDriver, owned_checkpoint, spec
 from tests.support.jobs import submit
 from tests.support.processes import free_base_port
 
@@ -122,6 +123,20 @@ def test_scheduled_jobs_are_reported_and_a_freeze_holds_them(
         with closing(sqlite3.connect(cluster / "data" / name / "checkpoint.db")) as db:
             frozen = current_freeze(db)
         assert (frozen and frozen.by) == ("Rita Meyer" if freeze else None)
+
+
+def test_required_work_that_stays_paused_is_named(
+    cluster: Path, backup: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    driver = owned_checkpoint(spec(required=True))
+    driver.do(SetEnabled(driver.operation(), "demo", "tick", enabled=False))
+    with backup.open("wb") as file, closing(sqlite3.connect(cluster / "data/node1/checkpoint.db")) as db:
+        (row,) = driver.db.execute("SELECT * FROM schedules")
+        db.execute(f"INSERT INTO schedules VALUES ({', '.join('?' * len(row))})", row)
+        db.commit()
+        image.write(db, file, voter="node1", taken_ms=time.time_ns() // 1_000_000)
+    assert restore(backup, cluster) == 0
+    assert "required work that stays paused: demo/tick;" in capsys.readouterr().out
 
 
 def test_restoring_the_same_backup_again_increments_the_generation(cluster: Path, backup: Path) -> None:

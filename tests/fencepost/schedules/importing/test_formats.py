@@ -168,7 +168,7 @@ def test_header_advice_is_valid(tmp_path: Path) -> None:
         "catch_up.policy",
         "command.cwd",
         "command.timeout",
-        "expect",
+        "required",
     ]
     (tmp_path / "schedules.toml").write_text("\n".join([text, *added]))
     (schedule,) = load_schedules(tmp_path / "schedules.toml").schedules
