@@ -4806,6 +4806,11 @@ components:
           type: array
           items:
             $ref: '#/components/schemas/Caution'
+        notes:
+          description: the required work that the pruning stops, in sentences. `strict` ignores them.
+          type: array
+          items:
+            type: string
     AppliedSchedule:
       description: The effect of an apply on one schedule or notification rule.
       type: object
@@ -8355,6 +8360,11 @@ components:
           type: array
           items:
             $ref: '#/components/schemas/Caution'
+        notes:
+          description: the required work that the pruning would stop, in sentences.
+          type: array
+          items:
+            type: string
     PrunedSchedule:
       description: A schedule or notification rule that an apply deleted. Its unfinished runs continue unless they
         are held.
@@ -9141,6 +9151,11 @@ components:
         finished:
           description: false while schedules remain; then repeat the request with a new Idempotency-Key.
           type: boolean
+        notes:
+          description: the required work that will not run at some future times, in sentences.
+          type: array
+          items:
+            type: string
     RollbackForm:
       description: A worker's evidence that the voters have lost committed history.
       type: object
@@ -9545,6 +9560,11 @@ components:
         pending_runs:
           description: how many of `open_runs` wait for their first or next attempt.
           type: integer
+        notes:
+          description: the required work that this stops, in sentences.
+          type: array
+          items:
+            type: string
     ScheduleForm:
       description: A schedule's status and its non-default `ScheduleBody` settings, without the target.
       type: object
@@ -9868,6 +9888,11 @@ components:
           description: the occurrences of a dependant that the pause left out, which a plain backfill runs; omitted
             if none.
           $ref: '#/components/schemas/SkippedMeanwhile'
+        notes:
+          description: the required work that the pause stops, in sentences.
+          type: array
+          items:
+            type: string
     SecretName:
       description: A reference to a secret, which the worker reads from `secrets/NAMESPACE/NAME`. Its value is never
         stored or shown.

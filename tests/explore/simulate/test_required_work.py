@@ -46,3 +46,26 @@ def test_fixed_sequence(name):
     assert not result.violations, "\n".join(result.transcript)
     assert result.oracle.counts["due occurrences of required work"]
     assert result.oracle.counts["outstanding occurrences"]
+
+
+PAGES, PAST_THE_LIMIT = Action(0, "expect_pages", ()), Action(0, "wait", (70,))
+OVER_A_DAY, NINE_DAYS = Action(0, "outage", (90_000,)), Action(0, "outage", (9 * DAY_S + 600,))
+SILENCES = {
+    "hang": (("running", PAGES, PAST_THE_LIMIT, PAGES), {"script": ["hangs"], "within_s": 60}),
+    "hang_by_default": (("running", PAGES, OVER_A_DAY, PAGES), {"script": ["hangs"]}),
+    "held_retry": (("awaiting a retry", "pause --hold", PAGES, PAST_THE_LIMIT, PAGES), {"within_s": 60}),
+    "unknown": (("unknown after a crash", Action(0, "start", ("w2",)), PAST_THE_LIMIT, PAGES), {}),
+    "failed_upstream": (("failed", PAGES), {"required": (DEPENDANT,)}),
+    "long_pause": (("succeeded", "pause", OVER_A_DAY, PAGES), {"required": (DEPENDANT,)}),
+    "pause_in_an_outage": (("succeeded", NINE_DAYS, "pause", "clock accept", "resume"), {}),
+}
+"""Each left required work without a page, or without a record, in release 0.7.0."""
+
+
+@pytest.mark.parametrize("name", SILENCES)
+def test_required_work_is_never_silent(name):
+    steps, settings = SILENCES[name]
+    with logs_silenced():
+        result = run_plan(pair_plan(*steps, **{"required": REQUIRED, "has_dependant": True} | DAILY | settings))
+    assert not result.violations, "\n".join(result.transcript)
+    assert result.oracle.counts["pages"]

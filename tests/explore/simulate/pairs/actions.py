@@ -60,7 +60,7 @@ class Operator:
     @property
     def _required(self):
         """The setting for new jobs and webhooks."""
-        return {"required": True} if SCHEDULE in self._oracle.intent.required else {}
+        return self.project.as_required if SCHEDULE in self._oracle.intent.required else {}
 
     async def _change(self, command, method, subject, **options):
         """Run a command or the equivalent method. `options` are switches, which both spell alike."""
@@ -129,6 +129,7 @@ class Operator:
                 self._check_revival(intent, outcome)
                 self._defined(release, is_made_at_run_time=False)
             elif not (intent.is_made_at_run_time and (self.uses_python or self.project.set_name)):
+                self._oracle.required.check_stop_is_named(intent, outcome.notes)
                 pruned_s = self._cluster.now_s() if intent.is_defined else intent.pruned_s
                 await self._stop_planning(is_defined=False, pruned_s=pruned_s)
 
@@ -256,13 +257,15 @@ class Operator:
             self._defined(replace(release, required=tuple(sorted(required))), is_made_at_run_time=True)
 
     async def delete(self):
-        if (await self._change("delete", "delete", self._schedule)).succeeded:
+        if (outcome := await self._change("delete", "delete", self._schedule)).succeeded:
+            self._oracle.required.check_stop_is_named(self._oracle.intent, outcome.notes)
             await self._stop_planning(is_defined=False, pause=None, pruned_s=None)
 
     # Schedules.
 
     async def pause(self, **options):
-        if (await self._change("disable", "pause", self._schedule, **options)).succeeded:
+        if (outcome := await self._change("disable", "pause", self._schedule, **options)).succeeded:
+            self._oracle.required.check_stop_is_named(self._oracle.intent, outcome.notes)
             await self._stop_planning(pause="held" if options else self._oracle.intent.pause or "paused")
 
     async def resume(self, **options):

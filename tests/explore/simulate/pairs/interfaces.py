@@ -50,6 +50,10 @@ class Outcome:
         return any(MISSED not in each for each in self.warnings)
 
     @property
+    def notes(self):
+        return as_json(self.value).get("notes", ())
+
+    @property
     def warnings(self):
         found = self.value.get("warnings") if isinstance(self.value, dict) else getattr(self.value, "warnings", None)
         return found if self.succeeded and found else []

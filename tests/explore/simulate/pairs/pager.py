@@ -30,6 +30,12 @@ def write_routing_key(secrets):
     path.write_text("0" * 32)
 
 
+def subject_of(work, row):
+    """Return how the name of a work's schedule, task or endpoint begins."""
+    name = work.partition(" ")[0]
+    return (row["endpoint"] or TASK) if name.startswith("job:") else name
+
+
 class Page(NamedTuple):
     key: str
     text: str
@@ -45,10 +51,12 @@ class Pager:
 
     Attributes:
         open: the pages of the open alerts, by key.
+        accepts_warnings: the cluster version is below 8, where an upstream's warning pages for its dependant.
     """
 
     def __init__(self, mono_s):
         self._mono_s, self.open, self.pages = mono_s, {}, []
+        self.accepts_warnings = False
 
     def received(self, body):
         key = body["dedup_key"]
@@ -60,18 +68,31 @@ class Pager:
 
     def covers(self, row, since_s):
         """Return whether an open alert names an outstanding row or its cause, and paged no earlier than `since_s`."""
-        name = work_of(row).partition(" ")[0]
-        if name.startswith("job:"):
-            name = row["endpoint"] or TASK
+        name = subject_of(work_of(row), row)
         for page in self.open.values():
+            if page.is_about("/late/", name):  # its incident continues
+                return True
             if page.is_about("outstanding", name) and page.sent_s >= since_s:
                 return True
             is_waiting = name == DEPENDANT and row["reason"] == "not_succeeded"
             if is_waiting and page.is_about("outstanding", SCHEDULE) and page.sent_s >= since_s:
                 return True
             # The upstream or the host may have paged before this occurrence joined its incident.
-            if is_waiting and page.is_about("unhealthy_schedules", SCHEDULE, CHECK):
+            is_warned = self.accepts_warnings and page.is_about("unhealthy_schedules", SCHEDULE, CHECK)
+            if is_waiting and (is_warned or page.is_about("/late/", SCHEDULE)):
                 return True
             if (is_waiting or row["state"] in {"Unknown", "Cancelling"}) and "unresolved" in page.key:
                 return True
         return False
+
+    def covers_late(self, work, row):
+        """Return whether an open critical alert names work that is past its limit, its upstream, or what holds it up."""
+        name = subject_of(work, row)
+        names = (name, SCHEDULE, CHECK) if name == DEPENDANT and row is None else (name,)
+        holds_up = ("unresolved", "past_timeout", "stranded")
+        return any(
+            page.is_about("/late/", *names) or any(each in page.key for each in holds_up) for page in self.open.values()
+        )
+
+    def covers_pause(self):
+        return any(page.is_about("pause_overdue", SCHEDULE) for page in self.open.values())

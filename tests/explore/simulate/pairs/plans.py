@@ -168,6 +168,8 @@ def _draw_required(seed, random):
     else:
         state = STATES[random.choice(list(STATES))]
         settings["required"] = random.choice((REQUIRED, REQUIRED, (DEPENDANT,), (SCHEDULE,)))
+        if seed % 4 == 3:
+            settings["within_s"] = 60
         if not any(each[0] == "replace_predecessor" for each in state):
             settings["has_dependant"] = True
         steps = _with_settings(state, **settings)

@@ -44,8 +44,10 @@ class Project:
         task: the schedule's task until the first edit.
         policies: further keys of the schedule.
         set_name: for `apply --set`.
+        within_s: the `required_within` of all required work.
 
     Attributes:
+        as_required: the settings of required work.
         has_predecessor: a cron schedule does the dependant's work.
         idempotent: what all its work declares.
         has_check: the dependant follows the schedule through another one.
@@ -64,8 +66,10 @@ class Project:
         set_name=None,
         required=(),
         idempotent=None,
+        within_s=None,
     ):
         self.idempotent = idempotent
+        self.as_required = {"required": True} | ({"required_within": f"{within_s}s"} if within_s else {})
         self._folder, self.attempts, self._timeout_s, self.has_dependant = folder, attempts, timeout_s, has_dependant
         self.has_predecessor = self.has_check = False
         self.policies, self.set_name = policies or {}, set_name
@@ -117,7 +121,7 @@ class Project:
             if self.has_predecessor:
                 found[PREDECESSOR] = self.settings(DEPENDANT) | release.timetable.keys()
             for name in found.keys() & {release.name if each == SCHEDULE else each for each in release.required}:
-                found[name] |= {"required": True}
+                found[name] |= self.as_required
         return {f"{NAMESPACE}/{name}": settings for name, settings in found.items()}
 
     def write_file(self, tables):

@@ -1,12 +1,14 @@
 """Checks invariant 29 in pair plans. It imports no product code.
 
-Each due occurrence of required work has succeeded, is unfinished, was closed by a person or a deliberate exclusion, or
-is outstanding and has paged. Conversely, nothing is outstanding that succeeded, was resolved, was excused or predates
+Each due occurrence of required work has succeeded, was closed by a person or a deliberate exclusion, is unfinished
+within its time limit, or has paged. So has a pause without an end that has stopped required work for a day.
+Conversely, nothing is outstanding that succeeded, was resolved, was excused or predates
 the setting. Work that is neither certainly due nor certainly exempt may be either, but stays outstanding once it is.
 """
 
 import copy
 from dataclasses import dataclass, field
+from math import inf
 
 from tests import promises
 from tests.explore.simulate.operations.timetable import timestamp
@@ -20,17 +22,26 @@ from tests.explore.simulate.pairs.oracle import (
     WEBHOOK_SCHEDULE,
     work_of,
 )
-from tests.explore.simulate.pairs.timetable import Timetable
+from tests.explore.simulate.pairs.pager import subject_of
+from tests.explore.simulate.pairs.timetable import DAY_S, Timetable
 
 RACE_S = 0.2
 """An occurrence this close to a change may fall on either side of it."""
 PLANNING_S = 2
 """How long after its time an occurrence must be on record."""
 _STOPPED_OTHERWISE = ("Failed", "Quiesced")
+_AWAITS_RESULT = frozenset(UNFINISHED) - {"Scheduled"}
+PAUSE = "the pause"
 
 
 def _dependant_of(work):
     return work.replace(SCHEDULE, DEPENDANT)
+
+
+def stopped_by(intent):
+    """Return the required schedules that a pause or removal of the first schedule stops."""
+    names = {intent.name} if SCHEDULE in intent.required else set()
+    return names | {DEPENDANT} if DEPENDANT in intent.required and intent.follows else names
 
 
 @dataclass
@@ -46,6 +57,9 @@ class Accounts:
         outstanding: by work, the monotonic time before which it was not.
         wrong_since_s: the true time at which a wrong clock was trusted; None once it is rewound.
         is_calendar_unclear: a definition changed under that clock, so its true occurrences are not defined.
+        unfinished: by work, the true time since which it has been seen unfinished, without anybody asking for it again.
+        repeated: somebody asked for them again, so they may be queued behind each other.
+        stopped_since_s: the true time since which a pause has stopped required work.
     """
 
     counted_s: float
@@ -57,6 +71,9 @@ class Accounts:
     outstanding: dict = field(default_factory=dict)
     wrong_since_s: float | None = None
     is_calendar_unclear: bool = False
+    unfinished: dict = field(default_factory=dict)
+    repeated: set = field(default_factory=set)
+    stopped_since_s: float | None = None
 
 
 class RequiredWork:
@@ -64,12 +81,16 @@ class RequiredWork:
 
     Args:
         true_s: returns the time, whatever the voter's clock shows.
+
+    Attributes:
+        within_s: the time limit of all required work.
     """
 
     def __init__(self, oracle, resolved, true_s, mono_s):
         self._oracle, self._resolved, self._true_s, self._mono_s = oracle, resolved, true_s, mono_s
         self._accounts = Accounts(true_s())
         self._executions, self._inspected_s = {}, 0
+        self.within_s = DAY_S
         self._ever_required = set()  # schedules and jobs
         self._rewound = set()  # outstanding works that the next inspection may find taken back
 
@@ -105,6 +126,8 @@ class RequiredWork:
         self._ever_required |= {*after.required, *[WEBHOOK_SCHEDULE] * after.has_required_webhook}
         accounts = self._accounts
         accounts.counted_s = self._true_s() + RACE_S
+        is_stopped = bool(after.is_defined and after.pause and stopped_by(after))
+        accounts.stopped_since_s = (accounts.stopped_since_s or self._true_s()) if is_stopped else None
         accounts.is_calendar_unclear |= accounts.wrong_since_s is not None
         if (before.timetable, before.is_defined) != (after.timetable, after.is_defined):
             accounts.paused.clear()
@@ -141,6 +164,9 @@ class RequiredWork:
         accounts = self._accounts
         for each in (work, _dependant_of(work)):
             accounts.exempt.pop(each, None)
+            accounts.unfinished.pop(each, None)
+            if not command.startswith(("submit", "trigger")):
+                accounts.repeated.add(each)
         required = self._oracle.intent.required
         if command.startswith("submit") and SCHEDULE in required:
             self._ever_required.add(work)
@@ -154,6 +180,8 @@ class RequiredWork:
     def launched(self, work, execution):
         self._executions.setdefault(work, []).append(execution)
         self._accounts.cancelled.discard(work)
+        for each in self._accounts.repeated - {work}:
+            self._accounts.unfinished.pop(each, None)  # its queue may have moved
         self._accounts.exempt.pop(work, None)
 
     # Clocks and restores.
@@ -172,6 +200,8 @@ class RequiredWork:
             if at_s is None or at_s > (accounts.wrong_since_s or self._true_s()):
                 self._rewound.add(work)
         accounts.wrong_since_s, accounts.is_calendar_unclear = None, False
+        accounts.unfinished.clear()
+        accounts.stopped_since_s = accounts.stopped_since_s and self._true_s()
 
     def snapshot(self):
         self._count(self._oracle.intent)
@@ -196,6 +226,7 @@ class RequiredWork:
         for work in sorted({*accounts.due, *accounts.exempt, *accounts.outstanding, *listed, *history.runs}):
             row = history.row_of(work)
             self._note_success(work, row)
+            self._note_waiting(work, row, history)
             if history.is_outstanding(work):
                 self._check_outstanding(work, row)
             elif work in self._rewound:
@@ -207,6 +238,16 @@ class RequiredWork:
         for row in history.outstanding:
             self._check_printed_commands(row)
         self._inspected_s, self._rewound = self._mono_s(), set()
+
+    def _note_waiting(self, work, row, history):
+        """Time due work that has no result. A repeat that waits for another run has not had its turn."""
+        accounts = self._accounts
+        is_waiting = self._awaits_upstream(work, row, history) or (row and row["state"] in _AWAITS_RESULT)
+        is_queued = work in accounts.repeated and not (row and row["state"] == "Active")
+        if work in accounts.due and is_waiting and not is_queued and not history.is_outstanding(work):
+            accounts.unfinished.setdefault(work, self._true_s())
+        else:
+            accounts.unfinished.pop(work, None)
 
     def _note_success(self, work, row):
         """Accept a recorded success, or a reported one whose run is pruned, if the work really took effect."""
@@ -292,12 +333,40 @@ class RequiredWork:
         upstreams = (history.row_of(work.replace(DEPENDANT, name)) for name in (SCHEDULE, CHECK))
         return any(each is not None and each["state"] in UNFINISHED for each in upstreams)
 
+    def forget_time_limits(self):
+        """Expect no page for unfinished or paused work, as below cluster version 8."""
+        self.within_s, self._accounts.stopped_since_s = inf, None
+
     def unpaged(self, history, pager):
-        """Return the outstanding works that no open alert has paged for since they became outstanding."""
+        """Return what no open alert has paged for: outstanding works, unfinished ones past their limit, and `PAUSE`."""
+        accounts, now_s = self._accounts, self._true_s()
         found = []
+        for work, since_s in accounts.unfinished.items():
+            if now_s > since_s + self.within_s:
+                self._oracle.counts["late occurrences"] += 1
+                found += [] if pager.covers_late(work, history.row_of(work)) else [work]
+        if accounts.stopped_since_s is not None and now_s > accounts.stopped_since_s + DAY_S:
+            found += [] if pager.covers_pause() else [PAUSE]
         for work, since_s in self._accounts.outstanding.items():
             row = history.row_of(work)
             is_running = row["state"] in {"Pending", "Active"}
             if not is_running and not pager.covers(row, since_s):
                 found.append(work)
         return sorted(found)
+
+    def check_unknown(self, history, conditions):
+        """Require a critical condition that a rule of its namespace would get, for each due work that is Unknown."""
+        for work in sorted(self._accounts.due & history.unfinished({"Unknown"})):
+            namespace, subject = history.runs[work]["namespace"], subject_of(work, history.runs[work])
+            is_reported = any(
+                (each["severity"], each["namespace"]) == ("critical", namespace) and each["subject"].startswith(subject)
+                for each in conditions
+                if each["subject"]
+            )
+            self._oracle.require(is_reported, f"invariant 29: Unknown work does not page its namespace: {work}")
+
+    def check_stop_is_named(self, intent, notes):
+        """Require a pause or removal of the schedule to name the required work that it has stopped."""
+        for name in sorted(stopped_by(intent)) if intent.is_defined else ():
+            is_named = any(f"/{name}" in each for each in notes)
+            self._oracle.require(is_named, f"invariant 29: required work was stopped without a note: {name}")

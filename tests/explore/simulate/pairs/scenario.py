@@ -159,6 +159,7 @@ class PairScenario(Deployment):
         has_tenant = settings.pop("has_tenant", False)
         project = Project(self.home, timetable, **settings)
         project.has_predecessor = has_predecessor
+        self.oracle.required.within_s = settings.get("within_s") or self.oracle.required.within_s
         self.operator = Operator(self, project, uses_python=interface == "python")
         self.oracle.attempts = self.operator.project.attempts
         if has_tenant:
@@ -354,7 +355,21 @@ class PairScenario(Deployment):
         await self.do_wait(self._restore_wait_s())
         while self.is_waiting_for_workers():  # a new owner defers planning until they have reported
             await self.do_wait(5)
-        required.check_due(history := await self.read_history())
+        required.check_due(await self.read_history())
+        await self.do_expect_pages()
+        self.oracle.counts["pages"] += len(self.pager.pages)
+        await self._operate(Operator.resolve_as_printed)
+        required.check_due(await self.read_history())
+
+    async def do_expect_pages(self):
+        """Wait until everything that needs a page has had one, or no longer needs it."""
+        required, status = self.oracle.required, (await self.cluster.get("/v1/status"))[1]
+        required.inspect(history := await self.read_history())
+        self.pager.accepts_warnings = status["cluster_version"] < 8
+        if self.pager.accepts_warnings:
+            required.forget_time_limits()
+        else:
+            required.check_unknown(history, status["conditions"])
         unpaged, since_s = required.unpaged(history, self.pager), self.cluster.clock.mono_s()
         is_attested = any(history.row_of(each)["state"] == "Quiesced" for each in history.runs)
         limit_s = pager.PAGE_WITHIN_S + pager.REVIEW_S * is_attested
@@ -362,10 +377,7 @@ class PairScenario(Deployment):
             await asyncio.sleep(10)
             required.inspect(history := await self.read_history())
             unpaged = sorted({*unpaged} & {*required.unpaged(history, self.pager)})
-        self.oracle.require(not unpaged, f"invariant 29: outstanding work has not paged: {unpaged[:3]}")
-        self.oracle.counts["pages"] += len(self.pager.pages)
-        await self._operate(Operator.resolve_as_printed)
-        required.check_due(await self.read_history())
+        self.oracle.require(not unpaged, f"invariant 29: required work has not paged: {unpaged[:3]}")
 
     async def _attest_all(self):
         """Attest, and retry once as a refusal advises: each new owner first waits for the workers to poll."""
