@@ -62,7 +62,9 @@ class TaskPolicy:
     @property
     def defaults(self) -> tuple[str, ...]:
         """The names of the defaults that it has for jobs and schedules. `idempotent=False` applies to them all."""
-        return tuple(name for name in ("retry", "timeout", "required", "idempotent") if getattr(self, name))
+        return tuple(
+            name for name in ("retry", "timeout", "required", "required_within", "idempotent") if getattr(self, name)
+        )
 
 
 _NO_POLICY: Final = TaskPolicy()

@@ -94,6 +94,8 @@ class Fleet:
         retry, pool, namespace = body.retry, body.pool, body.namespace
         unset = [name for name, value in (("retry", retry.attempts), ("timeout", call.timeout_ms)) if value is None]
         unset += [name for name in ("required", "idempotent") if getattr(body, name) is UNSET]
+        if body.required is True and body.required_within_s is UNSET:
+            unset.append("required_within")
         if not unset:
             return None
         key = (call.task, pool, namespace)
@@ -106,7 +108,7 @@ class Fleet:
         missed = " and ".join(name for name in unset if name in declared)
         if not missed:
             return None
-        settings = missed.replace("required", "setting `required`").replace("idempotent", "setting `idempotent`")
+        settings = re.sub(r"required\w*|idempotent", r"setting `\g<0>`", missed)
         return (
             f"the {settings} that task {call.task} declares will not apply; import the task where you submit or apply it"
             f" (`--tasks MODULE`), or set {missed} there"

@@ -70,3 +70,27 @@ def test_a_caller_that_has_not_imported_the_task_is_warned(client, monkeypatch):
 def test_the_setting_of_a_task_must_be_a_boolean():
     with pytest.raises(TypeError, match="required must be True or False, not 'yes'"):
         fencepost.task("pay", required="yes")
+
+
+@pytest.mark.parametrize(
+    ("options", "expected_s"), [({}, 3_600), ({"required_within": 90}, 90), ({"required": False}, None)]
+)
+def test_work_takes_its_time_limit_from_its_task_unless_it_has_its_own(client, options, expected_s):
+    flaky_task(required=True, required_within="1h")
+    job = client.submit("pay", delay=60, **options, **JOB)
+    client.put_schedule("shop/pay", task="pay", cron="0 6 * * *", **options)
+    (schedule,) = client.schedules()
+    assert [each.required_within_s or None for each in (job.status(), schedule)] == [expected_s] * 2
+
+
+def test_a_task_that_is_not_required_has_no_time_limit():
+    with pytest.raises(ValueError, match="add required=True"):
+        flaky_task(required_within="1h")
+
+
+def test_a_time_limit_that_would_be_lost_is_warned_of(client, monkeypatch):
+    flaky_task(required=True, required_within="1h")
+    client.advance()
+    monkeypatch.setattr(task_policy, "_policies", {})
+    (warning,) = client.submit("pay", required=True, **JOB).warnings
+    assert "the setting `required_within` that task pay declares will not apply" in warning
