@@ -41,7 +41,7 @@ from tests.support.live_management import change, live_cluster
 from tests.support.management import Voter
 from tests.support.occurrences import FIXED, HOURLY, ScheduleDriver
 from tests.support.raw_http import RawResponse, request_bytes, send_raw
-from tests.support.required import JOB, site_with
+from tests.support.required import JOB, schedule, site_with
 
 
 async def reads(at: Rig, incident: IncidentDriver) -> None:
@@ -516,6 +516,27 @@ async def required_work() -> Rig:
     return at
 
 
+async def stopped_payouts() -> Rig:
+    """Stop required work by a pause, a deletion, a prune and a rewind."""
+    site = await site_with(schedule(), schedule("fees"))
+    true_ms, fees = site.clock.now_ms, {"namespace": "demo", "name": "fees"}
+    site.due(30)
+    site.work()
+    async with serving(site.voter) as at:
+        await at.ask(200, "POST /v1/disable", fees, key=site.key())
+        await at.ask(200, "POST /v1/delete", fees, key=site.key())
+        for names in (("rent", "tax"), ("rent",)):
+            body = {"schedules": [schedule(each) for each in names]}
+            await at.ask(200, "POST /v1/apply?source=file&set=rent&prune=true", body, key=site.key())
+
+        async def rewind(op):
+            return site.live.commit(msgspec.structs.replace(op, to_ms=true_ms))
+
+        with patch.object(site.live, "submit", rewind):
+            await at.ask(200, "POST /v1/clock/rewind", {}, key=site.key())
+    return at
+
+
 async def attested_charges() -> Rig:
     """Attest two jobs that are not idempotent, which a bulk rerun would pass over."""
     site, rows = await site_with(), []
@@ -585,6 +606,7 @@ async def test_every_status_of_every_path_matches_the_document(monkeypatch: pyte
     seen = at.seen | await without_room(owner)
     at.members |= (await cautions()).members | (await outdated_rerun()).members
     at.members |= (await wait_after_restore()).members | (await attested_charges()).members
+    at.members |= (await stopped_payouts()).members
     at.members |= (await required_work()).members | (await refused_reruns()).members
     for rig in (await resolutions(), await waiting_retry()):
         at.members, seen = at.members | rig.members, seen | rig.seen

@@ -32,7 +32,7 @@ def notes_on(db: sqlite3.Connection, op: Op, result: Mapping[str, Any]) -> list[
             return notes_on_stop(db, [(op.namespace, op.name)])
         case Apply():
             return notes_on_stop(db, [(each["namespace"], each["name"]) for each in result.get("deleted", ())])
-        case RewindClock() if result["finished"]:
+        case RewindClock() if result.get("finished"):
             return _capped(list(_notes_on_rewind(db)))
         case _:
             return []
