@@ -70,4 +70,6 @@ async def test_every_argument_reaches_the_operation_under_its_name(kind, name):
         await result
     args, kwargs = operation.call_args
     received = inspect.signature(getattr(Operations, name)).bind({}, *args, **kwargs).arguments
-    assert by_name(received) == given | ({"id": ""} if name == "submit_many" else {})
+    # All submissions share `JobOptions`, but a batch has no single ID, and a webhook cannot declare `idempotent`.
+    fixed = {"submit_many": {"id": ""}, "submit_webhook": {"idempotent": None}}
+    assert by_name(received) == given | fixed.get(name, {})
