@@ -39,7 +39,8 @@ def task_table(tasks: Sequence[TaskForm]) -> output.Page:
         for task in worst_first(tasks)
     ]
     headings = ("TASK", *map(str.upper, counted), "MEDIAN", "LATEST ERROR")
-    return [output.Table(headings, rows, ("RUNNING", "MEDIAN"), "No jobs are due, or finished in the last 24 hours.")]
+    empty = "No jobs are due, or finished in the last 24 hours."
+    return [output.Table(headings, rows, ("RUNNING", "MEDIAN"), empty, appended=("RESOLVED",))]
 
 
 def job_fields(job: JobForm) -> output.Page:

@@ -66,6 +66,7 @@ class Table:
         empty: printed instead of the table if there are no rows.
         continues: `widest_cells` of the rows already printed. A pipe then gets no headings, and no column narrows.
         hidden: columns that a terminal omits at any width. A pipe keeps them, because scripts count its columns.
+        appended: columns that were added to a released table, in order. A pipe gets them last, for the same reason.
     """
 
     headings: tuple[str, ...]
@@ -74,6 +75,12 @@ class Table:
     empty: str = ""
     continues: Sequence[str] = ()
     hidden: tuple[str, ...] = ()
+    appended: tuple[str, ...] = ()
+
+    def in_pipe_order(self, row: Sequence[str]) -> list[str]:
+        """Return a row with its `appended` columns moved to the end."""
+        moved = [self.headings.index(heading) for heading in self.appended]
+        return [text for index, text in enumerate(row) if index not in moved] + [row[index] for index in moved]
 
     def widest_cells(self) -> list[str]:
         """Return each column's longest text, including the headings or earlier pages' widest cells (`continues`)."""
@@ -124,9 +131,10 @@ def _render_plain_part(part: Part, *, local: bool) -> str:
         if not part.rows:
             return printable(part.empty)
         rows = [list(map(localize, map(cell, row))) for row in part.rows]
-        if part.continues:
-            return "\n".join(aligned([list(map(localize, part.continues)), *rows])[1:])
-        return "\n".join(aligned([list(part.headings), *rows] if part.headings else rows))
+        if top := list(map(localize, part.continues or part.headings)):
+            rows.insert(0, top)
+        lines = aligned(list(map(part.in_pipe_order, rows)) if part.appended else rows)
+        return "\n".join(lines[1:] if part.continues else lines)
     return localize(printable(part))
 
 

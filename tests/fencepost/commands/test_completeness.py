@@ -1,6 +1,7 @@
 """Lists and totals give a true answer to "is billing complete?"."""
 
 import json
+import re
 
 from fencepost.conditions import TYPES
 from fencepost.conditions.titles import TITLES
@@ -79,8 +80,10 @@ async def test_the_totals_of_a_settled_night_add_up():
     site.succeed(await submit(site, "paid"))
     for job_id, outcome in (("by hand", "done"), ("waived", "not_needed")):
         await site.post("/v1/resolve", {"run_id": site.fail(await submit(site, job_id)), "outcome": outcome})
-    headings, row = map(str.split, (await site.cli("tasks")).out.splitlines())
-    assert {name: n for name, n in zip(headings[1:9], row[1:9], strict=True) if n != "0"} == {
+    headings, row = (re.split(" {2,}", line) for line in (await site.cli("tasks")).out.splitlines())
+    released = "TASK,SUCCEEDED,FAILED,INTERRUPTED,EXPIRED,UNKNOWN,WAITING,RUNNING,MEDIAN,LATEST ERROR"
+    assert headings == [*released.split(","), "RESOLVED"], "scripts read the columns of 0.7.0 by position"
+    assert {name: n for name, n in zip(headings, row, strict=True) if n.isdigit() and n != "0"} == {
         "SUCCEEDED": "1",
         "RESOLVED": "2",
     }
