@@ -130,6 +130,7 @@ def run_bulk_action(
     if arguments.dry_run:
         result.add(map(bulk.preview, found.matches))
         _warn_of_refusals(result, shell)
+        _offer_single_reruns(found.matches, shell, limit=None)
         if result.outdated:
             reruns = plural(len(result.outdated), "rerun")
             shell.warn(f"{reruns} would keep a definition that has been edited; add --current to use the current one")
@@ -145,6 +146,7 @@ def run_bulk_action(
     batches = bulk.batches(selection, found.matches, timeout_ms, decision)
     is_complete = _send_batches(batches, found, result, arguments, shell)
     print_changes(result, action, arguments, shell, decision)
+    _offer_single_reruns(found.matches, shell, limit=MAX_WARNINGS)
     _warn_of_outstanding(selection, result, shell)
     _warn_of_live_runs(found.matches, result, "cancelled", "`fencepost rerun RUN` runs it after all", shell)
     is_refused = any(refusal.code not in bulk.EXPECTED_REFUSALS for refusal, _ in result.refusals())
@@ -269,6 +271,15 @@ def _warn_of_refusals(result: BulkResult, shell: Shell) -> None:
     for refusal, count in result.refusals():
         first = next(each.run_id or each.job for each in result.left if each.refusal == refusal)
         shell.warn(f"left {f'run {first}' if count == 1 else f'{count:,} runs, such as {first}'}: {refusal.message}")
+
+
+def _offer_single_reruns(matches: Sequence[MatchForm], shell: Shell, limit: int | None) -> None:
+    """Print the caution and command of each run that a bulk rerun passes over because it is not idempotent."""
+    offers = [(each.run, each.action) for each in matches if each.run is not None and each.action]
+    for run, action in offers[:limit]:
+        shell.warn(f"{printed_name(run)}: {action.advise_in_clause('if its work was not done')}")
+    if limit is not None and len(offers) > limit:
+        shell.warn(f"--dry-run also prints the command for {plural(len(offers) - limit, 'more such run')}")
 
 
 def _warn_of_doubt(result: BulkResult, shell: Shell) -> None:

@@ -172,18 +172,22 @@ def _reason_suffix(work: TroubledForm | UnsuccessfulJobsForm) -> str:
 def _recovery_step(jobs: list[UnsuccessfulJobsForm]) -> Message:
     """Advise a command that selects only work which reported a failure or never started.
 
-    It covers more jobs than a status can examine, so it always has a caution.
+    It covers more jobs than a status can examine, so it always has a caution, and must hold for any mix of them. The
+    latest only decides whether the rerun or its preview is advised: both print the commands of the jobs that they leave.
     """
     namespace, task = jobs[0].namespace, jobs[0].task
     if (endpoint := task.removeprefix("endpoint:")) != task:
         action = ActionForm(verb="redeliver", endpoint=f"{namespace}/{endpoint}", first="TIME")
         redeliver = Link(f"run `{action.command}`", "redeliver them", "deliveries")
         return Message("Some may have been delivered, under the same keys. Once the cause is fixed, ", redeliver, ".")
-    if passed_over := next((each for each in jobs if each.needs_single_rerun), None):
-        caution = "They are not idempotent and may have had effects, so a bulk rerun passes over them."
-        return Message(f"{caution} To check and rerun each, ", _list_jobs(passed_over, "see these jobs"), ".")
     states = " ".join(sorted(f"--state {each.state}" for each in jobs))
     command = f"fencepost rerun --namespace {namespace} --task {shlex.quote(task)} --one-off {states} --ended-since 24h"
+    if passed_over := next((each for each in jobs if each.needs_single_rerun), None):
+        caution = "Some are not idempotent and may have had effects, so a bulk rerun passes over those."
+        preview = Link(
+            f"run `{command} --dry-run`", "see these jobs", _jobs_page(namespace, task, state=passed_over.state)
+        )
+        return Message(f"{caution} For each one's caution and command, ", preview, ".")
     if len(jobs) == 1:
         rerun = Link(f"run `{command}`", "rerun these jobs", _jobs_page(namespace, task, state=jobs[0].state))
     else:

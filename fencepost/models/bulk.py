@@ -52,6 +52,7 @@ class MatchForm(Struct, frozen=True, kw_only=True):
         delayed: present if a cancellation matches a live or triggered run that queued behind a backfill or rerun.
         dependants: the schedules that the success of its rerun concerns; omitted if there are none.
         in_doubt: present if its rerun may repeat an effect. The run's details have the reason, as `caution`.
+        action: the rerun of this run alone, if a bulk rerun passes over it only because it is not idempotent.
     """
 
     run: RunForm | None = None
@@ -61,6 +62,7 @@ class MatchForm(Struct, frozen=True, kw_only=True):
     delayed: bool | UnsetType = UNSET
     dependants: list[DependantForm] | UnsetType = UNSET
     in_doubt: bool | UnsetType = UNSET
+    action: ActionForm | UnsetType = UNSET
 
 
 class MatchesForm(Struct, frozen=True):

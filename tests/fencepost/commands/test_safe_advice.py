@@ -358,6 +358,7 @@ async def failed_jobs(**settings):
     for job_id, idempotent in settings.items():
         declared = {} if idempotent is None else {"idempotent": idempotent}
         reply = await site.post("/v1/jobs", JOB | {"id": job_id, "retry": {"attempts": 1}} | declared)
+        site.clock.now_ms += 1_000
         runs[job_id] = site.fail(reply["run_id"])
     return site, runs
 
@@ -393,12 +394,26 @@ async def test_may_have_run_lifts_no_other_check():
     assert pending(site, runs) == []
 
 
-@pytest.mark.parametrize("idempotent", [None, False])
-async def test_a_mass_failure_prints_a_bulk_rerun_only_if_that_would_run_the_jobs(idempotent):
-    site, _ = await failed_jobs(**{f"job{n}": idempotent for n in range(12)})
-    (line,) = (each for each in (await site.cli("status")).out.splitlines() if "12 jobs of task pay" in each)
-    assert "may have had effects" in line.partition("`fencepost rerun")[0]
-    assert ("`fencepost rerun --namespace" in line, "--may-have-run" in line) == (idempotent is None, False)
+@pytest.mark.parametrize("earlier", [None, False])
+@pytest.mark.parametrize("latest", [None, False])
+async def test_the_advice_for_a_mass_failure_leads_to_each_job_that_a_bulk_rerun_passes_over(earlier, latest):
+    settings = {f"job{n}": earlier for n in range(10)} | {"last": latest}
+    site, runs = await failed_jobs(**settings)
+    (line,) = (each for each in (await site.cli("status")).out.splitlines() if "11 jobs of task pay" in each)
+    (command,) = re.findall(COMMAND, line)
+    assert "may have had effects" in line.partition(command)[0]
+    assert command.endswith(" --dry-run") == (latest is False)
+    printed = await site.cli(command)
+    assert pending(site, runs) == [job for job in runs if settings[job] is None and latest is None]
+    offers = re.findall(f"job:(.+): it ran .* it may have had effects .*`({COMMAND})`", printed.err)
+    assert dict(offers) == {job: f"fencepost rerun {runs[job]}" for job in runs if settings[job] is False}
+
+
+async def test_a_bulk_rerun_leaves_most_single_reruns_to_its_preview():
+    site, _ = await failed_jobs(**{f"job{n}": False for n in range(12)})
+    printed = await site.cli("rerun --namespace demo")
+    assert len(re.findall(COMMAND, printed.err)) == 10
+    assert printed.err.endswith("--dry-run also prints the command for 2 more such runs")
 
 
 @pytest.mark.parametrize("count", [2, 21])

@@ -16,6 +16,7 @@ from fencepost.models.bulk import (
     COUNTED_STATES,
     DEFAULT_STATES,
     MAX_BATCH,
+    NOT_IDEMPOTENT,
     RERUN_BATCH,
     RETRY_NOW_BATCH,
     STATES,
@@ -46,6 +47,7 @@ from fencepost.runner.management.api.parameters import bad_request, body_without
 from fencepost.runner.management.api.permissions import require_access, visible_schedule
 from fencepost.runner.management.api.repeat_evidence import is_in_doubt
 from fencepost.runner.management.api.request_kinds import OwnerRequest, ParsedRequest, Read
+from fencepost.runner.management.api.rerun_advice import rerun_action
 from fencepost.runner.management.api.rerun_dependants import dependants_of_rerun
 from fencepost.runner.management.api.resources.jobs import job_form
 from fencepost.runner.management.api.resources.resolutions import resolve_op
@@ -227,6 +229,9 @@ def _run_matches(
             match = structs.replace(
                 match, dependants=dependants_of_rerun(commit, run) or UNSET, in_doubt=is_in_doubt(commit, run) or UNSET
             )
+        # The suggested rerun has no override, so it would be refused if the selection needed one.
+        if refusal == NOT_IDEMPOTENT and not (query.succeeded or query.force):
+            match = structs.replace(match, action=rerun_action(commit.cache.db, run).action)
         matches.append(match)
     return matches, following
 
