@@ -82,8 +82,8 @@ def _was_refused(attempt: Attempt) -> bool:
 def _asked_for_retry(policy: RepeatPolicy, attempt: Attempt) -> bool:
     if attempt.state is not AttemptState.FAILED or attempt.reason == PERMANENT:
         return False
-    # A worker or cluster version without `failure_kind` shows `RetryLater` only by its delay.
-    if attempt.failure_kind == RETRY_REQUESTED or attempt.postponed:
+    # A requested delay (`postponed`) is not enough: it also comes from a `RetryLater` in a group with other failures.
+    if attempt.failure_kind == RETRY_REQUESTED:
         return True
     return _is_listed_exit(policy, attempt.exit_code)
 

@@ -148,3 +148,16 @@ def test_dev_prints_each_note_once(project, tmp_path, monkeypatch):
         "note: idempotent is not declared by the tasks needed, retried",
         "note: idempotent is not declared by the schedule a/retried",
     ]
+
+
+def test_retry_later_beside_another_failure_does_not_ask_for_a_retry(client):
+    paid = []
+
+    @fencepost.task("pay", retry={"attempts": 3})
+    def pay():
+        paid.append("first account")
+        raise ExceptionGroup("transfers", [ConnectionError("reply lost"), fencepost.RetryLater(after=1)])
+
+    job = client.submit("pay", idempotent=False, **JOB)
+    client.advance(60)
+    assert (job.status().state, paid) == ("Failed", ["first account"])

@@ -25,7 +25,7 @@ async def attested(site):
 ENDINGS = {
     # how the attempt ends: its states under false, without the setting, and under true
     "asks": (lambda site: site.fails(failure_kind="retry_requested"), RETRIED, RETRIED, RETRIED),
-    "RetryLater on an old worker": (lambda site: site.fails(retry_in_ms=5), RETRIED, RETRIED, RETRIED),
+    "gives only a delay": (lambda site: site.fails(retry_in_ms=5), FAILED, RETRIED, RETRIED),
     "fails": (Payouts.fails, FAILED, RETRIED, RETRIED),
     "not in retry_on": (lambda site: site.fails(**EXCLUDED), FAILED, FAILED, FAILED),
     "PermanentError": (lambda site: site.fails(permanent=True), FAILED, FAILED, FAILED),
