@@ -7,7 +7,7 @@ only for a run that never had a permit: none of its work has begun and none can,
 import sqlite3
 from typing import Final
 
-from msgspec import UNSET
+from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
 from fencepost.models.facts import Fact
@@ -35,12 +35,19 @@ def follow_edit(commit: Commit, op: FollowEdit) -> OpResult:
         return OpResult("refused", "stale_plan")
     if (target := edited_target(commit.tables, run, schedule)) is None:
         return OpResult("refused", "stale_plan")
-    if schedule.spec.idempotent is not False:
-        # Nobody asked for this run to change, so it must not become more willing to repeat its work.
-        kept = UNSET if run.idempotent is None else run.idempotent
-        schedule = replace(schedule, spec=replace(schedule.spec, idempotent=kept))
-    adopt_definition(commit, run, schedule, target, commit.voter)
+    spec = replace(schedule.spec, idempotent=_stricter_idempotent(run, schedule))
+    adopt_definition(commit, run, replace(schedule, spec=spec), target, commit.voter)
     return OpResult("done")
+
+
+def _stricter_idempotent(run: Run, schedule: Schedule) -> bool | UnsetType:
+    """Return the setting that repeats less, of a stranded run's and its schedule's.
+
+    Nobody asked for the run to become more willing to repeat its work, and its own `true` was about its old target.
+    """
+    if run.idempotent is False or schedule.spec.idempotent is False:
+        return False
+    return True if run.idempotent is True and schedule.spec.idempotent is True else UNSET
 
 
 def adopt_definition(commit: Commit, run: Run, schedule: Schedule, target: Target, actor: str) -> None:

@@ -374,6 +374,18 @@ async def test_a_stranded_run_does_not_follow_an_edit_to_true(before):
     assert site.states == STOPPED
 
 
+@pytest.mark.parametrize(("edited", "expected"), [(False, STOPPED), (None, STOPPED), (True, RETRIED_STOP)])
+async def test_a_stranded_run_stays_idempotent_only_if_its_new_target_is(edited, expected):
+    site = Payouts()
+    await site.define(payout(True))
+    site.run_id = site.due(1)
+    await site.define(payout(edited, "command"))
+    assert site.live.commit(FollowEdit(site.run_id, site.row().definition_revision)).kind == "done"
+    site.start()
+    site.is_interrupted()
+    assert site.states == expected
+
+
 @pytest.mark.parametrize("stored", [None, True])
 @pytest.mark.parametrize("ending", ["cut off", "attested", "fails"])
 async def test_the_permit_records_the_workers_own_false(stored, ending):
