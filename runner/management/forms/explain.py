@@ -62,7 +62,7 @@ def explain_uncertainty(run: Run, attempts: Sequence[Attempt], *, will_retry: bo
         ]
     if all(attempt.released for attempt in uncertain):
         source = "job" if run.is_job else "schedule"
-        action = "" if is_outstanding(run) else " and needs no action"
+        action = "" if is_outstanding(run) or run.idempotent is False else " and needs no action"
         impact = f"Its {source} releases Unknown runs, so it holds no slot{action}. It will not be retried."
     else:
         slot = " and the schedule's overlap slot" if run.holds_slot else ""
@@ -221,10 +221,13 @@ def _describe_next_step(run: Run, uncertain: Sequence[Attempt]) -> str:
         )
     if all(_ended_with_its_process(run, attempt) for attempt in uncertain):
         later = (
-            f"Set `on_unknown` in {'new jobs' if run.is_job else 'the schedule'} to release future runs automatically."
+            f"Set `on_unknown` in {'new jobs' if run.is_job else 'the schedule'} to release future runs automatically,"
+            " but only if the work needs no check and may overlap itself."
         )
         verify = "Verify that every process and any external work started by the task has stopped."
-        return f"{later} {verify}" if run.on_unknown == "hold" else verify
+        # After a release, the next run could repeat an effect that is still under way, and nobody would have to check.
+        may_release = run.on_unknown == "hold" and run.idempotent is not False
+        return f"{later} {verify}" if may_release else verify
     if all(map(_is_proved_stopped, uncertain)):
         if run.kind != "pod":
             return "Its host proved that the job has stopped. Check its effects and any external work that it started."

@@ -97,6 +97,19 @@ async def test_show_warns_of_a_success_after_an_undeclared_attempt_was_cut_off(i
     assert ("Attempt 1 was cut off, and may have had effects" in await shown(site)) is warns
 
 
+@pytest.mark.parametrize(("stored", "edited"), [(None, None), (False, False), (None, False)])
+@pytest.mark.parametrize(
+    ("on_unknown", "advice"), [("hold", "but only if the work needs no check"), ("release", "needs no action")]
+)
+async def test_show_does_not_advise_leaving_unknown_work_unchecked_under_false(stored, edited, on_unknown, advice):
+    site = await started(stored, on_unknown=on_unknown, required=False)
+    site.exits()
+    await site.define(payout(edited, on_unknown=on_unknown, required=False))
+    text = await shown(site)
+    assert (advice in text) is (edited is None)
+    assert edited is None or "on_unknown" not in text
+
+
 async def test_show_does_not_advise_a_rerun_of_a_stop_that_is_retried():
     site = await started(True)
     site.is_interrupted()

@@ -282,9 +282,10 @@ def show_run(
     commit = Commit.read_only(db, 0, version)
     will_retry = is_retried_once_attested(commit, run)
     waiting = read_waiting_reason(db, run, diagnose, version)
-    form = show_form(run, attempts, events, waiting, zones[run.schedule_id], will_retry=will_retry)
     is_finished = run.state in TERMINAL  # a later edit did not decide its result
     idempotent = run.idempotent if is_finished else effective_idempotent(run, commit.cache.schedule_of(run).spec)
+    effective = replace(run, idempotent=idempotent)
+    form = show_form(effective, attempts, events, waiting, zones[run.schedule_id], will_retry=will_retry)
     form = replace(form, idempotent=UNSET if idempotent is None else idempotent)
     form = replace(form, outstanding=describe_if_outstanding(db, run, is_running))
     if len(events) > MAX_ROWS:
