@@ -9,6 +9,7 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from fencepost.conditions.titles import title_of
+from fencepost.models.wording import NOT_RETRIED
 from fencepost.runner.checkpoint.ops.attempt_ops import RenderedNotification
 from fencepost.runner.checkpoint.ops.results import ConditionDetail, NotificationEvent
 from fencepost.runner.checkpoint.tables.event_queue import SUBJECT_TYPES, Entry, count_events
@@ -143,7 +144,8 @@ def _fits(draft: Draft) -> bool:
 
 def _entry_text(entry: Entry) -> str:
     """Return an event's text, preceded by the count of any that were folded into it."""
-    return _repeats_prefix(entry) + event_text(entry.event, entry.exception, will_retry=entry.will_retry)
+    text = event_text(entry.event, entry.exception, will_retry=entry.will_retry, may_be_done=entry.may_be_done)
+    return _repeats_prefix(entry) + text
 
 
 def _repeats_prefix(entry: Entry) -> str:
@@ -153,11 +155,15 @@ def _repeats_prefix(entry: Entry) -> str:
     return f"{entry.repeats + 1:,} times{of_task}, most recently: "
 
 
-def event_text(event: NotificationEvent, exception: str | None = None, *, will_retry: bool = False) -> str:
+def event_text(
+    event: NotificationEvent, exception: str | None = None, *, will_retry: bool = False, may_be_done: bool = False
+) -> str:
     """Return an event's headline, followed by any advice."""
     headline, advice = _headline_and_advice(event, exception)
     if will_retry:
         advice = _WILL_RETRY.format(run_id=event.run_id)
+    if may_be_done:
+        advice = f"{NOT_RETRIED} {advice}"
     # Retries can reorder chat messages, and a late "Resolved" must not pass for the present state.
     as_of = f"As of {format_timestamp(event.at_ms // 1000 * 1000)}." if event.kind == CONDITION else ""
     return " ".join(filter(None, (f"{headline}.", advice, as_of, event.detail.link if event.detail else None)))

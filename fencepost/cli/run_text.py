@@ -31,6 +31,7 @@ from fencepost.client.records import (
     describe_cancelled_work,
     describe_earlier_effects,
     describe_idempotent,
+    describe_unrequested_failure,
     describe_withdrawal,
     duration_s,
     first_due,
@@ -260,6 +261,8 @@ def _duplicate_warnings(details: ShowForm) -> list[Part]:
     if details.resolution:  # a person has checked the work since
         is_done = details.resolution.outcome == DONE
         return [*page, "", _repeat_warning(details)] if is_done or may_be_complete(details) else page
+    if not_retried := describe_unrequested_failure(details):
+        page += ["", not_retried]
     for doubt in _doubts(details):
         page += ["", doubt]
     has_advice = bool(details.outstanding and details.outstanding.action)  # its note says this too

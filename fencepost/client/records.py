@@ -10,7 +10,7 @@ from fencepost.models.common import JOB_PREFIX
 from fencepost.models.deliveries import DeliveryForm, MissedRangeForm
 from fencepost.models.facts import ValueChange
 from fencepost.models.runs import AttemptForm, AttemptInFull, EventForm, RangeForm, RunForm, ShowForm, UnknownForm
-from fencepost.models.wording import abbreviate
+from fencepost.models.wording import NOT_RETRIED, abbreviate
 from fencepost.worker.protocol import CUT_OFF
 
 AnyRun: TypeAlias = RunForm | ShowForm | RangeForm
@@ -135,6 +135,18 @@ def describe_earlier_effects(run: ShowForm) -> str | None:
         return None
     subject = f"Attempt {cut_off[0]} was" if len(cut_off) == 1 else f"Attempts {abbreviate(cut_off)} were"
     return f"{subject} cut off, and may have had effects too. Set `idempotent` to declare whether a repeat is harmless."
+
+
+def describe_unrequested_failure(run: ShowForm) -> str | None:
+    """Explain why a task's failure was not retried under `false`. Its reason, `permanent`, reads like a refusal."""
+    if run.state != "Failed" or run.idempotent is not False or describe_withdrawal(run):
+        return None
+    failure = next((each for each in reversed(run.attempts) if each.reason == run.reason), None)
+    if failure is None:
+        return None
+    # Only a task's own declaration makes the worker report the failure as permanent.
+    is_unrequested = failure.retry_excluded or (failure.reason == "raised" and not failure.failure_kind)
+    return NOT_RETRIED if is_unrequested else None
 
 
 def describe_idempotent(*, idempotent: bool) -> str:

@@ -4,6 +4,7 @@ from collections.abc import Sequence
 from typing import Final
 
 MAX_NAMED: Final = 5
+NOT_RETRIED: Final = "It was not retried, because the work is not idempotent and may have had its effect."
 _TRACEBACK: Final = "Traceback (most recent call last):"
 
 

@@ -6,21 +6,42 @@ from collections.abc import Sequence
 from msgspec.structs import replace
 
 from fencepost.runner.checkpoint.apply.attestation import is_retried_once_attested
+from fencepost.runner.checkpoint.apply.new_runs.new_run import repeat_policy
 from fencepost.runner.checkpoint.ops import VERSION
 from fencepost.runner.checkpoint.ops.results import NotificationEvent
 from fencepost.runner.checkpoint.records import RunState
+from fencepost.runner.checkpoint.states.completion import is_declared_permanent
+from fencepost.runner.checkpoint.states.repeats import may_have_had_effect
+from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables.event_queue import Entry
 from fencepost.runner.checkpoint.tables.notifications import Draft, drafts
 from fencepost.runner.checkpoint.tables.transaction import Commit
+from fencepost.worker.protocol import INTERRUPTED
 
 
 def read_drafts(db: sqlite3.Connection, run_ids: Sequence[str]) -> dict[str, Draft]:
-    """Return `drafts`, with `will_retry` set in their entries."""
+    """Return `drafts`, with `will_retry` and `may_be_done` set in their entries."""
     return {
-        run_id: replace(
-            draft, entries=[replace(each, will_retry=_will_retry(db, each.event)) for each in draft.entries]
-        )
+        run_id: replace(draft, entries=[_with_retry_facts(db, each) for each in draft.entries])
         for run_id, draft in drafts(db, run_ids).items()
     }
+
+
+def _with_retry_facts(db: sqlite3.Connection, entry: Entry) -> Entry:
+    return replace(entry, will_retry=_will_retry(db, entry.event), may_be_done=_may_be_done(db, entry.event))
+
+
+def _may_be_done(db: sqlite3.Connection, event: NotificationEvent) -> bool:
+    """Return whether an event reports a failure that was not retried because a repeat could double its effect."""
+    if event.kind != "failed" or event.run_id is None or event.reason == INTERRUPTED:
+        return False  # the text of an interruption already says so
+    run = queries.run(db, event.run_id)
+    if run is None or run.state is not RunState.FAILED or run.idempotent is not False:
+        return False
+    attempts = queries.attempts(db, run.run_id)
+    if is_declared_permanent(run, attempts):
+        return False  # the task itself ruled out a retry
+    return any(may_have_had_effect(repeat_policy(run), each) for each in attempts if each.n > run.reopened_after)
 
 
 def _will_retry(db: sqlite3.Connection, event: NotificationEvent) -> bool:

@@ -8,6 +8,7 @@ from fencepost.client import api
 from fencepost.client.records import (
     IN_PROGRESS,
     describe_earlier_effects,
+    describe_unrequested_failure,
     describe_withdrawal,
     parameter_assignments,
     permitted_attempts,
@@ -53,6 +54,7 @@ async def run(ctx: PageContext) -> Mapping[str, object]:
         "run": details,
         "withdrawal": describe_withdrawal(details),
         "earlier_effects": describe_earlier_effects(details),
+        "not_retried": describe_unrequested_failure(details),
         "job": job,
         "steps": timeline(details, stalled),
         "parameters": parameter_assignments(details),

@@ -52,6 +52,7 @@ class Entry(Struct, frozen=True, omit_defaults=True):
         task: of a one-off job; `endpoint:NAME` for a webhook job.
         exception: the class that a failed task raised. The owner adds it for rendering, and it is never stored.
         will_retry: its Unknown run is retried once it has stopped. Like `exception`, it is never stored.
+        may_be_done: its Failed run is not idempotent, and may have had its effect. It is never stored either.
     """
 
     event: NotificationEvent
@@ -59,6 +60,7 @@ class Entry(Struct, frozen=True, omit_defaults=True):
     repeats: int = 0
     exception: str | None = None
     will_retry: bool = False
+    may_be_done: bool = False
 
     @property
     def topic(self) -> str:

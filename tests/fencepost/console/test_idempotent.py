@@ -39,6 +39,19 @@ def repeated():
     return shop, shop.run(run_id, succeeded=True)
 
 
+@pytest.fixture
+def lost_reply():
+    shop = Shop()
+    return shop, shop.run(submit(shop, "pay", idempotent=False), reason="raised", permanent=True, retry_excluded=True)
+
+
+async def test_a_run_says_why_a_lost_reply_was_not_retried(lost_reply):
+    shop, run_id = lost_reply
+    async with serve(shop) as site:
+        await site.sign_in()
+        assert "the work is not idempotent and may have had its effect" in await site.get(f"runs/{run_id}")
+
+
 async def test_the_preview_names_the_runs_that_will_be_retried(lost):
     shop, harmless, other = lost
     async with serve(shop) as site:

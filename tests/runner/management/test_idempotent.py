@@ -13,8 +13,10 @@ from fencepost.models.recovery import Attested, HostAttested, IncarnationAtteste
 from fencepost.models.runs import ShowForm, UnknownForm
 from fencepost.runner.checkpoint.tables import jobs
 from fencepost.runner.management.forms.schedules import body_of
+from fencepost.runner.notification_text import render
+from fencepost.runner.owner.notification_drafts import read_drafts
 from fencepost.schedules.file_text import entry_text
-from tests.support.idempotent import STATEMENT, Payouts, declared, payout, started
+from tests.support.idempotent import EXCLUDED, STATEMENT, Payouts, declared, payout, started
 from tests.support.management import RECOVERY, decoded
 
 JOB = {"namespace": "demo", "id": "j", "call": {"task": "pay"}}
@@ -108,6 +110,27 @@ async def test_show_does_not_advise_leaving_unknown_work_unchecked_under_false(s
     text = await shown(site)
     assert (advice in text) is (edited is None)
     assert edited is None or "on_unknown" not in text
+
+
+@pytest.mark.parametrize(
+    ("idempotent", "report", "explains"),
+    [
+        (False, EXCLUDED, True),
+        (False, {}, True),
+        (False, {"permanent": True}, False),
+        (False, {"failure_kind": "retry_requested"}, False),
+        (False, {"reason": "refused"}, False),
+        (None, EXCLUDED, False),
+    ],
+)
+async def test_show_and_the_page_say_why_a_lost_reply_was_not_retried(idempotent, report, explains):
+    site = await started(idempotent, retry={"attempts": 1})
+    rule = {"namespace": "demo", "name": "page", "on": ["failed"], "endpoint": "bank"}
+    await site.define(notify=[rule])
+    site.fails(**report)
+    (draft,) = read_drafts(site.db, [run_id for (run_id,) in site.db.execute("SELECT run_id FROM runs")]).values()
+    for text in (await shown(site), render(draft).body):
+        assert ("not retried, because the work is not idempotent and may have had its effect" in text) is explains
 
 
 async def test_show_does_not_advise_a_rerun_of_a_stop_that_is_retried():
