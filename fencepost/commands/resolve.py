@@ -95,17 +95,18 @@ def _resolve_range(decision: Decision, arguments: Namespace, shell: Shell) -> Ex
 def _find_occurrences(
     shell: Shell, body: ResolveRangeBody, first_ms: int, last_ms: int, *, timezone: str
 ) -> list[whole_days.Work]:
-    """Return the occurrences that a resolution would change with other bounds."""
+    """Return the occurrences that a resolution would change with other bounds, or name for a resolution by ID."""
 
     def preview(first: str) -> list[OccurrencesForm]:
         call = api.preview_resolution(replace(body, first=first, last=format_timestamp(last_ms)))
-        return shell.client.read(call).value.changed
+        found = shell.client.read(call).value
+        return [*found.changed, *(each for each in found.left if each.why == "has_run")]
 
     try:
-        changed = preview(format_timestamp(first_ms))
+        selected = preview(format_timestamp(first_ms))
     except Failure as error:
         if error.code != "not_planned":
             raise
-        changed = preview(body.first)  # within a pause, a range must start at the first occurrence that was missed
+        selected = preview(body.first)  # within a pause, a range must start at the first occurrence that was missed
     name = f"{body.namespace}/{body.name}"
-    return [whole_days.occurrence(name, each.first, timezone, each.last, each.count) for each in changed]
+    return [whole_days.occurrence(name, each.first, timezone, each.last, each.count) for each in selected]

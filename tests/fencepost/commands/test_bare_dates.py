@@ -40,6 +40,16 @@ async def test_a_resolution_names_the_last_day_and_its_bounds_keep_that_day_from
     assert days_paid(site) == [1, 5]
 
 
+async def test_a_resolution_names_a_last_day_that_has_a_run():
+    site = await site_with(schedule(cron="0 6 * * *"))
+    site.skip(DAY + 6 * 60, DAY + 6 * 60)
+    last = site.fail(site.due(3 * DAY + 6 * 60))
+    site.succeed(site.due(4 * DAY + 6 * 60))
+    printed = await site.cli(RESOLVE.format(DATES))
+    assert "leaves out demo/payout of 2026-01-04T06:00:00Z;" in printed.err
+    assert f"give its ID, {last}" in (await site.cli(RESOLVE.format(whole_days(printed.err)))).out
+
+
 async def test_a_backfill_at_midnight_in_berlin_names_the_first_day():
     site = await missed("0 0 * * *", 23 * 60, timezone="Europe/Berlin")
     printed = await site.cli(f"backfill demo/payout {DATES} --include-skipped --dry-run")
