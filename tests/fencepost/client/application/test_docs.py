@@ -14,7 +14,7 @@ def test_the_how_to_postpones_a_job_and_reruns_only_temporary_failures(monkeypat
         monkeypatch.setattr(f"fencepost.worker.task.{name}", {})
     calls = []
 
-    @fencepost.task("docs.charge")
+    @fencepost.task("billing.charge")
     def charge(run):
         calls.append(run.job_id)
         if run.attempt == 1:
@@ -30,6 +30,27 @@ def test_the_how_to_postpones_a_job_and_reruns_only_temporary_failures(monkeypat
     assert calls == ["Declined", "Offline", "Offline"]
     client.advance(1)
     assert calls[3:] == ["customer-7/order-42"]
+
+
+def test_the_how_to_repeats_no_effect_of_a_charge_or_of_another_task(monkeypatch):
+    for name in ("_tasks", "_isolated", "_hooks"):
+        monkeypatch.setattr(f"fencepost.worker.task.{name}", {})
+    effects = []
+
+    def act_and_fail(run):
+        effects.append(run.job_id)
+        raise ConnectionError
+
+    client = fencepost.testing.Client()
+    for task, idempotent in (("billing.charge", False), ("billing.refund", None)):
+        fencepost.task(task)(act_and_fail)
+        client.submit(task, namespace="shop", id=task, idempotent=idempotent)
+    client.submit("billing.charge", namespace="shop", id="customer-7/order-42", delay=60)
+    client.advance(1)
+    example = re.search(r"(?s)## Postpone, list and rerun jobs\n\n```python\n(.*?)```", HOW_TO)[1]
+    exec(example, {"client": client, "timedelta": timedelta})
+    client.advance(1)
+    assert sorted(effects) == ["billing.charge", "billing.refund"]
 
 
 def test_the_recipe_runs_one_job_per_key_and_the_last_run_sees_the_last_edit(monkeypatch):
