@@ -7497,7 +7497,7 @@ components:
           description: present if its rerun may repeat an effect. The run's details have the reason, as `caution`.
           type: boolean
         action:
-          description: the rerun of this run alone, if a bulk rerun passes over it only because it is not idempotent.
+          description: the rerun of this run alone, if a bulk rerun passes over it because it is not idempotent.
           $ref: '#/components/schemas/ActionForm'
       required:
       - run

@@ -130,11 +130,11 @@ def run_bulk_action(
     if arguments.dry_run:
         result.add(map(bulk.preview, found.matches))
         _warn_of_refusals(result, shell)
-        _offer_single_reruns(found.matches, shell, limit=None)
+        _offer_single_reruns(found, shell, limit=None)
         if result.outdated:
             reruns = plural(len(result.outdated), "rerun")
             shell.warn(f"{reruns} would keep a definition that has been edited; add --current to use the current one")
-        _warn_of_doubt(result, shell)
+        _warn_of_doubt(result, "for a reason, see", shell)
         _warn_of_outstanding(selection, result, shell)
         _warn_of_live_runs(found.matches, result, "would cancel", "add --backfilled to leave it", shell)
         _warn_of_dependants(result, shell)
@@ -146,7 +146,7 @@ def run_bulk_action(
     batches = bulk.batches(selection, found.matches, timeout_ms, decision)
     is_complete = _send_batches(batches, found, result, arguments, shell)
     print_changes(result, action, arguments, shell, decision)
-    _offer_single_reruns(found.matches, shell, limit=MAX_WARNINGS)
+    _offer_single_reruns(found, shell, limit=MAX_WARNINGS)
     _warn_of_outstanding(selection, result, shell)
     _warn_of_live_runs(found.matches, result, "cancelled", "`fencepost rerun RUN` runs it after all", shell)
     is_refused = any(refusal.code not in bulk.EXPECTED_REFUSALS for refusal, _ in result.refusals())
@@ -223,7 +223,7 @@ def print_changes(
     summary = _summarize(result, action) if decision is None else _summarize_resolutions(result, decision)
     backfills = (cautioned_commands(each.actions or (), each.commands or ()) for each in result.changed)
     hints = resolution_text.dependant_hints(chain.from_iterable(backfills))
-    _warn_of_doubt(result, shell)
+    _warn_of_doubt(result, "check the effects, starting with", shell)  # `show` has no caution for a queued run
     _warn_of_dependants(result, shell)
     # A repeated request returns its first result, so the run may have moved on since.
     lines = [
@@ -273,18 +273,18 @@ def _warn_of_refusals(result: BulkResult, shell: Shell) -> None:
         shell.warn(f"left {f'run {first}' if count == 1 else f'{count:,} runs, such as {first}'}: {refusal.message}")
 
 
-def _offer_single_reruns(matches: Sequence[MatchForm], shell: Shell, limit: int | None) -> None:
+def _offer_single_reruns(found: MatchesForm, shell: Shell, limit: int | None) -> None:
     """Print the caution and command of each run that a bulk rerun passes over because it is not idempotent."""
-    offers = [(each.run, each.action) for each in matches if each.run is not None and each.action]
+    offers = [(each.run, each.action) for each in (*found.matches, *found.unselected) if each.run and each.action]
     for run, action in offers[:limit]:
         shell.warn(f"{printed_name(run)}: {action.advise_in_clause('if its work was not done')}")
     if limit is not None and len(offers) > limit:
         shell.warn(f"--dry-run also prints the command for {plural(len(offers) - limit, 'more such run')}")
 
 
-def _warn_of_doubt(result: BulkResult, shell: Shell) -> None:
+def _warn_of_doubt(result: BulkResult, advice: str, shell: Shell) -> None:
     if doubted := result.in_doubt:
-        shell.warn(f"{bulk.describe_doubt(len(doubted))}; for a reason, see `fencepost show {doubted[0].run_id}`")
+        shell.warn(f"{bulk.describe_doubt(len(doubted))}; {advice} `fencepost show {doubted[0].run_id}`")
 
 
 def _warn_of_outstanding(selection: Read[MatchesForm], result: BulkResult, shell: Shell) -> None:

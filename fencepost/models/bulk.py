@@ -52,7 +52,7 @@ class MatchForm(Struct, frozen=True, kw_only=True):
         delayed: present if a cancellation matches a live or triggered run that queued behind a backfill or rerun.
         dependants: the schedules that the success of its rerun concerns; omitted if there are none.
         in_doubt: present if its rerun may repeat an effect. The run's details have the reason, as `caution`.
-        action: the rerun of this run alone, if a bulk rerun passes over it only because it is not idempotent.
+        action: the rerun of this run alone, if a bulk rerun passes over it because it is not idempotent.
     """
 
     run: RunForm | None = None
@@ -102,7 +102,7 @@ def without_unselected(page: MatchesForm, action: BulkAction) -> MatchesForm:
     for each in page.matches:
         is_resolved = each.refusal is not None and each.refusal.code == "resolved"  # selecting it would not help
         if each.run is not None and each.run.state in COUNTED_STATES[action] and not is_resolved:
-            unselected.append(MatchForm(run=each.run, refusal=NOT_SELECTED))
+            unselected.append(MatchForm(run=each.run, refusal=NOT_SELECTED, action=each.action))
         else:
             matches.append(each)
     return MatchesForm(matches, page.as_of, page.next, unselected, page.retry_after_s)

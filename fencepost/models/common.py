@@ -82,7 +82,7 @@ LOST_RESULT_CODES: Final = frozenset({"job_outcome_unknown", "key_before_restore
 """Error codes of a change whose result was pruned or lost in a restore. Its outcome is unknown, and stays so on a retry."""
 
 
-UNCHECKED: Final = "Another run may have done this work; check its effects first."
+UNCHECKED: Final = "This work may already be done; check its effects first."
 """The caution of a command whose work nothing has examined, such as one that an older voter suggests."""
 
 

@@ -18,7 +18,7 @@ from fencepost.runner.checkpoint.records import Attempt, AttemptState, Run, RunS
 from fencepost.runner.checkpoint.states.attempt_commands import EXIT
 from fencepost.runner.checkpoint.states.run import TERMINAL
 from fencepost.runner.ids import format_timestamp
-from fencepost.worker.protocol import CUT_OFF, PERMANENT
+from fencepost.worker.protocol import CUT_OFF, INTERRUPTED, PERMANENT
 
 RivalKind: TypeAlias = Literal["manual", "scheduled", "overlapping"]
 
@@ -141,14 +141,22 @@ def _was_cut_off(attempt: Attempt) -> bool:
 def _describe_attempt(attempt: Attempt) -> str:
     if attempt.state is AttemptState.SUCCEEDED:
         return "An earlier attempt succeeded; the work is probably done."
+    ran = _describe_duration(attempt)
+    if attempt.reason == INTERRUPTED and attempt.started_ms is not None:  # as by a timeout under `idempotent = false`
+        return f"{ran} and was interrupted; it may have finished."
     if attempt.state is not AttemptState.FAILED:
         return "It was stopped or lost without a result; it may have run, and may have finished."
-    ran = "It ran"
-    if attempt.started_ms is not None and attempt.ended_ms is not None:
-        ran += f" for {format_duration(max(0, attempt.ended_ms - attempt.started_ms) / 1_000)}"
     if _was_cut_off(attempt):
         return f"{ran} and {'timed out' if attempt.reason == 'timeout' else 'was killed'}; it may have finished."
     return f"{ran} and failed; it may have had effects before that."
+
+
+def _describe_duration(attempt: Attempt) -> str:
+    """Leave out less than a second, because "0.0 s" reads as if the work had no time for an effect."""
+    if attempt.started_ms is None or attempt.ended_ms is None:
+        return "It ran"
+    duration_s = (attempt.ended_ms - attempt.started_ms) / 1_000
+    return f"It ran for {format_duration(duration_s)}" if duration_s >= 1 else "It ran"
 
 
 def _format_time(at_ms: int) -> str:

@@ -158,7 +158,7 @@ def test_attest_prints_the_listed_attempts_and_attests_exactly_those(
         "attesting_does_not: cancel a permit",
         "next: find out whether each run's work was done; a rerun needs an operator credential",
         "if it was: fencepost resolve r1 --done --because TEXT",
-        "caution: Another run may have done this work; check its effects first.",
+        "caution: This work may already be done; check its effects first.",
         "if it was not: fencepost rerun r1",
     ]
 

@@ -143,6 +143,20 @@ async def test_a_payout_that_pays_and_then_fails(result, caution):
     assert await bank.paste(found.command) == {0: 2}
 
 
+async def test_the_caution_of_a_timeout_is_specific_also_if_the_work_is_not_idempotent():
+    site, _ = await bank_with(daily(idempotent=False))
+    cut_off(site, site.due(six(0)), reason="timeout", exit_code=-15, failure_kind="cut_off")
+    assert (await advice(site)).caution == "It ran for 40 s and was interrupted; it may have finished."
+
+
+async def test_a_quick_failure_does_not_read_as_if_it_had_no_time_for_an_effect():
+    site, _ = await bank_with()
+    run_id = site.launch(site.due(six(0)))
+    site.report(run_id, Accept, execution_id="x", started_ms=site.clock.now_ms)
+    site.finish(run_id, succeeded=False)
+    assert (await advice(site)).caution == "It ran and failed; it may have had effects before that."
+
+
 async def test_a_trigger_that_was_skipped_during_the_days_run():
     site, bank = await bank_with()
     running = site.launch(bank.pay(site.due(six(0))))
@@ -369,12 +383,12 @@ def pending(site, runs):
 
 async def test_a_bulk_rerun_passes_over_work_that_is_not_idempotent_and_counts_the_doubt():
     site, runs = await failed_jobs(charge=False, mail=None, report=True)
-    for option in (" --dry-run", ""):
+    for option, step in ((" --dry-run", "for a reason, see"), ("", "check the effects, starting with")):
         printed = await site.cli(f"rerun --namespace demo{option}")
         assert printed.code is Exit.DONE
         assert f"left run {runs['charge']}: the work is not idempotent" in printed.err
         assert (
-            f"1 rerun may repeat an effect of an earlier attempt or of another run; for a reason, see `fencepost show {runs['mail']}`"
+            f"1 rerun may repeat an effect of an earlier attempt or of another run; {step} `fencepost show {runs['mail']}`"
             in printed.err
         )
     (result,) = (await site.post("/v1/rerun/batch", {"run_ids": [runs["charge"]]}))["results"]
@@ -407,6 +421,15 @@ async def test_the_advice_for_a_mass_failure_leads_to_each_job_that_a_bulk_rerun
     assert pending(site, runs) == [job for job in runs if settings[job] is None and latest is None]
     offers = re.findall(f"job:(.+): it ran .* it may have had effects .*`({COMMAND})`", printed.err)
     assert dict(offers) == {job: f"fencepost rerun {runs[job]}" for job in runs if settings[job] is False}
+
+
+@pytest.mark.parametrize("states", ["", " --state Quiesced"])
+async def test_a_bulk_rerun_prints_the_rerun_of_interrupted_work_that_no_state_would_select(states):
+    site, bank = await bank_with(daily(idempotent=False))
+    cut_off(site, site.due(six(0)), reason="timeout", failure_kind="cut_off")
+    printed = await site.cli(f"rerun --outstanding{states}")
+    (command,) = re.findall(f"it may have finished; .*`({COMMAND})`", printed.err)
+    assert await bank.paste(command) == {0: 1}
 
 
 async def test_a_bulk_rerun_leaves_most_single_reruns_to_its_preview():
