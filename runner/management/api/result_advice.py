@@ -5,14 +5,17 @@ from collections.abc import Callable, Mapping
 from typing import Any, Final, TypeAlias
 
 from msgspec import to_builtins
+from msgspec.structs import replace
 
 from fencepost.runner.calendar.timestamps import parse_utc_ms
 from fencepost.runner.checkpoint.ops import VERSION
 from fencepost.runner.checkpoint.ops.management_ops import AttestHostOp, AttestIncarnationOp, AttestOp, RetryNow
 from fencepost.runner.checkpoint.ops.schedule_ops import SetEnabled, Trigger
-from fencepost.runner.checkpoint.records import RunState
+from fencepost.runner.checkpoint.records import Run, RunState, SkipRange
+from fencepost.runner.checkpoint.states.occurrence import is_reproducible
 from fencepost.runner.checkpoint.tables import outstanding, queries
 from fencepost.runner.checkpoint.tables.transaction import Commit
+from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.api.outstanding import resolve_command
 from fencepost.runner.management.api.repeat_evidence import backfill_action, needs_single_rerun
 from fencepost.runner.management.api.rerun_advice import rerun_action
@@ -35,10 +38,22 @@ def _advise_trigger(db: sqlite3.Connection, result: Fields) -> Fields:
         return {}
     name, count = f"{run.namespace}/{run.schedule}", outstanding.count_of_work(db, run.namespace, run.schedule_id)
     parts = [f"{name} has outstanding work ({count:,} in all), which a manual run does not settle"]
-    if (command := resolve_command(db, newest[1])) is not None:
-        parts.append(f"once this run has done {'that work' if count == 1 else 'the latest of it'}, run `{command}`")
+    record = _last_occurrence(db, newest[1])
+    if record is not None and (command := resolve_command(db, record)) is not None:
+        due = format_timestamp(outstanding.key_of(record).at_ms)
+        parts.append(f"once this run has done the work due {due}, run `{command}`")
     parts.append(f"see `fencepost runs --outstanding --schedule {name}`")
     return {"warnings": ["; ".join(parts)]}
+
+
+def _last_occurrence(db: sqlite3.Connection, record: Run | SkipRange) -> Run | SkipRange | None:
+    """Narrow a range to its last occurrence, because one run does the work of one. None if its times are unknown."""
+    if isinstance(record, Run) or record.count == 1:
+        return record
+    schedule = queries.schedule(db, record.schedule_id)
+    if schedule is None or not is_reproducible(schedule, record):
+        return None
+    return replace(record, first_ms=record.last_ms, count=1)
 
 
 def _advise_enable(db: sqlite3.Connection, result: Fields) -> Fields:

@@ -211,6 +211,22 @@ async def test_the_command_in_a_triggers_warning_settles_the_day(is_missed):
     assert "warnings" not in (await bank.trigger()).out
 
 
+async def test_the_command_in_a_triggers_warning_settles_only_one_of_several_missed_days():
+    site, bank = await bank_with()
+    site.skip(six(0), six(2), every=DAY)
+    (due, command), *_ = re.findall("the work due (.*?), run `(.*?)`", (await bank.trigger()).out)
+    assert (due, await bank.paste(command.replace("TEXT", "triggered"))) == (site.at(six(2)), {2: 1})
+    assert [(each["at"], each["count"]) for each in await site.items()] == [(site.at(six(0)), 2)]
+
+
+async def test_a_trigger_prints_no_resolution_for_missed_days_that_cannot_be_told_apart():
+    site, bank = await bank_with()
+    site.skip(six(0), six(2), every=DAY)
+    await site.apply(daily(hour=9))
+    printed = (await bank.trigger()).out
+    assert ("outstanding work (3 in all)" in printed, "fencepost resolve" in printed) == (True, False)
+
+
 async def test_a_manual_run_before_the_days_run_was_due():
     site, bank = await bank_with()
     await bank.trigger()
