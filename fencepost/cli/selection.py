@@ -148,7 +148,8 @@ def run_bulk_action(
     print_changes(result, action, arguments, shell, decision)
     _offer_single_reruns(found, shell, limit=MAX_WARNINGS)
     _warn_of_outstanding(selection, result, shell)
-    _warn_of_live_runs(found.matches, result, "cancelled", "`fencepost rerun RUN` runs it after all", shell)
+    advice = "before you rerun it, read any caution in `fencepost show RUN`"  # it may have started
+    _warn_of_live_runs(found.matches, result, "cancelled", advice, shell)
     is_refused = any(refusal.code not in bulk.EXPECTED_REFUSALS for refusal, _ in result.refusals())
     return Exit.DONE if is_complete and not is_refused else Exit.REFUSED
 

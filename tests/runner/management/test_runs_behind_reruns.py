@@ -252,6 +252,7 @@ def test_a_wider_cancellation_names_the_runs_that_only_waited(site, option):
     assert f"(demo/tick, due {at(5)}), which is not a backfill or rerun" in output
     assert f"run {triggered} (demo/tick, triggered {at(3.5)})" in output
     assert output.count("not a backfill") == 2
+    assert "fencepost rerun" not in output, "nothing has examined whether a rerun is safe"
 
 
 async def test_the_console_can_cancel_only_the_backfill(site):
