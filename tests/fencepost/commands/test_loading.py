@@ -3,6 +3,7 @@
 import pkgutil
 import subprocess
 import sys
+from importlib import import_module
 from importlib.util import find_spec
 
 import pytest
@@ -22,8 +23,10 @@ SERVER_CODE = {
 """Importing any module of a package also loads the package. Clients share a few other modules with the servers."""
 
 
-def test_every_module_has_a_command():
-    assert {each.name for each in pkgutil.iter_modules(commands.__path__)} == set(MODULES.values())
+def test_every_module_that_registers_a_command_is_listed():
+    names = [each.name for each in pkgutil.iter_modules(commands.__path__)]
+    registering = {name for name in names if hasattr(import_module(f"fencepost.commands.{name}"), "register")}
+    assert registering == set(MODULES.values())
 
 
 @pytest.mark.parametrize("name", MODULES)

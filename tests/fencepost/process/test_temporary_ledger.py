@@ -26,5 +26,5 @@ def test_only_a_service_with_a_temporary_ledger_warns(monkeypatch, environ, fold
         monkeypatch.setenv(name, value)
     monkeypatch.setattr(worker_startup, "root_warnings", lambda *_, **__: [])
     with capture_logs() as logs:
-        worker_startup._log_warnings(Mock(folder=Path(folder)))
+        worker_startup._log_warnings(Mock(folder=Path(folder), tasks={}))
     assert [each["event"] for each in logs] == ["temporary_ledger"] * warns
