@@ -53,7 +53,10 @@ OVER_A_DAY, NINE_DAYS = Action(0, "outage", (90_000,)), Action(0, "outage", (9 *
 SILENCES = {
     "hang": (("running", PAGES, PAST_THE_LIMIT, PAGES), {"script": ["hangs"], "within_s": 60}),
     "hang_by_default": (("running", PAGES, OVER_A_DAY, PAGES), {"script": ["hangs"]}),
-    "held_retry": (("awaiting a retry", "pause --hold", PAGES, PAST_THE_LIMIT, PAGES), {"within_s": 60}),
+    "held_retry": (
+        ("awaiting a retry", "pause --hold", PAGES, PAST_THE_LIMIT, PAGES),
+        {"within_s": 60, "has_dependant": False},
+    ),
     "unknown": (("unknown after a crash", Action(0, "start", ("w2",)), PAST_THE_LIMIT, PAGES), {}),
     "failed_upstream": (("failed", PAGES), {"required": (DEPENDANT,)}),
     "long_pause": (("succeeded", "pause", OVER_A_DAY, PAGES), {"required": (DEPENDANT,)}),
