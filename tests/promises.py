@@ -27,6 +27,7 @@ voters. Each checker yields violations, prefixed with the invariant's number.
 | 29 | `check_required_work` | `simulate` |
 | 32 | `check_single_effect` | `simulate` |
 | 33 | `check_retry_follows_stop` | `simulate` |
+| 34 | `check_pasted_command` | `simulate` |
 
 9 and 11 concern future behaviour, so each caller tests them by sending a late proposal and running to quiescence.
 """
@@ -275,6 +276,12 @@ def check_retry_follows_stop(*, is_running: bool, is_falsely_attested: bool) -> 
     """Yield a violation if an idempotent retry starts beside the function or command of an earlier attempt."""
     if is_running and not is_falsely_attested:
         yield "invariant 33: a retry started while the attempt before it was running"
+
+
+def check_pasted_command(*, pays_again: bool) -> Iterator[str]:
+    """Yield a violation if a command that was printed without a caution repeated the effect of a period."""
+    if pays_again:
+        yield "invariant 34: a command without a caution paid a period again"
 
 
 def check_notification_delay(waited_s: float, limit_s: float) -> Iterator[str]:

@@ -27,6 +27,7 @@ from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import MAX_TIMESTAMP_MS, format_timestamp
 from fencepost.runner.management.forms import caution, lost_work
 from fencepost.runner.management.forms.caution import Doubt, Evidence, Rival
+from fencepost.runner.schedule_spec import Manual
 
 MAX_DEPENDANTS: Final = 64
 """How many schedules down a chain are searched for manual runs."""
@@ -133,7 +134,11 @@ def _evidence_for_manual_run(db: sqlite3.Connection, head: Head, schedule: Sched
     evidence = _evidence_of_schedule(db, head, schedule, since_ms, run.created_ms)
     # `keep` prunes scheduled runs sooner than retention prunes manual ones.
     has_lost_runs = _if_since(schedule.pruned_before_ms, run.created_ms) is not None
-    return replace(evidence, rival=rival, is_pruned=has_lost_runs)
+    # Another run that has done nothing yet can have advice of its own, and a person may follow both.
+    # Of two manual runs, the earlier one finds the later, and one caution is enough.
+    has_later_run = any(each != run.run_id for each in nearby_runs.manual(db, run.schedule_id, run.created_ms))
+    may_stand_in = has_later_run or not isinstance(schedule.spec.trigger, Manual)
+    return replace(evidence, rival=rival, is_pruned=has_lost_runs, may_stand_in=may_stand_in)
 
 
 def _evidence_of_schedule(

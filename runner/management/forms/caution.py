@@ -26,6 +26,7 @@ _OWN_FAILURES: Final = frozenset({EXIT, "raised", "remote", PERMANENT, None})
 """The reasons with which work reports its own failure. Any other, such as a timeout, means that it was cut off."""
 _SIGNAL_EXIT: Final = 128
 """A shell exits with a higher code if a signal killed its command."""
+_STANDS_IN: Final = "It is a manual run, so another run of its schedule may be for the same work; run only one of them."
 _RIVALS: Final = {"manual": "A manual run", "scheduled": "A scheduled run", "overlapping": "An overlapping run"}
 
 
@@ -52,6 +53,7 @@ class Evidence(Struct, frozen=True, kw_only=True):
         effects: its own attempts that may have had an effect, oldest first.
         may_be_delivered: it is a webhook that its receiver may have accepted.
         dependant_rival: a manual run of a dependant that the work's success would start again.
+        may_stand_in: it is a manual run, and another run of its schedule may be advised for the same work.
     """
 
     rival: Rival | None = None
@@ -64,6 +66,7 @@ class Evidence(Struct, frozen=True, kw_only=True):
     is_idempotent: bool = False
     may_be_delivered: bool = False
     dependant_rival: Rival | None = None
+    may_stand_in: bool = False
 
 
 class Doubt(NamedTuple):
@@ -89,6 +92,8 @@ def decide(evidence: Evidence) -> Doubt:
         return Doubt(_describe_attempt((cut_off or evidence.effects)[-1]), may_have_run=bool(cut_off))
     if evidence.dependant_rival is not None:
         return Doubt(_describe_dependant(evidence.dependant_rival.run), may_have_run=bool(cut_off))
+    if evidence.may_stand_in:
+        return Doubt(_STANDS_IN, may_have_run=bool(cut_off))
     return Doubt(None, may_have_run=bool(cut_off))
 
 

@@ -16,6 +16,7 @@ from tests.explore.simulate.pairs import (
     history,
     oracle,
     pager,
+    periods,
     quiet_commands,
     required_work,
     resolved_work,
@@ -25,7 +26,7 @@ from tests.explore.simulate.pairs.actions import ACTIONS
 from tests.explore.simulate.pairs.interfaces import Outcome
 from tests.explore.simulate.pairs.plans import INTERFACES, REPORT, draw_pairs, pair_plan
 from tests.explore.simulate.pairs.scenario import PairScenario
-from tests.explore.simulate.plan import Plan
+from tests.explore.simulate.plan import Action, Plan
 from tests.explore.simulate.quiet import logs_silenced
 from tests.explore.simulate.scenario import run_plan
 from tests.explore.simulate.simulate import REGRESSIONS
@@ -94,6 +95,7 @@ TAKES_EFFECT_AFTER = {
     "rerun all --state Quiesced": ("attested, but complete",),
     **dict.fromkeys(("resolve --done", "resolve all --not-needed"), ("failed",)),
     "resolve a range": ("running", "clock accept"),
+    "paste as printed": ("succeeded", Action(0, "outage", (400,))),
     "resolve --undo": ("failed", "resolve --done"),
     **dict.fromkeys(("resolve as printed", "run as printed"), ("cancelling", "toggle required", "trigger")),
     **dict.fromkeys(("attest", "attest --host", "attest --worker"), ("unknown, but complete",)),
@@ -277,7 +279,7 @@ def test_saved_plan_replays_exactly():
 
 
 def test_oracle_uses_no_product_code():
-    for module in (history, oracle, pager, quiet_commands, required_work, resolved_work, timetable):
+    for module in (history, oracle, pager, periods, quiet_commands, required_work, resolved_work, timetable):
         assert "fencepost" not in Path(module.__file__).read_text()
 
 

@@ -168,6 +168,26 @@ async def test_a_trigger_that_was_skipped_during_the_days_run():
     assert await bank.paste(found.command) == {0: 2}
 
 
+@pytest.mark.parametrize("is_daily", [True, False])
+async def test_of_two_declined_runs_for_one_day_only_one_has_no_caution(is_daily):
+    settings = {"idempotent": False, "retry": {"attempts": 1, "on_exit_codes": [75]}}
+    site, bank = await bank_with(
+        daily(**settings) if is_daily else schedule("payout", cron=None, manual=True, **settings)
+    )
+
+    async def trigger():
+        site.clock.now_ms += 60_000
+        return (await site.post("/v1/trigger", {"namespace": "demo", "name": "payout"}))["run_id"]
+
+    for is_scheduled in (is_daily, False):
+        run_id = site.due(six(0)) if is_scheduled else await trigger()
+        site.report(site.launch(run_id), succeeded=False, reason="exit", exit_code=75, ended_ms=site.clock.now_ms)
+    items = await site.items()
+    (safe,) = (each["run_command"] for each in items if each["action"]["caution"] is None)
+    assert [each["may_have_run"] for each in items] == [False, False]
+    assert await bank.paste(safe) == {0: 1}
+
+
 async def test_a_day_that_was_skipped_for_an_overlapping_run():
     site, _ = await bank_with()
     running = site.launch(site.due(six(0)))

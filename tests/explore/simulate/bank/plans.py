@@ -22,6 +22,14 @@ _CHARGES = {
     "hands off": Charge(STEPS, on_stop="aborts"),
 }
 """What replaces each behaviour in the script of a pair plan's state."""
+_PASTE = ("operator", "paste as printed")
+_OUTAGE, _TRIGGER = ("outage", 400), ("operator", "trigger")
+_PASTES = (
+    *((), (("wait", 25),), (_OUTAGE,), (_TRIGGER, ("wait", 25)), (_OUTAGE, _TRIGGER, ("wait", 25))),
+    (_OUTAGE, ("operator", "retime later")),
+    (_OUTAGE, ("backup", "recent"), _TRIGGER, ("wait", 25), ("operator", "restore"), ("report",)),
+)
+"""What may precede a paste."""
 _PAIR_EVENTS = (
     *(("declare", False), ("declare", False), ("declare", True), ("kill", "w1"), ("shut_down", "w1")),
     *(("operator", "attest"), ("wait", 25), ("report",)),
@@ -55,7 +63,7 @@ def with_payments(plan):
 
 
 def with_charges(plan):
-    """Return a pair plan, perhaps with work that declares `idempotent` and may pay before it finishes."""
+    """Return a pair plan, perhaps with work that declares `idempotent` and may pay early, and with pasted advice."""
     random = Random(f"{plan.seed} bank")
     if random.random() >= P_BANK or plan.version is not None:
         return plan
@@ -63,12 +71,17 @@ def with_charges(plan):
     last_of_state = next(n for n, each in enumerate(actions) if each.kind == "backup")
     for kind, *args in random.sample(_PAIR_EVENTS, 2):
         actions.insert(random.randint(last_of_state + 1, len(actions)), Action(0, kind, tuple(args)))
-    return replace(plan, bank=True, actions=tuple(actions))
+    for steps in random.sample(_PASTES, 2):
+        at = random.randint(last_of_state + 1, len(actions))
+        actions[at:at] = [Action(0, kind, tuple(args)) for kind, *args in (*steps, _PASTE)]
+    return replace(plan, bank=True, actions=(*actions, Action(0, _PASTE[0], _PASTE[1:])))
 
 
 def _charging_set_up(random, action):
     interface, settings = action.args
     added = {"idempotent": random.choice(_SETTINGS), "attempts": random.choice((1, 3, 3))}
+    if random.random() < 0.1 and "listed_days" not in settings:
+        added["policies"] = settings.get("policies", {}) | {"max_runs": 3}
     if random.random() < 0.4:
         added["timeout_s"] = 12
     script = settings.get("script") or random.choices(list(_CHARGES), k=random.choice((0, 1, 1)))

@@ -22,6 +22,7 @@ from tests.explore.simulate.pairs.oracle import (
     WEBHOOK_JOB,
     work_of,
 )
+from tests.explore.simulate.pairs.pasting import Paster
 from tests.explore.simulate.pairs.project import ALERTS, NAMESPACE, WEBHOOK, WEBHOOK_NAMESPACE, Release, file_table
 from tests.explore.simulate.pairs.resolving import Resolver
 from tests.explore.simulate.pairs.timetable import PERIOD_S
@@ -52,6 +53,7 @@ class Operator:
         self._command, self._call = scenario.interfaces.command, scenario.interfaces.call
         self.project, self.uses_python, self.listing, self._jobs = project, uses_python, None, 1
         self.named, self.resolver = set(), Resolver(scenario, uses_python=uses_python)
+        self.paster = Paster(scenario)
 
     @property
     def _schedule(self):
@@ -296,6 +298,8 @@ class Operator:
         outcome = await self._change("trigger", "trigger", self._schedule)
         if outcome.succeeded and (run := interfaces.as_json(outcome.value))["state"] != "Skipped":
             self._oracle.requested("trigger", f"{SCHEDULE} {run['run_id']}")
+        if outcome.succeeded:
+            self._oracle.periods.triggered(f"{SCHEDULE} {run['run_id']}")
 
     def _span(self):
         """Return the options that select the plan's occurrences, or the last few if the clock has jumped."""
@@ -417,9 +421,12 @@ class Operator:
             self._oracle.requested("rerun --namespace", work, {UNKNOWN} if state else ())
         self._oracle.requested_together(changed)
         last = {each.work: each.execution.behaviour for each in self._oracle.launches()}
+        # A bulk rerun passes over work that may have had an effect, if it or its schedule says `false`.
+        passed_over = {each.work for each in self._oracle.launches() if self._oracle.may_be_under_false(each)}
         for work in map(work_of, self.listing.in_state(state or "Failed")):
             is_permanent = last.get(work) == "fails permanently" and not state
             is_left = succeeded and not is_permanent and work not in changed and work not in self._oracle.resolved
+            is_left = is_left and work not in passed_over
             self._oracle.require(not is_left, f"rule 3: a bulk rerun succeeded, but left a match: {work}")
             self._oracle.require(not (is_permanent and work in changed), f"rule 3: reran a PermanentError: {work}")
 
@@ -443,6 +450,9 @@ class Operator:
 
     async def run_as_printed(self):
         await self.resolver.run_as_printed()
+
+    async def paste_as_printed(self):
+        await self.paster.paste(self._span())
 
     # Recovery.
 
@@ -547,6 +557,7 @@ ACTIONS = {
     "resolve --undo": Operator.undo_resolutions,
     "resolve as printed": Operator.resolve_as_printed,
     "run as printed": Operator.run_as_printed,
+    "paste as printed": Operator.paste_as_printed,
     "attest": Operator.attest,
     "attest --host": partial(Operator.attest, by="host"),
     "attest --worker": partial(Operator.attest, by="worker"),

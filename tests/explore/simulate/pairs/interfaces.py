@@ -39,10 +39,12 @@ class Outcome:
     Attributes:
         succeeded: the command exited with 0, or the method returned.
         value: the command's last JSON value, or the method's result; None after an error.
+        output: the texts that a command printed.
     """
 
     succeeded: bool
     value: object = None
+    output: tuple = ()
 
     @property
     def has_warned(self):
@@ -96,12 +98,13 @@ class Interfaces:
     Attributes:
         used: each command, method and route that has made a successful change.
         warnings: how many changes have succeeded with a warning.
+        output: the texts that all commands have printed, except in a dry run.
     """
 
     def __init__(self, cluster, context, note):
         self._cluster, self._context, self._note = cluster, context, note
         self._keys, self.used = {}, set()
-        self.warnings = 0
+        self.warnings, self.output = 0, []
         self._client = _Client(lambda each: self._send(each.method, each.target, each.body, each.headers), self._sleep)
 
     async def command(self, line, *words):
@@ -112,16 +115,23 @@ class Interfaces:
         clock = self._cluster.clock
         client = client_of({_URL: self._send}, sync.RetryPolicy(clock.mono_s, self._sleep))
 
-        def write(text, value):
+        output = []
+
+        def show(text):
             self._print(text)
+            output.append(text)
+
+        def write(text, value):
+            show(text)
             values.append(values[-1] if value is None else value)
 
-        printers = {"write": write, "write_error": self._print, "warn": self._print}
+        printers = {"write": write, "write_error": show, "warn": show}
         shell = Shell(lambda: client, **printers, now_ms=clock.wall_ms, confirm=lambda _: True, sleep=self._sleep)
         outcome = await self._in_thread(lambda: arguments.do(arguments, shell), (Failure, Uncertain))
         if outcome.value is Exit.DONE:
             self.used.add(" ".join(("fencepost", *argv[: 2 if "action" in arguments else 1])))
-        outcome = Outcome(outcome.value is Exit.DONE, values[-1])
+        outcome = Outcome(outcome.value is Exit.DONE, values[-1], tuple(output))
+        self.output += output * ("--dry-run" not in argv)
         self.warnings += outcome.has_warned and "--dry-run" not in argv
         return outcome
 

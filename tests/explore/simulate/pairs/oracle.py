@@ -153,7 +153,7 @@ class Oracle:
         attempts: how many launches the retry policy allows.
         has_had_doubt: a run may have been Unknown or Cancelling.
         was_warned_of_redefinition: a deployment has warned that it skips a waiting occurrence.
-        resolved: the `ResolvedWork`. It and `required`, the `RequiredWork`, are informed of commands.
+        resolved: the `ResolvedWork`. It, `required` (the `RequiredWork`) and `periods` are informed of commands.
     """
 
     def __init__(self, clock, report):
@@ -165,9 +165,9 @@ class Oracle:
         self._restored_s = 0
         self._rerun_together = set()
         self._promised_versions = {}
-        self.has_had_doubt = self.was_warned_of_redefinition = False
+        self.has_had_doubt = self.was_warned_of_redefinition = self._has_declared_false = False
         self._predecessor_until_s = 0
-        self.resolved = self.required = None
+        self.resolved = self.required = self.periods = None
         self.bank = Bank(report, self.counts)
 
     def launches(self):
@@ -181,6 +181,7 @@ class Oracle:
         if self.intent.has_predecessor:
             self._predecessor_until_s = max(self._predecessor_until_s, self._clock.wall_ms() / 1000)
         before, self.intent = self.intent, replace(self.intent, **changes)
+        self._has_declared_false |= self.intent.idempotent is False
         self.required.asked(before, self.intent)
 
     # Messages from workers, as they reach the owner.
@@ -229,6 +230,7 @@ class Oracle:
         """Record a command that promises one more launch."""
         self.resolved.requested(command, work, overrides)
         self.required.requested(command, work)
+        self.periods.requested(work)
         if work == WEBHOOK_JOB or work.startswith(WEBHOOK_SCHEDULE):
             return  # rules 1 to 3 are about work that is launched at most once
         self.bank.requested(work)
@@ -313,6 +315,10 @@ class Oracle:
         is_forbidden = work.startswith(SCHEDULE) and self.intent.idempotent is False
         launch.payment = self.bank.submitted(work, False if is_forbidden else launch.execution.declared)
         self.bank.started(launch.payment)
+
+    def may_be_under_false(self, launch):
+        """Return whether a launch declared `false`, or its schedule has done so since."""
+        return launch.execution.declared is False or (self._has_declared_false and not launch.work.startswith("job:"))
 
     def paid(self, execution):
         for launch in self._launches:

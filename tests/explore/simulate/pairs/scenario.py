@@ -12,6 +12,7 @@ from tests.explore.simulate.pairs import pager
 from tests.explore.simulate.pairs.actions import ACTIONS, JOB, POSTPONE_S, Operator
 from tests.explore.simulate.pairs.interfaces import Interfaces
 from tests.explore.simulate.pairs.oracle import DEPENDANT, SCHEDULE, TASK, UNFINISHED, WEBHOOK_SCHEDULE, Launch, Oracle
+from tests.explore.simulate.pairs.periods import Periods
 from tests.explore.simulate.pairs.project import Project
 from tests.explore.simulate.pairs.quiet_commands import QuietCommands, due_s_of
 from tests.explore.simulate.pairs.required_work import RequiredWork
@@ -57,6 +58,7 @@ class PairScenario(Deployment):
             self.pager = pager.Pager(self.cluster.clock.mono_s)
             self.resolved = self.oracle.resolved = ResolvedWork(self.oracle)
             self.oracle.required = RequiredWork(self.oracle, self.resolved, self._true_s, self.cluster.clock.mono_s)
+            self.oracle.periods = Periods(self.oracle, self.cluster.now_s)
             self.application = Shop(self.cluster.now_s, self)
             self.interfaces = Interfaces(self.cluster, self.life.context, self.note)
             self._workers_due_s = 0
@@ -78,6 +80,7 @@ class PairScenario(Deployment):
         self.note(f"launch {work}, attempt {execution.attempt}: {execution.behaviour}")
         self.resolved.launched(work)
         self.oracle.required.launched(work, execution)
+        self.oracle.periods.launched(work, execution)
         if execution.body is not None:
             self._quiet_commands.delivered(execution.run_id, execution.key)
             return
@@ -117,12 +120,17 @@ class PairScenario(Deployment):
             self.operator.listing, before = await self._inspect(), self._last_change()
             for self._tried, action in enumerate(actions, start=1):
                 self.operator.named, warnings = set(), self.interfaces.warnings
+                self.interfaces.output.clear()
                 await action(self.operator)
                 self._has_changed = self._last_change() != before
                 if self._has_changed:
                     schedules = self.operator.listing.schedules.values(), await list_schedules(self.cluster)
                     has_warned = self.interfaces.warnings > warnings
                     self._quiet_commands.acted(*schedules, self.operator.named, has_warned=has_warned)
+                    is_paste = action is Operator.paste_as_printed
+                    self.operator.paster.changed(() if is_paste else self.interfaces.output)
+                    if not is_paste:
+                        self.oracle.periods.changed()
                     break
         await self.do_wait(0)
 
@@ -161,6 +169,7 @@ class PairScenario(Deployment):
         project.has_predecessor = has_predecessor
         self.oracle.required.within_s = settings.get("within_s") or self.oracle.required.within_s
         self.operator = Operator(self, project, uses_python=interface == "python")
+        self.oracle.periods.max_runs = project.policies.get("max_runs")
         self.oracle.attempts = self.operator.project.attempts
         if has_tenant:
             await self.operator.deploy_tenant()
@@ -331,6 +340,9 @@ class PairScenario(Deployment):
                 await self._operate(ACTIONS[name])
         if self.operator.project.first_task != TASK:
             await self._operate(Operator.cancel_stranded_reruns)
+        if oracle.periods.max_runs:
+            await self._finish_limited_schedule()
+            return
         await self._run_next_occurrence()
         if oracle.owed:
             await self._attest_all()
@@ -344,10 +356,16 @@ class PairScenario(Deployment):
             await self._wait_until(lambda: not oracle.owed, POSTPONE_S + PERIOD_S)
         await self._wait_until(lambda: not self._running(), PERIOD_S)
         oracle.check_effects()
+        oracle.periods.check()
         await self.do_wait(0)
         self._quiet_commands.check(await Listing.read(self.cluster))
         if self.cluster.is_monitored:
             await self._check_required_work()
+
+    async def _finish_limited_schedule(self):
+        """Let a schedule reach its `max_runs`, and count its effects. The other final checks assume that it has no end."""
+        await self.do_wait((self.oracle.periods.max_runs + 1) * PERIOD_S)
+        self.oracle.periods.check()
 
     async def _check_required_work(self):
         """Account for each due occurrence, wait for its page, and then close what is outstanding as it is printed."""

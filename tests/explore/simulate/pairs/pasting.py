@@ -1,0 +1,83 @@
+"""An operator who pastes every command that runs work and has no caution. It reads only text, as a person does."""
+
+import re
+import shlex
+
+from tests.explore.simulate.operations.timetable import seconds
+from tests.explore.simulate.pairs.oracle import DEPENDANT, UNFINISHED, UNKNOWN
+from tests.explore.simulate.pairs.project import NAMESPACE
+from tests.explore.simulate.pairs.resolving import MAX_BACKFILLED, MAX_PRINTED
+
+_COMMAND = re.compile(r"fencepost (?:rerun|backfill|redeliver|trigger) [^`\n]+")
+_SUBJECT = re.compile(r"[0-9a-f-]{36}|\w/\w|--namespace|--host")
+"""Distinguishes a command from the mention of an option, or one with a placeholder."""
+_CAUTION = re.compile(r"\bmay\b|\bprobably\b|\bwhose manual run\b|\bcan only repeat\b|^caution:")
+FRESH_S = 3
+"""For how long the output of the operator's last command counts as advice."""
+
+
+def offers(text):
+    """Yield each command in a text, and whether a caution precedes it.
+
+    A caution is in the command's own line or, if that has only a label before it, in the line above.
+    """
+    lines = text.splitlines()
+    for above, line in zip(["", *lines], lines, strict=False):
+        start = 0
+        for match in _COMMAND.finditer(line):
+            before, start = line[start : match.start()], match.end()
+            is_cautioned = _CAUTION.search(before) or (not before.endswith("`") and _CAUTION.search(above))
+            if _SUBJECT.search(match[0]):
+                yield match[0].strip(), bool(is_cautioned)
+
+
+class Paster:
+    """Collects advice from the CLI and the pages, and then pastes all of it without looking again."""
+
+    def __init__(self, scenario):
+        self._scenario, self._oracle, self._interfaces = scenario, scenario.oracle, scenario.interfaces
+        self._last_output, self._pages_seen = [], 0
+
+    def changed(self, output):
+        """Record what a change has printed. Earlier output and pages may now be out of date."""
+        self._last_output = [(self._scenario.cluster.now_s(), text) for text in output]
+        self._pages_seen = len(self._scenario.pager.pages)
+
+    async def paste(self, span):
+        """`span` is the options that select recent occurrences."""
+        found = [each for text in await self._read(span) for each in offers(text)]
+        self._oracle.counts["pastes: commands with a caution"] += len({line for line, warns in found if warns})
+        safe = dict.fromkeys(line for line, warns in found if not warns and not self._is_long(line))
+        for line in safe:
+            await self._paste(line)
+
+    async def _read(self, span):
+        scenario, intent = self._scenario, self._oracle.intent
+        texts = [text for at_s, text in self._last_output if abs(scenario.cluster.now_s() - at_s) <= FRESH_S]
+        texts += [page.text for page in scenario.pager.pages[self._pages_seen :]]
+        runs = (await scenario.read_history()).runs.values()
+        questions = [["status"], ["runs", "--outstanding"]]
+        questions += [
+            ["why", f"{NAMESPACE}/{name}", *span] for name in (intent.name, *[DEPENDANT] * intent.has_dependant)
+        ]
+        questions += [["show", each["run_id"]] for each in runs if each["state"] != "Succeeded"][-MAX_PRINTED:]
+        for words in questions:
+            texts += (await self._interfaces.command(*words)).output
+        return texts
+
+    def _is_long(self, line):
+        times_s = [seconds(each) for each in re.findall(r"--(?:from|to) (\S+)", line)]
+        return times_s and times_s[-1] - times_s[0] >= MAX_BACKFILLED * self._oracle.intent.timetable.period_s
+
+    async def _paste(self, line):
+        _, verb, *words = shlex.split(line)
+        unfinished = (await self._scenario.read_history()).unfinished(UNFINISHED)
+        outcome = await self._interfaces.command(verb, *words)
+        for work, row in (await self._scenario.read_history()).runs.items():
+            if work in unfinished or row["state"] not in UNFINISHED or row["run_id"] not in str(outcome.value):
+                continue
+            self._oracle.counts[f"pastes: {verb}"] += 1
+            self._oracle.requested(verb, work, {UNKNOWN} if verb == "rerun" else ())
+            if verb == "trigger":
+                self._oracle.periods.triggered(work)
+            self._oracle.periods.pasted(line, work, unfinished)

@@ -1,0 +1,78 @@
+"""Invariant 34 in pair plans: advice without a caution pays no period again, and the plain cases have no caution."""
+
+from dataclasses import replace
+
+import pytest
+
+from tests.explore.simulate.bank.charges import NEVER
+from tests.explore.simulate.pairs.oracle import SCHEDULE
+from tests.explore.simulate.pairs.pasting import offers
+from tests.explore.simulate.pairs.plans import REPORT, pair_plan
+from tests.explore.simulate.pairs.timetable import DAY_S
+from tests.explore.simulate.plan import Action
+from tests.explore.simulate.quiet import logs_silenced
+from tests.explore.simulate.scenario import run_plan
+
+OUTAGE, PAGED, PASTE = Action(0, "outage", (100,)), Action(0, "wait", (45,)), "paste as printed"
+SKIPS = {"policies": {"catch_up": {"policy": "none"}}}
+DECLINED = {"script": [[NEVER, "is declined"]], "idempotent": False}
+LOST_REPLY = {"script": [[1, "loses the reply"]]}
+
+SAFE = {
+    "skipped_day": (("due later today", OUTAGE, PAGED), SKIPS),
+    "declined": (("failed",), DECLINED),
+    "idempotent": (("failed",), LOST_REPLY | {"idempotent": True}),
+}
+"""The day's work has no caution."""
+CAUTIONED = {
+    "lost_reply": (("failed",), LOST_REPLY),
+    "lost_reply_under_false": (("failed",), LOST_REPLY | {"idempotent": False}),
+    "timeout": (("failed",), {"script": [[1, "returns", "aborts"]], "timeout_s": 12}),
+    "edited_to_false": (("failed", Action(0, "declare", (False,))), LOST_REPLY | {"idempotent": True}),
+    "made_up": (("due later today", OUTAGE, "trigger", PAGED), SKIPS),
+    "idempotent_made_up": (("failed", "trigger", PAGED), DECLINED | {"idempotent": True}),
+    "trigger_beside_the_run": (("running", "trigger", REPORT), {"script": [[1]]}),
+    "retimed": (("due later today", OUTAGE, "retime later"), SKIPS),
+    "restored": (("due later today", "trigger", "restore", OUTAGE, REPORT), SKIPS),
+    "max_runs": (("due later today", OUTAGE), {"period_s": 120, "policies": SKIPS["policies"] | {"max_runs": 2}}),
+    "declined_twice": (("failed", "trigger", PAGED), DECLINED | {"scripted": 2}),
+}
+"""Without its caution, a command would pay the period again."""
+
+
+def plan_of(name):
+    steps, settings = (SAFE | CAUTIONED)[name]
+    plan = pair_plan(
+        *steps, PASTE, Action(0, "wait", (130,)), **{"required": (SCHEDULE,), "period_s": DAY_S} | settings
+    )
+    return replace(plan, bank=True)
+
+
+def run(name):
+    with logs_silenced():
+        result = run_plan(plan_of(name))
+    assert not result.violations, "\n".join(result.transcript)
+    return result
+
+
+@pytest.mark.parametrize("name", SAFE)
+def test_safe_work_has_no_caution_and_is_pasted(name):
+    result = run(name)
+    assert result.oracle.counts["pastes: commands with a caution"] == 0
+    (pasted,) = (each for each in result.oracle.launches() if each.is_requested and each.work.startswith(SCHEDULE))
+    assert pasted.execution.completed
+
+
+@pytest.mark.parametrize("name", CAUTIONED)
+def test_advice_that_could_pay_again_has_a_caution(name):
+    assert run(name).oracle.counts["pastes: commands with a caution"]
+
+
+def test_a_caution_counts_only_before_its_own_command():
+    text = """It may have finished.
+      fencepost rerun a/1
+    It was skipped.
+      fencepost backfill a/2
+    It may have run. To run it: `fencepost rerun a/3`. To run the other: `fencepost rerun a/4`, which may fail.
+    See `fencepost rerun --current`."""
+    assert [(line[-1], warns) for line, warns in offers(text)] == [("1", True), ("2", False), ("3", True), ("4", False)]
