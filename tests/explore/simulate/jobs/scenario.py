@@ -148,7 +148,7 @@ class JobScenario(Payers, Deployment):
         runs = {each["run"]["run_id"]: each["run"]["schedule"].removeprefix("job:") for each in page["matches"]}
         _, reply = await self._post("retry-now/batch", {"run_ids": list(runs)})
         for result in reply.get("results", ()):
-            if result["refusal"] is None:
+            if result["refusal"] is None and runs[result["run_id"]] not in self._payers:
                 self.oracle.ended_wait(runs[result["run_id"]])
 
     async def do_bulk(self, action, prefix, state):
