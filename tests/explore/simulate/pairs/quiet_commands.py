@@ -40,7 +40,7 @@ class QuietCommands:
         self._first_period = self._period_of(now_s() + oracle.intent.timetable.until_next_s(now_s()))
         self._stopped_since = None  # the period in which an operator stopped the schedule
         self._stopped_periods, self._excused_periods = set(), set()
-        self._webhook_keys = {}
+        self._webhook_keys, self._timetable = {}, oracle.intent.timetable
 
     def _period_of(self, at_s):
         return self._oracle.intent.timetable.period_of(at_s)
@@ -58,9 +58,15 @@ class QuietCommands:
             named: the names that its commands gave or pruned; None if it may change any.
         """
         self._track_stops()
+        old, new = self._timetable, self._oracle.intent.timetable
+        self._timetable = new
+        # Warnings count the runs of a local hour. Under an odd offset, its two-minute periods straddle those of UTC.
+        is_moved_within_local_periods = old != new and old.zone == new.zone != "UTC" and not new.is_daily
         if has_warned or named is None:
             self._excuse()
             return
+        if is_moved_within_local_periods:
+            self._excuse()
         definitions = {each["schedule_id"]: _definition(each) for each in after}
         for schedule in before:
             is_asked = f"{schedule['namespace']}/{schedule['name']}" in named
