@@ -13,6 +13,7 @@ from fencepost.console.bulk import dependants_data, run_timeout_ms
 from fencepost.console.context import PageContext
 from fencepost.console.filters import since_presets, to_utc
 from fencepost.console.param_form import param_input, submitted_values
+from fencepost.console.unsettled_runs import unsettled_runs
 from fencepost.models.bulk import BulkAction
 from fencepost.models.calls import Mutation
 from fencepost.models.cluster import (
@@ -154,11 +155,11 @@ async def _frozen_since(ctx: PageContext) -> str | None:
 
 
 async def _load_trigger(ctx: PageContext) -> DialogData:
-    """Fetch the schedule's parameters and outstanding work. Without the former, or in a freeze, no run is offered."""
+    """Fetch the schedule's parameters and unsettled work. Without the former, or in a freeze, no run is offered."""
     name = ctx.params["schedule"]
     unsettled = api.runs(schedule=name, limit=MAX_UNSETTLED).with_query(outstanding=True)
-    since, found, listed = await asyncio.gather(
-        _frozen_since(ctx), ctx.fetch(api.schedules(schedule=name)), ctx.fetch(unsettled)
+    since, found, listed, runs = await asyncio.gather(
+        _frozen_since(ctx), ctx.fetch(api.schedules(schedule=name)), ctx.fetch(unsettled), unsettled_runs(ctx, name)
     )
     params = (found.rows[0].params or {}) if found.rows and not since else {}
     return {
@@ -166,6 +167,7 @@ async def _load_trigger(ctx: PageContext) -> DialogData:
         "inputs": [param_input(*each) for each in params.items()],
         "frozen": since,
         "outstanding": [row.outstanding for row in listed.rows if row.outstanding],
+        "unsettled_runs": runs,
         "error": found.error,
         "count": 0 if since or found.error else 1,
     }

@@ -234,7 +234,7 @@ class Triggered(Decided):
         cancelled: runs that are being cancelled in its favor.
         displaced: queued runs that it replaced.
         queued_behind: present if it cannot start yet, because this run of the schedule must finish first.
-        warnings: that the schedule has outstanding work, which this run does not settle; omitted if there are none.
+        warnings: that the schedule has unsettled work, such as a retry that waits; omitted if there are none.
     """
 
     run_id: str

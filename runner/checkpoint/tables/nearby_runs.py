@@ -5,6 +5,7 @@
 import sqlite3
 from typing import Final
 
+from fencepost.runner.checkpoint.records import RunState
 from fencepost.runner.checkpoint.tables.schema import RUNS_AFTER
 
 MAX_NEARBY: Final = 10
@@ -23,6 +24,10 @@ _AROUND: Final = f"""
         UNION ALL SELECT * FROM ({_SCHEDULED} > :last ORDER BY scheduled_for_ms LIMIT {MAX_NEARBY})
     ) WHERE {_NOT_ENDED_BEFORE} AND created_ms <= :until"""
 _FROM: Final = f"SELECT run_id FROM ({_SCHEDULED} >= :first ORDER BY scheduled_for_ms LIMIT {MAX_NEARBY})"
+_IN_STATE: Final = "SELECT run_id FROM runs INDEXED BY runs_of_schedule WHERE schedule_id = :id AND state = :state"
+_BOTH_ENDS: Final = f"""
+    SELECT * FROM ({_IN_STATE} ORDER BY run_id LIMIT {MAX_NEARBY // 2})
+    UNION SELECT * FROM ({_IN_STATE} ORDER BY run_id DESC LIMIT {MAX_NEARBY // 2}) ORDER BY run_id DESC"""
 _PREVIOUS: Final = """
     SELECT MAX(at_ms) FROM (
         SELECT MAX(scheduled_for_ms) AS at_ms FROM runs WHERE schedule_id = :id AND scheduled_for_ms < :at
@@ -48,6 +53,11 @@ def around(db: sqlite3.Connection, schedule_id: str, due_ms: tuple[int, int], op
 def scheduled_from(db: sqlite3.Connection, schedule_id: str, first_ms: int) -> list[str]:
     """Return the IDs of the first scheduled runs at or after a time."""
     return [run_id for (run_id,) in db.execute(_FROM, {"id": schedule_id, "first": first_ms})]
+
+
+def oldest_and_newest(db: sqlite3.Connection, schedule_id: str, state: RunState) -> list[str]:
+    """Return the IDs of the first and the last runs in a state, newest first. A backlog may hide those at either end."""
+    return [run_id for (run_id,) in db.execute(_BOTH_ENDS, {"id": schedule_id, "state": state.value})]
 
 
 def previous_occurrence_ms(db: sqlite3.Connection, schedule_id: str, at_ms: int) -> int | None:

@@ -5,55 +5,26 @@ from collections.abc import Callable, Mapping
 from typing import Any, Final, TypeAlias
 
 from msgspec import to_builtins
-from msgspec.structs import replace
 
 from fencepost.runner.calendar.timestamps import parse_utc_ms
 from fencepost.runner.checkpoint.ops import VERSION
 from fencepost.runner.checkpoint.ops.management_ops import AttestHostOp, AttestIncarnationOp, AttestOp, RetryNow
 from fencepost.runner.checkpoint.ops.schedule_ops import SetEnabled, Trigger
-from fencepost.runner.checkpoint.records import Run, RunState, SkipRange
-from fencepost.runner.checkpoint.states.occurrence import is_reproducible
-from fencepost.runner.checkpoint.tables import outstanding, queries
+from fencepost.runner.checkpoint.records import RunState
+from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.transaction import Commit
-from fencepost.runner.ids import format_timestamp
-from fencepost.runner.management.api.outstanding import resolve_command
 from fencepost.runner.management.api.repeat_evidence import backfill_action, needs_single_rerun
 from fencepost.runner.management.api.rerun_advice import rerun_action
 from fencepost.runner.management.api.retry_now import remaining_obstacle
+from fencepost.runner.management.api.trigger_warning import trigger_warnings
 
 Fields: TypeAlias = Mapping[str, Any]
 
 
 def _advise_trigger(db: sqlite3.Connection, result: Fields) -> Fields:
-    """Warn that a manual run leaves its schedule's outstanding work as it is."""
     run = queries.run(db, result.get("run_id", ""))
-    if run is None or run.state is RunState.SKIPPED:
-        return {}
-    stages = outstanding.stages_of_work(db, run.namespace, run.schedule_id)
-    groups = (outstanding.Group(run.namespace, run.schedule_id, stage, 0) for stage in stages)
-    newest = max(
-        filter(None, (outstanding.newest(db, group) for group in groups)), key=lambda each: each[0], default=None
-    )
-    if newest is None:
-        return {}
-    name, count = f"{run.namespace}/{run.schedule}", outstanding.count_of_work(db, run.namespace, run.schedule_id)
-    parts = [f"{name} has outstanding work ({count:,} in all), which a manual run does not settle"]
-    record = _last_occurrence(db, newest[1])
-    if record is not None and (command := resolve_command(db, record)) is not None:
-        due = format_timestamp(outstanding.key_of(record).at_ms)
-        parts.append(f"once this run has done the work due {due}, run `{command}`")
-    parts.append(f"see `fencepost runs --outstanding --schedule {name}`")
-    return {"warnings": ["; ".join(parts)]}
-
-
-def _last_occurrence(db: sqlite3.Connection, record: Run | SkipRange) -> Run | SkipRange | None:
-    """Narrow a range to its last occurrence, because one run does the work of one. None if its times are unknown."""
-    if isinstance(record, Run) or record.count == 1:
-        return record
-    schedule = queries.schedule(db, record.schedule_id)
-    if schedule is None or not is_reproducible(schedule, record):
-        return None
-    return replace(record, first_ms=record.last_ms, count=1)
+    warnings = [] if run is None else trigger_warnings(db, run)
+    return {"warnings": warnings} if warnings else {}
 
 
 def _advise_enable(db: sqlite3.Connection, result: Fields) -> Fields:

@@ -247,6 +247,47 @@ async def test_a_trigger_prints_no_resolution_for_missed_days_that_cannot_be_tol
     assert ("outstanding work (3 in all)" in printed, "fencepost resolve" in printed) == (True, False)
 
 
+async def trigger_dialog(site):
+    async with console((site.voter, site.follower)) as browser:
+        await browser.sign_in()
+        return await browser.get("act/trigger?schedule=demo/payout")
+
+
+@pytest.mark.parametrize("overlap", [{}, {"overlap": "allow", "max_concurrent": 2}])
+async def test_the_commands_in_a_triggers_warning_leave_only_the_waiting_retry(overlap):
+    site, bank = await bank_with(daily(retry={"attempts": 2, "backoff_ms": 60_000}, required=False, **overlap))
+    waiting = site.fail(site.due(six(0)))
+    assert f"runs/{waiting}" in await trigger_dialog(site)
+    printed = await site.cli("trigger demo/payout")
+    assert printed.code is (Exit.DONE if overlap else Exit.REFUSED)
+    *withdrawal, retry_now = re.findall("`(fencepost (?:cancel|rerun) .*?)`", printed.out)
+    assert (len(withdrawal), retry_now) == (bool(overlap), f"fencepost rerun {waiting} --state Pending")
+    for command in withdrawal:
+        await site.cli(command)
+    assert await bank.paste(retry_now) == {0: 1}
+
+
+@pytest.mark.parametrize("on_unknown", ["hold", "release"])
+async def test_a_trigger_warns_of_an_unknown_run_unless_it_is_released(on_unknown):
+    site, _ = await bank_with(daily(overlap="allow", max_concurrent=2, required=False, on_unknown=on_unknown))
+    lost = site.launch(site.due(six(0)))
+    site.live.commit(LoseOp(run_id=lost, attempt=1, why="worker_out_of_contact"))
+    assert (f"runs/{lost}" in await trigger_dialog(site)) is (on_unknown == "hold")
+    printed = await site.cli("trigger demo/payout")
+    assert (printed.code, "`fencepost unknown`" in printed.out) == (Exit.DONE, on_unknown == "hold")
+
+
+async def test_the_command_in_a_triggers_warning_settles_a_failure_that_is_not_required():
+    site, bank = await bank_with(daily(required=False))
+    failed = site.fail(site.due(six(0)))
+    assert f"runs/{failed}" in await trigger_dialog(site)
+    (command,) = re.findall("`(fencepost resolve .*?)`", (await bank.trigger()).out)
+    assert await bank.paste(command.replace("TEXT", "triggered")) == {0: 1}
+    assert (await site.cli(f"rerun {failed}")).code is Exit.REFUSED
+    assert f"runs/{failed}" not in await trigger_dialog(site)
+    assert "warnings" not in (await bank.trigger()).out
+
+
 async def test_a_manual_run_before_the_days_run_was_due():
     site, bank = await bank_with()
     await bank.trigger()
