@@ -5379,9 +5379,6 @@ components:
         may_have_run:
           description: how many of them need `force`, because they may already have run.
           type: integer
-        caution:
-          description: present if another run may have done their work; one sentence.
-          type: string
     Backfilled:
       description: The created runs and the omitted occurrences.
       type: object
@@ -9312,8 +9309,8 @@ components:
         state:
           type: string
         warnings:
-          description: why a rerun or retry cannot start, that a rerun keeps an earlier definition, or that a dependant
-            is newer than the occurrence; omitted if there are none.
+          description: why a rerun or retry cannot start, that a rerun keeps an earlier definition, that another
+            run may have done its work, or that a dependant is newer than the occurrence; omitted if there are none.
           type: array
           items:
             type: string
@@ -10835,8 +10832,7 @@ components:
           description: present if it cannot start yet, because this run of the schedule must finish first.
           type: string
         warnings:
-          description: that the schedule has outstanding work, which this run does not settle; omitted if there
-            are none.
+          description: that the schedule has unsettled work, such as a retry that waits; omitted if there are none.
           type: array
           items:
             type: string

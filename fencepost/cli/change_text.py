@@ -271,7 +271,6 @@ def backfill_preview(preview: BackfillForm) -> Page:
         *(f"would create {at}" for at in preview.creates),
         *(f"would omit {_describe_item(item)}" for item in (*preview.left, *(preview.unresolved or ()))),
         *(Bad(f"warning: {warning}") for warning in preview.warnings or ()),
-        *([Bad(f"caution: {preview.caution}")] if preview.caution else ()),
         *_backfill_hints(preview.left),
     ]
     return lines if preview.creates else [Bad("no run would be created"), *(lines or [NO_OCCURRENCES])]

@@ -453,8 +453,8 @@ class RunMoved(Decided):
     """The run's new state.
 
     Attributes:
-        warnings: why a rerun or retry cannot start, that a rerun keeps an earlier definition, or that a dependant is
-            newer than the occurrence; omitted if there are none.
+        warnings: why a rerun or retry cannot start, that a rerun keeps an earlier definition, that another run may
+            have done its work, or that a dependant is newer than the occurrence; omitted if there are none.
         dependants: the schedules that the success of a rerun concerns; omitted if there are none.
     """
 

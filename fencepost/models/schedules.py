@@ -357,7 +357,6 @@ class BackfillForm(Struct, frozen=True, kw_only=True):
         creates: the occurrences that would get a run, oldest first.
         before_creation: how many of them predate the schedule.
         may_have_run: how many of them need `force`, because they may already have run.
-        caution: present if another run may have done their work; one sentence.
     """
 
     dry_run: Literal[True] = True
@@ -367,7 +366,6 @@ class BackfillForm(Struct, frozen=True, kw_only=True):
     unresolved: list[UnresolvedForm] | UnsetType = UNSET
     warnings: list[str] | UnsetType = UNSET
     may_have_run: int | UnsetType = UNSET
-    caution: str | UnsetType = UNSET
 
 
 class Backfilled(Decided):

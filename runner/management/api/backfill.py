@@ -1,7 +1,7 @@
 """Turns a time range into a backfill operation or its dry-run result."""
 
 import sqlite3
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final
@@ -39,7 +39,7 @@ from fencepost.runner.management.api import calendar_evidence, held_back
 from fencepost.runner.management.api.calendar_evidence import STEP
 from fencepost.runner.management.api.dry_run import UNSENT, dry_run
 from fencepost.runner.management.api.parameters import bad_request, parse_timestamp
-from fencepost.runner.management.api.repeat_evidence import doubt_of_occurrences
+from fencepost.runner.management.api.repeat_evidence import backfill_action
 from fencepost.runner.management.api.replies import refusal_problem
 from fencepost.runner.management.api.request_kinds import (
     Change,
@@ -103,21 +103,24 @@ def parse(body: BackfillBody, principal: Principal) -> ParsedRequest:
 def _prepare_retry(span: ScheduleRange, stored: OpResult) -> Steps[Change | Read]:
     """Lead to an empty operation, which gets the key's stored result, and to the warnings, which are not stored."""
 
-    def finish(held: list[str]) -> Change:
+    def finish(caution: str | None, held: list[str]) -> Change:
         return Change(
             lambda operation, _: Backfill(operation, span.namespace, span.name, 0, ()),
-            result_fields=partial(_warnings, held=held),
+            result_fields=partial(_warnings, held=held, caution=caution),
         )
 
     def query(db: sqlite3.Connection, commit: Commit) -> Change | Read:
         # The key may have been used for another kind of change, which the operation then refuses.
         is_backfill = stored.kind == "done" and {"schedule_id", "runs"} <= stored.detail.keys()
         schedule = queries.schedule(db, stored.detail["schedule_id"]) if is_backfill else None
-        if schedule is None or not held_back.may_concern_backfill(commit, schedule, span.first_ms):
-            return finish([])
+        if schedule is None:
+            return finish(None, [])
         runs = filter(None, (queries.run(db, run_id) for run_id in stored.detail["runs"]))
         chosen_ms = [run.scheduled_for_ms for run in runs if run.scheduled_for_ms is not None]
-        return held_back.read_backfill_warnings(schedule, chosen_ms, _doubted_times(stored.detail), finish)
+        cautioned = partial(finish, _caution_clause(db, schedule, chosen_ms))
+        if not held_back.may_concern_backfill(commit, schedule, span.first_ms):
+            return cautioned([])
+        return held_back.read_backfill_warnings(schedule, chosen_ms, _doubted_times(stored.detail), cautioned)
 
     return after_yield(Read(query, needs_commit=True))
 
@@ -221,31 +224,36 @@ def _change_or_preview(
         # A set field needs cluster version 2, so an older cluster refuses exactly the backfills that it would get wrong.
         if not op.shifted and select_occurrences_v1(commit, schedule, op).chosen.keys() <= selection.chosen.keys():
             op = replace(op, shifted=UNSET)
-    finish: Callable[[list[str]], BackfillForm | Change] = partial(_change, op, unstored)
+    finish: Callable[[list[str]], BackfillForm | Change]
     if body.dry_run:
         _, selection = dry_run(commit, op, principal, check_backfill)
-        times_ms = selection.chosen
-        caution = doubt_of_occurrences(db, schedule, min(times_ms), max(times_ms)).caution if times_ms else None
-        finish = partial(_preview, selection, unstored, caution)
-    may_hold_back = bool(op.instants) and held_back.may_concern_backfill(commit, schedule, op.instants[0])
-    if not may_hold_back or isinstance(checked := check_backfill(commit, op), OpResult):
+        finish = partial(_preview, selection, unstored, _caution_clause(db, schedule, selection.chosen))
+    elif isinstance(checked := check_backfill(commit, op), OpResult):
+        return _change(op, unstored, None, [])
+    else:
+        _, selection = checked
+        finish = partial(_change, op, unstored, _caution_clause(db, schedule, selection.chosen))
+    if not op.instants or not held_back.may_concern_backfill(commit, schedule, op.instants[0]):
         return finish([])
-    _, selection = checked
     return held_back.read_backfill_warnings(schedule, list(selection.chosen), _doubted_times(selection.report), finish)
 
 
-def _change(op: Backfill, unstored: Mapping[str, object], held: list[str]) -> Change:
+def _caution_clause(db: sqlite3.Connection, schedule: Schedule, times_ms: Collection[int]) -> str | None:
+    """Word a backfill's caution as a warning. The page that advised the backfill may be older than its reason."""
+    return backfill_action(db, schedule, min(times_ms), max(times_ms)).caution_clause if times_ms else None
+
+
+def _change(op: Backfill, unstored: Mapping[str, object], caution: str | None, held: list[str]) -> Change:
     return Change(
         lambda operation, _: replace(op, operation=operation),
-        result_fields=lambda result: _warnings({**unstored, **result}, held),
+        result_fields=lambda result: _warnings({**unstored, **result}, held, caution),
     )
 
 
 def _preview(
     selection: Selection, unstored: Mapping[str, object], caution: str | None, held: list[str]
 ) -> BackfillForm:
-    fields = {**selection.report, **_warnings({**unstored, **selection.report}, held)}
-    fields |= {} if caution is None else {"caution": caution}
+    fields = {**selection.report, **_warnings({**unstored, **selection.report}, held, caution)}
     return convert({"creates": list(map(format_timestamp, selection.chosen)), **fields}, BackfillForm)
 
 
@@ -267,11 +275,12 @@ def _runs_restored(commit: Commit, op: Backfill) -> bool:
     return isinstance(checked, tuple) and any(each.reason == RESTORED for each in checked[1].chosen.values())
 
 
-def _warnings(report: Mapping[str, Any], held: Sequence[str]) -> Mapping[str, object]:
+def _warnings(report: Mapping[str, Any], held: Sequence[str], caution: str | None) -> Mapping[str, object]:
     """Return a `warnings` field if any occurrence predates the schedule or may have run, otherwise an empty mapping.
 
     Args:
         held: the warnings about dependants that are held back, which the field also has.
+        caution: why another run may have done their work, which the field has last.
     """
     warnings = []
     if count := report.get("before_creation"):
@@ -286,6 +295,8 @@ def _warnings(report: Mapping[str, Any], held: Sequence[str]) -> Mapping[str, ob
             " so only the job's effects show whether this repeats work"
         )
     warnings += held
+    if caution is not None:
+        warnings.append(caution)
     return {"warnings": warnings} if warnings else {}
 
 

@@ -38,6 +38,15 @@ Span = tuple[int, int]
 
 def doubt_of_run(db: sqlite3.Connection, run: Run) -> Doubt:
     """Decide about the rerun or redelivery of a finished run."""
+    return caution.decide(_evidence_of_run(db, run))
+
+
+def caution_of_other_runs(db: sqlite3.Connection, run: Run) -> str | None:
+    """Return the caution of a rerun without regard to its own attempts: the part that can arise after it was advised."""
+    return caution.decide(replace(_evidence_of_run(db, run), effects=(), may_be_delivered=False)).caution
+
+
+def _evidence_of_run(db: sqlite3.Connection, run: Run) -> Evidence:
     head, schedule, attempts = queries.head(db), _schedule(db, run.schedule_id), queries.attempts(db, run.run_id)
     if run.is_job or run.is_notification:  # it has no period, and no other run
         evidence = Evidence(restored_ms=_if_since(head.restored_ms, run.created_ms))
@@ -51,14 +60,13 @@ def doubt_of_run(db: sqlite3.Connection, run: Run) -> Doubt:
         evidence = _evidence_for_period(db, head, schedule, due_ms, rival)
     if coverage.is_from_backup(db, head, run, attempts):  # after a rewind, times do not show that
         evidence = replace(evidence, restored_ms=head.restored_ms)
-    evidence = replace(
+    return replace(
         evidence,
         is_forced=run.backlog == "forced",
         effects=() if run.is_delivery else _effects(head, run, attempts),
         is_idempotent=_is_idempotent(run, schedule),
         may_be_delivered=may_have_been_delivered(db, run),
     )
-    return caution.decide(evidence)
 
 
 def doubt_of_occurrences(db: sqlite3.Connection, schedule: Schedule, first_ms: int, last_ms: int) -> Doubt:

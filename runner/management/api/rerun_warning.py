@@ -1,4 +1,4 @@
-"""Warns of a rerun that keeps an earlier definition, starts dependants, or that no connected worker can start."""
+"""Warns of a rerun that may repeat another run, keeps an earlier definition, starts dependants, or cannot start."""
 
 from collections.abc import Sequence
 from functools import partial
@@ -6,13 +6,14 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from fencepost.models.common import ActionForm
 from fencepost.models.runs import DEFINITION_CHANGED, DependantForm
 from fencepost.runner.checkpoint.apply.follow_edit import current_target, edited_target, has_earlier_definition
 from fencepost.runner.checkpoint.ops.management_ops import Rerun
 from fencepost.runner.checkpoint.records import Run, RunState
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.transaction import Commit
-from fencepost.runner.management.api.repeat_evidence import is_in_doubt
+from fencepost.runner.management.api.repeat_evidence import caution_of_other_runs, is_in_doubt
 from fencepost.runner.management.api.request_kinds import DiagnoseTarget
 from fencepost.runner.management.api.rerun_dependants import dependants_of_rerun
 from fencepost.worker.protocol import Target
@@ -25,7 +26,7 @@ class RerunWarnings(NamedTuple):
         cannot_start: why none of the pool's workers can run it; None if one can, or the pool has none.
         definition_changed: it keeps a definition that its schedule no longer has.
         dependants: the schedules that its success concerns.
-        in_doubt: it may repeat an effect. Only a bulk rerun reports that; a single one was preceded by the caution.
+        in_doubt: it may repeat an effect. A bulk rerun counts these; a single one has `other_run_warnings`.
     """
 
     cannot_start: str | None = None
@@ -46,6 +47,15 @@ def rerun_warnings(commit: Commit, op: Rerun, diagnose: DiagnoseTarget) -> Rerun
         return RerunWarnings()
     warnings = _target_warnings(commit, run, op, diagnose)
     return warnings._replace(dependants=dependants_of_rerun(commit, run), in_doubt=is_in_doubt(commit, run))
+
+
+def other_run_warnings(commit: Commit, run_id: str) -> list[str]:
+    """Warn if another run may have done the work. The page that advised this rerun may be older than that run."""
+    run = commit.cache.run(run_id)
+    if run is None or (caution := caution_of_other_runs(commit.cache.db, run)) is None:
+        return []
+    clause = ActionForm(verb="rerun", run_id=run_id, caution=caution).caution_clause
+    return [f"{clause}; to withdraw the rerun before it starts, run `fencepost cancel {run_id} --pending`"]
 
 
 def _target_warnings(commit: Commit, run: Run, op: Rerun, diagnose: DiagnoseTarget) -> RerunWarnings:

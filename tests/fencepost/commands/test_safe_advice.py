@@ -217,7 +217,7 @@ async def test_a_trigger_that_makes_up_for_the_day(settings, is_missed):
     assert found.may_have_run
     if is_missed:
         assert "a manual run succeeded" in (await site.cli("why demo/payout")).out
-        assert found.caution in (await site.cli(f"{found.command} --dry-run")).out
+        assert "warning: a manual run succeeded at" in (await site.cli(f"{found.command} --dry-run")).out
     assert await bank.paste(found.command) == {0: 2}
 
 
@@ -245,6 +245,26 @@ async def test_a_trigger_prints_no_resolution_for_missed_days_that_cannot_be_tol
     await site.apply(daily(hour=9))
     printed = (await bank.trigger()).out
     assert ("outstanding work (3 in all)" in printed, "fencepost resolve" in printed) == (True, False)
+
+
+@pytest.mark.parametrize("is_triggered", [False, True])
+@pytest.mark.parametrize("is_missed", [False, True])
+async def test_the_command_of_a_page_warns_of_a_manual_run_since_the_page(is_missed, is_triggered):
+    site, bank = await bank_with()
+    site.skip(six(0), six(0)) if is_missed else site.fail(site.due(six(0)))
+    (item,) = await site.items()
+    if is_triggered:
+        await bank.trigger()
+    key = site.key()
+    for _ in range(2):  # the retry of a lost response warns too
+        printed = await site.cli(f"{item['run_command']} --key {key}")
+        assert (printed.code, "warnings" in printed.out) == (Exit.DONE, is_triggered)
+        assert ("a manual run succeeded at 2026-01-01T07:00:00Z" in printed.out) is is_triggered
+    if is_triggered and not is_missed:
+        (withdrawal,) = re.findall("`(fencepost cancel .*?)`", printed.out)
+        await site.cli(withdrawal)
+        bank.work()
+        assert bank.paid == {0: 1}
 
 
 async def trigger_dialog(site):

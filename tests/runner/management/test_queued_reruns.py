@@ -4,6 +4,7 @@ import asyncio
 
 import pytest
 
+from fencepost.models.runs import DEFINITION_CHANGED
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.management.api.resources import bulk as routes
 from tests.fencepost.console.test_bulk_actions import hidden_fields, submit
@@ -93,7 +94,7 @@ async def test_only_an_edit_of_what_a_run_copies_is_reported(site, edit, warns):
     await site.apply(HOURLY)
     (run_id,) = fail(site, 1)
     await site.apply(HOURLY | edit)
-    assert ("warnings" in await site.post("rerun", {"run_id": run_id})) == warns
+    assert (DEFINITION_CHANGED in (await site.post("rerun", {"run_id": run_id}))["warnings"]) == warns
 
 
 async def test_the_current_definition_keeps_a_triggers_values_or_is_refused(site):

@@ -69,7 +69,8 @@ def test_the_dry_run_the_command_and_its_retry_warn_of_an_unknown_outcome():
         body, key = NAME | {"from": claim.scheduled_for, "to": claim.scheduled_for, "force": True}, cluster.new_key()
         for dry_run in (True, False, False):
             _, reply = await cluster.post("/v1/backfill", body | {"dry_run": dry_run}, key)
-            (warning,) = reply["warnings"]
+            warning, caution = reply["warnings"]
+            assert caution.startswith("the cluster was restored at")
             assert warning.startswith("1 occurrence may already have run and succeeded")
             assert ("is unknown" in warning, reply["may_have_run"]) == (True, 1)
         assert "warnings" not in await backfill(cluster, claim, force=True), "it has a run now"

@@ -88,7 +88,7 @@ from fencepost.runner.management.api.request_kinds import (
     after_yield,
 )
 from fencepost.runner.management.api.rerun_dependants import dependants_of_rerun
-from fencepost.runner.management.api.rerun_warning import rerun_warnings
+from fencepost.runner.management.api.rerun_warning import other_run_warnings, rerun_warnings
 from fencepost.runner.management.api.restore_wait import require_visible_and_reported
 from fencepost.runner.management.api.retry_now import waiting_retry_time, with_retry_time
 from fencepost.runner.management.api.router import Router
@@ -185,7 +185,8 @@ def _rerun_with_warnings(_db: sqlite3.Connection, op: Rerun, commit: Commit, dia
         review_refusal=lambda _db, refusal, _fleet: with_retry_time(refusal, retry_at),
     )
     warnings = rerun_warnings(commit, op, diagnose)
-    fields = {"warnings": warnings.sentences(), "dependants": warnings.dependants}
+    sentences = [*warnings.sentences(), *other_run_warnings(commit, op.run_id)]
+    fields = {"warnings": sentences, "dependants": warnings.dependants}
     return dataclasses.replace(change, extra_fields={name: value for name, value in fields.items() if value})
 
 
