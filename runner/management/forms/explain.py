@@ -58,7 +58,7 @@ def explain_uncertainty(run: Run, attempts: Sequence[Attempt], *, will_retry: bo
             text
             for attempt in attempts
             if attempt.state is AttemptState.QUIESCED
-            for text in _describe_quiesced(attempt, is_retried=_is_retried(run, attempt, attempts))
+            for text in _describe_quiesced(run, attempt, is_followed=_is_followed(run, attempt, attempts))
         ]
     if all(attempt.released for attempt in uncertain):
         source = "job" if run.is_job else "schedule"
@@ -173,10 +173,8 @@ def frozen_waiting_reason(freeze: Freeze) -> WaitingForm:
     return WaitingForm("frozen", f"the unfreeze: {since}", "fencepost unfreeze")
 
 
-def _is_retried(run: Run, quiesced: Attempt, attempts: Sequence[Attempt]) -> bool:
-    """Return whether a Quiesced attempt was followed by a retry, or is about to be."""
-    if quiesced.n <= run.reopened_after:
-        return False
+def _is_followed(run: Run, quiesced: Attempt, attempts: Sequence[Attempt]) -> bool:
+    """Return whether a Quiesced attempt was followed by a retry or rerun, or is about to be."""
     is_waiting = run.state in {RunState.PENDING, RunState.ACTIVE}
     return is_waiting or any(was_launched(each) for each in attempts if each.n > quiesced.n)
 
@@ -192,11 +190,13 @@ def _describe_stop(attempt: Attempt) -> str:
     return f"Attempt {attempt.n} has stopped: {proof}."
 
 
-def _describe_quiesced(attempt: Attempt, *, is_retried: bool) -> list[str]:
+def _describe_quiesced(run: Run, attempt: Attempt, *, is_followed: bool) -> list[str]:
     """Return sentences on how an attempt's stop was established, its permit, and that its result is unknown."""
     stop = _describe_stop(attempt)
-    if is_retried:
+    if is_followed and attempt.n > run.reopened_after:
         return [stop, "The work is idempotent, so that led to a retry."]
+    if is_followed and attempt.reason == INTERRUPTED:
+        return [stop]  # only the latest rerun is recorded, so what followed may have been a retry or another rerun
     if attempt.reason == INTERRUPTED:
         return [
             stop,

@@ -141,6 +141,18 @@ async def test_show_does_not_advise_a_rerun_of_a_stop_that_is_retried():
     assert "rerun" not in text
 
 
+async def test_after_a_rerun_show_does_not_deny_the_retry_of_an_earlier_attempt():
+    site = await started(True, retry={"attempts": 2})
+    site.is_interrupted()
+    site.start()
+    site.is_interrupted()
+    assert (await shown(site)).count("not retried automatically") == 1
+    await site.post("/v1/rerun", {"run_id": site.run_id, "succeeded": True})
+    text = await shown(site)
+    assert "Attempt 1 was interrupted" in text
+    assert "not retried automatically" not in text
+
+
 @pytest.mark.parametrize(
     ("path", "selector", "form"),
     [
