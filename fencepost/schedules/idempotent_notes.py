@@ -1,12 +1,16 @@
 """The notes on `idempotent` that `validate` and `dev` print. Unlike warnings, they describe no mistake."""
 
 from collections.abc import Iterator, Sequence
+from typing import Final
 
 from msgspec import UNSET
 
 from fencepost.models.definitions import ApplyBody, ScheduleBody
 from fencepost.worker.task_policy import listed_failures, policy_of
 from fencepost.worker.task_warnings import DECLARE_IDEMPOTENT, current_names
+
+_KILLED_EXIT_CODES: Final = (137, 143)
+"""What a shell or container exits with after SIGKILL and SIGTERM. Listed, they count as a request for a retry."""
 
 
 def undeclared_notes(body: ApplyBody, undeclared_tasks: Sequence[str]) -> list[str]:
@@ -27,13 +31,16 @@ def _should_declare(schedule: ScheduleBody) -> bool:
 
 
 def listed_failure_notes(body: ApplyBody) -> Iterator[str]:
-    """Yield a note for each imported task and each schedule that is not idempotent, but retries some exceptions."""
+    """Yield a note for each imported task and each schedule that is not idempotent, but lists risky failures."""
     for task in current_names():
         policy = policy_of(task)
         if policy.idempotent is False:
             yield from _describe_listed(f"task {task}", listed_failures(policy.retry_on or ()))
     for each in body.schedules:
-        if each.idempotent is not False or each.call is None:
+        if each.idempotent is not False:
+            continue
+        if each.call is None:
+            yield from _describe_exit_codes(f"{each.namespace}/{each.name}", each.retry.on_exit_codes or ())
             continue
         policy, name = policy_of(each.call.task), f"{each.namespace}/{each.name}"
         if each.call.retry_on is not UNSET:
@@ -47,4 +54,12 @@ def _describe_listed(subject: str, exceptions: Sequence[str]) -> Iterator[str]:
         yield (
             f"{subject} is not idempotent, but is retried after {', '.join(exceptions)}; list only what cannot follow"
             " an effect, or raise RetryLater where you know that there was none"
+        )
+
+
+def _describe_exit_codes(subject: str, listed: Sequence[int]) -> Iterator[str]:
+    if codes := [str(each) for each in _KILLED_EXIT_CODES if each in listed]:
+        yield (
+            f"{subject} is not idempotent, but is retried after exit code {' or '.join(codes)}; a killed shell or pod"
+            " exits with that, possibly after an effect, so list only a code that the job itself chooses, such as 75"
         )

@@ -135,6 +135,22 @@ def test_validate_prints_notes_apart_from_its_result(project, capsys):
     ]
 
 
+@pytest.mark.parametrize(
+    ("idempotent", "codes", "noted"),
+    [
+        ("false", [75, 137], ["137"]),
+        ("false", [143, 137], ["137 or 143"]),
+        ("false", [75, -9], []),
+        ("true", [137], []),
+    ],
+)
+def test_validate_notes_the_listed_exit_codes_of_killed_work(project, capsys, idempotent, codes, noted):
+    settings = f'command.shell = "true"\nidempotent = {idempotent}\nretry = {{ attempts = 2, on_exit_codes = {codes} }}'
+    assert main(["validate", str(project([("pay", settings)]))]) == 0
+    notes = [line for line in capsys.readouterr().err.splitlines() if "note: a/pay" in line]
+    assert [line.partition("after exit code ")[2].partition(";")[0] for line in notes] == noted
+
+
 @pytest.mark.processes
 def test_dev_prints_each_note_once(project, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
