@@ -72,6 +72,7 @@ from fencepost.models.jobs import (
     describe_unsuccessful_duplicate,
     key_in_batch,
 )
+from fencepost.models.outstanding import UnfinishedForm
 from fencepost.models.resolutions import (
     RESOLVE,
     RESOLVE_RANGE,
@@ -456,6 +457,8 @@ class Operations:
         """Fetch the runs after `cursor` (empty at first) and the next cursor (None at the end), omitting skipped ranges."""
         call = api.runs(schedule=schedule, state=state, before=cursor or None, limit=PAGE_ROWS)
         call = call.with_query(**filters.query())
+        if filters.outstanding and not cursor:
+            yield from self._log_unfinished(api.unfinished(call))
         page = yield from self.retrier.read(call)
         return [row for row in page.value if isinstance(row, RunForm)], page.next_page
 
@@ -470,8 +473,19 @@ class Operations:
     ) -> Steps[tuple[list[JobForm], str | None]]:
         """Fetch the jobs after `cursor` (empty at first) and the next cursor (None at the end)."""
         call = api.jobs(state=state, after=cursor or None, limit=PAGE_ROWS).with_query(**filters.query())
+        if filters.outstanding and not cursor:
+            yield from self._log_unfinished(api.unfinished(call, only_jobs=True))
         page = yield from self.retrier.read(api.in_order(call, order))
         return list(page.value), page.next_page
+
+    def _log_unfinished(self, call: Read[UnfinishedForm]) -> Steps[None]:
+        """Log the number of required runs that a list of outstanding work leaves out, if there are any."""
+        try:
+            found = (yield from self.retrier.read(call)).value
+        except Refused:  # voters before 0.8.0 lack the route, and the list reports any other refusal itself
+            return
+        if found.count or found.is_capped:
+            logging.getLogger("fencepost.client").warning("besides the outstanding work, %s", found.summary)
 
 
 def _set_fields(struct: msgspec.Struct) -> dict[str, object]:

@@ -49,6 +49,18 @@ def test_the_failed_days_of_a_schedule_are_listed_oldest_first_and_rerun_togethe
     assert (list(client.runs(outstanding=True)), len(paid)) == ([], 4)
 
 
+@pytest.mark.parametrize("listing", ["jobs", "runs"])
+def test_a_list_of_outstanding_work_logs_the_unfinished_runs_that_pass_its_filters(client, caplog, listing):
+    flaky_task(required=True)
+    client.submit("pay", **JOB)
+    caplog.clear()
+    assert list(getattr(client, listing)(outstanding=True, namespace="other")) == []
+    list(getattr(client, listing)())
+    assert caplog.messages == []
+    assert list(getattr(client, listing)(outstanding=True)) == []
+    assert caplog.messages == ["besides the outstanding work, 1 other required run is unfinished"]
+
+
 def test_a_bulk_rerun_of_outstanding_work_includes_expired_jobs(client):
     flaky_task(required=True).append("ok")
     job = client.submit("pay", at=datetime(2025, 1, 1, tzinfo=UTC), deadline=60, **JOB)
