@@ -190,7 +190,7 @@ def is_last_attempt(run: Run) -> bool | None:
 
 
 def idempotent_setting(run: Run) -> bool | None:
-    """Return a run's setting at its claim, unless the task declares False. For messages: the cluster decides."""
+    """Return a run's setting at its claim, unless the task declares False. Only the cluster can allow a retry."""
     return False if policy_of(run.task).idempotent is False else run._idempotent  # noqa: SLF001 - hidden from task authors
 
 

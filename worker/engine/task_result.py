@@ -70,6 +70,7 @@ class Result(NamedTuple):
         is_listed: it raised only those, or what an explicit `retry_on` lists.
         was_stopped: a stop request preceded its exception. The engine may know of one that the function did not.
         forbids_repeat: its task declares `idempotent=False`.
+        stops_retries: it is idempotent and raised `PermanentError`. An interruption would be retried in spite of that.
     """
 
     succeeded: bool
@@ -87,6 +88,7 @@ class Result(NamedTuple):
     is_listed: bool = False
     was_stopped: bool = False
     forbids_repeat: bool = False
+    stops_retries: bool = False
 
     @property
     def requests_retry(self) -> bool:
@@ -95,7 +97,9 @@ class Result(NamedTuple):
 
     def with_work_of(self, tracker: "Tracker") -> "Result":
         """Return the result with what is now known of the work that was in flight when the function gave up."""
-        return self._replace(possibly_completed=one_line(tracker.possibly_completed())) if self.gave_up else self
+        if not self.gave_up or self.stops_retries:
+            return self
+        return self._replace(possibly_completed=one_line(tracker.possibly_completed()))
 
     def with_note(self, note: str) -> "Result":
         """Return the same outcome with more evidence."""
@@ -164,6 +168,7 @@ def from_exception(fault: BaseException, run: Run, *, called: bool = True) -> Re
             is_listed=_asks_for_retry(fault, run, by_listing=True),
             was_stopped=request.is_set or request.is_announced,
             forbids_repeat=policy_of(run.task).idempotent is False,
+            stops_retries=permanent and not excluded and idempotent_setting(run) is True,
         )
     if is_failure and not postponed:
         result = result._replace(logged=_log_exception(fault, run, result, called=called))

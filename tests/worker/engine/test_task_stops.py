@@ -139,6 +139,33 @@ async def test_an_exception_is_a_failure_unless_work_in_flight_may_have_complete
     assert await reason_after_shutdown(tmp_path, job, work) == reason
 
 
+@pytest.mark.parametrize(
+    ("idempotent", "raised", "is_permanent"),
+    [
+        (True, registry.PermanentError, True),
+        (True, ValueError, False),
+        (None, registry.PermanentError, False),
+        (False, registry.PermanentError, False),
+    ],
+)
+async def test_work_in_flight_does_not_get_a_permanent_error_retried(tmp_path, job, idempotent, raised, is_permanent):
+    async def work(run):
+        object.__setattr__(run, "_idempotent", idempotent)
+        try:
+            await asyncio.to_thread(job.block)
+        except asyncio.CancelledError:
+            raise raised from None
+
+    call, observing = await start(tmp_path, work)
+    await until(job.started.exists)
+    call.interrupt()
+    await until(lambda: registry.stop_request(call._run).has_returned)
+    job.release.touch()
+    outcome = await asyncio.wait_for(observing, 30)
+    assert (outcome.permanent, outcome.reason) == (is_permanent, FAILED if is_permanent else INTERRUPTED)
+    assert (outcome.retry_excluded, outcome.failure_kind) == (False, None)
+
+
 async def test_a_job_that_gives_up_is_a_failure(tmp_path, job):
     async def work(run):
         await asyncio.to_thread(lambda: (job.block(), run.raise_if_cancelled()))
