@@ -18,6 +18,8 @@ OVERRIDABLE = ("has_succeeded", "may_have_run")
 NOT_FOUND = 404
 NOT_PROPOSED = ("upgrade_pending", "disks_low")
 """409s that precede a proposal, and so are not stored (docs/reference/http-api.md, "Idempotency keys")."""
+FUTURE_KEY = "Idempotency-Key is dated over an hour in the future"
+"""A 400 that precedes a proposal too. The same key is accepted once cluster time has caught up."""
 STORES_CAUTIONS = 6  # the first cluster version that keeps them in the result of an apply
 STORED_HINT = " This refusal is stored under the request's key; use a new key to try again."
 
@@ -98,7 +100,8 @@ class ResponseChecker:
         unstored = (mutation.version, mutation.path, document.get("code")) == (1, "/v1/redeliver", "conflict")
         # After a restore, the API asks for the same request and key later. `check` requires that the key stays unused.
         is_deferred = document.get("code") == "still_alive" and "retry_after_s" in document
-        if reply.status in {503, 429} or document.get("code") in NOT_PROPOSED or unstored or is_deferred:
+        is_unproposed = document.get("code") in NOT_PROPOSED or document.get("detail", "").startswith(FUTURE_KEY)
+        if reply.status in {503, 429} or is_unproposed or unstored or is_deferred:
             mutation.uncertain = mutation.uncertain or document["certainty"] == "unknown"
             return
         if document.pop("again", False) and "detail" in document:
