@@ -377,7 +377,9 @@ class Oracle:
             self.require(not self._held(DEPENDANT), f"rule 2: launched despite an Unknown hold: {work}")
         if not work.startswith(SCHEDULE):
             return
-        is_new = not launch.is_requested and work not in intent.planned
+        # Only a hold stops the retries of a run that a command asked for.
+        is_requested = any(each.is_requested for each in (launch, *self._launches) if each.execution.run_id == run_id)
+        is_new = not is_requested and work not in intent.planned
         self.require(not (intent.pause == "held" or (intent.pause and is_new)), f"rule 2: a pause was lost: {work}")
         self.require(intent.is_defined or not is_new, f"rule 3: a removed schedule ran: {work}")
         self.require(not self._held(), f"rule 2: launched despite an Unknown hold: {work}, held by {self._held()}")
