@@ -226,3 +226,42 @@ async def test_status_notes_required_work_that_no_rule_pages_for():
     assert await unpaged() == [("demo", "info")]
     await site.apply(notify=[rule | {"on": ["condition"]}])
     assert await unpaged() == []
+
+
+async def test_the_dependant_of_a_backfill_counts_from_its_turn():
+    load, check, payout = chain()
+    site = await site_with(load, check, payout | {"required_within": "1h"})
+    await site.named("/v1/disable", "load")
+    site.clock.now_ms += 3 * DAY_MS
+    await site.named("/v1/enable", "load")
+    await site.named("/v1/backfill", "load", **{"from": site.at(1), "to": site.at(2)})
+    for name in ("load", "check"):
+        assert await late_at(site, site.clock.now_ms + MINUTE_MS) == {}
+        site.succeed(site.row(name).slot_run_id)
+    assert site.row().slot_run_id is not None
+    assert await late_at(site, site.clock.now_ms + MINUTE_MS) == {}
+    assert "payout" in await late_at(site, site.clock.now_ms + HOUR_MS)
+
+
+@pytest.mark.parametrize("ending", ["cancelled before its launch", "resolved"])
+@pytest.mark.parametrize("overlap", ["skip", "allow"])
+async def test_the_rerun_of_closed_work_counts_from_its_request(ending, overlap):
+    site = await site_with(schedule(required_within="1h", overlap=overlap))
+    run_id = site.due(1)
+    if ending == "resolved":
+        await site.post("/v1/resolve", {"run_id": site.fail(run_id), "outcome": "not_needed"})
+    else:
+        await site.post("/v1/cancel", {"run_id": run_id})
+    site.clock.now_ms += 3 * DAY_MS
+    await site.post("/v1/rerun", {"run_id": run_id})
+    await becomes_late_at(site, site.clock.now_ms + HOUR_MS)
+
+
+async def test_the_dependant_of_a_rerun_counts_from_its_turn():
+    site = await site_with(schedule("load", required=False), schedule(after="load", required_within="1h"))
+    run_id = site.fail(site.due(1, "load"))
+    site.clock.now_ms += 3 * DAY_MS
+    await site.post("/v1/rerun", {"run_id": run_id})
+    assert await late_at(site, site.clock.now_ms + 50 * MINUTE_MS) == {}
+    site.succeed(run_id)
+    await becomes_late_at(site, site.clock.now_ms + HOUR_MS)
