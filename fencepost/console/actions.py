@@ -285,8 +285,11 @@ def _describe_redelivery(result: Redelivered) -> str:
 
 
 def _describe_disable(result: ScheduleSwitched) -> str:
-    notes = [f"Note: {each}." for each in result.notes or ()]
-    return " ".join(filter(None, (*notes, _describe_paused_runs(result))))
+    return f"{_describe_notes(result)} {_describe_paused_runs(result)}".strip()
+
+
+def _describe_notes(result: ScheduleSwitched) -> str:
+    return " ".join(f"Note: {each}." for each in result.notes or ())
 
 
 def _describe_paused_runs(result: ScheduleSwitched) -> str:
@@ -376,7 +379,7 @@ ACTIONS: Final[Sequence[AnyAction]] = (
     ),
     Action("disable", DISABLE_SCHEDULE, _disable_body, describe=_describe_disable),
     Action("hold", DISABLE_SCHEDULE, _disable_body, describe=_describe_disable),
-    Action("disable-all", DISABLE_SCHEDULE, _disable_body, _load_schedules, bulk_field="schedule"),
+    Action("disable-all", DISABLE_SCHEDULE, _disable_body, _load_schedules, _describe_notes, bulk_field="schedule"),
     Action("enable", ENABLE_SCHEDULE, _enable_body, describe=_describe_enable),
     Action("enable-all", ENABLE_SCHEDULE, _enable_body, _load_schedules, bulk_field="schedule"),
     Action("endpoint-on", ENABLE_ENDPOINT, lambda form: ScheduleName(*_split_name(form["endpoint"]))),

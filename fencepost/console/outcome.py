@@ -19,6 +19,7 @@ from fencepost.models.resolutions import RESOLVE_RANGE
 from fencepost.models.uuid7 import derive_key
 
 CONCURRENCY: Final = 20
+MAX_NOTES: Final = 20
 MAX_REASONS: Final = 3
 _PROGRESS: Final = {"rerun": "Queued {} for rerun", "resolve": "Resolved {}", "retry_now": "Ended the wait of {}"}
 _PARTICIPLES: Final = {"rerun": "rerun", "cancel": "cancelled", "resolve": "resolved", "retry_now": "retried"}
@@ -117,7 +118,7 @@ def combine_outcomes(outcomes: Sequence[Outcome]) -> Outcome:
     """Summarize a bulk action: unknown if any item is unknown, else done if any is done, else not done."""
     kinds = Counter(each.kind for each in outcomes)
     reasons = Counter(each.detail for each in outcomes if each.kind == "not_done").most_common(MAX_REASONS)
-    detail = " ".join(f"{count} not done: {reason}" for reason, count in reasons)
+    detail = " ".join([*(f"{count} not done: {reason}" for reason, count in reasons), *_distinct_notes(outcomes)])
     if len(outcomes) == 1:
         return outcomes[0]
     if kinds["unknown"]:
@@ -131,6 +132,13 @@ def combine_outcomes(outcomes: Sequence[Outcome]) -> Outcome:
         )
         return Outcome("done", title, detail)
     return Outcome("not_done", "None done.", detail)
+
+
+def _distinct_notes(outcomes: Sequence[Outcome]) -> list[str]:
+    """Return the details of the items that are done, each once: the links of a chain can have the same one."""
+    notes = list(dict.fromkeys(each.detail for each in outcomes if each.kind == "done" and each.detail))
+    omitted = len(notes) - MAX_NOTES
+    return notes if omitted <= 0 else [*notes[:MAX_NOTES], f"Similar notes omitted: {omitted}."]
 
 
 async def _perform_one(action: Action[Any, Any], fields: Mapping[str, str], key: FormKey, account: Account) -> Outcome:

@@ -12,6 +12,7 @@ from tests.support import incident
 from tests.support.console import Console, console
 from tests.support.inserted_rows import insert_schedule, spec
 from tests.support.management import TENANT, VIEWER, cluster
+from tests.support.required import chain, schedule, site_with
 from tests.support.responses import build
 
 RULE = dict.fromkeys(("triggers", "after", "every_s", "at", "cron")) | {"timezone": "Europe/Berlin"}
@@ -184,6 +185,16 @@ async def test_disable_all_confirms_the_number_of_matching_schedules(
         assert "All 2 done." in await post_action(site, "disable-all", **fields, because="no room")
         assert {op.name for op in voters[0].owner.ops} == {"thumbnails", "transcode"}
         assert "Enable 1 schedule?" in await site.get("act/enable-all?only=disabled")
+
+
+async def test_disable_all_names_the_required_work_that_it_stops_once() -> None:
+    work = await site_with(*chain(), schedule("tax"), schedule("other", required=False))
+    async with console((work.voter, work.follower)) as site:
+        await site.sign_in()
+        fields = dict(re.findall(r'name="(schedule|key)" value="([^"]+)"', await site.get("act/disable-all")))
+        page = await post_action(site, "disable-all", **fields)
+    assert "All 5 done." in page
+    assert re.findall(r"will not be outstanding: ([^.]+)", page) == ["demo/payout", "demo/tax"]
 
 
 def test_adjacent_skips_with_one_reason_are_merged() -> None:
