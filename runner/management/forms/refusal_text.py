@@ -46,10 +46,10 @@ _ADVICE: Final = {
         "fencepost status",
     ),
     "clock_stepped": Advice(
-        "the voters' clocks have jumped ahead, so the time from which this change would apply is in doubt",
-        "correct the clocks or, if they are right, run {} first; to keep work from starting meanwhile, freeze the"
-        " cluster before that",
-        "fencepost clock accept",
+        "the voters' clocks have jumped ahead, so this change must wait until they are corrected or accepted, and"
+        " accepting them starts overdue work unless the cluster is frozen",
+        "if they are right, run {}, then `fencepost clock accept`, then this change again, then `fencepost unfreeze`",
+        "fencepost freeze",
     ),
     "credential_exists": Advice(
         "a credential with this name exists", "choose another name, or renew it with {}", "fencepost credential rotate"

@@ -1,6 +1,7 @@
 """A clock jump suspends planning, and `clock accept` is the only way to resume it early."""
 
 import asyncio
+import re
 from random import Random
 from uuid import UUID
 
@@ -236,6 +237,32 @@ def test_an_edit_under_doubtful_clocks_neither_erases_nor_invents_an_outage(edit
             assert [(row.schedule, row.count, bool(row.outstanding_revision)) for row in one.runs()] == [
                 ("payout", 9, True)
             ]
+
+    simulate(scenario)
+
+
+def test_the_advice_of_a_refused_pause_starts_no_payout_and_can_reuse_its_key() -> None:
+    async def scenario() -> None:
+        one = voter()
+        async with running(one):
+            catch_up = schedule_spec.CatchUp(policy="latest", window_s=2 * 86_400)
+            await one.apply(spec("payout", schedule_spec.Every(86_400), catch_up=catch_up, required=True))
+            one.clock.step_ms += DAY_MS + HOUR_MS
+            await asyncio.sleep(2)
+            request = SetEnabled(operation(key_of(one, 1)), "demo", "payout", enabled=False)
+            with pytest.raises(NotApplied) as refused:
+                await one.runner.submit(request)
+            steps = {
+                "fencepost freeze": SetFrozen(operation(key_of(one, 2)), frozen=True),
+                "fencepost clock accept": AcceptClock(operation(key_of(one, 3))),
+                "this change again": request,
+                "fencepost unfreeze": SetFrozen(operation(key_of(one, 4)), frozen=False),
+            }
+            for step in re.findall("|".join(steps), not_applied(refused.value).detail):
+                result = await one.runner.submit(steps[step])
+                assert (result.kind, result.again) == ("done", False)
+                await asyncio.sleep(2)
+            assert [(row.reason, bool(row.outstanding_revision)) for row in one.runs()] == [("frozen", True)]
 
     simulate(scenario)
 
