@@ -9,7 +9,7 @@ from fencepost.runner.calendar import BadExpression, next_run, timing_of
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.definitions.policies import InvalidDefinition
 from fencepost.runner.management.definitions.schedule import spec_of
-from fencepost.runner.management.definitions.triggers import Calendars
+from fencepost.runner.management.definitions.triggers import BadCalendar, Calendars
 from fencepost.runner.schedule_spec import ScheduleSpec
 
 HORIZON_MS: Final = 366 * 86_400_000
@@ -26,7 +26,7 @@ def expect_notes(body: ApplyBody, now_ms: int) -> Iterator[str]:
         if (root := _root_of(schedule, by_name)) is None or schedule.expect_s is None:
             continue
         probes = min(MAX_PROBES, MAX_PROBES_IN_ALL // len(expecting))
-        with suppress(InvalidDefinition, BadExpression):  # the cluster refuses it, and gives the reason
+        with suppress(InvalidDefinition, BadCalendar, BadExpression):  # the cluster refuses it, and gives the reason
             spec = spec_of(root, Calendars.of(body.calendars), "")
             if gap := _first_gap_ms(spec, schedule.expect_s * 1_000, now_ms, probes):
                 yield (

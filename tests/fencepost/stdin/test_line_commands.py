@@ -460,3 +460,12 @@ async def test_a_line_resolves_a_run_in_the_name_of_its_credential():
     line = {"command": "resolve", "run": run_id, "not_needed": True, "because": "stale"}
     assert (await execute_line(voter, line)).answer["resolution"]["by"] == LOCAL.name
     assert "only Quiesced runs" in detail(await execute_line(voter, line | {"config": RECOVERY}))
+
+
+async def test_a_bad_calendar_is_refused_also_if_a_schedule_has_expect() -> None:
+    voter, _, _ = live_cluster()
+    calendars = [{"name": "holidays", "dates": ["junk"]}]
+    line = {"command": "apply", "schedules": [TICK | {"expect_s": 60}], "calendars": calendars}
+    answer = await execute_line(voter, json.dumps(line))
+    assert answer.problem["status"] == 422
+    assert "junk" in answer.text
