@@ -2,6 +2,7 @@
 
 import asyncio
 import logging
+import re
 from contextlib import contextmanager
 from dataclasses import dataclass
 from functools import cache
@@ -28,6 +29,11 @@ MODULE = __name__
 """For `--tasks`. Importing it declares nothing; see `declared`."""
 MISSED = "while it was pruned"
 """Marks the warning of a revival. It concerns only periods in which the schedule was stopped, so it excuses none."""
+_OTHER_RUN = re.compile(
+    r"run \S+ (waits for a retry|is Unknown, so)|the latest occurrence, due|an? \w+ run .* this work"
+    r"|it was backfilled|its success starts|the cluster was restored|the schedule('s times|'s history| has max_runs)"
+)
+"""Starts the warning of a trigger, rerun or backfill about another run. It changes no period, so it excuses none."""
 _URL = "http://simulated.invalid"
 _parser = cache(parser)
 
@@ -49,7 +55,7 @@ class Outcome:
     @property
     def has_warned(self):
         """Whether it succeeded with a warning about the change, as opposed to a report of progress."""
-        return any(MISSED not in each for each in self.warnings)
+        return any(MISSED not in each and not _OTHER_RUN.match(each) for each in self.warnings)
 
     @property
     def notes(self):
