@@ -390,6 +390,13 @@ class Operator:
                 if "current" in options:
                     self._oracle.requested_current(work_of(row))
 
+    async def retry_now(self):
+        """End the waits of retries, the first by its run's ID and the others in bulk. That requests no further launch."""
+        for row in self.listing.in_state("Pending")[:1]:
+            if row["run_id"]:
+                await self._command("rerun --state Pending", row["run_id"])
+        await self._command(f"rerun --state Pending --namespace {NAMESPACE}")
+
     async def _bulk(self, action, words, options):
         """Return whether a bulk action reported success, and the works that it changed."""
         if self.uses_python:
@@ -550,6 +557,7 @@ ACTIONS = {
     "rerun --current": partial(Operator.rerun, current=True),
     "rerun all": Operator.rerun_all,
     "rerun all --state Quiesced": partial(Operator.rerun_all, state="Quiesced"),
+    "rerun --state Pending": Operator.retry_now,
     "toggle required": Operator.toggle_required,
     "resolve --done": partial(Operator.resolve, decision="done"),
     "resolve all --not-needed": Operator.resolve_all,
