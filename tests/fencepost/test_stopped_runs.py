@@ -75,7 +75,7 @@ async def test_every_interface_shows_how_far_cancelled_work_got(
     shown = printed(["show", run_id], run, tmp_path, capsys)
     assert in_cli in shown
     may_be_complete = "may be complete" in shown or "may have finished" in shown
-    assert may_be_complete is (started is not False and result != "failed")
+    assert may_be_complete is (started is not False), "a failure at a stop request may follow the effect too"
     assert ("started" in printed(["job", "show", "demo/42"], job, tmp_path, capsys)) is (started is not None)
     table = printed(["jobs"], await owner.ask("GET", "/v1/jobs"), tmp_path, capsys)
     needs_override = "--succeeded" in in_cli
