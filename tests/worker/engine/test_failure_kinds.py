@@ -253,7 +253,9 @@ def own_loop(function):
     return wrapper
 
 
-@pytest.mark.parametrize("adapter", ["asyncio.run", "asgiref"])
+@pytest.mark.parametrize(
+    "adapter", ["asyncio.run", pytest.param("asgiref", marks=[pytest.mark.host, pytest.mark.gate])]
+)
 async def test_an_async_function_behind_an_adapter_can_give_up(tmp_path, adapter):
     async def work(run):
         run.cancel()
