@@ -69,6 +69,7 @@ class Healing:
         Every call must cancel: a worker may discover a lost job's exit at any time, which lets a queued run start.
         """
         await self._cancel_long_jobs()
+        await self._drain_backlog()
         return await self._until(self._is_settled, SETTLE_S, what)
 
     async def _cancel_long_jobs(self) -> None:
@@ -77,6 +78,15 @@ class Healing:
             if await self._until(self._is_settled, LASTING_S, None):
                 return
             await self._acting.spawn_client(self._acting.operators.cancel_active_runs())
+
+    async def _drain_backlog(self) -> None:
+        """Wait for as long as the outstanding work shrinks. A clock step can leave thousands of webhooks to send."""
+        left = len(self._outstanding())
+        while not await self._until(self._is_settled, PROGRESS_S, None):
+            before, left = left, len(self._outstanding())
+            self._world.note("backlog", left=left)
+            if left >= before:
+                return
 
     def _clear_faults(self) -> None:
         """Repair the network, disks, clocks and receivers, kill cloned workers, and disarm pending faults."""
