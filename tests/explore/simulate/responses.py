@@ -49,6 +49,15 @@ def _is_refused_as_missing(db: sqlite3.Connection, mutation: Mutation) -> bool:
     return (result.kind, result.reason) == ("refused", "no_such_run")
 
 
+def _without_advice(value: Any) -> Any:
+    """Remove the suggested commands, which a retry gets afresh (docs/reference/http-api.md, "Idempotency keys")."""
+    if isinstance(value, list):
+        return [_without_advice(each) for each in value]
+    if isinstance(value, dict):
+        return {key: _without_advice(each) for key, each in value.items() if key not in {"action", "actions"}}
+    return value
+
+
 class ResponseChecker:
     """Records every mutation and response, and reports violations to the world's checker."""
 
@@ -107,6 +116,7 @@ class ResponseChecker:
         if document.pop("again", False) and "detail" in document:
             document["detail"] = document["detail"].removesuffix(STORED_HINT)  # `again`, in words
         document.pop("warnings", None)  # a retry gets fresh ones (docs/reference/http-api.md, "Idempotency keys")
+        document = _without_advice(document)
         if mutation.version < STORES_CAUTIONS:
             document.pop("cautions", None)  # the same warnings as fields
         if mutation.key in self.spent:
