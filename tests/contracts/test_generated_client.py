@@ -38,6 +38,7 @@ async def successes(monkeypatch):
     for attestation in ("attest/incarnation", "attest/host"):
         await scenario.replays(attestation)
     await scenario.resolutions()
+    await scenario.waiting_retry()
     assert {operation.name for operation, _ in found} == {operation.name for operation in OPERATIONS.values()}
     return found
 

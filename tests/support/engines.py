@@ -305,6 +305,7 @@ class SimulatedHarness:
                 submitted=lambda *_: None,
                 report_all=lambda *_: None,
             ),
+            bank=SimpleNamespace(started=lambda _: None, stopped=lambda _: None),
             plan=Plan(seed=0),
             behaviour_of=self._behaviour,
         )

@@ -45,9 +45,9 @@ def shop():
 
 
 def test_jobs_count_by_when_they_finished_and_by_their_current_state(shop):
-    assert [line.split(None, 11) for line in shop.cli("tasks").splitlines()[1:]] == [
-        ["demo/refund", "3", "2", "0", "0", "0", "1", "0", "0", "300", "ms", ERROR],
-        ["demo-eu/charge", "0", "0", "0", "0", "0", "0", "1", "0", "-", "-"],
+    assert [line.split() for line in shop.cli("tasks").splitlines()[1:]] == [
+        ["demo/refund", "3", "2", "0", "0", "0", "1", "0", "300", "ms", *ERROR.split(), "0"],
+        ["demo-eu/charge", "0", "0", "0", "0", "0", "0", "1", "-", "-", "0"],
     ]
     (refund,) = json.loads(shop.cli("tasks --namespace demo --json"))
     assert refund["failed"] == {"count": 2, "is_capped": False, "hourly": [*[0] * 21, 1, 0, 1]}

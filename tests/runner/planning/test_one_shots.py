@@ -157,6 +157,7 @@ def test_c29_a_finished_one_shot_never_runs_again(at_ms: int, end: Callable[[Vot
                 assert run_states(again) == ended
         async with running(last := voter(copy)):
             last.clock.step_ms += 3_700_000
+            await asyncio.sleep(11)  # edits are refused until the clock is steady again
             edited = await last.apply(
                 msgspec.structs.replace(definition, retry=schedule_spec.Retry(attempts=7)), key="edit"
             )
