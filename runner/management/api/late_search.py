@@ -44,6 +44,7 @@ _IS_REPEAT: Final = (
     "(IFNULL(backlog, 'delayed') != 'delayed' OR reopened_after > 0 OR outstanding_revision IS NOT NULL)"
 )
 _OLD_RUNS: Final = f"SELECT run_id {_OPEN} AND schedule_id = :id AND run_id < {_id_bound(':due')}"
+_OLDEST_RUNS: Final = f"{_OLD_RUNS} LIMIT {MAX_EXAMINED}"
 _FIRST_RUNS: Final = f"{_OLD_RUNS} AND NOT {_IS_REPEAT} LIMIT {MAX_EXAMINED}"
 # A repeat that waits for the overlap slot has not had its turn.
 _REPEATS: Final = f"{_OLD_RUNS} AND {_IS_REPEAT} AND (beside = 1 OR run_id = :slot) LIMIT {MAX_EXAMINED}"
@@ -154,9 +155,8 @@ def _unfinished_occurrences(db: sqlite3.Connection, schedule: Schedule, now_ms: 
         yield LateOccurrence(_start_ms(db, schedule, run) + _allowed_ms(db, schedule, run), run)
     chain = [schedule]
     while _is_running(chain[-1]) and (upstream := coverage.upstream_of(db, chain[-1])) is not None:
-        for run in _old_runs(db, upstream, due_ms):
-            if all(_awaits(db, link, run) for link in chain):
-                yield LateOccurrence(_start_ms(db, upstream, run) + allowed_ms, run)
+        for run in _awaited_runs(db, chain, upstream, due_ms):
+            yield LateOccurrence(_start_ms(db, upstream, run) + allowed_ms, run)
         chain.append(upstream)
     if queries.head(db).frozen and _is_running(chain[-1]):
         with suppress(BadExpression):  # it cannot be planned, which is reported as such
@@ -175,6 +175,21 @@ def _old_runs(db: sqlite3.Connection, schedule: Schedule, due_ms: int) -> list[R
     if len(rows) < MAX_EXAMINED:  # otherwise the search would pass over any number of them
         rows += db.execute(_REPEATS, values).fetchall()
     return queries.runs_by_id(db, [run_id for (run_id,) in rows])
+
+
+def _awaited_runs(db: sqlite3.Connection, chain: list[Schedule], upstream: Schedule, due_ms: int) -> list[Run]:
+    """Return the old runs of an upstream whose success would start required work at the end of the chain."""
+
+    def is_awaited(run: Run) -> bool:
+        return all(_awaits(db, link, run) for link in chain)
+
+    if awaited := [run for run in _old_runs(db, upstream, due_ms) if is_awaited(run)]:
+        return awaited
+    # The overlap slot may be held by a run that starts no dependant, such as a manual one. If that run hangs, only the
+    # first repeat in the queue behind it can report the delay.
+    rows = db.execute(_OLDEST_RUNS, {"id": upstream.schedule_id, "due": due_ms})
+    queued = queries.runs_by_id(db, [run_id for (run_id,) in rows])
+    return list(islice(filter(is_awaited, queued), 1))
 
 
 def _awaits(db: sqlite3.Connection, dependant: Schedule, run: Run) -> bool:

@@ -265,3 +265,13 @@ async def test_the_dependant_of_a_rerun_counts_from_its_turn():
     assert await late_at(site, site.clock.now_ms + 50 * MINUTE_MS) == {}
     site.succeed(run_id)
     await becomes_late_at(site, site.clock.now_ms + HOUR_MS)
+
+
+async def test_the_dependant_of_a_rerun_is_late_behind_a_hung_manual_run():
+    site = await site_with(schedule("load", required=False), schedule(after="load", required_within="1h"))
+    run_id = site.fail(site.due(1, "load"))
+    site.clock.now_ms += 3 * DAY_MS
+    await site.named("/v1/trigger", "load")
+    site.launch(site.row("load").slot_run_id)
+    await site.post("/v1/rerun", {"run_id": run_id})
+    assert f"run {run_id} of demo/load" in await becomes_late_at(site, site.clock.now_ms + HOUR_MS)
