@@ -32,7 +32,9 @@ def test_the_invariant_fails_if_a_voter_that_is_behind_counts(monkeypatch):
 
 
 def test_the_invariant_fails_without_the_condition_of_a_clock_halt(monkeypatch):
-    monkeypatch.delitem(conditions.TYPES, "clock_stepped")
+    # Deleting the entry would put it back last, and the generated reference lists them in order.
+    others = {name: each for name, each in conditions.TYPES.items() if name != "clock_stepped"}
+    monkeypatch.setattr(conditions, "TYPES", others)
     assert run("clocks leap").violations[0].startswith("invariant 25: no condition explains")
 
 
