@@ -254,20 +254,25 @@ class Maintenance:
         path = self._checkpoint.path
         return self._disk_space.has_space_for(path.stat().st_size + wal.size(path) + LOW_BYTES - RESERVE_BYTES)
 
-    def _has_space_to_copy_wals(self, log_wal_bytes: int, tables_wal_bytes: int) -> bool:
-        """Return whether the files can grow by their WALs. A large WAL may mostly overwrite existing pages."""
-        disk, base = self._disk_space, log_wal_bytes - MOVABLE_BYTES
-        if disk.has_space_for(base + tables_wal_bytes):
+    def _growth_bytes(self) -> int:
+        """Return how much both files grow in a WAL checkpoint. A large WAL may mostly overwrite existing pages."""
+        return self._log.growth_bytes() + self._checkpoint.growth_bytes()
+
+    def _has_space_to_copy_wals(self, wal_bytes: int) -> bool:
+        disk = self._disk_space
+        if disk.has_space_for(wal_bytes - MOVABLE_BYTES):
             return True
-        return not disk.full and disk.has_space_for(base + self._checkpoint.growth_bytes())
+        return not disk.full and disk.has_space_for(self._growth_bytes() - MOVABLE_BYTES)
 
     def _is_full_of_own_wal(self) -> bool:
         """Return whether a WAL checkpoint fits in the reserve of a full disk, and frees enough to resume."""
-        disk, size = self._disk_space, wal.size(self._checkpoint.path)
+        disk = self._disk_space
+        # The log's WAL can be the larger one: where SQLite overwrites deleted rows, compaction writes them all again.
+        size = wal.size(self._log.path) + wal.size(self._checkpoint.path)
         if not disk.can_recover(freed_bytes=size) or self._is_wal_pinned:
             return False
-        growth = self._checkpoint.growth_bytes()
-        needed = growth + wal.size(self._log.path) + MOVABLE_BYTES
+        growth = self._growth_bytes()
+        needed = growth + MOVABLE_BYTES
         return disk.can_recover(freed_bytes=size - growth, needed_bytes=needed)
 
     @property
@@ -409,7 +414,9 @@ class Maintenance:
                 return
         state = self._log.last_index, self._checkpoint.applied_index, self._is_wal_pinned, self._disk_space.full
         is_idle = not self._wals.is_running and self._log.detached is None  # a detached job may be working on a WAL
-        if is_idle and state != self._wal_checked_at and self._now_s() >= self._not_before_mono_s:
+        # A full voter's indices stand still, while the free space that a WAL checkpoint needs may appear at any time.
+        may_be_due = state != self._wal_checked_at or self._disk_space.full
+        if is_idle and may_be_due and self._now_s() >= self._not_before_mono_s:
             self._wal_checked_at, self._not_before_mono_s = state, self._now_s() + PERIOD_S
             if self._wal_checkpoint_due():
                 self._is_truncation_due = False
@@ -457,7 +464,7 @@ class Maintenance:
         makes the pinned WAL grow faster.
         """
         sizes = wal.size(self._log.path), wal.size(self._checkpoint.path)
-        if not self._has_space_to_copy_wals(*sizes):
+        if not self._has_space_to_copy_wals(sum(sizes)):
             return self._is_full_of_own_wal()
         if self._is_wal_pinned:
             return sizes[0] >= self._bounds.wal_bytes

@@ -365,8 +365,7 @@ class CheckpointStore:
 
     def growth_bytes(self) -> int:
         """Return how much the file will grow when all applied changes are copied into it."""
-        (size,) = self._db.execute("SELECT page_count * page_size FROM pragma_page_count, pragma_page_size").fetchone()
-        return max(0, int(size) - self.path.stat().st_size)
+        return wal.growth_bytes(self._db, self.path)
 
     def can_shrink(self) -> bool:
         """Return whether the file was created with the bookkeeping that `release_free_pages` needs."""

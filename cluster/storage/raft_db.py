@@ -357,6 +357,12 @@ class LogStore:
 
     # ---- persistence
 
+    def growth_bytes(self) -> int:
+        """Return an upper bound on how much the file will grow when its WAL is copied into it."""
+        if self.detached is not None:
+            return wal.size(self.path)  # the job may be using the connection
+        return wal.growth_bytes(self._db, self.path)
+
     def finish_wal(self, *, begin_next: bool = False) -> None:
         """Empty the WAL, or shrink a large one by one step, as far as readers allow. Between ticks or in a `DiskJob`.
 

@@ -56,6 +56,12 @@ def size(path: Path) -> int:
         return 0
 
 
+def growth_bytes(db: sqlite3.Connection, path: Path) -> int:
+    """Return how much a file will grow when its writer's changes are copied into it. Many overwrite existing pages."""
+    (total,) = db.execute("SELECT page_count * page_size FROM pragma_page_count, pragma_page_size").fetchone()
+    return max(0, int(total) - path.stat().st_size)
+
+
 def sync_leftover(path: Path) -> None:
     """Sync a WAL left by the previous process, without modifying it. Call this before opening the database.
 

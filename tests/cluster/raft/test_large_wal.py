@@ -150,3 +150,35 @@ def test_a_full_voter_empties_a_wal_that_keeps_its_disk_full(follower, monkeypat
         run_maintenance(follower)
     assert (wal.size(path), follower.replica.not_ready_reason is None) == (0 if recovers else before, recovers)
     assert follower.replica.read(appended) == [str(number) for number in range(40)]
+
+
+def test_a_full_voter_empties_its_wal_once_that_fits(follower, monkeypatch):
+    monkeypatch.setattr(wal, "STEP_BYTES", 100 * STEP)
+    monkeypatch.setattr(disk_space, "RECOVERY_BYTES", STEP // 2)
+    before = grow_wal_without_growing_the_file(follower)
+    for free_bytes, size in ((0, before), (RESERVE_BYTES - STEP, 0)):
+        follower.free_bytes = free_bytes
+        for _ in range(4):
+            run_maintenance(follower)
+        assert wal.size(follower.checkpoint.path) == size
+
+
+@pytest.mark.parametrize("free_mib", [31, 33], ids=["full", "nearly full"])
+def test_the_wal_of_a_compacted_log_does_not_keep_the_disk_full(tmp_path, free_mib):
+    """With the real limits. Debian's SQLite overwrites deleted rows, so dropping entries writes them all again."""
+    follower = ReplicaHarness(tmp_path, bounds=Bounds(keep_entries=1))
+    with closing(follower.replica):
+        follower.link("node2")
+        follower.log._db.execute("PRAGMA secure_delete = ON")
+        for _ in range(40):
+            save(follower, REGULAR + b"x" * 500_000)
+        run_maintenance(follower)
+        save(follower, REGULAR + b"its sync writes the compaction")
+        before = wal.size(follower.log.path)
+        assert before > 18 << 20
+
+        for _ in range(4):
+            follower.free_bytes = (free_mib << 20) + before - wal.size(follower.log.path)
+            run_maintenance(follower)
+        assert wal.size(follower.log.path) < 1 << 20
+        assert follower.replica.not_ready_reason is None
