@@ -33,6 +33,7 @@ from fencepost.runner.checkpoint.tables import jobs, queries
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import job_id
 from fencepost.runner.management.api import retry_now
+from fencepost.runner.management.api.batch_budget import cost_of
 from fencepost.runner.management.api.bulk_start import record_start, require_schedule
 from fencepost.runner.management.api.dependant_backfills import backfills_after_run
 from fencepost.runner.management.api.idempotency_key import operation_of, reject_lost_key
@@ -73,10 +74,13 @@ _DEFAULT_INCLUDES: Final = Includes()
 
 def _with_own_key(op: Item, request: Operation) -> Item:
     """Give an operation the request's caller and a key of its own, which depends neither on the batch nor on options."""
-    subject = f"{op.namespace}/{op.name}" if isinstance(op, CancelJob) else op.run_id
-    change = f"{_action(op)} {subject}"
+    change = f"{_action(op)} {_subject(op)}"
     digest = hashlib.sha256(change.encode()).hexdigest()
     return replace(op, operation=replace(request, key=derive_key(request.key, change), digest=digest))
+
+
+def _subject(op: Item) -> str:
+    return f"{op.namespace}/{op.name}" if isinstance(op, CancelJob) else op.run_id
 
 
 def _action(op: Item) -> str:
@@ -149,7 +153,8 @@ async def submit_batch(
     """
     operation, principal = operation_of(request), request.principal
     ops = [_with_own_key(each, operation) for each in items]
-    async with voter.batch_turns.take(principal.account):
+    subjects = [operation.key, *map(_subject, ops)]
+    async with voter.batch_budget.reserve(principal.account, cost_of(len(ops), len(request.body)), subjects):
         if not await voter.confirm_leadership():
             raise unavailable("This voter could not confirm that it still leads")
         preview = partial(_preview, voter=voter, request=operation, ops=ops, principal=principal, includes=includes)

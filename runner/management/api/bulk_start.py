@@ -44,7 +44,10 @@ async def record_start(voter: Voter, operation: Operation) -> None:
 
 
 async def require_schedule(voter: Voter, operation: Operation, principal: Principal, schedule: str) -> None:
-    """Raise a 404 for an unknown schedule, and store it unless the action has begun. Call it in a batch's turn."""
+    """Raise a 404 for an unknown schedule, and store it unless the action has begun.
+
+    No other batch of the action may be in flight.
+    """
     name = split_name(schedule, "schedule")
     try:
         await voter.node.read(lambda db: visible_schedule(db, principal, name))

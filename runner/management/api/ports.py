@@ -12,7 +12,7 @@ from fencepost.runner.checkpoint.ops import Op
 from fencepost.runner.checkpoint.ops.job_ops import SubmitJob
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.records import Attempt, Head
-from fencepost.runner.management.api.batch_turns import BatchTurns
+from fencepost.runner.management.api.batch_budget import BatchBudget
 from fencepost.runner.owner.epoch_history import RollbackReport
 from fencepost.runner.owner.stranded import GroupKey, StrandedGroup, Survey
 from fencepost.runner.ports import Node
@@ -255,8 +255,8 @@ class Voter(Protocol):
         ...
 
     @property
-    def batch_turns(self) -> BatchTurns:
-        """Taken while a batch is submitted."""
+    def batch_budget(self) -> BatchBudget:
+        """The limit on the items that batches have in flight."""
         ...
 
     def enforce_rate_limit(self, principal: Principal, *, jobs: int = 0) -> int:

@@ -33,7 +33,7 @@ from fencepost.runner.checkpoint.ops.schedule_ops import Apply
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.ids import uuid7
 from fencepost.runner.job_quotas import JobQuotas
-from fencepost.runner.management.api.batch_turns import BatchTurns
+from fencepost.runner.management.api.batch_budget import BatchBudget
 from fencepost.runner.management.api.idempotency_key import (
     is_future_key,
     operation_of,
@@ -116,7 +116,7 @@ class Management:
     console_url: str | None = None
     job_quotas: JobQuotas = field(default_factory=JobQuotas)
     failures: FailureCache = field(default_factory=FailureCache)
-    batch_turns: BatchTurns = field(default_factory=BatchTurns)
+    batch_budget: BatchBudget = field(default_factory=BatchBudget)
     dropped_log_lines: Callable[[], int] = int
 
     async def answer(self, endpoint: Endpoint, request: Request) -> Reply:

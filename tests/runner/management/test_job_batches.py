@@ -1,13 +1,10 @@
 """POST /v1/jobs/batch, on the real state machine."""
 
-import asyncio
-
 import pytest
 
 from fencepost.cluster.http.auth import Principal
 from fencepost.runner.checkpoint.ops.job_ops import PruneJobs
 from fencepost.runner.management.api import service
-from fencepost.runner.management.api.batch_turns import BatchTurns
 from tests.support.live_management import NAME, change, live_cluster
 from tests.support.management import TOKENS, decoded
 
@@ -88,18 +85,6 @@ async def test_a_flood_of_jobs_uses_up_neither_other_changes_nor_other_credentia
     assert (await change(owner, "/v1/jobs", batch([3])["jobs"][0], 2, principal=flood)).status == 429
     assert (await change(owner, "/v1/trigger", NAME, 3, principal=flood)).status == 404
     assert (await change(owner, PATH, batch([3]), 4, principal=other)).status == 200
-
-
-async def test_a_batch_waits_for_one_batch_of_each_other_credential():
-    turns, order = BatchTurns(), []
-
-    async def submit(account):
-        async with turns.take(account):
-            await asyncio.sleep(0)
-            order.append(account)
-
-    await asyncio.gather(*map(submit, ["flood"] * 100 + ["operator"]))
-    assert order.index("operator") == 1
 
 
 @pytest.mark.parametrize(

@@ -35,6 +35,7 @@ from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.tables import jobs, queries
 from fencepost.runner.checkpoint.tables.result_keys import ordered_key
 from fencepost.runner.management.api.apply import check_base64
+from fencepost.runner.management.api.batch_budget import cost_of
 from fencepost.runner.management.api.batches import submit_all
 from fencepost.runner.management.api.idempotency_key import digest_prefix, operation_of
 from fencepost.runner.management.api.parameters import DECODING_ERRORS, decode_body, decode_query, invalid_body
@@ -117,7 +118,8 @@ async def _submit(
     """Submit the jobs that have no result yet. Only those count toward the rate limit, so a repeat makes progress."""
     principal = request.principal
     valid = [each for each in items if isinstance(each, _Job)]
-    async with voter.batch_turns.take(principal.account):
+    keys = [each.operation.key for each in valid]
+    async with voter.batch_budget.reserve(principal.account, cost_of(len(valid), len(request.body)), keys):
         await voter.node.read(lambda db: _decide_known(db, valid, base64_args, voter.owner.fleet()))
         _refuse_unsupported(valid, voter.node.status().cluster_version)
         if new := [each for each in valid if each.outcome is None]:
