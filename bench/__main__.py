@@ -53,7 +53,6 @@ from bench.scenarios import (
 )
 from bench.support import builds, host, rig
 from bench.support.budget import time_limit
-from bench.support.clients import Submission
 from bench.support.delays import THREE_ZONES, Condition
 from bench.support.jobs import Workload
 from bench.support.processes import Failed
@@ -181,7 +180,7 @@ def _add_target_arguments(parser: ArgumentParser) -> None:
         "--against",
         metavar="COMMIT",
         help="compare with this commit in submit-cost, submit-to-*, *-slots, schedule-burst, undelayed, worker-kills,"
-        " apply-stall, bulk and overload",
+        " apply-stall, election, bulk and overload",
     )
     parser.add_argument(
         "--build",
@@ -207,11 +206,11 @@ def _add_target_arguments(parser: ArgumentParser) -> None:
 
 
 def _add_submission_arguments(parser: ArgumentParser) -> None:
-    calls = ("batch", "single")
+    calls = submit_to_result.CALLS
     parser.add_argument("--jobs", type=int, default=10_000, help="submissions, submit-scaling, stored-jobs: jobs")
     parser.add_argument("--delayed", type=int, default=1_000_000, help="million-jobs: jobs to load")
     parser.add_argument("--calls", nargs="+", choices=calls, default=calls, help="submit-to-result: ways to submit")
-    parser.add_argument("--clients", type=int, default=CLIENTS, help="submit-to-result: processes for single calls")
+    parser.add_argument("--clients", type=int, default=CLIENTS, help="submit-to-result: processes for single, small")
 
 
 def _builds(options: Namespace) -> list[builds.Build]:
@@ -234,8 +233,7 @@ def measure(options: Namespace, folder: Path) -> None:
         )
         throughput.run(folder, options.repeats, options.warm, options.seconds, with_etcd=with_etcd)
     if "election" in scenarios:
-        print_line(f"\n## Election: median (min-max) of {options.faults}")
-        election.run(folder, options.faults, with_etcd=with_etcd)
+        _measure_elections(options, folder, with_etcd=with_etcd)
     if "bulk" in scenarios:
         print_line("\n## Bulk cancellation and rerun\n")
         bulk.run(folder, _builds(options), options.matches)
@@ -264,6 +262,14 @@ def measure(options: Namespace, folder: Path) -> None:
     _measure_components(options, folder)
 
 
+def _measure_elections(options: Namespace, folder: Path, *, with_etcd: bool) -> None:
+    print_line(f"\n## Election: median (min-max) of {options.faults}")
+    if options.against:
+        against.run_elections(folder, options.faults, _builds(options))
+    else:
+        election.run(folder, options.faults, with_etcd=with_etcd)
+
+
 def _measure_failover(options: Namespace, folder: Path) -> None:
     if "failover" in options.scenarios:
         print_line("\n## Failover: the longest delays that users see, in seconds\n")
@@ -279,8 +285,7 @@ def _measure_submissions(options: Namespace, folder: Path) -> None:
     rounds, jobs = options.rounds, options.jobs
     peers = () if options.no_peers else options.peers
     systems = submit_to_result.Systems(compared, peers, options.slots or SLOTS)
-    by_call = {"batch": Submission(jobs), "single": Submission(jobs, options.clients, batched=False)}
-    submissions = [by_call[each] for each in options.calls]
+    submissions = submit_to_result.submissions_for(options.calls, jobs, options.clients)
     runs = {
         "submit-cost": lambda: submit_cost.run(folder, rounds, compared, jobs),
         "submit-many": lambda: submit_many.run(folder, rounds, compared[0], jobs, peers),

@@ -76,6 +76,7 @@ class ReplicatedPeers:
             yield JobQueue(
                 client=self._client("procrastinate"),
                 workers=self._procrastinate.processes,
+                worker_cpu_s=self._procrastinate.processes.total_cpu_s,
                 delays=self._database.delays,
                 last_result_s=partial(self._last_result_s, PROCRASTINATE_RESULTS),
                 analyze=partial(self._database.query, "ANALYZE procrastinate_jobs"),
@@ -107,6 +108,7 @@ class ReplicatedPeers:
             yield JobQueue(
                 client=self._client("dbos"),
                 workers=workers,
+                worker_cpu_s=workers.total_cpu_s,
                 delays=self._database.delays,
                 last_result_s=partial(self._last_result_s, DBOS_RESULTS),
                 analyze=partial(self._database.query, "ANALYZE dbos.workflow_status"),

@@ -13,8 +13,9 @@ from bench.support import noop_tasks, rig, runners
 from bench.support.builds import Build
 from bench.support.delays import SLOW_DISKS, THREE_REGIONS, THREE_ZONES, Condition
 from bench.support.figures import MS
+from bench.support.member import leader_of
 from bench.support.product import Product
-from bench.support.rounds import NOISE, Comparison, Target, alternate, at_least, at_most, print_comparisons
+from bench.support.rounds import Comparison, Target, alternate, at_least, at_most, print_comparisons
 from bench.support.submit import RATE_LIMIT
 
 BURST: Final = 3_000
@@ -22,12 +23,12 @@ FAULTS: Final = 2
 DELAY_WINDOW_S: Final = 7
 """The runs of one second start together, so each second gives one independent sample."""
 _UNDELAYED: Final = (
-    (f"{BURST:,} one-off jobs due at once, runs/s", at_least(1 - NOISE)),
-    (f"{BURST:,} schedules due at once, runs/s", at_least(1 - NOISE)),
-    ("Start delay at 10 runs a second, ms", at_most(1 + NOISE)),
-    ("Peak voter memory, MiB", at_most(1 + NOISE)),
-    ("Failover after kill -9, ms", at_most(1 + NOISE)),
-    ("Failover after SIGSTOP, ms", at_most(1 + NOISE)),
+    (f"{BURST:,} one-off jobs due at once, runs/s", at_least(1)),
+    (f"{BURST:,} schedules due at once, runs/s", at_least(1)),
+    ("Start delay at 10 runs a second, ms", at_most(1)),
+    ("Peak voter memory, MiB", at_most(1)),
+    ("Failover after kill -9, ms", at_most(1)),
+    ("Failover after SIGSTOP, ms", at_most(1)),
 )
 
 
@@ -36,7 +37,7 @@ def run_submit_to_start(folder: Path, rounds: int, builds: Sequence[Build]) -> N
     ours, theirs = _compare(
         folder / "submit-to-start", rounds, builds, rig.DEFAULT_SLOTS, lambda it: it.latency(SLOW_DISKS).start_ms
     )
-    _print(builds, [Comparison(f"`submit` to start at {SLOW_DISKS}, ms", ours, theirs, at_most(1 + NOISE))])
+    _print(builds, [Comparison(f"`submit` to start at {SLOW_DISKS}, ms", ours, theirs, at_most(1))])
 
 
 def run_slots(folder: Path, rounds: int, builds: Sequence[Build], slots: int) -> None:
@@ -48,6 +49,27 @@ def run_slots(folder: Path, rounds: int, builds: Sequence[Build], slots: int) ->
     task, condition, target = cases[slots]
     ours, theirs = _compare(folder / f"slots{slots}", rounds, builds, slots, lambda it: it.runs_per_s(task, condition))
     _print(builds, [Comparison(f"{task.title} on {slots} slots at {condition}, runs/s", ours, theirs, target)])
+
+
+def run_elections(folder: Path, rounds: int, builds: Sequence[Build]) -> None:
+    """Print the failover times of `election`, with one cluster of each build."""
+    rows = []
+    with ExitStack() as stack:
+        clusters = {
+            build.title: stack.enter_context(runners.running(folder / f"elections{n}", runners.Setup(build)))
+            for n, build in enumerate(builds)
+        }
+        for fault in Fault:
+            measurements = {title: partial(_failover_ms, voters, fault) for title, voters in clusters.items()}
+            ours, theirs = alternate(rounds, measurements).values()
+            rows.append(Comparison(f"Failover after {fault.value}, ms", ours, theirs, at_most(1)))
+    _print(builds, rows)
+
+
+def _failover_ms(voters: runners.Runners, fault: Fault) -> float:
+    elapsed_s = time_failover(voters, fault)
+    leader_of(voters)  # the restart must not compete with the other cluster's failover
+    return MS * elapsed_s
 
 
 def run_undelayed(folder: Path, rounds: int, builds: Sequence[Build]) -> None:

@@ -15,7 +15,7 @@ from bench.support.canary import Canary
 from bench.support.figures import quantile
 from bench.support.jobs import Steady
 from bench.support.product import POLL_S, Product, sleep_until
-from bench.support.rounds import NOISE, Comparison, at_least, at_most, print_comparisons
+from bench.support.rounds import Comparison, at_least, at_most, print_comparisons
 from bench.support.table import print_line, table
 
 WARM_S: Final = 5
@@ -53,7 +53,7 @@ def run(folder: Path, builds: Sequence[Build], loads: Sequence[int], seconds: in
 
 
 def _compare(load: int, ours: Result, theirs: Result) -> list[Comparison]:
-    no_lower, no_higher = at_least(1 - NOISE), at_most(1 + NOISE)
+    no_lower, no_higher = at_least(1), at_most(1)
     return [
         Comparison(f"{load:,}: runs/s", [ours.steady.jobs_per_s], [theirs.steady.jobs_per_s], no_lower),
         Comparison(f"{load:,}: canary runs", [len(ours.canary_ms)], [len(theirs.canary_ms)], at_least(1)),

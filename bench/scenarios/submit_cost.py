@@ -14,7 +14,7 @@ from bench.support.effects import Effects
 from bench.support.member import leader_of
 from bench.support.product import POLL_S, TIMEOUT_S, Product
 from bench.support.rig import MANY_SLOTS
-from bench.support.rounds import NOISE, Figures, alternate, at_most, print_figures
+from bench.support.rounds import Figures, alternate, at_most, print_figures
 from bench.support.submit import RATE_LIMIT
 from bench.support.table import print_line
 from fencepost.cluster.raft.integrity import COMPARE_SOON_S
@@ -32,9 +32,9 @@ CLIENT_CPU: Final = "client's CPU per job, µs"
 MEMORY: Final = "peak voter memory, MiB"
 TARGETS: Final = {
     f"{BATCH}: {VOTERS_CPU}": at_most(0.5),
-    f"{RUN}: {VOTERS_CPU}": at_most(1 + NOISE),
-    f"{RUN}: {MEMORY}": at_most(1 + NOISE),
-    f"{SINGLE}: {CLIENT_CPU}": at_most(1 + NOISE),
+    f"{RUN}: {VOTERS_CPU}": at_most(1),
+    f"{RUN}: {MEMORY}": at_most(1),
+    f"{SINGLE}: {CLIENT_CPU}": at_most(1),
 }
 """Against 0.5.0."""
 
@@ -54,7 +54,7 @@ def run_scaling(folder: Path, rounds: int, build: Build, jobs: int) -> None:
 
 
 def _measure_all_steps(folders: Iterator[Path], build: Build, jobs: int) -> Figures:
-    singles = clients.Submission(max(1, round(SINGLE_SHARE * jobs)), batched=False, first=jobs)
+    singles = clients.Submission(max(1, round(SINGLE_SHARE * jobs)), per_call=1, first=jobs)
     with settled_cluster(next(folders), runners.Setup(build)) as voters:
         figures = _submit(voters, BATCH, clients.Submission(jobs))
         figures |= _run_jobs(voters, jobs)

@@ -5,6 +5,7 @@ from contextlib import contextmanager
 from functools import partial
 from itertools import count
 from pathlib import Path
+from statistics import median
 from typing import Final, NamedTuple
 
 from bench.peers import replicated
@@ -13,22 +14,21 @@ from bench.support import job_queue, noop_tasks, runners
 from bench.support.builds import Build
 from bench.support.clients import Submission
 from bench.support.delays import THREE_ZONES
-from bench.support.figures import spread
-from bench.support.job_queue import JobQueue, Result
+from bench.support.job_queue import LATENCY, RATE, WORKER_CPU, JobQueue
 from bench.support.product import Product
-from bench.support.rig import DEFAULT_SLOTS, MANY_SLOTS
-from bench.support.rounds import NOISE, Comparison, Target, alternate, at_least, print_comparisons
-from bench.support.table import print_line, print_progress, table
+from bench.support.rounds import Comparison, Figures, Target, alternate, at_least, at_most, print_comparisons
+from bench.support.table import print_line, print_progress
 
 TRIAL_SHARE: Final = 0.15
 """The size of a tuning trial, relative to a measurement."""
-TARGETS: Final = {
-    ("Fencepost", "batch", DEFAULT_SLOTS): at_least(1.5),
-    ("Procrastinate", "batch", DEFAULT_SLOTS): at_least(1),
-    ("Fencepost", "single", MANY_SLOTS): at_least(1.2),
-    ("Fencepost", "batch", MANY_SLOTS): at_least(1 - NOISE),
-}
-"""By compared system, kind of call and slots. Those for Fencepost are against 0.6.0."""
+CALLS: Final = ("batch", "single", "small", "random")
+SMALL_BATCHES: Final = (3, 20)
+ARRIVALS_PER_S: Final = 200
+ARRIVAL_CLIENTS: Final = 32
+"""Enough that a client's previous call has usually returned when its next one is due."""
+MEMORY: Final = "Peak voter memory, MiB"
+
+Rounds = Sequence[Figures]
 
 
 class Systems(NamedTuple):
@@ -37,6 +37,17 @@ class Systems(NamedTuple):
     builds: Sequence[Build]
     peers: Collection[str]
     slots: int
+
+
+def submissions_for(calls: Sequence[str], jobs: int, clients: int) -> list[Submission]:
+    """Return the workloads for some of `CALLS`."""
+    by_call = {
+        "batch": [Submission(jobs)],
+        "single": [Submission(jobs, clients, per_call=1)],
+        "small": [Submission(jobs, clients, per_call=size) for size in SMALL_BATCHES],
+        "random": [Submission(jobs, ARRIVAL_CLIENTS, per_call=1, jobs_per_s=ARRIVALS_PER_S)],
+    }
+    return [submission for call in calls for submission in by_call[call]]
 
 
 def run(folder: Path, rounds: int, systems: Systems, submissions: Sequence[Submission]) -> None:
@@ -53,9 +64,18 @@ def run(folder: Path, rounds: int, systems: Systems, submissions: Sequence[Submi
                 configurations = peers.configurations(name, systems.slots)
                 fastest = _find_fastest(configurations, trial)
                 queues[fastest] = configurations[fastest]
-        for submission in submissions:
-            measurements = {title: partial(_measure, start, submission) for title, start in queues.items()}
-            _print_results(alternate(rounds, measurements), submission, systems.slots)
+        # Each round has every workload, because they are also compared with each other.
+        measurements = {
+            (str(submission), title): partial(_measure, start, submission)
+            for submission in submissions
+            for title, start in queues.items()
+        }
+        results = alternate(rounds, measurements)
+    for submission in submissions:
+        print_line(f"### {submission.jobs:,} jobs, {submission}, on {systems.slots} slots at {THREE_ZONES}\n")
+        _print_results({title: results[str(submission), title] for title in queues}, submission)
+    ours = next(iter(queues))
+    _print_small_batches({each: _column(results[str(each), ours], RATE) for each in submissions})
 
 
 @contextmanager
@@ -64,14 +84,25 @@ def _running(folders: Iterator[Path], build: Build, slots: int) -> Iterator[JobQ
     with runners.running(next(folders), runners.Setup(build, tls=True, delayed=True)) as voters:
         assert voters.delays is not None
         product = Product(voters, slots, noop_tasks.WORKER, limit_pool=False)
-        yield JobQueue(voters.default_client(), voters.processes, voters.delays, product.last_result_s)
+        yield JobQueue(
+            client=voters.default_client(),
+            workers=voters.processes,
+            worker_cpu_s=partial(voters.processes.cpu_s, "worker"),
+            delays=voters.delays,
+            last_result_s=product.last_result_s,
+            own_figures=lambda: {
+                MEMORY: voters.peak_rss_mib(),
+                "Commits": product.commit_count(),
+                "Median from acceptance to start, ms": median(product.recent_start_delays_ms()),
+            },
+        )
         voters.delays.check_disks([*voters.ports, "worker"])
         if product.owner_changed():
             print_line(f"Note: leadership moved in a round of {build.title}.\n")
         voters.processes.kill("worker", *voters.ports)
 
 
-def _measure(start: StartQueue, submission: Submission) -> Result:
+def _measure(start: StartQueue, submission: Submission) -> Figures:
     with start() as queue:
         return job_queue.measure(queue, submission, THREE_ZONES)
 
@@ -79,26 +110,46 @@ def _measure(start: StartQueue, submission: Submission) -> Result:
 def _find_fastest(configurations: Mapping[str, StartQueue], trial: Submission) -> str:
     rates = {}
     for title, start in configurations.items():
-        rates[title] = _measure(start, trial).jobs_per_s
+        rates[title] = _measure(start, trial)[RATE]
         print_progress(f"Trial of {title}: {rates[title]:,.0f}/s")
     return max(rates, key=rates.__getitem__)
 
 
-def _print_results(results: Mapping[str, Sequence[Result]], submission: Submission, slots: int) -> None:
-    print_line(f"### {submission.jobs:,} jobs, {submission}, on {slots} slots at {THREE_ZONES}\n")
-    rates, rows = {}, []
-    for title, rounds in results.items():
-        rates[title] = [each.jobs_per_s for each in rounds]
-        rows.append([title, spread(rates[title]), spread([each.submit_s for each in rounds], 2)])
-    table(["system", "jobs/s, submission to result", "s until all were submitted"], rows)
-    print_line("")
-    ours, *others = rates
-    comparisons = [Comparison(title, rates[ours], rates[title], _target(title, submission, slots)) for title in others]
-    if comparisons:
-        print_comparisons(f"{ours}, jobs/s", "other", comparisons)
+def _print_results(results: Mapping[str, Rounds], submission: Submission) -> None:
+    """Print the first system's figures beside those of each other system, or alone."""
+    ours, *others = results
+    for other in others or ["no --against"]:
+        targets = _targets(submission) if other.startswith("Fencepost") else {}
+        theirs = results.get(other, [])
+        titles = (theirs or results[ours])[0]
+        rows = [
+            Comparison(title, _column(results[ours], title), _column(theirs, title), targets.get(title))
+            for title in titles
+        ]
+        print_comparisons(ours, other, rows)
         print_line("")
 
 
-def _target(title: str, submission: Submission, slots: int) -> Target | None:
-    system = title.partition(",")[0]
-    return TARGETS.get((system, "batch" if submission.batched else "single", slots))
+def _targets(submission: Submission) -> dict[str, Target]:
+    """Return the targets against 0.7.0."""
+    if submission.jobs_per_s:
+        return {WORKER_CPU: at_most(0.6), LATENCY: at_most(0.8)}
+    if submission.per_call == min(SMALL_BATCHES):
+        return {RATE: at_least(4)}
+    return {RATE: at_least(1), MEMORY: at_most(1)}
+
+
+def _print_small_batches(rates: Mapping[Submission, Sequence[float]]) -> None:
+    """Compare small batches with single calls, if both were measured."""
+    rows = []
+    for submission, rate in rates.items():
+        singles = submission._replace(per_call=1)
+        if submission.per_call in SMALL_BATCHES and singles in rates:
+            rows.append(Comparison(f"Jobs/s, {submission}", rate, rates[singles], at_least(1)))
+    if rows:
+        print_line("### Small batches against single calls\n")
+        print_comparisons("batches", "single calls", rows)
+
+
+def _column(rounds: Rounds, title: str) -> list[float]:
+    return [each[title] for each in rounds]

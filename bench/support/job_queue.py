@@ -2,12 +2,15 @@
 
 import time
 from collections.abc import Callable
+from statistics import median
 from typing import Final, NamedTuple
 
 from bench.support import clients
 from bench.support.delays import Condition, Delays
 from bench.support.effects import Effects
+from bench.support.figures import MS
 from bench.support.processes import Failed, Processes
+from bench.support.rounds import Figures
 
 SETTLE_S: Final = 1.5
 """Lets new workers open their connections. DBOS also takes up to a second to notice a queue."""
@@ -16,6 +19,9 @@ POLL_S: Final = 0.1
 EARLY_SHARE: Final = 0.02
 """The share of the jobs that has run when tables that are still filling are first analyzed."""
 CLOCK_ERROR_S: Final = 0.01
+RATE: Final = "Jobs/s, submission to result"
+LATENCY: Final = "Median call, ms"
+WORKER_CPU: Final = "Workers' CPU per job, µs"
 
 
 class JobQueue(NamedTuple):
@@ -25,27 +31,24 @@ class JobQueue(NamedTuple):
         last_result_s: given a number of jobs, returns the stored Unix time of the last result, or None until that
             many have succeeded.
         analyze: updates the query planner's statistics, which were gathered on empty tables.
+        own_figures: returns the figures that only this system has, after the last result.
     """
 
     client: clients.Program
     workers: Processes
+    worker_cpu_s: Callable[[], float]
     delays: Delays
     last_result_s: Callable[[int], float | None]
     analyze: Callable[[], object] = lambda: None
+    own_figures: Callable[[], Figures] = dict
 
 
-class Result(NamedTuple):
-    """The rate from the first submission to the last result, and the seconds until the last submission returned."""
-
-    jobs_per_s: float
-    submit_s: float
-
-
-def measure(queue: JobQueue, submission: clients.Submission, condition: Condition) -> Result:
+def measure(queue: JobQueue, submission: clients.Submission, condition: Condition) -> Figures:
     """Submit and run the jobs. Raises `Failed` unless each takes effect once and is recorded as succeeded."""
     jobs = submission.jobs
     effects = Effects(queue.workers.folder)
     time.sleep(SETTLE_S)
+    cpu_before_s = queue.worker_cpu_s()
     with queue.delays.applied(condition), clients.submitting(queue.client, submission) as submitted:
         queue.workers.wait_for(
             "the first jobs", lambda: submitted.done() or effects.count() > EARLY_SHARE * jobs, TIMEOUT_S
@@ -60,4 +63,11 @@ def measure(queue: JobQueue, submission: clients.Submission, condition: Conditio
     effects.check_each_ran_once(jobs)
     if finished_s < effects.last_s() - CLOCK_ERROR_S:
         raise Failed("the stored time of the last result is before the last job ran, which would overstate the rate")
-    return Result(round(jobs / (finished_s - timing.started_s), 1), round(timing.elapsed_s, 3))
+    figures = {
+        RATE: jobs / (finished_s - timing.started_s),
+        "Until all were submitted, ms": MS * timing.elapsed_s,
+        LATENCY: MS * median(timing.calls_s),
+        WORKER_CPU: 1e6 * (queue.worker_cpu_s() - cpu_before_s) / jobs,
+        **queue.own_figures(),
+    }
+    return {title: round(figure, 1) for title, figure in figures.items()}

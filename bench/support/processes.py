@@ -90,6 +90,9 @@ class Processes:
         """Return the cumulative CPU time of a process and its descendants."""
         return _cpu_s(self._running[name].pid)
 
+    def total_cpu_s(self) -> float:
+        return sum(map(self.cpu_s, self._running))
+
     def written_bytes(self, name: str) -> int:
         """Return the bytes that a process has passed to `write` and `pwrite`. Python's sockets use neither."""
         counters = Path(f"/proc/{self._running[name].pid}/io").read_text(encoding="ascii")

@@ -194,6 +194,14 @@ class Product:
             time.time(), self._succeeded_count(), {role: processes.cpu_s(name) for role, name in roles.items()}
         )
 
+    def commit_count(self) -> int:
+        """Return the number of commands that have changed the checkpoint."""
+        return int(self._status()["revision"])
+
+    def recent_start_delays_ms(self) -> list[float]:
+        """Return how late each of the latest 500 runs started."""
+        return [delay for run in self._get_from_owner("/v1/runs?limit=500") for delay in start_delays_ms(run)]
+
     def worker_count(self) -> int:
         """Return the number of workers that the owner lists."""
         return len(self._status()["workers"] or ())

@@ -2,16 +2,13 @@
 
 from collections.abc import Callable, Mapping, Sequence
 from statistics import median
-from typing import Final, NamedTuple, TypeVar
+from typing import NamedTuple, TypeVar
 
 from bench.support.figures import spread
 from bench.support.table import print_progress, table
 
 K = TypeVar("K")
 T = TypeVar("T")
-
-NOISE: Final = 0.1
-"""A smaller difference between two builds is not significant."""
 
 Figures = dict[str, float]
 """The results of one measurement, by row title."""
