@@ -2027,6 +2027,10 @@ components:
           description: this owner acts on `Reports.offers` and `Reports.permits`.
           type: boolean
           default: false
+        allows_pacing:
+          description: these claims compete for no slot, so the worker may space out its requests.
+          type: boolean
+          default: false
     Quiet:
       description: The host proves that the work is not running and cannot start; its result is unknown.
       type: object

@@ -14,6 +14,7 @@ from fencepost.runner import ids
 from fencepost.runner.checkpoint.apply.admission import binding_of
 from fencepost.runner.checkpoint.apply.freeze import current_rollback
 from fencepost.runner.checkpoint.apply.write_run import effective_idempotent, history_of
+from fencepost.runner.checkpoint.limits import NO_POOL_LIMIT
 from fencepost.runner.checkpoint.records import Attempt, AttemptState, Head, Run
 from fencepost.runner.checkpoint.states.resolution import resolution_of
 from fencepost.runner.checkpoint.states.run import has_attempts_left
@@ -37,6 +38,9 @@ from fencepost.worker.protocol.frozen_target import target_digest
 from fencepost.worker.protocol.kinds import endpoint_of
 from fencepost.worker.protocol.unset_fields import for_older_release
 
+PROMPT_CLAIM_MS: Final = 100
+"""About one turn. A run that was claimed later after its due time has waited for a slot."""
+
 # Most attempts that a poll lists but that are not open have just succeeded; filtering in SQL avoids decoding them.
 _UNKNOWN_OR_QUIESCED: Final = (
     "run_id IN (SELECT value FROM json_each(?)) AND worker = ? AND state IN ('Unknown', 'Quiesced') ORDER BY run_id, n"
@@ -51,6 +55,7 @@ class Listing:
         resumed: attempts that the worker is monitoring, but that are recorded as lost or handed over, or resolved.
         corrupt: claims withheld because their stored target does not match its digest.
         is_halted: a rollback has halted the cluster.
+        allows_pacing: as in `PollReply`.
     """
 
     head: Head
@@ -60,6 +65,7 @@ class Listing:
     resumed: tuple[AttemptKey, ...] = ()
     corrupt: tuple[AttemptKey, ...] = ()
     is_halted: bool = False
+    allows_pacing: bool = False
 
     @property
     def keys(self) -> frozenset[PollItem]:
@@ -94,6 +100,7 @@ class Listing:
             urls=list(urls),
             reads_slot_updates=True,
             makes_offers=True,
+            allows_pacing=self.allows_pacing,
         )
 
 
@@ -155,7 +162,20 @@ def read_listing(
         claims=tuple(claim for claim in listed.values() if claim is not None),
         stops=tuple(stops[:MAX_ITEMS]),
         retired=queries.is_retired(db, worker, incarnation),
+        allows_pacing=bool(oldest) and _allows_pacing(db, memory, [attempt for _, attempt in oldest]),
     )
+
+
+def _allows_pacing(db: sqlite3.Connection, memory: CheckpointCache, claimed: Collection[Attempt]) -> bool:
+    """Return whether these claims can hold their slots a little longer without keeping other runs waiting."""
+    for attempt in claimed:
+        run = memory.run(db, attempt.run_id)
+        assert run is not None, "an attempt without its run"
+        has_waited = attempt.claimed_ms - run.not_before_ms > PROMPT_CLAIM_MS
+        if has_waited or attempt.is_delivery:  # an endpoint always has a concurrency limit
+            return False
+    limits = queries.pool_limits(db)
+    return all(limits.get(attempt.authority) == NO_POOL_LIMIT for attempt in claimed)
 
 
 def _targets_by_digest(

@@ -15,6 +15,7 @@ from fencepost.worker.admission.batch_window import BatchWindow
 from fencepost.worker.admission.client import Admission, RequestFailed
 from fencepost.worker.admission.held_listing import HeldListing
 from fencepost.worker.admission.reports import is_abandoned_offer, poll_entry
+from fencepost.worker.admission.stream_pacer import StreamPacer
 from fencepost.worker.admission.witness import Witness
 from fencepost.worker.ledger.incarnation import Incarnation, lineage_of
 from fencepost.worker.ledger.ledger import Key, Ledger
@@ -133,6 +134,7 @@ class Poller:
 
     Attributes:
         window: delays polls and reports while short runs are finishing.
+        pacer: delays them during a steady stream of jobs.
         is_accepted: an owner has answered a poll, and none has rejected the credential since. An outage changes nothing.
         owner_makes_offers: as the last poll's reply stated.
     """
@@ -175,6 +177,7 @@ class Poller:
         if adopter is not None:
             adopter.on_found = self._on_orphan_found
         self.window = BatchWindow(occupied, clock)
+        self.pacer = StreamPacer(occupied, clock)
         self._closing, self._is_adopting = asyncio.Event(), False
         self._in_contact = True
         self.is_accepted = False
@@ -326,6 +329,7 @@ class Poller:
                 continue
             self._log_contact(answered=True, why="")
             self._backoff.reset()
+            self.pacer.on_reply(reply)
             immediate = self._clock.mono_s() - sent_mono_s < self._timing.poll_pause_s
             async with self._handling_reply:
                 started = await self._handle_reply(message, reply, relation)
@@ -346,6 +350,8 @@ class Poller:
         """
         if after_claims:
             await asyncio.sleep(HEAD_START_S)
+            if (delay_s := self.pacer.poll_delay_s()) > 0 and not self._closing.is_set():
+                await self._pause(delay_s)
         reports_will_offer_slots = self._owner_reads_updates and self._occupied.total_free == 0
         if self.window.is_open and not reports_will_offer_slots:
             await self.window.wait()

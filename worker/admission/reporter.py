@@ -148,6 +148,8 @@ class Reporter:
         in_flight = len(self._batches.in_flight)
         if in_flight and not self._batches.room_for(len(self._pending) + len(self._changed) - in_flight):
             return None
+        if (pause_s := self._poller.pacer.report_delay_s()) > 0:
+            return pause_s
         await self._ledger.steps([])  # wait for writes in progress, to report them in the same batch
         await self._poller.window.wait()
         if (backoff_s := self._backoff_until_mono_s - self._clock.mono_s()) > 0:
@@ -158,6 +160,7 @@ class Reporter:
             has_all_results = len(batch) == len(due) and not self._batches.in_flight
             self._is_exchanging = has_all_results and self._exchange.is_worthwhile(batch)
             self._batches.start(map(key_of, batch))
+            self._poller.pacer.on_reports_sent()
             group.create_task(self._send_batch(batch))
         elif not self._batches.in_flight:
             self._poller.restart_if_outdated()

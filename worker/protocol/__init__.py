@@ -194,6 +194,7 @@ class PollReply(Struct, frozen=True):
         reads_slot_updates: this owner acts on `Reports.slot_update`, so a freed slot needs no new poll.
         pause_s: the owner has too few connections to hold this poll. Without new work, wait up to this long instead.
         makes_offers: this owner acts on `Reports.offers` and `Reports.permits`.
+        allows_pacing: these claims compete for no slot, so the worker may space out its requests.
     """
 
     version: int
@@ -215,6 +216,7 @@ class PollReply(Struct, frozen=True):
     reads_slot_updates: bool = False
     pause_s: float = 0.0
     makes_offers: bool = False
+    allows_pacing: bool = False
 
 
 class PermitRequest(Struct, frozen=True, gc=False):

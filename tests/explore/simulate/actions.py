@@ -55,6 +55,7 @@ class ActionRunner:
             "apply": operators.apply,
             APPLY: operators.apply_elsewhere,
             "burst": operators.trigger_burst,
+            "stream": operators.trigger_stream,
             "trigger": operators.trigger,
             "cancel": operators.cancel,
             "cancel adopted": self._cancel_adopted,

@@ -94,6 +94,14 @@ class Operators:
         await self._apply_work(burst_file(self._namespace))
         await asyncio.gather(*(self.trigger_concurrent(BURST) for _ in range(runs)))
 
+    async def trigger_stream(self, runs: int, per_s: int) -> None:
+        """Trigger short runs at a steady rate."""
+        await self._apply_work(burst_file(self._namespace))
+        async with asyncio.TaskGroup() as group:
+            for _ in range(runs):
+                group.create_task(self.trigger_concurrent(BURST))
+                await asyncio.sleep(1 / per_s)
+
     async def set_enabled(self, name: str, enabled: bool) -> None:
         await self.change("/v1/enable" if enabled else "/v1/disable", {"namespace": self._namespace, "name": name})
 

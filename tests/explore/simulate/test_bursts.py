@@ -1,7 +1,8 @@
-"""Plans in which faults strike workers that hold offers."""
+"""Plans in which faults strike workers that hold offers or pace their requests."""
 
 import pytest
 
+from fencepost.worker.admission.stream_pacer import StreamPacer
 from tests.explore.simulate.bursts.plans import draw_bursts
 from tests.explore.simulate.plan import Action, Plan
 from tests.explore.simulate.quiet import logs_silenced
@@ -26,10 +27,33 @@ def test_offers_survive_lost_replies_a_crash_and_a_failover():
     assert used_offers(Plan(1, workers=2, slots=2, actions=actions)) > 0
 
 
+@pytest.fixture
+def report_delays_s(monkeypatch):
+    """Collect the delays that pacing gives to reports."""
+    delays_s, report_delay_s = [], StreamPacer.report_delay_s
+
+    def recorded(pacer):
+        delays_s.append(report_delay_s(pacer))
+        return delays_s[-1]
+
+    monkeypatch.setattr(StreamPacer, "report_delay_s", recorded)
+    return delays_s
+
+
+@pytest.mark.parametrize("fault", [("kill worker", "worker1", "now", 1, 0.2), ("kill voter", "owner", "now", 1, 0.5)])
+def test_a_paced_stream_survives_a_crash(report_delays_s, fault):
+    kind, *args = fault
+    actions = (Action(1.5, "stream", (170, 200)), Action(2.3, kind, tuple(args)))
+    with logs_silenced():
+        assert run_plan(Plan(1, slots=64, actions=actions)).violations == []
+    assert any(report_delays_s)
+
+
 @pytest.mark.exhaustive
 @pytest.mark.timeout(900)
-def test_fixed_seeds_violate_nothing():
+def test_fixed_seeds_violate_nothing(report_delays_s):
     assert sum(used_offers(draw_bursts(seed)) for seed in range(20)) > 100
+    assert any(report_delays_s)
 
 
 @pytest.mark.exhaustive
