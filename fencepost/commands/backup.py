@@ -50,6 +50,8 @@ def register(commands: Commands) -> None:
     backup.add_argument("--from", dest="stopped", metavar="DIR", type=Path, help=stopped)
     kept = "keep only this cluster's newest N backups in the directory, including this one (default: keep all)"
     backup.add_argument("--keep", metavar="N", type=between(1, MAX_KEPT), help=kept)
+    unrecorded = "do not count this backup in `status` and the metrics, as when it has yet to be uploaded"
+    backup.add_argument("--unrecorded", action="store_true", help=unrecorded)
     add_output_options(backup)
     add_stale_option(backup, "if no owner is reachable, back up a voter's local state, which may lack recent changes")
     actions = backup.add_subparsers(dest="action", metavar="ACTION")
@@ -83,6 +85,8 @@ def create_backup(arguments: Namespace, shell: Shell) -> Exit:
         raise Failure(f"no backup was written: {error}") from error
     except OSError as error:
         raise Failure(f"no backup was written: {folder}: {error.strerror or type(error).__name__}") from error
+    if arguments.stopped is None and is_sound and not arguments.unrecorded:
+        _record_backup(shell, origin)
     if arguments.keep is not None and is_sound:  # otherwise an older backup may be better
         _delete_older(path, _name_prefix(origin), arguments.keep, shell)
     done = {"file": str(path), "voter": origin.voter, "applied_index": origin.applied_index}
@@ -100,7 +104,7 @@ def create_backup(arguments: Namespace, shell: Shell) -> Exit:
 def _back_up_running(folder: Path, shell: Shell) -> tuple[Path, image.Origin, bool]:
     """Download and write a backup; return the file, its header and whether it is current.
 
-    A current backup is recorded in the cluster. A stale one prints a warning, and is dated by its last change.
+    A stale backup prints a warning, and is dated by its last change.
     """
     client = shell.client
     if client.downloading is None:
@@ -112,9 +116,7 @@ def _back_up_running(folder: Path, shell: Shell) -> tuple[Path, image.Origin, bo
             taken_ms = shell.now_ms() if is_current else _newest_change_ms(db, shell.now_ms())
             voter = result.value.get("fencepost-voter", "a voter")
             path, origin = _write_backup(folder, db, voter, taken_ms, is_scratch=True)
-    if is_current:
-        _record_backup(shell, origin)
-    else:
+    if not is_current:
         shell.warn(f"stale: {origin.voter} cannot reach an owner, so the backup may lack recent changes")
     return path, origin, is_current
 

@@ -67,7 +67,7 @@ def register(commands: Commands) -> None:
 
 
 def init_cluster(arguments: Namespace) -> Exit:
-    """Create a cluster directory with new credentials; print its files, the next step and any kernel warning."""
+    """Create a cluster directory with new credentials; print its files and ID, the next step and any kernel warning."""
     layout = Layout(
         cluster_id=arguments.cluster_id or str(uuid.UUID(bytes=secrets.token_bytes(16), version=4)),
         voters=arguments.voters,
@@ -91,7 +91,8 @@ def init_cluster(arguments: Namespace) -> Exit:
     if (warning := kernel_warning()) is not None:
         warn(warning)
     return report_done(
-        f"created {arguments.folder}: {', '.join(layout.files())}\n{_next_steps(arguments, layout, host)}",
+        f"created {arguments.folder}: {', '.join(layout.files())}; cluster ID: {layout.cluster_id}\n"
+        f"{_next_steps(arguments, layout, host)}",
         f"created {arguments.folder}",
     )
 

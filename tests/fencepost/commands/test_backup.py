@@ -257,6 +257,15 @@ def test_a_stale_backup_is_the_most_recent_whole_copy_and_is_named_for_its_last_
     assert file.name.endswith("-20260101T000000.000Z.backup")
 
 
+def test_an_unrecorded_backup_is_written_but_not_reported(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    into = tmp_path / "new"
+    with ScriptedVoter(gives(tables())) as voter:
+        config = write_operator_config(tmp_path, voter.url)
+        code, _, err = run_cli("backup", "--into", str(into), "--unrecorded", "--config", config, capsys=capsys)
+    assert (code, err, len(taken(into))) == (0, "", 1)
+    assert [request.line for request in voter.requests] == ["GET /v1/backup HTTP/1.1"]
+
+
 def test_a_stale_backup_warns_and_is_not_recorded(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     better = older_one(tmp_path / "new")
     with ScriptedVoter(gives(tables(), Fencepost_Stale="40")) as voter:
