@@ -37,6 +37,7 @@ ABBREVIATIONS: Final = MappingProxyType(
         ("jobs", "--h"): "--help",
         ("jobs", "--o"): "--order",
         ("jobs", "--s"): "--state",
+        ("join", "--s"): "--start",
         ("logs", "--a"): "--attempt",
         ("next", "--a"): "--after",
         ("rerun", "--c"): "--config",

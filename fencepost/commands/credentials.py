@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Final
 from urllib.parse import urlsplit
 
+from fencepost.cli import secret_manifest
 from fencepost.cli.output import Bad, Page, Table
 from fencepost.cli.parser import Commands, Parser, add_command, text_argument
 from fencepost.cli.secret_contents import (
@@ -360,16 +361,23 @@ def add_issue_arguments(parser: Parser) -> None:
 
 
 def add_destination(parser: Parser, folder_help: str, secret_help: str) -> None:
-    """Add DIR and its alternative, `--print-secret`. Check them with `prints_secret`."""
+    """Add DIR and its alternatives, which print the secret. Check them with `prints_secret`."""
     # With nargs="?", argparse would reject a DIR that follows an option and another positional argument.
     parser.add_argument("folder", metavar="DIR", type=Path, help=folder_help).required = False
     parser.add_argument("--print-secret", action="store_true", help=f"instead of writing DIR, {secret_help}")
+    parser.add_argument(
+        "--secret-manifest",
+        metavar="SECRET",
+        type=secret_manifest.name_argument,
+        help="instead of writing DIR, print that value as a Kubernetes Secret with this name, for `kubectl apply -f -`",
+    )
 
 
 def prints_secret(arguments: Namespace) -> bool:
-    """Return whether `--print-secret` was given; raise InputError unless exactly one of it and DIR was."""
-    if arguments.print_secret == (arguments.folder is not None):
-        raise InputError("give either DIR, to write the credential to files, or --print-secret")
+    """Return whether the secret is to be printed; raise InputError unless exactly one of that and DIR was asked for."""
+    is_printed = arguments.print_secret or arguments.secret_manifest is not None
+    if is_printed == (arguments.folder is not None):
+        raise InputError("give either DIR, to write the credential to files, or --print-secret or --secret-manifest")
     return arguments.folder is None
 
 
@@ -396,7 +404,8 @@ def issue(arguments: Namespace, shell: Shell) -> Exit:
     client = shell.client
     if client.derive_secret is None:
         raise InputError("this command writes a token to a directory or prints it: run it in a shell")
-    if not prints_secret(arguments):
+    is_printed = prints_secret(arguments)
+    if not is_printed:
         require_unused_path(arguments.folder.resolve(), "credential issue")
     status = client.read(api.status()).value
     console_urls, ca = choose_consoles(arguments, default_console_urls(status), status.ca)
@@ -422,14 +431,14 @@ def issue(arguments: Namespace, shell: Shell) -> Exit:
             invited.change(JOIN_CLUSTER.call(JoinBody(digest, socket.gethostname())), shell.new_key())
         except (Failure, Uncertain) as error:
             reason = f"{arguments.name} was added, but its token may not be active: {error}"
-            raise (SecretLost(arguments.name, reason) if arguments.print_secret else Uncertain(key, reason)) from error
+            raise (SecretLost(arguments.name, reason) if is_printed else Uncertain(key, reason)) from error
 
     urls = console_urls or list(client.voters)
-    if arguments.print_secret:
+    if is_printed:
         token, digest = join.new_token(secrets.token_hex)
         client_secret = build_client_secret(arguments.name, urls, ca, token)
         register(digest)
-        return print_secret(client_secret)
+        return print_secret(client_secret, arguments.secret_manifest)
     invitation = Invitation(
         name=arguments.name, role=join.APP, secret=secret, admission_urls=[], management_urls=urls, ca=ca
     )
@@ -456,14 +465,20 @@ def _advice_for_lost_secret(name: str) -> str:
     return f"get another secret with `fencepost credential rotate {name} | fencepost join --print-secret`"
 
 
-def print_secret(secret: Secret) -> Exit:
-    """Print only the secret on standard output, or how to get another if that fails."""
+def print_secret(secret: Secret, manifest_name: str | None) -> Exit:
+    """Print only the secret or its manifest on standard output, or how to get another if that fails."""
+    if manifest_name is None:
+        text = secret.encode()
+        advice = f"store the secret of {secret.name} as {secret.VARIABLE}"
+    else:
+        text = secret_manifest.format_manifest(manifest_name, secret)
+        advice = f'set {secret.VARIABLE} from the key "{secret_manifest.KEY}" of the Secret {manifest_name}'
     try:
-        write_stdout(secret.encode())
+        write_stdout(text)
     except (OutputError, KeyboardInterrupt) as error:
         warn(f"done, but the secret is lost ({str(error) or 'interrupted'}); {_advice_for_lost_secret(secret.name)}")
         return Exit.REFUSED
-    warn(f"store the secret of {secret.name} as {secret.VARIABLE}; it connects to {', '.join(secret.urls)}")
+    warn(f"{advice}; it connects to {', '.join(secret.urls)}")
     return Exit.DONE
 
 

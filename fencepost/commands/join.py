@@ -91,10 +91,13 @@ def _listen_argument(text: str) -> str:
 
 def join_cluster(arguments: Namespace) -> Exit:
     """Redeem an invitation from standard input, and write this host's configuration or print a secret."""
-    if prints_secret(arguments) and (arguments.listen or arguments.worker or arguments.start):
+    is_printed = prints_secret(arguments)
+    if is_printed and (arguments.listen or arguments.worker or arguments.start):
         raise InputError("--listen, --local-worker and --start set up this host, so they need DIR")
-    if not arguments.print_secret and (arguments.url or arguments.ca):
-        raise InputError("--url and --ca need --print-secret; DIR keeps the addresses in its files")
+    if not is_printed and (arguments.url or arguments.ca):
+        raise InputError(
+            "--url and --ca need --print-secret or --secret-manifest; DIR keeps the addresses in its files"
+        )
     invitation = read_invitation()
     randomness = secrets.SystemRandom()
     retry = RetryPolicy(mono_s=time.monotonic, sleep=time.sleep)
@@ -102,8 +105,8 @@ def join_cluster(arguments: Namespace) -> Exit:
     def new_key() -> str:
         return uuid7(time.time_ns() // 1_000_000, randomness)
 
-    if arguments.print_secret:
-        return print_secret(_redeem_as_secret(arguments, invitation, retry, new_key))
+    if is_printed:
+        return print_secret(_redeem_as_secret(arguments, invitation, retry, new_key), arguments.secret_manifest)
     if invitation.role == VOTER:
         outcome = _join_as_voter(arguments, invitation, InvitingVoter(invitation, arguments.worker, retry, new_key))
         return report_done(outcome, outcome)

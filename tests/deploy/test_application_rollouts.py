@@ -17,7 +17,7 @@ pytestmark = [pytest.mark.host, pytest.mark.real_node, pytest.mark.timeout(3600)
 
 HOW_TO = (ROOT / "docs/jobs/deploy-an-application.md").read_text()
 FILES = {name: text for text, name in re.findall(r"(?s)```\w+\n(# (\S+)\n.*?)```", HOW_TO)}
-COMMANDS = re.findall(r"(?m)^\$ (.*)", HOW_TO + (ROOT / "docs/jobs/production.md").read_text())
+COMMANDS = re.findall(r"(?m)^\$ (.*)", HOW_TO)
 IMAGE = "localhost/shop:1"
 TASKS = ("async", "cooperative", "isolated")
 ROLLOUTS = 20
@@ -47,10 +47,10 @@ class Shop:
         prelude = f'cd {self.folder}; export {environ}; fencepost() {{ python -m fencepost "$@"; }}'
         return self.node.control("exec", "bash", "-eo", "pipefail", "-c", f"{prelude}\n{script}", timeout_s=2 * LONG_S)
 
-    def run_documented(self, *fragments):
-        """Run the one command that contains each fragment, as a pipeline."""
-        chosen = [[each for each in COMMANDS if fragment in each] for fragment in fragments]
-        return self.run(" | ".join(each for [each] in chosen))
+    def run_documented(self, fragment):
+        """Run the one command that contains a fragment."""
+        (command,) = (each for each in COMMANDS if fragment in each)
+        return self.run(command)
 
     def start_voter(self):
         (address,) = {each["address"] for each in self.node_status()["addresses"] if each["type"] == "InternalIP"}
@@ -128,7 +128,7 @@ def shop(image, tmp_path_factory):
         node.control("import", image)
         shop = Shop(node, tmp_path_factory.mktemp("shop"))
         shop.start_voter()
-        shop.run_documented("worker add", "generic shop-worker")
+        shop.run_documented("worker add")
         yield shop
 
 
@@ -149,7 +149,7 @@ def test_rollouts_under_long_jobs_need_no_attestation_and_repeat_nothing(shop):
     shop.start_jobs("rolled")
     for rollout in range(1, ROLLOUTS + 1):
         if rollout == ROLLOUTS // 2:
-            shop.run_documented("credential rotate shop |", "generic shop-worker")
+            shop.run_documented("credential rotate shop |")
         shop.run_documented("rollout restart")
         shop.wait_for_rollout()
         shop.wait_for_starts(rollout + 1)

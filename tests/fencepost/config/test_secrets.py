@@ -187,6 +187,9 @@ def test_the_clients_read_the_environment(client, monkeypatch):
     [
         ("join", "give either DIR"),
         ("join folder --print-secret", "give either DIR"),
+        ("join folder --secret-manifest shop", "give either DIR"),
+        ("join --secret-manifest shop_worker", "cannot name a Kubernetes Secret"),
+        ("join --secret-manifest=", "cannot name a Kubernetes Secret"),
         ("join --print-secret --start", "they need DIR"),
         ("join folder --url https://jobs.example.org", "--url and --ca need --print-secret"),
     ],
