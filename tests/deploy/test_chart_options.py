@@ -11,11 +11,12 @@ from tests.support.kube_api import shared_api_server
 from tests.support.pods import MARKS
 from tests.support.processes import ROOT
 from tests.support.production import example
-from tests.support.releases import export_source
+from tests.support.releases import COMMITS, export_source
 
 pytestmark = [*MARKS, pytest.mark.timeout(600)]
 
 BACKUP = {"enabled": True, "existingClaim": "backups"}
+UPLOAD = {"enabled": True, "upload": {"image": "uploader", "command": ["upload"]}}
 SHOP, PROMETHEUS = ({"podSelector": {"matchLabels": {"app": name}}} for name in ("shop", "prometheus"))
 CONTAINER = {"extraEnv": [{"name": "TEAM", "value": "a"}], "securityContext": {"readOnlyRootFilesystem": False}}
 POD = CONTAINER | {
@@ -74,6 +75,7 @@ def admit_under_restricted(objects):
 def test_the_chart_meets_the_restricted_standard():
     assert admit_under_restricted(render({})) == {"voter", "worker"}
     assert admit_under_restricted(render(OPTIONS)) == {"voter", "worker", "backup", "backup-reader"}
+    assert admit_under_restricted(render({"backup": UPLOAD})) == {"voter", "worker", "backup"}
 
 
 def test_the_guides_meet_the_restricted_standard():
@@ -85,11 +87,12 @@ def test_the_guides_meet_the_restricted_standard():
 
 
 @pytest.mark.parametrize("options", [[], ["--reuse-values"]], ids=["new defaults", "reused values"])
-def test_an_installation_of_0_6_0_upgrades_and_then_accepts_every_option(tmp_path, options):
+@pytest.mark.parametrize("release", ["0.6.0", "0.7.0"])
+def test_a_released_installation_upgrades_and_then_accepts_every_option(tmp_path, release, options):
     api = shared_api_server()
     namespace = f"--namespace={api.new_namespace()}"
     values = {"worker": {"pods": [allow_pods(api.new_namespace())]}}
-    export_source("c7c48549", tmp_path / "released")
+    export_source(COMMITS[release], tmp_path / "released")
 
     def installed():
         objects = yaml.safe_load_all(helm(api.admin_kubeconfig, "get", "manifest", "fencepost", namespace).stdout)
@@ -105,6 +108,22 @@ def test_an_installation_of_0_6_0_upgrades_and_then_accepts_every_option(tmp_pat
     cron_job, defaults = installed()["CronJob", "fencepost-backup"], render(OPTIONS, "CronJob")[0]
     assert cron_job["spec"]["schedule"] == defaults["spec"]["schedule"]
     assert pod_templates([cron_job])["backup"]["spec"]["containers"][0]["args"][-2:] == ["--keep", "14"]
+
+    run_helm("upgrade", "fencepost", CHART, namespace, *options, values={"holdClusterVersion": 7, "backup": UPLOAD})
+    voter = pod_templates(installed().values())["voter"]["spec"]
+    for container in (voter["initContainers"][0], voter["containers"][0]):
+        assert {"name": "FENCEPOST_HOLD_CLUSTER_VERSION", "value": "7"} in container["env"]
+    run_helm("upgrade", "fencepost", CHART, namespace, *options, values={"holdClusterVersion": 0})
+    assert "FENCEPOST_HOLD_CLUSTER_VERSION" not in str(installed())
+
+
+def test_the_upload_runs_between_the_backup_and_its_record_without_their_token():
+    pod = pod_templates(render({"backup": UPLOAD | BACKUP}))["backup"]["spec"]
+    (backup, upload), (record,) = pod["initContainers"], pod["containers"]
+    assert (backup["args"][0], upload["command"], record["args"]) == ("stage", ["upload"], ["record"])
+    assert [each["image"] for each in (backup, upload, record)] == ["fencepost:test", "uploader", "fencepost:test"]
+    own, shared = ({mount["name"] for mount in each["volumeMounts"]} for each in (upload, backup))
+    assert own & shared == {"backups"}
 
 
 def test_settings_reach_every_pod_and_keep_the_charts_own():

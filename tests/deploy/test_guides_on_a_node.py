@@ -11,8 +11,16 @@ from collections import Counter
 import pytest
 import yaml
 
-from tests.support.node_release import LONG_S, Release, build, build_application_image, build_chart_image
-from tests.support.processes import ROOT, STABLE_OWNER, wait_for
+from tests.support.node_release import (
+    LONG_S,
+    Release,
+    build,
+    build_application_image,
+    build_chart_image,
+    documented_values,
+    section_commands,
+)
+from tests.support.processes import ROOT, wait_for
 from tests.support.production import PAGE, commands, example
 from tests.support.real_node import IMAGE, running_node
 
@@ -54,13 +62,20 @@ def leak():
     record("leak")
     return len(b"x" * (1 << 30))
 
+@fencepost.task("shop.fail", required=True)
+def fail():
+    raise ValueError
+
+fencepost.schedule("shop/fail", fencepost.call(fail), manual=True)
 fencepost.schedule("shop/tick", fencepost.call(tick), every="10s", on_unknown="release")
 fencepost.schedule("shop/leak", fencepost.call(leak), manual=True, on_unknown="prove")
 """
 
 
-def build_images(folder):
-    """Return archives of the chart's image, the application, and a release of it that lacks a module."""
+@pytest.fixture(scope="module")
+def images(tmp_path_factory):
+    """Yield archives of the chart's image, the application, a release of it that lacks a module, and rclone."""
+    folder = tmp_path_factory.mktemp("images")
     archives = build_chart_image(folder, 1)
     # The documented time of day must not arrive during the test.
     jobs = example(PAGE, "jobs.py").replace('cron="0 6 * * *"', "manual=True") + MORE_JOBS
@@ -75,7 +90,15 @@ def build_images(folder):
         rm "$(buildah mount $container)/app/shop/invoices.py"
         buildah commit --quiet $container docker-archive:{folder}/broken.tar:{BROKEN}
     """)
-    return [*archives, good, folder / "broken.tar"]
+    rclone = documented_values("backup:")["backup"]["upload"]["image"]
+    build(f"""
+        container=$(buildah from --quiet --pull-never localhost/fencepost-base)
+        trap 'buildah rm $container' EXIT
+        buildah copy $container /usr/bin/rclone /usr/bin/rclone
+        buildah commit --quiet $container docker-archive:{folder}/rclone.tar:{rclone}
+    """)
+    yield [*archives, good, folder / "broken.tar", folder / "rclone.tar"]
+    shutil.rmtree(folder)
 
 
 class Shop(Release):
@@ -84,9 +107,9 @@ class Shop(Release):
     def read(self, command):
         return json.loads(wait_for(command, lambda: self.cli(f"{command} --json"), LONG_S))
 
-    def run_deploy_step(self, fragment, prefix=""):
+    def run_deploy_step(self, fragment):
         (command,) = (each for each in commands(APPLICATION, "Deploy") if fragment in each)
-        return self.run(prefix + command)
+        return self.run(command)
 
     def run_as(self, name, command):
         """Run a command in a voter's pod with one of the on-call tokens."""
@@ -130,7 +153,7 @@ class Shop(Release):
     def add_claim(self, name, namespace):
         """Create the guide's claim under this name, on a volume in the directory of the same name."""
         self.add_volume(name)
-        (self.folder / "backups.yaml").write_text(example(CLUSTER, "backups.yaml").replace("fencepost-backups", name))
+        (self.folder / "backups.yaml").write_text(example(REFERENCE, "backups.yaml").replace("fencepost-backups", name))
         self.run(f"kubectl -n {namespace} apply -f backups.yaml")
         self.run(f"kubectl -n {namespace} wait pvc/{name} --for jsonpath={{.spec.volumeName}}={name} --timeout 5m")
 
@@ -138,16 +161,12 @@ class Shop(Release):
         return sorted((self.folder / "fencepost-backups").glob("*.backup"))
 
     def schedule_backups(self, schedule):
-        values = yaml.safe_load((self.folder / "values.yaml").read_text())
-        values["backup"] = {"enabled": True, "existingClaim": "fencepost-backups", "schedule": schedule, "keep": 2}
-        (self.folder / "values.yaml").write_text(yaml.safe_dump(values))
-        self.run_documented("helm upgrade")
+        self.change_values(
+            backup={"enabled": True, "existingClaim": "fencepost-backups", "schedule": schedule, "keep": 2}
+        )
 
 
 def install_the_chart(shop):
-    timing = "".join(f"timing.{key} = {value}\n" for key, value in STABLE_OWNER.items())
-    voter = {"antiAffinityKey": "", "extraConfig": timing}
-    shop.more_values = yaml.safe_dump({"voter": voter, "console": {"remoteAccess": True}})
     shop.install()
     shop.add_claim("fencepost-backups", "fencepost")
     shop.schedule_backups("* * * * *")
@@ -157,12 +176,8 @@ def install_the_chart(shop):
     assert shop.run(f"{may_exec} --as system:serviceaccount:fencepost:fencepost-backup || true") == "no\n"
 
 
-def deploy_the_application(shop):
+def write_the_manifests(shop):
     shop.run("kubectl label namespace default pod-security.kubernetes.io/enforce=restricted")
-    for issue, name in zip(commands(PAGE, "1. Issue the secrets"), ("worker", "client"), strict=True):
-        shop.run_deploy_step(f"generic shop-{name}", prefix=f"{ON_VOTER} sh -c '{issue}' | ")
-    for name in ("shop-recovery", "shop-on-call"):
-        (shop.folder / f"{name}.token").write_text(shop.run_documented(f"credential add {name}"))
     shop.add_claim("shop-data", "default")
     shop.run("install --mode 666 /dev/null shop-data/effects")
 
@@ -173,9 +188,16 @@ def deploy_the_application(shop):
     pod["containers"].append(sidecar | {"securityContext": worker["securityContext"]})
     pod["volumes"].append({"name": "data", "persistentVolumeClaim": {"claimName": "shop-data"}})
     worker["volumeMounts"].append({"name": "data", "mountPath": "/data"})
-    worker["resources"] = {"limits": {"memory": "300Mi"}}
+    worker["resources"]["limits"] = {"memory": "300Mi"}
     (shop.folder / "deployment.yaml").write_text(json.dumps(deployment))
     (shop.folder / "release.yaml").write_text(example(APPLICATION, "release.yaml"))
+
+
+def deploy_the_application(shop):
+    write_the_manifests(shop)
+    shop.run_documented("worker add shop", "credential issue shop-app")
+    for name in ("shop-recovery", "shop-on-call"):
+        (shop.folder / f"{name}.token").write_text(shop.run_documented(f"credential add {name}"))
     shop.run_deploy_step("apply -f deployment.yaml")
     shop.run_deploy_step("rollout status")
     assert "shop/invoices" in shop.run("\n".join(commands(APPLICATION, "Apply the schedules with a Job")))
@@ -271,23 +293,103 @@ def lose_the_voters_after_a_scheduled_backup(shop):
 
 
 def restore(shop):
-    section = (ROOT / "docs" / CLUSTER).read_text().partition("### Restore from a backup")[2]
-    shop.run("\n".join(re.findall(r"(?m)^\$ (.*)", section)))
+    shop.run("\n".join(commands(REFERENCE, "Keep backups on a volume")[1:]))
+    shop.run_documented("voter --replicas 0", "--for delete", "BACKUP=", "fencepost restore")
+    shop.run_documented("delete pvc --ignore-not-found", "voter --replicas 3")
     for n in range(3):
         shop.add_volume(f"restored{n}")
     shop.load_voters()
+    check_the_restored_runs(shop)
+
+
+def check_the_restored_runs(shop):
     shop.wait_for_ticks()
     assert "restored" in shop.cli("runs --schedule shop/tick --state Skipped")
     assert shop.read("runs --schedule shop/invoices")[0]["state"] == "Succeeded"
 
 
-def test_no_incident_repeats_an_effect(tmp_path, tmp_path_factory):
-    images = tmp_path_factory.mktemp("images")
-    archives = build_images(images)
+def reach_the_first_page(shop):
+    """Run the commands that test_tutorial_length.py counts, with no wait or retry between them."""
+    write_the_manifests(shop)
+    shop.use_chart(ROOT)
+    shop.start_receiver()
+    for n in range(5):
+        shop.add_volume(f"volume{n}")
+    (shop.folder / "alerts.toml").write_text(example(CLUSTER, "alerts.toml"))
+    shop.run("touch shop-data/invoice-1")
+
+    init, *install = section_commands("Install")
+    cluster_id = re.search(r"cluster ID: (\S+)", shop.run(init))[1]
+    shop.write_values(image="localhost/fencepost:1", clusterId=cluster_id)
+    shop.run("\n".join([*install, *section_commands("Send alerts"), *section_commands("Deploy an application")]))
+    assert "invoice-1" in shop.effects()
+    assert list(shop.folder.glob("cluster/data/node*")) == []
+    assert shop.cli("trigger shop/fail")
+    wait_for("the page", lambda: "shop/fail" in (shop.folder / "notifications").read_text(), LONG_S)
+
+
+def repeat_the_commands_that_store_secrets(shop):
+    stored = shop.run("kubectl get secrets -o yaml")
+    for fragment in ("worker add shop", "credential issue shop-app"):
+        with pytest.raises(AssertionError, match="no objects passed to apply"):
+            shop.run_documented(fragment, before="set +o pipefail")
+    assert shop.run("kubectl get secrets -o yaml") == stored
+    assert shop.run_documented("credential rotate shop") == "secret/shop-worker configured\n"
+    shop.run_deploy_step("rollout restart")
+    shop.run_deploy_step("rollout status")
+
+
+def upload_a_backup(shop):
+    """Back up to a WebDAV server on the node, first while it refuses writes."""
+    shop.run("kubectl label namespace fencepost pod-security.kubernetes.io/enforce=restricted")
+    (shop.folder / "offsite.env").write_text(
+        "RCLONE_CONFIG_OFFSITE_TYPE=webdav\nRCLONE_CONFIG_OFFSITE_URL=http://10.244.0.1:8081\n"
+    )
+    serve = "setsid rclone serve webdav offsite --addr 10.244.0.1:8081 </dev/null >/dev/null 2>&1"
+    read_only = shop.run(f"mkdir offsite; {serve} --read-only & echo $!").strip()
+    shop.run_documented("generic backup-upload")
+    # The documented time of day must not arrive during the test.
+    shop.change_values(backup=documented_values("backup:")["backup"] | {"schedule": "0 0 29 2 *"})
+    shop.run("kubectl -n fencepost create job refused --from cronjob/fencepost-backup")
+    shop.run("kubectl -n fencepost wait job/refused --for condition=Failed --timeout 10m")
+    assert "Failed to copy" in shop.run("kubectl -n fencepost logs job/refused -c upload")
+    assert not shop.read("status").get("backup")
+
+    shop.run(f"kill -KILL {read_only}")
+    shop.run(f"{serve} &")
+    shop.run_documented("create job first-backup", "wait job/first-backup")
+    assert shop.read("status")["backup"]
+
+
+def lose_the_namespace(shop):
+    """Leave only the uploaded backup, the values and the Secrets' files."""
+    shop.wait_for_ticks()  # effects that no backup records
+    shop.run("kubectl delete namespace fencepost; kubectl delete pv volume{0..4}; rm -r volume{0..4}")
+    shop.run("mv cluster/credentials .; rm -r cluster")
+    for n in range(5):
+        shop.add_volume(f"restored{n}")
+
+
+def test_a_first_installation_pages_and_outlives_its_namespace(images, tmp_path):
     with running_node() as node:
-        for archive in archives:
+        for archive in images:
             node.control("import", archive)
-        shutil.rmtree(images)
+        shop = Shop(node, tmp_path)
+        reach_the_first_page(shop)
+        repeat_the_commands_that_store_secrets(shop)
+        upload_a_backup(shop)
+        lose_the_namespace(shop)
+        shop.run_documented("--cluster-id", "install -m", before=f"CLUSTER_ID={shop.values['clusterId']}")
+        shop.run_section("Restore from a backup")
+        check_the_restored_runs(shop)
+        shop.run_documented("notify test")
+    assert max(Counter(shop.effects()).values()) == 1
+
+
+def test_no_incident_repeats_an_effect(images, tmp_path):
+    with running_node() as node:
+        for archive in images:
+            node.control("import", archive)
         shop = Shop(node, tmp_path)
         install_the_chart(shop)
         deploy_the_application(shop)

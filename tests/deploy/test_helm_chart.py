@@ -1,5 +1,6 @@
 """The Helm chart, installed into a real API server, with its containers run as local processes."""
 
+import base64
 import json
 import os
 import re
@@ -14,7 +15,7 @@ import yaml
 
 from fencepost.worker.engine.secret_files import SecretFiles
 from tests.support.chart_pods import ChartPod
-from tests.support.helm import CHART, REQUIRED_VALUES, allow_pods, helm
+from tests.support.helm import CHART, REQUIRED_VALUES, allow_pods, helm, program
 from tests.support.kube_api import shared_api_server
 from tests.support.kubelet import Kubelet
 from tests.support.pods import MARKS
@@ -43,6 +44,9 @@ def render(values):
         ({"console": {"remoteAccess": True, "enabled": False}}, "requires console.enabled"),
         ({"worker": {"pods": [allow_pods("default")]}}, "could mount Fencepost's credentials"),
         ({"backup": {"enabled": True}}, "requires backup.existingClaim"),
+        ({"backup": {"enabled": True, "upload": {"command": ["true"]}}}, "requires an image"),
+        ({"backup": {"upload": {"image": "a", "comand": ["true"]}}}, "comand"),
+        ({"holdClusterVersion": "0.7.0"}, "holdClusterVersion"),
         ({"backup": {"keep": 0}}, "keep"),
         ({"serviceMonitor": {"enabled": True}}, "requires serviceMonitor.tokenSecret"),
         ({"serviceMonitor": {"enabled": True, "tokenSecret": "t"}, "networkPolicy": {"enabled": True}}, "would block"),
@@ -90,7 +94,7 @@ def test_the_grace_period_reaches_the_pod_and_the_worker():
 
 
 @pytest.mark.parametrize("has_own_certificate", [False, True])
-def test_the_notes_print_secrets_that_work(tmp_path, has_own_certificate):
+def test_the_notes_store_secrets_that_work_even_if_repeated(tmp_path, has_own_certificate):
     api = shared_api_server()
     with cluster_with_api(tmp_path) as cluster, closing(Application(cluster, tmp_path / "shop")) as app:
         console = {"tlsSecret": "tls", "url": f"https://127.0.0.1:{cluster.base + 401}", "api": True}
@@ -101,8 +105,14 @@ def test_the_notes_print_secrets_that_work(tmp_path, has_own_certificate):
         notes = done.stdout.partition("NOTES:")[2].replace("/tmp/ca.pem", "copy.pem")
         shutil.copy(cluster.dir / "credentials/ca.pem", app.folder / "ca.pem")
         notes = notes.replace("/tmp/new", "new")
-        scripts = re.findall(r"(?s) -- (sh -c .*?)\n\n", notes)
-        worker, client, *tokens = (app.run_on_voter(each).stdout for each in scripts)
+        namespace = api.new_namespace()
+        kubectl = f"{program('kubectl')} --kubeconfig={api.admin_kubeconfig} --namespace={namespace}"
+        scripts = re.findall(r"(?s) -- (sh -c .*?)\n\n", notes.replace("| kubectl", f"| {kubectl}"))
+        _, _, *tokens = (app.run_on_voter(each).stdout for each in scripts)
+        for script in scripts[:2]:
+            assert "no objects passed to apply" in app.run_on_voter(script, status=1).stderr
+        stored = api.request("GET", f"/api/v1/namespaces/{namespace}/secrets")["items"]
+        client, worker = (base64.b64decode(each["data"]["secret"]).decode() for each in stored)
         assert len(set(tokens)) == 2
         for token in tokens:
             app.run(f"curl --fail --oauth2-bearer {token.strip()} http://127.0.0.1:{cluster.base + 201}/v1/schedules")
@@ -131,7 +141,7 @@ class Release:
         }
         done = helm(api.admin_kubeconfig, "install", "fencepost", CHART, f"--namespace={namespace}", values=values)
         assert done.returncode == 0, done.stderr
-        assert LOAD in done.stdout
+        assert f"load-voters.sh cluster {namespace} fencepost" in done.stdout
         *self.voters, self.worker, self.second_worker = (
             ChartPod(api, each, each["spec"]["ordinals"]["start"] + index, folder)
             for each in api.request("GET", f"/apis/apps/v1/namespaces/{namespace}/statefulsets")["items"]

@@ -3,30 +3,26 @@
 import json
 import re
 import shutil
-import subprocess
-from pathlib import Path
 
 import pytest
 
-from tests.support.node_release import LONG_S, ON_NODE1, Release, build_chart_image
+from tests.support.node_release import (
+    LONG_S,
+    ON_NODE1,
+    Release,
+    build_chart_image,
+    documented_values,
+    released_image,
+    section_commands,
+)
 from tests.support.processes import ROOT, wait_for
 from tests.support.real_node import running_node
-from tests.support.releases import export_source, release_build
+from tests.support.releases import CLUSTER_VERSIONS, COMMITS, PREVIOUS, export_source, release_build
 
 pytestmark = [pytest.mark.host, pytest.mark.real_node, pytest.mark.timeout(2400)]
 
 ONE_WORKER = "95503831"
 """Release 0.3.0, whose chart has one worker."""
-RECEIVER = """
-from http.server import BaseHTTPRequestHandler, HTTPServer
-class Handler(BaseHTTPRequestHandler):
-    def do_POST(self):
-        with open("notifications", "ab") as file:
-            file.write(self.rfile.read(int(self.headers["Content-Length"])))
-        self.send_response(204)
-        self.end_headers()
-HTTPServer(("10.244.0.1", 8080), Handler).serve_forever()
-"""
 RULE = """
 [[endpoint]]
 namespace = "billing"
@@ -51,25 +47,6 @@ def images(tmp_path_factory):
     shutil.rmtree(folder)
 
 
-def released_image(folder):
-    """Return an archive of the image with the tag 0, in which release 0.3.0 replaces the installed package."""
-
-    def buildah(*words):
-        return subprocess.run(["buildah", *map(str, words)], capture_output=True, text=True, check=True).stdout.strip()
-
-    container = buildah("from", "--pull-never", "localhost/fencepost")
-    try:
-        (packages,) = Path(buildah("mount", container)).glob("opt/fencepost/lib/*/site-packages")
-        for installed in packages.glob("fencepost*"):
-            shutil.rmtree(installed)
-        for released in release_build(ONE_WORKER).glob("fencepost*"):
-            shutil.copytree(released, packages / released.name)
-        buildah("commit", "--quiet", container, f"docker-archive:{folder}/0.tar:localhost/fencepost:0")
-    finally:
-        buildah("rm", container)
-    return folder / "0.tar"
-
-
 def test_a_job_runs_once_through_an_upgrade_and_the_loss_of_a_volume(images, tmp_path):
     with running_node() as node:
         for archive in images:
@@ -82,12 +59,11 @@ def test_a_job_runs_once_through_an_upgrade_and_the_loss_of_a_volume(images, tmp
         found = {each["check"]: each["verdict"] for each in json.loads(release.run(f"{doctor} --json || true"))}
         assert (found["kubernetes"], found["rbac"]) == ("good", "good")
 
-        release.write_values(2)
-        release.run_documented("helm upgrade")
+        release.change_values(image="localhost/fencepost:2")
         assert {pod["spec"]["containers"][0]["image"] for pod in release.pods()} == {"localhost/fencepost:2"}
 
         release.add_volume("replacement")
-        release.run_documented("delete pvc data", "delete pod")
+        release.run_documented("delete pvc data", "delete pod fencepost-voter-3")
         setup_log = "kubectl -n fencepost logs fencepost-voter-3 -c setup 2>&1 || true"
         disk = wait_for("the new disk", lambda: re.search(r"--disk (\S+)", release.run(setup_log)), LONG_S)[1]
         wait_for("the replacement", lambda: release.cli(f"voter replace node3 --disk {disk}"), LONG_S)
@@ -101,27 +77,81 @@ def test_a_job_runs_once_through_an_upgrade_and_the_loss_of_a_volume(images, tmp
         assert [path.suffix for path in (tmp_path / "backups").glob("*.backup")] == [".backup"]
 
 
+def install_with_a_mistyped_tag(release):
+    with pytest.raises(AssertionError, match="cannot pull its image"):
+        release.install(release.folder / "released", "mistyped", release_build(PREVIOUS))
+    release.write_values(image="localhost/fencepost:0")
+    release.run_section("Correct a mistyped image tag")
+    release.load_voters()
+
+
+def roll_back_too_late(release):
+    """Roll back to the corrected installation, lose a second voter's pod, and follow the guide forward."""
+
+    def wait_for_crash(pod):
+        log = f"kubectl -n fencepost logs {pod} 2>&1 || true"
+        wait_for(f"{pod} to crash", lambda: "start a newer release" in release.run(log), LONG_S)
+
+    release.run("helm rollback fencepost 2 -n fencepost")
+    wait_for_crash("fencepost-voter-3")
+    release.run("kubectl -n fencepost delete pod fencepost-voter-1")
+    wait_for_crash("fencepost-voter-1")
+    release.run("\n".join(["CRASHING_VOTERS=fencepost-voter-1", *section_commands("If a rollback came too late")]))
+    release.run("kubectl -n fencepost rollout status statefulset --timeout 10m")
+
+
+def test_a_held_upgrade_can_be_rolled_back_and_a_late_rollback_repaired(images, tmp_path):
+    def cluster_version():
+        return json.loads(wait_for("the status", lambda: release.cli("status --json")))["cluster_version"]
+
+    def tags():
+        return {pod["spec"]["containers"][0]["image"].partition(":")[2] for pod in release.pods()}
+
+    export_source(COMMITS[PREVIOUS], tmp_path / "released")
+    old = CLUSTER_VERSIONS[PREVIOUS]
+    with running_node() as node:
+        for archive in (released_image(tmp_path, PREVIOUS), images[0]):
+            node.control("import", archive)
+        release = Release(node, tmp_path)
+        install_with_a_mistyped_tag(release)
+        release.start_job("before")
+
+        release.use_chart(ROOT)
+        release.change_values(**documented_values("holdClusterVersion") | {"image": "localhost/fencepost:1"})
+        release.start_job("held")
+        assert (tags(), cluster_version()) == ({"1"}, old)
+        release.run_documented("helm rollback")
+        release.start_job("back")
+        assert (tags(), cluster_version()) == ({"0"}, old)
+
+        release.change_values(holdClusterVersion=0)
+        wait_for("the new cluster version", lambda: cluster_version() > old)
+        roll_back_too_late(release)
+        assert tags() == {"1"}
+        release.start_job("forward")
+        (release.starts.parent / "finish").touch()
+        names = ["before", "held", "back", "forward"]
+        wait_for("the results", lambda: all(release.latest_run(name)["state"] == "Succeeded" for name in names), LONG_S)
+        assert release.starts.read_text().splitlines() == [f"{name} 1" for name in names]
+
+
 def test_an_upgraded_installation_outlasts_the_node_of_a_worker(images, tmp_path):
     export_source(ONE_WORKER, tmp_path / "released")
     with running_node() as node, node.second_node() as second:
         for each in (node, second):
-            for archive in (released_image(tmp_path) if each is node else tmp_path / "0.tar", images[0]):
+            for archive in (released_image(tmp_path, ONE_WORKER) if each is node else tmp_path / "0.tar", images[0]):
                 each.control("import", archive)
         release = Release(node, tmp_path)
-        voters = json.dumps({"antiAffinityKey": "", "nodeSelector": ON_NODE1})
-        release.more_values, release.pod_count = (
-            f"""  extraConfig: 'networks = ["10.244.0.0/24"]'\nvoter: {voters}\n""",
-            4,
-        )
+        release.values["voter"]["nodeSelector"] = ON_NODE1
+        del release.values["console"], release.values["worker"]["probes"]  # newer than that chart
+        release.pod_count = 4
         release.install(tmp_path / "released", 0, release_build(ONE_WORKER))
         release.start_job("old", more=RULE)
-        (tmp_path / "receiver.py").write_text(RECEIVER)
-        release.run("touch notifications; setsid python3 receiver.py </dev/null >/dev/null 2>&1 &")
+        release.start_receiver()
 
-        (tmp_path / "deploy").unlink()
-        (tmp_path / "deploy").symlink_to(ROOT / "deploy")
-        release.write_values(1)
-        release.run_documented("helm upgrade")
+        release.use_chart(ROOT)
+        release.values["worker"]["probes"] = True
+        release.change_values(image="localhost/fencepost:1")
         nodes = {pod["metadata"]["name"]: pod["spec"]["nodeName"] for pod in release.pods()}
         assert {nodes["fencepost-worker-1"], nodes["fencepost-worker-2"]} == {"node1", "node2"}
 

@@ -1,4 +1,4 @@
-"""The cluster tutorial is short, and hides no commands in its lines. test_tutorial.py runs them."""
+"""The tutorials are short, and hide no commands in their lines. test_tutorial.py and test_guides_on_a_node.py run them."""
 
 import re
 
@@ -19,3 +19,14 @@ def test_ten_commands_lead_from_the_package_to_a_tested_alert_and_an_application
     assert len(lines) <= 10
     for line in lines:
         assert re.fullmatch(f"{PLAIN}|{INVITATION}|{ON_EACH_HOST}", line), line
+
+
+def test_twelve_commands_lead_from_the_images_to_a_tested_alert_and_an_applications_run_on_kubernetes():
+    page = "operate/kubernetes.md"
+    lines = [line for each in ("Install", "Send alerts", "Deploy an application") for line in commands(page, each)]
+    assert lines[0].startswith("fencepost init")
+    assert lines[-1].endswith("fencepost trigger shop/invoices --wait")
+    assert len(lines) <= 12
+    stores_a_secret = rf"{PLAIN}('{INVITATION}')? \| kubectl apply -f -"
+    for line in lines:
+        assert re.fullmatch(f"{PLAIN}( < alerts.toml)?|{stores_a_secret}", line), line

@@ -7,16 +7,41 @@ import shutil
 import subprocess
 import sys
 import tomllib
+from pathlib import Path
 
-from tests.support.processes import HANG_S, ROOT, Cluster, wait_for
+import yaml
+
+from tests.support.processes import HANG_S, ROOT, STABLE_OWNER, Cluster, wait_for
 from tests.support.production import example
 from tests.support.real_node import HOST_MOUNT, IMAGE, inline_toml
+from tests.support.releases import release_build
 from tests.support.system_calls import skip_unless_ci
 
 HOW_TO = (ROOT / "docs/operate/kubernetes.md").read_text()
 LONG_S = 10 * HANG_S
 ON_NODE1 = {"kubernetes.io/hostname": "node1"}
 _HOST_CERTIFICATES = "--volume /etc/ssl/certs:/etc/ssl/certs:ro"
+RECEIVER = """
+from http.server import BaseHTTPRequestHandler, HTTPServer
+class Handler(BaseHTTPRequestHandler):
+    def do_POST(self):
+        with open("notifications", "ab") as file:
+            file.write(self.rfile.read(int(self.headers["Content-Length"])))
+        self.send_response(204)
+        self.end_headers()
+HTTPServer(("10.244.0.1", 8080), Handler).serve_forever()
+"""
+
+
+def section_commands(heading):
+    """Return the how-to's commands between a heading of any level and the next."""
+    section = re.search(rf"(?s)## {re.escape(heading)}\n(.*?)(\n##|\Z)", HOW_TO)[1]
+    return re.findall(r"(?m)^\$ (.*)", section)
+
+
+def documented_values(start):
+    """Return the how-to's YAML block that starts with this text."""
+    return yaml.safe_load(re.search(rf"(?s)```yaml\n({re.escape(start)}.*?)```", HOW_TO)[1])
 
 
 def build(script):
@@ -51,6 +76,25 @@ def build_application_image(folder, name):
     return folder / "image.tar"
 
 
+def released_image(folder, release):
+    """Return an archive of the image with the tag 0, in which a release replaces the installed package."""
+
+    def buildah(*words):
+        return subprocess.run(["buildah", *map(str, words)], capture_output=True, text=True, check=True).stdout.strip()
+
+    container = buildah("from", "--pull-never", "localhost/fencepost")
+    try:
+        (packages,) = Path(buildah("mount", container)).glob("opt/fencepost/lib/*/site-packages")
+        for installed in packages.glob("fencepost*"):
+            shutil.rmtree(installed)
+        for released in release_build(release).glob("fencepost*"):
+            shutil.copytree(released, packages / released.name)
+        buildah("commit", "--quiet", container, f"docker-archive:{folder}/0.tar:localhost/fencepost:0")
+    finally:
+        buildah("rm", container)
+    return folder / "0.tar"
+
+
 class Release:
     """The chart on a node. `folder` is the administrator's working directory."""
 
@@ -58,7 +102,13 @@ class Release:
         self.node, self.folder, self.starts = node, folder, folder / "host/starts"
         self.starts.parent.mkdir()
         self.starts.touch()
-        self.more_values, self.pod_count = 'voter: {antiAffinityKey: ""}\n', 5
+        self.pod_count = 5
+        # The how-to's values, for one busy node and a receiver on it.
+        self.values = documented_values("# values.yaml")
+        timing = "".join(f"timing.{key} = {value}\n" for key, value in STABLE_OWNER.items())
+        self.values["voter"] = {"antiAffinityKey": "", "extraConfig": timing}
+        self.values["worker"]["extraConfig"] = 'networks = ["10.244.0.0/24"]'
+        (folder / "slack-url").write_text("http://10.244.0.1:8080/\n")
 
     def run(self, script):
         """Run shell commands with the node's kubectl and helm, and return their output."""
@@ -67,10 +117,18 @@ class Release:
 
     def run_documented(self, *fragments, before=""):
         """Run the one command of the how-to that contains each fragment."""
-        commands = re.findall(r"(?m)^\$ (.*)", HOW_TO)
+        commands = set(re.findall(r"(?m)^\$ (.*)", HOW_TO))
         chosen = [[each for each in commands if fragment in each] for fragment in fragments]
         assert [len(each) for each in chosen] == [1] * len(fragments), chosen
         return self.run("\n".join([before, *(each for [each] in chosen)]))
+
+    def run_section(self, heading):
+        return self.run("\n".join(section_commands(heading)))
+
+    def start_receiver(self):
+        """Serve the address in `slack-url`, appending each request's body to the file `notifications`."""
+        (self.folder / "receiver.py").write_text(RECEIVER)
+        self.run("touch notifications; setsid python3 receiver.py </dev/null >/dev/null 2>&1 &")
 
     def cli(self, command):
         """Return the output of a command in the first voter's pod; empty if it fails."""
@@ -87,16 +145,20 @@ class Release:
         }
         self.node.create({"apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": name}, "spec": spec})
 
-    def write_values(self, tag):
-        """Write the how-to's values, for one node and the local image."""
-        cluster_id = tomllib.loads((self.folder / "cluster/node1.toml").read_text())["cluster_id"]
-        text = re.sub(
-            r"image: \S+", f"image: localhost/fencepost:{tag}", re.search(r"(?s)```yaml\n(.*?)```", HOW_TO)[1]
-        )
-        text = re.sub(r"clusterId: \S+", f"clusterId: {cluster_id}", text)
-        if tag == 0:  # a released chart
-            text = text.replace("  probes: true\n", "")
-        (self.folder / "values.yaml").write_text(text + self.more_values)
+    def write_values(self, **changes):
+        self.values |= changes
+        (self.folder / "values.yaml").write_text(yaml.safe_dump(self.values))
+
+    def change_values(self, **changes):
+        self.write_values(**changes)
+        self.run_section("Change the values")
+
+    def use_chart(self, source):
+        """Put a checkout's chart where the how-to expects it, with today's script, which earlier charts lack."""
+        chart = "deploy/helm/fencepost"
+        shutil.rmtree(self.folder / chart, ignore_errors=True)
+        shutil.copytree(source / chart, self.folder / chart)
+        shutil.copy(ROOT / chart / "load-voters.sh", self.folder / chart)
 
     def pods(self):
         return self.node.request("GET", "/api/v1/namespaces/fencepost/pods")["items"]
@@ -109,28 +171,23 @@ class Release:
         wait_for("the voters and workers", lambda: count() == self.pod_count, LONG_S)
 
     def install(self, source=ROOT, tag=1, init_with=None):
-        """Follow steps 2 to 4, enforcing the `restricted` Pod Security Standard."""
+        """Follow steps 2 to 4 with a namespace for job pods, enforcing the `restricted` Pod Security Standard."""
         Cluster(self.folder, tls=True, init_with=init_with)
-        (self.folder / "deploy").symlink_to(source / "deploy")
+        self.use_chart(source)
         for n in range(5):
             self.add_volume(f"volume{n}")
-        self.run_documented("create namespace fencepost", "create namespace jobs", "generic fencepost-credentials")
+        self.run_documented("create namespace jobs")
+        self.values["worker"] |= documented_values("worker:")["worker"]
+        self.run("kubectl create namespace fencepost")
         self.run("kubectl label namespace fencepost pod-security.kubernetes.io/enforce=restricted")
-        self.write_values(tag)
-        self.run_documented("helm install")
+        cluster_id = tomllib.loads((self.folder / "cluster/node1.toml").read_text())["cluster_id"]
+        self.write_values(image=f"localhost/fencepost:{tag}", clusterId=cluster_id)
+        self.run_documented("helm install", "generic fencepost-credentials", "generic ops-secrets")
         self.load_voters()
 
     def load_voters(self):
         """Follow step 4, and wait until the voters and workers are ready."""
-
-        def waiting_voters():
-            voters = [pod for pod in self.pods() if "voter" in pod["metadata"]["name"]]
-            return sum(
-                "running" in each["state"] for pod in voters for each in pod["status"].get("initContainerStatuses", ())
-            )
-
-        wait_for("the setup containers", lambda: waiting_voters() == 3, LONG_S)
-        self.run(re.search(r"(?s)```sh\n(.*?)```", HOW_TO)[1])
+        self.run_documented("load-voters.sh")
         self.wait_until_ready()
 
     def start_job(self, name="long", *, exit_code=0, more=""):

@@ -3,10 +3,12 @@
 # Required: your build of deploy/container/Containerfile, with a tag or digest.
 image: ""
 imagePullSecrets: []
-# Required: `cluster_id` from the files that `fencepost init` generated.
+# Required: the cluster ID that `fencepost init` printed, which is `cluster_id` in its files.
 clusterId: ""
 # An existing Secret with the files of that cluster's credentials directory.
 credentialsSecret: fencepost-credentials
+# Keeps the cluster version from rising above this number, so that `helm rollback` can undo an upgrade. 0 holds nothing.
+holdClusterVersion: 0
 clusterDomain: cluster.local
 # Use "[::]" on IPv6 clusters.
 listenHost: 0.0.0.0
@@ -95,11 +97,14 @@ console:
 
 backup:
   enabled: false
-  # Required: a PersistentVolumeClaim in the release's namespace.
+  # A container that copies /mnt/backups out of the cluster after each backup: its image, command, envFrom and so on.
+  # Needs a Fencepost image of 0.8.0 or newer.
+  upload: {}
+  # A PersistentVolumeClaim that keeps backups in the release's namespace, and is deleted with it. Required without upload.
   existingClaim: ""
   # In UTC.
   schedule: "30 2 * * *"
-  # How many backups to keep. Older ones are deleted only after a new one is verified.
+  # How many backups to keep on the claim. Older ones are deleted only after a new one is verified.
   keep: 14
   resources:
     requests: {cpu: 100m, memory: 128Mi}

@@ -1,10 +1,12 @@
 """Runs `fencepost backup`, with this script's arguments, from a pod other than a voter's.
 
+Around an upload it runs twice: `stage ARGUMENTS` writes a backup, and `record` then reports it to the cluster.
+
 Voters serve backups only on loopback. This script reaches that listener as `kubectl port-forward` does, through the
 Kubernetes API. Unlike `exec`, that permission gives no access to a voter's keys, its disk or the recovery credential.
 """
 
-# ruff: noqa: INP001, T201 - a standalone script
+# ruff: noqa: INP001, T201, ASYNC230, ASYNC240 - a standalone script, whose small files are in memory
 
 import asyncio
 import json
@@ -16,12 +18,18 @@ import tempfile
 from collections.abc import AsyncIterable
 from contextlib import closing, suppress
 from functools import partial
+from http import HTTPStatus
 from pathlib import Path
+from typing import IO
 
 import aiohttp
 
+import fencepost
+
 SERVICE_ACCOUNT = Path("/var/run/secrets/kubernetes.io/serviceaccount")
 OPERATOR_TOKEN = Path("/mnt/credentials/operator.token")
+STAGED = Path("/tmp/staged.json")  # noqa: S108 - a volume that only this script's containers mount
+RECORD_ROUNDS = 10
 MANAGEMENT_PORT = 7301
 PROTOCOL = "v4.channel.k8s.io"
 """Each WebSocket message starts with a channel's number. The first on each channel only repeats the port."""
@@ -91,24 +99,63 @@ async def forward(
             print(f"the connection to {pod} failed: {error}", file=sys.stderr)
 
 
-async def back_up(pods: list[str], folder: Path, arguments: list[str]) -> int:
-    """Run the command with a local port for each voter and its configuration in `folder`; return its exit status."""
+async def back_up(urls: list[str], arguments: list[str], output: IO[bytes] | None = None) -> int:
+    """Run the command against the voters at `urls`, and return its exit status."""
+    with tempfile.TemporaryDirectory() as folder:
+        config = write_config(Path(folder), urls)
+        argv = ["fencepost", "backup", "--config", str(config), *arguments]
+        command = await asyncio.create_subprocess_exec(*argv, stdout=output)
+        return await command.wait()
+
+
+def write_config(folder: Path, urls: list[str]) -> Path:
+    """Write the operator's configuration, and return its path."""
+    # The mounted token is readable by the group, which Fencepost rejects.
+    shutil.copyfile(OPERATOR_TOKEN, folder / "operator.token")
+    config = folder / "operator.toml"
+    config.write_text(f'management_urls = {json.dumps(urls)}\ncredential = "operator.token"\n')
+    return config
+
+
+async def record(urls: list[str]) -> int:
+    """Report the staged backup to each voter in turn until one accepts it, and return an exit status."""
+    staged = json.loads(STAGED.read_text())
+    body = {"voter": staged["voter"], "applied_index": staged["applied_index"]}
+    headers = {"Authorization": f"Bearer {OPERATOR_TOKEN.read_text().strip()}", "Idempotency-Key": fencepost.new_key()}
+    async with aiohttp.ClientSession(headers=headers, timeout=aiohttp.ClientTimeout(total=30)) as session:
+        for url in urls * RECORD_ROUNDS:
+            try:
+                async with session.post(f"{url}/v1/backup", json=body) as response:
+                    if response.status == HTTPStatus.OK:
+                        print(f"recorded the upload of {staged['file']}")
+                        return 0
+                    cause = await response.text()
+            except (aiohttp.ClientError, TimeoutError) as error:
+                cause = str(error) or "no response"
+            await asyncio.sleep(1)
+    print(f"the backup was uploaded, but `fencepost status` may not show it: {cause}", file=sys.stderr)
+    return 1
+
+
+async def run_step(pods: list[str], arguments: list[str]) -> int:
+    """Open a local port for each voter, run the step that the arguments select, and return its exit status."""
     async with open_api() as api:
         servers = [await asyncio.start_server(partial(forward, api, pod), "127.0.0.1", 0) for pod in pods]
         urls = [f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}" for server in servers]
-        # The mounted token is readable by the group, which Fencepost rejects.
-        shutil.copyfile(OPERATOR_TOKEN, folder / "operator.token")
-        config = folder / "operator.toml"
-        config.write_text(f'management_urls = {json.dumps(urls)}\ncredential = "operator.token"\n')
-        command = await asyncio.create_subprocess_exec("fencepost", "backup", "--config", config, *arguments)
-        return await command.wait()
+        match arguments:
+            case ["stage", *options]:
+                with STAGED.open("wb") as output:
+                    return await back_up(urls, [*options, "--unrecorded", "--json"], output)
+            case ["record"]:
+                return await record(urls)
+            case _:
+                return await back_up(urls, arguments)
 
 
 def main() -> None:
     """Back up the cluster whose pods are listed in $VOTER_PODS."""
     os.umask(0o077)
-    with tempfile.TemporaryDirectory() as folder:
-        sys.exit(asyncio.run(back_up(os.environ["VOTER_PODS"].split(), Path(folder), sys.argv[1:])))
+    sys.exit(asyncio.run(run_step(os.environ["VOTER_PODS"].split(), sys.argv[1:])))
 
 
 if __name__ == "__main__":

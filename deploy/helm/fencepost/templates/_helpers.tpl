@@ -93,7 +93,7 @@ imagePullSecrets: {{ toJson (first .).Values.imagePullSecrets }}
 {{- $values := index . 1 }}
 {{- $defaults := dict "allowPrivilegeEscalation" false "readOnlyRootFilesystem" true "capabilities" (dict "drop" (list "ALL")) }}
 {{- $ids := slice . 2 | first | default dict -}}
-image: {{ required "set image to your build of deploy/container/Containerfile" (first .).Values.image | quote }}
+image: {{ $values.image | default (first .).Values.image | required "set image to your build of deploy/container/Containerfile" | quote }}
 resources: {{ $values.resources | default dict | toJson }}
 terminationMessagePolicy: FallbackToLogsOnError
 securityContext: {{ include "fencepost.securityContext" (list (first .) $defaults $ids $values.securityContext) }}

@@ -1,8 +1,27 @@
+{{/* A container that runs backup.py. Takes (list $ VOTER_PODS). */}}
+{{- define "fencepost.backupContainer" -}}
+{{- $values := (first .).Values.backup }}
+{{- include "fencepost.container" (list (first .) $values) }}
+command: [/opt/fencepost/bin/python3, /mnt/chart/backup.py]
+env:
+  - {name: VOTER_PODS, value: {{ join " " (last .) | quote }}}
+  {{- with $values.extraEnv }}{{ toYaml . | nindent 2 }}{{ end }}
+volumeMounts:
+  - {name: backups, mountPath: /mnt/backups}
+  - {name: chart, mountPath: /mnt/chart}
+  - {name: credentials, mountPath: /mnt/credentials}
+  - {name: tmp, mountPath: /tmp}
+{{- end }}
+
 {{- $values := .Values.backup | default dict }}
 {{- if $values.enabled }}
 {{- $backup := list $ "backup" }}
 {{- $reader := list $ "backup-reader" }}
-{{- $claim := required "backup.enabled requires backup.existingClaim, the name of a PersistentVolumeClaim" $values.existingClaim }}
+{{- $claim := $values.existingClaim }}
+{{- if not (or $claim $values.upload) }}
+{{- fail "backup.enabled requires backup.existingClaim, the name of a PersistentVolumeClaim, or backup.upload" }}
+{{- end }}
+{{- $arguments := list "--into" "/mnt/backups" "--keep" (dig "keep" 14 $values | toString) }}
 {{- $account := include "fencepost.serviceAccountName" $backup }}
 {{- $voters := list }}
 {{- range list 1 2 3 }}{{ $voters = append $voters (printf "%s-voter-%d" $.Release.Name .) }}{{ end }}
@@ -52,27 +71,47 @@ spec:
           restartPolicy: Never
           serviceAccountName: {{ $account }}
           automountServiceAccountToken: true
+          {{- $container := include "fencepost.backupContainer" (list $ $voters) }}
+          {{- with $values.upload }}
+          {{- $_ := required "backup.upload requires an image" .image }}
+          # Each step runs only if the one before it succeeded, so `status` counts only backups that were uploaded.
+          initContainers:
+            - name: backup
+              {{- $container | nindent 14 }}
+              args: {{ prepend $arguments "stage" | toJson }}
+            - name: upload
+              {{- $inherited := pick $values "resources" "securityContext" | deepCopy }}
+              {{- include "fencepost.container" (list $ (mergeOverwrite $inherited .)) | nindent 14 }}
+              {{- with omit . "image" "resources" "securityContext" }}{{ toYaml . | nindent 14 }}{{ end }}
+              volumeMounts:
+                - {name: backups, mountPath: /mnt/backups, readOnly: true}
+                - {name: upload-tmp, mountPath: /tmp}
+          containers:
+            - name: record
+              {{- $container | nindent 14 }}
+              args: [record]
+          {{- else }}
           containers:
             - name: backup
-              {{- include "fencepost.container" (list $ $values) | nindent 14 }}
-              command: [/opt/fencepost/bin/python3, /mnt/chart/backup.py]
-              args: [--into, /mnt/backups, --keep, {{ dig "keep" 14 $values | quote }}]
-              env:
-                - {name: VOTER_PODS, value: {{ join " " $voters | quote }}}
-                {{- with $values.extraEnv }}{{ toYaml . | nindent 16 }}{{ end }}
-              volumeMounts:
-                - {name: backups, mountPath: /mnt/backups}
-                - {name: chart, mountPath: /mnt/chart}
-                - {name: credentials, mountPath: /mnt/credentials}
-                - {name: tmp, mountPath: /tmp}
+              {{- $container | nindent 14 }}
+              args: {{ toJson $arguments }}
+          {{- end }}
           volumes:
+            {{- if $claim }}
             - {name: backups, persistentVolumeClaim: {claimName: {{ quote $claim }}}}
+            {{- else }}
+            - {name: backups, emptyDir: {}}
+            {{- end }}
+            {{- if $values.upload }}
+            - {name: upload-tmp, emptyDir: {}}
+            {{- end }}
             - {name: chart, configMap: {name: {{ .Release.Name }}-backup}}
             - name: credentials
               secret:
                 secretName: {{ quote .Values.credentialsSecret }}
                 items: [{key: operator.token, path: operator.token}]
             - {name: tmp, emptyDir: {medium: Memory}}
+{{- if $claim }}
 ---
 # An operator scales this up to copy backups from the volume. It needs no voter.
 apiVersion: apps/v1
@@ -100,4 +139,5 @@ spec:
             - {name: backups, mountPath: /mnt/backups, readOnly: true}
       volumes:
         - {name: backups, persistentVolumeClaim: {claimName: {{ quote $claim }}}}
+{{- end }}
 {{- end }}

@@ -1,5 +1,9 @@
 {{- $voter := list $ "voter" -}}
 {{- $issued := include "fencepost.issuedCertificate" . -}}
+{{- $hold := list }}
+{{- with .Values.holdClusterVersion | int }}
+{{- $hold = list (dict "name" "FENCEPOST_HOLD_CLUSTER_VERSION" "value" (toString .)) }}
+{{- end }}
 {{- /* Voters need no account of their own. The namespace's default one may carry its image pull secrets. */}}
 {{- $hasAccount := or (.Values.voter.serviceAccount).existingName (.Values.voter.serviceAccount).annotations }}
 {{- if $hasAccount }}{{ include "fencepost.serviceAccount" $voter }}{{ end }}
@@ -72,6 +76,7 @@ spec:
           env:
             - name: POD_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
+            {{- with $hold }}{{ toYaml . | nindent 12 }}{{ end }}
           volumeMounts:
             - {name: chart, mountPath: /mnt/chart}
             - {name: credentials, mountPath: /mnt/credentials}
@@ -82,7 +87,7 @@ spec:
         - name: voter
           {{- include "fencepost.container" (list $ .Values.voter) | nindent 10 }}
           command: [fencepost, runner, --config, /etc/fencepost/node.toml]
-          {{- with .Values.voter.extraEnv }}
+          {{- with concat $hold (.Values.voter.extraEnv | default list) }}
           env: {{ toJson . }}
           {{- end }}
           # For recovery commands through kubectl attach.
