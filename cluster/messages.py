@@ -123,12 +123,18 @@ class VoterStatus(Struct, frozen=True, array_like=True, tag=1):
 
 
 class Append(Struct, frozen=True, array_like=True, tag=2):
-    """A leader's entries after `prev_index`, each (term, command); no entries = a heartbeat."""
+    """A leader's entries after `prev_index`, each (term, command); no entries = a heartbeat.
+
+    Attributes:
+        busy_ms: the rest of the leader's busy window, in which its silence starts no election. Releases before 0.8.0
+            neither send nor read it.
+    """
 
     commit_index: Index
     prev_index: Index
     prev_term: Count
     entries: tuple[tuple[Count, bytes], ...]
+    busy_ms: Count = 0
 
 
 class Matched(Struct, frozen=True, array_like=True, tag=3):
@@ -144,7 +150,7 @@ class Conflict(Struct, frozen=True, array_like=True, tag=4):
 
 
 class Alive(Struct, frozen=True, array_like=True, tag=5):
-    """The response to a message from an older term. It conveys only the current term."""
+    """Conveys the current term, in response to an older one. From a leader, it also closes the busy window."""
 
 
 class RequestVote(Struct, frozen=True, array_like=True, tag=6):

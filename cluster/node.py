@@ -7,12 +7,13 @@ import sqlite3
 from collections.abc import AsyncIterator, Callable, Collection
 from concurrent.futures import Executor, Future, ThreadPoolExecutor
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Final, Self, TypeVar
 
 import structlog
 
-from fencepost.cluster.errors import Applied, NotApplied, NotAppliedReason, advising_restore
+from fencepost.cluster.errors import Applied, NotApplied, NotAppliedReason, OutcomeUnknown, advising_restore
 from fencepost.cluster.membership.voting_rights import retired_disk_prefix
 from fencepost.cluster.messages import Hello
 from fencepost.cluster.ports import (
@@ -20,6 +21,7 @@ from fencepost.cluster.ports import (
     Identity,
     Leadership,
     Link,
+    LongWork,
     PeerClock,
     Randomness,
     StateMachine,
@@ -39,6 +41,8 @@ from fencepost.cluster.storage.flusher import Flusher
 from fencepost.cluster.storage.raft_db import LogStore
 from fencepost.cluster.storage.retirement import Retirement
 from fencepost.cluster.storage.sqlite import CorruptDatabase
+
+SLOW_ANNOUNCEMENT_S: Final = 0.5
 
 T = TypeVar("T")
 
@@ -285,6 +289,32 @@ class Node:
             OutcomeUnknown: leadership ended.
         """
         return (await self._submit_and_wait(self._replica.barrier)).index
+
+    @contextlib.asynccontextmanager
+    async def long_work(self) -> AsyncIterator[LongWork]:
+        """Announce that the block may stall the voters, so that they start no election for at most `MAX_BUSY_S`.
+
+        The block runs once a majority has the announcement, or without one if this voter does not lead.
+
+        Blocks: as `barrier`.
+        """
+        work = LongWork()
+        announce = partial(self._replica.announce, work)
+        try:
+            with contextlib.suppress(NotApplied, OutcomeUnknown):
+                began_s = self._now_s()
+                await self._submit_and_wait(announce)
+                # Followers that were still applying earlier work have used up part of this window.
+                if self._now_s() - began_s > SLOW_ANNOUNCEMENT_S:
+                    await self._submit_and_wait(announce)
+            yield work
+        finally:
+            work.is_finished = True
+
+    @property
+    def busy_until_mono_s(self) -> float:
+        """When this voter's latest busy window closed, or closes at the latest."""
+        return self._replica.busy_until_mono_s
 
     async def replace(self, name: str, disk_id: str, within_s: float = math.inf) -> int:
         """Replace a voter's disk and return the index of the configuration entry.

@@ -3,7 +3,10 @@
 import sqlite3
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
-from typing import Protocol
+from typing import Final, Protocol
+
+MAX_BUSY_S: Final = 5.0
+"""The longest time for which one announcement of long work postpones elections."""
 
 
 class Clock(Protocol):
@@ -149,6 +152,19 @@ class Timing:
     raft_max_s: float = 0.9
     heartbeat_s: float = 0.15
     commit_delay_s: float = 0.01
+
+
+@dataclass(slots=True, eq=False)
+class LongWork:
+    """Work that a leader has announced. Whoever does the work updates it.
+
+    Attributes:
+        entry_index: the entry that it committed, which the followers take as long to apply; 0 if there is none.
+        is_finished: the leader's own part is over.
+    """
+
+    entry_index: int = 0
+    is_finished: bool = False
 
 
 @dataclass(frozen=True, slots=True)

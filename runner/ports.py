@@ -3,10 +3,11 @@
 import asyncio
 import sqlite3
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from contextlib import AbstractAsyncContextManager
 from typing import Final, Protocol, TypeVar
 
 from fencepost.cluster.errors import Applied
-from fencepost.cluster.ports import Leadership, PeerClock, Status
+from fencepost.cluster.ports import Leadership, LongWork, PeerClock, Status
 from fencepost.runner.checkpoint.records import Attempt, Pool, Run, Schedule
 from fencepost.runner.checkpoint.tables.open_attempts import AttemptsByWorker
 from fencepost.runner.checkpoint.tables.run_counts import RunCount
@@ -30,6 +31,15 @@ class Node(Protocol):
 
     async def barrier(self) -> int:
         """Commit a no-op in the current term and return the applied index; raises as `propose`."""
+        ...
+
+    def long_work(self) -> AbstractAsyncContextManager[LongWork]:
+        """As leader, open a busy window for the block, in which stalled voters cause no election."""
+        ...
+
+    @property
+    def busy_until_mono_s(self) -> float:
+        """When this voter's latest busy window closed, or closes at the latest."""
         ...
 
     async def read(self, query: Callable[[sqlite3.Connection], T]) -> T:

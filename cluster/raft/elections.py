@@ -9,6 +9,7 @@ Terms:
     stickiness: a voter that is in contact with a leader ignores candidates.
     fast failover: an election before the timeout, because the leader's host refuses connections.
     transfer: the leader asks a follower, with `TimeoutNow`, to campaign at once.
+    busy window: the leader has announced long work, so its silence counts only from the end of the window.
 """
 
 from collections.abc import Callable, Collection
@@ -16,10 +17,11 @@ from dataclasses import dataclass
 from typing import Final
 
 from fencepost.cluster.messages import Alive, ElectionMessage, PreVote, RequestVote, TimeoutNow, Vote, WouldVote
-from fencepost.cluster.ports import Timing
+from fencepost.cluster.ports import MAX_BUSY_S, Timing
 
 STAGGER_S: Final = 0.08  # between voters' candidacies in a fast failover, to avoid split votes
 PRE_VOTE_RETRY_S: Final = 0.02  # other voters may not have noticed the leader's death yet
+LINK_IDLE_S: Final = 2.0  # the transport closes no link for a shorter silence
 CAMPAIGN_NOW: Final = float("-inf")
 """The only election deadline that starts a candidacy."""
 
@@ -80,18 +82,38 @@ class Elections:
         self._transfer_term: int | None = None  # the term in which `TimeoutNow` arrived
         self._leader: str | None = None
         self._leader_contact_s = float("-inf")
+        self._leader_busy_s = 0.0  # the rest of its busy window, at that contact
         self._leader_gone_s: float | None = None  # when this voter found its leader gone
         self._last_tick_s = now_s
 
     # ---- events
 
-    def record_leader_contact(self, leader: str, now_s: float) -> None:
-        """Record contact with the current leader, and cancel any pre-vote."""
+    def record_leader_contact(self, leader: str, now_s: float, busy_s: float = 0.0) -> None:
+        """Record contact with the current leader and the rest of its busy window, and cancel any pre-vote."""
         self._leader = leader
         self._leader_contact_s = now_s
+        self._leader_busy_s = min(busy_s, MAX_BUSY_S)
         self._leader_gone_s = None
         # Otherwise a late `WouldVote` could start a candidacy against this leader.
         self._pre_vote_term = None
+
+    def close_busy_window(self, view: VoterView) -> float:
+        """Stop waiting for the leader's work, and return the election deadline."""
+        if view.now_s >= self.silence_begins_s:
+            return view.deadline_s
+        self._leader_busy_s = 0.0
+        # A timeout from the last contact could have passed on every follower, and they would split the vote.
+        return min(view.deadline_s, view.now_s + self._timeout_s())
+
+    def record_link_down(self, peer: str, view: VoterView) -> float:
+        """Close the busy window if the leader's work does not explain the lost link; return the election deadline.
+
+        Behind a proxy, this is the only sign of a killed leader.
+        """
+        may_have_timed_out = view.now_s >= self._leader_contact_s + LINK_IDLE_S
+        if peer != self._leader or may_have_timed_out:
+            return view.deadline_s
+        return self.close_busy_window(view)
 
     def record_leader_gone(self, peer: str, view: VoterView) -> float | None:
         """If a peer that refuses connections is the leader, record it as gone, which ends leader stickiness.
@@ -166,6 +188,11 @@ class Elections:
 
     # ---- decisions
 
+    @property
+    def silence_begins_s(self) -> float:
+        """The time from which the leader's silence counts: its last message, or else the end of its busy window."""
+        return self._leader_contact_s + self._leader_busy_s
+
     def has_live_leader(self, view: VoterView) -> bool:
         """Whether this voter has a recently active leader, possibly itself, and so ignores candidates.
 
@@ -176,7 +203,7 @@ class Elections:
         if view.role == "leader":
             # A leader without a majority cannot commit, and must not block the election of one that can.
             return 1 + sum(answered_s > since_s for answered_s in view.answered_s) >= self._majority
-        return view.role == "follower" and self._leader_gone_s is None and self._leader_contact_s > since_s
+        return view.role == "follower" and self._leader_gone_s is None and self.silence_begins_s > since_s
 
     def tick(self, view: VoterView, *, may_campaign: bool, interval_s: float = 0.0) -> ElectionStep:
         """Advance the pre-vote and transfer state; return the election deadline and any pre-vote to send.

@@ -124,6 +124,10 @@ class Peers:
             )
         )
 
+    def applied_index_of(self, peer: str) -> int:
+        """Return the applied index in a peer's latest frame."""
+        return self._states[peer].applied_index
+
     def with_disk_space(self) -> tuple[str, ...]:
         """Return the connected peers whose disks are not full."""
         return tuple(peer for peer, state in self._states.items() if peer in self.links and not state.full)

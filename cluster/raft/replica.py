@@ -29,7 +29,7 @@ from fencepost.cluster.messages import (
     decode_session_frame,
     encode_hello,
 )
-from fencepost.cluster.ports import Clock, Identity, Leadership, Link, PeerClock, Randomness, Status, Timing
+from fencepost.cluster.ports import Clock, Identity, Leadership, Link, LongWork, PeerClock, Randomness, Status, Timing
 from fencepost.cluster.raft.cluster_version import check_version, propose_version_raise
 from fencepost.cluster.raft.integrity import IntegrityMonitor
 from fencepost.cluster.raft.log_sync import LogSync
@@ -218,6 +218,15 @@ class Replica:
         self._proposals.enqueue(change, callback, self._clock.mono_s() + within_s, CONFIGURE)
         self.urgent = True
 
+    def announce(self, work: LongWork, callback: OutcomeCallback) -> None:
+        """Open the busy window for `work`, and queue a barrier. Once that is applied, a majority has the announcement.
+
+        Raises:
+            NotApplied: as `propose`.
+        """
+        self.barrier(callback)
+        self._voter.busy_window.announce(work, self._clock.mono_s())
+
     def _require_leader(self) -> None:
         """Raise `NotApplied` if this voter is closed, out of disk space or not the leader."""
         has_failed = self._interrupted and not self._flushing
@@ -327,6 +336,7 @@ class Replica:
         ready = self._peers.may_campaign(self._log.term, self._log.last_index, self._rights.is_on_assigned_disk)
         may_campaign = ready and not self._integrity.must_not_lead
         successors = self._peers.transfer_targets
+        self._voter.update_busy_window(self._peers.applied_index_of)
         self._voter.tick(may_campaign=may_campaign, successors=successors, interval_s=self._timer.interval_s)
 
     def _accept_link(self, link: Link) -> None:
@@ -495,6 +505,11 @@ class Replica:
     def leader(self) -> str | None:
         """The name of the last known leader, which may be stale."""
         return self._voter.leader
+
+    @property
+    def busy_until_mono_s(self) -> float:
+        """When this voter's latest busy window closed, or closes at the latest."""
+        return self._voter.busy_window.until_mono_s
 
     @property
     def cluster_version(self) -> int:

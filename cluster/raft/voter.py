@@ -8,6 +8,8 @@ commands. Hazard letters refer to the table in `cluster/DESIGN.md`.
 from collections.abc import Callable, Collection, Sequence
 from typing import Final
 
+from msgspec.structs import replace
+
 from fencepost.cluster.errors import FailStop, NotAppliedReason
 from fencepost.cluster.membership.voting_rights import VotingRights
 from fencepost.cluster.messages import (
@@ -25,6 +27,7 @@ from fencepost.cluster.messages import (
 from fencepost.cluster.ports import Clock, Timing
 from fencepost.cluster.raft.append_entries import check_append
 from fencepost.cluster.raft.applying import ApplyScheduler
+from fencepost.cluster.raft.busy_window import BusyWindow
 from fencepost.cluster.raft.elections import CAMPAIGN_NOW, Elections, VoterView
 from fencepost.cluster.raft.leader_transfer import NO_QUORUM, LeaderTransfer
 from fencepost.cluster.raft.progress import Followers
@@ -108,6 +111,7 @@ class Voter(RaftCore):
         self._elections = Elections(name, members, timing, self._draw_timeout_s, clock.mono_s())
         self.leader_transfer = LeaderTransfer(len(members), timing)
         self.followers = Followers(list(self._nodes), voting_rights)
+        self.busy_window = BusyWindow()
         self._notifier = CommitNotifier(timing.commit_delay_s)
         # Followers that applied their backlogs at the same moment would all be slow to acknowledge.
         deferral_factor = 1 - 0.5 * own.rank / len(members)
@@ -183,6 +187,21 @@ class Voter(RaftCore):
         if self.leader_transfer.active:
             self._transfer_leadership(successors())
 
+    def update_busy_window(self, applied_index_of: Callable[[str], int]) -> None:
+        """As leader, close the busy window once its work is done, given the applied index that each peer reported."""
+        if not self.busy_window.has_work:
+            return
+        of_peers = (applied_index_of(name) if self.followers.counts_for_commit(name) else 0 for name in self._nodes)
+        applied = sorted((self.applied_index, *of_peers))
+        self.busy_window.drop_done(applied[(len(applied) - 1) // 2], self._now_s())
+        for peer, answered_s in self.answered_s.items():
+            self.answered_s[peer] = min(answered_s, self._answer_counts_until_s)
+
+    @property
+    def _answer_counts_until_s(self) -> float:
+        """When the silence of a follower that responds now would begin to count toward stepping down."""
+        return max(self._now_s(), self.busy_window.until_mono_s)
+
     # ---- links
 
     def connected(self, name: str, disk_id: str) -> None:
@@ -196,6 +215,7 @@ class Voter(RaftCore):
         self._link_down(self._nodes[name])
         # The peer may return with a rolled-back log, so its acknowledgements stop counting.
         self.followers.link_down(name)
+        self.election_deadline_s = self._elections.record_link_down(name, self._view)
 
     def on_connection_refused(self, name: str) -> None:
         """Start a fast failover if the disconnected peer that refuses connections is the leader."""
@@ -214,6 +234,8 @@ class Voter(RaftCore):
                 self._on_request_vote(peer, term, message)
             case Vote():
                 self._on_vote(peer, term)
+            case Alive() if name == self.leader and term == self.term:
+                self.election_deadline_s = self._elections.close_busy_window(self._view)
             case Matched() | Conflict() | Alive():
                 self._on_append_response(peer, term, message)
             case WouldVote() if not self._rights.is_on_assigned_disk(name):
@@ -238,7 +260,7 @@ class Voter(RaftCore):
         elif self.role == "leader":
             raise FailStop(f"two leaders in term {term}: {leader.id} and this voter")
         self._become_follower()
-        self.record_leader_contact(leader.id)
+        self.record_leader_contact(leader.id, append.busy_ms / 1000)
 
         verdict = check_append(append, self._log)
         if isinstance(verdict, Conflict):
@@ -289,7 +311,8 @@ class Voter(RaftCore):
         has_voting_rights = self.followers.record_response(peer.id, answer)
         # Responses from other disks would keep a leader that cannot commit from stepping down.
         if has_voting_rights:
-            self.answered_s[peer] = self._now_s()
+            # Only a response extends this, so announcements cannot keep an isolated leader in office.
+            self.answered_s[peer] = self._answer_counts_until_s
         # A peer whose next entry is compacted needs a snapshot. Sending at once would only provoke its next conflict.
         log_has_next = self._log.first_index < self.followers[peer.id].next_index <= self._log.last_index
         if log_has_next and not isinstance(answer, Alive):
@@ -306,9 +329,10 @@ class Voter(RaftCore):
         """Send each connected follower its next batches and restart the heartbeat timer."""
         self.heartbeat_due_s = self._now_s() + self._timing.heartbeat_s
         self._notifier.record_sent(self._log.last_index, self.commit_index)
+        busy_ms = self.busy_window.remaining_ms(self._now_s())
         for name in self.followers.positions:
             for batch in self.followers[name].batches(self._log):
-                self._send(self._nodes[name], batch)
+                self._send(self._nodes[name], replace(batch, busy_ms=busy_ms) if busy_ms else batch)
 
     def _send_if_due(self) -> None:
         """As leader, send if the log grew, a peer needs other entries, or a new commit index has waited its delay."""
@@ -330,6 +354,7 @@ class Voter(RaftCore):
         self._set_term(term, None)
         self._become_follower()
         self.leader_node = None
+        self.election_deadline_s = self._elections.close_busy_window(self._view)
 
     def _leadership_ended(self) -> None:
         """Postpone the next election, undo speculative changes, and mark appended proposals' outcomes as unknown."""
@@ -339,6 +364,11 @@ class Voter(RaftCore):
         # and their callers can be promised neither outcome.
         self._checkpoint.roll_back_trial()
         self._proposals.mark_pending_unknown()
+        self.busy_window.close(self._now_s())
+        # The followers would otherwise wait for the rest of the window before they elect a successor.
+        if self.busy_window.may_be_awaited(self._now_s()):
+            for peer in self._nodes.values():
+                self._send(peer, Alive())
 
     def _postpone_election(self) -> None:
         """Restart the election timer with a new random timeout."""
@@ -400,11 +430,11 @@ class Voter(RaftCore):
             self.leader_node = None
             self.election_deadline_s += self._timing.raft_max_s  # later than any other voter's
 
-    def record_leader_contact(self, name: str) -> None:
+    def record_leader_contact(self, name: str, busy_s: float = 0.0) -> None:
         """Record contact with the leader and reset the election timer, even on a full disk."""
-        self._elections.record_leader_contact(name, self._now_s())
+        self._elections.record_leader_contact(name, self._now_s(), busy_s)
         self.leader_node = self._nodes[name]
-        self._postpone_election()
+        self.election_deadline_s = self._elections.silence_begins_s + self._draw_timeout_s()
 
     # ---- applying (hazards J, V, D)
 

@@ -1,10 +1,12 @@
 """A single voter without Raft, disks or listeners."""
 
 import asyncio
+import math
 import secrets
 import sqlite3
 import threading
 from collections.abc import AsyncIterator, Callable, Coroutine
+from contextlib import AbstractAsyncContextManager, nullcontext
 from dataclasses import asdict, dataclass
 from functools import partial
 from typing import Any, Final, NoReturn, TypeVar
@@ -12,7 +14,7 @@ from typing import Any, Final, NoReturn, TypeVar
 from fencepost.client.messages import Request, Response
 from fencepost.cluster.errors import Applied
 from fencepost.cluster.http.auth import Authenticator, Principal
-from fencepost.cluster.ports import Leadership, PeerClock, PeerStatus, Status
+from fencepost.cluster.ports import Leadership, LongWork, PeerClock, PeerStatus, Status
 from fencepost.models.uuid7 import uuid7
 from fencepost.runner.admission.service import Admission
 from fencepost.runner.checkpoint.apply.machine import Checkpoint
@@ -56,6 +58,7 @@ class MemoryNode:
 
     cluster_version = VERSION
     is_retired = False
+    busy_until_mono_s = -math.inf
 
     def __init__(self, machine: Checkpoint) -> None:
         self.db = sqlite3.connect(":memory:", isolation_level=None, check_same_thread=False)
@@ -73,6 +76,9 @@ class MemoryNode:
 
     async def barrier(self) -> int:
         return self.index
+
+    def long_work(self) -> AbstractAsyncContextManager[LongWork]:
+        return nullcontext(LongWork())
 
     async def read(self, query: Callable[[sqlite3.Connection], T]) -> T:
         return query(self.db)

@@ -10,7 +10,7 @@ from collections.abc import Callable, Sequence
 from typing import Final
 
 from fencepost.cluster.errors import NotApplied, NotAppliedReason, OutcomeUnknown
-from fencepost.cluster.ports import Clock, Status
+from fencepost.cluster.ports import MAX_BUSY_S, Clock, Status
 from fencepost.log import get_logger
 from fencepost.runner.checkpoint.ops import Op
 from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp
@@ -296,7 +296,11 @@ class Loop:
         """Return a new estimate of cluster time from this voter's clock and its peers' recent readings."""
         mono_s = self._clock.mono_s()
         wall_ms, peers = self._clock.wall_ms(), self._node.clocks()
-        clocks = fresh_clocks(wall_ms, peers, mono_s=mono_s, max_age_s=self._timing.clock_seen_s)
+        max_age_s = self._timing.clock_seen_s
+        # A busy window lets an owner outlast its peers' readings. Its own clock alone would then decide what is due.
+        if mono_s < self._node.busy_until_mono_s + max_age_s:
+            max_age_s += MAX_BUSY_S
+        clocks = fresh_clocks(wall_ms, peers, mono_s=mono_s, max_age_s=max_age_s)
         return estimate_time(
             before,
             clocks,

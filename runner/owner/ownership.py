@@ -5,7 +5,7 @@ import math
 from typing import Final, NoReturn
 
 from fencepost.cluster.errors import NotApplied, NotAppliedReason, OutcomeUnknown
-from fencepost.cluster.ports import Clock
+from fencepost.cluster.ports import MAX_BUSY_S, Clock
 from fencepost.log import get_logger
 from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.ops.results import result_of
@@ -193,7 +193,7 @@ class Ownership:
 
     async def _watchdog(self) -> NoReturn:
         """Watch the loop forever, and resign leadership if a turn hangs or the periodic one fails to start."""
-        seen, checks = 0, 0
+        seen, checks, excused_s = 0, 0, 0.0
         every_s = self._timing.stalled_s / WATCHDOG_CHECKS
         idle_checks = WATCHDOG_CHECKS + math.ceil(self._timing.pulse_s / every_s)
         while True:
@@ -201,7 +201,14 @@ class Ownership:
                 await self._elected.wait()
             await asyncio.sleep(every_s)
             stuck = self._loop.owned is not None and self._loop.steps == seen
-            checks = checks + 1 if stuck else 0
+            is_busy = self._clock.mono_s() < self._node.busy_until_mono_s
+            if not stuck:
+                checks, excused_s = 0, 0.0
+            elif is_busy and excused_s < MAX_BUSY_S:
+                # The loop waits for voters that are doing announced work. Further requests must not hide a real hang.
+                excused_s += every_s
+            else:
+                checks += 1
             seen = self._loop.steps
             if checks >= (WATCHDOG_CHECKS if self._loop.in_turn else idle_checks):
                 checks = 0

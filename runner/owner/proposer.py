@@ -5,11 +5,12 @@ are applied in order and see the same rows as they would in one command.
 """
 
 from collections.abc import Callable, Iterable, Sequence
+from functools import partial
 from typing import Final
 
 from msgspec import Struct
 
-from fencepost.cluster.errors import NotApplied, NotAppliedReason
+from fencepost.cluster.errors import Applied, NotApplied, NotAppliedReason
 from fencepost.log import get_logger
 from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.ops import Op
@@ -17,6 +18,7 @@ from fencepost.runner.checkpoint.ops.attempt_ops import ClaimOp
 from fencepost.runner.checkpoint.ops.results import OpResult, result_of
 from fencepost.runner.checkpoint.ops.schedule_ops import Materialise
 from fencepost.runner.checkpoint.ops.versions import downgrade, required_version
+from fencepost.runner.owner.long_work import is_long_command
 from fencepost.runner.owner.op_queue import QueuedOp, answer_all
 from fencepost.runner.owner.owned_epoch import Overtaken, OwnedEpoch
 from fencepost.runner.owner.quarantine import QUARANTINE_S, quarantine_key
@@ -111,7 +113,7 @@ class Proposer:
             actor=self._name,
             ops=tuple(item.op for item in items),
         )
-        applied = await self._node.propose(ops.encode(command), self._timing.propose_s, version)
+        applied = await self._replicate(command, items)
         result = result_of(applied.result)
         if result.verdict != "applied":
             answer_all(_caller_entries(items), _overtaken_error())
@@ -125,6 +127,16 @@ class Proposer:
             if item.entry is not None:
                 item.entry.answer(op_result)
         return [(item.op, op_result) for item, op_result in zip(items, result.results, strict=True)]
+
+    async def _replicate(self, command: ops.Command, items: Sequence[BatchItem]) -> Applied:
+        """Propose a command, and announce it first if it takes long to apply."""
+        propose = partial(self._node.propose, ops.encode(command), self._timing.propose_s, command.version)
+        if not await is_long_command(self._node, command, _caller_entries(items)):
+            return await propose()
+        async with self._node.long_work() as work:
+            applied = await propose()
+            work.entry_index = applied.index
+        return applied
 
 
 def _commands(items: list[BatchItem]) -> list[list[BatchItem]]:

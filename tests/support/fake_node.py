@@ -6,11 +6,12 @@ Proposals take virtual time. Tests choose the leader, delay proposals and inject
 import asyncio
 import sqlite3
 from collections.abc import AsyncIterator, Callable
+from contextlib import AbstractAsyncContextManager, nullcontext
 from dataclasses import dataclass, field
 from typing import TypeVar
 
 from fencepost.cluster.errors import Applied, NotApplied, NotAppliedReason, OutcomeUnknown
-from fencepost.cluster.ports import Leadership, PeerClock, PeerStatus, Status
+from fencepost.cluster.ports import Leadership, LongWork, PeerClock, PeerStatus, Status
 from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.apply.machine import Checkpoint
 from fencepost.runner.checkpoint.apply.restore import Restore, restore
@@ -73,6 +74,8 @@ class FakeNode:
         self.leader: str | None = None
         self.cluster_version = ops.VERSION
         self.is_retired = False
+        self.announced: list[LongWork] = []
+        self.busy_until_mono_s = float("-inf")
         self.peers: list[VirtualClock] = []
         self.others: list[PeerStatus] = []
         self.fails_trial: Callable[[ops.Op], bool] = lambda _: False
@@ -122,6 +125,10 @@ class FakeNode:
         """For use as `fail`: commit the command, but return `OutcomeUnknown` for the proposer to raise."""
         self.log.append(command)
         return OutcomeUnknown("the reply was lost")
+
+    def long_work(self) -> AbstractAsyncContextManager[LongWork]:
+        self.announced.append(LongWork())
+        return nullcontext(self.announced[-1])
 
     async def barrier(self) -> int:
         """Confirm leadership with one replication round and return the last log index."""

@@ -5,6 +5,7 @@ import hashlib
 import sqlite3
 from base64 import b64encode
 from collections.abc import AsyncIterator, Callable
+from contextlib import AbstractAsyncContextManager, nullcontext
 from dataclasses import dataclass, field
 from io import BytesIO
 from pathlib import Path
@@ -20,7 +21,7 @@ from fencepost.cluster.http.auth import Authenticator, Principal
 from fencepost.cluster.http.listener import Reply, Request
 from fencepost.cluster.http.problem import Problem
 from fencepost.cluster.http.routing import RouteTable
-from fencepost.cluster.ports import Leadership, PeerClock, PeerStatus, Status
+from fencepost.cluster.ports import Leadership, LongWork, PeerClock, PeerStatus, Status
 from fencepost.cluster.snapshot.copy import OpenCopy
 from fencepost.runner.authorization import MANAGEMENT
 from fencepost.runner.checkpoint.apply.idempotency import STORED_PROBLEM
@@ -100,6 +101,8 @@ class FakeNode:
         self.trouble: str | None = None
         self.no_tables: str | None = None
         self.is_retired = False
+        self.announced: list[LongWork] = []
+        self.busy_until_mono_s = float("-inf")
         self.applied_index = 40
         self.disks_low = False
         self.cluster_version = VERSION
@@ -130,6 +133,10 @@ class FakeNode:
 
     async def propose(self, command: bytes, within_s: float, version: int) -> Applied:  # noqa: ARG002 - named as the port names them
         raise AssertionError("management proposes nothing by itself")
+
+    def long_work(self) -> AbstractAsyncContextManager[LongWork]:
+        self.announced.append(LongWork())
+        return nullcontext(self.announced[-1])
 
     async def barrier(self) -> int:
         """Count the call, then hang or raise if scripted to, or return a fixed index."""

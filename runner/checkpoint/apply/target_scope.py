@@ -38,6 +38,11 @@ def allows_spec(targets: Sequence[str], spec: ScheduleSpec) -> bool:
     return not spec.is_rule and matches(targets, kind_of(spec.target), name)
 
 
+def allows_definition(targets: Sequence[str], spec: ScheduleSpec) -> bool:
+    """Return whether a new definition passes those checks of `ScopeCheck` that need no stored schedule."""
+    return allows_spec(targets, spec) and not _names_secret(spec.target)
+
+
 def allows_run(targets: Sequence[str], run: Run) -> bool:
     """Return whether the patterns allow the target that a run was created with. They never allow a notification."""
     return not run.is_notification and matches(targets, run.kind, run.endpoint or run.needs)

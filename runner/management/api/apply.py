@@ -53,6 +53,7 @@ from fencepost.runner.management.definitions.schedule import calendar_warnings, 
 from fencepost.runner.management.definitions.triggers import BadCalendar, Calendars
 from fencepost.runner.management.forms.blocked import describe_problem
 from fencepost.runner.management.forms.deployment_text import describe_caution, explain_strict_refusal
+from fencepost.runner.owner.long_work import is_long_check
 from fencepost.runner.params import default_target, has_required_params
 from fencepost.runner.schedule_spec import (
     After,
@@ -165,7 +166,7 @@ def prepare(_: sqlite3.Connection, body: ApplyBody, principal: Principal, option
         checks = _Checks(matched, plan, frozenset(body.checked_tasks or ()), finish, warnings, review)
         return _check_later_steps(principal, [row.schedule_id for row in plan.remaining], _slice_read(checks, 0))
 
-    return Read(start, needs_fleet=True, needs_commit=True)
+    return Read(start, needs_fleet=True, needs_commit=True, is_long=is_long_check(op, principal.targets))
 
 
 def _match(commit: Commit, op: Apply) -> tuple[Apply, Deployment]:

@@ -24,6 +24,7 @@ from fencepost.runner.management.api.request_kinds import Read
 from fencepost.runner.management.api.stopped_work import notes_on_stop
 from fencepost.runner.management.forms.deployment_text import describe_caution
 from fencepost.runner.management.forms.fact_text import describe_keys
+from fencepost.runner.owner.long_work import is_long_check
 from fencepost.runner.schedule_spec import EndpointSpec, ScheduleSpec
 
 _KEYS_LOOK_OLD: Final = (
@@ -66,7 +67,7 @@ def preview(principal: Principal, op: Apply, warnings: list[str], cautions: list
             notes=notes_on_stop(db, plan.deployment.pruned_names) or UNSET,
         )
 
-    return Read(query, needs_commit=True, needs_clock=True)
+    return Read(query, needs_commit=True, needs_clock=True, is_long=is_long_check(op, principal.targets))
 
 
 def _check_listing_names(commit: Commit, op: Apply) -> ApplyPlan | OpResult:

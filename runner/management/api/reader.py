@@ -3,6 +3,7 @@
 import asyncio
 import sqlite3
 from collections.abc import Callable, Generator
+from contextlib import nullcontext
 from dataclasses import dataclass
 from functools import partial
 from itertools import islice
@@ -61,7 +62,8 @@ class Reader:
         """Follow nested reads and steps to their final value, yielding to the event loop in between."""
         while isinstance(value, Read | Generator):
             if isinstance(value, Read):
-                value = await self.read(partial(self._query, value))
+                async with self.node.long_work() if value.is_long else nullcontext():
+                    value = await self.read(partial(self._query, value))
                 continue
             result = await self.run_budgeted(partial(_advance, value))
             if result is None:

@@ -63,6 +63,7 @@ class Read:
         needs_liveness: it is also given `IsStillRunning`, as `is_running`.
         needs_clock: it is also given this voter's time, as `now_ms`; the checkpoint's time does not advance while it is idle.
         needs_commit: it is also given a read-only `Commit` with that time and the cluster version, as `commit`.
+        is_long: it can stall the event loop, so an owner announces it to the other voters.
     """
 
     query: Callable[..., object]
@@ -71,6 +72,7 @@ class Read:
     needs_commit: bool = False
     needs_fleet: bool = False
     needs_liveness: bool = False
+    is_long: bool = False
 
 
 @dataclass(frozen=True, slots=True)

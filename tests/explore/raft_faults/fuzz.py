@@ -22,6 +22,7 @@ from fencepost.cluster.storage.disk_identity import read_identity
 from fencepost.cluster.storage.disk_space import RESERVE_BYTES
 from tests.explore.raft_faults.corruption import corrupt_byte, corrupt_entry, roll_back_log
 from tests.explore.raft_faults.disk import Disk
+from tests.explore.raft_faults.long_work import LongCommand
 from tests.explore.raft_faults.losses import Losses
 from tests.explore.raft_faults.recording import files_watched
 from tests.explore.raft_faults.world import World
@@ -48,6 +49,11 @@ class Faults:
         )  # separate stream, so other faults are unaffected
         self._stall_random = Random(f"stalls {world.random.getstate()}")
         self._transfer_random = Random(f"transfers {world.random.getstate()}")
+        self._busy_random = Random(f"long work {world.random.getstate()}")
+        self._long_work_chance = self._busy_random.choice((0.0, 0.02))
+        older_share = self._busy_random.choice((0.0, 0.5))
+        world.without_busy_window = {name for name in world.names if self._busy_random.random() < older_share}
+        self._long_commands: list[LongCommand] = []
 
     def step(self) -> None:
         """Run due repairs, draw and inject this step's faults, and schedule the restart of dead voters."""
@@ -87,6 +93,8 @@ class Faults:
             self._corrupt(lambda disk, identity: corrupt_byte(disk, identity, self._corruption_random))
         if self._stall_random.random() < self._stall_chance:
             self._stall_disk()
+        if self._busy_random.random() < self._long_work_chance:
+            self._begin_long_work()
         self._stall_checkpoint()
         self._interrupt_transfers()
         for name in world.names:
@@ -157,6 +165,17 @@ class Faults:
         name = leader if leader and self._random.random() < 0.5 else self._random.choice(self._world.names)
         if name in self._world.live:
             self._world.live[name].stalled_until_s = self._world.now_s + 1.5 * self._random.random()
+
+    def _begin_long_work(self) -> None:
+        """Give the leader a command that stalls each voter in turn, sometimes for longer than the busy window."""
+        if (leader := self._world.leader()) is not None:
+            leader_s, followers_s = self._busy_random.choices((0.1, 1.0, 2.5, 6.0), (8, 8, 3, 1), k=2)
+            self._long_commands.append(LongCommand(self._world, leader, leader_s, followers_s))
+
+    def stop_long_work(self) -> None:
+        """Keep the long commands that are still under way from stalling a healed cluster."""
+        for command in self._long_commands:
+            command.leader_s = command.followers_s = 0.0
 
     def _break_disk(self, leader: str | None) -> None:
         """Inject an I/O error. The voter must stop without acknowledging unstored data."""
@@ -334,6 +353,7 @@ def _run_faults_and_heal(world: World, *, mostly_stalls: bool) -> None:
         faults.step()
         world.step(0.005 + 0.035 * world.random.random())
     if not world.violations:
+        faults.stop_long_work()
         _heal(world, faults.losses)
 
 

@@ -6,7 +6,10 @@ from contextlib import contextmanager, nullcontext, suppress
 from random import Random
 from typing import TYPE_CHECKING
 
+from msgspec.structs import replace
+
 from fencepost.cluster.errors import FailStop
+from fencepost.cluster.messages import Append, decode_frame, encode_frame
 from fencepost.cluster.raft.replica import Replica
 from fencepost.cluster.storage.disk_identity import read_identity
 from fencepost.cluster.storage.disk_space import RESERVE_BYTES
@@ -183,7 +186,17 @@ class Process:
         self.replica.connected(link)
 
     def received(self, link: End, frame: bytes) -> None:
+        if self.name in self._world.without_busy_window:
+            frame = _without_announcement(frame)
         self.replica.received(link, frame)
 
     def disconnected(self, link: End) -> None:
         self.replica.disconnected(link)
+
+
+def _without_announcement(frame: bytes) -> bytes:
+    """Return a frame as a release before 0.8.0 reads it."""
+    decoded = decode_frame(frame)
+    if not isinstance(decoded.message, Append):
+        return frame
+    return encode_frame(replace(decoded, message=replace(decoded.message, busy_ms=0)))

@@ -12,7 +12,7 @@ from fencepost.cluster.entry import COMPARE, RAISE
 from fencepost.cluster.errors import Applied, FailStop, NotApplied, NotAppliedReason, OutcomeUnknown
 from fencepost.cluster.messages import Digests, Piece, VoterStatus, decode_frame
 from fencepost.cluster.ports import Identity, Timing
-from fencepost.cluster.raft.proposals import Outcome
+from fencepost.cluster.raft.proposals import Outcome, OutcomeCallback
 from fencepost.cluster.snapshot.compaction import DEFAULT_BOUNDS, Bounds
 from fencepost.cluster.storage.disk_identity import Tables, create_disk, replacement_identity
 from fencepost.cluster.storage.disk_space import unlimited_space
@@ -75,6 +75,7 @@ class World:
             create_disk(self.disks[name].folder, self.identities[name], tables(home) if restored else None)
             self.disks[name].disk_id = members[name]
         self.versions = dict.fromkeys(self.names, 1)  # of the program that each starts next
+        self.without_busy_window: set[str] = set()  # voters that run a release before 0.8.0
         self.free = dict.fromkeys(self.names, unlimited_space())
         self.live: dict[str, Process] = {}
         self.network = Network(self.random, self.live, self.history)  # type: ignore[arg-type]  # a dict is invariant
@@ -209,7 +210,7 @@ class World:
             if self.extra_ticks and not process.due:
                 self._tick_early(process)
             for _ in range(3):
-                if not process.due:
+                if not process.due or process.stalled_until_s > self.now_s:
                     break
                 process.tick()
                 if process.flushing:
@@ -258,7 +259,15 @@ class World:
 
     # ---- clients
 
-    def propose(self, name: str, size: int = 0, kind: str = "", within_s: float = math.inf, version: int = 1) -> str:
+    def propose(
+        self,
+        name: str,
+        size: int = 0,
+        kind: str = "",
+        within_s: float = math.inf,
+        version: int = 1,
+        then: OutcomeCallback = lambda _: None,
+    ) -> str:
         """Propose a new command, prefixed with `kind` and padded by `size`; return its text, the key in `answers`."""
         op = f"{kind}op{len(self.answers) + 1}{'x' * size}"
         self.answers[op] = []
@@ -268,18 +277,19 @@ class World:
             return op
         self.proposed_to[op] = process
         try:
-            process.replica.propose(op.encode(), partial(self._answer, op), within_s, version)
+            process.replica.propose(op.encode(), partial(self._answer, op, then), within_s, version)
         except NotApplied as error:
-            self._answer(op, error)
+            self._answer(op, then, error)
         return op
 
-    def _answer(self, op: str, outcome: Outcome) -> None:
-        """Record a proposal's outcome, and add an acknowledgement to the history."""
+    def _answer(self, op: str, then: OutcomeCallback, outcome: Outcome) -> None:
+        """Record a proposal's outcome, add an acknowledgement to the history, and pass the outcome to `then`."""
         self.answers[op].append(outcome)
         self.answered += 1
         if isinstance(outcome, Applied):
             self.acknowledged.add(op)
             self.history.record(Answered(self.proposed_to[op].name, outcome))
+        then(outcome)
 
     def read_through_barrier(self, name: str) -> None:
         """Start a linearizable read, which `check` requires to see every command acknowledged so far."""
