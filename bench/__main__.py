@@ -13,6 +13,7 @@ from bench.scenarios import (
     backlog,
     blocked_work,
     bulk,
+    busy_host,
     cold_start,
     commands,
     consoles,
@@ -73,6 +74,7 @@ TARGET_SCENARIOS = (
     "schedule-burst",
     "undelayed",
     "apply-stall",
+    "busy-host",
     "realistic",
 )
 SCALING_SCENARIOS = (
@@ -180,7 +182,7 @@ def _add_target_arguments(parser: ArgumentParser) -> None:
         "--against",
         metavar="COMMIT",
         help="compare with this commit in submit-cost, submit-to-*, *-slots, schedule-burst, undelayed, worker-kills,"
-        " apply-stall, election, bulk and overload",
+        " apply-stall, busy-host, election, bulk and overload",
     )
     parser.add_argument(
         "--build",
@@ -313,6 +315,7 @@ def _measure_targets(options: Namespace, folder: Path) -> None:
         "schedule-burst": lambda: schedule_burst.run(folder, rounds, compared, options.burst),
         "undelayed": lambda: against.run_undelayed(folder, rounds, compared),
         "apply-stall": lambda: stalls.run_with_parameters(folder, rounds, compared),
+        "busy-host": lambda: busy_host.run(folder, rounds, compared),
         "realistic": lambda: realistic.run(folder, rounds, build, options.conditions),
     }
     for name in TARGET_SCENARIOS:

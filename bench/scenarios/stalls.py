@@ -41,7 +41,7 @@ def run(folder: Path, rounds: int) -> None:
     results: dict[str, list[tuple[int, int, int]]] = {}
     for n in range(rounds):
         with runners.running(folder / f"stalls{n}", runners.Setup(probe=PROBE)) as voters:
-            token = _application_token(voters)
+            token = application_token(voters)
             for label, requests in _cases(voters):
                 results.setdefault(label, []).append(_measure(voters, token, requests))
                 print_progress(f"{label}: {results[label][-1]}")
@@ -68,25 +68,25 @@ def run_with_parameters(folder: Path, rounds: int, builds: Sequence[Build]) -> N
 
 def _measure_with_parameters(folders: Iterator[Path], build: Build) -> Figures:
     cases = {
-        "Create them, ms": _with_parameters(changed=0),
-        "Apply them unchanged, ms": _with_parameters(changed=0),
-        "Edit one default of each, ms": _with_parameters(changed=1),
-        "Edit all other defaults, ms": _with_parameters(changed=PARAMETERS),
+        "Create them, ms": with_parameters(changed=0),
+        "Apply them unchanged, ms": with_parameters(changed=0),
+        "Edit one default of each, ms": with_parameters(changed=1),
+        "Edit all other defaults, ms": with_parameters(changed=PARAMETERS),
     }
     figures: Figures = {}
     with runners.running(next(folders), runners.Setup(build, probe=PROBE)) as voters:
-        token = _application_token(voters)
+        token = application_token(voters)
         for label, body in cases.items():
             figures[label], _, _ = _measure(voters, token, [(DEPLOY, body)])
         voters.processes.kill(*voters.ports)
     return figures | {LONGEST: max(figures.values())}
 
 
-def _with_parameters(changed: int) -> dict[str, object]:
+def with_parameters(changed: int, new: str = "new") -> dict[str, object]:
     """Return an apply body with the most schedules allowed. Each has its own defaults; `changed` of them are new."""
     schedules = []
     for n in range(MAX_SCHEDULES):
-        params = {f"option_{i}": {"default": f"{'new' if i < changed else 'old'}-{n}"} for i in range(PARAMETERS)}
+        params = {f"option_{i}": {"default": f"{new if i < changed else 'old'}-{n}"} for i in range(PARAMETERS)}
         schedules.append(_schedule(f"s{n}", n, {"cron": f"{n % 60} {n // 60} * * *"}) | {"params": params})
     return {"schedules": schedules}
 
@@ -138,7 +138,7 @@ def _schedule(name: str, argument: int, when: Mapping[str, object]) -> dict[str,
     return {"namespace": "bench", "name": name, **when, "call": {"task": "billing.charge", "args": {"n": argument}}}
 
 
-def _application_token(voters: runners.Runners) -> str:
+def application_token(voters: runners.Runners) -> str:
     """Add a credential limited to a namespace and to target patterns, whose requests take the most checks."""
     invitation, token = secrets.token_hex(32), secrets.token_hex(32)
     scope = {"name": "billing", "role": "operator", "namespaces": ["bench"], "targets": ["task:billing.*"]}
