@@ -107,11 +107,13 @@ class VoterStatus(Struct, frozen=True, array_like=True, tag=1):
     """Sent on connection and every second. Used for the first election and for status reports.
 
     Attributes:
-        version: the highest cluster version that the sender supports.
+        version: the highest cluster version that the sender allows. Under a hold it is the held one, which leaders of
+            every release therefore obey.
         low: the sender's disk is nearly full.
         doubts: the sender considers its tables corrupt and needs a snapshot.
         tzdata: version of the sender's time zone data; informational.
         disk_bytes: the sender's free space, the size of its tables and of their free pages; informational.
+        version_without_hold: only under a hold, the highest cluster version that the sender supports; informational.
     """
 
     last_index: Index
@@ -120,6 +122,7 @@ class VoterStatus(Struct, frozen=True, array_like=True, tag=1):
     doubts: bool = False
     tzdata: ShortText = ""
     disk_bytes: tuple[Count, Count, Count] | None = None
+    version_without_hold: Version | None = None
 
 
 class Append(Struct, frozen=True, array_like=True, tag=2):

@@ -92,6 +92,7 @@ class Node:
         bounds: Bounds = DEFAULT_BOUNDS,
         free_bytes: FreeBytes | None = None,
         tzdata: str = "",
+        held_version: int | None = None,
     ) -> Self:
         """Lock, validate and open a voter's data directory.
 
@@ -101,6 +102,7 @@ class Node:
             bounds: compaction and snapshot limits.
             free_bytes: reports free space; by default, that of the directory's file system.
             tzdata: time zone data version to announce to peers.
+            held_version: keep the cluster version from rising above this one, which `machine` must support.
 
         Raises:
             Unfit: the directory, configuration or installed PySyncObj is unusable. Nothing on disk was changed.
@@ -132,6 +134,7 @@ class Node:
                     bounds=bounds,
                     free_bytes=free_bytes or free_space_probe(data_dir),
                     tzdata=tzdata,
+                    held_version=held_version,
                 )
             undo.pop_all()
         return cls(replica, lock, executor, clock, data_dir)

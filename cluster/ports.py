@@ -197,6 +197,7 @@ class PeerStatus:
         tzdata: its time zone data version, if it reports one.
         behind: its log lacks committed entries and is not catching up, so it cannot help to commit.
         disk_bytes: its free space, the size of its tables and of their free pages, if it reports them.
+        held_version: it keeps the cluster version from rising above this; as last reported, if it is disconnected.
     """
 
     name: str
@@ -210,6 +211,7 @@ class PeerStatus:
     tzdata: str = ""
     behind: bool = False
     disk_bytes: tuple[int, int, int] | None = None
+    held_version: int | None = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -3,6 +3,8 @@
 A voter stops at a command that it cannot apply. During an upgrade, the leader therefore accepts newer commands only
 after an entry has raised the cluster version, which it appends once every voter has announced support. Releases older
 than the cluster version refuse to start.
+
+A voter with a hold announces the held version instead of its own, so that the older release can still come back.
 """
 
 from collections.abc import Collection
@@ -13,15 +15,21 @@ from fencepost.cluster.raft.proposals import Proposals
 from fencepost.cluster.storage.checkpoint_db import CheckpointStore
 
 
+def allowed_version(checkpoint: CheckpointStore, peers: Peers) -> int:
+    """Return the highest version to which this voter lets the cluster rise. It may be below the current one."""
+    supported = checkpoint.supported_version
+    return supported if peers.own_held_version is None else min(supported, peers.own_held_version)
+
+
 def propose_version_raise(
     proposals: Proposals, checkpoint: CheckpointStore, peers: Peers, counting: Collection[str]
 ) -> None:
-    """Queue a cluster version increase if every voter is connected, may vote and supports a higher version.
+    """Queue a cluster version increase if every voter is connected, may vote and allows a higher version.
 
     The leader repeats this until the entry is applied. The version never falls, so a repeat changes nothing.
     `counting` names the connected peers that have voting rights.
     """
-    version = min(checkpoint.supported_version, peers.common_version(counting))
+    version = min(allowed_version(checkpoint, peers), peers.common_version(counting))
     if version > checkpoint.cluster_version:
         proposals.enqueue_version_raise(version)
 

@@ -19,9 +19,11 @@ class _PeerState:
     """A peer's last reported state. All fields after `applied_index` are reset on disconnect."""
 
     clock: PeerClock | None = None
+    held_version: int | None = None  # its hold on the cluster version
     applied_index: int = INITIAL_INDEX
     genesis: int = 0  # the index of its only entry, if it has no history
-    version: int = 0  # the highest cluster version that it supports
+    version: int = 0  # the highest cluster version that it allows
+    supported_version: int = 0  # higher than `version` only under a hold
     full: bool = False  # its last response was `Full`
     full_term: int = 0  # the term of that response
     low: bool = False  # its disk is nearly full
@@ -38,10 +40,12 @@ class Peers:
     Attributes:
         links: the current link of each linked peer.
         own_tzdata: the time zone data version that this voter announces.
+        own_held_version: this voter's hold on the cluster version, or None.
     """
 
-    def __init__(self, peers: Collection[str], own_tzdata: str = "") -> None:
+    def __init__(self, peers: Collection[str], own_tzdata: str = "", own_held_version: int | None = None) -> None:
         self.own_tzdata = own_tzdata
+        self.own_held_version = own_held_version
         self._states = {peer: _PeerState() for peer in sorted(peers)}
         self._confirmed: set[str] = set()  # the peers heard from since any of them last announced a new version
         self.links: dict[str, Link] = {}
@@ -64,6 +68,7 @@ class Peers:
         state = self._states[link.peer]
         state.genesis, state.version, state.full, state.low, state.doubts = 0, 0, False, False, False
         state.tzdata, state.disk_bytes, state.lag, state.own_lag = "", None, Lag(), Lag()
+        state.supported_version = 0
 
     def record_frame(self, peer: str, frame: Frame, seen_mono_s: float) -> None:
         """Update a peer's clock, applied index and status from a frame.
@@ -83,6 +88,8 @@ class Peers:
                     self._confirmed.clear()
                 state.version, state.low, state.doubts, state.tzdata = version, low, doubts, tzdata
                 state.disk_bytes = frame.message.disk_bytes
+                state.supported_version = frame.message.version_without_hold or version
+                state.held_version = None if frame.message.version_without_hold is None else version
                 state.genesis = last_index if frame.term == 0 and last_index <= TABLES_INDEX else 0
             case Full():
                 state.full, state.full_term = True, frame.term
@@ -141,7 +148,7 @@ class Peers:
         return tuple(peer for peer in self.with_disk_space() if not self._states[peer].doubts)
 
     def common_version(self, counting: Collection[str]) -> int:
-        """Return the highest cluster version that every peer can apply.
+        """Return the highest cluster version that every peer can apply and allows.
 
         It is 0 if a peer is unconfirmed, or is not in `counting`: the connected peers that have voting rights.
 
@@ -170,7 +177,8 @@ class Peers:
                 suffrage=voting_status(peer, disk) if disk else "",
                 full=self._states[peer].full,
                 low=self._states[peer].low or self._states[peer].full,
-                version=self._states[peer].version,
+                version=self._states[peer].supported_version,
+                held_version=self._states[peer].held_version,
                 tzdata=self._states[peer].tzdata,
                 behind=self._states[peer].lag.is_behind,
                 disk_bytes=self._states[peer].disk_bytes,

@@ -74,6 +74,7 @@ class Replica:
         bounds: Bounds = DEFAULT_BOUNDS,
         free_bytes: FreeBytes = unlimited_space,
         tzdata: str = "",
+        held_version: int | None = None,
     ) -> None:
         """Take over the stores and run crash recovery on them. The caller shuts down the executor after `close()`.
 
@@ -90,7 +91,7 @@ class Replica:
         self._randomness = randomness
         self._inbox: deque[Callable[[], None]] = deque()
         self._rights = VotingRights(identity, log, checkpoint)
-        self._peers = Peers([member for member in identity.members if member != identity.name], tzdata)
+        self._peers = Peers([member for member in identity.members if member != identity.name], tzdata, held_version)
         self._outbox = Outbox(self._peers.links, clock)
         self._proposals = Proposals()
         self._disk_space = DiskSpace(free_bytes, checkpoint.reusable_bytes)

@@ -3,6 +3,7 @@
 from fencepost.cluster.membership.voting_rights import VotingRights
 from fencepost.cluster.messages import VoterStatus
 from fencepost.cluster.ports import Identity, PeerStatus, Status
+from fencepost.cluster.raft.cluster_version import allowed_version
 from fencepost.cluster.raft.integrity import IntegrityMonitor
 from fencepost.cluster.raft.peers import Peers
 from fencepost.cluster.raft.voter import Voter
@@ -15,9 +16,16 @@ def status_message(
     log: LogStore, checkpoint: CheckpointStore, peers: Peers, disk_space: DiskSpace, integrity: IntegrityMonitor
 ) -> VoterStatus:
     """Assemble the status that this voter sends to its peers."""
-    version, disk_bytes = checkpoint.supported_version, disk_space.reported_bytes
     last_index = log.last_index if log.detached is None and not disk_space.full else log.synced_index
-    return VoterStatus(last_index, version, disk_space.low, integrity.is_corrupt, peers.own_tzdata, disk_bytes)
+    return VoterStatus(
+        last_index,
+        version=allowed_version(checkpoint, peers),
+        low=disk_space.low,
+        doubts=integrity.is_corrupt,
+        tzdata=peers.own_tzdata,
+        disk_bytes=disk_space.reported_bytes,
+        version_without_hold=None if peers.own_held_version is None else checkpoint.supported_version,
+    )
 
 
 def build_status(
@@ -43,6 +51,7 @@ def build_status(
         full=disk_space.full,
         low=disk_space.low,
         version=checkpoint.supported_version,
+        held_version=peers.own_held_version,
         tzdata=peers.own_tzdata,
         behind=peers.own_lag_problem is not None,
         disk_bytes=disk_space.reported_bytes,

@@ -49,6 +49,7 @@ TITLES: Final = {
     "unhealthy_schedules": "unhealthy schedules",
     "unresolved": "runs with an unknown outcome",
     "upgrading": "an unfinished upgrade",
+    "version_held": "a hold on the cluster version",
     "voter_behind": "a voter that is behind",
     "voter_unreachable": "an unreachable voter",
     "worker_certificate": "an expiring worker certificate",

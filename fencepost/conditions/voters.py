@@ -10,6 +10,7 @@ from fencepost.conditions.definition import SOON_S, Catalog, Finding, Message, o
 from fencepost.manual import cite
 from fencepost.models.cluster import StatusForm
 from fencepost.models.conditions import ConditionKey
+from fencepost.models.version_hold import HOLD_VARIABLE, RELEASE_HOLD, describe_holders
 from fencepost.models.wording import format_duration, plural
 
 BACKUP_OLD: Final = timedelta(days=2)
@@ -318,7 +319,43 @@ def _tzdata_mismatch(status: StatusForm) -> Iterator[Finding]:
     notify_after_s=None,
 )
 def _upgrading(status: StatusForm) -> Iterator[Finding]:
-    is_new = status.term == 0 or health.is_joining(status)  # it has yet to learn the cluster version from a leader
     upgraded = [voter.name for voter in status.voters if (voter.version or 0) > status.cluster_version]
-    if upgraded and not is_new:
-        yield Finding(f"Upgrade in progress; upgraded: {', '.join(upgraded)}.")
+    if not upgraded or not _knows_cluster_version(status):
+        return
+    cause = f"Upgrade in progress; upgraded: {', '.join(upgraded)}."
+    if all(held > status.cluster_version for held in _held_versions(status).values()):
+        yield Finding(cause)
+    elif any(voter.version == status.cluster_version for voter in status.voters):
+        yield Finding(cause, next_step="Under the hold, you can upgrade the others or roll these back.")
+
+
+@catalog.define(
+    "version_held",
+    "info",
+    subject="cluster",
+    cause=f"A voter's `{HOLD_VARIABLE}` keeps the cluster version from rising, so that an upgrade can be rolled back.",
+    next_step=f"{RELEASE_HOLD}. See {cite('docs/operate/upgrade.md')}.",
+    notify_after_s=None,  # alerts are replicated, and the release that may come back does not know this one
+)
+def _version_held(status: StatusForm) -> Iterator[Finding]:
+    if not (held := _held_versions(status)):
+        return
+    lowest, current, holders = min(held.values()), status.cluster_version, describe_holders(held)
+    if lowest < current:
+        yield Finding(
+            f"The cluster version is already {current}, and {holders} cannot lower it: do not roll back to a release"
+            f" that supports only {lowest}."
+        )
+    elif lowest > current and _knows_cluster_version(status):
+        yield Finding(f"The cluster version is {current}, and {holders} still lets it rise to {lowest}.")
+    else:
+        yield Finding(f"The cluster version is held at {lowest} by {holders}, so features of later versions are off.")
+
+
+def _held_versions(status: StatusForm) -> dict[str, int]:
+    return {voter.name: voter.held_version for voter in status.voters if voter.held_version is not None}
+
+
+def _knows_cluster_version(status: StatusForm) -> bool:
+    """Return False for a new voter, which has yet to learn it from a leader."""
+    return status.term > 0 and not health.is_joining(status)

@@ -73,6 +73,7 @@ class VoterForm(Struct, frozen=True):
         free_bytes: in its data directory; null if it is disconnected or does not report it.
         data_bytes: the size of its tables, and so of a snapshot; null likewise.
         reusable_bytes: the part of `data_bytes` that is free pages; null likewise.
+        held_version: its `FENCEPOST_HOLD_CLUSTER_VERSION`, as last reported; null without a hold.
     """
 
     name: str
@@ -89,6 +90,7 @@ class VoterForm(Struct, frozen=True):
     free_bytes: int | None = None
     data_bytes: int | None = None
     reusable_bytes: int | None = None
+    held_version: int | None = None
 
 
 class PlacesForm(Struct, frozen=True):
@@ -298,7 +300,8 @@ class StatusForm(Struct, frozen=True, kw_only=True):
 
     Attributes:
         caller: the request's credential.
-        cluster_version: the version that all voters support; it rises once all are upgraded and never falls.
+        cluster_version: the version that all voters support; it rises once all are upgraded and none holds it,
+            and never falls.
         owner: name of the owning voter, or null if this one knows of none.
         workers: null unless this voter is the owner.
         unheard: see `WorkersForm`; null unless this voter is the owner.

@@ -3,6 +3,7 @@
 import asyncio
 import dataclasses
 import gc
+import os
 import secrets
 import shutil
 import socket
@@ -33,6 +34,7 @@ from fencepost.cluster.ports import Clock, Randomness, Status
 from fencepost.cluster.transport.websocket import PeerLinks
 from fencepost.config.files import NodeConfig, load_node
 from fencepost.config.secret import only_certificates
+from fencepost.config.version_hold import read_held_version
 from fencepost.config.voter_addresses import open_address_book
 from fencepost.models.calls import Change
 from fencepost.process.certificates import load_voter_tls
@@ -111,6 +113,7 @@ def run(config: NodeConfig, config_file: Path, open_input: OpenInput, *, trust_c
 
     Raises:
         Unfit: a data folder or an address cannot be used; nothing on disk was changed.
+        InputError: the hold on the cluster version is invalid.
     """
     require_sqlite()
     log_to_stderr(node=config.name)
@@ -232,6 +235,9 @@ def _build_runner(config: NodeConfig, node: Node, machine: Checkpoint, clock: Cl
 
 
 def _open_node(config: NodeConfig, machine: Checkpoint, clock: Clock, randomness: Randomness) -> Node:
+    held_version = read_held_version(os.environ, machine.version)
+    if held_version is not None:
+        _log.info("holding the cluster version", at=held_version)
     return Node.open(
         config.data_dir,
         name=config.name,
@@ -242,6 +248,7 @@ def _open_node(config: NodeConfig, machine: Checkpoint, clock: Clock, randomness
         randomness=randomness,
         timing=config.raft,
         tzdata=zones.version(),
+        held_version=held_version,
     )
 
 

@@ -97,7 +97,9 @@ class ReplicaHarness:
         machine: StateMachine | None = None,
         seed: int = 1,
         bounds: Bounds = DEFAULT_BOUNDS,
+        held_version: int | None = None,
     ) -> None:
+        self._held_version = held_version
         self.executor, self.bounds = ManualExecutor(), bounds
         self.clock, self.identity, self.home = ManualClock(), identity(voters=voters), home
         self.machine, self._seed = machine or AppendMachine(), seed
@@ -121,6 +123,7 @@ class ReplicaHarness:
             executor=self.executor,
             bounds=self.bounds,
             free_bytes=lambda: self.free_bytes,
+            held_version=self._held_version,
         )
         self.links: dict[str, FakeLink] = {}
 

@@ -60,6 +60,7 @@ from fencepost.runner.management.api.result_advice import ADVISERS
 from fencepost.runner.management.api.router import Endpoint
 from fencepost.runner.management.api.stopped_work import NOTED_OPS, notes_on
 from fencepost.runner.management.api.stored_refusals import store_refusal
+from fencepost.runner.management.api.version_hold import naming_hold
 from fencepost.runner.management.forms.explain import FIRST_ELECTION
 from fencepost.runner.owner.successor import has_disk_space
 from fencepost.runner.ports import CheckpointCache
@@ -188,7 +189,8 @@ class Management:
 
     async def _read_as_owner(self, parsed: Read, principal: Principal) -> Reply | None:
         """Answer linearizably; None if this voter cannot confirm that it still leads."""
-        return await self.reader(principal).reply(parsed) if await self.confirm_leadership() else None
+        with naming_hold(self.node):  # a dry run is refused as its change would be
+            return await self.reader(principal).reply(parsed) if await self.confirm_leadership() else None
 
     async def confirm_leadership(self) -> bool:
         """Confirm leadership within `BARRIER_TIMEOUT_S`. On success the tables contain every committed change."""
@@ -236,12 +238,13 @@ class Management:
 
         Any change first has its idempotency key validated and is charged to the caller's rate limit.
         """
-        if not isinstance(parsed, OwnerRequest):
-            return await self._submit_change(endpoint, parsed, request)
-        if parsed.is_change:
-            await self._check_key_and_rate(request)
-        answer = await parsed.answer(self)
-        return await self.reader(request.principal).reply(answer) if isinstance(answer, Read) else answer
+        with naming_hold(self.node):
+            if not isinstance(parsed, OwnerRequest):
+                return await self._submit_change(endpoint, parsed, request)
+            if parsed.is_change:
+                await self._check_key_and_rate(request)
+            answer = await parsed.answer(self)
+            return await self.reader(request.principal).reply(answer) if isinstance(answer, Read) else answer
 
     async def _check_key_and_rate(self, request: Request) -> Operation:
         """Validate a change's Idempotency-Key, charge the rate limit and return its `Operation`; raise 400 or 429."""

@@ -268,7 +268,9 @@ _ADVICE: Final = {
     "unknown_pool": Advice("the pool does not exist", "add a [[pool]] or name an existing one"),
     "until_has_passed": Advice("--until is in the past", "give a future time"),
     "upgrade_pending": Advice(
-        "this needs a later cluster version", "upgrade every voter, and check with {}", "fencepost status"
+        "this needs a later cluster version",
+        "{} names the voters that hold it with FENCEPOST_HOLD_CLUSTER_VERSION, or shows an unfinished upgrade",
+        "fencepost status",
     ),
     "value_taken": Advice("another credential has this token", "join again"),
 }

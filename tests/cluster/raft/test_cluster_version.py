@@ -25,3 +25,40 @@ def test_a_barrier_completes_at_the_version_that_all_voters_support(tmp_path, ol
     harness.replica.tick()
     acknowledge_all(harness, term)
     assert versions == [expected]
+
+
+def leader_of_version_3(home, held_version):
+    """Return a leader that supports version 3, and its term."""
+    harness = ReplicaHarness(home, held_version=held_version)
+    harness.machine.version = 3
+    for peer in ("node2", "node3"):
+        harness.link(peer, f"s-{peer}")
+    return harness, become_leader(harness)
+
+
+def version_after_announcements(harness, term, held_by_node3):
+    last_index = harness.log.last_index
+    plain = VoterStatus(last_index, 3)
+    held = plain if held_by_node3 is None else VoterStatus(last_index, held_by_node3, version_without_hold=3)
+    for peer, status in (("node2", plain), ("node3", held), ("node2", plain)):
+        harness.receive(peer, term, status)
+    harness.replica.barrier(lambda _: None)
+    harness.replica.tick()
+    acknowledge_all(harness, term)
+    return harness.replica.cluster_version
+
+
+@pytest.mark.parametrize(
+    ("leader", "follower", "expected"), [(None, None, 3), (2, None, 2), (None, 2, 2), (1, 2, 1), (2, 1, 1), (3, 3, 3)]
+)
+def test_the_version_rises_to_the_lowest_hold(tmp_path, leader, follower, expected):
+    harness, term = leader_of_version_3(tmp_path, leader)
+    assert version_after_announcements(harness, term, follower) == expected
+    assert {frame.message.version for frame in harness.links["node2"].sent(VoterStatus)} == {leader or 3}
+    voters = harness.replica.status().voters
+    assert [(each.version, each.held_version) for each in voters] == [(3, leader), (3, None), (3, follower)]
+
+
+def test_a_released_hold_lets_the_version_rise_and_a_late_one_does_not_lower_it(tmp_path):
+    harness, term = leader_of_version_3(tmp_path, None)
+    assert [version_after_announcements(harness, term, held) for held in (2, None, 1)] == [2, 3, 3]

@@ -17,6 +17,7 @@ from msgspec.structs import replace
 
 from fencepost.cluster.http.listener import Reply, Request
 from fencepost.cluster.http.problem import Problem
+from fencepost.cluster.ports import Status
 from fencepost.models.jobs import (
     MAX_SUBMITTED,
     SUBMIT_JOB,
@@ -45,6 +46,7 @@ from fencepost.runner.management.api.replies import json_reply, not_applied, ref
 from fencepost.runner.management.api.request_kinds import OwnerRequest, ParsedRequest
 from fencepost.runner.management.api.resources.jobs import checked_submission, review_conflict, submission_warnings
 from fencepost.runner.management.api.router import Router
+from fencepost.runner.management.api.version_hold import name_hold
 from fencepost.runner.management.definitions.spelling import decode_any_spelling
 from fencepost.runner.owner.proposer import version_error
 from fencepost.runner.schedule_spec import ScheduleSpec
@@ -121,7 +123,7 @@ async def _submit(
     keys = [each.operation.key for each in valid]
     async with voter.batch_budget.reserve(principal.account, cost_of(len(valid), len(request.body)), keys):
         await voter.node.read(lambda db: _decide_known(db, valid, base64_args, voter.owner.fleet()))
-        _refuse_unsupported(valid, voter.node.status().cluster_version)
+        _refuse_unsupported(valid, voter.node.status())
         if new := [each for each in valid if each.outcome is None]:
             allowed = voter.enforce_rate_limit(principal, jobs=len(new))
             detail = f"Rate limit: only {allowed} of {len(new)} new jobs were accepted; send the others again."
@@ -165,12 +167,12 @@ def _stored_results(db: sqlite3.Connection, valid: Sequence[_Job]) -> list[tuple
     return [results.get(ordered) or results.get(plain) for ordered, plain in row_keys]
 
 
-def _refuse_unsupported(valid: Sequence[_Job], version: int) -> None:
+def _refuse_unsupported(valid: Sequence[_Job], status: Status) -> None:
     """Give each job that needs a later cluster version its own error, so that the others have definite results."""
     for job in valid:
         op = SubmitJob(job.operation, job.spec, job.delay_ms, bounded=False)
-        if job.outcome is None and (error := version_error(op, version)) is not None:
-            job.outcome = not_applied(error)
+        if job.outcome is None and (error := version_error(op, status.cluster_version)) is not None:
+            job.outcome = name_hold(not_applied(error), status)
 
 
 def _result_of_repeat(db: sqlite3.Connection, job: _Job, digest: str, first: OpResult) -> OpResult:

@@ -1,0 +1,37 @@
+"""Names a hold on the cluster version in the refusals that it causes."""
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+from fencepost.cluster.http.problem import Problem
+from fencepost.cluster.ports import Status
+from fencepost.manual import cite
+from fencepost.models.version_hold import RELEASE_HOLD, describe_holders
+from fencepost.runner.management.api.ports import Member
+
+
+def name_hold(problem: Problem, status: Status) -> Problem:
+    """Reword the refusal of a request that needs a later cluster version, if upgrading the voters would not help."""
+    holders = {
+        voter.name: voter.held_version
+        for voter in status.voters
+        if voter.held_version is not None and voter.held_version <= status.cluster_version
+    }
+    if not holders:
+        return problem
+    detail = (
+        f"The change was not done: it needs a later cluster version than {status.cluster_version}, which is held by"
+        f" {describe_holders(holders)}. {RELEASE_HOLD}; that rules out a rollback. See {cite('docs/operate/upgrade.md')}."
+    )
+    return Problem(problem.status, problem.title, detail, problem.certainty, code=problem.code)
+
+
+@contextmanager
+def naming_hold(node: Member) -> Iterator[None]:
+    """Apply `name_hold` to any such refusal that the block raises."""
+    try:
+        yield
+    except Problem as problem:
+        if problem.code != "upgrade_pending":
+            raise
+        raise name_hold(problem, node.status()) from None

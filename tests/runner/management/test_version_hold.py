@@ -1,0 +1,56 @@
+"""What the status, the metrics and refusals say about a hold on the cluster version."""
+
+from dataclasses import replace
+
+import pytest
+
+from fencepost.cluster.ports import PeerStatus
+from tests.support.idempotent import Payouts, payout
+
+JOB = {"namespace": "demo", "id": "j", "call": {"task": "pay"}, "idempotent": False}
+
+
+def site_at(version, *voters):
+    """Return a cluster whose voters each have a supported version, which is 0 if it is down, and a hold."""
+    site = Payouts()
+    site.live.version = version
+    peers = tuple(
+        PeerStatus(f"node{n}", supported > 0, 40, "d" * 32, "voter", version=supported, held_version=held)
+        for n, (supported, held) in enumerate(voters, 1)
+    )
+    node = site.live.voter.node
+    status = replace(node.status(), voters=peers)
+    node.status = lambda: status
+    return site
+
+
+@pytest.mark.parametrize(
+    ("path", "body"),
+    [("/v1/apply", {"schedules": [payout(False)]}), ("/v1/jobs", JOB), ("/v1/jobs/batch", {"jobs": [JOB]})],
+)
+async def test_a_refusal_names_a_hold_only_if_that_is_the_obstacle(path, body):
+    held = (await site_at(7, (8, None), (8, 7), (0, 7)).send(path, body)).body.decode()
+    assert "held by FENCEPOST_HOLD_CLUSTER_VERSION=7 on node2, node3." in held
+    assert "upgrade_pending" in held
+    assert "being upgraded" not in held
+    assert b"being upgraded" in (await site_at(7, (8, 8), (7, None), (7, None)).send(path, body)).body
+
+
+@pytest.mark.parametrize(
+    ("version", "voters", "text", "is_upgrading"),
+    [
+        (7, [(8, 7), (8, None), (8, None)], "held at 7", False),
+        (7, [(8, None), (8, None), (0, 7)], "=7 on node3", False),
+        (7, [(8, 7), (7, None), (7, None)], "held at 7", True),
+        (7, [(8, 8), (7, None), (7, None)], "still lets it rise to 8", True),
+        (8, [(8, 7), (8, 8), (8, None)], "already 8", False),
+    ],
+)
+async def test_a_hold_is_information(version, voters, text, is_upgrading):
+    site = site_at(version, *voters)
+    conditions = {each["name"]: each for each in (await site.get("/v1/status"))["conditions"]}
+    assert text in conditions["version_held"]["cause"]
+    assert ("upgrading" in conditions) == is_upgrading
+    metrics = (await site.live.voter.ask("GET", "/metrics")).body.decode()
+    (series,) = (line for line in metrics.splitlines() if 'condition="version_held"' in line)
+    assert 'severity="info"' in series
