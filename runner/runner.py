@@ -25,6 +25,7 @@ from fencepost.runner.workers.redirects import Redirects
 from fencepost.runner.workers.refused import RefusedWorkers
 from fencepost.runner.workers.registry import WorkerContact
 from fencepost.worker.protocol import OutputPiece, Poll, StreamName
+from fencepost.worker.protocol.adoption import Sighting
 
 
 class Runner:
@@ -184,6 +185,11 @@ class Runner:
         """Return, by credential, why workers are being refused; empty on a non-owner."""
         owned = self._loop.owned
         return {} if owned is None else self._refused.persistent(self._clock.mono_s()) | owned.workers.lineage_errors
+
+    def untracked_pods(self) -> Sequence[Sighting]:
+        """Return the pods that workers have recently seen, and whose attempt is not on record."""
+        owned = self.owned
+        return () if owned is None else owned.untracked_pods.current(owned.served.served_s)
 
     def rollback_reports(self) -> Mapping[str, RollbackReport]:
         """Return, by worker, the evidence of a rollback for which it gets no work; empty on a non-owner."""

@@ -1663,6 +1663,51 @@ components:
             maximum: 10000
           maxProperties: 100
           default: {}
+    PodSummary:
+      description: What operators are shown of a pod if the cluster has no record of its attempt.
+      type: object
+      required:
+      - kubernetes_namespace
+      - name
+      - namespace
+      - schedule
+      - state
+      - exit_code
+      - is_marked
+      - is_deleted
+      properties:
+        kubernetes_namespace:
+          type: string
+          maxLength: 253
+          pattern: ^[a-z0-9][a-z0-9.-]*$(?!\n)
+        name:
+          type: string
+          maxLength: 253
+          pattern: ^[a-z0-9][a-z0-9.-]*$(?!\n)
+        namespace:
+          description: that of its schedule.
+          type: string
+          maxLength: 2048
+          pattern: ^[A-Za-z0-9_.~:%-]+$(?!\n)
+        schedule:
+          type: string
+          maxLength: 2048
+          pattern: ^[A-Za-z0-9_.~:%-]+$(?!\n)
+        state:
+          description: '`exited`, `stopped` (without an exit code), `not_started`, `unfinished` or `unconfirmed`.'
+          type: string
+          maxLength: 64
+        exit_code:
+          anyOf:
+          - type: integer
+            minimum: -2147483648
+            exclusiveMaximum: 4294967296
+          - type: 'null'
+        is_marked:
+          description: it has this cluster's ID. Otherwise it has none, like every pod of a release before 0.8.
+          type: boolean
+        is_deleted:
+          type: boolean
     PodTarget:
       description: A Kubernetes pod, given as an image or as a full pod spec.
       type: object
@@ -2031,6 +2076,11 @@ components:
           description: these claims compete for no slot, so the worker may space out its requests.
           type: boolean
           default: false
+        released:
+          description: execution IDs of sighted pods that are deleted and stopped, and on which no record depends.
+          type: array
+          items:
+            type: string
     Quiet:
       description: The host proves that the work is not running and cannot start; its result is unknown.
       type: object
@@ -2279,6 +2329,9 @@ components:
           description: the worker asks to adopt it. Otherwise it only asks whether the pod may be deleted.
           type: boolean
           default: false
+        pod:
+          description: absent for an adoption, for another cluster's pod, and before release 0.8.
+          $ref: '#/components/schemas/PodSummary'
     SlotUpdate:
       description: A worker's free capacity, with fields as in `Poll`. It supersedes that of every message with
         a lower number.

@@ -10197,6 +10197,7 @@ components:
       - stranded
       - missing
       - survey
+      - untracked_pods
       - redirected
       - runs
       - waiting_pools
@@ -10324,6 +10325,13 @@ components:
           anyOf:
           - $ref: '#/components/schemas/SurveyForm'
           - type: 'null'
+        untracked_pods:
+          description: see `WorkersForm`; null unless this voter is the owner.
+          type:
+          - array
+          - 'null'
+          items:
+            $ref: '#/components/schemas/UntrackedPodForm'
         redirected:
           description: workers that keep polling this voter although another one is the owner.
           type: array
@@ -11268,6 +11276,49 @@ components:
         needs_single_rerun:
           description: the latest is not idempotent and may have had an effect, so a bulk rerun passes over it.
           type: boolean
+    UntrackedPodForm:
+      description: A job's pod whose attempt the cluster has no record of.
+      type: object
+      required:
+      - kubernetes_namespace
+      - name
+      - namespace
+      - schedule
+      - run_id
+      - attempt
+      - state
+      - exit_code
+      - is_marked
+      - is_deleted
+      properties:
+        kubernetes_namespace:
+          type: string
+        name:
+          type: string
+        namespace:
+          description: that of its schedule.
+          type: string
+        schedule:
+          type: string
+        run_id:
+          type: string
+        attempt:
+          type: integer
+        state:
+          description: '`exited`, `stopped` (without an exit code), `not_started`, `unfinished`, or `unconfirmed`
+            if its node has not confirmed a stop. Clients must tolerate other values.'
+          type: string
+        exit_code:
+          description: the first nonzero one, or 0; null unless it has exited.
+          type:
+          - integer
+          - 'null'
+        is_marked:
+          description: it has this cluster's ID. Otherwise it has none, and may belong to another cluster.
+          type: boolean
+        is_deleted:
+          description: its deletion was requested.
+          type: boolean
     UpcomingForm:
       description: A schedule that is due soon, and its next occurrence.
       type: object
@@ -11657,6 +11708,7 @@ components:
       - missing
       - survey
       - truncated
+      - untracked_pods
       properties:
         workers:
           description: workers that have polled this owner and still have a valid credential.
@@ -11713,6 +11765,11 @@ components:
           type: array
           items:
             type: string
+        untracked_pods:
+          description: job pods whose attempt is not on record; long lists are truncated.
+          type: array
+          items:
+            $ref: '#/components/schemas/UntrackedPodForm'
     Problem:
       description: RFC 9457.
       type: object

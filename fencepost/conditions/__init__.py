@@ -7,7 +7,18 @@ from collections.abc import Container, Iterable
 from dataclasses import replace
 from typing import Final
 
-from fencepost.conditions import consoles, failed_work, history, late, outstanding, resolutions, voters, work, workers
+from fencepost.conditions import (
+    consoles,
+    failed_work,
+    history,
+    late,
+    outstanding,
+    pods,
+    resolutions,
+    voters,
+    work,
+    workers,
+)
 from fencepost.conditions.definition import Condition, ConditionType, Finding
 from fencepost.models.cluster import StatusForm
 from fencepost.models.conditions import ConditionKey
@@ -15,7 +26,7 @@ from fencepost.models.wording import MAX_NAMED, abbreviate
 
 TYPES: Final[dict[str, ConditionType]] = {
     each.name: each
-    for module in (history, voters, consoles, workers, work, resolutions, outstanding, late, failed_work)
+    for module in (history, voters, consoles, workers, pods, work, resolutions, outstanding, late, failed_work)
     for each in module.catalog.types
 }
 """By name, in the order in which they are shown."""

@@ -117,8 +117,8 @@ class ConditionType:
     Attributes:
         subject: what a finding's subject names.
         cause: for the reference.
-        notify_after_s: how long it must last before rules are notified; None if the owner never sees it, or it needs
-            no action.
+        notify_after_s: how long it must last before rules are notified; None if the owner never sees it, or it calls
+            for no page.
         is_failed_work: it reports an application's work, and the cluster itself may be healthy.
     """
 

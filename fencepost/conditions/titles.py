@@ -48,6 +48,7 @@ TITLES: Final = {
     "tzdata_mismatch": "differing time zone data",
     "unhealthy_schedules": "unhealthy schedules",
     "unresolved": "runs with an unknown outcome",
+    "untracked_pod": "a pod that is not on record",
     "upgrading": "an unfinished upgrade",
     "version_held": "a hold on the cluster version",
     "voter_behind": "a voter that is behind",

@@ -20,6 +20,7 @@ _LISTS: Final = {
     "overloaded": "overloaded namespaces",
     "held_up": "failing endpoints",
     "rollback_reports": "workers that report a rollback",
+    "untracked_pods": "untracked pods",
     "calendars": "calendars that end soon",
 }
 

@@ -18,6 +18,7 @@ from fencepost.models.conditions import (
     SurveyForm,
     UnresolvedHostForm,
     UnsuccessfulJobsForm,
+    UntrackedPodForm,
 )
 from fencepost.models.consoles import ConsoleForm
 from fencepost.models.late import LateGroupForm, UnknownGroupForm
@@ -263,6 +264,7 @@ class WorkersForm(Struct, frozen=True):
         missing: those of `unheard` that were out of contact for a long time before.
         survey: null until this owner has completed one.
         rollback_reports: workers that get no work because they report a rollback; long lists are truncated.
+        untracked_pods: job pods whose attempt is not on record; long lists are truncated.
         truncated: the names of the incomplete lists.
     """
 
@@ -277,6 +279,7 @@ class WorkersForm(Struct, frozen=True):
     missing: list[str] = []
     survey: SurveyForm | None = None
     truncated: list[str] = []
+    untracked_pods: list[UntrackedPodForm] = []
 
 
 class FreezeForm(Struct, frozen=True):
@@ -311,6 +314,7 @@ class StatusForm(Struct, frozen=True, kw_only=True):
         stranded: see `WorkersForm`; null unless this voter is the owner.
         missing: see `WorkersForm`; null unless this voter is the owner.
         survey: see `WorkersForm`; null unless this voter is the owner.
+        untracked_pods: see `WorkersForm`; null unless this voter is the owner.
         redirected: workers that keep polling this voter although another one is the owner.
         runs: number of occurrences per state; for a namespace-restricted caller, its own, up to 10,000 each.
         waiting_pools: pools in which a run of the caller's namespaces waits for a worker or for capacity.
@@ -371,6 +375,7 @@ class StatusForm(Struct, frozen=True, kw_only=True):
     stranded: list[StrandedForm] | None = None
     missing: list[str] | None = None
     survey: SurveyForm | None = None
+    untracked_pods: list[UntrackedPodForm] | None = None
     redirected: list[str] = []
     runs: dict[str, int]
     waiting_pools: list[str]

@@ -198,6 +198,30 @@ class PastTimeoutForm(Struct, frozen=True):
     pools: list[str] = []
 
 
+class UntrackedPodForm(Struct, frozen=True):
+    """A job's pod whose attempt the cluster has no record of.
+
+    Attributes:
+        namespace: that of its schedule.
+        state: `exited`, `stopped` (without an exit code), `not_started`, `unfinished`, or `unconfirmed` if its node has
+            not confirmed a stop. Clients must tolerate other values.
+        exit_code: the first nonzero one, or 0; null unless it has exited.
+        is_marked: it has this cluster's ID. Otherwise it has none, and may belong to another cluster.
+        is_deleted: its deletion was requested.
+    """
+
+    kubernetes_namespace: str
+    name: str
+    namespace: str
+    schedule: str
+    run_id: str
+    attempt: int
+    state: str
+    exit_code: int | None
+    is_marked: bool
+    is_deleted: bool
+
+
 class LeftoverWorkForm(Struct, frozen=True):
     """The runs of a task whose function has finished, but which wait for work that it started.
 

@@ -1,5 +1,6 @@
 """The owner's side of adoption: offers orphans to polling workers, and records the adoptions that they request."""
 
+import asyncio
 import contextlib
 import sqlite3
 from collections.abc import Iterable, Mapping, Sequence
@@ -23,6 +24,7 @@ from fencepost.runner.runner import Runner
 from fencepost.runner.settings import Timing
 from fencepost.runner.workers import orphans
 from fencepost.runner.workers.contact import AttemptKey, Contact
+from fencepost.runner.workers.untracked_pods import is_untracked
 from fencepost.worker.protocol import Orphan, Sighting
 from fencepost.worker.protocol.adoption import MAX_ADOPTIONS
 from fencepost.worker.protocol.frozen_target import claim_to_store
@@ -75,6 +77,24 @@ class Adoptions:
             self._offered_to.discard(contact.worker)  # more orphans may remain than fit in a reply
             keys += self._take_candidates(contact)
         return await self._node.read(lambda db: self._reply(db, contact, keys, sightings))
+
+    async def review_pods(self, contact: Contact, sightings: Sequence[Sighting]) -> list[str]:
+        """List the sighted pods that are untracked, and return the execution IDs of those that may now disappear."""
+        pods = [each for each in sightings if each.pod and contact.serves_namespace(each.pod.namespace)]
+        if not pods:
+            return []
+        untracked = await self._node.read(lambda db: _select_untracked(db, pods))
+        self.owned.untracked_pods.record(untracked, self.owned.served.served_s)
+        deleted = [each for each in untracked if each.pod and each.pod.awaits_release]
+        if not deleted:
+            return []
+        try:
+            async with asyncio.timeout(self._timing.propose_s):
+                await self._node.barrier()  # a deposed owner has no record of its successor's attempts either
+        except (NotApplied, OutcomeUnknown, TimeoutError):
+            return []  # the worker asks again
+        confirmed = await self._node.read(lambda db: _select_untracked(db, deleted))
+        return [each.execution_id for each in confirmed]
 
     def _scan(self, db: sqlite3.Connection) -> dict[AttemptKey, Attempt]:
         """Return this generation's orphans, and the adopted attempts that their workers do not list."""
@@ -178,6 +198,10 @@ class Adoptions:
             claim=None if claim is None else claim_to_store(claim),
             stop_requested=own.state is AttemptState.CANCELLING,
         )
+
+
+def _select_untracked(db: sqlite3.Connection, pods: Iterable[Sighting]) -> list[Sighting]:
+    return [each for each in pods if is_untracked(each.attempt, queries.attempts(db, each.run_id))]
 
 
 def _read_attempts(db: sqlite3.Connection, keys: Iterable[AttemptKey]) -> dict[AttemptKey, Attempt]:

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from typing import Final
 from weakref import WeakValueDictionary
 
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from fencepost.cluster.errors import NotApplied, NotAppliedReason, OutcomeUnknown
@@ -231,12 +232,17 @@ class Admission:
         if self._adoptions is None or self._adoptions.owned is not owned:
             self._adoptions = Adoptions(owned, self._runner, self._node, self._memory, self._timing)
         result = await self._adoptions.exchange(contact, message.sightings or ())
+        released = await self._adoptions.review_pods(contact, message.sightings or ())
         wanted = owned.outputs.take_unsent(contact.worker)
         reply = self._poll_reply(owned, contact.worker, listing, wanted, relist=not contact.known)
         if result is NOTHING or isinstance(reply, NotOwner):
             return reply
         return replace(
-            reply, orphans=list(result.orphans), adopted=list(result.adopted), resolved=list(result.resolved)
+            reply,
+            orphans=list(result.orphans),
+            adopted=list(result.adopted),
+            resolved=list(result.resolved),
+            released=released or UNSET,
         )
 
     async def permits(self, principal: Principal, message: Permits) -> Answers | NotOwner:

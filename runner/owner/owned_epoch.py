@@ -43,6 +43,7 @@ from fencepost.runner.workers.failure_detector import StateTimer
 from fencepost.runner.workers.output_requests import OutputRequests
 from fencepost.runner.workers.registry import ServedTime, WorkerRegistry
 from fencepost.runner.workers.run_order import Overtakers
+from fencepost.runner.workers.untracked_pods import UntrackedPods
 from fencepost.runner.workers.worker_groups import ConnectedWorkers
 from fencepost.worker.protocol.kinds import Kind, kind_of
 
@@ -113,6 +114,7 @@ class OwnedEpoch:
     workers: WorkerRegistry = field(default_factory=WorkerRegistry)
     congestion: Congestion = field(default_factory=Congestion)
     outputs: OutputRequests = field(default_factory=OutputRequests)
+    untracked_pods: UntrackedPods = field(default_factory=UntrackedPods)
     checked_attempts: Sequence[Attempt] = ()
     attempt_timers: dict[AttemptKey, StateTimer] = field(default_factory=dict)
     fire_times: NextFireTimes = field(init=False)

@@ -130,7 +130,10 @@ class Contact:
 
     def serves_scope(self, pool: str, namespace: str) -> bool:
         """Whether the worker serves both this pool and this namespace."""
-        return (self.pools is None or pool in self.pools) and (self.namespaces is None or namespace in self.namespaces)
+        return (self.pools is None or pool in self.pools) and self.serves_namespace(namespace)
+
+    def serves_namespace(self, namespace: str) -> bool:
+        return self.namespaces is None or namespace in self.namespaces
 
     @property
     def is_idle(self) -> bool:

@@ -265,6 +265,9 @@ class FakeOwner:
     def refused_workers(self) -> dict[str, str]:
         return {}
 
+    def untracked_pods(self):
+        return ()
+
     def rollback_reports(self):
         return {}
 

@@ -14,7 +14,7 @@ from fencepost.worker.engine.remote import lookup_query
 from fencepost.worker.ledger.ledger import Key, Ledger
 from fencepost.worker.ledger.row import Adopt, Command, Denied, LedgerRow, MarkLost, RecordStop, RowState
 from fencepost.worker.outcome import Receipt
-from fencepost.worker.protocol import Orphan, Sighting
+from fencepost.worker.protocol import Orphan, PollReply, Sighting
 from fencepost.worker.protocol.adoption import MAX_ADOPTIONS
 
 _PARALLEL_SEARCHES: Final = 32
@@ -27,6 +27,7 @@ class Adopter:
 
     Attributes:
         resolved: execution IDs of other workers' pods that the owner no longer needs. The pod reconciler clears it.
+        released: likewise, for deleted pods of which the cluster has no record.
         on_found: called when there is a new adoption to ask for. The poller sets it.
     """
 
@@ -37,6 +38,7 @@ class Adopter:
         self._leftovers: list[Sighting] = []
         self._wakeup = asyncio.Event()
         self.resolved: set[str] = set()
+        self.released: set[str] = set()
         self.on_found: Callable[[], None] = lambda: None
 
     async def run(self) -> None:
@@ -63,15 +65,16 @@ class Adopter:
         """Return the sightings for a poll."""
         return [*self._found.values(), *self._leftovers][:MAX_ADOPTIONS]
 
-    def on_reply(self, sent: Sequence[Sighting], orphans: Sequence[Orphan], resolved: Sequence[Sighting]) -> None:
+    def on_reply(self, sent: Sequence[Sighting], reply: PollReply) -> None:
         """Forget the sightings of an answered poll, and queue the reply's offers."""
         for each in sent:
             if each.adopts:
                 self._found.pop((each.run_id, each.attempt), None)
         self._leftovers = [each for each in self._leftovers if each not in sent] if sent else self._leftovers
-        self.resolved.update(each.execution_id for each in resolved)
-        if orphans:
-            self._offered.update((_key(each), each) for each in orphans if _key(each) not in self._found)
+        self.resolved.update(each.execution_id for each in reply.resolved)
+        self.released.update(reply.released or ())
+        if reply.orphans:
+            self._offered.update((_key(each), each) for each in reply.orphans if _key(each) not in self._found)
             self._wakeup.set()
 
     async def store(self, adopted: Sequence[Orphan]) -> list[LedgerRow]:

@@ -11,6 +11,8 @@ from http import HTTPStatus
 from itertools import islice
 from typing import Final
 
+from msgspec import UNSET
+
 from fencepost.log import LogThrottle, get_logger
 from fencepost.worker.admission.adopter import Adopter
 from fencepost.worker.admission.client import Admission, RequestFailed
@@ -20,12 +22,13 @@ from fencepost.worker.engine.pods.engine import PodEngine
 from fencepost.worker.engine.pods.evidence import assess, is_running
 from fencepost.worker.engine.pods.model import FINALIZER, Pod
 from fencepost.worker.engine.pods.status_text import describe, problems, updated_history
+from fencepost.worker.engine.pods.summary import generation_of, summarize
 from fencepost.worker.ledger.incarnation import Incarnation
 from fencepost.worker.ledger.ledger import Key, Ledger
 from fencepost.worker.ledger.row import LedgerRow, RecordHistory, RowState
 from fencepost.worker.ports import Clock
 from fencepost.worker.protocol import RESOLVED, VERSION, Answer, AnyReport, FenceRequest, Reports, Sighting
-from fencepost.worker.protocol.adoption import MAX_ADOPTIONS
+from fencepost.worker.protocol.adoption import MAX_ADOPTIONS, PodSummary
 from fencepost.worker.timing import Timing
 
 _INTERVAL_S: Final = 1.0
@@ -45,7 +48,7 @@ def may_purge(pod: Pod, row: LedgerRow | None, answer: Answer | None) -> bool:
     must also be proved stopped or resolved, or have a pruned run and a pod that is not running.
     """
     if row is None:
-        return pod.is_gated  # left by a delayed create; any other pod is for an operator to examine
+        return pod.is_gated  # left by a delayed create; the owner is asked about any other pod
     if row.answer is None:
         return False
     if row.state is not RowState.LOST or row.quiet:
@@ -55,6 +58,11 @@ def may_purge(pod: Pod, row: LedgerRow | None, answer: Answer | None) -> bool:
 
 def _needs_purge(pod: Pod) -> bool:
     return FINALIZER in pod.metadata.finalizers or not pod.is_deleted
+
+
+def _is_idle(pod: Pod) -> bool:
+    """Return whether a pod is gated, finished, deleted or lost, and so waits for a worker to act."""
+    return pod.is_gated or assess(pod) is not None
 
 
 class PodReconciler:
@@ -92,6 +100,7 @@ class PodReconciler:
                     await self._resend_lost_reports()
                     ask_at_s = self._clock.mono_s() + self._timing.prune_every_s
             await self.clean_up()
+            await self.release_untracked()
 
     async def record_histories(self) -> None:
         """Store new observations of unfinished pods in the ledger, so that they outlast the status and this process."""
@@ -107,18 +116,53 @@ class PodReconciler:
             await self._ledger.steps(updates)
 
     def ask_about_leftovers(self) -> None:
-        """Ask the owner about other workers' pods that stay finished, deleted or gated: their worker may be lost."""
+        """Ask the owner about the pods that have remained leftovers for a while."""
         cache, now_s = self._engine.cache, self._clock.mono_s()
         self._ask_at_s = {
             key: self._ask_at_s.get(key, now_s + _LEFTOVER_S)
             for key, pod in cache.pods.items()
-            if not cache.is_own(pod) and _needs_purge(pod) and (pod.is_gated or assess(pod) is not None)
+            if _needs_purge(pod) and self._is_leftover(key, pod)
         }
         due = sorted((key for key, at_s in self._ask_at_s.items() if at_s <= now_s), key=self._ask_at_s.__getitem__)
         if self._adopter is not None and due and not self._adopter.sightings():
             del due[MAX_ADOPTIONS:]
             self._ask_at_s.update(dict.fromkeys(due, now_s + _LEFTOVER_S))
-            self._adopter.ask_if_resolved([Sighting(*key, cache.pods[key].execution_id) for key in due])
+            self._adopter.ask_if_resolved([self._sighting(key, cache.pods[key]) for key in due])
+
+    def _is_leftover(self, key: Key, pod: Pod) -> bool:
+        """Return whether a pod's worker, or the record of its attempt, may be lost."""
+        lineage = self._incarnation.lineage
+        launched_in = generation_of(pod, lineage.cluster_id)
+        predates_restore = launched_in is not None and launched_in < lineage.generation
+        if not _is_idle(pod) and not predates_restore:
+            return False
+        return not self._engine.cache.is_own(pod) or self._ledger.row(*key) is None
+
+    def _sighting(self, key: Key, pod: Pod) -> Sighting:
+        return Sighting(*key, pod.execution_id, pod=self._summarize(pod) or UNSET)
+
+    def _summarize(self, pod: Pod) -> PodSummary | None:
+        lineage = self._incarnation.lineage
+        return summarize(pod, lineage.cluster_id, lineage.generation)
+
+    async def release_untracked(self) -> None:
+        """Log the result of each deleted pod that the owner has released, and then remove its finalizer."""
+        if self._adopter is None or not self._adopter.released:
+            return
+        released, self._adopter.released = self._adopter.released, set()
+        for (run_id, attempt), pod in list(self._engine.cache.pods.items()):
+            summary = self._summarize(pod) if pod.execution_id in released else None
+            if summary is not None and summary.awaits_release:
+                _log.warning(
+                    "untracked_pod_deleted",
+                    schedule=f"{summary.namespace}/{summary.schedule}",
+                    run_id=run_id,
+                    attempt=attempt,
+                    state=summary.state,
+                    exit_code=summary.exit_code,
+                    evidence=describe(pod),
+                )
+                await self._purge(pod)
 
     async def clean_up(self) -> None:
         """Delete the pods whose result or stop is recorded or attested. A later call retries any failures."""
@@ -130,7 +174,7 @@ class PodReconciler:
             for key, pod in list(self._engine.cache.pods.items())
             if _needs_purge(pod)
             and self._engine.cache.is_synced(pod.metadata.namespace)
-            and (pod.execution_id in resolved or self._is_done_with(key, pod))
+            and ((pod.execution_id in resolved and _is_idle(pod)) or self._is_done_with(key, pod))
         )
         while batch := list(islice(due, _PARALLEL_DELETIONS)):
             await asyncio.gather(*map(self._purge, batch))

@@ -462,7 +462,7 @@ class Poller:
         if self._adopter is not None:  # before the stop requests, which need the rows
             if adopted := [each for each in reply.adopted if self._is_addressed_here(each.binding)]:
                 self._handler.resume_adopted(await self._adopter.store(adopted))
-            self._adopter.on_reply(message.sightings or (), reply.orphans, reply.resolved)
+            self._adopter.on_reply(message.sightings or (), reply)
         for stop in reply.stops:
             self._handler.stop(stop)
         if reply.wanted:

@@ -11,6 +11,7 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 
 from fencepost.worker.protocol.adoption import MAX_ADOPTIONS
 from fencepost.worker.protocol.adoption import Orphan as Orphan
+from fencepost.worker.protocol.adoption import PodSummary as PodSummary
 from fencepost.worker.protocol.adoption import Sighting as Sighting
 from fencepost.worker.protocol.claims import NOTIFICATION_PREFIX as NOTIFICATION_PREFIX
 from fencepost.worker.protocol.claims import Binding as Binding
@@ -191,6 +192,7 @@ class PollReply(Struct, frozen=True):
         orphans: attempts of lost workers that it may adopt if it finds their work. Offers are repeated periodically.
         adopted: attempts that it has adopted and does not list. It stores them and follows their work.
         resolved: those of the poll's sightings whose attempt is finished or attested, so that the pod may be deleted.
+        released: execution IDs of sighted pods that are deleted and stopped, and on which no record depends.
         reads_slot_updates: this owner acts on `Reports.slot_update`, so a freed slot needs no new poll.
         pause_s: the owner has too few connections to hold this poll. Without new work, wait up to this long instead.
         makes_offers: this owner acts on `Reports.offers` and `Reports.permits`.
@@ -217,6 +219,7 @@ class PollReply(Struct, frozen=True):
     pause_s: float = 0.0
     makes_offers: bool = False
     allows_pacing: bool = False
+    released: list[str] | UnsetType = UNSET
 
 
 class PermitRequest(Struct, frozen=True, gc=False):

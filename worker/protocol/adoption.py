@@ -5,7 +5,7 @@ The owner offers an `Orphan`. A worker that finds its work sends a `Sighting`, a
 
 from typing import Annotated, Final
 
-from msgspec import Meta, Struct
+from msgspec import UNSET, Meta, Struct, UnsetType
 
 from fencepost.worker.protocol.claims import Binding, Claim, Id
 from fencepost.worker.protocol.slots import KindName
@@ -13,6 +13,13 @@ from fencepost.worker.protocol.targets import Ordinal
 
 MAX_ADOPTIONS: Final = 200
 """The limit on each list of orphans or sightings."""
+CLUSTER_ANNOTATION: Final = "fencepost/cluster-id"
+STOPPED_STATES: Final = frozenset({"exited", "stopped", "not_started"})
+"""The values of `PodSummary.state` in which a deleted pod runs nothing, and never will."""
+
+_KubernetesName = Annotated[str, Meta(max_length=253, pattern=r"^[a-z0-9][a-z0-9.-]*$(?!\n)")]
+"""Needs no quoting in the commands that are printed with it."""
+_StoredName = Annotated[str, Meta(max_length=2048, pattern=r"^[A-Za-z0-9_.~:%-]+$(?!\n)")]
 
 
 class Orphan(Struct, frozen=True):
@@ -34,14 +41,40 @@ class Orphan(Struct, frozen=True):
     stop_requested: bool = False
 
 
+class PodSummary(Struct, frozen=True):
+    """What operators are shown of a pod if the cluster has no record of its attempt.
+
+    Attributes:
+        namespace: that of its schedule.
+        state: `exited`, `stopped` (without an exit code), `not_started`, `unfinished` or `unconfirmed`.
+        is_marked: it has this cluster's ID. Otherwise it has none, like every pod of a release before 0.8.
+    """
+
+    kubernetes_namespace: _KubernetesName
+    name: _KubernetesName
+    namespace: _StoredName
+    schedule: _StoredName
+    state: Annotated[str, Meta(max_length=64)]
+    exit_code: Annotated[int, Meta(ge=-(1 << 31), lt=1 << 32)] | None
+    is_marked: bool
+    is_deleted: bool
+
+    @property
+    def awaits_release(self) -> bool:
+        """Whether it is this cluster's, someone has deleted it, and it has stopped."""
+        return self.is_marked and self.is_deleted and self.state in STOPPED_STATES
+
+
 class Sighting(Struct, frozen=True):
     """The work of another ledger's attempt, which this worker can see.
 
     Attributes:
         adopts: the worker asks to adopt it. Otherwise it only asks whether the pod may be deleted.
+        pod: absent for an adoption, for another cluster's pod, and before release 0.8.
     """
 
     run_id: Id
     attempt: Ordinal
     execution_id: Annotated[str, Meta(max_length=256)]
     adopts: bool = False
+    pod: PodSummary | UnsetType = UNSET

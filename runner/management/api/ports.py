@@ -18,6 +18,7 @@ from fencepost.runner.owner.stranded import GroupKey, StrandedGroup, Survey
 from fencepost.runner.ports import Node
 from fencepost.runner.workers.fleet import Fleet
 from fencepost.worker.protocol import OutputPiece, StreamName
+from fencepost.worker.protocol.adoption import Sighting
 from fencepost.worker.protocol.resources import Resources
 from fencepost.worker.protocol.slots import Places, Taken
 
@@ -167,6 +168,10 @@ class Owner(Protocol):
 
     def refused_workers(self) -> Mapping[str, str]:
         """Return why workers are being refused, by the names of their credentials."""
+        ...
+
+    def untracked_pods(self) -> Sequence[Sighting]:
+        """Return the pods that workers have recently seen, and whose attempt is not on record."""
         ...
 
     def rollback_reports(self) -> Mapping[str, RollbackReport]:

@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 from itertools import islice
 from typing import Final, TypeVar
 
-from msgspec.structs import replace
+from msgspec.structs import asdict, replace
 
 from fencepost import deprecated
 from fencepost.cluster.http.auth import Principal
@@ -28,6 +28,7 @@ from fencepost.models.cluster import (
     WorkerForm,
     WorkersForm,
 )
+from fencepost.models.conditions import UntrackedPodForm
 from fencepost.runner.calendar import zones
 from fencepost.runner.checkpoint.apply import backups
 from fencepost.runner.checkpoint.apply.freeze import Freeze, current_freeze
@@ -117,10 +118,17 @@ def workers_form(
         overloaded=overloaded,
         stranded=stranded,
         rollback_reports=reports,
+        untracked_pods=cap.first("untracked_pods", _untracked_pod_forms(owner, principal)),
         missing=[name for name in unseen if name in lost],
         survey=surveyed and replace(surveyed, calendars=cap.first("calendars", surveyed.calendars)),
         truncated=sorted(cap.truncated),
     )
+
+
+def _untracked_pod_forms(owner: Owner, principal: Principal) -> Iterator[UntrackedPodForm]:
+    for each in sorted(owner.untracked_pods(), key=lambda sighting: sighting.execution_id):
+        if each.pod and may_access(principal, each.pod.namespace):
+            yield UntrackedPodForm(run_id=each.run_id, attempt=each.attempt, **asdict(each.pod))
 
 
 def _credential(worker: str) -> str:

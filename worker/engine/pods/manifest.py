@@ -10,13 +10,16 @@ from fencepost.worker.engine.pods.model import (
     ATTEMPT_LABEL,
     FINALIZER,
     GATE,
+    GENERATION_ANNOTATION,
     RUN_LABEL,
+    SCHEDULE_ANNOTATION,
     TIMEOUT_ANNOTATION,
     WORKER_LABEL,
     AttemptKey,
     Pod,
 )
 from fencepost.worker.protocol import Claim, PodTarget
+from fencepost.worker.protocol.adoption import CLUSTER_ANNOTATION
 from fencepost.worker.protocol.pod_rules import CONTAINER_LISTS
 
 
@@ -42,7 +45,11 @@ def build_manifest(claim: Claim, token: int, *, worker: str, namespace: str, acc
     for key in spec.keys() & CONTAINER_LISTS:
         spec[key] = [_with_variables(container, variables) for container in spec[key]]
     spec |= {"restartPolicy": "Never", "schedulingGates": [{"name": GATE}], "serviceAccountName": account}
-    annotations = {"fencepost/schedule": f"{binding.namespace}/{claim.schedule}"}
+    annotations = {
+        SCHEDULE_ANNOTATION: f"{binding.namespace}/{claim.schedule}",
+        CLUSTER_ANNOTATION: binding.cluster_id,
+        GENERATION_ANNOTATION: str(binding.generation),
+    }
     if target.timeout_ms is not None:
         annotations[TIMEOUT_ANNOTATION] = str(target.timeout_ms)
     prefix = re.sub(r"[^a-z0-9]+", "-", claim.schedule)[:40].strip("-") or "job"

@@ -9,6 +9,8 @@ FINALIZER: Final = "fencepost/result"
 WORKER_LABEL: Final = "fencepost/worker"
 RUN_LABEL: Final = "fencepost/run-id"
 ATTEMPT_LABEL: Final = "fencepost/attempt"
+SCHEDULE_ANNOTATION: Final = "fencepost/schedule"
+GENERATION_ANNOTATION: Final = "fencepost/generation"
 TIMEOUT_ANNOTATION: Final = "fencepost/timeout-ms"
 OUT_OF_SERVICE: Final = "node.kubernetes.io/out-of-service"
 
