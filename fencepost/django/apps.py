@@ -1,4 +1,4 @@
-"""Registers the connection hook and task discovery when Django starts."""
+"""Registers the connection hook, the transaction check and task discovery when Django starts."""
 
 import sys
 
@@ -7,6 +7,7 @@ from django.apps import AppConfig
 
 from fencepost.django.connections import TaskConnections
 from fencepost.django.discovery import import_task_modules, task_module_names
+from fencepost.django.transactions import watch_transactions
 from fencepost.startup_signal import remember_sigterm
 from fencepost.worker.task import around_task, defer_import, process_setup
 
@@ -25,8 +26,9 @@ class FencepostConfig(AppConfig):
     label = "fencepost"
 
     def ready(self) -> None:
-        """Register Django's process setup, database connection hook and task discovery. No project code is imported."""
+        """Register Django's process setup, database hooks and task discovery. No project code is imported."""
         task_module_names()  # reports an invalid setting at startup
         process_setup(django.setup)
         around_task(TaskConnections)  # before discovery, so that it also wraps the project's own hooks
         defer_import(import_task_modules)
+        watch_transactions()

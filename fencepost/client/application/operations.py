@@ -37,6 +37,7 @@ from fencepost.client.application.errors import (
     WaitTimeout,
 )
 from fencepost.client.application.retries import Retrier, checked_key, new_key
+from fencepost.client.application.submission_checks import run_submission_checks
 from fencepost.client.application.submissions import (
     CallOptions,
     JobOptions,
@@ -133,6 +134,7 @@ class Operations:
         retry_on: RetryOn | None = None,
         on_unknown: Literal["hold", "prove", "release"] | None = None,
     ) -> Steps[JobChanged]:
+        run_submission_checks()
         return self._submit_call(task_job(task, options, CallOptions(run_timeout, retry_on, on_unknown), args))
 
     def _submit_call(self, job: TaskJob, *, is_new: bool = False) -> Steps[JobChanged]:
@@ -149,6 +151,7 @@ class Operations:
             if job.delay is not None or job.at is not None:
                 options = options._replace(delay=job.delay, at=job.at)
             prepared.append(task_job(job.task, options, call_options, job.args))
+        run_submission_checks()
         results: dict[str, JobChanged | Exception] = {}
         oversized = refuse_oversized(prepared)
         try:
@@ -237,6 +240,7 @@ class Operations:
     def submit_webhook(
         self, endpoint: str, options: JobOptions, *, body: object = "{}", method: str | None = None
     ) -> Steps[JobChanged]:
+        run_submission_checks()
         webhook = {"endpoint": endpoint, "body": to_webhook_body(body), "method": method}
         return self._submit(job_body({"webhook": without_none(webhook)}, options), options.key)
 
@@ -339,6 +343,7 @@ class Operations:
         allow_overlap: bool = False,
         key: str | None = None,
     ) -> Steps[Triggered]:
+        run_submission_checks()
         values = dict(sorted((params or {}).items()))
         body = ManualBody(*split_name(schedule), "allow" if allow_overlap else None, values)
         return _logging_trigger_warnings(self.retrier.change(TRIGGER_SCHEDULE.call(body), key))

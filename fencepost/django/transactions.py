@@ -1,0 +1,109 @@
+"""Warns about work that is submitted inside one of the application's transactions.
+
+Such a job can start before its rows are committed, and runs even after a rollback. A unit test shows neither, because
+its tasks run later and share its connection.
+"""
+
+import logging
+import sys
+import threading
+from collections.abc import Iterator, Sequence
+from itertools import takewhile
+from types import FrameType
+from typing import Any, Final
+from weakref import WeakKeyDictionary, WeakSet
+
+from asgiref.sync import AsyncToSync
+from django import db
+from django.db.backends.signals import connection_created
+
+from fencepost.client.application.submission_checks import add_submission_check
+from fencepost.manual import cite
+
+_CALLBACK_RUNNERS: Final = frozenset({"run_and_clear_commit_hooks", "captureOnCommitCallbacks"})
+"""Django's functions that call `on_commit` callbacks, in production and in a `TestCase`."""
+_INTERMEDIARIES: Final = sys.stdlib_module_names | {"fencepost", "asgiref", "uvloop"}
+"""The packages whose frames lie between the application's call and the check."""
+
+_connections: Final[WeakKeyDictionary[threading.Thread, WeakSet[Any]]] = WeakKeyDictionary()
+"""`db.connections` hides a thread's connections from the coroutines that it runs or waits for."""
+_warned_sites: Final[set[str]] = set()
+
+
+def watch_transactions() -> None:
+    """Check every later submission of this process."""
+    connection_created.connect(_remember_connection)
+    for connection in db.connections.all(initialized_only=True):  # an earlier app may have connected
+        _remember_connection(connection)
+    add_submission_check(_warn_in_transaction)
+
+
+def _remember_connection(connection: object, **_: object) -> None:
+    thread = threading.current_thread()
+    # Replaced instead of changed, because a coroutine in another thread may be reading it.
+    _connections[thread] = WeakSet([*_connections.get(thread, ()), connection])
+
+
+def _warn_in_transaction() -> None:
+    thread = _calling_thread()
+    connections = [*_connections.get(thread, ()), *db.connections.all(initialized_only=True)]
+    aliases = sorted(each.alias for each in connections if _is_in_application_block(each))
+    if not aliases:
+        return
+    frames = _calling_frames(thread)
+    # A callback can run inside a block: ATOMIC_REQUESTS commits one database while the next one's is still open.
+    if any(each.f_code.co_name in _CALLBACK_RUNNERS for each in frames):
+        return
+    site = _call_site(frames)
+    if site in _warned_sites:
+        return
+    _warned_sites.add(site)
+    logging.getLogger("fencepost.client").warning(
+        "%s submits work inside a transaction of the database %r (atomic() or ATOMIC_REQUESTS), so it can start before"
+        " the commit and runs even after a rollback; submit it from transaction.on_commit(), and see %s",
+        site,
+        aliases[0],
+        cite("docs/jobs/django.md#submit-after-the-commit"),
+    )
+
+
+def _is_in_application_block(connection: Any) -> bool:  # noqa: ANN401 - Django has no annotations
+    """Ignore the blocks that `TestCase` opens, by the mark that `atomic(durable=True)` reads for the same purpose."""
+    return any(not getattr(block, "_from_testcase", False) for block in connection.atomic_blocks)
+
+
+def _calling_thread() -> threading.Thread:
+    """Return the thread that waits for this code in `async_to_sync`, or else the current one.
+
+    asgiref has no public name for it. If its attributes change, the warning is lost, but never the submission.
+    """
+    executor = getattr(getattr(AsyncToSync, "executors", None), "current", None)
+    has_returned = getattr(executor, "_broken", True)
+    if has_returned:
+        return threading.current_thread()
+    return getattr(executor, "_work_thread", threading.current_thread())
+
+
+def _calling_frames(thread: threading.Thread) -> list[FrameType]:
+    """Return the calls that led here, innermost first, continuing in `thread` if that is waiting for them."""
+    own = _stack(sys._getframe())  # noqa: SLF001 - documented
+    if thread is threading.current_thread():
+        return list(own)
+    coroutines = takewhile(lambda frame: _package(frame) != "asyncio", own)  # the rest is whatever started the loop
+    waiting = sys._current_frames().get(thread.ident or 0)  # noqa: SLF001 - documented
+    return [*coroutines, *_stack(waiting)]
+
+
+def _call_site(frames: Sequence[FrameType]) -> str:
+    frame = next((each for each in frames if _package(each) not in _INTERMEDIARIES), frames[-1])
+    return f"{frame.f_code.co_filename}:{frame.f_lineno}"
+
+
+def _stack(frame: FrameType | None) -> Iterator[FrameType]:
+    while frame is not None:
+        yield frame
+        frame = frame.f_back
+
+
+def _package(frame: FrameType) -> str:
+    return str(frame.f_globals.get("__name__")).partition(".")[0]
