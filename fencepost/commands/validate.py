@@ -12,6 +12,7 @@ from fencepost.cli.parser import Commands, Parser, add_command
 from fencepost.cli.stdio import warn, write_stdout
 from fencepost.errors import Exit, InputError
 from fencepost.models.definitions import ApplyBody
+from fencepost.schedules.argument_notes import misplaced_setting_notes
 from fencepost.schedules.expect_notes import expect_notes
 from fencepost.schedules.idempotent_notes import listed_failure_notes, undeclared_notes
 from fencepost.schedules.json_schema import schedule_file_schema
@@ -61,17 +62,19 @@ def validate_files(arguments: Namespace) -> Exit:
     body = load_sources([*arguments.file, *arguments.more_files], arguments.tasks)
     now_ms = time.time_ns() // 1_000_000
     report = validate(body, now_ms)
+    parameters: dict[str, set[str]] = {}
     if arguments.tasks:
-        from fencepost.process.code_checks import code_warnings
+        from fencepost.process.code_checks import code_warnings, parameter_names
         from fencepost.process.definitions import compare_second_import
 
+        parameters = parameter_names()
         report.warnings.extend([*code_warnings(body), *compare_second_import(arguments.tasks)])
     write_stdout(format_report(report, json=arguments.json))
     for warning in report.warnings:
         warn(f"warning: {warning}")
     for note in (*undeclared_notes(body, undeclared_tasks(registered())), *listed_failure_notes(body)):
         warn(f"note: {note}")
-    for note in expect_notes(body, now_ms):
+    for note in (*expect_notes(body, now_ms), *misplaced_setting_notes(body, parameters)):
         warn(f"note: {note}")
     return Exit.DONE
 
