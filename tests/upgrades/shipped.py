@@ -21,6 +21,7 @@ class Shipped:
     def __init__(self, release, path):
         self.text = subprocess.check_output(["git", "show", f"{COMMITS[release]}:{path}"], cwd=ROOT, text=True)
         self.python = re.findall(r"(?s)```python\n(.*?)```", self.text)
+        self.toml = re.findall(r"(?s)```toml\n(.*?)```", self.text)
         self.commands = re.findall(r"(?m)^\$ (.*)", self.text)
 
     def write_files(self, folder):
@@ -35,9 +36,9 @@ def write(path, text):
         file.write(text)
 
 
-def pages_with_python(release, *folders):
-    """Return the release's pages in these folders that have a Python example."""
-    search = ["git", "grep", "-l", "```python", COMMITS[release], "--", *folders]
+def pages_with_examples(release, language, *folders):
+    """Return the release's pages in these folders that have an example in this language."""
+    search = ["git", "grep", "-l", f"```{language}", COMMITS[release], "--", *folders]
     return {line.partition(":")[2] for line in subprocess.check_output(search, cwd=ROOT, text=True).split()}
 
 

@@ -19,7 +19,7 @@ import pytest
 from tests.support.processes import ROOT, Cluster, free_base_port, wait_for
 from tests.support.receiver import write_secret
 from tests.support.releases import CLUSTER_VERSIONS, PREVIOUS, release_build
-from tests.upgrades.shipped import Shipped, Terminal, pages_with_python, write
+from tests.upgrades.shipped import Shipped, Terminal, pages_with_examples, write
 
 pytestmark = [pytest.mark.host, pytest.mark.processes]
 
@@ -131,7 +131,8 @@ def sql(terminal, statement):
 @pytest.mark.parametrize("release", RELEASES)
 def test_every_guide_with_a_python_example_is_run_here(release):
     named = set(re.findall(r'shipped\("(.*?)"\)', (ROOT / "tests/upgrades/test_shipped_examples.py").read_text()))
-    assert set() < pages_with_python(release, "README.md", "docs/start", "docs/jobs", "docs/operate") <= named
+    guides = pages_with_examples(release, "python", "README.md", "docs/start", "docs/jobs", "docs/operate")
+    assert set() < guides <= named
 
 
 def test_the_readme(tmp_path, build, shipped):

@@ -1,0 +1,218 @@
+"""Deployment pipelines, operators' scripts and unit tests that were written from the manual of 0.7.0 keep working.
+
+The gate runs them on the current build. The release check also runs them on 0.7.0, which shows that the expected values
+are that release's. `test_shipped_examples.py` has the tutorials and the guides' Python examples.
+"""
+
+import json
+import signal
+import tomllib
+
+import pytest
+
+import fencepost
+from tests.support.processes import ROOT, Cluster, wait_for
+from tests.support.releases import CLUSTER_VERSIONS, release_build
+from tests.upgrades.shipped import Shipped, Terminal, pages_with_examples, write
+
+pytestmark = [pytest.mark.host, pytest.mark.processes]
+
+RELEASE = "0.7.0"
+STRICT = "--set shop --prune --strict --yes"
+FILE_SETS = 4
+
+
+@pytest.fixture(params=[pytest.param("current", marks=pytest.mark.gate), RELEASE])
+def build(request):
+    return ROOT if request.param == "current" else release_build(RELEASE)
+
+
+@pytest.fixture
+def cluster(tmp_path, build):
+    """A voter without a worker, so that no example runs its command or contacts its endpoint."""
+    cluster = Cluster(tmp_path, voters=1, init_with=build)
+    try:
+        cluster.start("node1", program=build)
+        cluster.wait_for_owner()
+        yield cluster
+    finally:
+        cluster.stop()
+
+
+@pytest.fixture
+def terminal(cluster, build):
+    return Terminal(cluster.dir, build, FENCEPOST_CONFIG=str(cluster.dir / "operator.toml"))
+
+
+def defined_names(text, kinds=("schedule", "endpoint", "notify", "pool")):
+    tables = tomllib.loads(text)
+    return {(each.get("namespace"), each["name"]) for kind in kinds for each in tables.get(kind, ())}
+
+
+def schedule_file_sets():
+    """Divide all of the manual's schedule files into sets in which no name occurs twice."""
+    pages = sorted(pages_with_examples(RELEASE, "toml", "README.md", "docs"))
+    files = [text for page in pages for text in Shipped(RELEASE, page).toml if defined_names(text)]
+    sets = [[] for _ in range(FILE_SETS)]
+    for text in files:
+        if "renamed_from" not in text:  # it has its own test
+            free = [each for each in sets if not defined_names("".join(each)) & defined_names(text)]
+            free[0].append(text)
+    return sets
+
+
+def write_schedule_files(folder, texts):
+    """Return the options that name the files."""
+    for number, text in enumerate(texts):
+        write(folder / f"{number}.toml", text)
+    return " ".join(f"-f {number}.toml" for number in range(len(texts)))
+
+
+@pytest.mark.parametrize("index", range(FILE_SETS))
+def test_every_schedule_file_passes_a_strict_pipeline(cluster, terminal, index):
+    texts = schedule_file_sets()[index]
+    files = write_schedule_files(terminal.folder, texts)
+    terminal.run(f"fencepost validate {files}")
+    terminal.run(f"fencepost apply {files} {STRICT} --dry-run", exit_code=10)
+    terminal.run(f"fencepost apply {files} {STRICT}")
+    terminal.run(f"fencepost apply {files} {STRICT} --dry-run")
+    stored = {(each["namespace"], each["name"]) for each in cluster.json("schedules")}
+    assert stored >= defined_names("".join(texts), ["schedule"])
+
+
+@pytest.mark.gate
+@pytest.mark.parametrize("build", [RELEASE], indirect=True)
+def test_a_strict_pipeline_finds_nothing_to_change_after_the_upgrade(cluster, terminal):
+    Shipped(RELEASE, "docs/start/python.md").write_files(terminal.folder)
+    files = write_schedule_files(terminal.folder, schedule_file_sets()[0])
+    deploy = f"fencepost apply --tasks jobs {files} {STRICT}"
+    terminal.run(deploy)
+    cluster.stop()
+    cluster.start("node1")
+    cluster.wait_for_owner()
+    wait_for("the new version", lambda: cluster.json("status")["cluster_version"] > CLUSTER_VERSIONS[RELEASE])
+    upgraded = Terminal(cluster.dir, ROOT, FENCEPOST_CONFIG=terminal.env["FENCEPOST_CONFIG"])
+    for each in (terminal, upgraded):
+        each.run(f"{deploy} --dry-run")  # exits with 10 if anything differs
+        each.run(deploy)
+
+
+def test_a_strict_pipeline_renames_and_prunes_required_work(cluster, terminal):
+    (payout,) = Shipped(RELEASE, "docs/reference/required-work.md").toml
+    other, renamed = Shipped(RELEASE, "docs/reference/schedule-file.md").toml
+    for text in (other + payout, other, other + payout, other + renamed):
+        terminal.run(f"fencepost apply -f - {STRICT}", stdin=text)
+        assert {("billing", each["name"]) for each in cluster.json("schedules")} == defined_names(text)
+
+
+SHOP = """
+import os
+import fencepost
+
+@fencepost.task("charge")
+def charge():
+    if not os.path.exists("bank"):
+        raise ConnectionError
+    with open("bank", "a") as bank:
+        bank.write("charged")
+
+@fencepost.task("mail")
+def mail():
+    raise ConnectionError
+"""
+
+
+def test_bulk_reruns_and_resolutions(cluster, terminal):
+    preview, rerun, cancel = Shipped(RELEASE, "docs/incidents/rerun-and-cancel-in-bulk.md").commands
+    _, resolve_jobs, resolve_days, undo, backfill, _ = Shipped(RELEASE, "docs/reference/resolutions.md").commands
+    write(terminal.folder / "shop.py", SHOP)
+    with (
+        terminal.background("fencepost worker --config worker.toml --tasks shop", stop=signal.SIGTERM),
+        fencepost.Client.from_config(cluster.dir / "operator.toml") as client,
+    ):
+        charge, mail = (client.submit(task, namespace="shop", id=task) for task in ("charge", "mail"))
+        assert (charge.wait(60).state, mail.wait(60).state) == ("Failed", "Failed")
+        write(terminal.folder / "bank", "")
+        for line in (preview, rerun, resolve_jobs):
+            terminal.run(line)
+        assert charge.wait(60).state == "Succeeded"
+        assert mail.status().resolution.outcome == "not_needed"
+    assert (terminal.folder / "bank").read_text() == "charged"
+
+    terminal.run("fencepost apply -f -", stdin=Shipped(RELEASE, "docs/reference/required-work.md").toml[0])
+    for line in (resolve_days, undo, backfill, cancel):
+        terminal.run(line)
+    cancelled = json.loads(terminal.run("fencepost runs --state Cancelled --json"))
+    assert [run["scheduled_for"] for run in cancelled] == ["2026-12-02T06:00:00Z"]
+
+
+def test_the_calendar_examples_print_what_the_manual_shows(tmp_path, build):
+    page = Shipped(RELEASE, "docs/reference/cron-and-time-zones.md")
+    assert len(page.commands) == 4
+    for line in page.commands:
+        shown = page.text.partition(f"$ {line}\n")[2].partition("```")[0].partition("$ ")[0]
+        assert Terminal(tmp_path, build).run(line).split() == shown.split()
+
+
+UNIT_TESTS = """
+from functools import partial
+
+import fencepost
+import pytest
+
+{lifespan}
+{alias}
+
+@fencepost.task("charge", required=True, retry=dict(attempts=2), retry_on=(ConnectionError,))
+def charge(run, order: int):
+    print(order, end=" ")
+    if order < 0 or run.attempt == 1:
+        raise ConnectionError
+
+@fencepost.task("follow-up")
+def follow_up():
+    fencepost.Client.from_env().submit(fencepost.call(payout, "eu"), namespace="shop", id="next")
+
+@pytest.fixture
+def client(monkeypatch):
+    transport = httpx.MockTransport(lambda request: httpx.Response(200))
+    monkeypatch.setattr(httpx, "AsyncClient", partial(httpx.AsyncClient, transport=transport))
+    with fencepost.testing.Client() as client:
+        yield client
+
+def test_many_jobs_that_retry_without_declaring_idempotent(client, capsys):
+    orders = [1, 2]
+    {submit_many}
+    client.advance(3600)
+    assert sorted(capsys.readouterr().out.split()) == ["1", "1", "2", "2"]
+
+def test_an_alias(client):
+    assert client.submit("payout", args=dict(region="eu"), namespace="shop", id="a").wait().state == "Succeeded"
+
+def test_a_lifespan(client):
+    assert client.submit(fencepost.call(check, "http://a.test"), namespace="shop", id="a").wait().state == "Succeeded"
+
+def test_a_task_that_submits(client):
+    client.submit("follow-up", namespace="shop", id="a").wait()
+    assert client.job("next", namespace="shop").wait().state == "Succeeded"
+
+def test_submitting_a_failed_job_again(client):
+    for _ in range(2):
+        assert client.submit(fencepost.call(charge, order=-1), namespace="shop", id="a").wait().state == "Failed"
+
+def test_triggering_listing_and_rerunning_beside_outstanding_work(client):
+    client.put_schedule("shop/charge", task=fencepost.call(charge, order=-1), manual=True)
+    first = client.wait(client.trigger("shop/charge").run_id)
+    second = client.trigger("shop/charge")
+    assert [each.run_id for each in client.runs(outstanding=True)] == [first.run_id]
+    client.wait(second.run_id)
+    client.rerun(first.run_id)
+    assert len(client.wait(first.run_id).attempts) > len(first.attempts)
+"""
+
+
+def test_unit_tests_pass_with_warnings_as_errors(tmp_path, build):
+    alias, lifespan, _ = Shipped(RELEASE, "docs/reference/python-tasks.md").python
+    (submit_many,) = Shipped(RELEASE, "docs/reference/jobs.md").python
+    write(tmp_path / "test_jobs.py", UNIT_TESTS.format(alias=alias, lifespan=lifespan, submit_many=submit_many))
+    assert "6 passed" in Terminal(tmp_path, build, PYTEST_DISABLE_PLUGIN_AUTOLOAD="1").run("pytest -W error")
