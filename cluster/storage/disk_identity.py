@@ -94,7 +94,7 @@ def replacement_identity(
 
 
 def migration_draft(data_dir: Path) -> Path:
-    """Return where `fencepost migrate` builds the replacement of a data folder."""
+    """Return where `fencepost migrate` builds the replacement of a data folder. A mount point has it inside."""
     real = Path(os.path.realpath(data_dir))
     return real.parent / f".{real.name}.migrating"
 
@@ -109,7 +109,8 @@ def require_disk(data_dir: Path) -> None:
     if not (data_dir / raft_db_schema.FILE_NAME).is_file():
         if (data_dir / RETIRED_RAFT).exists():
             raise Unfit(f"{data_dir}: `fencepost migrate` has retired this folder; start the migrated one instead")
-        if migration_draft(data_dir).exists():
+        draft = migration_draft(data_dir)
+        if draft.exists() or (data_dir / draft.name).exists():
             raise Unfit(f"{data_dir}: a migration was interrupted; run `fencepost migrate DIR` again")
         raise Unfit(
             f"{data_dir}: not a voter's data directory (no raft.db). For a new cluster, run `fencepost init`."

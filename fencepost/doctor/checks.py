@@ -72,7 +72,7 @@ class Finding:
     def is_warning(self) -> bool:
         """Whether it is a condition that needs action, but does not fail the command."""
         kind = TYPES.get(self.check)
-        needs_action = self.check in {"work", "stuck_slots"} or (kind is not None and kind.severity != "info")
+        needs_action = self.check in {"work", "stuck_slots", "layout"} or (kind is not None and kind.severity != "info")
         return self.verdict == "note" and needs_action
 
 
@@ -134,6 +134,9 @@ def _check_voter(facts: NodeFacts, *, reports_cluster: bool) -> Iterator[Check]:
         yield "sqlite", "wrong", facts.sqlite_problem
     if facts.identity_error is not None:
         yield "data", "wrong", facts.identity_error
+    if facts.layout_problem is not None:
+        command = "restore" if len(config.voters) > 1 else "grow"
+        yield "layout", "note", f"`fencepost {command}` would refuse this layout: {facts.layout_problem}"
     if facts.disk is not None and not (facts.identity_error and facts.disk.error):
         yield from check_disk(facts.disk, LOW_BYTES)
     yield check_open_file_limit(facts.connections)

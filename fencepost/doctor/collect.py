@@ -43,7 +43,9 @@ from fencepost.doctor.local_worker import find_local_worker
 from fencepost.doctor.probes import probe_all, probe_own_listener
 from fencepost.errors import InputError
 from fencepost.process.systemd import read_unit
+from fencepost.provisioning.data_dirs import layout_problem
 from fencepost.provisioning.requirements import kernel_warning, sqlite_problem
+from fencepost.provisioning.voter_folders import names_after_growth
 from fencepost.worker.admission.addresses import may_learn
 from fencepost.worker.stuck_slots import read_stuck_slots
 
@@ -228,6 +230,7 @@ def _collect_voter_facts(file: Path, clocks: Clocks) -> NodeFacts:
         answers_only_locally=is_running and not is_advertised,
         disk=host.measure_disk(config.data_dir, clocks.mono_s),
         identity_error=None if is_running or sqlite_problem() else _identity_error(config),
+        layout_problem=_layout_problem(config),
         stopped=not is_running and host.has_stopped(config.data_dir, checkpoint_db_schema.FILE_NAME),
         program=version("fencepost"),
         sqlite_problem=sqlite_problem(),
@@ -237,6 +240,13 @@ def _collect_voter_facts(file: Path, clocks: Clocks) -> NodeFacts:
         local_worker=find_local_worker(file, config),
         certificates=certificates,
     )
+
+
+def _layout_problem(config: NodeConfig) -> str | None:
+    """Run the check of `restore`, or for a single voter that of `grow`, which includes it."""
+    names = config.voters if len(config.voters) > 1 else names_after_growth(config.name)
+    others = [config.data_dir.parent / name for name in names if name != config.name]
+    return layout_problem(config.data_dir, others)
 
 
 def _identity_error(config: NodeConfig) -> str | None:

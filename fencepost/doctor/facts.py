@@ -104,6 +104,7 @@ class NodeFacts:
         voters: probes of all cluster listeners, including its own.
         answers_only_locally: it responds at its listen address, but not at its advertised one.
         identity_error: why the data directory does not match the file; None if it does or the voter is running.
+        layout_problem: why `restore` or `grow` would refuse the data directory's location, and the fix.
         stopped: it has run before and is not running now.
         program: the version of this command.
         sqlite_problem: why the SQLite library is unusable, if it is.
@@ -121,6 +122,7 @@ class NodeFacts:
     answers_only_locally: bool = False
     disk: Disk | None = None
     identity_error: str | None = None
+    layout_problem: str | None = None
     stopped: bool = False
     program: str = ""
     sqlite_problem: str | None = None

@@ -44,7 +44,8 @@ def check_disk(disk: Disk, low_bytes: int) -> Iterator[Check]:
     latency = f"fsync takes {median_s * 1000:.1f} ms, {worst_s * 1000:.1f} ms at worst"
     if median_s > SLOW_FSYNC_S or worst_s > CRITICAL_FSYNC_S:
         verdict: Verdict = "wrong" if median_s > CRITICAL_FSYNC_S else "note"
-        yield "fsync", verdict, f"{latency}: every change waits for it. Move data_dir to a faster or dedicated disk"
+        fix = f"Move the data to a faster or dedicated disk, mounted at data_dir; see {cite('docs/operate/disk-space.md')}"
+        yield "fsync", verdict, f"{latency}: every change waits for it. {fix}"
     else:
         yield "fsync", "good", latency
 

@@ -2,6 +2,9 @@
 
 A folder is built under a temporary name, synced and renamed. Renaming onto a non-empty folder fails, so even concurrent
 commands overwrite nothing. A killed process leaves at most a hidden `.NAME.COMMAND-…` folder, which is safe to delete.
+
+No rename can replace a folder that is or contains a separate disk. It is filled with copies instead, the configuration
+last. A killed process can leave part of them, which must be deleted before the command is repeated.
 """
 
 import errno
@@ -10,12 +13,13 @@ import os
 import secrets
 import shutil
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Final
 
-from fencepost.cluster.storage.fsync import sync_folder
+from fencepost.cluster.storage.fsync import sync_file, sync_folder
 from fencepost.errors import Failure
+from fencepost.provisioning.mounts import give_to_owner, has_only_blank_disks
 
 _IN_USE: Final = frozenset({errno.EEXIST, errno.ENOTEMPTY, errno.ENOTDIR})
 
@@ -35,11 +39,15 @@ def create_folder(
     """
     target = Path(os.path.realpath(folder))
     require_unused_path(target, command)
-    draft = target.parent / f".{target.name}.{command}-{token_hex(4)}"
+    has_disks = has_only_blank_disks(target)
+    draft = (target if has_disks else target.parent) / f".{target.name}.{command}-{token_hex(4)}"
     try:
         draft.mkdir(mode=0o777 if command == "init" else 0o700)
         populate(draft)
-        rename_into_place(draft, target, command)
+        if has_disks:
+            _copy_into_place(draft, target)
+        else:
+            rename_into_place(draft, target, command)
     except OSError as error:
         raise Failure(f"{target}: cannot be created: {error.strerror}") from error
     finally:
@@ -84,8 +92,10 @@ def _write_and_rename(temporary: Path, path: Path, text: str, mode: int) -> bool
 
 
 def require_unused_path(target: Path, command: str) -> None:
-    """Raise Failure unless the path is missing, or an empty folder other than the working directory."""
+    """Raise Failure unless the path is missing, has only blank disks, or is an empty folder other than the current one."""
     try:
+        if has_only_blank_disks(target):
+            return
         if target.exists() and (not target.is_dir() or any(target.iterdir())):
             raise _exists_error(target, command)
         if target.exists() and target.samefile(Path.cwd()):
@@ -97,9 +107,12 @@ def require_unused_path(target: Path, command: str) -> None:
 
 
 def rename_into_place(draft: Path, target: Path, command: str) -> None:
-    """Durably rename a finished folder to its final path. Raises Failure if that is in use or unwritable."""
+    """Durably move a finished folder to its final path. Raises Failure if that is in use or unwritable."""
     try:
-        draft.rename(target)
+        if has_only_blank_disks(target):
+            _copy_into_place(draft, target)
+        else:
+            draft.rename(target)
     except OSError as error:
         if error.errno in _IN_USE:
             raise _exists_error(target, command) from error
@@ -108,6 +121,31 @@ def rename_into_place(draft: Path, target: Path, command: str) -> None:
         sync_folder(target.parent)
     except OSError as error:
         raise Failure(f"{target}: created, but it may not survive a power failure: {error.strerror}") from error
+
+
+def _copy_into_place(draft: Path, target: Path) -> None:
+    """Durably copy a draft's contents into a folder, and delete the draft. On an OSError, it removes the copies."""
+    with ExitStack() as undo:
+        # Nothing starts without its configuration, so that comes last.
+        for source in sorted(draft.rglob("*"), key=lambda each: (each.suffix == ".toml", each)):
+            copy = target / source.relative_to(draft)
+            mode = source.stat().st_mode & 0o777
+            if source.is_file():
+                copy.touch(mode, exist_ok=False)  # of two concurrent commands, one fails here
+                undo.callback(copy.unlink)
+                give_to_owner(copy, copy.parent)
+                shutil.copyfile(source, copy)
+                sync_file(copy)
+            elif copy.is_dir():
+                with suppress(PermissionError):  # a volume may belong to root, and be writable for a group
+                    copy.chmod(mode)
+            else:
+                copy.mkdir(mode)
+                undo.callback(copy.rmdir)
+                give_to_owner(copy, copy.parent)
+            sync_folder(copy.parent)
+        undo.pop_all()
+    shutil.rmtree(draft)
 
 
 def _exists_error(target: Path, command: str) -> Failure:

@@ -7,38 +7,43 @@ has changed nothing; one interrupted after it is completed by the next.
 Workers keep their folders, ledgers and running commands. Only their configuration changes.
 """
 
+import glob
 import os
 import shutil
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
-from itertools import count, islice
 from pathlib import Path
 from typing import Final
 from urllib.parse import urlsplit
 
 from fencepost.cluster.snapshot.lone_voter import fully_applied_tables
 from fencepost.cluster.storage.disk_identity import GROWN, FolderLock, check_identity, read_identity, require_disk
-from fencepost.cluster.storage.fsync import sync_folder
+from fencepost.cluster.storage.disk_space import LOW_BYTES, free_space_probe
+from fencepost.cluster.storage.fsync import sync_file, sync_folder
+from fencepost.cluster.storage.raft_db_schema import FILE_NAME as RAFT
 from fencepost.config.address import HIGHEST_PORT
 from fencepost.config.files import NodeConfig
 from fencepost.config.layout import CA, CA_KEY
 from fencepost.config.toml_file import TomlFile
 from fencepost.errors import Failure, InputError
-from fencepost.provisioning.atomic_files import rename_into_place, replace_file, require_unused_path, write_new
+from fencepost.provisioning.atomic_files import replace_file, require_unused_path, write_new
+from fencepost.provisioning.data_dirs import LEAVING, install, is_vacant, move_aside, require_replaceable, workspace
 from fencepost.provisioning.grown_config import GrownConfig, Placement
 from fencepost.provisioning.init import write_certificates
+from fencepost.provisioning.mounts import is_anchored
 from fencepost.provisioning.remote_access import follow_voter
 from fencepost.provisioning.requirements import require_sqlite
-from fencepost.provisioning.voter_folders import create_disks, load_voter_files, load_voters, move_aside
+from fencepost.provisioning.voter_folders import create_disks, load_voter_files, load_voters, names_after_growth
 from fencepost.runner.checkpoint.apply.machine import Checkpoint
 
-VOTERS: Final = 3
 _DRAFT: Final = ".growing"
 _FILES: Final = "files"
 """In `grown`: files for the cluster folder. Removed last, so its presence marks an unfinished `grow`."""
 _OWN: Final = "own"
 """In `grown`: the original voter's new data folder."""
+_COPIED: Final = ".copied"
+"""In `grown`: the suffix of another voter's folder, once its own disk has a complete copy."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,7 +77,7 @@ def grow(folder: Path, hosts: Sequence[tuple[str, str]], host: Host) -> str:
     else:
         node = _load_only_voter(folder)
         data_dir = old = node.data_dir
-    lock = FolderLock.take(old)
+    lock = FolderLock.take(data_dir if is_anchored(data_dir) else old)
     try:
         if node is not None:
             with _os_errors_as_failure("nothing has changed"):
@@ -92,13 +97,19 @@ def _find_interrupted(folder: Path) -> tuple[Path, Path] | None:
     for path in sorted(folder.glob("*.toml")):
         table = TomlFile.read(path).table
         if "voters" in table and isinstance(table.get("data_dir"), str):
-            data_dir = folder / table["data_dir"]
-            for old in (data_dir, *sorted(data_dir.parent.glob(f"{data_dir.name}.old-*"))):
-                # Never resume in a folder that `restore` has moved aside and replaced.
-                is_superseded = old != data_dir and data_dir.exists() and (old / GROWN / _OWN).exists()
-                if (old / GROWN / _FILES).exists() and not is_superseded:
+            data_dir = folder.absolute() / table["data_dir"]
+            moved = sorted(workspace(data_dir).glob(f"{glob.escape(data_dir.name)}.old-*"))
+            for old in (data_dir, data_dir / LEAVING, *moved):
+                if (old / GROWN / _FILES).exists() and not _is_superseded(old, data_dir):
                     return data_dir, old
     return None
+
+
+def _is_superseded(old: Path, data_dir: Path) -> bool:
+    """Return whether another command, such as `restore`, has moved an unfinished `grow` aside and replaced it."""
+    is_replaced = (data_dir / RAFT).exists() if is_anchored(data_dir) else data_dir.exists()
+    is_still_staged = (old / GROWN / _OWN / RAFT).exists()
+    return old != data_dir and is_replaced and is_still_staged
 
 
 def _load_only_voter(folder: Path) -> NodeConfig:
@@ -126,7 +137,7 @@ def _place_voters(node: NodeConfig, hosts: Sequence[tuple[str, str]], host: Host
 
     Without `hosts`, it probes this machine for free ports. Raises InputError unless `hosts` names all or none.
     """
-    names = [node.name, *islice((name for n in count(1) if (name := f"node{n}") != node.name), VOTERS - 1)]
+    names = names_after_growth(node.name)
     if hosts and sorted(name for name, _ in hosts) != sorted(names):
         raise InputError(f"--host: name each of {', '.join(names)} once, or none if all stay on this machine")
     ports = {address.port for address in node.listen.addresses.values()}
@@ -136,7 +147,7 @@ def _place_voters(node: NodeConfig, hosts: Sequence[tuple[str, str]], host: Host
         if not wanted & taken and (hosts or all(map(host.is_port_free, wanted))):
             taken |= wanted
             offsets.append(offset)
-            if len(offsets) == VOTERS:
+            if len(offsets) == len(names):
                 break
     else:
         raise Failure(f"no ports above {max(ports)} are free for two more voters; give {node.name} lower ones")
@@ -154,8 +165,10 @@ def _stage_and_commit(folder: Path, node: NodeConfig, placements: Mapping[str, P
     identity = read_identity(node.data_dir)
     check_identity(identity, node.data_dir, name=node.name, cluster_id=node.cluster_id, members=node.voters.keys())
     others = placements.keys() - {node.name}
-    for name in others:
-        require_unused_path(node.data_dir.with_name(name), "grow")
+    new_dirs = [node.data_dir.with_name(name) for name in sorted(others)]
+    require_replaceable(node.data_dir, new_dirs)
+    for new_dir in new_dirs:
+        require_unused_path(new_dir, "grow")
     files = [TomlFile.read(path) for path in sorted(folder.glob("*.toml"))]
     (own,) = (file for file in files if "voters" in file.table)
     growth = GrownConfig(node, own, placements)
@@ -170,6 +183,7 @@ def _stage_and_commit(folder: Path, node: NodeConfig, placements: Mapping[str, P
         draft.mkdir(mode=0o700)
         disks = {name: draft / (_OWN if name == node.name else name) for name in placements}
         create_disks(disks, tables, node.cluster_id, identity.generation, host.token_hex)
+        _require_space_for_copies(draft / _OWN, node.data_dir, new_dirs)
         (draft / _FILES / "credentials").mkdir(mode=0o700, parents=True)
         for name, text in _config_texts(growth, files).items():
             write_new(draft / _FILES / name, text, 0o644)
@@ -181,6 +195,25 @@ def _stage_and_commit(folder: Path, node: NodeConfig, placements: Mapping[str, P
         draft.rename(node.data_dir / GROWN)
     finally:
         shutil.rmtree(draft, ignore_errors=True)  # gone by now if it was renamed
+
+
+def _needs_copy(data_dir: Path, new_dir: Path) -> bool:
+    """Return whether a folder staged in `data_dir` may be on another disk than its destination."""
+    return is_anchored(data_dir) or is_anchored(new_dir)
+
+
+def _require_space_for_copies(staged: Path, data_dir: Path, new_dirs: Sequence[Path]) -> None:
+    """Raise Failure if a disk would fill up after the commit point. Each copy is as large as `staged`."""
+    size = sum(file.stat().st_size for file in staged.iterdir())
+    folders = [workspace(each) for each in new_dirs if _needs_copy(data_dir, each)]
+    devices = [folder.stat().st_dev for folder in folders]
+    for folder, device in zip(folders, devices, strict=True):
+        needed = size * devices.count(device) + LOW_BYTES
+        if (free := free_space_probe(folder)()) < needed:
+            raise Failure(
+                f"{folder}: {free >> 20} MiB are free, and the new voters take {needed >> 20} MiB; free disk space and"
+                " retry. Nothing was changed"
+            )
 
 
 def _config_texts(growth: GrownConfig, files: Iterable[TomlFile]) -> dict[str, str]:
@@ -206,7 +239,7 @@ def _install_staged(grown: Path, folder: Path, data_dir: Path) -> None:
     sync_folder(grown.parent)
     for part in sorted(grown.iterdir()):
         if part.name not in {_OWN, _FILES}:
-            rename_into_place(part, data_dir.with_name(part.name), "grow")
+            _install_other_voter(part, data_dir)
     for directory, _, names in os.walk(grown / _FILES, topdown=False):  # credentials before the files that use them
         for name in names:
             file = Path(directory, name)
@@ -215,11 +248,40 @@ def _install_staged(grown: Path, folder: Path, data_dir: Path) -> None:
             replace_file(target, file.read_text(encoding="utf-8"), mode)
             file.unlink()
     if (grown / _OWN).exists():
-        if grown.parent == data_dir:
+        if grown.parent in {data_dir, data_dir / LEAVING}:
             grown = move_aside(data_dir) / GROWN
-        rename_into_place(grown / _OWN, data_dir, "grow")
+        install(grown / _OWN, data_dir, "grow")
     shutil.rmtree(grown / _FILES)
     sync_folder(grown)
+
+
+def _install_other_voter(staged: Path, data_dir: Path) -> None:
+    """Move a new voter's folder beside `data_dir`, by way of a copy if that may be another disk. Idempotent."""
+    new_dir = data_dir.with_name(staged.name.removesuffix(_COPIED))
+    draft = workspace(new_dir) / f".{new_dir.name}.grow"
+    if staged.suffix != _COPIED:
+        if not _needs_copy(data_dir, new_dir):
+            install(staged, new_dir, "grow")
+            return
+        if not is_vacant(new_dir):
+            raise Failure(f"{new_dir}: is in use, and grow overwrites nothing; empty it and repeat `fencepost grow`")
+        _copy_durably(staged, draft)
+        # Recorded before the copy can start: a second copy would be the same voter without its votes.
+        staged = staged.rename(staged.with_suffix(_COPIED))
+        sync_folder(staged.parent)
+    if draft.exists():
+        install(draft, new_dir, "grow")
+    shutil.rmtree(staged)
+
+
+def _copy_durably(source: Path, target: Path) -> None:
+    shutil.rmtree(target, ignore_errors=True)  # left by an interrupted `grow`
+    target.mkdir(mode=0o700)
+    for file in source.iterdir():
+        shutil.copy(file, target)
+        sync_file(target / file.name)
+    sync_folder(target)
+    sync_folder(target.parent)
 
 
 def _next_steps(folder: Path, data_dir: Path) -> str:

@@ -27,15 +27,16 @@ from fencepost.errors import Failure, InputError
 from fencepost.models.voter_invitations import SEED_PATTERN, VoterFiles
 from fencepost.provisioning import local_worker
 from fencepost.provisioning.atomic_files import replace_file
+from fencepost.provisioning.data_dirs import install, is_vacant, move_aside, require_replaceable
+from fencepost.provisioning.mounts import LOST_AND_FOUND, has_only_blank_disks, is_anchored
 from fencepost.provisioning.requirements import require_sqlite
 from fencepost.provisioning.voter_config import is_inside, voter_text, with_listen_host
-from fencepost.provisioning.voter_folders import move_aside
 
 SEED_FILE: Final = "joining.seed"
 SEED_BYTES: Final = 32
 RECEIPT_FILE: Final = "joined"
 """In the data directory: the digest of the invitation that created it."""
-_IGNORED: Final = frozenset({"lost+found", f".{SEED_FILE}.new"})
+_IGNORED: Final = frozenset({LOST_AND_FOUND, f".{SEED_FILE}.new"})
 
 
 class Issuer(Protocol):
@@ -127,6 +128,7 @@ class VoterJoin:
         with ExitStack() as locks:
             old_data = _data_dir(self._read_own(self.config)) if self.config.exists() else None
             if old_data is not None:
+                require_replaceable(old_data)
                 with suppress(Unfit):  # missing credentials are about to be replaced
                     load_node(self.config)
             if old_data is not None and old_data.is_dir():
@@ -136,8 +138,7 @@ class VoterJoin:
                 raise Failure("the voter sent a file that belongs outside the directory; nothing was written")
             self._staged.unlink(missing_ok=True)
             if old_data is not None:
-                if old_data.is_dir():
-                    self.report(f"moved the old data directory to {move_aside(old_data)}; never start it again")
+                self._move_aside(old_data)
                 self.config.rename(self._previous)
                 sync_folder(self.folder)
         text = self._config_text(files)
@@ -149,13 +150,18 @@ class VoterJoin:
         self._create_data_dir(TomlFile.parse(self.config, text), files, seed)
         replace_file(self._staged, text, 0o644)
 
+    def _move_aside(self, data_dir: Path) -> None:
+        if not is_vacant(data_dir):
+            self.report(f"moved the old data directory to {move_aside(data_dir)}; never start it again")
+
     def _redeem(self) -> tuple[str, VoterFiles]:
         """Store a seed unless an earlier try did, and redeem the invitation with it."""
         path = self.folder / SEED_FILE
         is_new = not path.exists()
         if is_new:
             _make_folders(self.folder)
-            if not self.config.exists() and any(each.name not in _IGNORED for each in self.folder.iterdir()):
+            entries = (each for each in self.folder.iterdir() if each.name not in _IGNORED)
+            if not self.config.exists() and not all(map(has_only_blank_disks, entries)):
                 raise Failure(f"{self.folder}: is not empty and has no {self.config.name}; join overwrites nothing")
             replace_file(path, self.token_hex(SEED_BYTES) + "\n", 0o600)
         seed = path.read_text("ascii", "replace").strip()
@@ -197,6 +203,17 @@ class VoterJoin:
             raise Failure(
                 f"data_dir in {self.config.name} on the inviting host must be relative; correct it and repeat"
             )
+        if is_anchored(data_dir):
+            self._move_aside(data_dir)
+            draft = data_dir / ".joining"
+            self._write_disk(draft, config, files, seed)
+            install(draft, data_dir, "join")
+        else:
+            self._write_disk(data_dir, config, files, seed)
+        replace_file(data_dir / RECEIPT_FILE, self._receipt, 0o600)
+
+    def _write_disk(self, data_dir: Path, config: TomlFile, files: VoterFiles, seed: str) -> None:
+        table = config.table
         shutil.rmtree(data_dir, ignore_errors=True)
         _make_folders(data_dir)
         if files.disk_id is not None:
@@ -213,7 +230,6 @@ class VoterJoin:
                 self.issuer.download(seed, name, partial(_overwrite, file))
                 file.flush()
                 os.fsync(file.fileno())
-        replace_file(data_dir / RECEIPT_FILE, self._receipt, 0o600)
 
 
 def _overwrite(file: BinaryIO, chunks: Iterator[bytes]) -> None:

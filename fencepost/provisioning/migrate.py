@@ -40,9 +40,11 @@ from fencepost.cluster.storage.sqlite import enable_shrinking, open_unmodified
 from fencepost.config.files import NodeConfig
 from fencepost.errors import Failure
 from fencepost.manual import cite
+from fencepost.provisioning.data_dirs import finish_moving_aside, install, is_vacant, move_aside, workspace
 from fencepost.provisioning.legacy_disks import REPAIR, LegacyDisk, is_legacy, read_disk, select_history
 from fencepost.provisioning.legacy_log import replay
 from fencepost.provisioning.legacy_tables import TargetDigests, convert_tables
+from fencepost.provisioning.mounts import is_anchored
 from fencepost.provisioning.requirements import require_sqlite
 from fencepost.provisioning.voter_folders import create_disks, load_voters
 from fencepost.runner.checkpoint.apply.machine import Checkpoint
@@ -61,17 +63,17 @@ class _Voter:
     @property
     def archive(self) -> Path:
         """The path at which the old data directory is kept after migration."""
-        return self.data_dir.with_name(f"{self.data_dir.name}.052dd86")
+        return workspace(self.data_dir) / f"{self.data_dir.name}.052dd86"
 
     @property
     def draft(self) -> Path:
         """The directory in which the converted data is built before it replaces the data directory."""
-        return migration_draft(self.data_dir)
+        return workspace(self.data_dir) / migration_draft(self.data_dir).name
 
     @property
     def is_vacant(self) -> bool:
         """Whether the data directory is missing or empty."""
-        return not self.data_dir.exists() or not any(self.data_dir.iterdir())
+        return is_vacant(self.data_dir)
 
 
 def migrate(folder: Path, now_ms: int, token_hex: Callable[[int], str], is_reachable: Callable[[str], bool]) -> str:
@@ -99,12 +101,14 @@ def migrate(folder: Path, now_ms: int, token_hex: Callable[[int], str], is_reach
         )
     try:
         with _migration_lock(folder), ExitStack() as locks:
+            for voter in voters:
+                finish_moving_aside(voter.data_dir, voter.archive)
             if any(is_legacy(voter.data_dir) for voter in voters):
                 disks = _read_disks(voters, config, is_reachable, locks)
                 summary = _build_drafts(voters, disks, now_ms, token_hex)
                 for voter in voters:
                     if not voter.is_vacant:
-                        _rename_durably(voter.data_dir, voter.archive)
+                        move_aside(voter.data_dir, voter.archive)
             elif any(voter.draft.exists() for voter in voters):
                 summary = "completed an interrupted migration"
             else:
@@ -167,8 +171,6 @@ def _source_folder(voter: _Voter) -> Path:
         )
     if voter.archive.exists():
         raise Failure(f"{voter.archive}: already exists; move it away, since the old folder will get this name")
-    if voter.data_dir.is_mount():
-        raise Failure(f"{voter.data_dir}: a mount point cannot be renamed; move its files and data_dir to a subfolder")
     return voter.data_dir
 
 
@@ -256,7 +258,11 @@ def _install_drafts(voters: Sequence[_Voter]) -> None:
         if (voter.archive / RAFT).exists():
             _rename_durably(voter.archive / RAFT, voter.archive / RETIRED_RAFT)
     for voter in voters:
-        if voter.draft.exists():
+        if not voter.draft.exists():
+            continue
+        if is_anchored(voter.data_dir):
+            install(voter.draft, voter.data_dir, "migrate")
+        else:
             _rename_durably(voter.draft, voter.data_dir)
 
 

@@ -1,15 +1,19 @@
 """`fencepost voter prepare`: creates an empty data folder to replace a voter's lost one."""
 
+import shutil
 from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
-from fencepost.cluster.storage.disk_identity import create_disk, replacement_identity
+from fencepost.cluster.storage.disk_identity import FolderLock, create_disk, replacement_identity
 from fencepost.cluster.storage.fsync import sync_folder
+from fencepost.cluster.storage.raft_db_schema import FILE_NAME as RAFT
 from fencepost.config.files import NodeConfig
 from fencepost.config.packaged import start_command
 from fencepost.errors import Failure
 from fencepost.provisioning.atomic_files import create_folder
+from fencepost.provisioning.data_dirs import install, is_vacant, move_aside
+from fencepost.provisioning.mounts import is_anchored
 from fencepost.provisioning.requirements import require_sqlite
 
 UNKNOWN_GENERATION_WARNING: Final = (
@@ -39,6 +43,9 @@ def prepare(config: NodeConfig, token_hex: Callable[[int], str], generation: int
         create_disk(draft, identity)
         sync_folder(draft)
 
+    if is_anchored(config.data_dir):
+        _prepare_in_place(config.data_dir, populate)
+        return disk_id
     parent = config.data_dir.parent
     if not parent.exists():  # as on a replacement host
         try:
@@ -48,6 +55,26 @@ def prepare(config: NodeConfig, token_hex: Callable[[int], str], generation: int
             raise Failure(f"{parent}: cannot be created: {error.strerror}") from error
     create_folder(config.data_dir, "prepare", populate, token_hex)
     return disk_id
+
+
+def _prepare_in_place(data_dir: Path, populate: Callable[[Path], None]) -> None:
+    """Fill a mounted or linked data directory that has no voter's files, except those of an interrupted try."""
+    draft = data_dir / ".preparing"
+    lock = FolderLock.take(data_dir)
+    try:
+        if not is_vacant(data_dir):
+            was_interrupted = (draft / RAFT).exists() and not (data_dir / RAFT).exists()
+            if not was_interrupted:
+                raise Failure(f"{data_dir}: already has a voter's files; prepare overwrites nothing, so empty it first")
+            move_aside(data_dir)
+        shutil.rmtree(draft, ignore_errors=True)
+        draft.mkdir(mode=0o700)
+        populate(draft)
+        install(draft, data_dir, "prepare")
+    except OSError as error:
+        raise Failure(f"{data_dir}: cannot be prepared: {error.strerror}") from error
+    finally:
+        lock.release()
 
 
 def next_steps(config: NodeConfig, path: Path, disk_id: str) -> str:

@@ -25,10 +25,19 @@ from fencepost.cluster.storage.sqlite import enable_shrinking, open_unmodified
 from fencepost.config.files import NodeConfig
 from fencepost.errors import Failure
 from fencepost.manual import cite
-from fencepost.provisioning.atomic_files import rename_into_place
+from fencepost.provisioning.data_dirs import (
+    aside_path,
+    finish_moving_aside,
+    install,
+    is_vacant,
+    move_aside,
+    require_replaceable,
+    workspace,
+)
+from fencepost.provisioning.mounts import is_anchored
 from fencepost.provisioning.requirements import require_sqlite
 from fencepost.provisioning.restore_placement import Placement, plan_placement
-from fencepost.provisioning.voter_folders import aside_path, create_disks, load_voters, move_aside
+from fencepost.provisioning.voter_folders import create_disks, load_voters
 from fencepost.runner.checkpoint.apply.restore import Restore, restore
 from fencepost.runner.checkpoint.ops import VERSION
 from fencepost.runner.checkpoint.records import Event
@@ -143,22 +152,24 @@ def restore_backup(
     any_node = next(iter(nodes.values()))
     data_dirs = {name: any_node.data_dir.parent / name for name in any_node.voters}
     data_dirs |= {name: node.data_dir for name, node in nodes.items()}
+    require_replaceable(any_node.data_dir, data_dirs.values())
     drafts = {
-        name: data_dir.with_name(f".{data_dir.name}.restore-{token_hex(4)}") for name, data_dir in data_dirs.items()
+        name: workspace(data_dir) / f".{data_dir.name}.restore-{token_hex(4)}" for name, data_dir in data_dirs.items()
     }
     with ExitStack() as cleanup:
         for data_dir in data_dirs.values():
-            if (data_dir / RAFT).is_file():
+            if (data_dir / RAFT).is_file() or is_anchored(data_dir):
                 cleanup.callback(FolderLock.take(data_dir).release)
         _require_voters_unreachable(placement, is_reachable)
         for draft in drafts.values():
             cleanup.callback(shutil.rmtree, draft, ignore_errors=True)  # gone by then if it was renamed
         try:
             any_node.data_dir.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-            _require_disk_space(any_node.data_dir.parent, request.backup, len(data_dirs))
-            scratch = cleanup.enter_context(
-                tempfile.TemporaryDirectory(prefix=".restore-", dir=any_node.data_dir.parent)
-            )
+            own_workspace = workspace(any_node.data_dir)
+            _require_disk_space([own_workspace, *map(workspace, data_dirs.values())], request.backup)
+            for data_dir in data_dirs.values():
+                finish_moving_aside(data_dir)
+            scratch = cleanup.enter_context(tempfile.TemporaryDirectory(prefix=".restore-", dir=own_workspace))
             loaded = _load_backup(request, any_node, tuple(data_dirs.values()), Path(scratch) / "tables.db", now_ms)
             origin, operation = loaded.origin, loaded.operation
             tables = Tables(Path(scratch) / "tables.db", origin.cluster_version)
@@ -179,15 +190,15 @@ def _swap_folders(drafts: Mapping[str, Path], data_dirs: Mapping[str, Path]) -> 
     Raises:
         Failure: a move failed; the message gives the location of every old folder.
     """
-    moves = {old: aside_path(old) for old in data_dirs.values() if old.is_dir() and any(old.iterdir())}
+    moves = {old: aside_path(old) for old in data_dirs.values() if not is_vacant(old)}
     try:
         moved = tuple(move_aside(old) for old in moves)
         for name, draft in drafts.items():
-            rename_into_place(draft, data_dirs[name], "restore")
+            install(draft, data_dirs[name], "restore")
     except (OSError, Failure) as error:
         cause = str(error)
         if isinstance(error, OSError):
-            cause = f"{error.filename or 'an old data folder'}: cannot be moved aside: {error.strerror}"
+            cause = f"{error.filename or 'an old data folder'}: cannot be moved: {error.strerror}"
         locations = ", ".join(str(aside if os.path.lexists(aside) else old) for old, aside in moves.items())
         kept = f" The old data folders are at {locations}." if moves else ""
         raise Failure(
@@ -208,14 +219,16 @@ def _require_voters_unreachable(placement: Placement, is_reachable: Callable[[st
         )
 
 
-def _require_disk_space(parent: Path, backup: Path, voters: int) -> None:
-    """Raise Failure unless the disk can hold one copy of the tables per voter, plus a working copy."""
-    needed = 2 * backup.stat().st_size * (voters + 1) + LOW_BYTES  # indexes take as much as rows at most
-    if (free := free_space_probe(parent)()) < needed:
-        raise Failure(
-            f"{parent}: {free >> 20} MiB are free, and restoring takes {needed >> 20} MiB; free disk space and retry."
-            " Nothing was changed"
-        )
+def _require_disk_space(folders: Sequence[Path], backup: Path) -> None:
+    """Raise Failure unless the disks can hold a copy of the tables for each item of `folders`."""
+    devices = [folder.stat().st_dev for folder in folders]
+    for folder, device in zip(folders, devices, strict=True):
+        needed = 2 * backup.stat().st_size * devices.count(device) + LOW_BYTES  # indexes take as much as rows at most
+        if (free := free_space_probe(folder)()) < needed:
+            raise Failure(
+                f"{folder}: {free >> 20} MiB are free, and restoring takes {needed >> 20} MiB; free disk space and retry."
+                " Nothing was changed"
+            )
 
 
 def _load_backup(
@@ -235,7 +248,8 @@ def _load_backup(
             _check_origin(request, origin, node, now_ms)
             schema_upgrade.complete(db)  # an older version may have written it
             newest = next(iter(queries.events(db, run_id=None, limit=1)), None)
-            old = [*_old_voters(origin, {data_dir.parent for data_dir in data_dirs}, newest)]
+            parents = {parent for data_dir in data_dirs for parent in (data_dir.parent, workspace(data_dir))}
+            old = [*_old_voters(origin, parents, newest)]
             plausible_times = (each.active_until_ms for each in old if each.active_until_ms < now_ms + MAX_SKEW_MS)
             operation = Restore(
                 _next_generation(request, origin, old, data_dirs),

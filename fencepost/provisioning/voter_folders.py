@@ -5,7 +5,6 @@ from pathlib import Path
 
 from fencepost.cluster.ports import Identity
 from fencepost.cluster.storage.disk_identity import Tables, create_disk
-from fencepost.cluster.storage.fsync import sync_folder
 from fencepost.config.files import NodeConfig, load_node
 from fencepost.config.toml_file import TomlFile
 from fencepost.errors import InputError
@@ -37,6 +36,12 @@ def load_voter_files(folder: Path) -> dict[Path, NodeConfig]:
     return nodes
 
 
+def names_after_growth(name: str) -> list[str]:
+    """Return the three voters that `grow` makes of a single one, which comes first."""
+    second, third, *_ = (each for each in ("node1", "node2", "node3") if each != name)
+    return [name, second, third]
+
+
 def create_disks(
     folders: Mapping[str, Path], tables: Tables, cluster_id: str, generation: int, token_hex: Callable[[int], str]
 ) -> None:
@@ -45,19 +50,3 @@ def create_disks(
     for name, folder in folders.items():
         folder.mkdir(mode=0o700)
         create_disk(folder, Identity(cluster_id, generation, name, members[name], members), tables)
-
-
-def aside_path(folder: Path) -> Path:
-    """Return the first free `NAME.old-N` next to a folder."""
-    n = 1
-    while (aside := folder.with_name(f"{folder.name}.old-{n}")).exists():
-        n += 1
-    return aside
-
-
-def move_aside(folder: Path) -> Path:
-    """Durably rename a folder to its `aside_path`, and return that path. Raises OSError, possibly after renaming."""
-    aside = aside_path(folder)
-    folder.rename(aside)
-    sync_folder(folder.parent)
-    return aside

@@ -12,6 +12,7 @@ from itertools import count
 from pathlib import Path
 
 from fencepost.main import main
+from tests.support.disks import mount_blank_disk
 from tests.support.processes import ENVIRON
 
 _CHANGES = {"os.rename", "os.remove", "os.mkdir", "os.rmdir"}
@@ -39,14 +40,21 @@ def _kill_before(change: int) -> None:
     sys.addaudithook(watch)
 
 
+def _copy(source: Path, target: Path) -> None:
+    """Copy a folder, with a new disk for each one that a test has mounted inside it."""
+    for each in filter(Path.is_mount, source.rglob("*")):
+        mount_blank_disk(target / each.relative_to(source))
+    shutil.copytree(source, target, dirs_exist_ok=True)
+
+
 def _run(home: Path, argv: list[str]) -> None:
     """Run the command to completion, then in forked children killed at change 1, 2, … until one survives."""
-    shutil.copytree(home / "before", home / "whole")
+    _copy(home / "before", home / "whole")
     os.chdir(home / "whole")
     assert main(argv) == 0  # also imports every module before forking
     for change in count(1):
         folder = home / str(change)
-        shutil.copytree(home / "before", folder)
+        _copy(home / "before", folder)
         child = os.fork()
         if child == 0:
             os.chdir(folder)
@@ -54,7 +62,7 @@ def _run(home: Path, argv: list[str]) -> None:
             os._exit(main(argv))
         _, status = os.waitpid(child, 0)
         if os.waitstatus_to_exitcode(status) != _KILLED:
-            shutil.rmtree(folder)
+            folder.rename(home / "survived")
             return
 
 

@@ -184,7 +184,7 @@ def test_report_for_a_cluster_with_many_problems() -> None:
 good   node1.toml: node1 of 3 voters; 3 credentials, all private and distinct.
 wrong  node1.toml: node1 is running but not ready: disk full: 3 MiB are free.
 wrong  node1.toml: 3 MiB are free in /srv/node1, and no new work starts below 48: make room there.
-wrong  node1.toml: fsync takes 350.0 ms, 400.0 ms at worst: every change waits for it. Move data_dir to a faster or dedicated disk.
+wrong  node1.toml: fsync takes 350.0 ms, 400.0 ms at worst: every change waits for it. Move the data to a faster or dedicated disk, mounted at data_dir; see `fencepost docs operate/disk-space`.
 note   node1.toml: the open file limit allows 16 connections per listener: raise LimitNOFILE= of its unit, or ulimit -Hn.
 good   node1.toml: node2 responds.
 wrong  node1.toml: node3 does not respond at http://10.0.0.3:7101: check that its host is up, the firewall and the address.

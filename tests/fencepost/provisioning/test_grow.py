@@ -260,7 +260,7 @@ def test_a_rerun_ignores_folders_that_a_restore_moved_aside(tmp_path: Path, monk
     place = folder / "data" / "node1"
     shutil.copytree(place, tmp_path / "restored")
     with monkeypatch.context() as patch:
-        patch.setattr(grow, "rename_into_place", lambda *_: (_ for _ in ()).throw(OSError(EIO, "the disk failed")))
+        patch.setattr(grow, "install", lambda *_: (_ for _ in ()).throw(OSError(EIO, "the disk failed")))
         assert main(["grow", str(folder)]) == 1
     assert (place / GROWN).exists()
     place.rename(place.with_name("node1.old-1"))

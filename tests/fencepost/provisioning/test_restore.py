@@ -19,8 +19,8 @@ from fencepost.config.files import load_node
 from fencepost.config.voter_addresses import open_address_book
 from fencepost.errors import Failure
 from fencepost.main import main
+from fencepost.provisioning import data_dirs
 from fencepost.provisioning import restore as restoring
-from fencepost.provisioning import voter_folders
 from fencepost.runner.checkpoint.apply.freeze import current_freeze
 from fencepost.runner.checkpoint.apply.machine import Checkpoint
 from fencepost.runner.checkpoint.ops.schedule_ops import SetEnabled
@@ -290,7 +290,7 @@ def test_a_remote_voter_gets_its_folder_on_this_host(
 
 
 def test_an_interrupted_restore_can_be_repeated(cluster: Path, backup: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    put, done = restoring.rename_into_place, []
+    put, done = restoring.install, []
 
     def cut_off(draft: Path, place: Path, command: str) -> None:
         if done:
@@ -299,7 +299,7 @@ def test_an_interrupted_restore_can_be_repeated(cluster: Path, backup: Path, mon
         done.append(place)
 
     with monkeypatch.context() as patched:
-        patched.setattr(restoring, "rename_into_place", cut_off)
+        patched.setattr(restoring, "install", cut_off)
         assert restore(backup, cluster) == 130
     assert [name for name in NAMES if (cluster / "data" / name).exists()] == ["node1"], "so nobody is elected"
     assert restore(backup, cluster) == 0
@@ -331,7 +331,7 @@ def test_a_failed_move_reports_where_the_old_folders_are(cluster, backup, capsys
         patched.setattr(restoring, "_require_voters_unreachable", lambda *_: None)
         with pytest.MonkeyPatch.context() as faults:
             faults.setattr(Path, "rename", failing_rename)
-            faults.setattr(voter_folders, "sync_folder", failing_sync)
+            faults.setattr(data_dirs, "sync_folder", failing_sync)
             assert restore(backup, cluster) == 1
         locations = ", ".join(str(data / name) for name in old_names)
         assert f"Input/output error. The old data folders are at {locations}." in capsys.readouterr().err
