@@ -13,6 +13,7 @@ class Bounds:
         allowed: the schedule's `retry.attempts`.
         webhook: each run is a delivery, retried until its deadline.
         on_unknown: the schedule's policy, unless it is a webhook.
+        idempotent: the schedule declares `idempotent = true`.
         workers: the number of workers, each initially running.
         lives: worker incarnations in total, counting the initial ones as one.
         capacity: the pool's limit.
@@ -39,6 +40,7 @@ class Bounds:
     allowed: int = 2
     webhook: bool = False
     on_unknown: str = "hold"
+    idempotent: bool = False
     workers: int = 1
     lives: int = 2
     capacity: int = 2

@@ -10,6 +10,7 @@ from itertools import starmap
 
 from fencepost.runner import schedule_spec
 from fencepost.runner.admission.listing import Listing, read_listing
+from fencepost.runner.admission.offers import _read_offers
 from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.apply import write_run
 from fencepost.runner.checkpoint.apply.machine import Checkpoint
@@ -24,8 +25,8 @@ from fencepost.runner.checkpoint.states.attempt import TERMINAL as ATTEMPT_TERMI
 from fencepost.runner.checkpoint.states.attempt_guards import NO_ANSWER
 from fencepost.runner.checkpoint.states.run import TERMINAL
 from fencepost.runner.checkpoint.tables import queries
-from fencepost.runner.workers.contact import AttemptKey
-from fencepost.worker.protocol import CannotTell, Held, RemoteTarget
+from fencepost.runner.workers.contact import AttemptKey, Contact
+from fencepost.worker.protocol import CannotTell, Claim, Held, RemoteTarget
 from fencepost.worker.protocol.kinds import required_capability
 from tests.explore.search.bounds import Bounds
 from tests.explore.search.canonical import NOW_MS, PAST_MS, canonical_row, rules_of
@@ -142,6 +143,12 @@ class MemoizedCheckpoint:
             self._load(checkpoint)
             found = self._listings[key] = read_listing(self._db, self._machine, *key[1:], {})
         return found
+
+    def offer(self, checkpoint: int, contact: Contact, run_id: str) -> Claim:
+        """Return the uncommitted claim that offers a Pending run to a worker."""
+        self._load(checkpoint)
+        (claim,) = _read_offers(self._db, self._machine, contact, [run_id], ()).claims
+        return claim
 
     def resumed(self, checkpoint: int, who: Incarnation, held: Mapping[AttemptKey, Held]) -> tuple[AttemptKey, ...]:
         """Return the attempts that a poll reports as reattached."""
@@ -299,6 +306,8 @@ def _spec(bounds: Bounds) -> schedule_spec.ScheduleSpec:
         when["target"] = RemoteTarget("ledger")
     if bounds.has_clock:
         when["retention_s"] = 3_600
+    if bounds.idempotent:
+        when["idempotent"] = True
     return rows.spec(
         **when,
         overlap=bounds.overlap,

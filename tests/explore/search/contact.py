@@ -58,8 +58,13 @@ def _listed(world: World, s: State, who: Incarnation) -> Listed:
 
 def with_capacity(world: World, s: State) -> tuple[int, ...]:
     """Return the incarnations with free capacity, assuming that each has just polled."""
-    polled = tuple((i, listed(world, s, i)) for i in s.in_contact if i != NOBODY and s.lives[i].alive)
+    polled = tuple((i, _without_offers(world, s, i)) for i in s.in_contact if i != NOBODY and s.lives[i].alive)
     return world.memoized(("room", s.checkpoint, s.lives, polled), lambda: _with_capacity(world, s, polled))
+
+
+def _without_offers(world: World, s: State, i: int) -> Listed:
+    """Return the listed attempts that use up capacity. An offer's request reports its own slot as free."""
+    return tuple(each for each in listed(world, s, i) if not world.ledgers.row(s.tasks[each[0]]).offered)
 
 
 def _with_capacity(world: World, s: State, polled: tuple[tuple[int, Listed], ...]) -> tuple[int, ...]:
@@ -88,13 +93,19 @@ def contacts(s: State, polled_s: float) -> ContactOf:
     return contact_of
 
 
-def sign_of_life(world: World, s: State, run_id: str, n: int | None) -> str | None:
-    """Return the sign of life that would contradict attesting attempt `n` (None: the whole run)."""
-    known, attempts = WorkerRegistry(), world.view(s).attempts[run_id]
+def polled_registry(world: World, s: State) -> WorkerRegistry:
+    """Return the owner's registry after every connected incarnation has polled, at `TIMING.contact_s`."""
+    known = WorkerRegistry()
     for i in s.in_contact:
         if i != NOBODY and s.lives[i].alive:
             held = [each for _, each, _ in listed(world, s, i)]
             record_poll(known, s, i, held, TIMING.contact_s)
+    return known
+
+
+def sign_of_life(world: World, s: State, run_id: str, n: int | None) -> str | None:
+    """Return the sign of life that would contradict attesting attempt `n` (None: the whole run)."""
+    known, attempts = polled_registry(world, s), world.view(s).attempts[run_id]
     doubtful = [each for each in attempts if each.n == n or (n is None and each.state is AttemptState.QUIESCED)]
     lost = liveness.why_lost_attempt_may_be_running(
         known, world.view(s).head, run_id, attempts, TIMING.contact_s, TIMING

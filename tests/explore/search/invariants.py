@@ -10,7 +10,7 @@ from fencepost.runner.checkpoint.records import Attempt, AttemptState, Run, RunS
 from fencepost.runner.checkpoint.states.run import TERMINAL
 from fencepost.worker.ledger.row import RowState
 from tests import promises
-from tests.explore.search import clock, rollback
+from tests.explore.search import clock, offers, rollback
 from tests.explore.search.bounds import Bounds
 from tests.explore.search.checkpoint import CheckpointView
 from tests.explore.search.invalid_requests import check_rejections
@@ -37,7 +37,8 @@ CheckedRows = tuple[str, list[tuple[Run, list[tuple[int, promises.Attempt]]]]]
 
 def first_violation(world: World, s: State) -> str:
     """Return a state's first violation, or an empty string."""
-    found = next(chain(_check_ledgers(world, s), rollback.violations(world, s), clock.violations(world, s)), "")
+    checks = (_check_ledgers, rollback.violations, clock.violations, offers.violations)
+    found = next((wrong for check in checks for wrong in check(world, s)), "")
     if found or s.reverted:
         return found
     found, runs = world.memoized(("judged", s.checkpoint), lambda: _check_rows(world, s))
@@ -90,6 +91,7 @@ def _as_run(run: Run, bounds: Bounds) -> promises.Run:
         None if bounds.webhook else bounds.allowed,
         bounds.webhook,
         bounds.on_unknown == "release",
+        bounds.idempotent,
     )
 
 

@@ -76,8 +76,12 @@ class LedgerModel:
             plan = plan_commit([[(_KEY, command)]], lambda _: self.rows[task.row], {}, now_ms=0)
             (((decision,), awaits_sync),) = plan.results
             number = self.rows.number(_canonical(plan.rows[_KEY])) if plan.rows else task.row
+            if plan.rows and plan.rows[_KEY].state is RowState.DISCARDED:
+                number = NONE
             found = self._steps[task.row, command] = (number, decision, awaits_sync and _KEY in plan.withheld)
         number, decision, is_synced = found
+        if number == NONE and any(reservation == self.row(task).reservation for _, reservation in task.permits):
+            task = task._replace(forgot_permit=True)
         if self._loses_power and number != task.row:
             task = task._replace(unsynced_from=() if is_synced else (*task.unsynced_from, task.row))
         return self.with_row(task, number), decision
@@ -95,6 +99,21 @@ class LedgerModel:
         if row == task.row:
             return task
         return task._replace(row=row, sent=self.add(task.sent, self.pending_messages(row)))
+
+    def is_waiting_offer(self, task: Task) -> bool:
+        """Return whether a task is an offer without a slot, which no poll lists."""
+        row = self.row(task)
+        return row is not None and row.offered and row.state is RowState.RESERVED and not task.phase
+
+    def awaited_messages(self, task: Task) -> tuple[int, ...]:
+        """Return the messages whose answers the task's worker would act on."""
+        row = self.row(task)
+        if task.asks_for_holder and row.offered:
+            return (self.messages.number(PermitRequest(row.binding, row.reservation)),)
+        return self.pending_messages(task.row)
+
+    def send_pending(self, task: Task) -> Task:
+        return task._replace(sent=self.add(task.sent, self.awaited_messages(task)))
 
     def pending_messages(self, row: int) -> tuple[int, ...]:
         """Return a row's pending permit request or reports."""
@@ -120,7 +139,7 @@ class LedgerModel:
                 row, _ = step(row, loss, now_ms=0)
             self._recovered[key] = (self.rows.number(_canonical(row)), "watching" if observed else "")
         number, phase = self._recovered[key]
-        return self.with_row(task, number)._replace(phase=phase, unsynced_from=())
+        return self.with_row(task, number)._replace(phase=phase, unsynced_from=(), asks_for_holder=False)
 
     def host(self, who: Incarnation) -> Host | None:
         """Return where an incarnation runs, in as much detail as the search's host proofs need."""
@@ -188,7 +207,7 @@ class LedgerModel:
     def held(self, task: Task, incarnation: str) -> Held | None:
         """Return how a poll lists a task, or None if it does not."""
         row: LedgerRow | None = self.rows[task.row]
-        if row is None or row.answer is not None:
+        if row is None or row.answer is not None or self.is_waiting_offer(task):
             return None
         return poll_entry(row, incarnation, resumed=bool(task.phase) and row.binding.incarnation != incarnation)
 

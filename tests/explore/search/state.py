@@ -36,6 +36,7 @@ BUDGETS = (
     "rewind",
     "prune",
     "backfill",
+    "offer",
 )
 
 
@@ -82,6 +83,9 @@ class Task(NamedTuple):
         permits: the (incarnation, reservation) pairs that were granted a permit.
         token_before: with witnesses, the highest token that the ledger had seen at the reservation.
         grant: with witnesses, the answer that granted the permit.
+        asks_for_holder: the fence of its abandoned offer found a permit, and the worker is asking whose it is.
+        forgot_permit: a row was deleted after its reservation had been granted a permit.
+        success_arrived: for idempotent work, the owner has committed its report of success.
     """
 
     row: int = NONE
@@ -95,6 +99,9 @@ class Task(NamedTuple):
     permits: tuple[tuple[str, str], ...] = ()
     token_before: int = 0
     grant: Answer | None = None
+    asks_for_holder: bool = False
+    forgot_permit: bool = False
+    success_arrived: bool = False
 
 
 Listed = tuple[tuple[int, Held, bool], ...]
@@ -148,6 +155,9 @@ class State(NamedTuple):
     must_detect: frozenset[str] = frozenset()
     clock: int = 0
     pruned: frozenset[str] = frozenset()
+
+    def remaining(self, what: str) -> int:
+        return self.budget[BUDGETS.index(what)]
 
     def spend(self, what: str) -> "State | None":
         """Return the state with one less of a budget, or None if nothing of it is left."""

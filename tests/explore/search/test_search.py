@@ -34,6 +34,10 @@ STATES = {
     "compact": 3_399,
     "rollback": 2_518,
     "rewind": 4_664,
+    "offer-crash": 2_729,
+    "offer-takeover": 1_890,
+    "offer-cancel": 2_076,
+    "idempotent": 3_492,
 }
 
 

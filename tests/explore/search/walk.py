@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 
-from tests.explore.search import adoption, clock, operators, owner, polls, rollback, workers
+from tests.explore.search import adoption, clock, offers, operators, owner, polls, rollback, workers
 from tests.explore.search.bounds import Bounds
 from tests.explore.search.checkpoint import TOO_LARGE
 from tests.explore.search.invariants import first_violation, is_goal
@@ -32,8 +32,8 @@ class SearchResult:
 
 def successors(world: World, s: State) -> Iterator[Step]:
     """Yield every step out of a state that the walk follows."""
-    for part in (owner.steps, polls.steps, workers.steps, operators.steps, adoption.steps, rollback.steps, clock.steps):
-        for step in part(world, s):
+    for part in (owner, polls, workers, operators, adoption, rollback, clock, offers):
+        for step in part.steps(world, s):
             if step.wrong != TOO_LARGE:
                 yield step
 
@@ -72,7 +72,7 @@ def walk(bounds: Bounds, *, first: bool = False, limit: int = 3_000_000) -> Sear
                 found.whole = False
         at += 1
     if found.whole and not found.traces:
-        found.traces |= {f"the walk is vacuous: it has no {what}": [] for what in _never_reached(tree.states)}
+        found.traces |= {f"the walk is vacuous: it has no {what}": [] for what in _never_reached(world, tree.states)}
         stuck = tree.stuck()
         if stuck is not None:
             found.traces[STUCK] = [*tree.trace(stuck), *_describe_state(world, tree.states[stuck])]
@@ -81,10 +81,19 @@ def walk(bounds: Bounds, *, first: bool = False, limit: int = 3_000_000) -> Sear
     return found
 
 
-def _never_reached(states: list[State]) -> Iterator[str]:
+def _never_reached(world: World, states: list[State]) -> Iterator[str]:
     """Yield what the bounds allow but no state shows. A walk that lost those steps would find nothing wrong."""
     if not any(task.submissions for state in states for task in state.tasks):
         yield "launch"
+    permits = (permit for state in states for task in state.tasks if task.submissions for permit in task.permits)
+    if "offer" in world.bounds.budget and not any(reservation.startswith("offer") for _, reservation in permits):
+        yield "launch of an offer"
+    if world.bounds.idempotent:
+        retried = [state.tasks[0] for state in states if state.tasks[1].submissions]
+        if not retried:
+            yield "launch of a retry"
+        if world.bounds.workers > 1 and not any(first.success_arrived for first in retried):
+            yield "late success beside a retry"
     for at, allowed in enumerate(states[0].budget):
         if allowed and all(state.budget[at] == allowed for state in states):
             yield BUDGETS[at]

@@ -15,6 +15,7 @@ _TWO: Final = Bounds("two", runs=2, attempts=1, allowed=1, lives=1)
 _PLAIN: Final = replace(_ONE, ends="S", late_messages=False)
 _REMOTE: Final = replace(_PLAIN, remote=True, elsewhere=True)
 _WITNESS: Final = replace(_PLAIN, lives=1, witnesses=True)
+_IDEMPOTENT: Final = Bounds("idempotent", idempotent=True, slots=2, ends="S", late_messages=False)
 
 SHORT: Final = (
     replace(_ONE, remote=True, expiry=True, budget={"crash": 1, "cancel": 1}),
@@ -53,6 +54,10 @@ SHORT: Final = (
     replace(_WITNESS, name="compact", budget={"compact": 1, "repeat_claim": 1, "takeover": 1}),
     replace(_WITNESS, name="rollback", timeouts=False, budget={"revert": 1, "other_permit": 1}),
     replace(_PLAIN, name="rewind", runs=2, lives=1, timeouts=False, budget={"rewind": 1, "prune": 1}),
+    replace(_PLAIN, name="offer-crash", budget={"offer": 1, "crash": 1}),
+    replace(_PLAIN, name="offer-takeover", lives=1, late_messages=True, budget={"offer": 1, "takeover": 1}),
+    replace(_PLAIN, name="offer-cancel", lives=1, expiry=True, budget={"offer": 1, "cancel": 1}),
+    replace(_IDEMPOTENT, lives=1, budget={"attest": 1}),
 )
 
 FULL: Final = (
@@ -110,6 +115,13 @@ FULL: Final = (
         budget={"revert": 1},
     ),
     replace(_PLAIN, name="rewind+", runs=2, lives=1, budget={"rewind": 1, "prune": 1, "backfill": 1}),
+    replace(_ONE, name="offer+", ends="S", expiry=True, budget={"offer": 1, "crash": 1, "takeover": 1, "cancel": 1}),
+    replace(_ONE, name="offer-again", ends="S", budget={"offer": 2, "power_loss": 1}),
+    replace(_IDEMPOTENT, name="idempotent+", workers=2, slots=1, lives=1, budget={"attest": 1}),
+    replace(
+        _IDEMPOTENT, name="idempotent-cancel", lives=1, ends="SF", late_messages=True, budget={"attest": 1, "cancel": 1}
+    ),
+    replace(_IDEMPOTENT, name="idempotent-crash", keeps=True, on_unknown="prove", budget={"crash": 1, "attest": 1}),
 )
 
 _LARGER: Final = MappingProxyType(

@@ -22,7 +22,7 @@ from fencepost.worker.ledger.row import (
 )
 from fencepost.worker.outcome import Receipt
 from fencepost.worker.protocol import Claim, PermitRequest, kind_of
-from tests.explore.search import rollback
+from tests.explore.search import offers, retries, rollback
 from tests.explore.search.ledgers import ENDS, REFUSED, refused
 from tests.explore.search.state import NONE, State, Task
 from tests.explore.search.world import FAULT, NOBODY, ONWARD, Step, World, host_of, incarnation_index
@@ -233,22 +233,23 @@ def _engine(task: Task, ends: str) -> Iterator[Move]:
 def _message_arrivals(world: World, s: State, at: int) -> Iterator[Step]:
     """Yield the arrival of any previously sent message, with its response delivered or lost."""
     ledgers, task = world.ledgers, s.tasks[at]
-    current = ledgers.pending_messages(task.row)
+    current = ledgers.awaited_messages(task)
     for message_id in ledgers.sent_messages(task):
         envelope = ledgers.envelope(message_id)
         living = host_of(s, envelope.worker, envelope.ledger) != NOBODY
         is_current = message_id in current
         is_last = envelope.name == "HandOver"  # sent just before exit
+        reports_missing_row = task.row == NONE and envelope.name == "CannotTell"
         if not (is_current or world.bounds.late_messages or task.row == NONE or is_last):
             continue
-        after, change, wrong = world.commit(s, envelope.op)
+        after, change, wrong = retries.commit_message(world, s, at, envelope.op)
         if world.bounds.witnesses and change.result.kind == "granted" and task.phase == "asking":
             after = rollback.send_grant(world, after, at, change.result)
         if s.flight is not None and envelope.name == "ask":
             after = _note_permit_request(s, after, at)
         if after is s and not (living and is_current):
             continue
-        kind = ONWARD if living and (is_current or task.row == NONE) else FAULT
+        kind = ONWARD if living and (is_current or reports_missing_row) else FAULT
         description = ("the %s of %s arrives: %s", envelope.name, world.name(at), _describe_result(change.result))
         if after is not s or wrong:
             yield Step(description, kind, after, wrong)
@@ -273,6 +274,8 @@ def _receive_answer(world: World, task: Task, message_id: int, result: OpResult)
     """Return the task after its worker receives an answer. A final permit denial fences the row."""
     ledgers = world.ledgers
     answer = ledgers.answer(message_id, result)
+    if ledgers.row(task).offered:
+        return offers.receive_answer(world, task, answer)
     if not isinstance(ledgers.messages[message_id], PermitRequest):
         return ledgers.receive_answer(task, message_id, answer)
     if task.phase != "asking" or answer.kind == "granted" or answer.reason in RETRYABLE_DENIALS:
