@@ -10248,7 +10248,8 @@ components:
         generation:
           type: integer
         cluster_version:
-          description: the version that all voters support; it rises once all are upgraded and never falls.
+          description: the version that all voters support; it rises once all are upgraded and none holds it, and
+            never falls.
           type: integer
         node:
           type: string
@@ -11403,6 +11404,7 @@ components:
       - free_bytes
       - data_bytes
       - reusable_bytes
+      - held_version
       properties:
         name:
           type: string
@@ -11458,6 +11460,11 @@ components:
           - 'null'
         reusable_bytes:
           description: the part of `data_bytes` that is free pages; null likewise.
+          type:
+          - integer
+          - 'null'
+        held_version:
+          description: its `FENCEPOST_HOLD_CLUSTER_VERSION`, as last reported; null without a hold.
           type:
           - integer
           - 'null'

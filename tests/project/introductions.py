@@ -10,7 +10,7 @@ order of evaluation.""",
     "reference/cluster-versions.md": """\
 # Features by cluster version
 
-Each takes effect once the [cluster version](../operate/upgrade.md#cluster-version) has risen to its own.""",
+Each takes effect once the [cluster version](../operate/upgrade.md#cluster-version) has risen to its own. A [hold](../operate/upgrade.md#rules-of-a-hold) keeps those of later versions off.""",
     "reference/conditions.md": """\
 # Conditions
 
