@@ -23,6 +23,7 @@ from fencepost.process.accounts import check_accounts
 from fencepost.process.crash_dumps import enable_crash_dumps, report_freezes
 from fencepost.process.dev_worker import exit_soon_under_dev, is_reload_requested, mark_own_log_lines, run_until_reload
 from fencepost.process.green_threads import refusing_late_patches
+from fencepost.process.hangup import handle_sighup
 from fencepost.process.host_identity import identify_host
 from fencepost.process.host_limits import ensure_limits
 from fencepost.process.host_shutdown import drain_for_signal, notify_systemd, stop_scope
@@ -72,7 +73,7 @@ def run(
     hands_over: bool = False,
     own_cgroup: bool = False,
 ) -> int:
-    """Run a worker until SIGTERM or SIGINT, drain it, and return the exit code.
+    """Run a worker until SIGTERM, SIGINT or the closing of its terminal, drain it, and return the exit code.
 
     Configures logging, raises the soft open file limit, and waits for migrated voters if the ledger is a legacy one.
 
@@ -89,6 +90,7 @@ def run(
             not delegated; nothing on disk was changed.
     """
     remember_sigterm()
+    handle_sighup()
     notify_systemd(os.environ, b"READY=1")  # for units with Type=notify: the signal is no longer fatal
     scope = stop_scope(hands_over=hands_over)
     file_to_reload = _file_to_reload(config, config_file)
@@ -265,4 +267,5 @@ def _end_tasks(worker: Worker, setup: WorkerSetup, file: str | None, calls: Coll
         raised=tuple(key for key, result in results.items() if not result.succeeded),
     )
     signal.signal(signal.SIGTERM, signal.SIG_IGN)  # unlike a handler, this survives execve
+    signal.signal(signal.SIGHUP, signal.SIG_IGN)
     end_stuck_tasks(report, restart_variables(config))

@@ -20,7 +20,8 @@ _ERROR_WAIT_S: Final = 0.1
 """Shorter, because an error status is routine for programs such as `grep`, and the wait holds a slot."""
 APPLICATION_WAIT_S: Final = 30.0
 """How much later an embedded worker without a sentinel may learn of it: the usual time between SIGTERM and SIGKILL."""
-_TERMINATED: Final = (-signal.SIGTERM, 128 + signal.SIGTERM)  # the latter from a shell or the JVM
+_SIGHUP: Final = 1  # from a closing terminal; Windows lacks the name
+_TERMINATED: Final = (-_SIGHUP, -signal.SIGTERM, 128 + signal.SIGTERM)  # the last from a shell or the JVM
 _MIN_POLL_AT: Final = 32
 
 
@@ -44,7 +45,7 @@ class SubprocessExits:
         self._sentinels = sentinels
         self._running: dict[TrackedProcess, Start] = {}
         self._recent_exits: set[Start] = set()
-        self._recent_terminations: set[Start] = set()  # the recent exits that were by SIGTERM
+        self._recent_terminations: set[Start] = set()  # the recent exits that were by SIGTERM or SIGHUP
         self._ignored_sentinels: set[Sentinel] = set()
         self._expires_at_s: float | None = None
         self._poll_at = _MIN_POLL_AT
