@@ -1687,11 +1687,11 @@ components:
         namespace:
           description: that of its schedule.
           type: string
-          maxLength: 2048
+          maxLength: 640
           pattern: ^[A-Za-z0-9_.~:%-]+$(?!\n)
         schedule:
           type: string
-          maxLength: 2048
+          maxLength: 640
           pattern: ^[A-Za-z0-9_.~:%-]+$(?!\n)
         state:
           description: '`exited`, `stopped` (without an exit code), `not_started`, `unfinished` or `unconfirmed`.'

@@ -13,13 +13,15 @@ from fencepost.worker.protocol.targets import Ordinal
 
 MAX_ADOPTIONS: Final = 200
 """The limit on each list of orphans or sightings."""
+MAX_SCHEDULE_CHARS: Final = 640
+"""Fits every job ID in ASCII. A longer name is cut, so that a full list of sightings fits in a poll."""
 CLUSTER_ANNOTATION: Final = "fencepost/cluster-id"
 STOPPED_STATES: Final = frozenset({"exited", "stopped", "not_started"})
 """The values of `PodSummary.state` in which a deleted pod runs nothing, and never will."""
 
 _KubernetesName = Annotated[str, Meta(max_length=253, pattern=r"^[a-z0-9][a-z0-9.-]*$(?!\n)")]
 """Needs no quoting in the commands that are printed with it."""
-_StoredName = Annotated[str, Meta(max_length=2048, pattern=r"^[A-Za-z0-9_.~:%-]+$(?!\n)")]
+_StoredName = Annotated[str, Meta(max_length=MAX_SCHEDULE_CHARS, pattern=r"^[A-Za-z0-9_.~:%-]+$(?!\n)")]
 
 
 class Orphan(Struct, frozen=True):

@@ -20,6 +20,7 @@ from fencepost.worker.engine.pods.evidence import Exited, NeverStarted, Stopped,
 from fencepost.worker.engine.pods.manifest import build_manifest, unsafe_mutation
 from fencepost.worker.engine.pods.model import Pod
 from fencepost.worker.engine.pods.settings import AllowRule, choose_identity
+from fencepost.worker.engine.pods.summary import summarize
 from fencepost.worker.ledger.row import LedgerRow, RowState
 from fencepost.worker.protocol import Answer, PodTarget
 from fencepost.worker.timing import Timing
@@ -391,3 +392,37 @@ async def test_a_gated_pod_without_a_ledger_row_is_purged_only_by_its_creator(is
     engine = Mock(api=AsyncMock(), cache=Mock(pods={KEY: created()}, is_own=lambda _: is_own))
     await PodReconciler(engine, Mock(row=lambda *_: None), Mock(), Mock(), Mock(), Timing()).clean_up()
     assert engine.api.purge.called is is_own
+
+
+OURS = {"fencepost/schedule": "shop/job:order%2F7", "fencepost/cluster-id": "c1", "fencepost/generation": "1"}
+
+
+@pytest.mark.parametrize(
+    ("changes", "is_reported"),
+    [
+        ({}, True),
+        ({"fencepost/generation": "x"}, True),
+        ({"fencepost/generation": "3"}, False),
+        ({"fencepost/cluster-id": "c2"}, False),
+        ({"fencepost/schedule": "shop/not a name"}, False),
+    ],
+)
+def test_only_pods_of_this_history_are_summarized(changes, is_reported):
+    pod = bound("Failed", exited(3), metadata={"annotations": OURS | changes})
+    assert (summarize(pod, "c1", 2) is not None) is is_reported
+
+
+@pytest.mark.parametrize("answer", ["resolved", "released"])
+@pytest.mark.parametrize("is_stopped", [True, False])
+async def test_no_answer_of_the_owner_removes_another_workers_running_pod(answer, is_stopped):
+    marked = {"annotations": OURS}
+    pod = bound("Running", RUNNING, metadata=marked)
+    if is_stopped:
+        pod = bound("Failed", exited(3), metadata=marked | DELETED)
+    engine = Mock(api=AsyncMock(), cache=Mock(pods={KEY: pod}, is_own=lambda _: False))
+    adopter = Mock(**{"resolved": set(), "released": set(), answer: {pod.execution_id}})
+    incarnation = Mock(lineage=Mock(cluster_id="c1", generation=2))
+    reconciler = PodReconciler(engine, Mock(row=lambda *_: None), Mock(), incarnation, Mock(), Timing(), adopter)
+    await reconciler.clean_up()
+    await reconciler.release_untracked()
+    assert engine.api.purge.called is is_stopped

@@ -4,7 +4,7 @@ import msgspec
 
 from fencepost.worker.engine.pods.evidence import Exited, NeverStarted, Stopped, Unproven, assess
 from fencepost.worker.engine.pods.model import GENERATION_ANNOTATION, SCHEDULE_ANNOTATION, Pod
-from fencepost.worker.protocol.adoption import CLUSTER_ANNOTATION, PodSummary
+from fencepost.worker.protocol.adoption import CLUSTER_ANNOTATION, MAX_SCHEDULE_CHARS, PodSummary
 
 
 def generation_of(pod: Pod, cluster_id: str) -> int | None:
@@ -31,7 +31,7 @@ def summarize(pod: Pod, cluster_id: str, generation: int) -> PodSummary | None:
         "kubernetes_namespace": pod.metadata.namespace,
         "name": pod.metadata.name,
         "namespace": namespace,
-        "schedule": schedule,
+        "schedule": schedule[:MAX_SCHEDULE_CHARS],
         "state": _state_of(pod),
         "exit_code": result.code if isinstance(result, Exited) else None,
         "is_marked": marked_for is not None,
