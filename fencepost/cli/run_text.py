@@ -15,6 +15,7 @@ from fencepost.cli.output import Bad, Page, Part, RelativeTime, ShellCommand, Ta
 from fencepost.client.formatting import cell, format_duration, plural
 from fencepost.client.lost_hosts import (
     attested_rows,
+    cause_checks,
     format_row,
     group_by_pod_worker,
     has_exited,
@@ -149,6 +150,7 @@ def unknown(rows: Sequence[UnknownForm], recovery_config: str | None = None, sta
         steps = "Attest:" if all(row.will_retry for row in proved) else "Check the effects, then attest:"
         page += ["", f"{plural(len(proved), 'attempt')} proved stopped, with no result. {steps}"]
         page += list(_proved_commands(proved, listed, recovery_config))[:MAX_COMMANDS]
+        page += _cause_checks(proved)
     if not (rows := [row for row in rows if not is_proved_stopped(row)]):
         return page
     page += ["", *_advice_by_engine(rows)]
@@ -186,6 +188,11 @@ def _pod_checks(pod: WorkerPod | None, host: str | None) -> Iterator[Part]:
     yield from ("", f"Check pod {pod.label}.")
     for check in pod_checks(pod, host):
         yield from (cell(check.instruction), ShellCommand(f"  {check.command}"))
+
+
+def _cause_checks(attempts: Sequence[UnknownForm | AttemptInFull]) -> Iterator[Part]:
+    for check in cause_checks(attempts)[:MAX_COMMANDS]:
+        yield from ("", cell(check.instruction), ShellCommand(f"  {check.command}"))
 
 
 def _proved_commands(
@@ -313,6 +320,7 @@ def run(details: ShowForm, recovery_config: str | None = None, job: JobForm | No
         if not is_attestable(attempt):  # otherwise the explanation above quotes it
             page += _quoted_block(f"Evidence for attempt {attempt.n}", _evidence_text(attempt))
         page += _quoted_block(f"{'Result' if details.endpoint else 'Last output'} of attempt {attempt.n}", attempt.tail)
+    page += _cause_checks(details.attempts)
     if details.outstanding:
         page += ["", Bad(f"It is required, and outstanding. {details.outstanding.full_note}".rstrip())]
         page += outstanding_text.commands(details.outstanding)

@@ -10,7 +10,7 @@ from fencepost.conditions import health
 from fencepost.models.cluster import StatusForm
 from fencepost.models.common import MAX_ATTESTED
 from fencepost.models.recovery import AttestedBody, HostAttested
-from fencepost.models.recovery_advice import RecoveryAdvice, advice_for
+from fencepost.models.recovery_advice import PodCheck, RecoveryAdvice, advice_for, cause_check
 from fencepost.models.runs import AttemptInFull, UnknownForm
 from fencepost.models.wording import abbreviate
 from fencepost.worker.protocol.kinds import TARGET_KINDS
@@ -60,6 +60,17 @@ def is_proved_stopped(row: UnknownForm) -> bool:
 
 def has_proof_of_stop(attempt: UnknownForm | AttemptInFull) -> bool:
     return any(each.code == "quiet" and each.same_ledger is not False for each in attempt.reports)
+
+
+def cause_checks(attempts: Iterable[UnknownForm | AttemptInFull]) -> list[PodCheck]:
+    """Return how to find out what stopped the attempts that were proved stopped in a worker's pod, once per pod."""
+    pods = dict.fromkeys(each.worker_pod for each in attempts if each.worker_pod and _was_found_stopped(each))
+    return [check for pod in pods if (check := cause_check(pod))]
+
+
+def _was_found_stopped(attempt: UnknownForm | AttemptInFull) -> bool:
+    """Leave out work that its worker stopped at a timeout or shutdown, whose cause is known."""
+    return has_proof_of_stop(attempt) and not any(each.reason == "interrupted" for each in attempt.reports)
 
 
 def has_exited(row: UnknownForm, status: StatusForm | None) -> bool:

@@ -76,21 +76,35 @@ class PodCheck(NamedTuple):
     command: str
 
 
+def _describe_command(pod: WorkerPod) -> str | None:
+    return f"kubectl describe pod -n {pod.namespace} {pod.name}" if pod.namespace and pod.name else None
+
+
+def cause_check(pod: WorkerPod) -> PodCheck | None:
+    """Return how to find out why a worker's container stopped; None if the pod's name is not known."""
+    instruction = (
+        f"If container {pod.container} has restarted, the Reason of its Last State, such as OOMKilled, is the cause:"
+    )
+    command = _describe_command(pod)
+    return None if command is None else PodCheck(instruction, command)
+
+
 def pod_checks(pod: WorkerPod, host: str | None) -> list[PodCheck]:
     """Return the ways to confirm that a worker's container has exited. One of them is enough."""
     checks = []
-    if pod.namespace and pod.name:
+    if command := _describe_command(pod):
         instruction = (
             f"If the pod still exists, the State or Last State of container {pod.container} must be Terminated, with"
             " times that span the attempt's start. Its Reason, such as OOMKilled, is the cause. NotFound proves nothing:"
         )
-        checks.append(PodCheck(instruction, f"kubectl describe pod -n {pod.namespace} {pod.name}"))
+        checks.append(PodCheck(instruction, command))
     # Without FENCEPOST_HOST_ID, the recorded host is only the pod's own name.
     is_node = host is not None and host.partition(".")[0] != pod.name
     node = f"node {host}" if is_node else "the pod's node (or on every node, as it is not recorded)"
     instruction = (
         f"{'Otherwise, as' if checks else 'As'} root on {node}, this must list no container that is older than the"
-        " attempt. A node that is destroyed, or off and fenced, needs no check:"
+        " attempt. First confirm that plain `crictl ps` lists the node's other pods, or it may be asking the wrong"
+        " runtime. A node that is destroyed, or off and fenced, needs no check:"
     )
     # By UID: a name can be reused or differ from the host name, and a wrong one would list nothing.
     labels = f"--label io.kubernetes.pod.uid={pod.uid} --label io.kubernetes.container.name={pod.container}"

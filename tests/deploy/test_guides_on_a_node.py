@@ -221,7 +221,9 @@ def roll_out_a_broken_release(shop):
 
 def run_out_of_memory(shop):
     assert shop.cli("trigger shop/leak")
-    shop.wait_for_state("shop/leak", "Quiesced")
+    run_id = shop.wait_for_state("shop/leak", "Quiesced")["run_id"]
+    (describe,) = re.findall(r"(?m)^  (kubectl describe .*)", shop.cli(f"show {run_id}"))
+    assert "OOMKilled" in shop.run(describe)
     assert "OOMKilled" in str([each["lastState"] for each in shop.workers().values()])
     shop.wait_for_ticks()
 

@@ -5,6 +5,7 @@ from collections.abc import Mapping
 from typing import Final
 
 from fencepost.client import api
+from fencepost.client.lost_hosts import cause_checks
 from fencepost.client.records import (
     IN_PROGRESS,
     describe_earlier_effects,
@@ -55,6 +56,7 @@ async def run(ctx: PageContext) -> Mapping[str, object]:
         "withdrawal": describe_withdrawal(details),
         "earlier_effects": describe_earlier_effects(details),
         "not_retried": describe_unrequested_failure(details),
+        "cause_checks": cause_checks(details.attempts),
         "job": job,
         "steps": timeline(details, stalled),
         "parameters": parameter_assignments(details),

@@ -7,6 +7,7 @@ from typing import Final
 
 from fencepost.client import api
 from fencepost.client.lost_hosts import (
+    cause_checks,
     group_by_pod_worker,
     is_proved_stopped,
     pod_to_check,
@@ -50,6 +51,7 @@ async def unknown(ctx: PageContext) -> Mapping[str, object]:
         "pod_workers": pod_workers,
         "pod": pod,
         "pod_checks": pod_checks(pod, chosen.host) if chosen and pod and not is_proved_stopped(chosen) else [],
+        "cause_checks": cause_checks([chosen] if chosen else []),
         "has_questions": await _has_questions(ctx, status),
         "chosen": chosen,
         "is_elsewhere": chosen is not None and runs_elsewhere(chosen),

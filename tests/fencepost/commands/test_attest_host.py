@@ -147,6 +147,7 @@ def test_the_advice_for_a_pod_checks_its_container_and_attests_only_its_worker(m
         assert "kubectl describe pod -n apps shop-a\n" in text
         assert "crictl ps --label io.kubernetes.pod.uid=uid-a --label io.kubernetes.container.name=worker\n" in text
         assert "as root on node node-1" in text
+        assert "lists the node's other pods" in text
         assert "--host" not in text
     command = re.search(r"(?s)uid=uid-a.*?fencepost (attest .*?) --config", text)[1]
     assert "in pod apps/shop-a" in desk.run(f"{command} {WORDS}", answer=True)
@@ -161,8 +162,11 @@ def test_the_commands_for_a_pods_proved_attempts_cover_exactly_those(proved, cou
             ReportOp(worker="fleet", report=Quiet(run_id=runs[name], attempt=1, incarnation="a", ledger="fleet-disk"))
         )
     desk = Desk(lost=(driver, runs))
-    commands = re.findall(r"fencepost (attest .*?) --config", desk.run("unknown").partition("Check pod")[0])
+    advice = desk.run("unknown").partition("Check pod")[0]
+    assert advice.count("kubectl describe pod -n apps shop-a") == 1
+    commands = re.findall(r"fencepost (attest .*?) --config", advice)
     for command in commands:
         assert "--host" not in command
         desk.run(f"{command} {WORDS}")
     assert (desk.quiesced(), len(commands)) == (proved, count)
+    assert "kubectl describe pod -n apps shop-a" in desk.run(f"show {runs['close']}")

@@ -6,6 +6,8 @@ from html import unescape
 import pytest
 
 from fencepost.console.attestation import HOST_STATEMENT
+from fencepost.runner.checkpoint.ops.attempt_ops import ReportOp
+from fencepost.worker.protocol import Quiet
 from tests.support.browser import accessibility_violations, browser, page
 from tests.support.console import console
 from tests.support.lost_hosts import ON_WEB_1, lost_host, lost_pods, quiesced, served
@@ -80,6 +82,16 @@ async def test_attesting_a_host_in_a_browser():
         await window.click("dialog >> button:has-text('Attest 4')")
         await window.wait_for_selector("dialog h2:has-text('Done.')")
     assert quiesced(voters[0], runs) == set(ON_WEB_1)
+
+
+async def test_a_proved_restart_leads_to_its_cause():
+    driver, runs = lost_pods(close="fleet/a")
+    proof = Quiet(run_id=runs["close"], attempt=1, incarnation="a", ledger="fleet-disk")
+    driver.do(ReportOp(worker="fleet", report=proof))
+    async with console(served(driver)) as site:
+        await site.sign_in()
+        for path in (f"unknown?run={runs['close']}", f"runs/{runs['close']}"):
+            assert "kubectl describe pod -n apps shop-a" in await site.get(path)
 
 
 @pytest.mark.parametrize("others", [{}, {"sync": "spare/b"}])
