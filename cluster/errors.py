@@ -10,10 +10,10 @@ from dataclasses import dataclass
 from enum import Enum
 from typing import Final
 
-from fencepost.manual import cite
+from fencepost.manual.kubernetes import restore_guide
 
 REPLACE_DISK: Final = "replace this voter's disk"
-RESTORE: Final = f"restore a backup (see {cite('docs/incidents/disaster-recovery.md')})"
+RESTORE: Final = f"restore a backup (see {restore_guide()})"
 """The fix when disk replacement is impossible, since only other voters can accept a new disk."""
 
 

@@ -34,6 +34,7 @@ SINGLE_PROCESS = ("tests/deploy/", "tests/worker/pods/")  # they share build/ an
 SIMULATIONS = "tests/explore/simulate/"
 CALLER_VARIABLES = (
     *("TEST_JOURNAL", "TEST_WITHOUT", "FENCEPOST_CONFIG", "NOTIFY_SOCKET", "COLUMNS", "LINES"),
+    "KUBERNETES_SERVICE_HOST",
     *(f"FENCEPOST_{kind}_SECRET{suffix}" for kind in ("WORKER", "CLIENT") for suffix in ("", "_FILE")),
     *("FENCEPOST_SLOTS", "FENCEPOST_POOLS", "FENCEPOST_DATA_DIR", "FENCEPOST_TERMINATION_GRACE"),
     *("NO_COLOR", "FORCE_COLOR", "PYTHON_COLORS", "COLORTERM", "TTY_COMPATIBLE", "TTY_INTERACTIVE"),

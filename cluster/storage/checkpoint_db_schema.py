@@ -9,7 +9,7 @@ from fencepost.cluster.errors import Unfit
 from fencepost.cluster.membership import configuration
 from fencepost.cluster.ports import Identity
 from fencepost.cluster.storage.sqlite import UNREADABLE, open_unmodified, unusable_file_error
-from fencepost.manual import cite
+from fencepost.manual.kubernetes import restore_guide
 
 FORMAT: Final = 9
 FILE_NAME: Final = "checkpoint.db"
@@ -75,7 +75,7 @@ def read_applied_state(path: Path, db: sqlite3.Connection, identity: Identity) -
     if row[1:3] != (identity.cluster_id, identity.generation):
         raise Unfit(
             f"{path}: belongs to another cluster or restore generation than {identity.name}'s disk. The directory mixes two"
-            f" voters' files: delete it, then copy it again or repeat the restore (see {cite('docs/incidents/disaster-recovery.md')})"
+            f" voters' files: delete it, then copy it again or repeat the restore (see {restore_guide()})"
         )
     return int(row[3]), int(row[4]), int(row[5]), bytes(row[6])
 

@@ -20,7 +20,7 @@ and an idle cluster would never commit that far.
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from fencepost.manual import cite
+from fencepost.manual.kubernetes import restore_guide
 
 
 class Floor(NamedTuple):
@@ -94,7 +94,7 @@ def describe_rollback(floor: Floor, *, alone: bool) -> str:
     """Describe a rollback and its fix for operators. `alone` means a single-voter cluster."""
     advice = (
         "no other voter has a copy, so scheduling has stopped; take a backup of the remaining data"
-        f" and restore it (see {cite('docs/incidents/disaster-recovery.md')})"
+        f" and restore it (see {restore_guide()})"
         if alone
         else "this voter has no voting rights until a leader has resent them; if no leader"
         " is elected although all other voters are running, replace this voter's disk"

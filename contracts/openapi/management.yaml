@@ -10239,6 +10239,7 @@ components:
       - conditions
       - ca
       - consoles
+      - in_kubernetes
       properties:
         caller:
           description: the request's credential.
@@ -10534,6 +10535,9 @@ components:
           type: array
           items:
             $ref: '#/components/schemas/ConsoleForm'
+        in_kubernetes:
+          description: this voter runs in a pod, so advice is worded for Kubernetes.
+          type: boolean
     StrandedForm:
       description: The work of a namespace that cannot start for one reason. In a large cluster, the counts lag.
       type: object

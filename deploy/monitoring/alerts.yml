@@ -20,6 +20,7 @@ groups:
             Running jobs continue; due runs wait.
             A majority of the voters must run and reach each other. On each voter's host: `systemctl status 'fencepost-runner@*'`,
             and start those that are down. `fencepost doctor` diagnoses a host.
+            On Kubernetes, use `kubectl describe pod` and `kubectl logs` instead.
             If the voters are healthy, Prometheus cannot reach them: check its targets.
 
       - alert: FencepostCondition
@@ -45,6 +46,7 @@ groups:
           description: >-
             On its host: `systemctl status fencepost-runner@{{ $labels.voter }}` and `journalctl -u fencepost-runner@{{ $labels.voter }} -n 50`. Restart it or fix the network.
             If its disk is lost, do not start it with an empty one: `fencepost docs operate/hosts`.
+            On Kubernetes, use `kubectl describe pod` and `fencepost docs operate/kubernetes` instead.
 
       - alert: FencepostVoterNotReady
         expr: fencepost_trouble == 1
@@ -143,7 +145,7 @@ groups:
         annotations:
           summary: Worker {{ $labels.worker }} has been out of contact for {{ $value | humanizeDuration }}.
           description: >-
-            Restart it on its host: `systemctl start fencepost-worker`. It normally reattaches to its running jobs.
+            Restart it on its host: `systemctl start fencepost-worker`, or on Kubernetes check its pod. It normally reattaches to its running jobs.
             If the host is lost: `fencepost docs recovery`. If the worker was decommissioned, run `fencepost drain {{ $labels.worker }}` or revoke its credential to clear this alert.
 
       - alert: FencepostOutstandingWork

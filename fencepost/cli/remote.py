@@ -21,6 +21,7 @@ from fencepost.config.client_file import ClientSource, find_client_source, load_
 from fencepost.config.layout import FOLDER, LOOPBACK, NAMES_FILE
 from fencepost.errors import Exit, InputError
 from fencepost.manual import cite
+from fencepost.manual.kubernetes import INSPECT_POD, is_in_pod
 
 ETC = (Path("/etc/fencepost"), Path("/etc/fencepost-worker"))
 """The Debian package's directories for a voter and a worker."""
@@ -30,6 +31,7 @@ LOCAL_VOTER_ADVICE = (
     "start this host's voter (`fencepost doctor` shows how), or run this on another voter's host."
     f" If all voters have lost their disks, see {cite('docs/incidents/disaster-recovery.md')}"
 )
+POD_ADVICE = f"run this in the pod of a running voter, and check the others with {INSPECT_POD}"
 GC_THRESHOLD = 100_000
 """Allocations between cycle collections. At Python's default, a long list's rows are scanned many times."""
 SWITCH_INTERVAL_S = 0.0001
@@ -127,4 +129,6 @@ def _unreachable_advice(source: ClientSource, urls: Iterable[str]) -> str:
         return RESTART_ADVICE
     if not is_loopback_only(urls):
         return UNREACHABLE_ADVICE
+    if is_in_pod():
+        return POD_ADVICE
     return LOCAL_VOTER_ADVICE if os.access(folder / "credentials" / "cluster.token", os.F_OK) else VOTER_HOST_ADVICE

@@ -10,6 +10,7 @@ from fencepost.cli.output import Bad, Good, Page, Part, Table, Warn
 from fencepost.client.formatting import format_slots, format_worker_scope
 from fencepost.conditions import find_conditions, health, summarize
 from fencepost.manual import cite
+from fencepost.manual.kubernetes import BACKUP_GUIDE
 from fencepost.models.cluster import StatusForm, VoterForm
 from fencepost.models.outstanding import UnfinishedForm
 from fencepost.models.wording import abbreviate
@@ -17,7 +18,6 @@ from fencepost.models.wording import abbreviate
 MAX_INSTANCES: Final = 20
 """Workers listed per credential; the rest are counted."""
 _SUFFRAGE: Final = {"voter": "yes", "catching_up": "catching up", "not_accepted": "not accepted", "retired": "replaced"}
-_NO_BACKUP: Final = f"No backup recorded. See {cite('docs/operate/backup.md')} to schedule one."
 
 
 def status(view: StatusForm, unfinished: UnfinishedForm | None = None) -> Page:
@@ -35,7 +35,7 @@ def status(view: StatusForm, unfinished: UnfinishedForm | None = None) -> Page:
         *_workers_section(view),
         "",
         f"Recorded runs: {runs or 'none'}.",
-        f"Last backup: {view.backup}." if view.backup else _NO_BACKUP,
+        _describe_backup(view),
         _describe_reporter(view),
     ]
 
@@ -58,6 +58,13 @@ def headline(view: StatusForm) -> list[Part]:
         Warn("Some jobs did not succeed, but too few for an alert.") if has_failures else Good("No action needed.")
     )
     return [summary, *(problems or [verdict]), *notes]
+
+
+def _describe_backup(view: StatusForm) -> str:
+    if view.backup:
+        return f"Last backup: {view.backup}."
+    guide = BACKUP_GUIDE if view.in_kubernetes else cite("docs/operate/backup.md")
+    return f"No backup recorded. See {guide} to schedule one."
 
 
 def _describe_reporter(view: StatusForm) -> str:

@@ -11,6 +11,7 @@ from fencepost.conditions import (
     consoles,
     failed_work,
     history,
+    kubernetes,
     late,
     outstanding,
     pods,
@@ -30,18 +31,26 @@ TYPES: Final[dict[str, ConditionType]] = {
     for each in module.catalog.types
 }
 """By name, in the order in which they are shown."""
+_KUBERNETES_TYPES: Final = TYPES | {
+    name: replace(TYPES[name], next_step=next_step) for name, next_step in kubernetes.NEXT_STEPS.items()
+}
 
 
 def find_conditions(status: StatusForm) -> list[Condition]:
     """Return the conditions that a status shows. Those of workers, clocks and load need the owner's fields."""
-    found = [Condition(each, finding) for each in TYPES.values() for finding in each.detect(status)]
+    found = [Condition(each, finding) for each in _types_for(status).values() for finding in each.detect(status)]
     present = {each.key for each in found}
     return [_with_cause(each, present) for each in found]
 
 
 def find_of_type(name: str, status: StatusForm, present: Container[ConditionKey]) -> list[Condition]:
     """Return the conditions of one type, with their causes among `present`."""
-    return [_with_cause(Condition(TYPES[name], finding), present) for finding in TYPES[name].detect(status)]
+    kind = _types_for(status)[name]
+    return [_with_cause(Condition(kind, finding), present) for finding in kind.detect(status)]
+
+
+def _types_for(status: StatusForm) -> dict[str, ConditionType]:
+    return _KUBERNETES_TYPES if status.in_kubernetes else TYPES
 
 
 def _with_cause(condition: Condition, present: Container[ConditionKey]) -> Condition:

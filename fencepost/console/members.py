@@ -9,6 +9,7 @@ from fencepost.conditions import health
 from fencepost.conditions.health import WorkerState
 from fencepost.console.times import duration
 from fencepost.manual import cite
+from fencepost.manual.kubernetes import VOLUME_GUIDE
 from fencepost.models.cluster import StatusForm, VoterForm, WorkerForm
 
 LAG_ENTRIES: Final = 1_000
@@ -20,6 +21,7 @@ _SUFFRAGE: Final = {
     "not_accepted": f"disk not accepted; see {cite('docs/operate/hosts.md')}",
     "retired": "disk replaced",
 }
+_KUBERNETES_SUFFRAGE: Final = _SUFFRAGE | {"not_accepted": f"disk not accepted; see {VOLUME_GUIDE}"}
 
 
 @dataclass(frozen=True, slots=True)
@@ -86,12 +88,13 @@ def _voter_row(voter: VoterForm, status: StatusForm, lag: int) -> VoterRow:
         offset = f"{duration(abs(ahead_s))} {'ahead' if ahead_s > 0 else 'behind'}"
         clock = "in sync" if abs(ahead_s) < CLOCK_TOLERANCE_S else offset
     disk = "disk full, not voting" if voter.disk_full else "disk nearly full" if voter.disk_low else None
+    suffrage = _KUBERNETES_SUFFRAGE if status.in_kubernetes else _SUFFRAGE
     return VoterRow(
         name=voter.name,
         label="Owner" if voter.name == status.owner else "Follower",
         log="up to date" if lag < LAG_ENTRIES and not voter.behind else f"{lag:,} entries behind",
         clock=clock,
-        remarks=tuple(filter(None, (_SUFFRAGE.get(voter.suffrage or ""), disk))),
+        remarks=tuple(filter(None, (suffrage.get(voter.suffrage or ""), disk))),
         voting=health.can_vote(connected=True, suffrage=voter.suffrage, disk_full=voter.disk_full, behind=voter.behind),
     )
 

@@ -39,6 +39,7 @@ from fencepost.doctor.pools import check_pools
 from fencepost.doctor.secrets import find_secret_problem
 from fencepost.doctor.stuck_slots import check_stuck_slots
 from fencepost.manual import cite
+from fencepost.manual.kubernetes import INSPECT_POD, is_in_pod
 from fencepost.models.cluster import StatusForm, WorkersForm
 from fencepost.runner.settings import Timing
 
@@ -158,17 +159,20 @@ def _is_expected_to_run(facts: NodeFacts) -> bool:
     return facts.stopped and facts.identity_error is None
 
 
-def _start_command(role: Literal["runner", "worker"], file: Path) -> str:
-    """Return the command to suggest for starting a process, judging by where its configuration file is.
+def _start_advice(role: Literal["runner", "worker"], file: Path) -> str:
+    """Return how to get a stopped process running, judging by where it and its configuration file are.
 
     That is `fencepost dev` for a development cluster, and otherwise the role's command and any packaged systemd unit.
     """
     if file.parent.name == FOLDER:
-        return f"`fencepost dev FILE`, as before, in {file.parent.parent.absolute()}"
+        return f"start it with `fencepost dev FILE`, as before, in {file.parent.parent.absolute()}"
+    if is_in_pod():
+        return f"find the cause with {INSPECT_POD}"
     manual = f"`fencepost {role} --config {file}`"
     services = {("runner", "/etc/fencepost"): f"runner@{file.stem}", ("worker", "/etc/fencepost-worker"): "worker"}
     service = services.get((role, str(file.parent)))
-    return f"`systemctl start fencepost-{service}`, or {manual} without systemd" if service else manual
+    command = f"`systemctl start fencepost-{service}`, or {manual} without systemd" if service else manual
+    return f"start it with {command}"
 
 
 def _check_ports(facts: NodeFacts) -> Check:
@@ -191,7 +195,7 @@ def _check_ports(facts: NodeFacts) -> Check:
         return "ports", "good", f"{name} is running"
     taken = [address for address, port in facts.ports.items() if port == "taken"]
     if not taken and _is_expected_to_run(facts):
-        return "ports", "wrong", f"{name} is not running: start it with {_start_command('runner', facts.file)}"
+        return "ports", "wrong", f"{name} is not running: {_start_advice('runner', facts.file)}"
     if not taken:
         return (
             "ports",
@@ -342,7 +346,7 @@ def _check_worker(facts: WorkerFacts, nodes: Sequence[NodeFacts]) -> Iterator[Ch
     pools = "of its credential" if config.pools is None else ", ".join(sorted(config.pools))
     yield "configuration", "good", f"{config.name}, {config.slots.total} slots, pools {pools}"
     if facts.stopped:
-        yield "process", "wrong", f"{config.name} is not running: start it with {_start_command('worker', facts.file)}"
+        yield "process", "wrong", f"{config.name} is not running: {_start_advice('worker', facts.file)}"
     voters = facts.voters
     if is_unregistered(config.token, nodes):
         voters = {url: probe for url, probe in voters.items() if probe.status != HTTPStatus.UNAUTHORIZED}

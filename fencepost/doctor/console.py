@@ -10,6 +10,7 @@ from fencepost.doctor.facts import ConsoleFacts
 from fencepost.doctor.host import port_state
 from fencepost.doctor.host_checks import Check
 from fencepost.manual import cite
+from fencepost.manual.kubernetes import INSPECT_POD, is_in_pod
 from fencepost.models.consoles import ConsoleForm
 
 
@@ -31,6 +32,8 @@ def check_console(facts: ConsoleFacts, *, voter_runs: bool) -> Iterator[Check]:
         yield "console", "good", f"the console serves the API at {console.url}"
     else:
         fix = f"start it with `{facts.start_command}`, or read its log"
+        if is_in_pod():
+            fix = f"find the cause with {INSPECT_POD}"
         text = f"the console is not serving at {console.url} ({console.problem}): {fix}"
         yield "console", "wrong" if voter_runs else "note", text
     if console.certificate_days is not None:

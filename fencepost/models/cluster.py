@@ -340,6 +340,7 @@ class StatusForm(Struct, frozen=True, kw_only=True):
         certificates: days until this voter's certificate and the CA certificate (`authority`) expire.
         ca: the CA certificates that this voter trusts, in PEM; null without TLS.
         consoles: empty unless remote access is on.
+        in_kubernetes: this voter runs in a pod, so advice is worded for Kubernetes.
         unresolved_hosts: the attempts of `unresolved` by host, except those in `past_timeout`.
         outstanding: the oldest outstanding work in the caller's namespaces; `GET /v1/runs?outstanding=true` lists all.
         outstanding_counts: the exact number of outstanding occurrences in each of those namespaces that has some.
@@ -417,6 +418,7 @@ class StatusForm(Struct, frozen=True, kw_only=True):
     conditions: list[ConditionForm] = []
     ca: str | None = None
     consoles: list[ConsoleForm] = []
+    in_kubernetes: bool = False
 
 
 class EmptyBody(Struct, frozen=True, forbid_unknown_fields=True):

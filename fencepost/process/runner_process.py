@@ -36,6 +36,7 @@ from fencepost.config.files import NodeConfig, load_node
 from fencepost.config.secret import only_certificates
 from fencepost.config.version_hold import read_held_version
 from fencepost.config.voter_addresses import open_address_book
+from fencepost.manual.kubernetes import is_in_pod
 from fencepost.models.calls import Change
 from fencepost.process.certificates import load_voter_tls
 from fencepost.process.console_watch import ConsoleWatch
@@ -216,6 +217,7 @@ def _build_management(
         join_config=_join_terms(config, addresses.admission_urls, tls),
         certificates=dict if tls is None else tls.expiry_times_ms,
         ca=consoles.ca,
+        in_kubernetes=is_in_pod(),
         consoles=consoles.consoles,
     )
 

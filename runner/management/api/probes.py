@@ -111,7 +111,7 @@ def status_query(
         # Compare clocks when the query runs, because it may have been queued.
         wall_ms, mono_s = clock.wall_ms(), clock.mono_s()
         form = build_form(db, clock_offsets=clock_offsets_s(management.node.clocks(), wall_ms, mono_s))
-        form = replace(form, ca=management.ca, consoles=management.consoles())
+        form = replace(form, ca=management.ca, consoles=management.consoles(), in_kubernetes=management.in_kubernetes)
         if troubled is not None:
             form = with_schedules(db, form, principal, wall_ms, troubled)
             form = with_outstanding(db, form, principal.namespaces, wall_ms, management.owner.is_still_running)

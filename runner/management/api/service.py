@@ -112,6 +112,7 @@ class Management:
     read_budget: LoopBudget = field(default_factory=LoopBudget)
     certificates: Callable[[], Mapping[str, int]] = dict
     ca: str | None = None
+    in_kubernetes: bool = False
     consoles: Callable[[], list[ConsoleForm]] = list
     log_url: str | None = None
     console_url: str | None = None

@@ -336,14 +336,14 @@ async def test_status_is_never_relayed(monkeypatch: pytest.MonkeyPatch) -> None:
         "voters", "workers", "unheard", "refused", "uncalled", "runs", "waiting_pools", "clock", "now", "tzdata", "frozen", "timing", "trouble", "held_up", "uncovered_namespaces", "untold",
         "backup", "overloaded", "stranded", "redirected", "blocked_pools",
         "unresolved", "troubled", "certificates", "rollback", "rollback_reports", "missing", "survey", "conditions",
-        "untracked_pods",
+        "untracked_pods", "in_kubernetes",
         "paused", "truncated", "unsuccessful_jobs", "rule_endpoints", "ca", "consoles",
         "late", "unknown_required", "unpaged_namespaces", "contradicted", "unresolved_hosts", "past_timeout", "leftover_work", "failing_tasks", "failing_workers", "quotas", "notifies_conditions", "checked_at",
         "outstanding", "outstanding_counts", "outstanding_groups",
     }  # fmt: skip
     linked = {"name": "node2", "connected": True, "applied_index": 38, "disk_id": "e" * 32, "suffrage": "not_accepted"}
     linked |= {"disk_low": False, "disk_full": False, "version": None, "clock_ahead_s": None, "tzdata": None}
-    linked |= {"behind": False, "free_bytes": None, "data_bytes": None, "reusable_bytes": None}
+    linked |= {"behind": False, "free_bytes": None, "data_bytes": None, "reusable_bytes": None, "held_version": None}
     assert other["voters"][1] == linked
     owner.node.linked_disk = ""
     gone = decoded(await owner.ask("GET", "/v1/status"))["voters"][1]
