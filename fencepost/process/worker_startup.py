@@ -16,6 +16,7 @@ from fencepost.cluster.errors import Unfit
 from fencepost.config.files import WorkerConfig
 from fencepost.config.worker_variables import DATA_VARIABLE
 from fencepost.log import get_logger
+from fencepost.manual.kubernetes import is_in_pod
 from fencepost.process.accounts import root_warnings, user_to_switch_to
 from fencepost.process.adopted_workers import AdoptedWorkers
 from fencepost.process.certificates import open_admission
@@ -30,6 +31,7 @@ from fencepost.worker.engine.command import CommandEngine
 from fencepost.worker.engine.engines import ISOLATED_TASK, Engines
 from fencepost.worker.engine.isolated_tasks import IsolatedTaskEngine, isolated_names
 from fencepost.worker.engine.lifespans import LifespanFailed, Lifespans
+from fencepost.worker.engine.oom_kills import find_counter, kills_whole_cgroup
 from fencepost.worker.engine.own_pod import find_own_pod
 from fencepost.worker.engine.pid_namespace import sidecars_prevent_proof
 from fencepost.worker.engine.pods.engine import PodEngine
@@ -138,6 +140,11 @@ def _log_warnings(setup: WorkerSetup) -> None:
         why = 'jobs could enter the other containers of this pod, so a sidecar prevents on_unknown = "prove"'
         fix = "drop the container's capability SYS_ADMIN, or the pod's shareProcessNamespace"
         _log.warning("sidecars_prevent_proof", why=why, fix=fix)
+    if isolated_names(setup.tasks) and kills_whole_cgroup(find_counter()):
+        why = "memory.oom.group is set, so an isolated task that runs out of memory kills this worker and all its jobs"
+        setting = "the kubelet's singleProcessOOMKill" if is_in_pod() else "OOMPolicy=continue in the systemd unit"
+        fix = f"give tasks that use much memory their own pool and workers, or set {setting}"
+        _log.warning("oom_kills_whole_worker", why=why, fix=fix)
     if has_temporary_ledger(os.environ, setup.folder):
         why = "a reboot can delete this ledger, and with it unreported results and the proof that jobs have stopped"
         fix = f"add StateDirectory=NAME and Environment={DATA_VARIABLE}=%S/NAME to the systemd unit"

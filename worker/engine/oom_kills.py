@@ -42,6 +42,13 @@ def _mounted(file: Path, mounts: str, file_system: str) -> Path | None:
     return None
 
 
+def kills_whole_cgroup(counter: Path | None) -> bool:
+    """Return whether one kill takes every process of the counter's cgroup. Only cgroup v2 can do that."""
+    with suppress(OSError):
+        return counter is not None and counter.with_name("memory.oom.group").read_bytes().strip() == b"1"
+    return False
+
+
 def count_kills(counter: Path | None) -> int | None:
     """Return the counter's value; None if it cannot be read."""
     with suppress(OSError):
