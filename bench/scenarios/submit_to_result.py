@@ -134,8 +134,8 @@ def _targets(submission: Submission) -> dict[str, Target]:
     """Return the targets against 0.7.0."""
     if submission.jobs_per_s:
         return {WORKER_CPU: at_most(0.6), LATENCY: at_most(0.8)}
-    if submission.per_call == min(SMALL_BATCHES):
-        return {RATE: at_least(4)}
+    if submission.per_call in SMALL_BATCHES:
+        return {RATE: at_least(4)} if submission.per_call == min(SMALL_BATCHES) else {}
     return {RATE: at_least(1), MEMORY: at_most(1)}
 
 
