@@ -1,5 +1,6 @@
 """`fencepost backup`: creates, rotates and verifies backup files."""
 
+import errno
 import os
 import re
 import shutil
@@ -38,6 +39,8 @@ from fencepost.models.cluster import RECORD_BACKUP, BackupBody
 from fencepost.runner.ids import format_timestamp
 
 MAX_KEPT: Final = 10_000
+_SYNC_REFUSALS: Final = frozenset({errno.EINVAL, errno.ENOTSUP, errno.ENOSYS, errno.EBADF, errno.EACCES, errno.EPERM})
+"""With these, a file system declines to sync a directory. Any other error means that it tried and failed."""
 _ABANDONED_S: Final = 6 * 3600
 """A temporary file this old was left by a killed process."""
 
@@ -85,6 +88,7 @@ def create_backup(arguments: Namespace, shell: Shell) -> Exit:
         raise Failure(f"no backup was written: {error}") from error
     except OSError as error:
         raise Failure(f"no backup was written: {folder}: {error.strerror or type(error).__name__}") from error
+    _sync_name(path, shell)
     if arguments.stopped is None and is_sound and not arguments.unrecorded:
         _record_backup(shell, origin)
     if arguments.keep is not None and is_sound:  # otherwise an older backup may be better
@@ -260,8 +264,20 @@ def _write_backup(
     except BaseException:
         unfinished.unlink(missing_ok=True)
         raise
-    sync_folder(folder)
     return path, origin
+
+
+def _sync_name(backup: Path, shell: Shell) -> None:
+    """Make a backup's directory entry durable. Warn if its file system cannot, and raise Failure if it fails."""
+    try:
+        sync_folder(backup.parent)
+    except OSError as error:
+        problem = f"{backup} was written and verified, but its directory cannot be synced ({error.strerror})"
+        if error.errno not in _SYNC_REFUSALS:
+            raise Failure(
+                f"{problem}, so it may not last; no older backup was deleted. Check that disk, and back up again"
+            ) from error
+        shell.warn(f"{problem}, so a power failure in the next moments could lose it")
 
 
 def _check_integrity(db: sqlite3.Connection) -> None:
@@ -284,7 +300,11 @@ def _record_backup(shell: Shell, origin: image.Origin) -> None:
 def _delete_older(newest: Path, prefix: str, keep: int, shell: Shell) -> None:
     """Delete all but this cluster's latest `keep` backups, warning on failure; other files are untouched."""
     pattern = re.compile(rf"{re.escape(prefix)}\d{{8}}T\d{{6}}\.\d{{3}}Z\.backup")
-    older = [each for each in newest.parent.iterdir() if pattern.fullmatch(each.name) and each != newest]
+    try:
+        older = [each for each in newest.parent.iterdir() if pattern.fullmatch(each.name) and each != newest]
+    except OSError as error:
+        shell.warn(f"cannot list the old backups in {newest.parent}: {error.strerror}")
+        return
     for each in sorted(older, reverse=True)[keep - 1 :]:
         try:
             if each.is_file() and not each.is_symlink():

@@ -1,8 +1,10 @@
 """`fencepost backup` against a scripted voter, and `fencepost backup verify`."""
 
+import errno
 import json
 import os
 import sqlite3
+import stat
 from base64 import b64encode
 from contextlib import closing
 from functools import partial
@@ -184,6 +186,25 @@ def test_keep_prunes_only_older_backups_of_this_cluster(tmp_path: Path, capsys: 
     (new,) = after - before
     assert new.startswith(f"fencepost-{own}-20")
     assert link.is_symlink()
+
+
+@pytest.mark.parametrize(("number", "exit_code", "keeps_older"), [(errno.EINVAL, 0, False), (errno.EIO, 1, True)])
+def test_a_directory_sync_may_be_unsupported_but_must_not_fail(
+    number, exit_code, keeps_older, tmp_path, capsys, monkeypatch
+):
+    def fsync(descriptor):
+        if stat.S_ISDIR(os.fstat(descriptor).st_mode):
+            raise OSError(number, os.strerror(number))
+
+    older = tmp_path / f"fencepost-{identity().cluster_id[:8]}-20250101T000000.000Z.backup"
+    older.touch()
+    with ScriptedVoter(gives(tables()), responds_json(200, {"again": False})) as voter:
+        config = write_operator_config(tmp_path, voter.url)
+        monkeypatch.setattr(os, "fsync", fsync)
+        code, _, err = run_cli("backup", "--into", str(tmp_path), "--keep", "1", "--config", config, capsys=capsys)
+    (new,) = set(tmp_path.glob("*.backup")) - {older}
+    assert (code, older.exists()) == (exit_code, keeps_older)
+    assert f"{new} was written and verified, but its directory cannot be synced" in err
 
 
 def test_a_disk_without_enough_space_is_left_unchanged(
