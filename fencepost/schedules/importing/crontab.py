@@ -15,7 +15,7 @@ from fencepost.schedules.importing.inherited_variables import review_variables
 from fencepost.schedules.importing.job import DAY_S, Defaults, Job, Rejected, Review, Source, jitter_window_s
 from fencepost.schedules.importing.limits import MAX_JOBS, MAX_LINE_CHARS, check_limit, split_lines
 from fencepost.schedules.importing.placeholders import is_control_line
-from fencepost.schedules.importing.program_name import program_name
+from fencepost.schedules.importing.program_name import descriptive_name, program_name
 from fencepost.worker.protocol import CommandTarget
 
 Dialect = Literal["crontab", "supercronic", "anacrontab"]
@@ -167,7 +167,8 @@ class _Crontab:
                 user=user,
             ),
         )
-        return Job(origin, schedule, review, identity=_argv(shell, command, stdin))
+        described = None if entry.anacron_id else descriptive_name(command)
+        return Job(origin, schedule, review, identity=_argv(shell, command, stdin), descriptive_name=described)
 
     def _translate_timing(self, entry: Entry, review: Review, *, is_cron: bool) -> dict[str, Any]:
         """Read the entry's time as anacron, cron or supercronic; return schedule fields and add caveats to `review`.

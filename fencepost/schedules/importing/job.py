@@ -114,12 +114,14 @@ class Job:
         origin: its location in the source.
         schedule: still has the source's job name, which may be invalid or duplicated.
         identity: hashed to distinguish jobs with the same name; defaults to the command's argv, or a pod's origin.
+        descriptive_name: replaces the name before that hash. It must follow from `identity` alone.
     """
 
     origin: str
     schedule: ScheduleBody
     review: Review
     identity: tuple[str, ...] = ()
+    descriptive_name: str | None = None
 
 
 @dataclass(frozen=True, slots=True)

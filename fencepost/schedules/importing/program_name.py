@@ -38,6 +38,13 @@ _SETUP_COMMANDS: Final = frozenset(
     {".", ":", "[", "[[", "cd", "echo", "exit", "export", "for", "mkdir", "set", "sleep", "source", "test", "true"}
     | {"ulimit", "umask"}
 )
+_UNTELLING_COMMANDS: Final = _SETUP_COMMANDS | {"cat", "date", "hostname", "printf"}
+_DISPATCHERS: Final = frozenset(
+    {"artisan", "bundle", "console", "django-admin", "drush", "flask", "git", "make", "manage.py", "npm", "occ"}
+    | {"rails", "rake", "wp", "yarn"}
+)
+"""Programs whose first argument is a subcommand. That of any other could be a secret, and viewers see names."""
+_SUBCOMMAND: Final = re.compile(r"[A-Za-z][\w:-]*")
 _SEPARATORS: Final = frozenset(";&|()")
 _MAX_SCANNED_CHARS: Final = 2_000
 _SUBSTITUTION: Final = re.compile(r"\$\([^()]*\)|`[^`]*`")
@@ -49,8 +56,27 @@ def program_name(line: str) -> str | None:
 
     That is the first one that is not a setup command such as `cd`, or else the first one.
     """
-    programs = [name for words in split_commands(line) if (name := _unwrapped_program(words))]
-    return next((name for name in programs if name not in _SETUP_COMMANDS), programs[0] if programs else None)
+    words = _main_command(line, _SETUP_COMMANDS)
+    return words[0] if words else None
+
+
+def descriptive_name(line: str) -> str | None:
+    """Return a name that tells apart lines with the same `program_name`, such as `manage.py-clearsessions`."""
+    words = _main_command(line, _UNTELLING_COMMANDS)
+    if not words:
+        return None
+    program, *arguments = words
+    subcommand = next((each for each in arguments if each not in {"run", "exec", "rake", "rails"}), "")
+    if program in _DISPATCHERS and _SUBCOMMAND.fullmatch(subcommand):
+        return f"{program}-{subcommand}"
+    return program
+
+
+def _main_command(line: str, skipped: frozenset[str]) -> list[str]:
+    """Return the first unwrapped command whose program is not in `skipped`, or else the first; [] if there is none."""
+    unwrapped = (_unwrap(words, skipped) for words in split_commands(line))
+    commands = [words for words in unwrapped if words and words[0]]
+    return next((words for words in commands if words[0] not in skipped), commands[0] if commands else [])
 
 
 def split_commands(line: str) -> Iterator[list[str]]:
@@ -73,22 +99,22 @@ def split_commands(line: str) -> Iterator[list[str]]:
     yield words
 
 
-def _unwrapped_program(words: list[str]) -> str | None:
-    """Return the base name of a command's program, skipping assignments, options and wrappers such as `flock`."""
+def _unwrap(words: list[str], skipped: frozenset[str]) -> list[str]:
+    """Return a program's base name and arguments, without leading assignments and wrappers such as `flock`."""
     name = None
     while words:
         first, *words = words
         if first.startswith("-") or _ASSIGNMENT.fullmatch(first):
             continue
         if " " in first:  # a nested command line, as in `sh -c`
-            return program_name(first)
+            return _main_command(first, skipped)
         name = first.rpartition("/")[2]
         wrapper = name.rstrip("0123456789.") or name  # python3.11
         if wrapper not in _WRAPPERS:
-            return name
+            return [name, *words]
         while words and words[0].startswith("-"):
             option, *words = words
             if len(option) == 2 and option[1] in _WRAPPERS[wrapper]:  # noqa: PLR2004 - a short option
                 words = words[1:]
         words = words[wrapper in _WRAPPERS_WITH_OPERAND :]
-    return name
+    return [name] if name else []

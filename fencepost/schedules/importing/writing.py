@@ -146,8 +146,11 @@ def _render_job(job: Job, names: "_Names", now_ms: int, defaults: Defaults) -> s
     if source.after and not after:
         review.block(f"this job runs after {source.after}, which is missing or commented out")
         after = _valid_name(source.after)
-    name = names.assign(job)
+    name, former_name = names.assign(job)
     schedule = msgspec.structs.replace(source, name=name, after=after, shadow=defaults.shadow, pool=defaults.pool)
+    if former_name != name:
+        review.note("renamed_from continues the schedule that an import before 0.8.0 may have created")
+        schedule = msgspec.structs.replace(schedule, renamed_from=former_name)
     awaits_timing = review.blockers and schedule.cron == PLACEHOLDER
     if not awaits_timing and (error := _validation_error(schedule, now_ms)):
         review.block(error)
@@ -195,6 +198,10 @@ def _valid_name(name: str) -> str:
     return re.sub(r"[^a-z0-9._-]+", "-", bare.lower())[:MAX_NAME_CHARS].strip("._-") or "job"
 
 
+def _with_digest(name: str, digest: str) -> str:
+    return f"{name[: MAX_NAME_CHARS - DIGEST_CHARS - 1]}-{digest[:DIGEST_CHARS]}"
+
+
 class _Names:
     """Assigns unique names. Collisions get a hash of the command, so names survive reordering the source.
 
@@ -212,12 +219,17 @@ class _Names:
         self._assigned = Counter[tuple[str, str]]()
         self.active: dict[tuple[str, str], str] = {}
 
-    def assign(self, job: Job) -> str:
-        """Reserve and return a name unique in the job's namespace, noting a hash or number suffix in its review.
+    def assign(self, job: Job) -> tuple[str, str]:
+        """Reserve a name unique in the job's namespace, noting a hash or number suffix in its review.
 
         A job with placeholder timing gets the suffix `-draft` if a job with real timing has the same name.
+
+        Returns:
+            The name, and the one that releases before 0.8.0 gave the job. Only names with a hash differ: any edit of
+            the command changes both, whereas a plain name must survive it, or the job would get a second schedule.
         """
         namespace, base = job.schedule.namespace, _valid_name(job.schedule.name)
+        described = None
         if job.schedule.cron == PLACEHOLDER and self._uses[namespace, base]:
             base = f"{base[: MAX_NAME_CHARS - DIGEST_CHARS]}-draft"  # an @reboot twin must not rename the active job
         elif self._uses[namespace, base] > 1:
@@ -226,7 +238,16 @@ class _Names:
             )
             job.review.note(f"the name includes a hash of the {hashed} because several jobs are named {base}")
             digest = sha256("\0".join(job.identity or default).encode()).hexdigest()
-            base = f"{base[: MAX_NAME_CHARS - DIGEST_CHARS - 1]}-{digest[:DIGEST_CHARS]}"
+            described = _with_digest(_valid_name(job.descriptive_name or base), digest)
+            base = _with_digest(base, digest)
+        former_name = self._reserve(job, base)
+        if described is None or described == base:
+            return former_name, former_name
+        return self._reserve(job, described), former_name
+
+    def _reserve(self, job: Job, base: str) -> str:
+        """Reserve and return `base`, with a number if it is taken."""
+        namespace = job.schedule.namespace
         name = base
         while (namespace, name) in self._assigned:
             self._assigned[namespace, base] += 1
