@@ -114,6 +114,7 @@ class VoterStatus(Struct, frozen=True, array_like=True, tag=1):
         tzdata: version of the sender's time zone data; informational.
         disk_bytes: the sender's free space, the size of its tables and of their free pages; informational.
         version_without_hold: only under a hold, the highest cluster version that the sender supports; informational.
+        slow_sync_ms: the duration of the sender's latest sync, if that was slow and recent; informational.
     """
 
     last_index: Index
@@ -123,6 +124,7 @@ class VoterStatus(Struct, frozen=True, array_like=True, tag=1):
     tzdata: ShortText = ""
     disk_bytes: tuple[Count, Count, Count] | None = None
     version_without_hold: Version | None = None
+    slow_sync_ms: Count | None = None
 
 
 class Append(Struct, frozen=True, array_like=True, tag=2):

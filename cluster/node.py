@@ -67,6 +67,7 @@ class Node:
         self._wake = asyncio.Event()
         self._executor, self._flusher, self._tick_lock = executor, flusher or Flusher(clock), asyncio.Lock()
         self._flusher.on_finished = self._wake.set
+        self._flusher.on_measured = replica.slow_syncs.record
         self._changed, self._seen_leadership = asyncio.Event(), replica.leadership
         self._seen_leader: str | None = None
         self._leader_callbacks: list[Callable[[], None]] = []

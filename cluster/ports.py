@@ -198,6 +198,7 @@ class PeerStatus:
         behind: its log lacks committed entries and is not catching up, so it cannot help to commit.
         disk_bytes: its free space, the size of its tables and of their free pages, if it reports them.
         held_version: it keeps the cluster version from rising above this; as last reported, if it is disconnected.
+        slow_sync_ms: the duration of its latest sync, if that was slow and recent.
     """
 
     name: str
@@ -212,6 +213,7 @@ class PeerStatus:
     behind: bool = False
     disk_bytes: tuple[int, int, int] | None = None
     held_version: int | None = None
+    slow_sync_ms: int | None = None
 
 
 @dataclass(frozen=True, slots=True)

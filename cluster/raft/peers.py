@@ -30,6 +30,7 @@ class _PeerState:
     doubts: bool = False  # it considers its tables corrupt
     tzdata: str = ""  # its time zone data version
     disk_bytes: tuple[int, int, int] | None = None
+    slow_sync_ms: int | None = None
     lag: Lag = field(default_factory=Lag)  # whether the peer's log is behind this voter
     own_lag: Lag = field(default_factory=Lag)  # whether this voter's log is behind the peer
 
@@ -68,6 +69,7 @@ class Peers:
         state = self._states[link.peer]
         state.genesis, state.version, state.full, state.low, state.doubts = 0, 0, False, False, False
         state.tzdata, state.disk_bytes, state.lag, state.own_lag = "", None, Lag(), Lag()
+        state.slow_sync_ms = None
         state.supported_version = 0
 
     def record_frame(self, peer: str, frame: Frame, seen_mono_s: float) -> None:
@@ -88,6 +90,7 @@ class Peers:
                     self._confirmed.clear()
                 state.version, state.low, state.doubts, state.tzdata = version, low, doubts, tzdata
                 state.disk_bytes = frame.message.disk_bytes
+                state.slow_sync_ms = frame.message.slow_sync_ms
                 state.supported_version = frame.message.version_without_hold or version
                 state.held_version = None if frame.message.version_without_hold is None else version
                 state.genesis = last_index if frame.term == 0 and last_index <= TABLES_INDEX else 0
@@ -182,6 +185,7 @@ class Peers:
                 tzdata=self._states[peer].tzdata,
                 behind=self._states[peer].lag.is_behind,
                 disk_bytes=self._states[peer].disk_bytes,
+                slow_sync_ms=self._states[peer].slow_sync_ms,
             )
             for peer, disk in disks.items()
         )

@@ -47,6 +47,7 @@ from fencepost.cluster.snapshot.installer import recover_stores
 from fencepost.cluster.storage.checkpoint_db import CheckpointStore
 from fencepost.cluster.storage.disk_space import DiskSpace, FreeBytes, unlimited_space
 from fencepost.cluster.storage.raft_db import LogStore
+from fencepost.cluster.storage.slow_syncs import SlowSyncs
 
 STATUS_PERIOD_S: Final = 1.0
 
@@ -102,6 +103,7 @@ class Replica:
         self._closed = False
         self._fatal_error: FailStop | None = None
         self._voter = self._create_voter(timing)
+        self.slow_syncs = SlowSyncs(clock, timing.raft_min_s)
         self.log_sync = LogSync(
             log, checkpoint, self._voter, self._proposals, clock=clock, timing=timing, disk_space=self._disk_space
         )
@@ -428,7 +430,14 @@ class Replica:
 
     def _send_status(self, peer: str) -> None:
         """Queue our status (log end, supported version, disk space, corruption, tzdata) and digests for a peer."""
-        status = status_message(self._log, self._checkpoint, self._peers, self._disk_space, self._integrity)
+        status = status_message(
+            self._log,
+            self._checkpoint,
+            self._peers,
+            self._disk_space,
+            self._integrity,
+            slow_sync_ms=self.slow_syncs.latest_ms,
+        )
         self._outbox.post(peer, self._voter.term, status)
         self._outbox.post(peer, self._voter.term, self._integrity.digests())
 
@@ -576,5 +585,6 @@ class Replica:
             self._peers,
             self._rights,
             not_ready_reason=self.not_ready_reason,
+            slow_sync_ms=self.slow_syncs.latest_ms,
             disk_space=self._disk_space,
         )

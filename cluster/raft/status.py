@@ -13,7 +13,13 @@ from fencepost.cluster.storage.raft_db import LogStore
 
 
 def status_message(
-    log: LogStore, checkpoint: CheckpointStore, peers: Peers, disk_space: DiskSpace, integrity: IntegrityMonitor
+    log: LogStore,
+    checkpoint: CheckpointStore,
+    peers: Peers,
+    disk_space: DiskSpace,
+    integrity: IntegrityMonitor,
+    *,
+    slow_sync_ms: int | None,
 ) -> VoterStatus:
     """Assemble the status that this voter sends to its peers."""
     last_index = log.last_index if log.detached is None and not disk_space.full else log.synced_index
@@ -25,6 +31,7 @@ def status_message(
         tzdata=peers.own_tzdata,
         disk_bytes=disk_space.reported_bytes,
         version_without_hold=None if peers.own_held_version is None else checkpoint.supported_version,
+        slow_sync_ms=slow_sync_ms,
     )
 
 
@@ -38,6 +45,7 @@ def build_status(
     *,
     not_ready_reason: str | None,
     disk_space: DiskSpace,
+    slow_sync_ms: int | None,
 ) -> Status:
     """Assemble the local status. `not_ready_reason` is why the voter is not ready."""
     name, disk_id, applied_index = identity.name, identity.disk_id, checkpoint.applied_index
@@ -52,6 +60,7 @@ def build_status(
         low=disk_space.low,
         version=checkpoint.supported_version,
         held_version=peers.own_held_version,
+        slow_sync_ms=slow_sync_ms,
         tzdata=peers.own_tzdata,
         behind=peers.own_lag_problem is not None,
         disk_bytes=disk_space.reported_bytes,

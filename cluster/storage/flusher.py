@@ -5,6 +5,7 @@ import math
 from collections.abc import Callable
 from concurrent import futures
 from contextlib import suppress
+from contextvars import Context, copy_context
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Final
@@ -23,6 +24,7 @@ class _Running:
     job: futures.Future[float]
     finished: asyncio.Event = field(default_factory=asyncio.Event)
     is_awaited: bool = False
+    context: Context = field(default_factory=copy_context)  # has the voter's name for the log
 
 
 class Flusher:
@@ -30,6 +32,7 @@ class Flusher:
 
     Attributes:
         on_finished: called on the loop when a flush finishes that `run` no longer waits for.
+        on_measured: called on the loop with each flush's duration in seconds.
     """
 
     def __init__(self, clock: Clock) -> None:
@@ -40,6 +43,7 @@ class Flusher:
         self._mean_s = 0.0
         self.off_loop = False
         self.on_finished: Callable[[], None] = lambda: None
+        self.on_measured: Callable[[float], None] = lambda _: None
 
     async def run(self, flush: Callable[[], None], patience_s: float = math.inf) -> None:
         """Start a flush unless it is running, and wait until it finishes or for about `patience_s`.
@@ -75,7 +79,7 @@ class Flusher:
 
     def _notify_loop(self, loop: asyncio.AbstractEventLoop, running: _Running, _: object) -> None:
         with suppress(RuntimeError):  # the loop has closed, so nothing waits
-            loop.call_soon_threadsafe(self._finish, running)
+            loop.call_soon_threadsafe(self._finish, running, context=running.context)
 
     def _finish(self, running: _Running) -> None:
         if self._running is running:
@@ -90,6 +94,7 @@ class Flusher:
         """Add one flush's duration to the mean, and decide whether later flushes run in a thread."""
         self._mean_s += WEIGHT * (took_s - self._mean_s)
         self.off_loop = self._mean_s > (FAST_S if self.off_loop else SLOW_S)
+        self.on_measured(took_s)
 
     def _run_timed(self, flush: Callable[[], None]) -> float:
         """Run `flush` and return its duration in seconds."""

@@ -11409,6 +11409,7 @@ components:
       - data_bytes
       - reusable_bytes
       - held_version
+      - slow_sync_ms
       properties:
         name:
           type: string
@@ -11469,6 +11470,11 @@ components:
           - 'null'
         held_version:
           description: its `FENCEPOST_HOLD_CLUSTER_VERSION`, as last reported; null without a hold.
+          type:
+          - integer
+          - 'null'
+        slow_sync_ms:
+          description: the duration of its latest disk sync, if that exceeded `raft_min_s` in the last minute.
           type:
           - integer
           - 'null'

@@ -189,9 +189,19 @@ def describe_seeking_owner(status: StatusForm) -> str:
 
 def describe_no_owner(status: StatusForm) -> str:
     """State what follows from the responding voter seeing no owner. Voters that it cannot reach may have one."""
-    if may_have_unseen_owner(status):
-        return "No new runs start, unless the voters that it cannot reach have an owner."
-    return "No new runs start."
+    exception = ", unless the voters that it cannot reach have an owner" if may_have_unseen_owner(status) else ""
+    return f"No new runs start{exception}.{_describe_slow_disks(status)}"
+
+
+def _describe_slow_disks(status: StatusForm) -> str:
+    """Return sentences, with a leading space, on the disks that can prevent an election; otherwise nothing."""
+    slow = [f"{each.slow_sync_ms / 1000:.1f} s on {each.name}" for each in status.voters if each.slow_sync_ms]
+    if not slow:
+        return ""
+    return (
+        f" Slow disks can make elections time out, and the last sync took {', '.join(slow)}."
+        " Reduce the load on those disks, or use faster ones."
+    )
 
 
 def describe_tolerance(quorum: Quorum) -> str:

@@ -75,6 +75,7 @@ class VoterForm(Struct, frozen=True):
         data_bytes: the size of its tables, and so of a snapshot; null likewise.
         reusable_bytes: the part of `data_bytes` that is free pages; null likewise.
         held_version: its `FENCEPOST_HOLD_CLUSTER_VERSION`, as last reported; null without a hold.
+        slow_sync_ms: the duration of its latest disk sync, if that exceeded `raft_min_s` in the last minute.
     """
 
     name: str
@@ -92,6 +93,7 @@ class VoterForm(Struct, frozen=True):
     data_bytes: int | None = None
     reusable_bytes: int | None = None
     held_version: int | None = None
+    slow_sync_ms: int | None = None
 
 
 class PlacesForm(Struct, frozen=True):

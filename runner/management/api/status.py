@@ -252,6 +252,7 @@ def _voter_forms(status: Status, clock_offsets: Mapping[str, float]) -> list[Vot
             disk_full=each.full,
             version=each.version or None,
             held_version=each.held_version,
+            slow_sync_ms=each.slow_sync_ms,
             clock_ahead_s=clock_offsets.get(each.name),
             tzdata=each.tzdata or None,
             behind=each.behind,

@@ -344,6 +344,7 @@ async def test_status_is_never_relayed(monkeypatch: pytest.MonkeyPatch) -> None:
     linked = {"name": "node2", "connected": True, "applied_index": 38, "disk_id": "e" * 32, "suffrage": "not_accepted"}
     linked |= {"disk_low": False, "disk_full": False, "version": None, "clock_ahead_s": None, "tzdata": None}
     linked |= {"behind": False, "free_bytes": None, "data_bytes": None, "reusable_bytes": None, "held_version": None}
+    linked |= {"slow_sync_ms": None}
     assert other["voters"][1] == linked
     owner.node.linked_disk = ""
     gone = decoded(await owner.ask("GET", "/v1/status"))["voters"][1]
