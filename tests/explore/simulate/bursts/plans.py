@@ -13,9 +13,9 @@ STREAM_EVERY = 4
 def draw_bursts(seed: int) -> Plan:
     """Draw a seed's fault plan with about a third of its actions, and add bursts with faults in their midst."""
     plan, random = draw(seed), Random(f"{seed} bursts")
-    actions = [each for each in plan.actions if each.kind not in _OF_INCIDENTS and random.random() < 0.3]
     if seed % STREAM_EVERY == STREAM_EVERY - 1:
-        return _with_stream(plan, actions, random)
+        return _stream_plan(plan, random)
+    actions = [each for each in plan.actions if each.kind not in _OF_INCIDENTS and random.random() < 0.3]
     for at_s in (1.5, 4.0, 6.5):
         runs = plan.workers * plan.slots * 3 + 12
         actions.append(Action(at_s, "burst", (runs,)))
@@ -27,14 +27,14 @@ def draw_bursts(seed: int) -> Plan:
     return replace(plan, wild=0.1, actions=tuple(sorted(actions, key=lambda action: action.at_s)))
 
 
-def _with_stream(plan: Plan, others: list[Action], random: Random) -> Plan:
-    """Give the workers many slots and a steady stream of runs. The faults come once they have begun to pace."""
-    per_s = 150 * plan.workers
-    actions = [*others, Action(1.2, "stream", (round(1.3 * per_s), per_s))]
-    for _ in range(random.randint(1, 2)):
+def _stream_plan(drawn: Plan, random: Random) -> Plan:
+    """Give one worker many slots and a steady stream of runs. The faults come once it has begun to pace."""
+    actions = [Action(1.5, "stream", (200, 200))]
+    for _ in range(random.randint(1, 3)):
         kind, *args = _fault(random, "worker1")
-        actions.append(Action(round(random.uniform(2.1, 2.5), 3), kind, tuple(args)))
-    return replace(plan, slots=64, wild=0.1, actions=tuple(sorted(actions, key=lambda action: action.at_s)))
+        actions.append(Action(round(random.uniform(2.15, 2.5), 3), kind, tuple(args)))
+    actions.sort(key=lambda action: action.at_s)
+    return Plan(drawn.seed, voters=drawn.voters, slots=64, power=drawn.power, cache=drawn.cache, actions=tuple(actions))
 
 
 _OF_INCIDENTS = frozenset({"refuse", "last", "expect health"})  # they assume that nothing else goes wrong
