@@ -111,8 +111,7 @@ def test_a_released_installation_upgrades_and_then_accepts_every_option(tmp_path
 
     run_helm("upgrade", "fencepost", CHART, namespace, *options, values={"holdClusterVersion": 7, "backup": UPLOAD})
     voter = pod_templates(installed().values())["voter"]["spec"]
-    for container in (voter["initContainers"][0], voter["containers"][0]):
-        assert {"name": "FENCEPOST_HOLD_CLUSTER_VERSION", "value": "7"} in container["env"]
+    assert {"name": "FENCEPOST_HOLD_CLUSTER_VERSION", "value": "7"} in voter["containers"][0]["env"]
     run_helm("upgrade", "fencepost", CHART, namespace, *options, values={"holdClusterVersion": 0})
     assert "FENCEPOST_HOLD_CLUSTER_VERSION" not in str(installed())
 

@@ -76,7 +76,6 @@ spec:
           env:
             - name: POD_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
-            {{- with $hold }}{{ toYaml . | nindent 12 }}{{ end }}
           volumeMounts:
             - {name: chart, mountPath: /mnt/chart}
             - {name: credentials, mountPath: /mnt/credentials}
