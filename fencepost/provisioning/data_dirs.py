@@ -141,7 +141,9 @@ def _find_layout_problem(data_dir: Path, others: Iterable[Path]) -> str | None:
         folder = workspace(each)
         if folder.exists() and not os.access(folder, os.W_OK):
             problem = f"{folder} cannot be written, and new data directories are created there; make it writable"
-            if folder == data_dir.parent and os.access(data_dir, os.W_OK):
+            # An unfinished `grow` has staged configuration files with the present path.
+            can_move_down = os.access(data_dir, os.W_OK) and not (data_dir / GROWN).exists()
+            if folder == data_dir.parent and can_move_down:
                 return f"{problem}, or {_subdirectory_advice(data_dir)}"
             return problem
     return None
