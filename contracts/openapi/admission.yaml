@@ -1128,6 +1128,10 @@ components:
             version 8 this is ignored.'
           type: string
           maxLength: 64
+        forbids_repeat:
+          description: the task declares `idempotent=False` and did not ask for a retry. This overrides `retry_excluded`
+            unless the permit recorded that declaration, as it does from cluster version 8.
+          type: boolean
     Forfeit:
       description: The same incarnation durably fenced this attempt in its ledger before consuming it.
       type: object

@@ -85,9 +85,10 @@ def _is_unrequested_failure(outcome: Outcome) -> bool:
 
 def forbid_unrequested_retry(outcome: Outcome) -> Outcome:
     """Apply a task's own `idempotent=False` in terms that voters before cluster version 8 and older workers obey."""
-    if outcome.permanent or not _is_unrequested_failure(outcome):
+    raised_permanent_error = outcome.permanent and not outcome.retry_excluded
+    if raised_permanent_error or not _is_unrequested_failure(outcome):
         return outcome
-    return replace(outcome, permanent=True, retry_excluded=True)
+    return replace(outcome, permanent=True, retry_excluded=True, forbids_repeat=True)
 
 
 def task_ending(result: Result, *, saw_stop: bool) -> Ending:

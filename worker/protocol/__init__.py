@@ -322,6 +322,8 @@ class Finish(Report, frozen=True, gc=False, tag="finish", kw_only=True):
             a stop request, one that `retry_on` lists. `cut_off` if the work failed otherwise after a timeout, shutdown
             or eviction, or a signal killed it. Absent for other failures and for webhooks. Before cluster version 8
             this is ignored.
+        forbids_repeat: the task declares `idempotent=False` and did not ask for a retry. This overrides
+            `retry_excluded` unless the permit recorded that declaration, as it does from cluster version 8.
     """
 
     succeeded: bool
@@ -336,6 +338,7 @@ class Finish(Report, frozen=True, gc=False, tag="finish", kw_only=True):
     retry_in_ms: Annotated[int, Meta(ge=0, le=MAX_RETRY_IN_MS)] | UnsetType = UNSET
     retry_excluded: bool | UnsetType = UNSET
     failure_kind: Word | UnsetType = UNSET
+    forbids_repeat: bool | UnsetType = UNSET
 
 
 WorkResult = Literal["succeeded", "failed", "not_started", "unknown"]

@@ -160,6 +160,7 @@ SINCE: Final[Mapping[type[Struct] | tuple[type[Struct], str], Feature]] = {
     TrackJobs: Feature.LATE_WORK,
     (AdmitOp, "idempotent"): Feature.IDEMPOTENT_WORK,
     (Finish, "failure_kind"): Feature.IDEMPOTENT_WORK,
+    (Finish, "forbids_repeat"): Feature.IDEMPOTENT_WORK,
     (CannotTell, "process_exited"): Feature.IDEMPOTENT_WORK,
     RetryNow: Feature.RETRY_NOW,
 }
@@ -179,7 +180,7 @@ _DISPENSABLE: Final[Mapping[type[Struct], tuple[str, ...]]] = {
 _DISPENSABLE_IN_REPORTS: Final[Mapping[type[Struct], tuple[str, ...]]] = {
     ConfirmStopped: ("result", "in_flight"),
     Quiet: ("interrupted", "in_flight"),  # leaves a plain proof: never a success, and never retried
-    Finish: ("retry_excluded", "failure_kind"),  # `permanent` stays, and decides alone
+    Finish: ("retry_excluded", "failure_kind", "forbids_repeat"),  # `permanent` stays, and decides alone
     CannotTell: ("process_exited",),  # leaves the attempt Unknown
 }
 
@@ -193,6 +194,9 @@ def downgrade(op: Op, version: int) -> Op:
         if not SINCE[type(op), name].is_in(version):
             op = replace(op, **{name: UNSET})
     if type(op) is ReportOp:
+        if isinstance(op.report, Finish) and op.report.forbids_repeat and not Feature.IDEMPOTENT_WORK.is_in(version):
+            # The run cannot record its setting. A plain permanent failure keeps it out of bulk reruns in every release.
+            op = replace(op, report=replace(op.report, retry_excluded=UNSET))
         kind = type(op.report)
         names = ("host", *_DISPENSABLE_IN_REPORTS.get(kind, ()))
         if isinstance(op.report, Finish) and op.report.retry_in_ms == op.report.retry_after_ms:
@@ -215,6 +219,8 @@ def required_version(value: object) -> int:
     if isinstance(value, Struct):
         kind = type(value)
         fields = {name: getattr(value, name) for name in kind.__struct_fields__}
+        if kind is TaskTarget:
+            del fields["args"]  # plain JSON, which is slow to walk for every job of a held cluster
         features = (SINCE.get(kind), *(SINCE.get((kind, name)) for name, each in fields.items() if each is not UNSET))
         if isinstance(value, OnEvents):
             features += tuple(map(EVENTS_SINCE.get, value.kinds))

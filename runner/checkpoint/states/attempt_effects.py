@@ -135,6 +135,8 @@ def _after_finish(attempt: Attempt, state: AttemptState, finish: Finish) -> Atte
     # Permanent only because `retry_on` does not list it. A worker may leave either field UNSET.
     # False is stored as None, to match the row of a voter whose release lacks the column.
     retry_excluded = finish.permanent is True and finish.retry_excluded is True and state is not _QUIESCED
+    if finish.forbids_repeat is True and attempt.idempotent is not False:
+        retry_excluded = False  # its permit predates version 8, so nothing else keeps the run out of bulk reruns
     return replace(
         attempt,
         state=state,

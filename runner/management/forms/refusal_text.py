@@ -193,8 +193,9 @@ _ADVICE: Final = {
     "out_of_range": Advice("a number or timestamp is out of range"),
     "out_of_scope": Advice("this credential is limited to some targets", "use a credential with a wider scope"),
     "permanent": Advice(
-        "the task raised PermanentError, or a release before 0.5.0 recorded its failure as permanent",
-        "to rerun such failures too, pass --permanent",
+        "the task raised PermanentError, or a release before 0.5.0 recorded its failure as permanent, or the task is"
+        " not idempotent and failed before cluster version 8",
+        "check their effects first; to rerun such failures too, pass --permanent",
     ),
     "permit_unused": Advice(
         "the worker may still use its permit to launch the job", "attest once the permit has expired"

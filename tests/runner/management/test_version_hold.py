@@ -3,9 +3,11 @@
 from dataclasses import replace
 
 import pytest
+from msgspec import UNSET
 
 from fencepost.cluster.ports import PeerStatus
-from tests.support.idempotent import Payouts, payout
+from fencepost.runner.checkpoint.ops.versions import downgrade
+from tests.support.idempotent import EXCLUDED, Payouts, payout
 
 JOB = {"namespace": "demo", "id": "j", "call": {"task": "pay"}, "idempotent": False}
 
@@ -54,3 +56,24 @@ async def test_a_hold_is_information(version, voters, text, is_upgrading):
     metrics = (await site.live.voter.ask("GET", "/metrics")).body.decode()
     (series,) = (line for line in metrics.splitlines() if 'condition="version_held"' in line)
     assert 'severity="info"' in series
+
+
+@pytest.mark.parametrize(
+    ("at_permit", "at_report", "idempotent", "refusal"),
+    [(7, 7, False, "permanent"), (7, 8, False, "permanent"), (8, 8, False, "not_selected"), (7, 7, UNSET, None)],
+)
+async def test_a_bulk_rerun_obeys_a_workers_declaration_whenever_the_hold_ends(
+    at_permit, at_report, idempotent, refusal
+):
+    site = Payouts()
+    commit = site.live.commit
+    site.live.commit = lambda op: commit(downgrade(op, site.live.version))
+    site.live.version = at_permit
+    await site.define(payout(None))
+    site.run_id = site.due(1)
+    site.start(idempotent)
+    site.live.version = at_report
+    site.fails(**EXCLUDED, forbids_repeat=idempotent is False or UNSET)
+    assert site.states == ("Failed", "Failed")
+    (match,) = (await site.get("/v1/matches", action="rerun", namespace="demo", state="Failed"))["matches"]
+    assert (match["refusal"] or {}).get("code") == refusal
