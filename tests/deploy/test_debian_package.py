@@ -11,6 +11,7 @@ import pytest
 from tests.support.debian_hosts import MISSING, ROOT, Host, running_host
 from tests.support.manual import broken_links
 from tests.support.processes import never_due, wait_for
+from tests.support.releases import CLUSTER_VERSIONS, PREVIOUS
 
 pytestmark = [
     pytest.mark.host,
@@ -214,6 +215,19 @@ def test_an_upgrade_restarts_both_services_but_not_running_jobs(host: Host, pack
     host.run("touch /var/tmp/enough")
     wait_for("its end", lambda: "Succeeded" in host.stdout_of("fencepost runs --schedule demo/long"))
     assert host.stdout_of("wc -l < /var/tmp/long") == "1"
+
+
+def test_the_upgrade_guide_sets_and_releases_a_hold(host):
+    def holds():
+        status = json.loads(host.run("fencepost status --json", check=False).stdout or "{}")
+        return [each["held_version"] for each in status.get("voters", ())]
+
+    guide = (ROOT / "docs/operate/upgrade.md").read_text()
+    hold, release = re.findall(r"(?m)^# (.* /etc/default/fencepost)$", guide)
+    for command, expected in ((hold, CLUSTER_VERSIONS[PREVIOUS]), (release, None)):
+        host.run(command)
+        host.run("systemctl restart fencepost-runner@node1")
+        assert wait_for("the voter", holds) == [expected]
 
 
 def test_restarting_a_per_user_service_kills_no_job(host: Host) -> None:

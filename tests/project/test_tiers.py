@@ -20,6 +20,7 @@ PROMISES = (
     f"tests/processes/test_upgrade.py::test_rolling_upgrade_with_the_worker_first[{PREVIOUS}]",
     f"tests/processes/test_upgrade.py::test_rollback_before_the_last_voter[{PREVIOUS}]",
     f"tests/processes/test_upgrade.py::test_the_old_cli_works_against_a_new_cluster[{PREVIOUS}]",
+    "tests/processes/test_version_hold.py::test_three_voters_return_to_the_previous_release_after_work_under_a_hold",
     "tests/upgrades/test_replay.py::test_scenarios_replay_as_the_previous_release_runs_them",
     "tests/processes/test_restore.py::test_workers_continue_after_a_restore_and_nothing_is_launched_twice",
 )

@@ -13,9 +13,9 @@ from tests.explore.raft_faults.world import World
 BOUNDS = Bounds(every_entries=2, spare_bytes=32 << 10)
 
 
-def start(tmp_path, version=1):
+def start(tmp_path, version=1, others=1):
     world = World(tmp_path, 1, 3, BOUNDS)
-    world.versions["node1"] = version
+    world.versions.update(node1=version, node2=others, node3=others)
     for name in world.names:
         world.start(name)
     world.connect_all()
@@ -37,6 +37,17 @@ def test_the_file_shrinks_only_once_the_upgrade_is_complete(tmp_path):
     world.run(7.0)
     assert [world.live[name].checkpoint.path.stat().st_size > 300_000 for name in world.names] == [True, False, False]
     assert world.violations == []
+
+
+def test_the_file_shrinks_below_the_latest_version_once_every_release_accepts_that(tmp_path):
+    """A hold can keep a cluster there for weeks."""
+    world = start(tmp_path, version=5, others=4)
+    commit(world, "fill", "fill", "fill")
+    commit(world, "empty")
+    world.run(7.0)
+    checkpoint = world.live["node1"].checkpoint
+    assert checkpoint.cluster_version == 4
+    assert checkpoint.path.stat().st_size < 300_000
 
 
 @pytest.mark.parametrize("harm", ["too little free disk space", "the client stopped reading"])

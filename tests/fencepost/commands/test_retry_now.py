@@ -223,7 +223,7 @@ async def test_before_the_cluster_version_it_is_neither_offered_nor_previewed():
     assert decoded(await site.send("/v1/retry-now", {"run_id": site.run_id}))["code"] == "upgrade_pending"
     printed = await site.cli(ALL)
     assert (printed.code, claim_now(site, site.run_id)) == (Exit.REFUSED, "not_due")
-    assert "upgrade every voter" in printed.err
+    assert "hold it with FENCEPOST_HOLD_CLUSTER_VERSION, or shows an unfinished upgrade" in printed.err
 
 
 async def test_the_console_retries_one_run_or_all_that_wait():
