@@ -128,7 +128,7 @@ def test_arbitrary_bytes_either_decode_or_are_malformed(noise: bytes, message: M
 
 
 def test_trailing_fields_from_a_newer_version_are_ignored() -> None:
-    fields = ["s1", 4, 0, 1, [1, 7, 2, False, False, "", None, "fine"], "more"]
+    fields = ["s1", 4, 0, 1, [1, 7, 2, False, False, "", None, None, None, "fine"], "more"]
     assert decode_frame(msgspec.msgpack.encode(fields)) == Frame("s1", 4, 0, 1, VoterStatus(7, 2))
 
 
