@@ -152,7 +152,8 @@ def _worker_disk(status: StatusForm) -> Iterator[Finding]:
     "warning",
     subject="worker credential",
     cause=f"The certificate that a worker will use at its next start expires within {health.CERTIFICATE_WARNING_DAYS}"
-    " days. Renewal failed, or its result is not kept and a proxy or voter would refuse the expired one.",
+    " days. Either renewal failed, or the worker has the renewed certificate only in memory, and a proxy or voter would"
+    " not let it renew the stored one after that has expired.",
     next_step=f"Check its log for renewal errors, or deploy a new certificate; see {cite('docs/operate/tls.md')}.",
 )
 def _worker_certificate(status: StatusForm) -> Iterator[Finding]:
