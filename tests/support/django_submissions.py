@@ -54,6 +54,7 @@ class Submissions:
     def setUp(self):
         self.jobs = self.enterContext(fencepost.testing.Client())
         self.log = BufferingHandler(capacity=100)
+        self.log.addFilter(lambda record: not record.msg.startswith("a job submitted"))  # the voter has no worker
         logging.getLogger("fencepost.client").handlers = [self.log]
 
     def warned_sites(self):
