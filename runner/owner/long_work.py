@@ -11,7 +11,7 @@ from typing import Final
 from msgspec import UNSET
 
 from fencepost.runner.checkpoint.apply.target_scope import ScopeCheck, allows_definition
-from fencepost.runner.checkpoint.ops import Change, Command, Op
+from fencepost.runner.checkpoint.ops import Change, Op
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.owner.op_queue import QueuedOp, rows_of
@@ -27,14 +27,14 @@ def is_long_check(op: Apply, targets: Sequence[str] | None) -> bool:
     return rows_of(op) >= LONG_ROWS and _allows_definitions(op, targets)
 
 
-async def is_long_command(node: Node, command: Command, entries: Sequence[QueuedOp]) -> bool:
-    """Return whether to announce a command, given the callers' operations in it."""
+async def is_long_batch(node: Node, entries: Sequence[QueuedOp], now_ms: int) -> bool:
+    """Return whether to announce the planning or the command of these operations."""
     bulk = [entry for entry in entries if entry.rows > 1]
     if not _is_large(bulk):
         return False
 
     def select_in_scope(db: sqlite3.Connection) -> list[QueuedOp]:
-        commit = Commit.read_only(db, command.now_ms, command.version)
+        commit = Commit.read_only(db, now_ms, node.cluster_version)
         return [entry for entry in bulk if _is_in_scope(commit, entry.op)]
 
     return _is_large(await node.read(select_in_scope))

@@ -18,6 +18,7 @@ from fencepost.runner.checkpoint.ops.job_ops import SubmitJob
 from fencepost.runner.checkpoint.ops.management_ops import Note, Redeliver, Refuse, Rerun, RetryNow, SetDrained
 from fencepost.runner.checkpoint.ops.results import NotificationEvent, OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Backfill, SetEnabled, Trigger
+from fencepost.runner.owner.long_work import is_long_batch
 from fencepost.runner.owner.op_queue import MAX_OP_BYTES, OpQueue, QueuedOp, answer_all, await_results
 from fencepost.runner.owner.overload import LOOKAHEAD_MS
 from fencepost.runner.owner.owned_epoch import Overtaken, OwnedEpoch, next_batch_size
@@ -210,7 +211,9 @@ class Loop:
         entries = unproposed = self._dequeue(min(budget, MAX_DRAINED), status)
         could_commit = again = False
         try:
-            batch = await self._plan(owned, entries, estimate, budget, status)
+            is_long = await is_long_batch(self._node, entries, estimate.now_ms)
+            async with self._node.long_work() if is_long else contextlib.nullcontext():
+                batch = await self._plan(owned, entries, estimate, budget, status)
             unproposed = batch.put_back
             if batch.undated:
                 answer_all(batch.undated, _clock_error(estimate))

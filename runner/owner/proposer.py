@@ -18,7 +18,7 @@ from fencepost.runner.checkpoint.ops.attempt_ops import ClaimOp
 from fencepost.runner.checkpoint.ops.results import OpResult, result_of
 from fencepost.runner.checkpoint.ops.schedule_ops import Materialise
 from fencepost.runner.checkpoint.ops.versions import downgrade, required_version
-from fencepost.runner.owner.long_work import is_long_command
+from fencepost.runner.owner.long_work import is_long_batch
 from fencepost.runner.owner.op_queue import QueuedOp, answer_all
 from fencepost.runner.owner.owned_epoch import Overtaken, OwnedEpoch
 from fencepost.runner.owner.quarantine import QUARANTINE_S, quarantine_key
@@ -131,7 +131,7 @@ class Proposer:
     async def _replicate(self, command: ops.Command, items: Sequence[BatchItem]) -> Applied:
         """Propose a command, and announce it first if it takes long to apply."""
         propose = partial(self._node.propose, ops.encode(command), self._timing.propose_s, command.version)
-        if not await is_long_command(self._node, command, _caller_entries(items)):
+        if not await is_long_batch(self._node, _caller_entries(items), command.now_ms):
             return await propose()
         async with self._node.long_work() as work:
             applied = await propose()

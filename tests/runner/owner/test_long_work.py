@@ -26,8 +26,9 @@ def test_only_a_large_command_is_announced_and_with_its_entry():
             assert one.node.announced == []
             before = await one.node.barrier()
             assert (await one.apply(*hourly(200), key="k2")).kind == "done"
-            (work,) = one.node.announced
-            assert before < work.entry_index <= await one.node.barrier()
+            planning, command = one.node.announced
+            assert planning.entry_index == 0
+            assert before < command.entry_index <= await one.node.barrier()
 
     simulate(scenario)
 
@@ -37,7 +38,7 @@ def test_a_few_large_definitions_are_announced():
         one = voter()
         async with running(one):
             await one.apply(*hourly(40, target=replace(tick().target, argv=("echo", "x" * 4_000))))
-            assert len(one.node.announced) == 1
+            assert one.node.announced
 
     simulate(scenario)
 
