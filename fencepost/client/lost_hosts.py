@@ -70,6 +70,8 @@ def cause_checks(attempts: Iterable[UnknownForm | AttemptInFull]) -> list[PodChe
 
 def _was_found_stopped(attempt: UnknownForm | AttemptInFull) -> bool:
     """Leave out work that its worker stopped at a timeout or shutdown, whose cause is known."""
+    if attempt.reason in {"proved_quiet", "process_exited"}:  # the proof resolved it, and is not among its reports
+        return True
     return has_proof_of_stop(attempt) and not any(each.reason == "interrupted" for each in attempt.reports)
 
 

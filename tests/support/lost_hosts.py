@@ -42,10 +42,10 @@ def worker_pod(name):
     return WorkerPod("apps", f"shop-{name}", f"uid-{name}", "worker")
 
 
-def lost_pods(**workers):
+def lost_pods(on_unknown="hold", **workers):
     """Like `lost_host`, given each schedule's worker. Every incarnation has its own pod on the node `node-1`."""
     driver, runs = owned_checkpoint(), {}
-    assert driver.apply(*(spec(name, schedule_id=name) for name in workers)).kind == "done"
+    assert driver.apply(*(spec(name, schedule_id=name, on_unknown=on_unknown) for name in workers)).kind == "done"
     driver.now_ms = 1_000
     for name, worker in workers.items():
         credential, incarnation = worker.split("/")

@@ -154,6 +154,15 @@ def test_the_advice_for_a_pod_checks_its_container_and_attests_only_its_worker(m
     assert desk.quiesced() == {"close", "report"}
 
 
+def test_a_run_that_a_proof_resolved_leads_to_the_cause():
+    driver, runs = lost_pods(on_unknown="prove", close="fleet/a")
+    proof = Quiet(run_id=runs["close"], attempt=1, incarnation="a", ledger="fleet-disk")
+    driver.do(ReportOp(worker="fleet", report=proof))
+    desk = Desk(lost=(driver, runs))
+    assert desk.quiesced() == {"close"}
+    assert "kubectl describe pod -n apps shop-a" in desk.run(f"show {runs['close']}")
+
+
 @pytest.mark.parametrize(("proved", "count"), [({"close", "report"}, 2), ({"close", "report", "sync"}, 1)])
 def test_the_commands_for_a_pods_proved_attempts_cover_exactly_those(proved, count):
     driver, runs = lost_pods(close="fleet/a", report="fleet/a", sync="fleet/a")
