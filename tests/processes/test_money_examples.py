@@ -1,7 +1,7 @@
 """Each task of the manual that moves money pays once through a lost reply, a timeout and a deployment.
 
 The decorators and function bodies come from the pages. Each runs as a plain, an async and an isolated task, and all
-meet a fault at the same time. The bank's log is the oracle.
+meet a fault at the same time. The bank's log is the oracle. test_billing_faults.py covers the billing guide.
 """
 
 import ast
@@ -36,7 +36,6 @@ EXAMPLES = {
     "production": Example("docs/jobs/production.md", "send_invoices", "send"),
     "payout": Example(RETRY_PAGE, "payout", "bank.pay"),
     "refund": Example(RETRY_PAGE, "refund", "bank.refund", retried_to="Succeeded"),
-    "outbox": Example("docs/jobs/transactional-outbox.md", "charge", "payments.charge", retried_to="Failed"),
     "flask": Example("docs/jobs/flask-and-fastapi.md", "create_invoice", "db.session.commit"),
     "shop": Example("examples/shop.py", "charge", "log.write"),
 }
@@ -56,35 +55,20 @@ import fencepost
 from shop import bank
 
 print = send = bank.pay
-payments = Stub(charge=bank.pay)
 db = Stub(session=Stub(add=id, commit=bank.pay))
 invoice_for = int
 
 def Path(name):
     return Stub(open=lambda mode: nullcontext(Stub(write=bank.pay)))
 
-class Row:
-    '''The database row of the current run, as a queryset.'''
-
-    def __init__(self, condition=None):
-        self.file, self.condition = pathlib.Path(f"{fencepost.current_run().id}.row"), condition
-
-    def filter(self, state):
-        return Row(state)
-
-    def get(self):
-        return Stub(state=self.file.read_text() if self.file.exists() else "waiting")
-
-    def update(self, state):
-        return self.condition in (None, self.get().state) and self.file.write_text(state)
-
-Charge = Stub(objects=Stub(filter=lambda pk: Row()))
+def sent_marker():
+    return pathlib.Path(f"{fencepost.current_run().id}.sent")
 
 def unsent_invoices():
-    return ["invoice"] if Row().get().state == "waiting" else []
+    return [] if sent_marker().exists() else ["invoice"]
 
 def mark_sent(invoice):
-    Row().update("sent")
+    sent_marker().touch()
 
 @fencepost.task("undeclared.async", retry={"attempts": 5})
 async def undeclared_async():

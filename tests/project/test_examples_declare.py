@@ -20,7 +20,7 @@ def sources(language, *files):
 
 
 def tasks():
-    for page, text in sources("python", *(ROOT / "examples").glob("*.py")):
+    for page, text in sources("python", *(ROOT / "examples").rglob("*.py")):
         for decorator in re.findall(r"(?ms)^@(fencepost\.task\(.*?)^(?:@|def |async def )", text):
             call = ast.parse(decorator, mode="eval").body
             yield page, call.args[0].value, {each.arg for each in call.keywords}

@@ -1,0 +1,142 @@
+"""Every change to the payments table. Each holds the customer's row lock, and none calls another service."""
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from datetime import date, timedelta
+
+from django.db import InterfaceError, OperationalError, transaction
+from django.db.models import Q
+from django.utils import timezone
+
+import fencepost
+from billing.models import OPEN, Customer, Kind, Method, Payment, State
+from billing.provider import KEY_LIFETIME
+
+RETENTION = timedelta(days=7)
+"""How long Fencepost keeps a job after it has succeeded, or was resolved or cancelled."""
+CLOCK_MARGIN = timedelta(hours=1)
+MAX_WAIT_S = 300
+
+
+@transaction.atomic
+def add_charge(customer_id: int, day: date) -> Payment:
+    """Return the customer's charge for a day, which the first call creates."""
+    # Under this lock, a customer's rows commit in the order of their primary keys.
+    customer = Customer.objects.select_for_update().get(pk=customer_id)
+    charge, _ = customer.payment_set.get_or_create(
+        reference=f"{customer}/charge-{day}",
+        defaults={"kind": Kind.CHARGE, "day": day, "cents": customer.daily_cents, "method": customer.method},
+    )
+    return charge
+
+
+@transaction.atomic
+def add_refund(charge: Payment) -> Payment:
+    """Return the full refund of a charge, which the first call creates."""
+    customer = Customer.objects.select_for_update().get(pk=charge.customer_id)
+    refund, _ = customer.payment_set.get_or_create(
+        reference=f"{customer}/refund-{charge.day}",
+        refund_of=charge,
+        defaults={"kind": Kind.REFUND, "day": charge.day, "cents": charge.cents, "method": charge.method},
+    )
+    return refund
+
+
+def claim(reference: str, run: fencepost.Run) -> Payment:
+    """Commit that a run is about to send a payment, and return the row. Send it only if its state is SENT.
+
+    Raises `RetryLater` if the payment must wait, and `PermanentError` if a person must check it.
+    """
+    wait_s = min(run.attempt, MAX_WAIT_S)
+    try:
+        # `durable` refuses an outer transaction, whose rollback would erase the claim of a payment that was made.
+        with transaction.atomic(durable=True), _editing(reference) as payment:
+            if doubt := _find_doubt(payment, run):
+                raise fencepost.PermanentError(
+                    f"{payment} {doubt}. Check the provider's statement. Then resolve this job, "
+                    f"or pay it with `python manage.py confirm_unpaid {payment}`."
+                )
+            if payment.state not in OPEN:
+                return payment
+            if payment.state == State.SENT:
+                payment.sends += 1
+                return payment
+            if _is_behind_another(payment):
+                raise fencepost.RetryLater(after=wait_s)
+            if payment.refund_of and payment.refund_of.state != State.PAID:
+                payment.state = State.CANCELLED
+                return payment
+            payment.state = State.SENT
+            payment.sent_at = timezone.now()
+            payment.sent_by_run = run.id
+            payment.sends = 1
+            return payment
+    except (InterfaceError, OperationalError) as error:  # the database is down, and this attempt has sent nothing
+        raise fencepost.RetryLater(after=wait_s) from error
+
+
+def _find_doubt(payment: Payment, run: fencepost.Run) -> str | None:
+    """Return why this run could repeat the payment or overrule a person, if it could."""
+    if payment.decision:
+        return f"was closed as {payment.state} by {payment.decision}"
+    if payment.state not in OPEN:
+        return None
+    # A job's instant is its submission. Only one this late can replace a job that retention has removed.
+    if run.instant - payment.opened_at > RETENTION - CLOCK_MARGIN:
+        return "may have had an earlier job, whose resolution is no longer retained"
+    if payment.state == State.WAITING:
+        return None
+    if payment.method == Method.CARD:
+        is_key_expired = timezone.now() - payment.sent_at > KEY_LIFETIME
+        return "may have been paid under a key that has expired" if is_key_expired else None
+    # With idempotent=False, a run that may have paid starts again only if a person reruns it, which means "not done".
+    is_rerun = payment.sent_by_run == run.id
+    return None if is_rerun else "may have been paid by an earlier job"
+
+
+def _is_behind_another(payment: Payment) -> bool:
+    ahead = Q(state=State.SENT) | Q(state=State.WAITING, pk__lt=payment.pk)
+    return Payment.objects.filter(ahead, customer=payment.customer_id).exists()
+
+
+def record(reference: str, state: State) -> str:
+    """Store the provider's answer, and return it."""
+    with _editing(reference) as payment:
+        payment.state = state
+    return state.value
+
+
+def record_decision(seen: Payment, state: State, decision: str) -> None:
+    """Store a person's decision, unless a rerun has claimed the row since it was read as `seen`."""
+    with _editing(seen.reference) as payment:
+        if payment.updated_at == seen.updated_at:
+            payment.state = state
+            payment.decision = decision
+
+
+def cancel(reference: str) -> bool:
+    """Return True if the payment will not be made, or False if it is too late."""
+    with _editing(reference) as payment:
+        if payment.state == State.WAITING:
+            payment.state = State.CANCELLED
+        return payment.state in (State.CANCELLED, State.DECLINED)
+
+
+def reopen(reference: str) -> None:
+    """Store a person's finding that a payment was not made. Raises ValueError if its outcome is certain."""
+    with _editing(reference) as payment:
+        if payment.state not in OPEN and not payment.decision:
+            raise ValueError(f"{payment} is already {payment.state}; resolve its job instead")
+        payment.state = State.WAITING
+        payment.opened_at = timezone.now()
+        payment.decision = ""
+
+
+@contextmanager
+def _editing(reference: str) -> Iterator[Payment]:
+    """Read a payment under its customer's lock, and save it unless the block raises."""
+    with transaction.atomic():
+        customer = Customer.objects.select_for_update(of=["self"]).get(payment__reference=reference)
+        payment = customer.payment_set.get(reference=reference)
+        yield payment
+        payment.save()

@@ -1,0 +1,124 @@
+"""The tasks and their schedules. Every job is submitted from a committed row."""
+
+from collections.abc import Iterable
+from functools import cache
+
+from django.db import transaction
+from django.db.models import Sum
+
+import fencepost
+from billing import payments, provider
+from billing.models import OPEN, Customer, Method, Payment, Report, State, not_charged
+
+NAMESPACE = "billing"
+UNSUCCESSFUL = ("Failed", "Quiesced", "Cancelled")
+RETRY = {"attempts": 10_000, "jitter": "2s"}
+"""Each 429 and each wait for an earlier payment uses an attempt, so `required_within` reports a stuck payment."""
+
+
+@fencepost.task("billing.pay-by-card", idempotent=True, required=True, required_within="2h", retry=RETRY)
+def pay_by_card(run: fencepost.Run, reference: str) -> str:
+    payment = payments.claim(reference, run)
+    if payment.state != State.SENT:
+        return str(payment.state)
+    try:
+        answer = provider.send(payment, idempotency_key=reference)
+    except provider.Busy as busy:
+        if payment.sends == 1:  # otherwise an earlier request may have paid
+            payments.record(reference, State.WAITING)
+        raise fencepost.RetryLater(after=busy.retry_after_s) from busy
+    return payments.record(reference, answer)
+
+
+@fencepost.task("billing.pay-by-bank", idempotent=False, required=True, required_within="2h", retry=RETRY)
+def pay_by_bank(run: fencepost.Run, reference: str) -> str:
+    payment = payments.claim(reference, run)
+    if payment.state != State.SENT:
+        return str(payment.state)
+    try:
+        answer = provider.send(payment)
+    except provider.Busy as busy:
+        payments.record(reference, State.WAITING)
+        raise fencepost.RetryLater(after=busy.retry_after_s) from busy
+    return payments.record(reference, answer)
+
+
+@fencepost.task("billing.nightly", idempotent=True, required=True, required_within="2h", retry={"attempts": 20})
+def charge_customers(run: fencepost.Run) -> None:
+    day = run.instant.date()  # not today's date, which a late run or a rerun would get wrong
+    for customer in Customer.objects.filter(subscribed_on__lte=day):
+        run.raise_if_cancelled()
+        payments.add_charge(customer.pk, day)
+    submit(Payment.objects.filter(day=day, state=State.WAITING))
+
+
+@fencepost.task("billing.report", idempotent=True, retry={"attempts": 5})
+def build_report(report_id: int) -> None:
+    report = Report.objects.get(pk=report_id)
+    paid = Payment.objects.filter(day=report.day, state=State.PAID)
+    report.result = {
+        "cents": dict(paid.values_list("kind").annotate(Sum("cents"))),
+        "not_charged": sorted(not_charged(report.day).values_list("pk", flat=True)),
+    }
+    report.state = "ready"
+    report.save()
+
+
+@fencepost.task("billing.sweep", idempotent=True)
+def sweep() -> None:
+    """Give every open row a job, and copy to the row what became of a job that did not succeed."""
+    rows = [*Payment.objects.filter(state__in=OPEN), *Report.objects.filter(state="waiting")]
+    problems = []
+    try:
+        jobs = submit(rows)
+    except fencepost.BatchError as batch:  # one refused row must not block the rest
+        jobs = batch.jobs
+        problems = [f"{reference}: {error}" for reference, error in batch.errors.items()]
+
+    for row in rows:
+        job = jobs.get(row.reference)
+        if job is None or job.state not in UNSUCCESSFUL:
+            continue
+        if isinstance(row, Report):
+            Report.objects.filter(pk=row.pk, state="waiting").update(state="failed")
+        elif resolution := job.status().resolution:
+            state = State.PAID if resolution.outcome == "done" else State.CANCELLED
+            payments.record_decision(row, state, f"{resolution.by}: {resolution.because}")
+        elif job.state == "Cancelled":  # it is not outstanding, so nothing else reports its open row
+            problems.append(f"{row}: its job was cancelled; resolve or rerun it")
+    if problems:
+        raise fencepost.PermanentError("\n".join(problems))
+
+
+fencepost.schedule(
+    f"{NAMESPACE}/nightly",
+    fencepost.call(charge_customers),
+    cron="0 2 * * *",
+    catch_up={"policy": "all", "window": "7d"},
+    overlap="queue_all",
+)
+# Sweeps may overlap, so one that is lost with its host need not block the next.
+fencepost.schedule(f"{NAMESPACE}/sweep", fencepost.call(sweep), every="30s", on_unknown="release", expect="10m")
+
+
+@cache
+def client(timeout_s: float = 30) -> fencepost.Client:
+    return fencepost.Client.from_env(timeout=timeout_s)
+
+
+def submit(rows: Iterable[Payment | Report], timeout_s: float = 30) -> dict[str, fencepost.Job]:
+    """Return the job of each row by its reference, and create those that do not exist."""
+    calls = {}
+    for row in rows:
+        if isinstance(row, Report):
+            calls[row.reference] = fencepost.call(build_report, row.pk)
+        elif row.method == Method.CARD:
+            calls[row.reference] = fencepost.call(pay_by_card, row.reference)
+        else:
+            calls[row.reference] = fencepost.call(pay_by_bank, row.reference)
+    return client(timeout_s).submit_many(calls, namespace=NAMESPACE, retention=payments.RETENTION)
+
+
+def submit_on_commit(row: Payment | Report) -> None:
+    """Start a row's job without waiting for the sweep. Django logs a failure, and the request still succeeds."""
+    transaction.on_commit(lambda: submit([row], timeout_s=2), robust=True)

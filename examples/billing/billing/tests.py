@@ -1,0 +1,294 @@
+"""The application on virtual time. The provider's statement shows what was paid."""
+
+import logging
+from datetime import timedelta
+from io import StringIO
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from unittest.mock import patch
+
+from django.core.management import CommandError, call_command
+from django.db import OperationalError, transaction
+from django.test import Client, TransactionTestCase
+
+import fencepost
+import fencepost.testing
+from billing import payments, tasks
+from billing.models import Customer, Method, Payment, State, not_charged
+from mock_provider import Fault, MockProvider
+
+PAST_RETENTION = payments.RETENTION + timedelta(days=1)
+
+
+class BillingTestCase(TransactionTestCase):
+    """One customer, whose charge for today has a row but no job yet."""
+
+    method = Method.CARD
+
+    def setUp(self):
+        folder = Path(self.enterContext(TemporaryDirectory()))
+        self.provider = self.enterContext(MockProvider(folder / "statement").running())
+        self.enterContext(self.settings(PROVIDER_URL=self.provider.url, API_TOKEN="test"))
+        self.cluster = self.enterContext(fencepost.testing.Client())
+        self.enterContext(patch.object(tasks, "client", lambda *_: self.cluster))
+        self.enterContext(patch("django.utils.timezone.now", lambda: self.cluster.now))
+        self.enterContext(patch.object(logging.getLogger("fencepost"), "handlers", [logging.NullHandler()]))
+        self.client = Client(headers={"Authorization": "Bearer test"})
+        self.day = self.cluster.now.date()
+        self.customer = Customer.objects.create(method=self.method)
+        self.charge = payments.add_charge(self.customer.pk, self.day)
+
+    def sweep(self, *faults):
+        self.provider.faults[self.customer.pk] = list(faults)
+        tasks.sweep()
+        self.cluster.advance("1m")
+
+    def request_refund(self):
+        return self.client.post(f"/customers/{self.customer.pk}/refunds/{self.day}")
+
+    def job(self):
+        return self.cluster.job(self.charge.reference, namespace=tasks.NAMESPACE)
+
+    def resolve(self, outcome):
+        self.cluster.resolve(self.job().status().run_id, outcome, because="checked")
+
+    def rerun(self):
+        self.cluster.rerun(self.job().status().run_id)
+        self.cluster.advance("1m")
+
+    def confirm_unpaid(self):
+        call_command("confirm_unpaid", self.charge.reference, stdout=StringIO())
+        self.cluster.advance("1m")
+
+    def pass_retention(self):
+        self.cluster.advance(PAST_RETENTION)
+        self.assertRaises(fencepost.NotFound, self.job().status)
+
+    def lose_jobs(self):
+        """Stand in for a restore from a backup that is older than every job."""
+        self.cluster = self.enterContext(fencepost.testing.Client(now=self.cluster.now + timedelta(minutes=1)))
+
+    def check(self, statement, rows):
+        self.assertEqual([each["kind"] for each in self.provider.payments()], statement)
+        self.assertEqual([each.state for each in Payment.objects.order_by("pk")], rows)
+
+
+class EitherProvider:
+    def test_repeated_requests_pay_once_even_after_retention(self):
+        for _ in range(2):
+            self.request_refund()
+            tasks.submit(Payment.objects.all())
+            self.pass_retention()
+        self.check(["charge", "refund"], ["paid", "paid"])
+
+    def test_a_refund_needs_no_sweep_and_logs_no_warning(self):
+        self.sweep()
+        with self.assertNoLogs("fencepost", "WARNING"):
+            self.request_refund()
+        self.cluster.advance()
+        self.check(["charge", "refund"], ["paid", "paid"])
+
+    def test_a_rollback_leaves_no_refund(self):
+        with transaction.atomic():
+            self.request_refund()
+            transaction.set_rollback(True)
+        self.assertEqual(list(self.cluster.jobs()), [])
+        self.sweep()
+        self.check(["charge"], ["paid"])
+
+    def test_the_sweep_makes_up_for_a_failed_submission(self):
+        with patch.object(tasks, "submit", side_effect=OSError), self.assertLogs("django.db", "ERROR"):
+            self.assertEqual(self.request_refund().status_code, 202)
+        self.sweep()
+        self.check(["charge", "refund"], ["paid", "paid"])
+
+    def test_a_429_is_unpaid_and_keeps_its_turn_until_retry_after(self):
+        self.provider.retry_after_s = 90
+        self.request_refund()
+        self.sweep(Fault.BUSY)
+        self.check([], ["waiting", "waiting"])
+        self.cluster.advance("1m")
+        self.check(["charge", "refund"], ["paid", "paid"])
+
+    def test_outages_before_the_request_need_nobody(self):
+        with patch.object(Payment, "save", side_effect=OperationalError):
+            self.sweep()
+        with patch("socket.create_connection", side_effect=ConnectionRefusedError):
+            self.sweep()
+        self.check([], ["waiting"])
+        self.sweep()
+        self.check(["charge"], ["paid"])
+
+    def test_a_declined_charge_is_not_retried_or_refunded(self):
+        self.request_refund()
+        self.sweep(Fault.DECLINED)
+        self.check([], ["declined", "cancelled"])
+        self.assertEqual(list(not_charged(self.day)), [self.customer])
+        self.assertEqual(list(self.cluster.jobs(outstanding=True)), [])
+
+    def test_a_cancelled_row_is_not_paid(self):
+        tasks.sweep()
+        self.assertTrue(payments.cancel(self.charge.reference))
+        self.sweep()
+        self.check([], ["cancelled"])
+
+    def test_a_cancelled_job_is_reported_until_it_is_resolved(self):
+        tasks.sweep()
+        self.job().cancel()
+        self.assertRaisesMessage(fencepost.PermanentError, "resolve or rerun", tasks.sweep)
+        self.resolve("not_needed")
+        self.sweep()
+        self.check([], ["cancelled"])
+
+    def test_a_payment_by_hand_is_not_repeated_if_no_sweep_saw_the_decision(self):
+        tasks.sweep()
+        self.job().cancel()
+        self.resolve("done")
+        self.pass_retention()
+        self.sweep()
+        self.check([], ["waiting"])
+        self.assertTrue(self.job().status().outstanding)
+        self.resolve("done")
+        self.sweep()
+        self.check([], ["paid"])
+
+    def test_a_row_that_is_older_than_retention_is_paid_once_confirmed(self):
+        self.pass_retention()
+        self.sweep()
+        self.rerun()
+        self.check([], ["waiting"])
+        self.confirm_unpaid()
+        self.assertRaisesMessage(CommandError, "Succeeded", self.confirm_unpaid)
+        self.check(["charge"], ["paid"])
+
+
+class CardTests(EitherProvider, BillingTestCase):
+    def test_lost_messages_need_nobody(self):
+        self.request_refund()
+        self.sweep(Fault.LOST_REQUEST, Fault.LOST_REPLY)
+        self.check(["charge", "refund"], ["paid", "paid"])
+
+    def test_a_429_does_not_erase_an_earlier_doubt(self):
+        self.provider.retry_after_s = 90
+        self.sweep(Fault.LOST_REPLY, Fault.BUSY)
+        self.assertFalse(payments.cancel(self.charge.reference))
+        self.check(["charge"], ["sent"])
+
+    def test_a_new_job_uses_the_same_key(self):
+        self.provider.retry_after_s = 90
+        self.sweep(Fault.LOST_REPLY, Fault.BUSY)
+        self.lose_jobs()
+        self.sweep()
+        self.check(["charge"], ["paid"])
+
+    def test_an_expired_key_is_not_sent(self):
+        self.provider.retry_after_s = 24 * 3600
+        self.sweep(Fault.LOST_REQUEST, Fault.BUSY)
+        self.cluster.advance("2d")
+        self.check([], ["sent"])
+        self.confirm_unpaid()
+        self.check(["charge"], ["paid"])
+
+
+class BankTests(EitherProvider, BillingTestCase):
+    method = Method.BANK
+
+    def test_done_reaches_the_row_and_outlasts_retention(self):
+        self.request_refund()
+        self.sweep(Fault.LOST_REPLY)
+        self.check(["charge"], ["sent", "waiting"])
+        self.resolve("done")
+        self.sweep()
+        self.pass_retention()
+        self.sweep()
+        self.check(["charge", "refund"], ["paid", "paid"])
+
+    def test_not_needed_reaches_the_row_and_outlasts_retention(self):
+        self.sweep(Fault.LOST_REQUEST)
+        self.resolve("not_needed")
+        self.sweep()
+        self.pass_retention()
+        self.sweep()
+        self.check([], ["cancelled"])
+
+    def test_a_rerun_pays_however_late_it_is(self):
+        self.sweep(Fault.LOST_REQUEST)
+        self.cluster.advance(PAST_RETENTION)
+        self.sweep(Fault.BUSY)
+        self.check([], ["sent"])
+        self.rerun()
+        self.check(["charge"], ["paid"])
+
+    def test_a_bulk_rerun_leaves_a_doubtful_payment(self):
+        self.sweep(Fault.LOST_REPLY)
+        self.cluster.rerun_many(namespace=tasks.NAMESPACE, outstanding=True)
+        self.sweep()
+        self.check(["charge"], ["sent"])
+
+    def test_a_database_error_after_the_payment_is_not_retried(self):
+        with patch.object(payments, "record", side_effect=OperationalError):
+            self.sweep()
+        self.check(["charge"], ["sent"])
+
+    def test_a_new_job_does_not_repeat_a_doubtful_payment(self):
+        self.sweep(Fault.LOST_REPLY)
+        self.lose_jobs()
+        self.sweep()
+        self.check(["charge"], ["sent"])
+        self.assertTrue(self.job().status().outstanding)
+
+    def test_a_wrong_decision_can_be_corrected(self):
+        self.sweep(Fault.LOST_REQUEST)
+        self.resolve("done")
+        self.sweep()
+        self.assertRaisesMessage(CommandError, "--undo", self.confirm_unpaid)
+        self.resolve("undo")
+        self.rerun()
+        self.assertIn("was closed as paid", self.job().status().error)
+        self.confirm_unpaid()
+        self.check(["charge"], ["paid"])
+
+    def test_a_slow_sweep_does_not_overrule_a_rerun(self):
+        self.sweep(Fault.LOST_REQUEST, Fault.LOST_REPLY)
+        seen = Payment.objects.get()
+        self.rerun()
+        payments.record_decision(seen, State.CANCELLED, "an earlier decision")
+        self.check(["charge"], ["sent"])
+
+
+class ApplicationTests(BillingTestCase):
+    def test_each_night_charges_once(self):
+        self.cluster.load_schedules()
+        self.cluster.pause("billing/sweep")
+        self.cluster.trigger("billing/nightly")
+        self.cluster.advance(self.cluster.now.replace(hour=3) + timedelta(days=1) - self.cluster.now)
+        self.cluster.wait(self.cluster.trigger("billing/nightly").run_id)
+        self.sweep()
+        self.check(["charge", "charge"], ["paid", "paid"])
+
+    def test_a_report_is_polled_and_names_a_customer_without_a_row(self):
+        self.sweep()
+        missed = Customer.objects.create(method=self.method, subscribed_on=self.day)
+        url = self.client.post(f"/days/{self.day}/reports").json()["poll"]
+        self.assertEqual(self.client.get(url).json()["state"], "waiting")
+        self.cluster.advance()
+        self.assertEqual(self.client.get(url).json()["result"], {"cents": {"charge": 100}, "not_charged": [missed.pk]})
+
+    def test_polling_ends_if_a_report_fails(self):
+        url = self.client.post(f"/days/{self.day}/reports").json()["poll"]
+        with patch.object(tasks, "not_charged", side_effect=RuntimeError):
+            self.cluster.advance("1m")
+        self.sweep()
+        self.assertEqual(self.client.get(url).json()["state"], "failed")
+
+    def test_a_refused_row_fails_the_sweep_without_blocking_others(self):
+        refund = payments.add_refund(self.charge)
+        self.cluster.submit(fencepost.call(tasks.sweep), namespace=tasks.NAMESPACE, id=refund.reference, delay="1d")
+        self.assertRaisesMessage(fencepost.PermanentError, refund.reference, tasks.sweep)
+        self.cluster.advance()
+        self.check(["charge"], ["paid", "waiting"])
+
+    def test_a_refund_needs_the_token(self):
+        self.client = Client()
+        self.assertEqual(self.request_refund().status_code, 403)
+        self.check([], ["waiting"])
