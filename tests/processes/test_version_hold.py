@@ -13,7 +13,7 @@ from fencepost.conditions import TYPES
 from fencepost.runner.checkpoint.ops import VERSION
 from tests.processes.test_upgrade import ATTESTATION, MANUAL, PAGE, under_load, use_existing_features
 from tests.processes.test_voter_invitations import join, new_host  # noqa: F401 - a fixture
-from tests.support.processes import ENVIRON, HANG_S, ROOT, Cluster, free_base_port, wait_for
+from tests.support.processes import ENVIRON, HANG_S, ROOT, Cluster, free_base_port, fresh_key, wait_for
 from tests.support.releases import CLUSTER_VERSIONS, PREVIOUS, release_build, run_python
 from tests.upgrades.replay import rows_of
 
@@ -31,7 +31,7 @@ REQUIRED = (
 namespace = "test"
 name = "pages"
 on = ["condition"]
-command.argv = ["sh", "-c", "echo $FENCEPOST_SUBJECT >> pages.log"]
+command.argv = ["sh", "-c", "echo $FENCEPOST_NOTICE >> pages.log"]
 """
 )
 
@@ -97,7 +97,7 @@ def test_three_voters_return_to_the_previous_release_after_work_under_a_hold(tmp
         cluster.run("backfill", "test/owed", "--from", "2024-02-01T00:00:00Z", "--to", "2024-03-01T00:00:00Z")
         cluster.run("trigger", "test/lost")
         use_existing_features(cluster, "held")
-        refused = ("trigger", "test/hello", "--key", "before-its-schedule")
+        refused = ("trigger", "test/hello", "--key", fresh_key())
         assert cluster.cli(*refused).returncode == 1
         assert f"{VARIABLE}={HELD} on node1, node2, node3" in refusal_of_new_feature(cluster)
         wait_for("an Unknown attempt", lambda: cluster.json("unknown"))
@@ -120,7 +120,7 @@ def test_three_voters_return_to_the_previous_release_after_work_under_a_hold(tmp
         (unknown,) = cluster.json("unknown")
         attempt = (unknown["run_id"], "1", "--row-revision", str(unknown["row_revision"]))
         run(cluster, "attest", *attempt, *ATTESTATION, config="recovery.toml")
-        assert "test/owed" in run(cluster, "outstanding")
+        assert "test/owed" in run(cluster, "runs", "--outstanding")
         use_existing_features(cluster, "rolled-back")
         cluster.run("backup", "--into", str(tmp_path / "later-backups"))
 
