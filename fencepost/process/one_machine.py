@@ -39,7 +39,6 @@ from fencepost.config.layout import (
     Layout,
     display_name,
 )
-from fencepost.config.version_hold import read_held_version
 from fencepost.errors import Exit, Failure, InputError, OutputError
 from fencepost.process.code_reloader import CodeReloader
 from fencepost.process.daemon_thread import DaemonThread
@@ -51,7 +50,6 @@ from fencepost.process.schedule_follower import ScheduleFollower, load_watched_f
 from fencepost.process.supervised_process import SupervisedProcess
 from fencepost.provisioning import init
 from fencepost.provisioning.requirements import require_sqlite
-from fencepost.runner.checkpoint.ops import VERSION
 from fencepost.worker.shutdown_plan import Stopping
 from fencepost.worker.timing import Timing
 
@@ -94,12 +92,11 @@ def run(
         modules: modules with Python tasks, and with schedules, which are applied together with the file's.
 
     Raises:
-        InputError: the schedule file or the hold on the cluster version is invalid; nothing was created.
+        InputError: the schedule file is invalid; nothing was created.
         Unfit: a voter's data folder is missing.
         Failure: the folder is unusable, or a process keeps crashing.
     """
     require_sqlite()
-    read_held_version(os.environ, VERSION)  # otherwise only the log of a crashing voter would name a bad value
     sources: list[str] = []
     load_watched_file(file, modules=modules, note_folders=sources.extend)
     folder = _prepare_folder(file, data)

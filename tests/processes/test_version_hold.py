@@ -293,9 +293,9 @@ def test_the_previous_release_knows_every_alert_that_a_held_cluster_can_store():
 @pytest.mark.parametrize("cluster", [1], indirect=True)
 def test_a_voter_does_not_start_with_a_mistyped_hold(cluster, tmp_path):
     (tmp_path / "schedules.toml").write_text(HELLO)
-    for command in (("runner", "--config", str(cluster.dir / "node1.toml")), ("up", "schedules.toml")):
+    for code, *command in ((2, "runner", "--config", str(cluster.dir / "node1.toml")), (1, "up", "schedules.toml")):
         with holding(PREVIOUS):
             done = cluster.call(*command)
-        assert done.returncode == 2, done.stderr
+        assert done.returncode == code, done.stderr
         assert re.search(f"{VARIABLE}=.{PREVIOUS}. is not a cluster version", done.stderr)
         assert "Traceback" not in done.stderr
