@@ -21,6 +21,7 @@ _OUTPUTS: Final = (1, 2)
 _READER_GONE: Final = frozenset({errno.EIO, errno.EPIPE})  # a terminal, or a `tee` that died with it
 
 _log = structlog.get_logger("fencepost.worker")
+_hangups = 0
 
 
 def handle_sighup() -> None:
@@ -41,6 +42,16 @@ def handle_sighup() -> None:
     os.register_at_fork(after_in_child=_restore_default)
 
 
+def count_hangups() -> int:
+    """Return how many SIGHUPs this process has survived. Each may have gone to its tasks' subprocesses too."""
+    return _hangups
+
+
+def application_handles_sighup() -> bool:
+    """Return whether the application has installed a handler, so that the worker does not notice the signal."""
+    return signal.getsignal(signal.SIGHUP) not in (_shut_down, _keep_running, signal.SIG_DFL, signal.SIG_IGN)
+
+
 def _has_terminal() -> bool:
     """Return whether this process has a controlling terminal, wherever its standard streams lead."""
     try:
@@ -57,6 +68,8 @@ def _shut_down(*_: object) -> None:
 
 
 def _keep_running(*_: object) -> None:
+    global _hangups  # noqa: PLW0603 - signals belong to the process
+    _hangups += 1
     _log_soon("none; restart the worker to reload its configuration")
 
 

@@ -23,7 +23,7 @@ from fencepost.process.accounts import check_accounts
 from fencepost.process.crash_dumps import enable_crash_dumps, report_freezes
 from fencepost.process.dev_worker import exit_soon_under_dev, is_reload_requested, mark_own_log_lines, run_until_reload
 from fencepost.process.green_threads import refusing_late_patches
-from fencepost.process.hangup import handle_sighup
+from fencepost.process.hangup import application_handles_sighup, count_hangups, handle_sighup
 from fencepost.process.host_identity import identify_host
 from fencepost.process.host_limits import ensure_limits
 from fencepost.process.host_shutdown import drain_for_signal, notify_systemd, stop_scope
@@ -46,6 +46,7 @@ from fencepost.worker.engine.base import Engine
 from fencepost.worker.engine.isolated_tasks import check_importable
 from fencepost.worker.engine.lifespans import LifespanFailed
 from fencepost.worker.engine.secret_files import SecretFiles
+from fencepost.worker.engine.sentinel import Sentinels
 from fencepost.worker.engine.task_result import EscapingFormatter
 from fencepost.worker.engine.tasks import Call, TaskEngine
 from fencepost.worker.engine.webhook import WebhookEngine
@@ -217,7 +218,7 @@ async def _run_worker(setup: WorkerSetup, file_to_reload: str | None, probes: Wo
     if (setup.tasks or os.getpid() == 1) and not adopt_orphans():
         file_to_reload = None  # the processes of stuck tasks could not be proved to have exited
     secrets = SecretFiles(config.secrets)
-    task_engine = TaskEngine(setup.tasks, clock, setup.folder)
+    task_engine = _create_task_engine(setup)
     if setup.tasks:
         report_freezes(task_engine.calls.running_since)
     async with (
@@ -236,6 +237,14 @@ async def _run_worker(setup: WorkerSetup, file_to_reload: str | None, probes: Wo
     exit_soon_under_dev()
     if task_engine.calls or stuck_tasks(ledger.unanswered(), worker.incarnation):
         _end_tasks(worker, setup, file_to_reload, task_engine.calls)
+
+
+def _create_task_engine(setup: WorkerSetup) -> TaskEngine:
+    """Create an engine that learns of each SIGHUP, because one to the process group kills the subprocesses of tasks."""
+    needs_sentinel = application_handles_sighup() and os.getpid() != 1  # PID 1 cannot have one
+    engine = TaskEngine(setup.tasks, setup.clock, setup.folder, Sentinels() if needs_sentinel else None)
+    engine.calls.count_hangups = count_hangups
+    return engine
 
 
 def _is_stop_requested() -> bool:

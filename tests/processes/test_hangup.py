@@ -59,6 +59,10 @@ def fork():
     child.join()
     assert child.exitcode == -signal.SIGHUP
 
+@fencepost.task("search")
+def search():
+    assert subprocess.call(["grep", "missing", "effects"]) == 1
+
 @fencepost.task("disposition")
 def disposition():
     assert signal.getsignal(signal.SIGHUP) is signal.SIG_DFL
@@ -174,6 +178,18 @@ def test_without_a_terminal_the_worker_keeps_running_and_jobs_get_the_default_ac
     for name in ("shell", "shell-isolated", "command"):
         ignored = int(app.lines(name)[0].split()[1], 16)
         assert not ignored & 1 << (signal.SIGHUP - 1), name
+
+
+@pytest.mark.parametrize("handler", ["", OWN_HANDLER], ids=["default", "application"])
+def test_a_sighup_to_the_process_group_interrupts_the_task_whose_subprocess_it_kills(app, submit, handler):
+    app.write({"shop/__init__.py": handler})
+    worker = app.start_worker(WORKER)
+    jobs = start_jobs(app, submit)
+    os.killpg(worker.pid, signal.SIGHUP)
+
+    assert jobs["shell"].wait(HANG_S).reason == "interrupted"
+    assert finish_jobs(app, jobs) == {*NAMES, "command"} - {"shell"}
+    assert submit("search").wait(HANG_S).state == "Succeeded"  # the signal does not explain a later error status
 
 
 @pytest.mark.parametrize(

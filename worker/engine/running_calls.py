@@ -22,6 +22,7 @@ class RunningCalls(set[T]):
     def __init__(self, clock: Clock) -> None:
         super().__init__()
         self.is_worker_stopping: Callable[[], bool] = lambda: False
+        self.count_hangups: Callable[[], int] = lambda: 0
         self.report_leftovers: Callable[[tuple[str, int], str], None] = lambda _key, _evidence: None
         self._clock = clock
         self._finished = deque[tuple[float, str]](maxlen=_MAX_REMEMBERED)

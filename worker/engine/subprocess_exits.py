@@ -1,6 +1,7 @@
 """Decides whether a SIGTERM that went to every process may have stopped a subprocess of an in-process task.
 
-The worker cannot see who else received its signal, so it judges by how and when each subprocess exited.
+The worker cannot see who else received its signal, so it judges by how and when each subprocess exited. A SIGHUP
+that the worker survives counts as a shutdown for the subprocesses that started before it.
 """
 
 import os
@@ -30,19 +31,27 @@ class Start(NamedTuple):
 
     Attributes:
         sentinel: in an embedded worker, a process that reports any later signal to the whole application.
+        hangups: how many SIGHUPs the worker had survived.
     """
 
     preceded_shutdown: bool
     sentinel: "Sentinel | None" = None
+    hangups: int = 0
 
 
 class SubprocessExits:
     """The exits of one attempt's subprocesses, including those of libraries, for which it does not wait. Thread-safe."""
 
-    def __init__(self, is_worker_stopping: Callable[[], bool], sentinels: "Sentinels | None" = None) -> None:
+    def __init__(
+        self,
+        is_worker_stopping: Callable[[], bool],
+        sentinels: "Sentinels | None" = None,
+        count_hangups: Callable[[], int] = lambda: 0,
+    ) -> None:
         """`sentinels` is for a worker that does not itself handle the signal."""
         self._is_worker_stopping = is_worker_stopping
         self._sentinels = sentinels
+        self._count_hangups = count_hangups
         self._running: dict[TrackedProcess, Start] = {}
         self._recent_exits: set[Start] = set()
         self._recent_terminations: set[Start] = set()  # the recent exits that were by SIGTERM or SIGHUP
@@ -53,7 +62,9 @@ class SubprocessExits:
 
     def before_start(self) -> Start:
         """Return what `watch` or `record` needs to know about a process that is about to start."""
-        return Start(not self._is_worker_stopping(), None if self._sentinels is None else self._sentinels.current())
+        preceded_shutdown = not self._is_worker_stopping()
+        sentinel = None if self._sentinels is None else self._sentinels.current()
+        return Start(preceded_shutdown, sentinel, self._count_hangups())
 
     def watch(self, process: "TrackedProcess", start: Start) -> None:
         """Watch a process that has just started."""
@@ -106,7 +117,9 @@ class SubprocessExits:
         return bool(self._recent_exits)
 
     def has_shutdown_begun(self) -> bool:
-        """Return whether the worker is stopping, or its application was signalled during a subprocess that failed."""
+        """Return whether the worker is stopping, or its process was signalled during a subprocess that failed."""
+        if any(each.hangups < self._count_hangups() for each in self._recent_exits.copy()):
+            return True
         sentinels = filter(None, map(self._sentinel_of, self._recent_exits.copy()))
         return self._is_worker_stopping() or any(each.saw_shutdown() for each in sentinels)
 

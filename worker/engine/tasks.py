@@ -111,12 +111,13 @@ class TaskEngine:
         arguments, dropped = accept_arguments(task, target, run)
         if task.is_async:
             self._watchdog.start()
+        exits = SubprocessExits(self.calls.is_worker_stopping, self._sentinels, self.calls.count_hangups)
         return Call(
             task.bind(run, arguments),
             run,
             self.calls,
             self._clock,
-            Tracker(task.package, SubprocessExits(self.calls.is_worker_stopping, self._sentinels)),
+            Tracker(task.package, exits),
             receipt=self.receipt_in_advance(claim),
             is_async=task.is_async,
             timeout_s=None if target.timeout_ms is None else target.timeout_ms / 1000,

@@ -119,6 +119,19 @@ def test_an_exit_counts_if_the_shutdown_follows_within_a_second(monkeypatch, sta
     assert exits.may_have_been_signalled() == counts
 
 
+@pytest.mark.parametrize("status", [-signal.SIGHUP, 129, 1, 0])
+@pytest.mark.parametrize(("hangup_s", "counts"), [(-1, False), (0.5, True), (1.5, False)])
+def test_a_survived_sighup_explains_only_the_failures_around_it(monkeypatch, status, hangup_s, counts):
+    now_s = 0.0
+    monkeypatch.setattr(subprocess_exits, "monotonic", lambda: now_s)
+    exits = subprocess_exits.SubprocessExits(lambda: False, count_hangups=lambda: int(now_s >= hangup_s))
+    exits.record(status, exits.before_start())
+    for tick in range(600):
+        now_s = tick / 10
+        exits.forget_old_exits()
+    assert exits.has_shutdown_begun() == (counts and status != 0)
+
+
 @pytest.fixture
 def sentinels():
     with closing(sentinel.Sentinels()) as sentinels:
