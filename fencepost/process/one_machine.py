@@ -258,9 +258,10 @@ def _stop_on_signal(stop: _StopRequest, *, is_dev: bool) -> Iterator[None]:
         else:
             stop.stopping.set()
 
-    previous_handlers = {
-        each: signal.signal(each, handle_signal) for each in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
-    }
+    numbers = [signal.SIGINT, signal.SIGTERM]
+    if signal.getsignal(signal.SIGHUP) is not signal.SIG_IGN:  # as `nohup` leaves it
+        numbers.append(signal.SIGHUP)
+    previous_handlers = {each: signal.signal(each, handle_signal) for each in numbers}
     try:
         yield
     finally:

@@ -11,6 +11,7 @@ from select import select
 import pytest
 
 from fencepost import Client
+from tests.support.one_machine import dev
 from tests.support.processes import HANG_S, STABLE_OWNER, Cluster, running_cluster, wait_for
 from tests.support.production import Application
 
@@ -233,3 +234,19 @@ def test_the_applications_handler_is_kept(app, line):
 def test_an_embedded_worker_installs_no_handler(app, submit):
     app.start_worker("python embedded.py")
     assert submit("disposition").wait(HANG_S).state == "Succeeded"
+
+
+def test_up_respects_nohup(tmp_path):
+    effects = tmp_path / "effects"
+    schedule = f'[[schedule]]\nnamespace = "shop"\nname = "tick"\nevery = "1s"\ncommand.shell = "echo >> {effects}"\n'
+    (tmp_path / "schedules.toml").write_text(schedule)
+    previous = signal.signal(signal.SIGHUP, signal.SIG_IGN)  # inherited, as from `nohup`
+    try:
+        with dev(tmp_path, command="up") as (process, _):
+            wait_for("the first run", effects.exists)
+            process.send_signal(signal.SIGHUP)
+            runs = effects.stat().st_size
+            wait_for("three more runs", lambda: process.poll() is not None or effects.stat().st_size >= runs + 3)
+            assert process.poll() is None
+    finally:
+        signal.signal(signal.SIGHUP, previous)
