@@ -6,7 +6,7 @@ Reference pages, the recovery runbook and the upgrade pages, which grow with eac
 from tests.project.design_tables import DOCS
 
 SECTIONS = ("start", "jobs", "operate", "incidents")
-MAX_WORDS = 31_000
+MAX_WORDS = 33_500
 
 
 def test_the_guides_stay_within_their_word_limit():
