@@ -155,6 +155,8 @@ async def test_status_reports_this_voters_local_view(port: int) -> None:
                 "tzdata": "",
                 "behind": False,
                 "disk_bytes": None,
+                "held_version": None,
+                "slow_sync_ms": None,
             },
             {
                 "name": "node2",
@@ -168,6 +170,8 @@ async def test_status_reports_this_voters_local_view(port: int) -> None:
                 "tzdata": "",
                 "behind": False,
                 "disk_bytes": None,
+                "held_version": None,
+                "slow_sync_ms": None,
             },
         ],
         "trouble": None,
