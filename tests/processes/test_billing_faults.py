@@ -145,19 +145,28 @@ class Business:
         return self.cluster.json(*shlex.split(guide_command(words))[1:]) or []
 
     def attest_unknown_payments(self):
-        """The test has reaped every lost worker. `--row-revision` replaces the confirmation at a terminal."""
-        _, verb, _job, _attempt, _, _config, *options = shlex.split(guide_command("fencepost attest"))
+        """The test has reaped every lost worker."""
+        command = guide_command("fencepost attest").replace("--config .fencepost/recovery.toml", "")
         for row in self.guide_list("fencepost unknown"):
             if row["schedule"].startswith("job:customer-"):
-                attempt = [row["run_id"], str(row["attempt"]), f"--row-revision={row['row_revision']}"]
-                self.steps[verb] += is_attested(self.cluster.cli(verb, *attempt, *options, config="recovery.toml"))
+                attempt = f"{row['run_id']} {row['attempt']} --row-revision {row['row_revision']}"
+                line = command.replace("$RUN 1 --row-revision 24", attempt)
+                self.steps["attest"] += is_attested(self.cluster.cli(*shlex.split(line)[1:], config="recovery.toml"))
+
+    def restore(self, folder):
+        """Restore the only backup in a folder, and start the stopped voters."""
+        (backup,) = folder.iterdir()
+        attestation = ("--attester", "test", "--statement", "stopped", "--evidence", "killed")
+        restored = self.cluster.call("restore", str(backup), str(self.cluster.dir), *attestation)
+        assert restored.returncode == 0, restored.stderr
+        self.cluster.start_voters()
 
     def settle_doubtful_payments(self):
         jobs = [job for job in self.guide_list("--outstanding") if job["state"] in ("Failed", "Quiesced")]
         paid = {each["reference"] for each in self.provider.payments()}
         for job in jobs:
             verb = "resolve" if job["id"] in paid else "rerun"
-            line = re.sub(r"customer-\S+", job["id"], guide_command(f"fencepost {verb}"))
+            line = re.sub(r"customer-\S+", job["id"], guide_command(f"fencepost {verb} billing/"))
             done = self.cluster.cli(*shlex.split(line)[1:])
             assert done.returncode == 0, done.stderr
             self.steps[verb] += 1
@@ -259,16 +268,28 @@ def test_an_outage_and_a_restore_neither_lose_nor_repeat_a_payment(tmp_path):
         cluster.kill("node1")
         business.refund(2)
 
-        (backup,) = (tmp_path / "backups").iterdir()
-        attestation = ("--attester", "test", "--statement", "stopped", "--evidence", "killed")
-        restored = cluster.call("restore", str(backup), str(cluster.dir), *attestation)
-        assert restored.returncode == 0, restored.stderr
-        cluster.start_voters()
+        business.restore(tmp_path / "backups")
         wait_for("the new jobs to refuse", lambda: len(business.guide_list("--outstanding")) == 2, 3 * HANG_S)
         business.assert_paid([1, 2], refunded=[])
         business.project.run(f"python manage.py confirm_unpaid customer-3/charge-{business.day}")
         business.finish(with_person=True)
         business.assert_paid([1, 2, 3], refunded=[2])
+
+
+def test_confirm_unpaid_pays_a_job_that_had_failed_in_the_backup(tmp_path):
+    with running_business(tmp_path, 1, "bank", 1) as business:
+        business.provider.faults = {1: [Fault.LOST_REQUEST]}
+        business.start_night()
+        wait_for("a doubt", lambda: business.guide_list("--outstanding"))
+        assert business.cluster.cli("backup", "--into", str(tmp_path / "backups")).returncode == 0
+        business.cluster.kill("node1")
+        business.restore(tmp_path / "backups")
+
+        # A new owner refuses reruns of restored work until the workers have had time to report.
+        confirm = f"python manage.py confirm_unpaid customer-1/charge-{business.day} || true"
+        wait_for("the rerun", lambda: "will be sent" in business.project.run(confirm), 2 * HANG_S)
+        business.finish(with_person=False)
+        business.assert_paid([1], refunded=[])
 
 
 def test_the_task_waits_for_an_uncommitted_cancellation(tmp_path):

@@ -54,7 +54,7 @@ def test_the_walkthrough(tmp_path):
         assert statement() == [("charge", customer) for customer in range(1, 8)]
         assert (project.folder / re.search(r"--config (\S+)", guide_command("attest"))[1]).exists()
 
-        for step in ("resolve", "rerun", "/refunds/"):
+        for step in ("resolve", "rerun billing/", "/refunds/"):
             run(step)
         declined = "customer-9 declined\ncustomer-10 declined\n"
         wait_for("the sweep", lambda: run("not_charged") == declined, 2 * HANG_S)

@@ -20,6 +20,7 @@ class State(models.TextChoices):
     PAID = "paid"
     DECLINED = "declined"
     CANCELLED = "cancelled"
+    VOID = "void"  # a refund whose charge was not paid
 
 
 OPEN = (State.WAITING, State.SENT)

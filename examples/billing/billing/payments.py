@@ -64,7 +64,7 @@ def claim(reference: str, run: fencepost.Run) -> Payment:
             if _is_behind_another(payment):
                 raise fencepost.RetryLater(after=wait_s)
             if payment.refund_of and payment.refund_of.state != State.PAID:
-                payment.state = State.CANCELLED
+                payment.state = State.VOID
                 return payment
             payment.state = State.SENT
             payment.sent_at = timezone.now()
@@ -119,14 +119,16 @@ def cancel(reference: str) -> bool:
     with _editing(reference) as payment:
         if payment.state == State.WAITING:
             payment.state = State.CANCELLED
-        return payment.state in (State.CANCELLED, State.DECLINED)
+        return payment.state in (State.CANCELLED, State.DECLINED, State.VOID)
 
 
 def reopen(reference: str) -> None:
-    """Store a person's finding that a payment was not made. Raises ValueError if its outcome is certain."""
+    """Store a person's finding that a payment was not made. Raises ValueError if it must stay closed."""
     with _editing(reference) as payment:
         if payment.state not in OPEN and not payment.decision:
             raise ValueError(f"{payment} is already {payment.state}; resolve its job instead")
+        if Payment.objects.filter(refund_of=payment, state=State.VOID).exists():
+            raise ValueError(f"{payment} was dropped with its refund, so nothing is owed; resolve its job instead")
         payment.state = State.WAITING
         payment.opened_at = timezone.now()
         payment.decision = ""

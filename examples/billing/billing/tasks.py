@@ -77,17 +77,32 @@ def sweep() -> None:
 
     for row in rows:
         job = jobs.get(row.reference)
-        if job is None or job.state not in UNSUCCESSFUL:
+        if job is None:
             continue
         if isinstance(row, Report):
-            Report.objects.filter(pk=row.pk, state="waiting").update(state="failed")
-        elif resolution := job.status().resolution:
+            if job.state in UNSUCCESSFUL:
+                Report.objects.filter(pk=row.pk, state="waiting").update(state="failed")
+        elif job.state in UNSUCCESSFUL and (resolution := job.status().resolution):
             state = State.PAID if resolution.outcome == "done" else State.CANCELLED
             payments.record_decision(row, state, f"{resolution.by}: {resolution.because}")
-        elif job.state == "Cancelled":  # it is not outstanding, so nothing else reports its open row
-            problems.append(f"{row}: its job was cancelled; resolve or rerun it")
+        elif problem := _find_problem(row, job):
+            problems.append(f"{row}: {problem}")
     if problems:
         raise fencepost.PermanentError("\n".join(problems))
+
+
+def _find_problem(payment: Payment, job: fencepost.Job) -> str | None:
+    """Return advice for an open row whose job has finished but is not outstanding, so that nothing else reports it."""
+    if job.state not in ("Succeeded", "Cancelled"):
+        return None
+    payment.refresh_from_db()  # the job may have finished after the sweep read the row
+    if payment.state not in OPEN:
+        return None
+    if job.state == "Succeeded":
+        return "its job succeeded, but the database has lost that; correct the row from the provider's statement"
+    if payment.state == State.SENT:
+        return "its job was cancelled but may have paid; check the provider's statement before you resolve or rerun it"
+    return "its job was cancelled before it paid; resolve or rerun it"
 
 
 fencepost.schedule(

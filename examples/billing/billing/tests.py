@@ -122,7 +122,7 @@ class EitherProvider:
     def test_a_declined_charge_is_not_retried_or_refunded(self):
         self.request_refund()
         self.sweep(Fault.DECLINED)
-        self.check([], ["declined", "cancelled"])
+        self.check([], ["declined", "void"])
         self.assertEqual(list(not_charged(self.day)), [self.customer])
         self.assertEqual(list(self.cluster.jobs(outstanding=True)), [])
 
@@ -139,6 +139,23 @@ class EitherProvider:
         self.resolve("not_needed")
         self.sweep()
         self.check([], ["cancelled"])
+
+    def test_a_row_that_a_database_restore_reopened_is_reported(self):
+        self.sweep()
+        self.charge.save()  # as it was before the payment
+        self.assertRaisesMessage(fencepost.PermanentError, "correct the row", tasks.sweep)
+
+    def test_a_payment_that_finishes_during_the_sweep_is_not_reported(self):
+        submit = tasks.submit
+
+        def submit_slowly(rows):
+            self.cluster.advance()
+            return submit(rows)
+
+        tasks.sweep()
+        with patch.object(tasks, "submit", submit_slowly):
+            tasks.sweep()
+        self.check(["charge"], ["paid"])
 
     def test_a_payment_by_hand_is_not_repeated_if_no_sweep_saw_the_decision(self):
         tasks.sweep()
@@ -172,6 +189,13 @@ class CardTests(EitherProvider, BillingTestCase):
         self.provider.retry_after_s = 90
         self.sweep(Fault.LOST_REPLY, Fault.BUSY)
         self.assertFalse(payments.cancel(self.charge.reference))
+        self.check(["charge"], ["sent"])
+
+    def test_a_job_that_was_cancelled_after_sending_is_reported_as_doubtful(self):
+        self.provider.retry_after_s = 90
+        self.sweep(Fault.LOST_REPLY, Fault.BUSY)
+        self.job().cancel()
+        self.assertRaisesMessage(fencepost.PermanentError, "may have paid", tasks.sweep)
         self.check(["charge"], ["sent"])
 
     def test_a_new_job_uses_the_same_key(self):
@@ -247,6 +271,21 @@ class BankTests(EitherProvider, BillingTestCase):
         self.assertIn("was closed as paid", self.job().status().error)
         self.confirm_unpaid()
         self.check(["charge"], ["paid"])
+
+    def test_a_dropped_charge_is_not_paid_without_its_refund(self):
+        self.request_refund()
+        self.sweep(Fault.LOST_REQUEST)
+        self.resolve("not_needed")
+        self.sweep()
+        self.resolve("undo")
+        self.assertRaisesMessage(CommandError, "refund", self.confirm_unpaid)
+        self.check([], ["cancelled", "void"])
+
+    def test_a_withdrawn_refund_does_not_block_its_charge(self):
+        payments.cancel(self.request_refund().json()["reference"])
+        self.sweep(Fault.LOST_REQUEST)
+        self.confirm_unpaid()
+        self.check(["charge"], ["paid", "cancelled"])
 
     def test_a_slow_sweep_does_not_overrule_a_rerun(self):
         self.sweep(Fault.LOST_REQUEST, Fault.LOST_REPLY)

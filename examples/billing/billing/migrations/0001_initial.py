@@ -45,6 +45,7 @@ class Migration(migrations.Migration):
                             ("paid", "Paid"),
                             ("declined", "Declined"),
                             ("cancelled", "Cancelled"),
+                            ("void", "Void"),
                         ],
                         db_index=True,
                         default="waiting",

@@ -23,7 +23,11 @@ class Command(BaseCommand):
                     f"the job is resolved; first run `fencepost resolve {job.run_id} --undo --because TEXT`"
                 )
             payments.reopen(reference)
-            tasks.client().rerun(job.run_id)
         except (fencepost.ClientError, ObjectDoesNotExist, ValueError) as error:
             raise CommandError(error) from error
+        try:
+            # A restored job needs `force`, which states what the caller has checked: it has not paid since the backup.
+            tasks.client().rerun(job.run_id, force=True)
+        except fencepost.ClientError as error:
+            raise CommandError(f"the row is now waiting, but the request to rerun its job failed: {error}") from error
         self.stdout.write(f"{reference} will be sent")
