@@ -746,8 +746,9 @@ components:
           type: boolean
           default: false
         process_exited:
-          description: the process that ran this in-process task has exited. Its subprocesses and remote work may
-            still be running, so this is no proof of a stop. Before cluster version 8 this is ignored.
+          description: the process that ran this in-process task, or that never consumed the permit, has exited.
+            A task's subprocesses and remote work may still be running, so this is no proof of a stop. Before cluster
+            version 8 this is ignored.
           type: boolean
     Claim:
       description: An open claim, sent by the owner to the assigned worker.

@@ -114,8 +114,8 @@ class Site:
         host.start()
         return host
 
-    async def queue(self, runs, namespace="demo", pools=()):
-        schedule = tick(namespace, every_s=10**6, namespace=namespace)
+    async def queue(self, runs, namespace="demo", pools=(), **settings):
+        schedule = tick(namespace, every_s=10**6, namespace=namespace, **settings)
         await self.owner.apply(schedule, key=f"k{next(self._keys)}", pools=pools)
         keys = [operation(f"k{next(self._keys)}") for _ in range(runs)]
         await self.owner.runner.submit_all([Trigger(key, namespace, namespace, concurrent=True) for key in keys])

@@ -127,9 +127,12 @@ def _describe_loss(row: LedgerRow, engine: Engine, *, is_hidden: bool) -> MarkLo
     if row.state is RowState.RESERVED:
         # A launch waits until the row is durably consumed, so no crash leaves launched work in this state.
         # Even so, the cluster records NotLaunched only if it granted no permit, and otherwise Unknown.
+        # The exit lets idempotent work be retried. It needs no process lock: the earlier incarnation has lost the
+        # ledger, without which it cannot launch.
         return MarkLost(
             "reserved_only: this ledger never consumed the permit, so the worker never launched the job;"
-            " the process that reserved it has exited"
+            " the process that reserved it has exited",
+            process_exited=True,
         )
 
     # The engine is not asked about hidden work, where finding no process would mislead.

@@ -389,8 +389,9 @@ class CannotTell(Report, frozen=True, tag="cannot_tell", kw_only=True):
 
     Attributes:
         alive: the worker last saw the job's processes running.
-        process_exited: the process that ran this in-process task has exited. Its subprocesses and remote work may still
-            be running, so this is no proof of a stop. Before cluster version 8 this is ignored.
+        process_exited: the process that ran this in-process task, or that never consumed the permit, has exited. A
+            task's subprocesses and remote work may still be running, so this is no proof of a stop. Before cluster
+            version 8 this is ignored.
     """
 
     alive: bool = False

@@ -39,7 +39,7 @@ EXIT: Final = "exit"
 PROVED_STOPPED: Final = "proved_quiet"
 """Reason of an attempt without a result, whose host proved that it has stopped."""
 PROCESS_EXITED: Final = "process_exited"
-"""Reason of an idempotent task's attempt whose process has exited. Work that it started may still be running."""
+"""Reason of an idempotent attempt whose worker process has exited. Work that it started may still be running."""
 
 
 class Claim(Struct, frozen=True, gc=False):
@@ -125,7 +125,7 @@ class Resume(Struct, frozen=True, gc=False):
 
 
 class ConfirmExit(Struct, frozen=True, gc=False):
-    """A worker's successor has confirmed the exit of the process that ran an in-process task.
+    """A worker's successor has confirmed the exit of the process that ran an in-process task, or launched nothing.
 
     That is no proof of a stop, because the task's subprocesses and remote work may continue.
 

@@ -271,9 +271,11 @@ def _proof_needs_attestation(request: Request[Quiet]) -> bool:
 
 
 def _overlap_is_not_harmless(request: Request[ConfirmExit]) -> bool:
-    """What the task started may outlive its process. Only an idempotent task accepts that, and only under `prove`."""
-    facts = request.facts
-    return not (request.attempt.kind == "task" and facts.idempotent and facts.accepts_host_proof)
+    """What the task started may outlive its process. Only idempotent work accepts that, and only under `prove`."""
+    facts, attempt = request.facts, request.attempt
+    # Other kinds of work survive their worker, which reports its exit for them only if it had not launched them.
+    ends_with_worker = attempt.kind == "task" or attempt.execution_id is None
+    return not (ends_with_worker and facts.idempotent and facts.accepts_host_proof)
 
 
 def _worker_has_stopped_observing(request: Request[Resume]) -> bool:

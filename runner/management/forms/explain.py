@@ -184,6 +184,8 @@ def _describe_stop(attempt: Attempt) -> str:
     if attempt.reason == INTERRUPTED:
         cause = "a timeout, shutdown or kill" if attempt.failure_kind else "a timeout or shutdown"
         return f"Attempt {attempt.n} was interrupted by {cause}, and may or may not have finished its work."
+    if attempt.reason == PROCESS_EXITED and is_reported_unlaunched(attempt):
+        return f"Attempt {attempt.n} never launched, because its worker's process exited first."
     if attempt.reason == PROCESS_EXITED:
         return f"Attempt {attempt.n} ended with its worker's process; {MAY_OVERLAP}."
     proof = "its host proved this" if attempt.reason == PROVED_STOPPED else "recovery staff attested to this"

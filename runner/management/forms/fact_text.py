@@ -24,7 +24,9 @@ LOSS_REASONS: Final = {
     "stop_deadline": "its worker did not confirm the stop in time",
     "restored": "the cluster was restored from a backup, and later events are unknown",
 }
-MAY_OVERLAP: Final = "subprocesses and remote work that the task started may still be running, and may overlap a retry"
+MAY_OVERLAP: Final = (
+    "any subprocesses and remote work that the job started may still be running, and may overlap a retry"
+)
 _RESOLVED_RANGE: Final = "[: {namespace}/{name} {scheduled_for} to {until}, {count} in all]"
 # Released clients parse the names and identifiers in `why`, so keep their positions.
 _WHY: Final = {
@@ -157,7 +159,7 @@ def describe_report(report: Fact) -> Fact:
     if (report.code, report.reason) == ("quiet", "interrupted"):
         text = "the worker reported that the job was interrupted and has stopped"
     if (report.code, report.reason) == ("quiet", PROCESS_EXITED):
-        text = f"the worker confirmed that the task's process has exited; {MAY_OVERLAP}"
+        text = f"the worker confirmed that its earlier process has exited; {MAY_OVERLAP}"
     if report.attempt is not None and report.run_id is None:
         text += f" in attempt {report.attempt}, which the backup lacks"
     if report.same_ledger is not None:
@@ -182,7 +184,7 @@ def evidence_lines(attempt: Attempt) -> str:
         """Render a stored evidence line as a timestamp and version 1 text."""
         report = _with_poll_message(decode_report(line))
         if report.reason == PROCESS_EXITED:
-            report = replace(report, message=f"only the task's process has exited; {MAY_OVERLAP}")
+            report = replace(report, message=f"only the worker's process has exited; {MAY_OVERLAP}")
         return f"{report.at} {legacy_text.report_line(report, is_delivery=attempt.is_delivery)}"
 
     return "\n".join(convert(line) if is_structured(line) else line for line in attempt.evidence.split("\n"))

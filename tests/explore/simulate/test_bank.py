@@ -6,6 +6,7 @@ import pytest
 
 from tests.explore.simulate.bank import accounts
 from tests.explore.simulate.bank.accounts import Bank
+from tests.explore.simulate.plan import Action, Plan
 from tests.explore.simulate.quiet import logs_silenced
 from tests.explore.simulate.scenario import run_plan
 from tests.explore.simulate.simulate import saved_plan
@@ -69,3 +70,13 @@ def test_an_attestation_excuses_an_overlap_only_with_the_launch_that_it_was_abou
 
 def test_the_bank_uses_no_product_code():
     assert "fencepost" not in Path(accounts.__file__).read_text()
+
+
+def test_idempotent_work_is_launched_after_a_crash_that_left_its_permit_unconsumed():
+    kills = (Action(at_s, "when", ("Admitted", "worker1", 0, "kill worker", 0.2)) for at_s in (1.0, 2.5, 4.0))
+    with logs_silenced():
+        result = run_plan(Plan(14, bank=True, actions=(Action(0.8, "apply", (0,)), *kills)))
+    assert result.violations == []
+    checker = result.world.checker
+    ((run_id, n),) = (key for key, row in checker.rows.attempts.items() if row["reason"] == "process_exited")
+    assert (run_id, n + 1) in checker.submissions

@@ -184,6 +184,7 @@ async def test_a_waiting_retry_outlasts_its_deadline_and_retention_and_obeys_hol
 )
 async def test_the_exit_of_a_process_counts_for_no_other_work(idempotent, kind, on_unknown):
     site = await started(idempotent, kind, on_unknown=on_unknown)
+    site.report_on(1, Accept, execution_id="e1", started_ms=site.clock.now_ms)
     site.exits()
     assert site.states == UNKNOWN
 
