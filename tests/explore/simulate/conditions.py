@@ -23,6 +23,7 @@ EXPLAIN_A_STALL = frozenset(
         *("disk_low", "disk_full", "no_workers", "pool_stalled", "pool_blocked", "stranded", "long_wait"),
     }
 )
+POD_REMOVAL_S = 90.0  # for a worker to ask and release the pod, and for the owner to stop listing it
 LEFT_BY_WORK = frozenset(
     {
         *("unresolved", "unhealthy_schedules", "pool_blocked", "long_wait", "endpoint", "notification"),
@@ -117,12 +118,20 @@ class ConditionChecker:
         return msgspec.json.decode(reply.body, type=StatusForm) if reply.status == 200 else None
 
     async def expect_health(self, allowed=frozenset()):
-        """Require that every voter reports no other conditions, at the latest after `GRACE_S`."""
+        """Require that every voter reports no other conditions, at the latest after `GRACE_S`.
+
+        The operator deletes each untracked pod, as `status` advises. Its condition must then clear too.
+        """
         world = self._world
-        for _ in range(round(GRACE_S / SAMPLE_S)):
+        samples_left = round(GRACE_S / SAMPLE_S)
+        while samples_left:
+            samples_left -= 1
             found = set()
             for voter in list(world.live_voters.values()):
                 status = await world.loop.spawn(voter.life, self._status(voter))
+                for pod in (status and status.untracked_pods) or ():
+                    if world.kubernetes.delete_untracked(pod.name):
+                        samples_left = round(POD_REMOVAL_S / SAMPLE_S)
                 found |= (
                     {"no status"}
                     if status is None

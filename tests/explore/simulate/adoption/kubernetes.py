@@ -101,6 +101,17 @@ class Kubernetes:
         if (work := self.machine.works.get(attempt_of(pod))) is not None:
             self.machine.stop(work)
 
+    def delete_untracked(self, name: str) -> bool:
+        """Delete a pod that `status` lists, as `kubectl delete` would; return False if that was already done."""
+        pod, checker = self.pods.get(name), self._world.checker
+        if pod is None or pod.is_deleted:
+            return False
+        key = attempt_of(pod)
+        is_on_record = key in checker.rows.attempts and key[0] not in checker.rows.forgotten
+        checker.expect(not is_on_record, f"invariant 25: the pod of {key} is called untracked, and is on record")
+        self.delete_if_unchanged(pod)
+        return True
+
     def purge(self, pod: Pod) -> None:
         """Remove a pod and kill its job. Unless it never started, the owner must no longer need its result."""
         pod, key, checker = self._current(pod), attempt_of(pod), self._world.checker
