@@ -2,7 +2,7 @@
 
 from typing import Final
 
-from fencepost.manual.kubernetes import BACKUP_GUIDE, INSPECT_POD, UPGRADE_GUIDE, VOLUME_GUIDE
+from fencepost.manual.kubernetes import BACKUP_GUIDE, INSPECT_POD, RELEASE_HOLD, UPGRADE_GUIDE, VOLUME_GUIDE
 
 NEXT_STEPS: Final = {
     "backup_old": f"Read the logs of the latest backup Job, and see {BACKUP_GUIDE}.",
@@ -16,7 +16,7 @@ NEXT_STEPS: Final = {
     " another voter's pod for the state of the cluster.",
     "upgrading": "New features become available once all voters are upgraded, and downgrading is then impossible. See"
     f" {UPGRADE_GUIDE}.",
-    "version_held": f"Release the hold once you no longer need to roll back; see {UPGRADE_GUIDE}.",
+    "version_held": f"{RELEASE_HOLD}; that rules out a rollback. See {UPGRADE_GUIDE}.",
     "voter_unreachable": f"Check its pod with {INSPECT_POD}. If its volume is lost, see {VOLUME_GUIDE}.",
 }
 """By the name of the condition."""

@@ -264,6 +264,11 @@ class Voter(Protocol):
         """The limit on the items that batches have in flight."""
         ...
 
+    @property
+    def in_kubernetes(self) -> bool:
+        """Whether this voter runs in a pod, which decides the advice in refusals."""
+        ...
+
     def enforce_rate_limit(self, principal: Principal, *, jobs: int = 0) -> int:
         """Charge submitted jobs, or else one change, to a credential; return how many it allows, or raise a 429."""
         ...

@@ -190,7 +190,7 @@ class Management:
 
     async def _read_as_owner(self, parsed: Read, principal: Principal) -> Reply | None:
         """Answer linearizably; None if this voter cannot confirm that it still leads."""
-        with naming_hold(self.node):  # a dry run is refused as its change would be
+        with naming_hold(self):  # a dry run is refused as its change would be
             return await self.reader(principal).reply(parsed) if await self.confirm_leadership() else None
 
     async def confirm_leadership(self) -> bool:
@@ -239,7 +239,7 @@ class Management:
 
         Any change first has its idempotency key validated and is charged to the caller's rate limit.
         """
-        with naming_hold(self.node):
+        with naming_hold(self):
             if not isinstance(parsed, OwnerRequest):
                 return await self._submit_change(endpoint, parsed, request)
             if parsed.is_change:

@@ -5,12 +5,12 @@ from contextlib import contextmanager
 
 from fencepost.cluster.http.problem import Problem
 from fencepost.cluster.ports import Status
-from fencepost.manual import cite
+from fencepost.manual import cite, kubernetes
 from fencepost.models.version_hold import RELEASE_HOLD, describe_holders
-from fencepost.runner.management.api.ports import Member
+from fencepost.runner.management.api.ports import Voter
 
 
-def name_hold(problem: Problem, status: Status) -> Problem:
+def name_hold(problem: Problem, status: Status, *, in_kubernetes: bool) -> Problem:
     """Reword the refusal of a request that needs a later cluster version, if upgrading the voters would not help."""
     holders = {
         voter.name: voter.held_version
@@ -19,19 +19,21 @@ def name_hold(problem: Problem, status: Status) -> Problem:
     }
     if not holders:
         return problem
+    release = kubernetes.RELEASE_HOLD if in_kubernetes else RELEASE_HOLD
+    guide = kubernetes.UPGRADE_GUIDE if in_kubernetes else cite("docs/operate/upgrade.md")
     detail = (
         f"The change was not done: it needs a later cluster version than {status.cluster_version}, which is held by"
-        f" {describe_holders(holders)}. {RELEASE_HOLD}; that rules out a rollback. See {cite('docs/operate/upgrade.md')}."
+        f" {describe_holders(holders)}. {release}; that rules out a rollback. See {guide}."
     )
     return Problem(problem.status, problem.title, detail, problem.certainty, code=problem.code)
 
 
 @contextmanager
-def naming_hold(node: Member) -> Iterator[None]:
+def naming_hold(voter: Voter) -> Iterator[None]:
     """Apply `name_hold` to any such refusal that the block raises."""
     try:
         yield
     except Problem as problem:
         if problem.code != "upgrade_pending":
             raise
-        raise name_hold(problem, node.status()) from None
+        raise name_hold(problem, voter.node.status(), in_kubernetes=voter.in_kubernetes) from None

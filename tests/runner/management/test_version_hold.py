@@ -38,6 +38,19 @@ async def test_a_refusal_names_a_hold_only_if_that_is_the_obstacle(path, body):
     assert b"being upgraded" in (await site_at(7, (8, 8), (7, None), (7, None)).send(path, body)).body
 
 
+@pytest.mark.parametrize("in_kubernetes", [False, True])
+async def test_the_advice_names_the_setting_of_the_voters_platform(in_kubernetes):
+    site = site_at(7, (8, 7), (8, 7), (8, 7))
+    object.__setattr__(site.live.voter.management, "in_kubernetes", in_kubernetes)
+    for reply in (
+        await site.send("/v1/jobs", JOB),
+        await site.send("/v1/jobs/batch", {"jobs": [JOB]}),
+        await site.live.voter.ask("GET", "/v1/status"),
+    ):
+        assert (b"holdClusterVersion" in reply.body) == in_kubernetes
+        assert (b"unset the variable" in reply.body) != in_kubernetes
+
+
 @pytest.mark.parametrize(
     ("version", "voters", "text", "is_upgrading"),
     [

@@ -17,7 +17,6 @@ from msgspec.structs import replace
 
 from fencepost.cluster.http.listener import Reply, Request
 from fencepost.cluster.http.problem import Problem
-from fencepost.cluster.ports import Status
 from fencepost.models.jobs import (
     MAX_SUBMITTED,
     SUBMIT_JOB,
@@ -123,7 +122,7 @@ async def _submit(
     keys = [each.operation.key for each in valid]
     async with voter.batch_budget.reserve(principal.account, cost_of(len(valid), len(request.body)), keys):
         await voter.node.read(lambda db: _decide_known(db, valid, base64_args, voter.owner.fleet()))
-        _refuse_unsupported(valid, voter.node.status())
+        _refuse_unsupported(valid, voter)
         if new := [each for each in valid if each.outcome is None]:
             allowed = voter.enforce_rate_limit(principal, jobs=len(new))
             detail = f"Rate limit: only {allowed} of {len(new)} new jobs were accepted; send the others again."
@@ -167,12 +166,13 @@ def _stored_results(db: sqlite3.Connection, valid: Sequence[_Job]) -> list[tuple
     return [results.get(ordered) or results.get(plain) for ordered, plain in row_keys]
 
 
-def _refuse_unsupported(valid: Sequence[_Job], status: Status) -> None:
+def _refuse_unsupported(valid: Sequence[_Job], voter: Voter) -> None:
     """Give each job that needs a later cluster version its own error, so that the others have definite results."""
+    status = voter.node.status()
     for job in valid:
         op = SubmitJob(job.operation, job.spec, job.delay_ms, bounded=False)
         if job.outcome is None and (error := version_error(op, status.cluster_version)) is not None:
-            job.outcome = name_hold(not_applied(error), status)
+            job.outcome = name_hold(not_applied(error), status, in_kubernetes=voter.in_kubernetes)
 
 
 def _result_of_repeat(db: sqlite3.Connection, job: _Job, digest: str, first: OpResult) -> OpResult:
