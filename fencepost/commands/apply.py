@@ -25,6 +25,7 @@ from fencepost.errors import Exit, Failure, InputError, Uncertain, Unprocessable
 from fencepost.models.calls import Change
 from fencepost.models.common import NAME_FORM
 from fencepost.models.definitions import Applied, ApplyBody, EndpointBody, PreviewForm, ScheduleBody
+from fencepost.models.version_hold import HOLD_VARIABLE
 from fencepost.runner.ids import NAME
 from fencepost.runner.management.definitions.schedule import spec_of
 from fencepost.runner.management.definitions.triggers import Calendars
@@ -88,11 +89,16 @@ def _apply(arguments: Namespace, shell: Shell) -> Exit:
                 if not api.may_be_too_new(error):
                     raise
                 if arguments.strict:
-                    shell.warn("if the voters are not all upgraded to 0.6, omit --strict")
+                    _note_older_voters(error, shell)
                     raise
         return _send_before_sets(arguments, shell, body, key)
     except Unprocessable as error:
         raise Unprocessable(f"{', '.join(map(str, [*arguments.file, *arguments.tasks]))}: {error}") from error
+
+
+def _note_older_voters(error: Failure | Uncertain, shell: Shell) -> None:
+    if HOLD_VARIABLE not in str(error):  # a refusal by a hold gives its own fix
+        shell.warn("if the voters are not all upgraded to 0.6, omit --strict")
 
 
 def _note_short_expect(body: msgspec.Raw, shell: Shell) -> None:

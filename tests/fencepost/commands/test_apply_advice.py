@@ -1,8 +1,11 @@
 """What `apply` refuses or warns about when it cannot tell which schedule is meant. Each test follows the printed advice."""
 
+from dataclasses import replace
+
 import pytest
 
 from fencepost.cluster.http.problem import Problem
+from fencepost.cluster.ports import PeerStatus
 from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.apply.deployment.match import match_rows
 from fencepost.runner.checkpoint.ops.management_ops import Operation
@@ -284,6 +287,17 @@ def test_before_cluster_version_5_a_new_schedule_for_an_omitted_ones_task_is_ref
     for site.live.version in (4, ops.VERSION, ops.VERSION):
         site.deploy(file=new, options=SHOP)
     assert site.names() == ({"daily-payout", "payout"} if is_kept else {"daily-payout"})
+
+
+def test_a_refusal_by_a_hold_does_not_advise_omitting_strict(site):
+    site.live.version = 7
+    node = site.live.voter.node
+    holder = PeerStatus("node1", True, 40, "d" * 32, "voter", version=8, held_version=7)
+    status = replace(node.status(), voters=(holder,))
+    node.status = lambda: status
+    refusal = site.refused(file=[task("payout") | {"idempotent": False}], options=STRICT)
+    assert "To release the hold" in refusal
+    assert "--strict" not in refusal
 
 
 def test_routine_deployments_pass_strict_and_warn_only_of_a_missed_occurrence(site):
