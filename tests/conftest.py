@@ -17,6 +17,7 @@ from xdist.scheduler import LoadScopeScheduling
 
 import fencepost.commands
 import fencepost.main
+from tests.support import port_reservations
 from tests.support.steady_loop import SteadyLoop
 from tests.support.tiers import EXTENDED, GATE, read_slow_functions, tier_of
 
@@ -62,6 +63,13 @@ def pytest_configure() -> None:
     os.environ["LANGUAGE"] = "C"  # untranslated messages; also halves the time that argparse takes to build the parser
     for name in CALLER_VARIABLES:
         os.environ.pop(name, None)
+
+
+@pytest.fixture(autouse=True)
+def _release_ports() -> Iterator[None]:
+    """Fixtures of a wider scope are set up before this one, and keep their ports."""
+    with port_reservations.released_afterwards():
+        yield
 
 
 @pytest.fixture(autouse=True)

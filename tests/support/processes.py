@@ -23,6 +23,7 @@ from unittest.mock import patch
 from fencepost.client.sync import RetryPolicy
 from fencepost.main import main
 from fencepost.tls.authority import Authority, new_key_and_csr
+from tests.support import port_reservations
 
 T = TypeVar("T")
 
@@ -50,13 +51,13 @@ BASE_PORTS = [
 def free_base_port(voters: int) -> int:
     """Reserve a base port with free ports for `voters` nodes.
 
-    Binding the same UDP port locks out other tests until this process exits.
+    Binding the same UDP port locks out other tests until this test, or else this process, ends.
     """
     for base in random.sample(BASE_PORTS, len(BASE_PORTS)):
         with socket.socket(type=socket.SOCK_DGRAM) as claim, suppress(OSError):
             claim.bind(("127.0.0.1", base))
             if all(_is_free(base + offset + i) for offset in (0, 100, 200, 400) for i in range(1, voters + 1)):
-                claim.detach()
+                port_reservations.HELD.append(claim.detach())
                 return base
     raise AssertionError("no free ports on loopback")
 
