@@ -38,8 +38,11 @@ from fencepost.worker.protocol.frozen_target import target_digest
 from fencepost.worker.protocol.kinds import endpoint_of
 from fencepost.worker.protocol.unset_fields import for_older_release
 
-PROMPT_CLAIM_MS: Final = 100
-"""About one turn. A run that was claimed later after its due time has waited for a slot."""
+PROMPT_CLAIM_MS: Final = 250
+"""A run that was claimed later after its due time has waited for a slot.
+
+This exceeds a save of the tables or a slow turn. Those would otherwise end pacing just when the host needs it.
+"""
 
 # Most attempts that a poll lists but that are not open have just succeeded; filtering in SQL avoids decoding them.
 _UNKNOWN_OR_QUIESCED: Final = (
