@@ -141,7 +141,7 @@ def test_the_owner_allows_no_pacing_for_a_run_that_has_waited(tmp_path):
     async def main():
         async with open_site(tmp_path) as site:
             await site.queue(1)
-            await asyncio.sleep(0.2)
+            await asyncio.sleep(0.3)
             site.add_worker(200).intercept = record
             await site.finish()
             await trigger(site)
