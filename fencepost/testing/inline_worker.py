@@ -12,6 +12,7 @@ from fencepost.runner.workers.assignment import FRESH_POLLS
 from fencepost.testing.memory_voter import NAME, TIMING, ManualClock, MemoryVoter
 from fencepost.testing.prepared_call import PreparedCall
 from fencepost.worker.admission.reports import pending_reports, poll_entry
+from fencepost.worker.engine import django_caches
 from fencepost.worker.engine.base import Refused
 from fencepost.worker.engine.outcome_table import StopCause
 from fencepost.worker.engine.signature import Signature, signatures
@@ -186,6 +187,7 @@ class InlineWorker:
             self._report(row, refused_outcome(str(refusal), now_ms))
             return
         call = PreparedCall(task.bind(run, arguments), run, task.is_async, task.package)
+        django_caches.forget_pools()
         result = yield call
         cause = StopCause.SHUTDOWN if call.interruption is not None and stop_request(run).is_set else None
         ending = task_ending(result, saw_stop=cause is not None and stop_request(run).was_seen)

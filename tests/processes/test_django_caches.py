@@ -54,6 +54,35 @@ async def remember(n: int):
 async def child(n: int):
     await asyncio.gather(remember(n))
 """
+PATCHING_TESTS = """
+import asyncio, sys
+from pathlib import Path
+from tempfile import mkdtemp
+from unittest import mock
+
+import redis
+from django.core.cache import cache
+
+import fencepost.testing
+from tests.support.tasks import outcome_of
+
+@fencepost.task("read")
+def read(_run):
+    used.append(cache._cache.get_client().connection_pool)
+
+async def run_task():
+    if sys.argv[1] == "worker":
+        await outcome_of(Path(mkdtemp(dir=".")).absolute(), read)
+    else:
+        await (await fencepost.testing.AsyncClient().submit("read", namespace="shop", id="1")).wait()
+
+cache.make_key("configures Django")
+for _ in range(2):
+    used, pool = [], redis.ConnectionPool()
+    with mock.patch.object(redis.ConnectionPool, "from_url", return_value=pool):
+        asyncio.run(run_task())
+    assert len(used) == 1 and used[0] is pool, "the task used the pool of an earlier test"
+"""
 JOBS = ["plain", "async", "child"] * 5 * SLOTS
 
 
@@ -152,6 +181,20 @@ def test_attempts_reuse_redis_connections(cluster, backend, asgiref, apps):
     port = free_base_port(1) + 1
     with redis_server(port) as counts:
         run_jobs(cluster, backend, f"redis://127.0.0.1:{port}", asgiref, apps, check)
+
+
+@pytest.mark.parametrize("runner", ["worker", "test client"])
+def test_an_applications_tests_do_not_share_redis_pools(tmp_path, runner):
+    (tmp_path / "settings.py").write_text(SETTINGS)
+    (tmp_path / "patching.py").write_text(PATCHING_TESTS)
+    env = ENVIRON | {
+        "BACKEND": "django.core.cache.backends.redis.RedisCache",
+        "LOCATION": f"unix://{tmp_path}/unused",
+        "APPS": "",
+        "DJANGO_SETTINGS_MODULE": "settings",
+        "PYTHONPATH": import_path("newest"),
+    }
+    subprocess.run([sys.executable, "patching.py", runner], cwd=tmp_path, env=env, check=True, timeout=HANG_S)
 
 
 @pytest.mark.parametrize("backend", ["PyMemcacheCache", "PyLibMCCache"])

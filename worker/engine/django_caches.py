@@ -31,6 +31,11 @@ def separate_clients(caches: Any) -> Iterator[None]:
         _drop_clients(caches)  # pylibmc disconnects only when it is freed, and a finished attempt's context may linger
 
 
+def forget_pools() -> None:
+    """Make later attempts create new pools. A test may have patched how they are made since the last attempt."""
+    _idle_pools.clear()
+
+
 def _drop_clients(caches: Any) -> None:
     """Make Django create new clients on first use."""
     for alias in caches:

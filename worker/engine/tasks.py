@@ -12,7 +12,7 @@ from typing import Final, TypeVar
 
 from fencepost.log import get_logger
 from fencepost.worker.capability import LaunchCapability
-from fencepost.worker.engine import instrumentation, stuck_code
+from fencepost.worker.engine import django_caches, instrumentation, stuck_code
 from fencepost.worker.engine.base import Liveness, StillRunning, TemporarilyRefused, WorkRef
 from fencepost.worker.engine.cgroup import is_empty
 from fencepost.worker.engine.container import Container
@@ -91,6 +91,7 @@ class TaskEngine:
         if tasks:
             instrumentation.install()
             flush_at_exit()
+            django_caches.forget_pools()
 
     def receipt_in_advance(self, _claim: Claim) -> Receipt:
         """Return the receipt of any call: this process (see `base.ReceiptIssuer`)."""
