@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from fencepost.worker.engine import host
 from tests.support.processes import ENVIRON, HANG_S, ROOT, wait_for
 
 _IMPORT_PATH = [ROOT, *(Path(each).absolute() for each in os.environ.get("PYTHONPATH", "").split(":") if each)]
@@ -64,6 +65,10 @@ class Container:
 
     def __init__(self, argv, folder, log, pod=None):
         """With `pod`, join that container's PID namespace, as with `shareProcessNamespace`."""
+        if pod is not None:
+            # A process that started in a worker's own clock tick could be its child, and prevents any proof of stop.
+            _, pod_ticks = host.key_of(pod.init)
+            wait_for("the next clock tick", lambda: host.now_ticks() > pod_ticks)
         runtime = UNSHARE if pod is None else ["nsenter", f"--target={pod.init}", "--pid", "--mount", f"--wd={folder}"]
         with log.open("ab") as output:
             self._runtime = subprocess.Popen(
