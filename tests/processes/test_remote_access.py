@@ -85,7 +85,8 @@ def test_an_issued_token_works_from_another_host_and_only_within_its_scope(tmp_p
         run(client, "apply -f task.toml --prune --yes")
         assert "limited to some targets" in run(client, "apply -f command.toml", 1)
         assert "not available remotely" in run(client, "credentials", 1)
-        assert run(client, "", program=[sys.executable, "-c", APPLICATION]) == "Cancelled\n"
+        # Once the owner has waited for workers, a warning follows that none has the task.
+        assert run(client, "", program=[sys.executable, "-c", APPLICATION]).startswith("Cancelled\n")
         run(server, "credential revoke shop")
         assert "revoked" in run(client, "trigger shop/report", 1)
     finally:
