@@ -39,6 +39,7 @@ class Job:
         ended_s: a lower bound of when it reached a final state.
         in_doubt: a restore came after its due time, so a task must not launch without a rerun.
         launches: of its task, since its creation or its last rerun.
+        before_rerun: the claim times of the attempts that preceded its last rerun.
         overridden: its last rerun was an informed decision to risk a repeat.
         wait_ended_after: the execution after which an operator last ended its wait.
     """
@@ -59,6 +60,7 @@ class Job:
     ended_s: float = math.inf
     launches: int = 0
     reruns: int = 0
+    before_rerun: frozenset[str] = frozenset()
     overridden: bool = False
     may_be_refused: bool = False
     wait_ended_after: Execution | None = None
@@ -174,6 +176,7 @@ class Oracle:
         self._reopened.add(job.token)
         job.overridden = overrides or shows_possible_completion(shown) or (job.overridden and not job.launches)
         job.cancelled, job.in_doubt, job.launches, job.reruns = False, False, 0, job.reruns + 1
+        job.before_rerun = frozenset(each["claimed_at"] for each in shown["attempts"])
         job.ended_s, job.starts_by_s = self._now_s() - 1, math.inf
 
     def ended_wait(self, job_id):
@@ -308,23 +311,27 @@ class Oracle:
         self.require(run["reported_result"] in allowed, f"{job_id} is shown with the result {run['reported_result']}")
 
     def check_retries(self, job_id, run):
-        """Check that a Failed task was called as often as its policy allows: other attempts use no retry."""
+        """Check that a Failed task has used every attempt of its policy. Only a call or a refusal uses one."""
         job, reasons = self.jobs[job_id], [each["reason"] for each in run["attempts"]]
         self.counts["runs with an attempt that did not start"] += "not_started" in reasons
         if run["state"] != "Failed" or job.kind == "webhook" or job.cancelled or job.in_doubt:
             return
-        if reasons[-1] == "refused":
-            at_s = seconds(run["attempts"][-1]["ended_at"])
-            had_no_other = any(
-                left_s - 1 <= at_s <= max(left_s, self._stepped_s) + RESTART_S for left_s in self._left_s
-            )
+        refusals = [each for each in run["attempts"] if each["reason"] == "refused"]
+        for refusal in refusals:
+            had_no_other = self._lacked_fitting_worker(seconds(refusal["ended_at"]))
             self.require(had_no_other, f"{job_id} was refused although a worker accepts its arguments")
-        elif job.launches or not job.reruns:  # a rerun that expires returns to the earlier result
-            is_final = job.launches == job.attempts or any(
+        if reasons[-1] == "refused":
+            return
+        if job.launches or not job.reruns:  # a rerun that expires returns to the earlier result
+            used = job.launches + sum(each["claimed_at"] not in job.before_rerun for each in refusals)
+            is_final = used == job.attempts or any(
                 each.failed_permanently or each.raised_unlisted_after(job.timeout_s, -RACE_S)
                 for each in self._executions[job.token][-1:]
             )
-            self.require(is_final, f"{job_id} is Failed after {job.launches} of its attempts")
+            self.require(is_final, f"{job_id} is Failed after {used} of its attempts")
+
+    def _lacked_fitting_worker(self, at_s):
+        return any(left_s - 1 <= at_s <= max(left_s, self._stepped_s) + RESTART_S for left_s in self._left_s)
 
     def _check_outcome(self, job_id, job, execution, attempt):
         """Check a task that exactly one stop request reached against the table of outcomes."""
