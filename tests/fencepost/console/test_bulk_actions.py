@@ -127,7 +127,8 @@ async def test_the_dialog_continues_by_itself_and_stops_when_it_is_closed(shop):
     commit, gate = shop.live.submit, asyncio.Semaphore(routes.MAX_BATCH)
 
     async def wait_for_gate(op):
-        await gate.acquire()
+        if not isinstance(op, ReserveKey):
+            await gate.acquire()
         return await commit(op)
 
     shop.live.submit = wait_for_gate
