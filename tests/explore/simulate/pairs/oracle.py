@@ -47,6 +47,7 @@ class Launch:
         holds_slot: no attestation or restore has let the schedule's next run start beside it.
         is_lost: a restore left the cluster without a run for it.
         is_requested: a command asked for it.
+        is_forced: that command had an override, such as `--force`.
         is_awaited: the dependant was enabled when its result arrived, and no restore has cast doubt on its time.
         is_left_out: likewise, but the dependant was paused.
         waived: the overrides under which it has been repeated.
@@ -62,6 +63,7 @@ class Launch:
     holds_slot: bool = True
     is_lost: bool = False
     is_requested: bool = False
+    is_forced: bool = False
     is_awaited: bool = False
     is_left_out: bool = False
     waived: set = field(default_factory=set)
@@ -308,6 +310,7 @@ class Oracle:
         overrides = self._overrides.pop(work, None)
         self._check_repeat(launch, overrides, self._known_at_permit[run_id])
         launch.is_requested = overrides is not None
+        launch.is_forced = RESTORED in (overrides or ())
         self._check_restraints(launch)
         self._check_promises(launch)
         self.owed.pop(work, None)
@@ -362,7 +365,11 @@ class Oracle:
             upstream = [each.execution for each in self._launches if each.work == work.replace(DEPENDANT, SCHEDULE)]
             has_succeeded = any(each.completed and each.end != "failed" for each in upstream)
             was_done = "done" in self.resolved.past_outcomes(work.replace(DEPENDANT, SCHEDULE))
-            has_succeeded |= was_done and launch.is_requested
+            tries = [each for each in (launch, *self._launches) if each.work == work]  # a retry inherits its request
+            has_succeeded |= was_done and any(each.is_requested for each in tries)
+            # After a stop request, only the operator can say whether a task that returned has done its work.
+            has_returned = any(each.end == "returned" for each in upstream)
+            has_succeeded |= has_returned and any(each.is_forced for each in tries)
             self.require(has_succeeded, f"rule 2: the dependant of failed or unfinished work ran: {work}")
 
     def _check_restraints(self, launch):

@@ -223,7 +223,8 @@ class RequiredWork:
         self._count(self._oracle.intent)
         accounts = self._accounts
         listed = {work_of(row) for row in history.outstanding}
-        for work in sorted({*accounts.due, *accounts.exempt, *accounts.outstanding, *listed, *history.runs}):
+        tracked = {*accounts.due, *accounts.exempt, *accounts.outstanding, *accounts.unfinished}
+        for work in sorted({*tracked, *listed, *history.runs}):
             row = history.row_of(work)
             self._note_success(work, row)
             self._note_waiting(work, row, history)
