@@ -7,7 +7,7 @@ import sys
 import termios
 import time
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from contextlib import suppress
 from pathlib import Path
 from threading import Event, RLock, Thread
@@ -31,7 +31,6 @@ class DevTerminal:
 
     Attributes:
         incarnation: the ID of the current worker, once it has sent it.
-        logged_runs: as in `WorkerOutput`.
     """
 
     def __init__(self, worker_log: Path, write: Callable[[str], None], stopping: Event) -> None:
@@ -40,7 +39,6 @@ class DevTerminal:
         self._write = write
         self._stopping = stopping
         self._output = WorkerOutput(worker_log, self.write)
-        self.logged_runs = self._output.logged_runs
         self._lock = RLock()
         self._is_prompting = False
         self._answered_s = float("-inf")
@@ -55,11 +53,15 @@ class DevTerminal:
             else:
                 self._write(text)
 
-    def print_task_output(self) -> None:
-        """Print what in-process tasks have written. While a prompt is open, it waits in the worker's log."""
+    def print_task_output(self) -> Collection[str]:
+        """Print what in-process tasks have written, and return the IDs of all runs whose failure that has shown.
+
+        While a prompt is open, the output waits in the worker's log.
+        """
         with self._lock:
             if not self._is_prompting:
                 self._output.print_new_lines()
+            return self._output.logged_runs
 
     def serve_worker(self, link: socket.socket) -> None:
         """Handle the messages of a new worker in the background, and close `link` when it exits."""

@@ -138,7 +138,7 @@ def run(
             supervise_during(follower.apply_if_changed)
             if live:
                 terminal.print_task_output()
-                supervise_during(partial(follower.report_runs, terminal.logged_runs))
+                supervise_during(partial(follower.report_runs, terminal.print_task_output))
                 supervise_during(follower.report_unrunnable)
             stopping.wait(POLL_S)
         _announce_stop(follower, write, stop)

@@ -287,11 +287,11 @@ class ScheduleFollower:
     def _send_change(self, call: Change[T]) -> Result[T]:
         return self._client.change(call, uuid7(self._now_ms(), SystemRandom()))
 
-    def report_runs(self, logged_runs: Collection[str] = ()) -> None:
+    def report_runs(self, print_task_output: Callable[[], Collection[str]] = frozenset) -> None:
         """Fetch and print each newly finished or Unknown run once, with its output; ignore API errors.
 
         Args:
-            logged_runs: IDs of runs whose failure the user has already seen in the worker's output.
+            print_task_output: prints the worker's new output, and returns the IDs of all runs whose failure it showed.
         """
         with suppress(Failure):  # retried at the next poll
             rows = self._client.read(api.runs(since=self._since, limit=MAX_RUNS)).value
@@ -299,10 +299,10 @@ class ScheduleFollower:
             # The list has only the newest runs: not a backfill, a run that started earlier, or most of a large batch.
             for run_id in list(islice(self._changed_runs, MAX_RUNS)):  # bounded, so that a reload need not wait
                 if (run := self._fetch_run(run_id)) is not None:
-                    self._report_run(run, logged_runs)
+                    self._report_run(run, print_task_output)
                 del self._changed_runs[run_id]
             for row in reversed(rows):
-                self._report_run(row, logged_runs)
+                self._report_run(row, print_task_output)
 
     def _queue_changed_runs(self) -> None:
         """Read all events since the last call, and queue the runs that they finished or made Unknown. Raises Failure."""
@@ -321,11 +321,12 @@ class ScheduleFollower:
             if event.run_id is not None and state is not None and state not in IN_PROGRESS:
                 self._changed_runs[event.run_id] = None
 
-    def _report_run(self, row: AnyRun, logged_runs: Collection[str]) -> None:
+    def _report_run(self, row: AnyRun, print_task_output: Callable[[], Collection[str]]) -> None:
         """Print a run with its output, unless it is in progress or was already printed in this state."""
         key = f"{row.run_id or row.schedule_id + first_due(row)} {row.state}"
         if row.state not in IN_PROGRESS and key not in self._reported:
             self._reported.add(key)
+            logged_runs = print_task_output()  # the task may have run since the worker's output was last read
             self._write("\n".join([format_run(row), *self._fetch_output_lines(row, logged_runs)]))
 
     def report_unrunnable(self) -> None:

@@ -5,6 +5,7 @@ import json
 from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
+from threading import Event
 from urllib.parse import parse_qsl
 
 import pytest
@@ -17,6 +18,7 @@ from fencepost.models.definitions import Applied
 from fencepost.models.runs import EventForm, RunForm, ShowForm
 from fencepost.models.schedules import ScheduleForm
 from fencepost.process import schedule_follower
+from fencepost.process.dev_terminal import DevTerminal
 from fencepost.process.schedule_follower import ScheduleFollower, format_run, plan_toggles
 from tests.support.clients import client_of
 from tests.support.required import Site, schedule
@@ -174,6 +176,26 @@ def test_every_result_of_a_batch_is_printed_once_although_it_exceeds_a_page(tmp_
         follower.report_runs()
     expected = [[f"demo/job{n}", ("Succeeded", "Failed", "Cancelled")[n % 3]] for n in range(9)]
     assert sorted(line.split()[1:3] for line in lines) == expected
+
+
+def test_a_task_that_fails_during_a_poll_prints_its_error_once_and_before_its_result(tmp_path):
+    lines = []
+    log = tmp_path / "worker.log"
+    terminal = DevTerminal(log, lines.append, Event())
+    attempt = {"execution_id": "process 7", "tail": "KeyError", "ended_at": "1970-01-01T00:00:08Z"}
+    run = {"run_id": "r1", "namespace": "a", "schedule": "one", "state": "Failed", "attempts": [attempt]}
+    replies = {"/v1/runs": [complete(RunForm, run)], "/v1/runs/r1": complete(ShowForm, run), "/v1/events": []}
+
+    def answer(_method, target, _body, _headers):
+        log.write_text("task close, run r1, attempt 1: failed (raised): KeyError\n")
+        return Response(200, {}, json.dumps(replies[target.partition("?")[0]]).encode())
+
+    follower = ScheduleFollower(None, tmp_path / "followed", client_of({"voter": answer}), terminal.write, lambda: 0)
+    follower.report_runs(terminal.print_task_output)
+    terminal.print_task_output()
+    output, result = lines
+    assert "KeyError" in output
+    assert result.endswith("a/one Failed")
 
 
 def test_a_run_that_waits_for_leftover_work_is_reported_once(tmp_path):
