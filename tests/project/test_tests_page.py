@@ -1,7 +1,6 @@
 """`tests/README.md`: every package is listed, and the examples pass."""
 
 import re
-import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -32,8 +31,9 @@ def test_examples_pass(tmp_path: Path) -> None:
     blocks = re.findall(r"^```python\n(.*?)^```$", PAGE, re.MULTILINE | re.DOTALL)
     for number, block in enumerate(blocks):
         (tmp_path / f"test_{number}.py").write_text(block)
-    shutil.copy(TESTS / "worker" / "conftest.py", tmp_path)  # the fixtures that the page speaks of
     words = [sys.executable, "-m", "pytest", "-q", "-n", "0", "-p", "no:cacheprovider", "-c", "pyproject.toml"]
+    # The fixtures of the examples' own folders. Those of the cluster close the databases that a test leaves open.
+    words += ["-p", "tests.worker.conftest", "-p", "tests.cluster.conftest"]
     done = subprocess.run([*words, str(tmp_path)], cwd=TESTS.parent, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stdout
     assert f"{len(blocks)} passed" in done.stdout
