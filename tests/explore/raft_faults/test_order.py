@@ -13,7 +13,16 @@ from fencepost.cluster.storage.raft_db import LogStore
 from tests.explore.raft_faults.disk import Unsynced
 from tests.explore.raft_faults.order import DurabilityChecker
 from tests.explore.raft_faults.process import Killed, Process
-from tests.explore.raft_faults.recording import Event, FileSynced, FolderSynced, LogView, LogWritten, Renamed, Sent
+from tests.explore.raft_faults.recording import (
+    Event,
+    FileSynced,
+    FolderSynced,
+    LogView,
+    LogWritten,
+    Renamed,
+    Sent,
+    StateFound,
+)
 from tests.explore.raft_faults.world import World
 
 BOUNDS = Bounds(every_entries=12, keep_entries=4, piece_bytes=4096)
@@ -110,8 +119,9 @@ def test_a_killed_voters_unsynced_directory_is_synced_before_compaction(tmp_path
     killed_at(world, name, Renamed, lambda: world.run(2.0))
     world.history.events.clear()
     world.start(name)
-    kinds = [type(event) for event in world.history.events if isinstance(event, FolderSynced | LogWritten)]
-    assert kinds[-2:] == [FolderSynced, LogWritten]
+    # Opening the checkpoint syncs the directory too, but only to replace its checksums. Recovery must not rely on that.
+    kinds = [type(event) for event in world.history.events if isinstance(event, StateFound | FolderSynced | LogWritten)]
+    assert kinds[-3:] == [StateFound, FolderSynced, LogWritten]
     world.connect_all()
     assert world.run_until(world.converged, 5.0)
     world.check_at_end()
