@@ -79,6 +79,8 @@ def test_only_a_wrapper_above_the_task_is_reported(load, decorators, is_dropped)
     assert len(task_warnings("book")) == is_dropped
 
 
+@pytest.mark.host
+@pytest.mark.gate
 @pytest.mark.parametrize("celery", ["@celery.shared_task", "@celery.Celery(set_as_current=False).task"])
 @pytest.mark.parametrize(
     ("order", "is_dropped"), [("{c}\n{t}", False), ("{t}\n{c}", False), ("{c}\n@atomic()\n{t}", True)]
