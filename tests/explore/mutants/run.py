@@ -19,7 +19,8 @@ PYTEST = (
 )
 FAILED_TEST = r"^(?:FAILED|ERROR) ([\w/.]+(?:::\w+)+(?:\[[\w.-]+\])?)"
 STALE_EDIT = (
-    r"(?:NameError|ImportError|ModuleNotFoundError|AttributeError(?!\W+NoneType)|TypeError(?=.*argument))[:(].*"
+    r"(?:NameError|ImportError|ModuleNotFoundError|AttributeError(?!\W+NoneType)"
+    r"|TypeError(?!.*of type .NoneType)(?=.*argument))[:(].*"
 )
 """The errors of a mutant that uses a name or signature which has since changed. They show nothing about its guard."""
 SEEDS = 2_000
@@ -72,7 +73,8 @@ def _run_check(check: Check, fault: Fault, checkout: Checkout) -> Verdict:
         exit_code, output = checkout.run(check.command)
     if exit_code == 0:
         return Verdict(False, f"SURVIVED the {check.name}")
-    if stale := re.search(STALE_EDIT, output):
+    tracebacks = output.rsplit("short test summary info", 1)[0]  # pytest's summary cuts their messages short
+    if stale := re.search(STALE_EDIT, tracebacks):
         return Verdict(False, f"OUT OF DATE: {stale[0][:200]}")
     finding = re.search(check.finding, output, re.MULTILINE)
     if exit_code != 1 or finding is None:

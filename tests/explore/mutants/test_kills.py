@@ -52,6 +52,18 @@ def test_a_mutant_that_uses_an_outdated_name_or_signature_is_not_killed(checkout
     assert verdict.detail.startswith("OUT OF DATE")
 
 
+@pytest.mark.parametrize("check", ["'paid' in caution", "caution.endswith('paid')"])
+def test_a_kill_counts_if_the_test_finds_none_instead_of_a_value(checkout, check):
+    (checkout.home / "tests/test_none.py").write_text(
+        "import pathlib\n"
+        "def test_caution():\n"
+        "    caution = None if '# unchanged' in pathlib.Path('cluster/raft/outbox.py').read_text() else 'paid'\n"
+        f"    assert {check}\n"
+    )
+    verdict = run_mutant("cluster", replace(HARMLESS, test="test_none.py"), checkout)
+    assert verdict.killed, verdict.detail
+
+
 def test_a_kill_counts_if_the_failing_case_has_colons_in_its_id(checkout):
     (checkout.home / "tests/test_colons.py").write_text(
         "import pathlib, pytest\n"
