@@ -114,7 +114,9 @@ class Operator:
     async def _deploy(self, release, command="apply --prune --yes"):
         """Deploy a release. A new name states the old one unless nothing else changes, or the cluster had it before."""
         intent = self._oracle.intent
-        is_same_work = (intent.call, intent.timetable) == (release.call, release.timetable)
+        # The setting is also an argument of the task, so changing it changes the target.
+        is_same_target = intent.call == release.call and intent.idempotent == self.project.idempotent
+        is_same_work = is_same_target and intent.timetable == release.timetable
         is_only_renamed = intent.is_defined and is_same_work and not intent.is_made_at_run_time
         if release.name not in {None, *intent.names} and not is_only_renamed:
             release = replace(release, renamed_from=intent.name)
