@@ -6,12 +6,15 @@ from unittest.mock import patch
 
 from fencepost.runner.checkpoint.tables import schema
 
+CACHED_STATEMENTS = 512
+"""As in a voter. It is not imported, because upgrade tests load this module with releases that lack the name."""
+
 
 class InMemory(sqlite3.Connection):
     """A connection that closes itself when garbage-collected."""
 
     def __init__(self) -> None:
-        super().__init__(":memory:", isolation_level=None, check_same_thread=False)
+        super().__init__(":memory:", isolation_level=None, check_same_thread=False, cached_statements=CACHED_STATEMENTS)
 
     def __del__(self) -> None:
         self.close()
