@@ -13,7 +13,7 @@ from typing import Final
 
 from fencepost.cluster.ports import Identity
 from fencepost.cluster.storage import checkpoint_db_schema, fsync, wal
-from fencepost.cluster.storage.checksum_file import Checksums
+from fencepost.cluster.storage.checksum_file import Checksums, sync_removal
 from fencepost.cluster.storage.page_checksums import PageChecksums
 from fencepost.cluster.storage.sqlite import UNREADABLE, unusable_file_error
 
@@ -51,6 +51,8 @@ def verify_file(
     try:
         checksums = PageChecksums(path)
         is_unverified = not checksums.path.exists()
+        if is_unverified:
+            sync_removal(checksums.path)
         # Before connecting: SQLite copies the WAL when the connection closes, even after an error.
         checksums.record_commits()
         checksums.sync()

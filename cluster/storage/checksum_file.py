@@ -158,6 +158,15 @@ def replace_file(path: Path, base: Checksums, replaced: Prefix | None) -> Checks
     return ChecksumWriter(path, prefix, is_synced=True)
 
 
+def sync_removal(path: Path) -> None:
+    """Make the removal of a checksum file durable, if its mark is still there. May raise `OSError`.
+
+    A power loss could otherwise bring the file back, after the mark or the database has changed.
+    """
+    if path.with_suffix(".mark").exists():
+        fsync.sync_folder(path.parent)
+
+
 def _write_mark(path: Path, synced: Prefix, alternative: Prefix | None = None) -> None:
     """Durably overwrite the mark of the checksum file at `path`; in place, so that a full disk does not prevent it."""
     mark = path.with_suffix(".mark")

@@ -115,6 +115,23 @@ def test_lost_synced_records_are_reported_once_and_regenerated(store, write):
     assert start(path) == (True, 0)
 
 
+def test_a_power_loss_cannot_bring_back_removed_checksums_after_the_database_changed(store, write, monkeypatch):
+    removed = {SUMS: files_of(store)[SUMS]}
+    commit(store)
+    path = write(files_of(store))
+    path.with_name(SUMS).unlink()
+    images = []
+
+    def lose_power(_):
+        images.append({name: path.with_name(name).read_bytes() for name in (DB, MARK)} | removed)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(fsync, "sync_folder", lambda _: removed.clear())
+        patch.setattr(fsync, "sync_file", lose_power)
+        start(path)
+    assert {start(write(each)) for each in images} == {(False, 0)}
+
+
 def test_commits_are_not_appended_after_lost_records(store, write):
     commit(store, "y" * PAGE_BYTES * 2)
     store.copy_wal()
