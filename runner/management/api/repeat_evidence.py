@@ -16,7 +16,7 @@ from fencepost.models.common import ActionForm
 from fencepost.runner.checkpoint.apply.new_runs.new_run import repeat_policy
 from fencepost.runner.checkpoint.apply.write_run import effective_idempotent
 from fencepost.runner.checkpoint.records import Attempt, Head, Run, Schedule
-from fencepost.runner.checkpoint.states.occurrence import coverage_of
+from fencepost.runner.checkpoint.states.occurrence import RESTORED, coverage_of
 from fencepost.runner.checkpoint.states.repeats import may_have_had_effect
 from fencepost.runner.checkpoint.states.resolution import is_done, is_resolved
 from fencepost.runner.checkpoint.states.run import TERMINAL
@@ -121,11 +121,30 @@ def _evidence_for_period(
     db: sqlite3.Connection, head: Head, schedule: Schedule, due_ms: Span, overlap: Rival | None
 ) -> Evidence:
     since_ms = _period_start_ms(db, schedule, due_ms[0])
+    evidence = _evidence_of_schedule(db, head, schedule, since_ms, due_ms[0])
+    if evidence.restored_ms is None and _was_due_at_restore(db, head, schedule, due_ms):
+        evidence = replace(evidence, restored_ms=head.restored_ms)
     return replace(
-        _evidence_of_schedule(db, head, schedule, since_ms, due_ms[0]),
+        evidence,
         rival=_find_manual_run(db, schedule.schedule_id, since_ms) or overlap,
         dependant_rival=_find_dependant_rival(db, schedule, since_ms, due_ms),
     )
+
+
+def _was_due_at_restore(db: sqlite3.Connection, head: Head, schedule: Schedule, due_ms: Span) -> bool:
+    """Return whether the first schedule of the chain has a record of these times that a restore kept or caused.
+
+    Times alone do not show that after a rewind, which moves the restore's time back, but not those of early work.
+    """
+    if head.restored_ms is None:
+        return False
+    root_id = coverage.root_of(db, schedule).schedule_id
+    if any(each.reason == RESTORED for each in coverage.skips_within(db, root_id, *due_ms, MAX_NEARBY)):
+        return True
+    first = queries.run_or_skip_at(db, root_id, due_ms[0])
+    if not isinstance(first, Run) or first.created_revision is None:
+        return False
+    return first.created_revision <= coverage.restore_revision(db)
 
 
 def _evidence_for_manual_run(db: sqlite3.Connection, head: Head, schedule: Schedule, run: Run) -> Evidence:
