@@ -111,7 +111,9 @@ class Process:
         if self.disk_error_countdown is not None:
             self.disk_error_countdown -= 1
             if self.disk_error_countdown <= 0:
-                raise sqlite3.OperationalError(IO_ERROR)
+                error = sqlite3.OperationalError(IO_ERROR)
+                error.sqlite_errorcode = sqlite3.SQLITE_IOERR
+                raise error
 
     def _has_space(self) -> bool:
         """Return whether a write succeeds. Only startup may use the reserved space."""
