@@ -9,7 +9,6 @@ import tempfile
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
-from hashlib import blake2b
 from pathlib import Path
 from random import Random
 
@@ -68,7 +67,7 @@ class RecoveryCache:
 
     def __init__(self, home: Path, identities: dict[str, Identity]) -> None:
         self._home, self._identities = home, identities
-        self._seen: dict[bytes, RecoveredState | str] = {}
+        self._seen: dict[tuple, RecoveredState | str] = {}
         self.requests = 0
 
     @property
@@ -79,19 +78,18 @@ class RecoveryCache:
     def recover(self, voter: str, image: Content) -> RecoveredState | str:
         """Return the recovered state, or the startup error."""
         self.requests += 1
-        key = blake2b(voter.encode())
-        for name, content in sorted(image.items()):
-            key.update(f"{name} {len(content)} ".encode() + content)
-        if key.digest() not in self._seen:
+        # Python caches the hash of a bytes object, and images share most of theirs.
+        key = (voter, frozenset((name, hash(content)) for name, content in image.items()))
+        if key not in self._seen:
             folder = self._home / "reopened"
             write_out(image, folder)
             try:
                 _require_corruption_is_detected(folder)
-                self._seen[key.digest()] = self._open(folder, self._identities[voter])
+                self._seen[key] = self._open(folder, self._identities[voter])
             except (FailStop, Exception) as error:  # noqa: BLE001 - any error would prevent startup
-                self._seen[key.digest()] = repr(error)
+                self._seen[key] = repr(error)
             shutil.rmtree(folder)
-        return self._seen[key.digest()]
+        return self._seen[key]
 
     def _open(self, folder: Path, identity: Identity) -> RecoveredState:
         """Open and recover the stores in `folder`, apply the committed entries, and return the resulting state."""
