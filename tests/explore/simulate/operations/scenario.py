@@ -24,6 +24,7 @@ NAMESPACE = "demo"
 STATEMENT = {"attester": "recovery", "statement": "the work has stopped", "evidence": "checked the host"}
 FINAL_SPAN_S = 7_200
 DRAIN_STEPS = 500
+WORKER_WAIT_S = 0.1
 
 
 def _wait_briefly_for_workers(*arguments):
@@ -31,7 +32,7 @@ def _wait_briefly_for_workers(*arguments):
 
     The only worker polls at once, and `TIMING.contact_s` would refuse most of a plan. Pair plans cover the wait.
     """
-    return why_lost_attempt_may_be_running(*arguments[:-1], replace(TIMING, contact_s=0.1))
+    return why_lost_attempt_may_be_running(*arguments[:-1], replace(TIMING, contact_s=WORKER_WAIT_S))
 
 
 class Scenario:
@@ -258,7 +259,10 @@ class Scenario:
             if "queued" in row and row["since"] is not None:
                 live_s = [seconds(each["due"]) for each in row["queued"]["runs"] if each["origin"] == "scheduled"]
                 self.oracle.previewed(row["schedule"], seconds(row["since"]), live_s)
+            replaces_owner = self.cluster.loses_reply
             await self._post("attest", {key: row[key] for key in ("run_id", "attempt", "row_revision")} | STATEMENT)
+            if replaces_owner:
+                await asyncio.sleep(3 * WORKER_WAIT_S)  # the new owner counts that wait only in its next turn
         self.oracle.attested()
 
     def do_fail(self, name):
