@@ -172,7 +172,9 @@ class Machine:
     def stop(self, work: Work, cause: StopCause = StopCause.CANCEL) -> None:
         """On the first stop request, check its cause and schedule the job's exit, unless the job ignores stops."""
         if not work.stopped:
-            work.stopped, work.cause = True, cause if work.alive else None
+            work.stopped = True
+            if work.alive:  # otherwise an eviction stays the cause
+                work.cause = cause
             if cause is StopCause.SHUTDOWN:
                 is_delivery = work.behaviour.reception is not None
                 self._world.checker.causes.interrupted(work.key, self.name, is_delivery=is_delivery)
