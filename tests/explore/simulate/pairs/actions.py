@@ -141,6 +141,8 @@ class Operator:
         """Require the deployment that brings back a pruned schedule to name an occurrence that it missed."""
         if before.pruned_s is None or before.pause:
             return
+        if self.listing.now_s > self._cluster.now_s() + 1:
+            return  # the clock is behind, so cluster time stands still and nothing falls due
         due_s = before.pruned_s + 1 + before.timetable.until_next_s(before.pruned_s + 1)
         is_revived = any(
             each["outcome"] == "revived" and SCHEDULE in each["name"] for each in outcome.value["schedules"]
@@ -510,6 +512,8 @@ class Operator:
             await self._scenario.correct_clock()
         if (await self._command("clock rewind")).succeeded:
             self._oracle.required.rewound()
+            if self._oracle.intent.pruned_s is not None:
+                self._oracle.ask(pruned_s=self._cluster.now_s())  # occurrences fall due again only from now on
             await asyncio.sleep(0.1)
             self._oracle.require(
                 not await self._scenario.is_clock_behind(), "rule 3: the clock is behind after a rewind"
