@@ -373,6 +373,7 @@ class PairScenario(Deployment):
         await self.do_wait(self._restore_wait_s())
         while self.is_waiting_for_workers():  # a new owner defers planning until they have reported
             await self.do_wait(5)
+        await self.do_wait(1)  # and plans in the turn after that
         required.check_due(await self.read_history())
         await self.do_expect_pages()
         self.oracle.counts["pages"] += len(self.pager.pages)
