@@ -24,6 +24,9 @@ _AROUND: Final = f"""
         UNION ALL SELECT * FROM ({_SCHEDULED} > :last ORDER BY scheduled_for_ms LIMIT {MAX_NEARBY})
     ) WHERE {_NOT_ENDED_BEFORE} AND created_ms <= :until"""
 _FROM: Final = f"SELECT run_id FROM ({_SCHEDULED} >= :first ORDER BY scheduled_for_ms LIMIT {MAX_NEARBY})"
+_CREATED_REVISIONS: Final = f"""
+    SELECT created_revision FROM runs WHERE schedule_id = ? AND scheduled_for_ms BETWEEN ? AND ?
+    ORDER BY scheduled_for_ms LIMIT {MAX_NEARBY}"""
 _IN_STATE: Final = "SELECT run_id FROM runs INDEXED BY runs_of_schedule WHERE schedule_id = :id AND state = :state"
 _BOTH_ENDS: Final = f"""
     SELECT * FROM ({_IN_STATE} ORDER BY run_id LIMIT {MAX_NEARBY // 2})
@@ -53,6 +56,11 @@ def around(db: sqlite3.Connection, schedule_id: str, due_ms: tuple[int, int], op
 def scheduled_from(db: sqlite3.Connection, schedule_id: str, first_ms: int) -> list[str]:
     """Return the IDs of the first scheduled runs at or after a time."""
     return [run_id for (run_id,) in db.execute(_FROM, {"id": schedule_id, "first": first_ms})]
+
+
+def created_revisions(db: sqlite3.Connection, schedule_id: str, due_ms: tuple[int, int]) -> list[int | None]:
+    """Return the revisions that created the first scheduled runs of an inclusive span; None before cluster version 5."""
+    return [revision for (revision,) in db.execute(_CREATED_REVISIONS, (schedule_id, *due_ms))]
 
 
 def oldest_and_newest(db: sqlite3.Connection, schedule_id: str, state: RunState) -> list[str]:

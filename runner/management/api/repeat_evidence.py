@@ -132,19 +132,22 @@ def _evidence_for_period(
 
 
 def _was_due_at_restore(db: sqlite3.Connection, head: Head, schedule: Schedule, due_ms: Span) -> bool:
-    """Return whether the first schedule of the chain has a record of these times that a restore kept or caused.
+    """Return whether the chain's first schedule may have a record of these times that a restore kept or caused.
 
     Times alone do not show that after a rewind, which moves the restore's time back, but not those of early work.
     """
     if head.restored_ms is None:
         return False
-    root_id = coverage.root_of(db, schedule).schedule_id
-    if any(each.reason == RESTORED for each in coverage.skips_within(db, root_id, *due_ms, MAX_NEARBY)):
+    root, restore_revision = coverage.root_of(db, schedule), coverage.restore_revision(db)
+    skips = coverage.skips_within(db, root.schedule_id, *due_ms, MAX_NEARBY)
+    if any(each.reason == RESTORED or each.line_revision <= restore_revision for each in skips):
         return True
-    first = queries.run_or_skip_at(db, root_id, due_ms[0])
-    if not isinstance(first, Run) or first.created_revision is None:
-        return False
-    return first.created_revision <= coverage.restore_revision(db)
+    revisions = nearby_runs.created_revisions(db, root.schedule_id, due_ms)
+    if any(each is not None and each <= restore_revision for each in revisions):
+        return True
+    has_unread_records = MAX_NEARBY in {len(skips), len(revisions)}
+    has_early_work = any(first_ms <= due_ms[1] and due_ms[0] <= last_ms for first_ms, last_ms in root.early_spans_ms)
+    return has_unread_records and has_early_work
 
 
 def _evidence_for_manual_run(db: sqlite3.Connection, head: Head, schedule: Schedule, run: Run) -> Evidence:
