@@ -3,6 +3,7 @@
 import logging
 from collections.abc import Iterator
 from contextlib import contextmanager
+from unittest.mock import patch
 
 import structlog
 
@@ -25,7 +26,9 @@ def logs_silenced() -> Iterator[None]:
     handlers = list(task_logger().handlers)
     quiet()
     try:
-        yield
+        # pytest keeps the records that reach the root logger, and a record's traceback keeps its whole simulation.
+        with patch.object(task_logger(), "propagate", new=False):
+            yield
     finally:
         structlog.configure(**before)
         task_logger().handlers = handlers
