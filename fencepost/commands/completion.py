@@ -12,16 +12,12 @@ from fencepost.commands import parser
 from fencepost.errors import Exit
 
 _LIST_NAMES_COMMAND: Final = "fencepost schedules 2>/dev/null | awk 'NR > 1 && NF == 0 { exit } NR > 1 { print $1 }'"
-_NAME_COMPLETER: Final = {
-    "bash": "_fencepost_names",
-    "zsh": "_fencepost_names",
-    "fish": "(_fencepost_names)",
-    "preamble": {
-        "bash": f'_fencepost_names() {{ compgen -W "$({_LIST_NAMES_COMMAND})" -- "$1"; }}',
-        "zsh": f'_fencepost_names() {{ compadd -- ${{(f)"$({_LIST_NAMES_COMMAND})"}} }}',
-        "fish": f"function _fencepost_names; {_LIST_NAMES_COMMAND}; end",
-    },
+_NAME_FUNCTIONS: Final = {
+    "bash": f'_fencepost_names() {{ compgen -W "$({_LIST_NAMES_COMMAND})" -- "$1"; }}',
+    "zsh": f'_fencepost_names() {{ compadd -- ${{(f)"$({_LIST_NAMES_COMMAND})"}} }}',
+    "fish": f"function _fencepost_names; {_LIST_NAMES_COMMAND}; end",
 }
+_NAME_COMPLETER: Final = {"bash": "_fencepost_names", "zsh": "_fencepost_names", "fish": "(_fencepost_names)"}
 """Completes schedule names by running `fencepost schedules` on demand."""
 
 
@@ -35,7 +31,9 @@ def register(commands: Commands) -> None:
 def _print_script(arguments: Namespace) -> Exit:
     root = parser()
     _attach_completers(root)
-    write_stdout(str(shtab.complete(root, shell=arguments.shell)).rstrip("\n"))
+    # shtab 1.9 ignores a preamble that is attached to an argument.
+    script = shtab.complete(root, shell=arguments.shell, preamble=_NAME_FUNCTIONS[arguments.shell])
+    write_stdout(str(script).rstrip("\n"))
     return Exit.DONE
 
 
