@@ -168,6 +168,7 @@ class Operator:
         await self._deploy(self.project.edited())
 
     async def declare(self, idempotent):
+        self.project.is_retargeted |= self.project.idempotent != idempotent
         self.project.idempotent = idempotent
         await self.apply()
 
@@ -198,7 +199,11 @@ class Operator:
             return  # the deployment would be its only source
         release, moved = Release(intent.name, intent.call, timetable=intent.timetable), f"store/{intent.name}"
         declarations = {moved: self.project.declarations(release)[self._schedule]}
-        if (await self._apply(self._with_set("apply --prune --yes"), declarations, {})).has_warned:
+        command = "apply --prune --yes"
+        if intent.timetable.listed and self.project.is_retargeted:
+            # A past time with another target is new work. It is due at once, so deleting its schedule comes too late.
+            command += " --strict"
+        if (await self._apply(self._with_set(command), declarations, {})).has_warned:
             await self._command("delete", moved)
 
     async def reuse_name(self):

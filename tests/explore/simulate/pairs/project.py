@@ -51,6 +51,7 @@ class Project:
         has_predecessor: a cron schedule does the dependant's work.
         idempotent: what all its work declares.
         has_check: the dependant follows the schedule through another one.
+        is_retargeted: the schedule has had, or was meant to have, more than one target.
     """
 
     def __init__(
@@ -71,7 +72,7 @@ class Project:
         self.idempotent = idempotent
         self.as_required = {"required": True} | ({"required_within": f"{within_s}s"} if within_s else {})
         self._folder, self.attempts, self._timeout_s, self.has_dependant = folder, attempts, timeout_s, has_dependant
-        self.has_predecessor = self.has_check = False
+        self.has_predecessor = self.has_check = self.is_retargeted = False
         self.policies, self.set_name = policies or {}, set_name
         self._releases = [Release(call=Call(task, 1), timetable=timetable, required=tuple(required))]
         self._changes, self.first_task = 1, task
@@ -91,6 +92,7 @@ class Project:
 
     def edited(self):
         self._changes += 1
+        self.is_retargeted = True
         return replace(self.latest, call=Call(TASK, self._changes))
 
     def renamed(self):
