@@ -156,8 +156,9 @@ class Operator:
 
     def _defined(self, release, **changes):
         names = self._oracle.intent.names | {release.name}
-        self._oracle.ask(name=release.name, names=names, is_defined=True, pruned_s=None, **changes)
+        # In this order, a revival at another time does not look like the retiming of a live schedule.
         self._oracle.ask(call=release.call, timetable=release.timetable, required=release.required)
+        self._oracle.ask(name=release.name, names=names, is_defined=True, pruned_s=None, **changes)
         self._oracle.ask(idempotent=self.project.idempotent)
 
     async def apply(self):
