@@ -8,7 +8,8 @@ from typing import Final, NamedTuple
 from fencepost.models.conditions import ConditionKey
 from fencepost.runner.checkpoint.ops.results import NotificationEvent
 from fencepost.runner.checkpoint.ops.schedule_ops import AlertMember
-from fencepost.runner.checkpoint.tables import event_queue
+from fencepost.runner.checkpoint.tables import event_queue, queries
+from fencepost.runner.checkpoint.tables.notifications import is_alert
 from fencepost.runner.checkpoint.tables.schema import IS_GLOBAL_RULE, IS_RULE, TARGET_ENDPOINT
 from fencepost.runner.schedule_spec import CONDITION
 
@@ -37,6 +38,7 @@ _FIRST_CLAIM_OF_LATEST: Final = (
     "SELECT IFNULL(MIN(claimed_ms), -1) FROM attempts"
     " WHERE run_id = (SELECT MAX(run_id) FROM runs WHERE schedule_id = ? AND state = ?)"
 )
+_LATEST_EXPIRED: Final = "SELECT IFNULL(MAX(run_id), '') FROM runs WHERE schedule_id = ? AND state = 'Skipped'"
 
 
 class OpenAlert(NamedTuple):
@@ -102,7 +104,12 @@ def open_alerts(db: sqlite3.Connection, members: Members) -> OpenAlerts:
 
 def _last_lost_ms(db: sqlite3.Connection, rule: str) -> int:
     """Return when the text of a rule's latest undelivered notification was fixed; -1 if it has none."""
-    return max(int(db.execute(_FIRST_CLAIM_OF_LATEST, (rule, state)).fetchone()[0]) for state in _UNDELIVERED_STATES)
+    fixed_ms = [int(db.execute(_FIRST_CLAIM_OF_LATEST, (rule, state)).fetchone()[0]) for state in _UNDELIVERED_STATES]
+    expired = queries.run(db, db.execute(_LATEST_EXPIRED, (rule,)).fetchone()[0])
+    # A batch that expires passes its conditions on. An unbatched notification has held its event from the start.
+    if expired is not None and is_alert(expired):
+        fixed_ms.append(expired.created_ms)
+    return max(fixed_ms)
 
 
 def event_subject(key: ConditionKey) -> str:

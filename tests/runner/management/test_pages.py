@@ -377,3 +377,14 @@ async def test_a_page_whose_command_failed_is_sent_again_until_it_arrives(one, w
 
     await serve(worker, 700, deliver)
     assert len([each for each in mails if "demo/payout failed" in each]) == 1
+
+
+@scenario
+async def test_a_page_that_expired_without_a_worker_is_sent_again_once(one, worker):
+    await one.apply(structs.replace(rule(), deadline_s=120), key="short deadline")
+    await start(one, "payout")
+    assert await serve(worker, 1, failing(worker)) == []
+    await asyncio.sleep(240)
+    assert one.log.db.execute("SELECT 1 FROM runs WHERE schedule = 'page' AND state = 'Skipped'").fetchone()
+    pages = await serve(worker, 900)
+    assert len([each for each in pages if "demo/payout failed" in text(each)]) == 1
