@@ -223,3 +223,5 @@ class Feature(Enum):
     """Required work has `required_within`, and pages when it is late, Unknown or paused. No warning stands in for it."""
     RETRY_NOW = 8
     """An operator can end a run's wait for its next retry."""
+    UNSPLIT_RANGES = 8
+    """A dependant follows a backfill into skipped times from before a retiming, and records none of them twice."""

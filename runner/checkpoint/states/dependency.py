@@ -32,6 +32,8 @@ A logged command is applied by the rules of its cluster version. "=" means as in
 |                              |                   |                      | after a live success   | required work     |
 | Enabled schedule of another  | Ignored           | =                    | Is a predecessor       | Is none           |
 |   namespace, same target     |                   |                      |                        |                   |
+| T inside a copied range      |                   |                      | May add a skip; no run | Runs, or nothing  |
+|   that could not be split    |                   |                      | after a resumption     | (UNSPLIT_RANGES)  |
 
 `apply.new_runs.dependants` reads the facts and acts on the decision. The previews of a rerun and a backfill call the same
 function, with the result that they are meant to have. See docs/jobs/dependencies.md, and docs/internals/terms.md.
@@ -47,10 +49,12 @@ from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.records import Head, Schedule, SkipRange
 from fencepost.runner.checkpoint.states.occurrence import (
     DISABLED,
+    EARLIER_DEFINITION,
     NOT_SUCCEEDED,
     Verdict,
     coverage_of,
     is_decided,
+    is_inherited,
     lost_history_reason,
 )
 from fencepost.runner.checkpoint.states.resolution import is_resolved
@@ -139,12 +143,14 @@ def decide(head: Head, dependant: Schedule, upstream: Upstream, records: Records
         return _NOTHING
 
     verdict = records.verdict
-    if verdict is not None and _is_in_the_past(dependant, upstream, verdict) and is_decided(verdict):
+    enclosing = _enclosing_range(records, version)
+    if verdict is not None and _is_in_the_past(dependant, upstream, verdict) and not _still_waits(verdict, enclosing):
         return _record_doubt(upstream, verdict, version, is_required=records.leads_to_required)
     reason = _skip_reason(head, dependant, upstream, records.skip, version)
-    if reason is not None:
-        return Decision(Action.SKIP, reason)
-    return Decision(_start_action(upstream, version))
+    if reason is None:
+        return Decision(_start_action(upstream, version))
+    # A skip inside a range would hide the rest of that range from lookups by time.
+    return Decision(Action.SKIP, reason) if enclosing is None else _NOTHING
 
 
 def is_followed(dependant: Schedule, upstream: Upstream, version: int) -> bool:
@@ -199,6 +205,25 @@ def _keeps_skip(dependant: Schedule, upstream: Upstream, skip: SkipRange | None)
         return True  # an inherited range that could not be split also stands for other occurrences
     # A pause must not pass off work that was already missing as work that it stopped.
     return not dependant.enabled
+
+
+def _enclosing_range(records: Records, version: int) -> SkipRange | None:
+    """Return the skip range that starts before the occurrence and spans it. A retiming keeps it from being split."""
+    if not Feature.UNSPLIT_RANGES.is_in(version):
+        return None
+    record = None if records.verdict is None else records.verdict.record
+    return record if isinstance(record, SkipRange) and records.skip is None else None
+
+
+def _still_waits(verdict: Verdict, enclosing: SkipRange | None) -> bool:
+    """Return whether a past occurrence is left for its upstream run to decide."""
+    if not is_decided(verdict):
+        return True
+    if enclosing is None or not is_inherited(enclosing):
+        return False
+    # The times inside a copied range are unknown, but the dependant waited for its upstream at all of them.
+    has_other_doubt = verdict.has_predecessor or verdict.may_have_new_key
+    return verdict.reason == EARLIER_DEFINITION and not has_other_doubt
 
 
 def _is_in_the_past(dependant: Schedule, upstream: Upstream, verdict: Verdict) -> bool:
