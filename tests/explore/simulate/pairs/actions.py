@@ -1,6 +1,7 @@
 """The table of operator actions. Each uses the CLI or the Python client as the manual does, and informs the oracle."""
 
 import asyncio
+from copy import copy
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from functools import partial
@@ -199,7 +200,9 @@ class Operator:
         if not intent.is_defined or intent.is_made_at_run_time:
             return  # the deployment would be its only source
         release, moved = Release(intent.name, intent.call, timetable=intent.timetable), f"store/{intent.name}"
-        declarations = {moved: self.project.declarations(release)[self._schedule]}
+        deployed = copy(self.project)
+        deployed.idempotent = intent.idempotent  # it is part of the target, and a restore may have taken it back
+        declarations = {moved: deployed.declarations(release)[self._schedule]}
         command = "apply --prune --yes"
         if intent.timetable.listed and self.project.is_retargeted:
             # A past time with another target is new work. It is due at once, so deleting its schedule comes too late.
@@ -422,7 +425,10 @@ class Operator:
     async def cancel_all(self, *, pending=False):
         states = ("Scheduled", "Pending") if pending else ("Scheduled", "Pending", "Active")
         succeeded, changed = await self._bulk("cancel", "--pending" * pending, {"state": states} if pending else {})
-        self._oracle.cancelled(changed | set(map(work_of, self.listing.in_state(*states) if succeeded else ())))
+        matches = set(map(work_of, self.listing.in_state(*states) if succeeded else ()))
+        if pending:  # a worker may have claimed a listed run before the command arrived
+            matches -= {work_of(each) for each in await list_runs(self._cluster) if each["state"] == "Active"}
+        self._oracle.cancelled(changed | matches)
 
     async def cancel_schedule(self):
         """Cancel the schedule's runs, including those from before a rename."""

@@ -294,6 +294,7 @@ class Oracle:
         kept = [each for each in self._launches if each in reported or each.due_s <= now_s]
         for work in {each.work for each in self._launches if each not in kept}:
             self.bank.requested(work)  # the restore's assumption about the clock is violated
+            self.required.forget_launches(work)
         self._launches = kept
         for launch in self._launches:
             launch.reported = reported.get(launch, UNKNOWN)

@@ -203,6 +203,10 @@ class RequiredWork:
         accounts.unfinished.clear()
         accounts.stopped_since_s = accounts.stopped_since_s and self._true_s()
 
+    def forget_launches(self, work):
+        """Forget work that ran early after a backup, which was restored while the work's time was still to come."""
+        self._executions.pop(work, None)
+
     def snapshot(self):
         self._count(self._oracle.intent)
         return copy.deepcopy(self._accounts)

@@ -259,6 +259,7 @@ class PairScenario(Deployment):
     async def restore(self, name):
         """Replace the voters. Workers and their work carry on."""
         image, snapshot, resolved, required = self._backups.get(name) or self._backups["old"]
+        self.pager.open.clear()  # the manual's step: the backup lacks the alerts that opened after it
         self.cluster.restore(image)
         self.oracle.restored(snapshot)
         self.resolved.restored(resolved)
@@ -345,6 +346,8 @@ class PairScenario(Deployment):
             return
         await self._run_next_occurrence()
         if oracle.owed:
+            if (await self._inspect()).in_state("Active") and not self._running():
+                await self.do_wait(self.timing.contact_s + 1)  # a killed worker's run is not yet Unknown
             await self._attest_all()
             if oracle.intent.call.task != TASK:
                 await self._operate(Operator.edit)
