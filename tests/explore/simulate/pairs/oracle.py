@@ -261,6 +261,8 @@ class Oracle:
         self.resolved.cancelled(works)
         self.required.cancelled(works)
         self.ask(cancelled=self.intent.cancelled | set(works))
+        for execution in (each.execution for each in self._launches if each.work in works):
+            execution.cancelled_s = min(execution.cancelled_s, self._clock.wall_ms() / 1000)
         for work in works:
             self.owed.pop(work, None)
             self._overrides.pop(work, None)

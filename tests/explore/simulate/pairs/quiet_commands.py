@@ -123,7 +123,9 @@ class QuietCommands:
         requested = [each.execution for each in launches if each.is_requested]
         for row in _occurrences(listing, SCHEDULE):
             blockers = [each for each in requested if each.run_id == row.get("blocked_by")]
-            is_displaced = any(each.started_s < span_s(row)[0] < each.ended_s for each in blockers)
+            due_s = span_s(row)[0]
+            # Behind a run that is Cancelling, the overlap policy applies.
+            is_displaced = any(each.started_s < due_s < min(each.ended_s, each.cancelled_s) for each in blockers)
             violation = f"rule 4: a rerun or backfill displaced a live occurrence: {row['scheduled_for']}"
             self._oracle.require(not is_displaced, violation)
 
