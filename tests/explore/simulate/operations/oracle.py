@@ -241,7 +241,7 @@ class Oracle:
         quarter of a period (docs/reference/cron-and-time-zones.md, "Changing the time of a schedule").
         """
         history = self.histories[name]
-        period_start_s = at_s - at_s % CRON_STEP_S
+        period_start_s = at_s - self._identify(name, at_s) % CRON_STEP_S  # periods follow local time
         period_end_s = period_start_s + CRON_STEP_S - 1
         for after_s, until_s, timetable in history.served:
             if not after_s < at_s <= until_s or timetable.occurrence_at(at_s) is not None:
