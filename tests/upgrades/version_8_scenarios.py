@@ -7,7 +7,7 @@ from itertools import product
 
 from fencepost.runner.checkpoint.ops.schedule_ops import Backfill
 from fencepost.runner.checkpoint.tables import queries
-from fencepost.runner.schedule_spec import After
+from fencepost.runner.schedule_spec import After, Every, Missed, Retry
 from fencepost.worker.protocol import CommandTarget
 from tests.support.checkpoint import spec, webhook_checkpoint
 from tests.upgrades.scenario_steps import launch
@@ -27,6 +27,20 @@ def backfill_before_a_dependants_creation(namespace, required):
         driver.finish(run_id, launch(driver, run_id))
 
 
+def failure_inside_an_unsplit_range(at_ms):
+    """Force a backfill that fails, inside a range that was copied to a dependant before a retiming."""
+    driver = webhook_checkpoint(spec(), spec("pay", trigger=After("tick"), required=True))
+    driver.now_ms = 6_000
+    driver.materialise(missed=(Missed(2_000, 6_000, 5, "missed_window"),))
+    driver.now_ms = 6_500
+    driver.apply(spec(trigger=Every(2), retry=Retry(1)))
+    revision = queries.schedule_named(driver.db, "demo", "tick").definition_revision
+    driver.do(Backfill(driver.operation(), "demo", "tick", revision, (at_ms,), include_skipped=True, force=True))
+    for run_id in driver.claimable():
+        driver.finish(run_id, launch(driver, run_id), succeeded=False)
+
+
 SCENARIOS = {
+    failure_inside_an_unsplit_range: product((4_000, 6_000)),
     backfill_before_a_dependants_creation: product(("demo", "tenant"), ("pay", "mail")),
 }
