@@ -2,16 +2,16 @@
 
 The invariant of a chain, for each time T and each dependant:
 
-1. It has at most one run for T, however often the upstream run is repeated.
+1. The dependant has at most one run for T, however often the upstream run is repeated.
 2. That run is created only after the upstream's work for T has succeeded.
-3. No upstream success creates it if T's work may already be done: by an earlier trigger, a shadowed scheduler or a
+3. No upstream success creates that run if T's work may already be done: by an earlier trigger, a shadowed scheduler or a
    predecessor, or in history that is lost. Only an operator's `backfill --force` can.
 4. An upstream run that finishes while the dependant is responsible for T leaves it a run or a skip, in the same command.
-   It is responsible while it is enabled and below `max_runs`, for the times that 3 does not exclude.
+   A dependant is responsible while enabled and below `max_runs`, for the times that 3 does not exclude.
 
 An edit that ends the responsibility for an unfinished upstream run records that skip itself (`dependency_edits`). Where
 3 holds a dependant back for a predecessor, the request warns (`management.api.held_back`). Do the same for any other rare
-edit of a chain: warn, and add no rule here.
+edit of a chain: warn, and add a rule here only if the invariant would otherwise fail.
 
 A logged command is applied by the rules of its cluster version. "=" means as in the column to the left.
 

@@ -3,7 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from fencepost.runner.checkpoint.ops.schedule_ops import SetEnabled
+from fencepost.runner.checkpoint.ops.schedule_ops import SetEnabled, SkipSlice
 from fencepost.runner.checkpoint.states.attempt_numbers import next_attempt_number
 from fencepost.runner.checkpoint.states.dependency import Records, Upstream, decide
 from fencepost.runner.checkpoint.tables import coverage, queries
@@ -33,8 +33,8 @@ def set_enabled(driver, *values):
         assert driver.do(SetEnabled(driver.operation(), "demo", "b", enabled=enabled)).kind == "done"
 
 
-def force_upstream(driver, *, succeeded=True):
-    (run_id,) = backfill(driver, INSIDE_MS, include_skipped=True, force=True).detail["runs"]
+def force_upstream(driver, *, succeeded=True, **fields):
+    (run_id,) = backfill(driver, INSIDE_MS, include_skipped=True, force=True, **fields).detail["runs"]
     n = next_attempt_number(queries.head(driver.db), driver.run(run_id), [])
     assert driver.claim(run_id, n).kind == "claimed"
     assert driver.admit(run_id, n).kind == "granted"
@@ -70,6 +70,20 @@ def test_any_other_doubt_still_holds_a_resumed_dependant_back(doubt):
     success = Upstream(run_id="run", at_ms=INSIDE_MS, succeeded=True, is_backfilled=True)
     records = Records(has_run=False, skip=None, verdict=replace(verdict, **doubt))
     assert decide(head, dependant, success, records, 8).creates_run == (not doubt)
+
+
+@pytest.mark.parametrize("slices", [(), (SkipSlice(FIRST_MS, 2, 3_000, (INSIDE_MS,), 5_000),)], ids=["whole", "split"])
+def test_a_failed_backfill_leaves_times_that_were_skipped_while_optional_as_they_were(slices):
+    driver = CheckpointDriver()
+    driver.acquire()
+    driver.apply(spec(retry=Retry(1)), after("b"), after("c", "b", required=True))
+    driver.now_ms = LAST_MS
+    driver.materialise(missed=(Missed(FIRST_MS, LAST_MS, 5, "missed_window"),))
+    driver.apply(after("b", required=True))
+    force_upstream(driver, succeeded=False, slices=slices)
+    assert len(record(driver)) == (3 if slices else 1)
+    outstanding = "SELECT schedule, SUM(count) FROM skips WHERE outstanding_revision IS NOT NULL GROUP BY schedule"
+    assert driver.db.execute(outstanding).fetchall() == [("c", 5)]
 
 
 def test_version_7_keeps_its_results():
