@@ -8,7 +8,7 @@ from typing import Final, NamedTuple
 from fencepost.models.conditions import ConditionKey
 from fencepost.runner.checkpoint.ops.results import NotificationEvent
 from fencepost.runner.checkpoint.ops.schedule_ops import AlertMember
-from fencepost.runner.checkpoint.tables import event_queue, queries
+from fencepost.runner.checkpoint.tables import event_queue, queries, time_jumps
 from fencepost.runner.checkpoint.tables.notifications import is_alert
 from fencepost.runner.checkpoint.tables.schema import IS_GLOBAL_RULE, IS_RULE, TARGET_ENDPOINT
 from fencepost.runner.schedule_spec import CONDITION
@@ -34,11 +34,9 @@ _RULES_OF_ENDPOINT: Final = (
     f" WHERE {IS_RULE} AND deleted_ms IS NULL AND namespace = ? AND {TARGET_ENDPOINT} = ? ORDER BY schedule_id"
 )
 _UNDELIVERED_STATES: Final = ("Failed", "Unknown", "Quiesced")
-_FIRST_CLAIM_OF_LATEST: Final = (
-    "SELECT IFNULL(MIN(claimed_ms), -1) FROM attempts"
-    " WHERE run_id = (SELECT MAX(run_id) FROM runs WHERE schedule_id = ? AND state = ?)"
-)
-_LATEST_EXPIRED: Final = "SELECT IFNULL(MAX(run_id), '') FROM runs WHERE schedule_id = ? AND state = 'Skipped'"
+_FIRST_CLAIM: Final = "SELECT IFNULL(MIN(claimed_ms), -1) FROM attempts WHERE run_id = ?"
+_HIGHEST_ID: Final = "SELECT MAX(run_id) FROM runs WHERE schedule_id = :rule AND state = :state"
+_LATEST_RUNS: Final = f"SELECT ({_HIGHEST_ID}), ({_HIGHEST_ID} AND run_id < {time_jumps.BEFORE_NOW})"
 
 
 class OpenAlert(NamedTuple):
@@ -104,12 +102,21 @@ def open_alerts(db: sqlite3.Connection, members: Members) -> OpenAlerts:
 
 def _last_lost_ms(db: sqlite3.Connection, rule: str) -> int:
     """Return when the text of a rule's latest undelivered notification was fixed; -1 if it has none."""
-    fixed_ms = [int(db.execute(_FIRST_CLAIM_OF_LATEST, (rule, state)).fetchone()[0]) for state in _UNDELIVERED_STATES]
-    expired = queries.run(db, db.execute(_LATEST_EXPIRED, (rule,)).fetchone()[0])
-    # A batch that expires passes its conditions on. An unbatched notification has held its event from the start.
-    if expired is not None and is_alert(expired):
-        fixed_ms.append(expired.created_ms)
-    return max(fixed_ms)
+    undelivered = [run_id for state in _UNDELIVERED_STATES for run_id in _latest_runs(db, rule, state)]
+    fixed_ms = [db.execute(_FIRST_CLAIM, (run_id,)).fetchone()[0] for run_id in undelivered]
+    for run_id in _latest_runs(db, rule, "Skipped"):
+        expired = queries.run(db, run_id)
+        # A batch that expires passes its conditions on. An unbatched notification has held its event from the start.
+        if expired is not None and is_alert(expired):
+            fixed_ms.append(expired.created_ms)
+    # A time in the future would make every later page look lost.
+    return max((time_jumps.happened_ms(db, each) for each in fixed_ms), default=-1)
+
+
+def _latest_runs(db: sqlite3.Connection, rule: str, state: str) -> set[str]:
+    """Return a rule's latest run in a state, and the latest one that a clock rewind left in the future."""
+    found = db.execute(_LATEST_RUNS, {"rule": rule, "state": state}).fetchone()
+    return {run_id for run_id in found if run_id is not None}
 
 
 def event_subject(key: ConditionKey) -> str:

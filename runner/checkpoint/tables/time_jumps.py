@@ -36,9 +36,20 @@ def sql_happened_since(at: str, since: str) -> str:
 
     A bound that is nearer to that future than to the present was read from the wrong clock, and is compared as it is.
     """
-    rewound = f"SELECT MAX(to_ms) FROM time_jumps WHERE to_ms < from_ms AND from_ms >= {at}"
     is_comparable = f"{at} <= {PRESENT_MS} OR {at} - {since} < {since} - {PRESENT_MS}"
-    return f"{at} >= {since} AND ({is_comparable} OR IFNULL(({rewound}), {at}) >= {since})"
+    return f"{at} >= {since} AND ({is_comparable} OR {_sql_rewound(at)} >= {since})"
+
+
+def happened_ms(db: sqlite3.Connection, at_ms: int) -> int:
+    """Return a recorded time, or the time of the rewind that left it in the future."""
+    query = f"SELECT IIF(:at <= {PRESENT_MS}, :at, {_sql_rewound(':at')})"
+    found: int = db.execute(query, {"at": at_ms}).fetchone()[0]
+    return found
+
+
+def _sql_rewound(at: str) -> str:
+    """Return SQL for where the latest rewind over a time ended, or else for that time."""
+    return f"IFNULL((SELECT MAX(to_ms) FROM time_jumps WHERE to_ms < from_ms AND from_ms >= {at}), {at})"
 
 
 def record(db: sqlite3.Connection, from_ms: int, to_ms: int) -> None:

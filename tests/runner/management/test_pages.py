@@ -7,7 +7,7 @@ import pytest
 from msgspec import structs
 
 from fencepost.cluster.http.auth import Principal
-from fencepost.runner.checkpoint.ops.management_ops import AcceptClock, SetDrained
+from fencepost.runner.checkpoint.ops.management_ops import AcceptClock, RewindClock, SetDrained
 from fencepost.runner.checkpoint.ops.schedule_ops import Delete, DeleteEndpoint, SetEnabled
 from fencepost.runner.management.api.resources.schedules import Filters, count_schedules, list_schedules
 from fencepost.runner.schedule_spec import At, CatchUp, Manual, OnEvents, Retry
@@ -388,3 +388,26 @@ async def test_a_page_that_expired_without_a_worker_is_sent_again_once(one, work
     assert one.log.db.execute("SELECT 1 FROM runs WHERE schedule = 'page' AND state = 'Skipped'").fetchone()
     pages = await serve(worker, 900)
     assert len([each for each in pages if "demo/payout failed" in text(each)]) == 1
+
+
+@scenario
+async def test_pages_that_expired_before_and_after_a_clock_rewind_are_each_sent_again_once(one, worker):
+    async def lose_page_of(name):
+        await start(one, name, key=name)
+        assert await serve(worker, 1, failing(worker)) == []
+        await asyncio.sleep(240)
+
+    async def count_pages_of(name):
+        return alerts(await serve(worker, 1_200)).count(("trigger", f"demo/unhealthy_schedules/{name}"))
+
+    await one.apply(structs.replace(rule(), deadline_s=120), key="short deadline")
+    await next_day(one, worker)
+    await lose_page_of("payout")
+    one.clock.step_ms -= 24 * HOUR_MS
+    await asyncio.sleep(30)  # until the clock counts as steady
+    rewound = await one.runner.submit(RewindClock(operation("rewind"), one.clock.wall_ms()))
+    assert rewound.detail["finished"]
+    await asyncio.sleep(5)  # the owner restarts after a rewind
+    assert await count_pages_of("payout") == 1
+    await lose_page_of("refund")
+    assert await count_pages_of("refund") == 1
