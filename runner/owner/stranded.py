@@ -238,7 +238,9 @@ class StrandedWatch:
         """The served time of the next slice."""
         return min(self._main.next_s, inf if self._jobs is None else self._jobs.next_s)
 
-    def advance(self, db: sqlite3.Connection, fleet: Fleet, now_ms: int, served_s: float) -> list[FollowEdit]:
+    def advance(
+        self, db: sqlite3.Connection, fleet: Fleet, now_ms: int, served_s: float, version: int
+    ) -> list[FollowEdit]:
         """Survey one slice and schedule the next; return the operations that free its stranded runs."""
         if self._jobs is not None and served_s < self._main.next_s:
             survey = self._jobs.current or Survey({}, position=FUTURE_JOBS)
@@ -250,7 +252,7 @@ class StrandedWatch:
         self._main.record_slice(survey, served_s)
         if survey.position is None:
             self._jobs = (self._jobs or _Series()) if survey.has_more_jobs else None
-        return [op for work in found if (op := _follow_edit(db, work, fleet)) is not None]
+        return [op for work in found if (op := _follow_edit(db, work, fleet, version)) is not None]
 
     def expedite(self, served_s: float) -> None:
         """Survey again now, because a schedule was edited, unless that takes more than one slice."""
@@ -292,7 +294,7 @@ class StrandedWatch:
         return Survey({} if self.latest is None else self.latest.turns)
 
 
-def _follow_edit(db: sqlite3.Connection, work: Waiting, fleet: Fleet) -> FollowEdit | None:
+def _follow_edit(db: sqlite3.Connection, work: Waiting, fleet: Fleet, version: int) -> FollowEdit | None:
     """Return the operation for a run that no worker fits, if one fits its schedule's edited definition.
 
     Until one does, the run keeps its call: the old workers may only be restarting.
@@ -301,7 +303,7 @@ def _follow_edit(db: sqlite3.Connection, work: Waiting, fleet: Fleet) -> FollowE
         return None
     run = queries.run(db, work.run_id)
     schedule = None if run is None else queries.schedule(db, run.schedule_id)
-    if run is None or schedule is None or (target := edited_target(db, run, schedule)) is None:
+    if run is None or schedule is None or (target := edited_target(db, run, schedule, version)) is None:
         return None
     problem = fleet.diagnose(target, schedule.spec.pool, run.namespace, not_idempotent=work.not_idempotent)
     return None if problem is not None and problem.waits else FollowEdit(run.run_id, schedule.definition_revision)

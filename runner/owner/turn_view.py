@@ -277,7 +277,7 @@ def _survey(db: sqlite3.Connection, query: TurnQuery) -> list[FollowEdit]:
     if query.survey is None:
         return []
     fleet = Fleet(query.connected, queries.drained_workers(db))
-    found = query.survey.advance(db, fleet, query.now_ms, query.served_s)
+    found = query.survey.advance(db, fleet, query.now_ms, query.served_s, query.cluster_version)
     return found if Feature.STRANDED_RUNS_FOLLOW.is_in(query.cluster_version) else []
 
 

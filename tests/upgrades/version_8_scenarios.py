@@ -5,10 +5,11 @@ Release 0.7.0 runs them too, so they use only what it had.
 
 from itertools import product
 
+from fencepost.runner.checkpoint.ops.attempt_ops import FollowEdit
 from fencepost.runner.checkpoint.ops.schedule_ops import Backfill
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.schedule_spec import After, Every, Missed, Retry
-from fencepost.worker.protocol import CommandTarget
+from fencepost.worker.protocol import CommandTarget, Forfeit
 from tests.support.checkpoint import spec, webhook_checkpoint
 from tests.upgrades.scenario_steps import launch
 
@@ -40,7 +41,19 @@ def failure_inside_an_unsplit_range(at_ms):
         driver.finish(run_id, launch(driver, run_id), succeeded=False)
 
 
+def edit_after_a_permit_that_started_nothing(reason):
+    driver = webhook_checkpoint(spec())
+    run_id = driver.admitted()
+    if reason == "not_consumed":
+        driver.report(Forfeit, run_id)
+    else:
+        driver.finish(run_id, succeeded=False, reason=reason, exit_code=None)
+    driver.apply(spec(target=CommandTarget(("edited",))))
+    driver.do(FollowEdit(run_id, queries.schedule_named(driver.db, "demo", "tick").definition_revision))
+
+
 SCENARIOS = {
+    edit_after_a_permit_that_started_nothing: product(("not_consumed", "not_started")),
     failure_inside_an_unsplit_range: product((4_000, 6_000)),
     backfill_before_a_dependants_creation: product(("demo", "tenant"), ("pay", "mail")),
 }

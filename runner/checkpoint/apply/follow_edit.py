@@ -1,7 +1,7 @@
 """Gives a run its schedule's current definition. It keeps its ID, idempotency key, deadline and overlap slot.
 
 An operator asks for this with a rerun. The owner asks when no worker can run the old definition (`owner.stranded`), but
-only for a run that never had a permit: none of its work has begun and none can, so nothing is repeated.
+only for a run that is proved not to have started and holds no claim or permit, so nothing is repeated.
 """
 
 import sqlite3
@@ -15,8 +15,10 @@ from fencepost.models.params import ParamValue
 from fencepost.runner.checkpoint.apply.new_runs.new_run import has_definition, redefine_run
 from fencepost.runner.checkpoint.limits import MAX_TARGET_BYTES
 from fencepost.runner.checkpoint.ops.attempt_ops import FollowEdit
+from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.results import OpResult
-from fencepost.runner.checkpoint.records import AttemptState, Event, Run, RunState, Schedule
+from fencepost.runner.checkpoint.records import Attempt, AttemptState, Event, Run, RunState, Schedule
+from fencepost.runner.checkpoint.states.completion import proved_not_started
 from fencepost.runner.checkpoint.tables import events, payloads, queries
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit
 from fencepost.runner.params import ParamError, bind_values, default_target, has_required_params, resolve_values
@@ -33,7 +35,7 @@ def follow_edit(commit: Commit, op: FollowEdit) -> OpResult:
     schedule = None if run is None else commit.cache.schedule(run.schedule_id)
     if run is None or schedule is None or schedule.definition_revision != op.schedule_revision:
         return OpResult("refused", "stale_plan")
-    if (target := edited_target(commit.tables, run, schedule)) is None:
+    if (target := edited_target(commit.tables, run, schedule, commit.version)) is None:
         return OpResult("refused", "stale_plan")
     spec = replace(schedule.spec, idempotent=_stricter_idempotent(run, schedule))
     adopt_definition(commit, run, replace(schedule, spec=spec), target, commit.voter)
@@ -72,11 +74,11 @@ def has_earlier_definition(commit: Commit, run: Run) -> bool:
     return target is None or not has_definition(commit, run, schedule, digest_of(target_bytes(target)))
 
 
-def edited_target(db: sqlite3.Connection, run: Run, schedule: Schedule) -> Target | None:
+def edited_target(db: sqlite3.Connection, run: Run, schedule: Schedule, version: int) -> Target | None:
     """Return the target that a stranded run takes from its schedule's later definition; None if it keeps its own."""
     if run.schedule_revision == schedule.definition_revision or schedule.deleted_ms is not None:
         return None
-    if schedule.spec.shadow or not _never_had_permit(db, run):
+    if schedule.spec.shadow or not _never_started(db, run, version):
         return None
     return current_target(db, run, schedule)
 
@@ -98,13 +100,21 @@ def current_target(db: sqlite3.Connection, run: Run, schedule: Schedule) -> Targ
     return target if is_unchanged and len(target_bytes(target)) - defaults_bytes(target) <= MAX_TARGET_BYTES else None
 
 
-def _never_had_permit(db: sqlite3.Connection, run: Run) -> bool:
-    """Return whether a run is Pending, and every claim that it had was fenced."""
+def _never_started(db: sqlite3.Connection, run: Run, version: int) -> bool:
+    """Return whether a run is Pending, and none of its attempts has started or still can."""
     if run.state is not RunState.PENDING:
         return False
     if run.is_delivery and run.created_ms <= (queries.head(db).restored_ms or -1):
         return False  # a restore leaves no placeholder for the attempts that a delivery may have had
-    return all(each.state is AttemptState.NOT_LAUNCHED and each.fenced for each in queries.attempts(db, run.run_id))
+    return all(_ended_unstarted(each, version) for each in queries.attempts(db, run.run_id))
+
+
+def _ended_unstarted(attempt: Attempt, version: int) -> bool:
+    """Return whether the claim was fenced, or the worker proved that the permit started nothing."""
+    if attempt.state is AttemptState.NOT_LAUNCHED and attempt.fenced:
+        return True
+    # A worker that stops for a deployment forfeits its permits, just when the next release may rename the task.
+    return Feature.UNSTARTED_RUNS_FOLLOW.is_in(version) and proved_not_started(attempt)
 
 
 def _trigger_values(db: sqlite3.Connection, run: Run) -> dict[str, ParamValue] | None:

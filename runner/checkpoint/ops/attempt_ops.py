@@ -155,7 +155,7 @@ class CloseOp(Struct, frozen=True, tag="close"):
 
 
 class FollowEdit(Struct, frozen=True, tag="follow_edit"):
-    """Give a Pending run that never had a permit its schedule's current definition.
+    """Give a Pending run that never started its schedule's current definition.
 
     Attributes:
         schedule_revision: of the definition that the owner found a worker for.

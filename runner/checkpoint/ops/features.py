@@ -225,3 +225,5 @@ class Feature(Enum):
     """An operator can end a run's wait for its next retry."""
     UNSPLIT_RANGES = 8
     """A dependant follows a backfill into skipped times from before a retiming, and records none of them twice."""
+    UNSTARTED_RUNS_FOLLOW = 8
+    """A run that fits no worker also takes its schedule's edited definition after a permit that started nothing."""

@@ -70,9 +70,9 @@ def _target_warnings(commit: Commit, run: Run, op: Rerun, diagnose: DiagnoseTarg
     original = queries.verified_target(db, run.schedule_id, run.digest)
     cannot_start = _cannot_start(run, original, run.pool, "keeps its original", diagnose)
     if cannot_start is not None:
-        edited = edited_target(db, replace(run, state=RunState.PENDING), schedule)
+        edited = edited_target(db, replace(run, state=RunState.PENDING), schedule, commit.version)
         if edited is not None and diagnose(edited, pool, run.namespace) is None:
-            return RerunWarnings()  # it never had a permit, so it will follow the edit
+            return RerunWarnings()  # the run never started, so it will follow the edit
     return RerunWarnings(cannot_start, has_earlier_definition(commit, run))
 
 

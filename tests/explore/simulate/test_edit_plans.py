@@ -37,6 +37,18 @@ def test_an_occurrence_stays_stranded_only_under_cluster_version_4(strand):
     assert "is stranded" in result_of(replace(plan, version=4)).violations[0]
 
 
+def test_a_forfeited_permit_strands_an_occurrence_only_under_cluster_version_7():
+    plan = plan_of(
+        (0, "schedule", "skip"),
+        (1, "deploy", "w2", "renamed"),
+        (1, "deploy_at_permit", "w1", "renamed"),
+        (40, "attest"),
+    )
+    result = result_of(plan)
+    assert (result.violations, result.oracle.counts["occurrences that followed an edit"]) == ([], 1)
+    assert "is stranded" in result_of(replace(plan, version=7)).violations[0]
+
+
 def test_a_retry_keeps_its_call():
     plan = plan_of((0, "schedule", "allow"), (1, "apply", "current", "default", "fails"), (15, "deploy_all", "renamed"))
     assert result_of(plan).violations == []

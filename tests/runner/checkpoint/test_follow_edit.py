@@ -8,7 +8,7 @@ from fencepost.runner.checkpoint.ops.attempt_ops import FenceOp, FollowEdit
 from fencepost.runner.checkpoint.ops.schedule_ops import Delete, Trigger
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.schedule_spec import PoolSpec, Retry
-from fencepost.worker.protocol import TaskTarget
+from fencepost.worker.protocol import Forfeit, TaskTarget
 from tests.support.checkpoint import SCHEDULE, owned_checkpoint, spec
 
 OLD, NEW = TaskTarget("old"), TaskTarget("new", {"fast": True})
@@ -47,7 +47,35 @@ def test_a_claim_must_be_fenced_first_and_then_gets_no_permit():
     assert driver.admit(run_id).kind == "denied"
 
 
-def test_a_run_that_had_a_permit_keeps_its_call():
+def end_unstarted(driver, run_id, reason, n=1):
+    if reason == "not_consumed":
+        driver.report(Forfeit, run_id, n)
+    else:
+        driver.finish(run_id, n, succeeded=False, reason=reason, exit_code=None)
+    assert (driver.run(run_id).state.value, driver.attempt(run_id, n).reason) == ("Pending", reason)
+
+
+@pytest.mark.parametrize("reason", ["not_consumed", "not_started"])
+@pytest.mark.parametrize(("version", "expected"), [(7, OLD), (8, NEW)])
+def test_a_run_whose_permit_started_nothing_follows_from_version_8(reason, version, expected):
+    driver = owned_checkpoint(spec(target=OLD))
+    driver.version = version
+    end_unstarted(driver, run_id := driver.admitted(), reason)
+    assert edit_and_follow(driver, run_id, retry=Retry(1)) == expected
+    assert driver.admit(run_id).kind == "denied"
+    driver.now_ms = max(driver.now_ms, driver.run(run_id).not_before_ms)
+    assert (driver.claim(run_id, 2).kind, driver.admit(run_id, 2).kind) == ("claimed", "granted")
+
+
+def test_a_forfeited_retry_of_work_that_started_keeps_its_call():
+    driver = owned_checkpoint(spec(target=OLD, retry=RETRY))
+    driver.finish(run_id := driver.admitted(), succeeded=False)
+    assert (driver.claim(run_id, 2).kind, driver.admit(run_id, 2).kind) == ("claimed", "granted")
+    end_unstarted(driver, run_id, "not_consumed", 2)
+    assert edit_and_follow(driver, run_id) == OLD
+
+
+def test_a_run_that_started_keeps_its_call():
     driver = owned_checkpoint(spec(target=OLD, retry=RETRY))
     driver.finish(run_id := driver.admitted(), succeeded=False)
     assert (driver.run(run_id).state.value, edit_and_follow(driver, run_id)) == ("Pending", OLD)

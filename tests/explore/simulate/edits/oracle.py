@@ -6,6 +6,11 @@ FIRST_TRIGGER = 1_000
 """A launch's token is the number of its definition, or from here on the parameter value of its trigger."""
 
 
+def _started_nothing(attempt):
+    was_fenced = attempt["state"] == "NotLaunched" and not attempt["token"]
+    return was_fenced or attempt["reason"] in {"not_consumed", "not_started"}
+
+
 class Oracle:
     def __init__(self, now_s, report):
         self.counts, self._now_s, self._report = Counter(), now_s, report
@@ -37,8 +42,8 @@ class Oracle:
     def check_run(self, run, due_s, *, is_blocked):
         """Check a run from before the last apply, which the workers have fitted for long enough."""
         launches = self._launches.get(run["run_id"], ())
-        had_permit = launches or any(each["state"] != "NotLaunched" or each["token"] for each in run["attempts"])
-        if run["state"] == "Pending" and not had_permit and not is_blocked:
+        may_have_started = launches or not all(map(_started_nothing, run["attempts"]))
+        if run["state"] == "Pending" and not may_have_started and not is_blocked:
             self._report(f"{run['run_id']} is stranded with an earlier definition")
         if launches and self._applied_s.get(launches[0].token, 0) > due_s + 1:
             self.counts["occurrences that followed an edit"] += 1

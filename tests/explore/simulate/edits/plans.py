@@ -13,6 +13,7 @@ def draw_edits(seed):
         lambda: ("apply", random.choice(RELEASES), "default", random.choice(("quick", "quick", "fails"))),
         lambda: ("apply", random.choice(RELEASES), random.choice(("default", "unserved")), "quick"),
         lambda: ("deploy", random.choice(("w1", "w2")), random.choice(RELEASES)),
+        lambda: ("deploy_at_permit", random.choice(("w1", "w2")), random.choice(RELEASES)),
         lambda: ("deploy_all", random.choice(RELEASES)),
         lambda: ("trigger",),
         lambda: random.choice((("failover",), ("kill", "w1"), ("attest",))),

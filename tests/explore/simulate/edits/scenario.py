@@ -37,7 +37,7 @@ class EditScenario(Deployment):
         await asyncio.sleep(SETTLE_S)
         _, rows = await self.cluster.get("/v1/runs", limit="1000")
         runs = [(await self.cluster.get(f"/v1/runs/{row['run_id']}"))[1] for row in rows if row["run_id"]]
-        # A run that had a permit keeps its call, and its place in the overlap policy.
+        # A run that started keeps its call, and its place in the overlap policy.
         is_blocked = self._overlap != "allow" and any(
             run["state"] == "Unknown" or (run["state"] == "Pending" and self.oracle.has_launched(run["run_id"]))
             for run in runs
@@ -69,6 +69,10 @@ class EditScenario(Deployment):
     def do_deploy(self, worker, release):
         self.hosts[worker].release = release
         self.hosts[worker].drain()
+
+    def do_deploy_at_permit(self, worker, release):
+        self.hosts[worker].release = release
+        self.hosts[worker].drain_at_next_permit()
 
     def do_deploy_all(self, release):
         for worker in self.hosts:

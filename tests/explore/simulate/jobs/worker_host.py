@@ -75,6 +75,7 @@ class DirectAdmission:
     def __init__(self, cluster, context, name, pools=None):
         self._cluster, self._context, self._principal = cluster, context, Principal(name, "worker", pools=pools)
         self._polling = None
+        self.on_permit_request = lambda: None
 
     def disconnect(self):
         if self._polling is not None:
@@ -101,6 +102,7 @@ class DirectAdmission:
     async def _handle(self, method, message):
         if not permit_requests(method, message):
             return await getattr(self._cluster.admission, method)(self._principal, message)
+        self.on_permit_request()
         async with self._cluster.acting:  # the oracle must know of every action that precedes a launch
             return await getattr(self._cluster.admission, method)(self._principal, message)
 
@@ -142,6 +144,10 @@ class WorkerHost:
             self._is_draining = True
             self._scenario.application.interrupt_at(self.lives[-1], self._scenario.cluster.now_s() + TIMING.drain_s)
             self._loop.after(0, self.lives[-1], self._worker.drain)
+
+    def drain_at_next_permit(self):
+        """Send SIGTERM while the process waits for its next permit, which it then forfeits."""
+        self._admission.on_permit_request = self.drain
 
     def kill(self, task_end="killed"):
         """Send SIGKILL."""
