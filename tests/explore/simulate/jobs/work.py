@@ -166,8 +166,8 @@ class Application:
                 return
         self._finish(execution, behaviour)
 
-    async def awaited(self, run, token: int, script: list):
-        execution = self._begin(token, script, run.id, run.attempt, run.idempotency_key)
+    async def awaited(self, run, token: int, script: list, declared: bool | None = None):
+        execution = self._begin(token, script, run.id, run.attempt, run.idempotency_key, declared=declared)
         behaviour = TASKS[execution.behaviour]
         if behaviour.hands_off:
             job = self._hand_off(execution, behaviour, asyncio.get_running_loop())

@@ -443,11 +443,11 @@ class Operator:
         for work in changed:
             self._oracle.requested("rerun --namespace", work, {UNKNOWN} if state else ())
         self._oracle.requested_together(changed)
-        last = {each.work: each.execution.behaviour for each in self._oracle.launches()}
+        last = {each.work: (each.execution.behaviour, each.execution.end) for each in self._oracle.launches()}
         # A bulk rerun passes over work that may have had an effect, if it or its schedule says `false`.
         passed_over = {each.work for each in self._oracle.launches() if self._oracle.may_be_under_false(each)}
         for work in map(work_of, self.listing.in_state(state or "Failed")):
-            is_permanent = last.get(work) == "fails permanently" and not state
+            is_permanent = last.get(work) == ("fails permanently", "failed") and not state
             is_left = succeeded and not is_permanent and work not in changed and work not in self._oracle.resolved
             is_left = is_left and work not in passed_over
             self._oracle.require(not is_left, f"rule 3: a bulk rerun succeeded, but left a match: {work}")

@@ -38,6 +38,14 @@ def _dependant_of(work):
     return work.replace(SCHEDULE, DEPENDANT)
 
 
+def _has_succeeded(row):
+    """Return whether a run's latest result is a success. A rerun of it may have begun between two inspections."""
+    if row["state"] not in {"Pending", "Active"}:
+        return row["state"] == "Succeeded"
+    results = [each["state"] for each in row["attempts"] if each["ended_at"] and each["state"] != "NotLaunched"]
+    return results[-1:] == ["Succeeded"]
+
+
 def stopped_by(intent):
     """Return the required schedules that a pause or removal of the first schedule stops."""
     names = {intent.name} if SCHEDULE in intent.required else set()
@@ -258,7 +266,7 @@ class RequiredWork:
         """Accept a recorded success, or a reported one whose run is pruned, if the work really took effect."""
         executions = self._executions.get(work, ())
         if row is not None and row["run_id"]:
-            is_recorded = row["state"] == "Succeeded"
+            is_recorded = _has_succeeded(row)
         else:
             is_recorded = any(each.work == work and each.reported == SUCCEEDED for each in self._oracle.launches())
             is_recorded |= any(each.body is not None and each.end == "returned" for each in executions)
@@ -300,7 +308,7 @@ class RequiredWork:
     def _check_cleared(self, work, row):
         """Only its own success or a resolution clears outstanding work."""
         accounts = self._accounts
-        is_done = work in accounts.succeeded and (row is None or row["state"] == "Succeeded")
+        is_done = work in accounts.succeeded and (row is None or _has_succeeded(row))
         self._oracle.require(is_done or work in self._resolved, f"invariant 29: no longer outstanding: {work}")
         del accounts.outstanding[work]
         if not is_done:

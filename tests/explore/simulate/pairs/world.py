@@ -120,7 +120,7 @@ class Shop(Application):
             with self._charging(run, work, [*script, PAYS], declared) as (charge, pay):
                 await call_async(charge, run, pay)
         else:
-            await self.awaited(run, work, [*script, "quick"])
+            await self.awaited(run, work, [*script, "quick"], declared)
 
 
 async def _get(cluster, path, **query):
