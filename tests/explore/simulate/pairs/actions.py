@@ -353,7 +353,8 @@ class Operator:
         settings = {each: self.project.settings(f"job:{each}") for each in (JOB, f"order-{self._jobs}")}
         jobs = {job_id: fencepost.NewJob(each.pop("task"), args=each.pop("args")) for job_id, each in settings.items()}
         outcome = await self._call("submit_many", jobs, namespace=NAMESPACE, **settings[JOB], **self._required)
-        for job_id, job in outcome.value.items() if outcome.succeeded else ():
+        submitted = outcome.error.jobs if isinstance(outcome.error, fencepost.BatchError) else outcome.value or {}
+        for job_id, job in submitted.items():
             if job.created:
                 self._oracle.requested("submit_many", f"job:{job_id}")
 

@@ -46,11 +46,13 @@ class Outcome:
         succeeded: the command exited with 0, or the method returned.
         value: the command's last JSON value, or the method's result; None after an error.
         output: the texts that a command printed.
+        error: what the method raised.
     """
 
     succeeded: bool
     value: object = None
     output: tuple = ()
+    error: Exception | None = None
 
     @property
     def has_warned(self):
@@ -164,7 +166,7 @@ class Interfaces:
                 done.set_result(Outcome(True, function()))
             except errors as error:
                 self._print(f"refused: {error}")
-                done.set_result(Outcome(False))
+                done.set_result(Outcome(False, error=error))
             except Exception as error:  # noqa: BLE001 - the scenario reports it as a crash
                 done.set_exception(error)
 
