@@ -72,3 +72,12 @@ def test_required_work_is_never_silent(name):
         result = run_plan(pair_plan(*steps, **{"required": REQUIRED, "has_dependant": True} | DAILY | settings))
     assert not result.violations, "\n".join(result.transcript)
     assert result.oracle.counts["pages"]
+
+
+@pytest.mark.parametrize("required", [REQUIRED, (DEPENDANT,)], ids=["both", "dependant"])
+def test_a_held_rerun_that_came_before_any_page_is_paged_as_late(required):
+    steps = ("failed", "pause --hold", "rerun", OUTAGE, TWO_PERIODS)
+    with logs_silenced():
+        result = run_plan(pair_plan(*steps, required=required, has_dependant=True, within_s=60, **DAILY))
+    assert not result.violations, "\n".join(result.transcript)
+    assert [each.is_about("/late/", *required) for each in result.pager.pages] == [True]

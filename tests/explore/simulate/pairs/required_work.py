@@ -46,6 +46,14 @@ def _has_succeeded(row):
     return results[-1:] == ["Succeeded"]
 
 
+def _is_being_run_again(work, history):
+    """Return whether outstanding work, or the upstream work that it waits for, has an unfinished rerun."""
+    rows = [history.row_of(work)]
+    if work.startswith(DEPENDANT) and rows[0]["reason"] == "not_succeeded":
+        rows += [history.row_of(work.replace(DEPENDANT, name)) for name in (SCHEDULE, CHECK)]
+    return any(each is not None and each["state"] in {"Pending", "Active"} for each in rows)
+
+
 def stopped_by(intent):
     """Return the required schedules that a pause or removal of the first schedule stops."""
     names = {intent.name} if SCHEDULE in intent.required else set()
@@ -362,8 +370,7 @@ class RequiredWork:
             found += [] if pager.covers_pause() else [PAUSE]
         for work, since_s in self._accounts.outstanding.items():
             row = history.row_of(work)
-            is_running = row["state"] in {"Pending", "Active"}
-            if not is_running and not pager.covers(row, since_s):
+            if not _is_being_run_again(work, history) and not pager.covers(row, since_s):
                 found.append(work)
         return sorted(found)
 
