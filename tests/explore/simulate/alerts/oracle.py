@@ -54,6 +54,9 @@ class Alert:
     ending: str | None = None
     problems: list[Problem] = field(default_factory=list)
 
+    def names(self, problem):
+        return not problem.names.isdisjoint(re.findall(r"\w+", self.text))
+
 
 class Oracle:
     """Collects problems and pages while a plan runs, and compares them in `check`."""
@@ -187,12 +190,16 @@ class Oracle:
 
     def _match(self, alert, problems, alerts):
         """Find the problems that a page names, and as many unannounced ones as it counts."""
-        words, more = set(re.findall(r"\w+", alert.text)), re.search(r"and (\d+) more", alert.text)
+        more = re.search(r"and (\d+) more", alert.text)
         present = [each for each in problems if each.began_s <= alert.opened_s <= each.ended_s + 100]
-        alert.problems = [each for each in present if each.names & words]
+        alert.problems = [each for each in present if alert.names(each)]
         paged = {each for one in alerts for each in one.problems}
         others = [each for each in present if each.group in alert.text and each not in paged]
-        alert.problems += sorted(others, key=lambda each: each.due_s)[: int(more[1]) if more else 0]
+        others.sort(key=lambda each: (self._is_named_in_time(each, alerts), each.due_s))
+        alert.problems += others[: int(more[1]) if more else 0]
+
+    def _is_named_in_time(self, problem, alerts):
+        return any(problem.began_s <= each.opened_s <= problem.due_s and each.names(problem) for each in alerts)
 
     def _continues(self, problem, alerts):
         """Return whether the page for a schedule's Unknown run also stands for that run once it is attested."""
