@@ -431,3 +431,5 @@ class PairScenario(Deployment):
                 has_run() or not oracle.expects_occurrences(),
                 "rule 3: the schedule has stopped running as it is defined",
             )
+        if not oracle.expects_occurrences() and self.is_waiting_for_workers():
+            await self.do_wait(self.timing.contact_s + 1)  # until then, a new owner may defer even the skips
