@@ -1,6 +1,6 @@
 """Outstanding work: occurrences of required work that have neither succeeded nor been resolved."""
 
-from typing import Literal, TypeAlias
+from typing import Final, Literal, TypeAlias
 
 from msgspec import UNSET, Struct, UnsetType
 
@@ -8,6 +8,7 @@ from fencepost.models.common import UNCHECKED, ActionForm
 
 Stage: TypeAlias = Literal["ended", "upstream", "unknown", "rerunning"]
 """What an outstanding occurrence waits for: a person's decision, its upstream, an attestation, or its rerun."""
+_CHECK_EACH: Final = "Check each occurrence, and narrow the range to resolve only those that were done."
 
 
 class OutstandingForm(Struct, frozen=True, kw_only=True):
@@ -49,7 +50,10 @@ class OutstandingForm(Struct, frozen=True, kw_only=True):
     def full_note(self) -> str:
         """What to print before the commands. Voters before 0.8.0 send no action, and miss most reasons for caution."""
         is_unchecked = self.run_command is not None and not self.action and not self.may_have_run
-        return f"{self.note} {UNCHECKED}".lstrip() if is_unchecked else self.note
+        # The printed command resolves the whole range, so one effect must not pass for all.
+        may_be_mixed = self.until is not None and self.may_have_run and self.resolve_command is not None
+        sentences = (self.note, UNCHECKED if is_unchecked else "", _CHECK_EACH if may_be_mixed else "")
+        return " ".join(filter(None, sentences))
 
     @property
     def name(self) -> str:

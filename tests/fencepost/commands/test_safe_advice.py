@@ -361,6 +361,19 @@ async def test_missed_days_of_a_schedule_with_max_runs():
     assert bank.paid.total() == 7
 
 
+@pytest.mark.parametrize(("last_day", "is_in_doubt"), [(0, True), (2, False), (2, True)])
+async def test_a_range_that_may_be_partly_done_says_to_check_each_day_before_it_is_resolved(last_day, is_in_doubt):
+    site, bank = await bank_with()
+    site.skip(six(0), six(last_day), every=DAY)
+    if is_in_doubt:
+        await bank.trigger()
+    conditions = find_conditions(convert(await site.get("/v1/status"), StatusForm))
+    pages = [page_text(each.key, [each]) for each in conditions if each.name == "outstanding"]
+    texts = [*pages, (await site.cli("status")).out, (await site.cli("runs --outstanding")).out]
+    warned = ["Check each occurrence" in text.partition("fencepost resolve")[0] for text in texts]
+    assert warned == [is_in_doubt and last_day > 0] * 3
+
+
 async def test_a_missed_day_whose_schedule_is_moved_later():
     site, bank = await bank_with()
     site.skip(six(0), six(0))
