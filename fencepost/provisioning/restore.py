@@ -41,7 +41,7 @@ from fencepost.provisioning.voter_folders import create_disks, load_voters
 from fencepost.runner.checkpoint.apply.restore import Restore, restore
 from fencepost.runner.checkpoint.ops import VERSION
 from fencepost.runner.checkpoint.records import Event
-from fencepost.runner.checkpoint.tables import events, queries, schema_upgrade
+from fencepost.runner.checkpoint.tables import events, notifications, queries, schema_upgrade
 from fencepost.runner.checkpoint.tables.required_chains import stopped_work
 from fencepost.runner.checkpoint.tables.schema import NOT_JOB
 from fencepost.runner.ids import format_timestamp
@@ -51,6 +51,10 @@ MAX_SKEW_MS: Final = 3_600_000
 _RECONNECT_WORKERS: Final = (
     "  fencepost credential rotate WORKER | ssh HOST fencepost join /etc/fencepost-worker --start"
     "   # for each worker that knows none of the new addresses"
+)
+_RESOLVE_ALERTS: Final = (
+    "  first resolve this cluster's open alerts in PagerDuty:"
+    " one that opened after the backup would suppress the next page with its key"
 )
 
 
@@ -101,6 +105,7 @@ class LoadedBackup(NamedTuple):
     scheduled_jobs: int
     frozen: bool
     paused_required: Sequence[str] = ()
+    uses_pagerduty: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -118,6 +123,7 @@ class Restored:
         scheduled_jobs: number of one-off jobs that are not due yet.
         frozen: the cluster starts frozen.
         paused_required: the required schedules that a pause in the backup stops.
+        uses_pagerduty: the backup has a notification rule for PagerDuty.
     """
 
     taken_ms: int
@@ -132,6 +138,7 @@ class Restored:
     scheduled_jobs: int
     frozen: bool
     paused_required: Sequence[str] = ()
+    uses_pagerduty: bool = False
 
 
 def restore_backup(
@@ -180,7 +187,7 @@ def restore_backup(
             raise Failure(f"{error.filename or request.folder}: cannot be restored: {error.strerror}") from error
     backup_stats = origin.taken_ms, loaded.changed_ms, loaded.schedules
     folders = data_dirs, placement, aside
-    upcoming = loaded.scheduled_jobs, loaded.frozen, loaded.paused_required
+    upcoming = loaded.scheduled_jobs, loaded.frozen, loaded.paused_required, loaded.uses_pagerduty
     return Restored(*backup_stats, operation.now_ms, operation.generation, loaded.runs, *folders, *upcoming)
 
 
@@ -266,7 +273,9 @@ def _load_backup(
             runs = restore(db, operation)
             (jobs,) = db.execute("SELECT COUNT(*) FROM schedules WHERE job_due_ms IS NOT NULL").fetchone()
             paused = sorted({name for names in stopped_work(db).values() for name in names})
-            loaded = LoadedBackup(origin, operation, changed_ms, schedules, runs, jobs, queries.head(db).frozen, paused)
+            frozen = queries.head(db).frozen
+            uses_pagerduty = notifications.has_pagerduty_rule(db)
+            loaded = LoadedBackup(origin, operation, changed_ms, schedules, runs, jobs, frozen, paused, uses_pagerduty)
             db.execute("COMMIT")
     except InvalidCopy as error:
         raise Failure(f"{request.backup}: {error}; nothing was restored, take another backup") from error
@@ -353,20 +362,23 @@ def next_steps(restored: Restored, started: Sequence[str] = ()) -> str:
         f"  required work that stays paused: {', '.join(restored.paused_required)};"
         " if its pause had ended since the backup, run `fencepost enable` again"
     )
+    restored_at = format_timestamp(restored.restored_ms)
     lines = [
         f"restored the backup of {format_timestamp(restored.taken_ms)} as generation {restored.generation}",
         f"  schedules: {restored.schedules}; newest change: {format_timestamp(restored.changed_ms)}",
         f"  unfinished runs: {runs}",
-        f"  commands due between the backup and {format_timestamp(restored.restored_ms)} may have run, and are skipped",
+        f"  occurrences due between the backup and {restored_at} may have run, and are skipped unless they are webhooks",
         *([jobs] if restored.scheduled_jobs else []),
         *([paused] if restored.paused_required else []),
         *(f"  moved aside: {old}" for old in restored.aside),
         *(f"  updated addresses: {file}" for file in placement.texts),
         *(f"  started {unit}" for unit in started),
         "next (do not restore on another host: voters from separate restores cannot elect a leader):",
+        *([_RESOLVE_ALERTS] if restored.uses_pagerduty else []),
         *(f"  {step}" for step in placement.next_steps(restored.data_dirs, is_started=bool(started))),
         *([_RECONNECT_WORKERS] if placement.config.voters != placement.old_urls else []),
-        "  fencepost unknown    # lists the runs that need attention",
+        "  fencepost unknown    # lists the runs that need an attestation",
+        "  fencepost runs --outstanding   # lists the required work that has no recorded success",
         *(["  fencepost unfreeze   # after repeating the changes made since the backup"] if restored.frozen else []),
     ]
     return "\n".join(lines)

@@ -42,6 +42,10 @@ _IN_USE: Final = (
     "SELECT namespace FROM stored WHERE jobs > 0 OR EXISTS (SELECT 1 FROM schedules"
     f" WHERE namespace = stored.namespace AND {IS_SCHEDULE} AND deleted_ms IS NULL) ORDER BY namespace"
 )
+_PAGERDUTY_RULE: Final = (
+    f"SELECT 1 FROM schedules WHERE {IS_RULE} AND deleted_ms IS NULL"
+    " AND json_extract(CAST(spec AS TEXT), '$.trigger.service') = 'pagerduty' LIMIT 1"
+)
 _BATCH: Final = "SELECT run_id, count, news, quiet_until_ms FROM notices WHERE schedule_id = ?"
 _AMONG: Final = "SELECT run_id FROM runs WHERE run_id IN (SELECT value FROM json_each(?)) AND instr(occurrence, ?) = 1"
 decode_events: Final = msgspec.msgpack.Decoder(list[NotificationEvent]).decode
@@ -83,6 +87,10 @@ def alert_id(event: NotificationEvent, generation: int, revision: int, ordinal: 
 
 def _alert_prefix(event: NotificationEvent) -> str:
     return _ALERT + hashlib.sha256(subject_key(event).encode()).hexdigest()[:_SUBJECT_CHARS]
+
+
+def has_pagerduty_rule(db: sqlite3.Connection) -> bool:
+    return db.execute(_PAGERDUTY_RULE).fetchone() is not None
 
 
 def has_alerted(db: sqlite3.Connection, rule_id: str, event: NotificationEvent) -> bool:

@@ -1,6 +1,7 @@
 """`fencepost restore` creates every voter's data directory in a new generation, or changes nothing."""
 
 import errno
+import re
 import shutil
 import socket
 import sqlite3
@@ -27,6 +28,7 @@ from fencepost.runner.checkpoint.ops.schedule_ops import SetEnabled
 from fencepost.runner.checkpoint.tables import queries
 from tests.support.checkpoint import CheckpointDriver, owned_checkpoint, spec
 from tests.support.jobs import submit
+from tests.support.monitored import PAGER, rule
 from tests.support.processes import free_base_port
 
 NAMES = ("node1", "node2", "node3")
@@ -102,6 +104,15 @@ def test_all_voters_get_the_same_tables_of_the_next_generation(
     assert "schedules: 0; newest change: 1970-01-01T00:00:01Z" in output
 
 
+def back_up_schedule(driver: CheckpointDriver, cluster: Path, backup: Path) -> None:
+    """Write a backup of the cluster that also has the driver's only schedule."""
+    with backup.open("wb") as file, closing(sqlite3.connect(cluster / "data/node1/checkpoint.db")) as db:
+        (row,) = driver.db.execute("SELECT * FROM schedules")
+        db.execute(f"INSERT INTO schedules VALUES ({', '.join('?' * len(row))})", row)
+        db.commit()
+        image.write(db, file, voter="node1", taken_ms=time.time_ns() // 1_000_000)
+
+
 @pytest.mark.parametrize("freeze", [False, True])
 def test_scheduled_jobs_are_reported_and_a_freeze_holds_them(
     cluster: Path, backup: Path, capsys: pytest.CaptureFixture[str], freeze: bool
@@ -110,11 +121,7 @@ def test_scheduled_jobs_are_reported_and_a_freeze_holds_them(
     driver = CheckpointDriver(now_ms=now_ms)
     driver.acquire()
     submit(driver, delay_ms=86_400_000)
-    with backup.open("wb") as file, closing(sqlite3.connect(cluster / "data/node1/checkpoint.db")) as db:
-        (row,) = driver.db.execute("SELECT * FROM schedules")
-        db.execute(f"INSERT INTO schedules VALUES ({', '.join('?' * len(row))})", row)
-        db.commit()
-        image.write(db, file, voter="node1", taken_ms=now_ms)
+    back_up_schedule(driver, cluster, backup)
     assert restore(backup, cluster, *["--freeze"] * freeze) == 0
     output = capsys.readouterr().out
     assert "scheduled one-off jobs: 1; they run even if they were cancelled or postponed after the backup" in output
@@ -130,13 +137,30 @@ def test_required_work_that_stays_paused_is_named(
 ) -> None:
     driver = owned_checkpoint(spec(required=True))
     driver.do(SetEnabled(driver.operation(), "demo", "tick", enabled=False))
-    with backup.open("wb") as file, closing(sqlite3.connect(cluster / "data/node1/checkpoint.db")) as db:
-        (row,) = driver.db.execute("SELECT * FROM schedules")
-        db.execute(f"INSERT INTO schedules VALUES ({', '.join('?' * len(row))})", row)
-        db.commit()
-        image.write(db, file, voter="node1", taken_ms=time.time_ns() // 1_000_000)
+    back_up_schedule(driver, cluster, backup)
     assert restore(backup, cluster) == 0
     assert "required work that stays paused: demo/tick;" in capsys.readouterr().out
+
+
+@pytest.mark.parametrize("service", ["pagerduty", "teams", None])
+def test_open_alerts_are_resolved_before_the_voters_start_if_a_rule_uses_pagerduty(
+    cluster: Path, backup: Path, capsys: pytest.CaptureFixture[str], service: str | None
+) -> None:
+    driver = CheckpointDriver()
+    driver.acquire()
+    assert driver.apply(rule(service=service), endpoints=(PAGER,)).kind == "done"
+    back_up_schedule(driver, cluster, backup)
+    assert restore(backup, cluster) == 0
+    before_start, _ = capsys.readouterr().out.split("start all voters")
+    assert ("resolve this cluster's open alerts in PagerDuty" in before_start) == (service == "pagerduty")
+
+
+def test_the_next_steps_list_outstanding_work_as_well_as_unknown_runs(
+    cluster: Path, backup: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    assert restore(backup, cluster) == 0
+    commands = re.findall(r"^  fencepost (.*?) +#", capsys.readouterr().out, re.MULTILINE)
+    assert commands == ["unknown", "runs --outstanding"]
 
 
 def test_restoring_the_same_backup_again_increments_the_generation(cluster: Path, backup: Path) -> None:
