@@ -5,6 +5,8 @@ from dataclasses import dataclass
 
 RETRY_LATER_S = 25
 """Longer than any backoff of a plan."""
+STOP_WAIT_S = 12
+"""How long a worker that shuts down waits for the work that it has asked to stop."""
 
 
 @dataclass(eq=False)

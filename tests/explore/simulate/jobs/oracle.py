@@ -6,7 +6,7 @@ from copy import copy
 from dataclasses import dataclass
 
 from tests import promises
-from tests.explore.simulate.jobs.execution import RETRY_LATER_S, Execution
+from tests.explore.simulate.jobs.execution import RETRY_LATER_S, STOP_WAIT_S, Execution
 from tests.explore.simulate.operations.timetable import seconds
 
 KEY_KEPT_S = 7 * 86_400
@@ -346,6 +346,10 @@ class Oracle:
         (cause,), how = causes, execution.end
         if how == "returned":
             how += " aware" if execution.saw_stop else " unaware"
+        # A worker polls for the end of handed-off work, so it can give up without having seen an end just before.
+        is_last_moment = execution.ended_s >= execution.shutdown_s + STOP_WAIT_S - RACE_S
+        if how == "stopped" and is_last_moment and attempt["reason"] == "interrupted":
+            how = "ended by its worker"
         if execution.saw_stop or times_s[cause] < execution.ended_s - RACE_S:
             self.counts[f"{cause}: {how}"] += 1
             expected = OUTCOMES[how][cause != "cancellation"] if how in OUTCOMES else attempt["state"]

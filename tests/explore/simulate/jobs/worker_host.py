@@ -27,11 +27,12 @@ from fencepost.worker.protocol.slots import Places
 from fencepost.worker.timing import Timing
 from fencepost.worker.worker import Worker
 from tests.explore.simulate.bank.charges import FORBIDS_REPEAT
+from tests.explore.simulate.jobs.execution import STOP_WAIT_S
 from tests.explore.simulate.jobs.work import POLICY, SteppedThread
 from tests.explore.simulate.loop import Incarnation
 
 # Idle timers dominate the cost of a plan, so they are rare.
-TIMING = Timing(poll_wait_s=600, backoff_most_s=0.5, drain_s=3, flush_s=12, prune_every_s=3_600)
+TIMING = Timing(poll_wait_s=600, backoff_most_s=0.5, drain_s=3, flush_s=STOP_WAIT_S, prune_every_s=3_600)
 RESTART_S = 2
 STANDALONE = 0.5  # share of processes that can end their own threads; the others are embedded
 
