@@ -185,10 +185,21 @@ def restore_backup(
             aside = _swap_folders(drafts, data_dirs)
         except OSError as error:
             raise Failure(f"{error.filename or request.folder}: cannot be restored: {error.strerror}") from error
-    backup_stats = origin.taken_ms, loaded.changed_ms, loaded.schedules
-    folders = data_dirs, placement, aside
-    upcoming = loaded.scheduled_jobs, loaded.frozen, loaded.paused_required, loaded.uses_pagerduty
-    return Restored(*backup_stats, operation.now_ms, operation.generation, loaded.runs, *folders, *upcoming)
+    return Restored(
+        taken_ms=origin.taken_ms,
+        changed_ms=loaded.changed_ms,
+        schedules=loaded.schedules,
+        restored_ms=operation.now_ms,
+        generation=operation.generation,
+        runs=loaded.runs,
+        data_dirs=data_dirs,
+        placement=placement,
+        aside=aside,
+        scheduled_jobs=loaded.scheduled_jobs,
+        frozen=loaded.frozen,
+        paused_required=loaded.paused_required,
+        uses_pagerduty=loaded.uses_pagerduty,
+    )
 
 
 def _swap_folders(drafts: Mapping[str, Path], data_dirs: Mapping[str, Path]) -> tuple[Path, ...]:
