@@ -58,6 +58,11 @@ def record(db: sqlite3.Connection, from_ms: int, to_ms: int) -> None:
     db.execute(_TRIM, (MAX_JUMPS,))
 
 
+def has_rewind_to(db: sqlite3.Connection, at_ms: int) -> bool:
+    """Return whether a rewind ended at exactly this time."""
+    return db.execute("SELECT 1 FROM time_jumps WHERE to_ms = ? AND to_ms < from_ms", (at_ms,)).fetchone() is not None
+
+
 def landing_ms(db: sqlite3.Connection, at_ms: int) -> int:
     """Return where the jump over a time ended, or that time itself if no jump passed over it."""
     query = "SELECT IFNULL(MAX(to_ms), :at) FROM time_jumps WHERE from_ms <= :at AND to_ms > :at"

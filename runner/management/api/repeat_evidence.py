@@ -20,7 +20,7 @@ from fencepost.runner.checkpoint.states.occurrence import RESTORED, coverage_of
 from fencepost.runner.checkpoint.states.repeats import may_have_had_effect
 from fencepost.runner.checkpoint.states.resolution import is_done, is_resolved
 from fencepost.runner.checkpoint.states.run import TERMINAL
-from fencepost.runner.checkpoint.tables import coverage, nearby_runs, queries
+from fencepost.runner.checkpoint.tables import coverage, nearby_runs, queries, time_jumps
 from fencepost.runner.checkpoint.tables.deliveries import may_have_been_delivered
 from fencepost.runner.checkpoint.tables.nearby_runs import MAX_NEARBY
 from fencepost.runner.checkpoint.tables.transaction import Commit
@@ -38,12 +38,19 @@ Span = tuple[int, int]
 
 def doubt_of_run(db: sqlite3.Connection, run: Run) -> Doubt:
     """Decide about the rerun or redelivery of a finished run."""
-    return caution.decide(_evidence_of_run(db, run))
+    return _decide(db, _evidence_of_run(db, run))
 
 
 def caution_of_other_runs(db: sqlite3.Connection, run: Run) -> str | None:
     """Return the caution of a rerun without regard to its own attempts: the part that can arise after it was advised."""
-    return caution.decide(replace(_evidence_of_run(db, run), effects=(), may_be_delivered=False)).caution
+    return _decide(db, replace(_evidence_of_run(db, run), effects=(), may_be_delivered=False)).caution
+
+
+def _decide(db: sqlite3.Connection, evidence: Evidence) -> Doubt:
+    """Decide, knowing which times of the evidence a rewind has replaced with its own."""
+    times_ms = (evidence.restored_ms, evidence.retimed_ms)
+    rewinds_ms = [each for each in times_ms if each is not None and time_jumps.has_rewind_to(db, each)]
+    return caution.decide(replace(evidence, rewinds_ms=rewinds_ms))
 
 
 def _evidence_of_run(db: sqlite3.Connection, run: Run) -> Evidence:
@@ -73,7 +80,7 @@ def doubt_of_occurrences(db: sqlite3.Connection, schedule: Schedule, first_ms: i
     """Decide about a backfill of the occurrences in an inclusive span that never launched."""
     due_ms = (first_ms, last_ms)
     rival = _find_blocker(db, schedule, due_ms) or _find_overlap(db, schedule.schedule_id, due_ms, [due_ms])
-    return caution.decide(_evidence_for_period(db, queries.head(db), schedule, due_ms, rival))
+    return _decide(db, _evidence_for_period(db, queries.head(db), schedule, due_ms, rival))
 
 
 def backfill_action(

@@ -47,6 +47,7 @@ class Evidence(Struct, frozen=True, kw_only=True):
     Attributes:
         restored_ms: a restore since the work's period began, which may have lost any run.
         retimed_ms: a change of the schedule's times since then.
+        rewinds_ms: those of these two times that are a clock rewind's, because it replaced the event's own.
         max_runs: the schedule's limit. It does not count skips, backfills or reruns, so a later run replaces them.
         is_pruned: retention may have deleted a manual run since the work was due.
         is_forced: it was backfilled although it may have run.
@@ -59,6 +60,7 @@ class Evidence(Struct, frozen=True, kw_only=True):
     rival: Rival | None = None
     restored_ms: int | None = None
     retimed_ms: int | None = None
+    rewinds_ms: Sequence[int] = ()
     max_runs: int | None = None
     is_pruned: bool = False
     is_forced: bool = False
@@ -104,10 +106,10 @@ def _other_run_cautions(evidence: Evidence) -> Iterator[str]:
     if evidence.is_forced:
         yield "It was backfilled with an override; it may have run before that."
     if evidence.restored_ms is not None:
-        restore = f"The cluster was restored at {_format_time(evidence.restored_ms)}"
+        restore = f"The cluster was restored {_describe_time(evidence, evidence.restored_ms)}"
         yield f"{restore}; this work may have run or been resolved after the backup."
     if evidence.retimed_ms is not None:
-        change = f"The schedule's times changed at {_format_time(evidence.retimed_ms)}"
+        change = f"The schedule's times changed {_describe_time(evidence, evidence.retimed_ms)}"
         yield f"{change}; a run at another time may have done this work."
     if evidence.max_runs is not None:
         yield f"The schedule has max_runs = {evidence.max_runs}; another run may take the place of this work."
@@ -162,6 +164,12 @@ def _describe_duration(attempt: Attempt) -> str:
         return "It ran"
     duration_s = (attempt.ended_ms - attempt.started_ms) / 1_000
     return f"It ran for {format_duration(duration_s)}" if duration_s >= 1 else "It ran"
+
+
+def _describe_time(evidence: Evidence, at_ms: int) -> str:
+    if at_ms in evidence.rewinds_ms:
+        return f"before the clock rewind at {_format_time(at_ms)}"
+    return f"at {_format_time(at_ms)}"
 
 
 def _format_time(at_ms: int) -> str:

@@ -8,7 +8,7 @@ from fencepost.runner.checkpoint.ops.management_ops import RewindClock
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.nearby_runs import MAX_NEARBY
 from fencepost.runner.management.api.repeat_evidence import doubt_of_occurrences
-from fencepost.runner.schedule_spec import After, Missed
+from fencepost.runner.schedule_spec import After, Every, Missed
 from tests.support.checkpoint import HOUR_MS, owned_checkpoint, spec
 
 RIGHT_H, WRONG_H = 1, 49
@@ -86,3 +86,29 @@ def test_early_work_from_after_the_restore_has_no_caution():
     skip_at(driver, WRONG_H + 2)
     rewind(driver)
     assert caution(driver, WRONG_H + 1, WRONG_H + 2) == ""
+
+
+def retime(driver):
+    driver.apply(spec(trigger=Every(2 * 3_600)))
+
+
+@pytest.mark.parametrize("event", [restore, retime])
+def test_a_caution_does_not_give_the_time_of_a_rewind_as_that_of_an_earlier_event(event):
+    driver = owned_checkpoint()
+    run_at(driver, WRONG_H)
+    event(driver)
+    assert " at 1970-01-03T01:00:00Z; " in caution(driver, WRONG_H, WRONG_H)
+    rewind(driver)
+    assert " before the clock rewind at 1970-01-01T01:00:00Z; " in caution(driver, RIGHT_H, WRONG_H)
+
+
+@pytest.mark.parametrize("event", [restore, retime])
+def test_an_event_under_the_right_clock_keeps_its_time_through_a_rewind(event):
+    driver = owned_checkpoint()
+    driver.now_ms = HOUR_MS // 2
+    event(driver)
+    driver.now_ms = WRONG_H * HOUR_MS
+    driver.acquire()
+    rewind(driver)
+    assert " at 1970-01-01T00:30:00Z; " in caution(driver, 0, WRONG_H)
+    assert "rewind" not in caution(driver, 0, WRONG_H)
