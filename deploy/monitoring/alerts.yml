@@ -156,7 +156,7 @@ groups:
         annotations:
           summary: "{{ $value }} occurrences of required work are outstanding in {{ or $labels.exported_namespace $labels.namespace }}."
           description: >-
-            They stay so until each succeeds or is resolved. `fencepost runs --outstanding` lists the commands for both.
+            They stay so until each succeeds or is resolved. `fencepost runs --outstanding` says how to run or resolve them.
 
       - alert: FencepostLateWork
         expr: max by (cluster, job, namespace, exported_namespace) (fencepost_late_occurrences) > 0

@@ -151,7 +151,8 @@ def describe_unrequested_failure(run: ShowForm) -> str | None:
 
 def describe_idempotent(*, idempotent: bool) -> str:
     if idempotent:
-        return "yes: work that is cut off or lost is retried once it has stopped"
+        # No promise: a run that was cancelled, released or restored, or has no attempts left, is not retried.
+        return "yes: a repeat is harmless, so work that is cut off or lost can be retried"
     return "no: only a failure that asks for it is retried"
 
 

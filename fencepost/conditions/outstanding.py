@@ -11,7 +11,7 @@ from fencepost.models.outstanding import OutstandingGroupForm
 
 NAME: Final = "outstanding"
 _LIST: Final = Link(
-    "`fencepost runs --outstanding` lists the commands that run or resolve each",
+    "`fencepost runs --outstanding` says how to run or resolve each",
     "Run or resolve it",
     "runs?outstanding=true",
 )
@@ -19,7 +19,7 @@ _CAUSES: Final = {
     "ended": "Required work is outstanding: {}.",
     "upstream": "Required work is outstanding, because its upstream has no recorded success: {}.",
     "unknown": "Required work is outstanding, and its outcome is unknown: {}.",
-    "rerunning": "Required work is outstanding, and is being run again: {}.",
+    "rerunning": "Required work is outstanding, and its rerun or backfill has not finished: {}.",
 }
 
 catalog: Final = Catalog()

@@ -367,8 +367,8 @@ def next_steps(restored: Restored, started: Sequence[str] = ()) -> str:
     placement = restored.placement
     runs = ", ".join(f"{count} {state}" for state, count in restored.runs.items()) or "none"
     jobs = f"  scheduled one-off jobs: {restored.scheduled_jobs}; they run even if they were cancelled or postponed after the backup"
-    if not restored.frozen:
-        jobs += " (to review them first, repeat the restore with --freeze)"
+    definitions = "  schedules run as the backup defines them, even if they were edited, disabled or deleted since"
+    freeze_hint = "" if restored.frozen else " (to review them first, repeat the restore with --freeze)"
     paused = (
         f"  required work that stays paused: {', '.join(restored.paused_required)};"
         " if its pause had ended since the backup, run `fencepost enable` again"
@@ -379,7 +379,8 @@ def next_steps(restored: Restored, started: Sequence[str] = ()) -> str:
         f"  schedules: {restored.schedules}; newest change: {format_timestamp(restored.changed_ms)}",
         f"  unfinished runs: {runs}",
         f"  occurrences due between the backup and {restored_at} may have run, and are skipped unless they are webhooks",
-        *([jobs] if restored.scheduled_jobs else []),
+        *([definitions + freeze_hint] if restored.schedules else []),
+        *([jobs + freeze_hint] if restored.scheduled_jobs else []),
         *([paused] if restored.paused_required else []),
         *(f"  moved aside: {old}" for old in restored.aside),
         *(f"  updated addresses: {file}" for file in placement.texts),
@@ -388,6 +389,7 @@ def next_steps(restored: Restored, started: Sequence[str] = ()) -> str:
         *([_RESOLVE_ALERTS] if restored.uses_pagerduty else []),
         *(f"  {step}" for step in placement.next_steps(restored.data_dirs, is_started=bool(started))),
         *([_RECONNECT_WORKERS] if placement.config.voters != placement.old_urls else []),
+        "  apply your schedule files again, if they have changed since the backup",
         "  fencepost unknown    # lists the runs that need an attestation",
         "  fencepost runs --outstanding   # lists the required work that has no recorded success",
         *(["  fencepost unfreeze   # after repeating the changes made since the backup"] if restored.frozen else []),

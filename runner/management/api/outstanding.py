@@ -156,7 +156,7 @@ def _advise(db: sqlite3.Connection, schedule: Schedule, record: Run | SkipRange,
         note = "It may have run, and may still be running. Attest it first: `fencepost unknown` prints the command."
         return _Advice(note, may_have_run=True)
     if record.state not in TERMINAL:
-        return _Advice("It is being run again.")
+        return _Advice("Its rerun or backfill has not finished.")
     return _advise_redelivery(db, record) if record.is_delivery else _advise_rerun(db, record, is_running)
 
 

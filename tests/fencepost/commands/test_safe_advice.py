@@ -374,6 +374,26 @@ async def test_a_range_that_may_be_partly_done_says_to_check_each_day_before_it_
     assert warned == [is_in_doubt and last_day > 0] * 3
 
 
+async def test_the_backfill_of_a_day_that_never_launched_is_not_called_a_repeat():
+    site, _ = await bank_with()
+    site.skip(six(0), six(0))
+    assert (await site.cli((await advice(site)).command)).code is Exit.DONE
+    for command in ("runs --outstanding", "status"):
+        printed = (await site.cli(command)).out
+        assert "rerun or backfill has not finished" in printed
+        assert "again" not in printed
+
+
+async def test_show_promises_no_retry_of_an_idempotent_run_from_a_backup():
+    site, _ = await bank_with(daily(idempotent=True))
+    run_id = site.launch(site.due(six(0)))
+    restore(site.db, Restore(2, site.clock.now_ms, "olga", "gone"))
+    site.live.machine.clear_caches()
+    printed = (await site.cli(f"show {run_id}")).out
+    assert "a repeat is harmless" in printed
+    assert "is retried" not in printed
+
+
 async def test_a_missed_day_whose_schedule_is_moved_later():
     site, bank = await bank_with()
     site.skip(six(0), six(0))

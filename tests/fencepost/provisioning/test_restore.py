@@ -132,6 +132,18 @@ def test_scheduled_jobs_are_reported_and_a_freeze_holds_them(
         assert (frozen and frozen.by) == ("Rita Meyer" if freeze else None)
 
 
+@pytest.mark.parametrize("freeze", [False, True])
+def test_lost_edits_of_schedules_are_pointed_out_before_the_voters_start(
+    cluster: Path, backup: Path, capsys: pytest.CaptureFixture[str], freeze: bool
+) -> None:
+    back_up_schedule(owned_checkpoint(), cluster, backup)
+    assert restore(backup, cluster, *["--freeze"] * freeze) == 0
+    before_start, after_start = capsys.readouterr().out.split("start all voters")
+    assert "schedules run as the backup defines them, even if they were edited" in before_start
+    assert ("repeat the restore with --freeze" in before_start) != freeze
+    assert "apply your schedule files again" in after_start.partition("fencepost unfreeze")[0]
+
+
 def test_required_work_that_stays_paused_is_named(
     cluster: Path, backup: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
