@@ -3,8 +3,10 @@
 A command that exits with 0 and no warning changes nothing that it was not asked to, and repeats or drops no period.
 """
 
+import math
 from collections import defaultdict
 
+from tests.explore.simulate.jobs.oracle import UNCONFIRMED_S
 from tests.explore.simulate.operations.timetable import timestamp
 from tests.explore.simulate.pairs.history import span_s
 from tests.explore.simulate.pairs.oracle import DEPENDANT, SCHEDULE, SUCCEEDED
@@ -33,10 +35,12 @@ class QuietCommands:
 
     Args:
         keeps_history: retention deletes no record during the plan, so a missing one shows a loss.
+        timeout_s: of each run, if it has one.
     """
 
-    def __init__(self, oracle, now_s, *, keeps_history):
+    def __init__(self, oracle, now_s, *, keeps_history, timeout_s):
         self._oracle, self._now_s, self._keeps_history = oracle, now_s, keeps_history
+        self._timeout_s = timeout_s
         self._first_period = self._period_of(now_s() + oracle.intent.timetable.until_next_s(now_s()))
         self._stopped_since = None  # the period in which an operator stopped the schedule
         self._stopped_periods, self._excused_periods = set(), set()
@@ -124,10 +128,14 @@ class QuietCommands:
         for row in _occurrences(listing, SCHEDULE):
             blockers = [each for each in requested if each.run_id == row.get("blocked_by")]
             due_s = span_s(row)[0]
-            # Behind a run that is Cancelling, the overlap policy applies.
-            is_displaced = any(each.started_s < due_s < min(each.ended_s, each.cancelled_s) for each in blockers)
+            is_displaced = any(each.started_s < due_s < self._active_until_s(each) for each in blockers)
             violation = f"rule 4: a rerun or backfill displaced a live occurrence: {row['scheduled_for']}"
             self._oracle.require(not is_displaced, violation)
+
+    def _active_until_s(self, execution):
+        """Return when a run ended, or became Cancelling or Unknown. Behind those, the overlap policy applies."""
+        unknown_s = execution.started_s + (self._timeout_s or math.inf) + UNCONFIRMED_S
+        return min(execution.ended_s, execution.cancelled_s, unknown_s)
 
     def _check_dependant(self, listing, launches):
         """Require a run of the dependant after each success, or a skip if it was paused."""

@@ -175,7 +175,10 @@ class PairScenario(Deployment):
             await self.operator.deploy_tenant()
         await self.operator.set_up()
         self._quiet_commands = QuietCommands(
-            self.oracle, self.cluster.now_s, keeps_history=not {"keep", "retention"} & project.policies.keys()
+            self.oracle,
+            self.cluster.now_s,
+            keeps_history=not {"keep", "retention"} & project.policies.keys(),
+            timeout_s=settings.get("timeout_s"),
         )
         await self.operator.submit(JOB, delay_s)
         await self.do_backup("old")
