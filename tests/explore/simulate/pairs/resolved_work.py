@@ -69,7 +69,18 @@ class ResolvedWork:
         self._oracle.counts[f"resolutions: {outcome or 'undo'}"] += 1
         self._log.append((name, first_s or 0, last_s or 0, outcome))
 
+    def _exclude_new_time(self, work):
+        """Record that a work is not resolved if it only lies between the times of a range, as after a retiming."""
+        if work in self.decisions.runs or work not in self:
+            return
+        name, at_s = occurrence_of(work)
+        period_s = self._oracle.intent.timetable.period_s
+        starts_s = [first for each, first, last, _ in self.decisions.ranges if each == name and first <= at_s <= last]
+        if all((at_s - first_s) % period_s for first_s in starts_s):
+            self.decisions.runs[work] = None
+
     def requested(self, command, work, overrides):
+        self._exclude_new_time(work)
         if (outcome := self.outcome_of(work)) is None or command.startswith("submit"):
             return
         self._oracle.require(command == "rerun", f"invariant 29: `{command}` queued resolved work: {work}")
@@ -81,6 +92,7 @@ class ResolvedWork:
         self.decisions.rerun -= set(works)
 
     def launched(self, work):
+        self._exclude_new_time(work)
         if work in self:
             self._oracle.require(work in self.decisions.rerun, f"invariant 29: resolved work launched: {work}")
             self.decisions.rerun.discard(work)

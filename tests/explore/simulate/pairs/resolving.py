@@ -104,13 +104,25 @@ class Resolver:
             if item is None:
                 return
             tried.add(line := item["run_command"])
-            outcome = await self._command(line.removeprefix("fencepost ").replace("TEXT", "checked"))
+            outcome = await self._run_printed(line.removeprefix("fencepost ").replace("TEXT", "checked"))
             queued = self._queued_by(outcome, await self._scenario.read_history())
             is_waiting = self._scenario.is_waiting_for_workers()
             self._oracle.require(queued or is_waiting, f"invariant 29: a printed command ran nothing: {line}")
             for work in queued:
                 self._oracle.requested(shlex.split(line)[1], work, {UNKNOWN} if item["may_have_run"] else ())
             self._oracle.counts["printed commands"] += 1
+
+    async def _run_printed(self, command):
+        """Run a command, and once more if it failed after waiting for workers, although that wait should be over.
+
+        The owner ends that wait at its next turn. Turns are much rarer here than by default, so the CLI can give up.
+        """
+        outcome = await self._command(command)
+        has_given_up = not outcome.succeeded and any("so that workers can report" in each for each in outcome.output)
+        if not has_given_up or self._scenario.is_waiting_for_workers():
+            return outcome
+        await self._scenario.do_wait(0)
+        return await self._command(command)
 
     def _queued_by(self, outcome, history):
         if not outcome.succeeded:
