@@ -51,7 +51,9 @@ def test_doctor_before_start_while_running_and_without_a_majority(tmp_path: Path
         speaker = next(file for file, check in found if check == "quorum")
         assert {"clocks", "versions", "voters"} <= {check for file, check in found if file == speaker}
         cluster.kill("worker", "node1", "node2")
-        found = wait_for("the doctor to miss them", lambda: doctor(1))
+        # A leader's reads wait for a command in flight, and under STABLE_OWNER that outlasts the doctor's timeout.
+        wait_for("node3 not to lead", lambda: (status := cluster.json("status")) and status["role"] != "leader")
+        found = doctor(1)
         assert found["node3.toml", "quorum"] == {"wrong"}
         assert found["node1.toml", "ports"] == found["worker.toml", "process"] == {"wrong"}, "they were killed"
         assert found["operator.toml", "voters"] == {"good"}
