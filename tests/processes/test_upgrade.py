@@ -363,6 +363,7 @@ CHARGES = {
     "use_additions_of_0_5": ["11"],
     "use_additions_of_0_6": ["-13", "13"],
     "use_additions_of_0_7": ["-14", "-15"],
+    "use_additions_of_0_8": ["-16", "-16", "-17", "-17"],
 }
 """The orders that each program of `shop_client.py` charges."""
 FIRST_PROGRAM, *OTHER_PROGRAMS, LAST_PROGRAM = CHARGES

@@ -8,6 +8,7 @@ import msgspec
 from fencepost.cluster import messages as voters
 from fencepost.cluster.entry import COMPARE, CONFIGURE, NO_OP, REGULAR, Change, encode_change, encode_version_raise
 from fencepost.worker import protocol as workers
+from fencepost.worker.protocol.adoption import PodSummary
 from fencepost.worker.protocol.history import HistoryMark, RollbackProof, Witnessed
 from fencepost.worker.protocol.left_out import LeftOut
 from fencepost.worker.protocol.offers import OfferRequest, Offers
@@ -24,8 +25,8 @@ def between_voters() -> Iterator[voters.Message]:
     change = Change("node2", "d" * 32, {"node1": "a" * 32, "node2": "b" * 32})
     entries = (REGULAR + b"command", NO_OP, encode_version_raise(2), CONFIGURE + encode_change(change), COMPARE)
     digest = bytes(range(32))
-    yield voters.VoterStatus(7, 1, low=True, doubts=True, disk_bytes=(3, 2, 1))
-    yield voters.Append(7, 6, 2, tuple((3, entry) for entry in entries))
+    yield voters.VoterStatus(7, 1, low=True, doubts=True, disk_bytes=(3, 2, 1), version_without_hold=2, slow_sync_ms=9)
+    yield voters.Append(7, 6, 2, tuple((3, entry) for entry in entries), busy_ms=9)
     yield voters.Matched(7)
     yield voters.Conflict(5)
     yield voters.Alive()
@@ -84,6 +85,11 @@ def with_workers() -> Iterator[Any]:
         workers.CannotTell(**of, alive=True),
         workers.Quiet(**of),
         workers.Quiet(**of, interrupted=workers.Interruption("succeeded", 2), in_flight=True),
+        workers.Finish(**of, succeeded=False, reason="raised", ended_ms=2, failure_kind="retry_requested"),
+        workers.Finish(
+            **of, succeeded=False, reason="timeout", ended_ms=2, failure_kind="cut_off", forbids_repeat=True
+        ),
+        workers.CannotTell(**of, process_exited=True),
     ]
     assert {*map(type, reports)} == {*get_args(workers.AnyReport)}
     claims = [
@@ -100,20 +106,22 @@ def with_workers() -> Iterator[Any]:
     own_pod = WorkerPod("apps", "shop-1", "uid-1", "worker")
     poll = msgspec.structs.replace(poll, left_out=LeftOut("macOS", ("render",)), pod=own_pod)
     mark, sightings = HistoryMark(1, 4, 5, 7, "signed"), [workers.Sighting("r7", 1, "x7", adopts=True)]
+    untracked = PodSummary("jobs", "report-1", "demo", "report", "Failed", 3, is_marked=True, is_deleted=False)
+    sightings.append(workers.Sighting("r5", 1, "x5", adopts=False, pod=untracked))
     witnessed = Witnessed(4, 7, mark, RollbackProof("claim", "r1", 1))
     yield msgspec.structs.replace(
         poll, host="web-1", witnessed=witnessed, resources=Resources(1, 2, 3), sightings=sightings
     )
     stops, wanted = [workers.Stop("r8", 1)], [workers.OutputWanted("q", "r9", 1, "out", 7)]
-    claims[2] = msgspec.structs.replace(claims[2], is_last_attempt=True)
+    claims[2] = msgspec.structs.replace(claims[2], is_last_attempt=True, idempotent=False)
     reply = workers.PollReply(
         1, "node1", 4, "c", 1, claims, stops, retired=True, wanted=wanted, relist=True, urls=["https://node1.example"]
     )
-    reply = msgspec.structs.replace(reply, makes_offers=True)
+    reply = msgspec.structs.replace(reply, makes_offers=True, allows_pacing=True, released=["x5"])
     orphans = [workers.Orphan(claims[4].binding, "remote", 1, "x7", claims[4], stop_requested=True)]
     adoption = {"orphans": orphans, "adopted": orphans, "resolved": sightings}
     yield msgspec.structs.replace(reply, mark=mark, rollback=True, reads_slot_updates=True, pause_s=1.5, **adoption)
-    yield workers.Permits(1, 5, [workers.PermitRequest(claims[0].binding, "x")], "c", 1)
+    yield workers.Permits(1, 5, [workers.PermitRequest(claims[0].binding, "x", idempotent=False)], "c", 1)
     yield workers.Fences(1, 6, [workers.FenceRequest(claims[0].binding)], "c", 1)
     slot_update = workers.SlotUpdate("i", "l", 2, 4, taken, unlisted=[workers.AttemptRef("r6", 1)])
     offered = [workers.PermitRequest(claims[0].binding, "x", offered=True)]

@@ -52,6 +52,9 @@ SUITES = (
     *(f"tests/runner/management/test_{name}.py" for name in ("repaired_rules", "replaced_dependants", "resolving")),
     *(f"tests/runner/management/test_{name}.py" for name in ("resolved_alerts", "runs_behind_reruns")),
     *(f"tests/fencepost/commands/test_{name}.py" for name in ("dependent_work", "stored_refusals")),
+    *(f"tests/runner/owner/test_{name}.py" for name in ("idempotent", "retry_now")),
+    *(f"tests/runner/management/test_{name}.py" for name in ("idempotent", "late_alerts", "stopped_work")),
+    *(f"tests/fencepost/commands/test_{name}.py" for name in ("held_back_dependants", "retry_now", "safe_advice")),
     "--ignore=tests/runner/checkpoint/test_bounded_apply.py",
 )
 MAX_LOG_BYTES = 60_000
@@ -97,6 +100,10 @@ def refund():
 @fencepost.task("shop.wait")
 def wait():
     raise fencepost.RetryLater(86_400)
+
+@fencepost.task("shop.pay", idempotent=False)
+def pay(is_busy: bool):
+    raise fencepost.RetryLater(3_600) if is_busy else ConnectionError("the reply was lost")
 """
 OFFERED_RUN_ID = "01900000-0000-7000-8000-00000000000f"
 KEPT = {"namespace": "demo", "retention": timedelta(days=3650)}
@@ -205,6 +212,18 @@ cron = "0 0 29 2 *"
 required = true
 retention = "3650d"
 command.argv = ["false"]
+"""
+NOT_IDEMPOTENT = """
+[[schedule]]
+namespace = "demo"
+name = "transfer"
+manual = true
+idempotent = false
+required = true
+required_within = "30d"
+retention = "3650d"
+retry = { attempts = 3, backoff = "1h", max = "1h", on_exit_codes = [75] }
+command.shell = '[ "$FENCEPOST_ATTEMPT" != 1 ] || exit 75'
 """
 LEAP_DAY = ("--from", "2024-02-29T00:00:00Z", "--to", "2024-02-29T00:00:00Z")
 
@@ -324,6 +343,22 @@ def leave_required_work(cluster):
     }
 
 
+def leave_declared_work(cluster):
+    """Leave work under `idempotent = false`: a run and a job that retry within two hours, and a job that must not."""
+    cluster.apply(NOT_IDEMPOTENT)
+    options = {"idempotent": False, "retry": {"attempts": 3}, **KEPT}
+    with fencepost.Client.from_config(cluster.dir / "operator.toml") as client:
+        runs = {"listed_exit": client.trigger("demo/transfer").run_id}
+        for name, is_busy in (("asked", True), ("lost_reply", False)):
+            runs[name] = client.submit("shop.pay", id=name, args={"is_busy": is_busy}, **options).status().run_id
+
+        def has_failed(run_id):
+            return any(attempt.state == "Failed" for attempt in client.get_run(run_id).attempts)
+
+        wait_for("the first attempts", lambda: all(map(has_failed, runs.values())))
+    return {name: cluster.json("show", run_id) for name, run_id in runs.items()}
+
+
 def store_refusal(cluster):
     """Return the arguments of a request for an unknown schedule, whose refusal is stored under its key."""
     words = ["backfill", "demo/absent", *LEAP_DAY, "--key", fencepost.new_key()]
@@ -369,6 +404,7 @@ def record_cluster(folder, out):
         write_json(out / "secrets.json", print_secrets(cluster))
         write_json(out / "required.json", leave_required_work(cluster))
         write_json(out / "refusal.json", store_refusal(cluster))
+        write_json(out / "declared.json", leave_declared_work(cluster))
         runs = [
             trigger(cluster, "succeeds", "Succeeded"),
             trigger(cluster, "fails", "Failed"),

@@ -52,13 +52,15 @@ class Terminal:
 
     def _argv(self, line):
         program, *words = shlex.split(line)
+        if program == "curl":
+            return [program, *words]
         if program == "fencepost":
             return [*(fencepost_on_reserved_ports() if words[0] == "dev" else FENCEPOST), *words]
         return [sys.executable, *([] if program == "python" else ["-m", program]), *words]
 
-    def run(self, line, exit_code=0, stdin=""):
+    def run(self, line, exit_code=0, stdin="", timeout_s=HANG_S):
         """Check a command's exit code, and return its standard output."""
-        options = {"capture_output": True, "text": True, "timeout": HANG_S, "input": stdin}
+        options = {"capture_output": True, "text": True, "timeout": timeout_s, "input": stdin}
         done = subprocess.run(self._argv(line), cwd=self.folder, env=self.env, check=False, **options)
         assert done.returncode == exit_code, f"{line}: exit code {done.returncode}: {done.stdout}{done.stderr}"
         return done.stdout

@@ -185,6 +185,26 @@ def use_additions_of_0_7(config):
         assert not client.resolve_range("shop/leap", "undo", because="it was not done", **span).changed
 
 
+def use_additions_of_0_8(config):
+    """Call what release 0.8.0 added, on a cluster as for `use_everything`."""
+    with fencepost.Client.from_config(config) as client:
+        payment = {"idempotent": False, "required": True, "required_within": "1h", "retry": {"attempts": 3}, **SHOP}
+        failed = client.submit("shop.charge", id="Payment", args={"order": -16}, **payment).wait(WAIT_S)
+        (run,) = client.runs(outstanding=True, **SHOP)
+        assert (failed.state, len(client.get_run(run.run_id).attempts)) == ("Failed", 1)
+        assert run.outstanding.action.caution
+        assert not client.rerun_many(prefix="Payment", **SHOP).changed
+        assert len(client.rerun_many(prefix="Payment", may_have_run=True, **SHOP).changed) == 1
+        assert len(client.wait(run.run_id, WAIT_S).attempts) == 2
+
+        harmless = {"idempotent": True, "retry": {"attempts": 2, "backoff": "1h", "max": "1h"}, **SHOP}
+        job = client.submit("shop.charge", id="Harmless", args={"order": -17}, **harmless)
+        while not client.rerun_many(prefix="Harmless", state="Pending", **SHOP).changed:
+            with pytest.raises(fencepost.WaitTimeout):
+                job.wait(0.2)
+        assert job.wait(WAIT_S).state == "Failed"
+
+
 def submit_orders(config):
     """Submit a few jobs each second until standard input is closed; wait for them, and print their number."""
     with fencepost.Client.from_config(config, timeout=WAIT_S) as client:
@@ -206,6 +226,7 @@ if __name__ == "__main__":
         use_additions_of_0_5,
         use_additions_of_0_6,
         use_additions_of_0_7,
+        use_additions_of_0_8,
     )
     programs = {each.__name__: each for each in (use_everything, *additions, submit_orders)}
     programs[sys.argv[1]](sys.argv[2])

@@ -107,6 +107,14 @@ VERSION_7_COMMANDS = (
     *(f"resolve ops/payout {LEAP_DAY} --done --because paid", f"resolve ops/none {LEAP_DAY} --done --because x"),
     *("cancel --schedule ops/payout --backfilled --dry-run --json", "delete ops/payout"),
 )
+VERSION_8_COMMANDS = (
+    *("show ops/transfer --json", "show $unpaid --json", "why ops/transfer --json"),
+    "runs --outstanding --schedule ops/transfer --json",
+    *("rerun --schedule ops/transfer --dry-run --json", "rerun --schedule ops/transfer"),
+    "rerun --schedule ops/transfer --may-have-run --dry-run --json",
+    *("rerun $unpaid --state Pending", "rerun --schedule ops/transfer --state Pending --dry-run --json"),
+    *("rerun $unpaid", "backup --into backups --unrecorded"),
+)
 CORRECTED_DEFAULTS = {
     "rerun --namespace ops --ended-since 1d --dry-run --json": " --state Failed --state Quiesced",
 }
@@ -239,6 +247,12 @@ def observed(build, folder):
                 names["failed"] = cluster.wait_state("payout", "Failed")
                 yield from wait_for("the metric", lambda: [each for each in _metrics(cluster) if "outstanding" in each])
                 yield from _commands(cluster, VERSION_7_COMMANDS, expand)
+            if version >= 8:
+                declared = 'required = true\nrequired_within = "1h"\nidempotent = false'
+                cluster.define(schedule("transfer", '["false", "x"]', more=declared, when='cron = "0 0 29 2 *"'))
+                cluster.cli("trigger", "ops/transfer")
+                names["unpaid"] = cluster.wait_state("transfer", "Failed")
+                yield from _commands(cluster, VERSION_8_COMMANDS, expand)
 
 
 def _run_command(cluster, words):

@@ -86,6 +86,11 @@ class Note(pydantic.BaseModel):
 def note(note: Note, data: bytes):
     received = [note.model_dump(exclude_unset=True), note.id.version, note.author, data.hex()]
     pathlib.Path("noted.json").write_text(json.dumps(received))
+
+@fencepost.task("shop.pay", idempotent=False)
+def pay(run, is_busy: bool):
+    with open("payments", "a") as file:
+        print(run.job_id, file=file)
 """
 
 
@@ -109,6 +114,32 @@ def assert_corrected_rerun_runs(cluster, run_id):
     """The rerun was queued with its schedule's corrected command, and never expires."""
     wait_for("the rerun", lambda: cluster.json("show", run_id)["state"] == "Succeeded")
     assert [each["exit_code"] for each in cluster.json("show", run_id)["attempts"]] == [5, 0]
+
+
+def assert_requested_retries_run(cluster, release):
+    """Work that was `false` all along gets the retry that it asked for. The job that lost its reply gets none."""
+    run_ids = {name: run["run_id"] for name, run in declared_runs(release).items()}
+
+    def attempts(name):
+        return [each["state"] for each in cluster.json("show", run_ids[name])["attempts"]]
+
+    wait_for("the retries", lambda: attempts("asked") == attempts("listed_exit") == ["Failed", "Succeeded"])
+    assert attempts("lost_reply") == ["Failed"]
+    assert (cluster.folder / "payments").read_text() == "asked\n"
+
+
+def declared_runs(release):
+    return json.loads((fixtures_of(release) / "declared.json").read_text())
+
+
+def assert_version_8_features_kept(cluster, release):
+    """Check a schedule's declarations, and that a bulk rerun passes over the job that may have paid."""
+    (transfer,) = cluster.json("show", "demo/transfer")["schedules"]
+    assert (transfer["idempotent"], transfer["required_within_s"]) == (False, 30 * 86_400)
+    done = cluster.cli("rerun", "--namespace", "demo", "--task", "shop.pay")
+    assert "--may-have-run" in done.stdout + done.stderr
+    lost_reply = declared_runs(release)["lost_reply"]
+    assert summary(cluster.json("show", lost_reply["run_id"])) == summary(lost_reply)
 
 
 def assert_version_7_features_kept(cluster, release, saved):
@@ -227,6 +258,9 @@ def test_a_cluster_continues_from_the_data_folders(tmp_path, monkeypatch, releas
             assert_computed_default_delivered(cluster)
         if CLUSTER_VERSIONS[release] >= 7:
             assert_version_7_features_kept(cluster, release, saved)
+        if CLUSTER_VERSIONS[release] >= 8:
+            assert_requested_retries_run(cluster, release)
+            assert_version_8_features_kept(cluster, release)
 
 
 @pytest.mark.parametrize("release", CLUSTER_VERSIONS)
@@ -250,3 +284,5 @@ def test_a_cluster_is_restored_from_the_backup(tmp_path, monkeypatch, release):
             assert_version_5_features_kept(cluster, release)
         if CLUSTER_VERSIONS[release] >= 7:
             assert_version_7_features_kept(cluster, release, saved)
+        if CLUSTER_VERSIONS[release] >= 8:
+            assert_version_8_features_kept(cluster, release)

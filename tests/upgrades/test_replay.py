@@ -33,6 +33,7 @@ PINNED = {
     "releases/75f278d1": "33c84e873d50ac3913caa963bd7a56021f0d551c96de42eb44e9ec546c91d9c7",
     "releases/c7c48549": "60e2602993dc9c6c191d2d5741251e1641600d4fdf2e5cda518f9a02757989b6",
     "releases/511af674": "0ebcea39d46f2aa1473708d31931fa9ff25a112baa22426ed857f631e1ceb437",
+    "releases/fdecfd0a": "3fdbe1ee1540243b375a3a72985129f592db5e344030dab95091f2ffeed7e354",
 }
 """The SHA-256 of each folder's checksum list. Add a line for a new release; never change one."""
 
@@ -173,8 +174,32 @@ def test_replay_detects_a_behavior_missing_from_version_7(monkeypatch, feature, 
 
 
 @pytest.mark.parametrize(
+    ("feature", "prefix"),
+    [
+        (Feature.IDEMPOTENT_WORK, "test_idempotent::"),
+        (Feature.SHARED_TARGETS, "scenarios::backfill_before_a_dependants_creation"),
+        (Feature.UNSPLIT_RANGES, "scenarios::failure_inside_an_unsplit_range"),
+        (Feature.UNSTARTED_RUNS_FOLLOW, "scenarios::edit_after_a_permit_that_started_nothing"),
+    ],
+)
+def test_replay_detects_a_behavior_missing_from_version_8(monkeypatch, feature, prefix):
+    monkeypatch.setattr(feature, "since", 9)
+    with pytest.raises(AssertionError, match=r": (result|rows) of"):
+        assert_same_replay(logs_of("0.8.0"), prefix)
+
+
+@pytest.mark.parametrize(
     ("release", "count"),
-    [("0.1.0", 34), ("0.2.0", 40), ("0.3.0", 43), ("0.4.0", 48), ("0.5.0", 49), ("0.6.0", 49), ("0.7.0", 53)],
+    [
+        ("0.1.0", 34),
+        ("0.2.0", 40),
+        ("0.3.0", 43),
+        ("0.4.0", 48),
+        ("0.5.0", 49),
+        ("0.6.0", 49),
+        ("0.7.0", 53),
+        ("0.8.0", 54),
+    ],
 )
 def test_the_logs_cover_every_operation_type(release, count):
     structs = json.loads((fixtures_of(release) / "formats.json").read_text())["structs"]

@@ -1,7 +1,7 @@
 """The tutorials and Python examples of each release since 0.4.0 keep their effects and exit codes.
 
-The gate runs all pages of the previous release on the current build. The release check adds the earlier releases'
-pages, and runs the same assertions on each release's own build, which shows that the expected values are the release's.
+The gate runs the last released form of each example on the current build. The release check adds the earlier
+forms, and runs the same assertions on each release's own build, which shows that the expected values are the release's.
 Only what a page leaves to its reader is added here.
 """
 
@@ -18,7 +18,7 @@ import pytest
 
 from tests.support.processes import ROOT, Cluster, free_base_port, wait_for
 from tests.support.receiver import write_secret
-from tests.support.releases import CLUSTER_VERSIONS, PREVIOUS, release_build
+from tests.support.releases import CLUSTER_VERSIONS, release_build
 from tests.upgrades.shipped import Shipped, Terminal, pages_with_examples, write
 
 pytestmark = [pytest.mark.host, pytest.mark.processes]
@@ -48,7 +48,7 @@ DATABASES = {"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": "db"}}
 def pages_on_builds(releases):
     """Yield the pages of each release with this build and with their own. The gate runs the newest on this build."""
     for release in releases:
-        marks = pytest.mark.gate if release == PREVIOUS else ()
+        marks = pytest.mark.gate if release == releases[-1] else ()
         yield pytest.param((release, "current"), id=f"{release}-on-current", marks=marks)
         yield pytest.param((release, release), id=release)
 
@@ -130,7 +130,8 @@ def sql(terminal, statement):
 @pytest.mark.gate
 @pytest.mark.parametrize("release", RELEASES)
 def test_every_guide_with_a_python_example_is_run_here(release):
-    named = set(re.findall(r'shipped\("(.*?)"\)', (ROOT / "tests/upgrades/test_shipped_examples.py").read_text()))
+    tests = "".join(path.read_text() for path in (ROOT / "tests/upgrades").glob("test_shipped_*.py"))
+    named = set(re.findall(r'shipped\("(.*?)"\)', tests))
     guides = pages_with_examples(release, "python", "README.md", "docs/start", "docs/jobs", "docs/operate")
     assert set() < guides <= named
 
@@ -236,11 +237,44 @@ for closed, busy in ((True, False), (False, True), (False, False)):
 """
 
 
+@pytest.mark.parametrize("versions", list(pages_on_builds(RELEASES[:4])), indirect=True)
 def test_retries(tmp_path, build, shipped):
     task, _ = shipped("docs/jobs/retries-and-timeouts.md").python  # the other is one line of prose
     write(tmp_path / "payouts.py", f"import fencepost\n{task}{PAYOUTS}")
     outcomes = Terminal(tmp_path, build).run("python payouts.py").splitlines()
     assert outcomes == ["Failed permanent 1 0", "Failed raised 5 8", "Succeeded None 1 0"]
+
+
+BANK = """
+class Busy(Exception): pass
+
+requests = []
+
+def pay(order):
+    requests.append(order)
+    if requests.count(order) == 1:
+        raise Busy if order == 1 else ConnectionError
+
+def refund(order, idempotency_key):
+    pay(idempotency_key)
+"""
+PAY_AND_REFUND = """
+client = fencepost.testing.Client()
+for order, task in enumerate((payout, payout, refund), 1):
+    bank.requests.clear()
+    done = client.submit(fencepost.call(task, order=order), namespace="shop", id=str(order)).wait()
+    print(done.state, len(bank.requests))
+"""
+
+
+@pytest.mark.parametrize("versions", list(pages_on_builds(RELEASES[4:])), indirect=True)
+def test_retries_of_declared_work(tmp_path, build, shipped):
+    """The bank is busy for the first payout. Its first reply to the second, and to the refund, is lost."""
+    shipped("docs/jobs/retries-and-timeouts.md").write_files(tmp_path)
+    write(tmp_path / "shop" / "bank.py", BANK)
+    write(tmp_path / "payments.py", PAY_AND_REFUND)
+    outcomes = Terminal(tmp_path, build).run("python payments.py").splitlines()
+    assert outcomes == ["Succeeded 2", "Failed 1", "Succeeded 2"]
 
 
 OBSERVED = f"""
@@ -461,6 +495,7 @@ print(outbox.cancel_charge(cancelled.pk))
 """
 
 
+@pytest.mark.parametrize("versions", list(pages_on_builds(RELEASES[:4])), indirect=True)
 def test_the_transactional_outbox(cluster, terminal, shipped):
     write_django_project(terminal.folder, shipped)
     page = shipped("docs/jobs/transactional-outbox.md")

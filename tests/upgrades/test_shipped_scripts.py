@@ -1,7 +1,7 @@
-"""Deployment pipelines, operators' scripts and unit tests that were written from the manual of 0.7.0 keep working.
+"""Deployment pipelines, operators' scripts and unit tests written from the manuals since 0.7.0 keep working.
 
-The gate runs them on the current build. The release check also runs them on 0.7.0, which shows that the expected values
-are that release's. `test_shipped_examples.py` has the tutorials and the guides' Python examples.
+The gate runs them on the current build. The release check also runs them on their own release, which shows that the
+expected values are that release's. `test_shipped_examples.py` has the tutorials and the guides' Python examples.
 """
 
 import json
@@ -17,14 +17,18 @@ from tests.upgrades.shipped import Shipped, Terminal, pages_with_examples, write
 
 pytestmark = [pytest.mark.host, pytest.mark.processes]
 
-RELEASE = "0.7.0"
 STRICT = "--set shop --prune --strict --yes"
 FILE_SETS = 4
 
 
-@pytest.fixture(params=[pytest.param("current", marks=pytest.mark.gate), RELEASE])
-def build(request):
-    return ROOT if request.param == "current" else release_build(RELEASE)
+@pytest.fixture(params=[name for name, version in CLUSTER_VERSIONS.items() if version >= 7])
+def release(request):
+    return request.param
+
+
+@pytest.fixture(params=[pytest.param("current", marks=pytest.mark.gate), "released"])
+def build(request, release):
+    return ROOT if request.param == "current" else release_build(release)
 
 
 @pytest.fixture
@@ -49,10 +53,10 @@ def defined_names(text, kinds=("schedule", "endpoint", "notify", "pool")):
     return {(each.get("namespace"), each["name"]) for kind in kinds for each in tables.get(kind, ())}
 
 
-def schedule_file_sets():
+def schedule_file_sets(release):
     """Divide all of the manual's schedule files into sets in which no name occurs twice."""
-    pages = sorted(pages_with_examples(RELEASE, "toml", "README.md", "docs"))
-    files = [text for page in pages for text in Shipped(RELEASE, page).toml if defined_names(text)]
+    pages = sorted(pages_with_examples(release, "toml", "README.md", "docs"))
+    files = [text for page in pages for text in Shipped(release, page).toml if defined_names(text)]
     sets = [[] for _ in range(FILE_SETS)]
     for text in files:
         if "renamed_from" not in text:  # it has its own test
@@ -69,8 +73,8 @@ def write_schedule_files(folder, texts):
 
 
 @pytest.mark.parametrize("index", range(FILE_SETS))
-def test_every_schedule_file_passes_a_strict_pipeline(cluster, terminal, index):
-    texts = schedule_file_sets()[index]
+def test_every_schedule_file_passes_a_strict_pipeline(cluster, terminal, release, index):
+    texts = schedule_file_sets(release)[index]
     files = write_schedule_files(terminal.folder, texts)
     terminal.run(f"fencepost validate {files}")
     terminal.run(f"fencepost apply {files} {STRICT} --dry-run", exit_code=10)
@@ -81,25 +85,25 @@ def test_every_schedule_file_passes_a_strict_pipeline(cluster, terminal, index):
 
 
 @pytest.mark.gate
-@pytest.mark.parametrize("build", [RELEASE], indirect=True)
-def test_a_strict_pipeline_finds_nothing_to_change_after_the_upgrade(cluster, terminal):
-    Shipped(RELEASE, "docs/start/python.md").write_files(terminal.folder)
-    files = write_schedule_files(terminal.folder, schedule_file_sets()[0])
+@pytest.mark.parametrize("build", ["released"], indirect=True)
+def test_a_strict_pipeline_finds_nothing_to_change_after_the_upgrade(cluster, terminal, release):
+    Shipped(release, "docs/start/python.md").write_files(terminal.folder)
+    files = write_schedule_files(terminal.folder, schedule_file_sets(release)[0])
     deploy = f"fencepost apply --tasks jobs {files} {STRICT}"
     terminal.run(deploy)
     cluster.stop()
     cluster.start("node1")
     cluster.wait_for_owner()
-    wait_for("the new version", lambda: cluster.json("status")["cluster_version"] > CLUSTER_VERSIONS[RELEASE])
+    wait_for("the new version", lambda: cluster.json("status")["cluster_version"] > CLUSTER_VERSIONS[release])
     upgraded = Terminal(cluster.dir, ROOT, FENCEPOST_CONFIG=terminal.env["FENCEPOST_CONFIG"])
     for each in (terminal, upgraded):
         each.run(f"{deploy} --dry-run")  # exits with 10 if anything differs
         each.run(deploy)
 
 
-def test_a_strict_pipeline_renames_and_prunes_required_work(cluster, terminal):
-    (payout,) = Shipped(RELEASE, "docs/reference/required-work.md").toml
-    other, renamed = Shipped(RELEASE, "docs/reference/schedule-file.md").toml
+def test_a_strict_pipeline_renames_and_prunes_required_work(cluster, terminal, release):
+    (payout,) = Shipped(release, "docs/reference/required-work.md").toml
+    other, renamed = Shipped(release, "docs/reference/schedule-file.md").toml
     for text in (other + payout, other, other + payout, other + renamed):
         terminal.run(f"fencepost apply -f - {STRICT}", stdin=text)
         assert {("billing", each["name"]) for each in cluster.json("schedules")} == defined_names(text)
@@ -122,9 +126,9 @@ def mail():
 """
 
 
-def test_bulk_reruns_and_resolutions(cluster, terminal):
-    preview, rerun, cancel = Shipped(RELEASE, "docs/incidents/rerun-and-cancel-in-bulk.md").commands
-    _, resolve_jobs, resolve_days, undo, backfill, _ = Shipped(RELEASE, "docs/reference/resolutions.md").commands
+def test_bulk_reruns_and_resolutions(cluster, terminal, release):
+    preview, rerun, cancel, *_ = Shipped(release, "docs/incidents/rerun-and-cancel-in-bulk.md").commands
+    _, resolve_jobs, resolve_days, undo, backfill, _ = Shipped(release, "docs/reference/resolutions.md").commands
     write(terminal.folder / "shop.py", SHOP)
     with (
         terminal.background("fencepost worker --config worker.toml --tasks shop", stop=signal.SIGTERM),
@@ -139,15 +143,15 @@ def test_bulk_reruns_and_resolutions(cluster, terminal):
         assert mail.status().resolution.outcome == "not_needed"
     assert (terminal.folder / "bank").read_text() == "charged"
 
-    terminal.run("fencepost apply -f -", stdin=Shipped(RELEASE, "docs/reference/required-work.md").toml[0])
+    terminal.run("fencepost apply -f -", stdin=Shipped(release, "docs/reference/required-work.md").toml[0])
     for line in (resolve_days, undo, backfill, cancel):
         terminal.run(line)
     cancelled = json.loads(terminal.run("fencepost runs --state Cancelled --json"))
     assert [run["scheduled_for"] for run in cancelled] == ["2026-12-02T06:00:00Z"]
 
 
-def test_the_calendar_examples_print_what_the_manual_shows(tmp_path, build):
-    page = Shipped(RELEASE, "docs/reference/cron-and-time-zones.md")
+def test_the_calendar_examples_print_what_the_manual_shows(tmp_path, build, release):
+    page = Shipped(release, "docs/reference/cron-and-time-zones.md")
     assert len(page.commands) == 4
     for line in page.commands:
         shown = page.text.partition(f"$ {line}\n")[2].partition("```")[0].partition("$ ")[0]
@@ -211,8 +215,8 @@ def test_triggering_listing_and_rerunning_beside_outstanding_work(client):
 """
 
 
-def test_unit_tests_pass_with_warnings_as_errors(tmp_path, build):
-    alias, lifespan, _ = Shipped(RELEASE, "docs/reference/python-tasks.md").python
-    (submit_many,) = Shipped(RELEASE, "docs/reference/jobs.md").python
+def test_unit_tests_pass_with_warnings_as_errors(tmp_path, build, release):
+    alias, lifespan, _ = Shipped(release, "docs/reference/python-tasks.md").python
+    (submit_many,) = Shipped(release, "docs/reference/jobs.md").python
     write(tmp_path / "test_jobs.py", UNIT_TESTS.format(alias=alias, lifespan=lifespan, submit_many=submit_many))
     assert "6 passed" in Terminal(tmp_path, build, PYTEST_DISABLE_PLUGIN_AUTOLOAD="1").run("pytest -W error")
