@@ -49,6 +49,7 @@ from fencepost.models.cluster import StatusForm
 from fencepost.models.common import MAX_ATTESTED
 from fencepost.models.definitions import RetryBody
 from fencepost.models.jobs import JobForm
+from fencepost.models.outstanding import EDITED_SINCE
 from fencepost.models.recovery_advice import RecoveryAdvice, pod_checks
 from fencepost.models.resolutions import DONE, RESOLVABLE
 from fencepost.models.runs import AttemptForm, AttemptInFull, EventForm, RangeForm, ShowForm, UnknownForm
@@ -272,9 +273,9 @@ def _duplicate_warnings(details: ShowForm) -> list[Part]:
         page += ["", not_retried]
     for doubt in _doubts(details):
         page += ["", doubt]
-    has_advice = bool(details.outstanding and details.outstanding.action)  # its note says this too
+    has_advice = bool(details.outstanding and EDITED_SINCE in details.outstanding.note)  # do not say it twice
     if details.definition_changed and details.state in RESOLVABLE and not has_advice:
-        page += ["", "The schedule has been edited since. `fencepost rerun --current` uses its current definition."]
+        page += ["", f"{EDITED_SINCE}. `fencepost rerun --current` uses its current definition."]
     if started := [each.schedule for each in details.dependants or () if each.starts]:
         page += ["", f"A successful rerun also starts {', '.join(started)}."]
     return page

@@ -188,9 +188,10 @@ class Shell:
                 raise
             found = None
         yield
+        is_for_person = not arguments.json and not self.pipes()  # cron would mail a zero
         if found is None:
             self.warn("required runs that are unfinished or Unknown are not listed; see `fencepost status`")
-        elif found.count or found.is_capped or not arguments.json:
+        elif found.count or found.is_capped or is_for_person:
             self.warn(f"{found.summary}; see `fencepost unknown`" if found.unknown else found.summary)
 
     def warn_if_clock_halted(self, arguments: Namespace) -> None:

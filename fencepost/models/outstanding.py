@@ -8,6 +8,7 @@ from fencepost.models.common import UNCHECKED, ActionForm
 
 Stage: TypeAlias = Literal["ended", "upstream", "unknown", "rerunning"]
 """What an outstanding occurrence waits for: a person's decision, its upstream, an attestation, or its rerun."""
+EDITED_SINCE: Final = "The schedule has been edited since"
 _CHECK_EACH: Final = "Check each occurrence, and narrow the range to resolve only those that were done."
 
 
@@ -23,9 +24,11 @@ class OutstandingForm(Struct, frozen=True, kw_only=True):
         until: the last occurrence of a range; null if there is only one.
         state: of the run; `Skipped` for a range.
         reason: reason code for the state.
-        may_have_run: the work may be partly or fully done, because it was cut off or another run may have done it.
+        may_have_run: this work, or other work that its command runs, may be partly or fully done, because it was cut
+            off or another run may have done it.
         note: what to know or do first, in full sentences, including the caution of `action`; may be empty.
-        run_command: runs it; null if it cannot run now, or only with an override.
+        run_command: runs it; null if it cannot run now, needs an override or a choice between two definitions, or
+            another item of the list has the same command.
         resolve_command: records that it was done; null while it cannot be resolved.
         action: `run_command` as fields, with its caution; present if there is one.
     """

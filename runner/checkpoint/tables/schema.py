@@ -485,6 +485,7 @@ _INDEXES: Final = (
     "CREATE INDEX events_of_backups ON events (revision, ordinal) WHERE op = 'backup'",
     "CREATE INDEX events_of_deletions ON events (why, at_ms) WHERE op = 'delete'",
     f"CREATE INDEX events_of_pauses ON events ({FACT_NAME}, revision) WHERE op = 'disable'",
+    f"CREATE INDEX events_of_applies ON events ({FACT_NAME}, at_ms) WHERE op = 'apply'",
     "CREATE INDEX events_of_freezes ON events (revision, ordinal) WHERE op = 'freeze'",
     f"CREATE INDEX events_of_changes ON events (revision, ordinal) WHERE {CHANGES}",
     f"CREATE INDEX events_of_replacements ON events (revision, ordinal) WHERE {REPLACEMENTS}",

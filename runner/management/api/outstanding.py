@@ -6,6 +6,7 @@ gets a note instead, because only a person can check its effects. `forms.caution
 
 import sqlite3
 from collections.abc import Collection, Iterable, Iterator
+from functools import partial
 from itertools import islice
 from typing import Final, NamedTuple
 
@@ -33,6 +34,7 @@ from fencepost.runner.checkpoint.tables.outstanding import TASK_PREFIX, Group
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import format_timestamp, job_id
 from fencepost.runner.management.api.dry_run import UNSENT
+from fencepost.runner.management.api.outstanding_lists import OutstandingPage
 from fencepost.runner.management.api.repeat_evidence import backfill_action, doubt_of_occurrences, doubt_of_run
 from fencepost.runner.management.api.request_kinds import IsStillRunning
 from fencepost.runner.management.api.rerun_advice import EDITED, rerun_action
@@ -64,11 +66,16 @@ _REFUSED_RERUNS: Final = {
 
 
 class _Advice(NamedTuple):
-    """Whether and how an occurrence can be run. The action's caution is not part of `note`."""
+    """Whether and how an occurrence can be run. The action's caution is not part of `note`.
+
+    Attributes:
+        needs_choice: there is no action, but the note has the commands from which a person chooses.
+    """
 
     note: str = ""
     action: ActionForm | None = None
     may_have_run: bool = False
+    needs_choice: bool = False
 
 
 def without_polls(*_: object) -> bool:
@@ -91,9 +98,11 @@ def with_outstanding(
     groups = list(islice(outstanding.groups(db, namespaces), MAX_GROUPS + 1))
     is_cut = {"outstanding": len(keys) > MAX_ITEMS, "outstanding_groups": len(groups) > MAX_GROUPS}
     now_ms = max(wall_ms, queries.head(db).now_ms)
+    records = [outstanding.record_at(db, key) for key in keys[:MAX_ITEMS]]
+    page = OutstandingPage(db, records, partial(describe, db, is_running=is_running))
     return replace(
         form,
-        outstanding=[describe(db, outstanding.record_at(db, key), is_running) for key in keys[:MAX_ITEMS]],
+        outstanding=[item for item in map(page.describe, records) if item],
         outstanding_counts=counts,
         outstanding_groups=list(group_forms(db, groups[:MAX_GROUPS], now_ms, is_running)),
         truncated=sorted([*form.truncated, *(name for name, applies in is_cut.items() if applies)]),
@@ -169,11 +178,14 @@ def _advise_rerun(db: sqlite3.Connection, run: Run, is_running: IsStillRunning) 
     refusal = check_rerun(commit, rerun)
     if refusal is not None and refusal.reason in _REFUSED_RERUNS:
         return _Advice(f"{_REFUSED_RERUNS[refusal.reason]} {_OVERRIDES}", may_have_run=True)
-    action, may_have_run = rerun_action(db, run)
-    if refusal is not None:  # of the other refusals, only this one can apply to an outstanding run
-        return _Advice(_sentences(action.caution, _DELETED), None, may_have_run)
-    if is_listed is None:  # workers poll only the owner, which may refuse the rerun
-        return _Advice(_sentences(action.caution, _ASK_OWNER.format(run.run_id)), None, may_have_run)
+    if refusal is not None or is_listed is None:
+        # Only a deletion remains as a refusal of an outstanding run. Workers poll only the owner, which may refuse too.
+        obstacle = _ASK_OWNER.format(run.run_id) if refusal is None else _DELETED
+        caution, may_have_run = doubt_of_run(db, run)
+        return _Advice(_sentences(caution, obstacle), None, may_have_run)
+    action, may_have_run, needs_choice = rerun_action(db, run)
+    if needs_choice:
+        return _Advice(f"{action.advise('To run the old definition')}.", None, may_have_run, needs_choice=True)
     return _Advice(EDITED if action.current else "", action, may_have_run)
 
 
@@ -273,12 +285,16 @@ def _advise_upstream(
             f"It waits for {name} to succeed for this time; see `fencepost why {name}`. It then needs a backfill,"
             " because its chain is paused or has changed."
         )
+    if advice.needs_choice:
+        return _Advice(
+            f"It waits for {name} to succeed for this time. {name}: {advice.note}", None, advice.may_have_run
+        )
     if (action := advice.action) is None:
         return _Advice(f"It waits for {name} to succeed for this time; see `fencepost why {name}`.")
     own = doubt_of_occurrences(db, schedule, skip.first_ms, skip.last_ms)
     action = replace(action, caution=f"{name}: {action.caution}" if action.caution else own.caution)
     note = f"It waits for {name} to succeed for this time, so the command runs that."
-    return _Advice(_sentences(note, advice.note), action, own.may_have_run)
+    return _Advice(_sentences(note, advice.note), action, own.may_have_run or advice.may_have_run)
 
 
 def _is_started_by(db: sqlite3.Connection, dependant: Schedule, upstream: Schedule, at_ms: int) -> bool:

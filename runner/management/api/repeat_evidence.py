@@ -25,12 +25,13 @@ from fencepost.runner.checkpoint.tables.deliveries import may_have_been_delivere
 from fencepost.runner.checkpoint.tables.nearby_runs import MAX_NEARBY
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import MAX_TIMESTAMP_MS, format_timestamp
+from fencepost.runner.management.api.edit_history import edits_since, removal_ms
 from fencepost.runner.management.forms import caution, lost_work
 from fencepost.runner.management.forms.caution import Doubt, Evidence, Rival
 from fencepost.runner.schedule_spec import Manual
 
 MAX_DEPENDANTS: Final = 64
-"""How many schedules down a chain are searched for manual runs."""
+"""How many schedules down a chain are searched."""
 _OVERLAP_REASONS: Final = frozenset({"overlap", "queue_full", "superseded"})
 
 Span = tuple[int, int]
@@ -80,7 +81,9 @@ def doubt_of_occurrences(db: sqlite3.Connection, schedule: Schedule, first_ms: i
     """Decide about a backfill of the occurrences in an inclusive span that never launched."""
     due_ms = (first_ms, last_ms)
     rival = _find_blocker(db, schedule, due_ms) or _find_overlap(db, schedule.schedule_id, due_ms, [due_ms])
-    return _decide(db, _evidence_for_period(db, queries.head(db), schedule, due_ms, rival))
+    head = queries.head(db)
+    evidence = _evidence_for_period(db, head, schedule, due_ms, rival)
+    return _decide(db, replace(evidence, edits=edits_since(db, schedule, first_ms, head.now_ms)))
 
 
 def backfill_action(
@@ -113,7 +116,7 @@ def needs_single_rerun(commit: Commit, run: Run) -> bool:
 
 
 def _is_idempotent(run: Run, schedule: Schedule) -> bool:
-    """Return whether the run and its schedule both say so. After an edit, the advice runs the current definition."""
+    """Return whether the run and its schedule both say so. After an edit, the advice may run the current definition."""
     return effective_idempotent(run, schedule.spec) is True and schedule.spec.idempotent is True
 
 
@@ -131,10 +134,28 @@ def _evidence_for_period(
     evidence = _evidence_of_schedule(db, head, schedule, since_ms, due_ms[0])
     if evidence.restored_ms is None and _was_due_at_restore(db, head, schedule, due_ms):
         evidence = replace(evidence, restored_ms=head.restored_ms)
+    started, has_more = _find_started_dependants(db, schedule, due_ms)
     return replace(
         evidence,
         rival=_find_manual_run(db, schedule.schedule_id, since_ms) or overlap,
-        dependant_rival=_find_dependant_rival(db, schedule, since_ms, due_ms),
+        removed_ms=removal_ms(db, schedule, *due_ms),
+        dependants={
+            each.spec.qualified_name: _evidence_of_dependant(db, head, each, since_ms, due_ms) for each in started
+        },
+        has_more_dependants=has_more,
+    )
+
+
+def _evidence_of_dependant(
+    db: sqlite3.Connection, head: Head, dependant: Schedule, since_ms: int, due_ms: Span
+) -> Evidence:
+    """Return the evidence for the occurrences that an upstream's success would start. They share its period."""
+    schedule_id = dependant.schedule_id
+    return replace(
+        _evidence_of_schedule(db, head, dependant, since_ms, due_ms[0]),
+        rival=_find_manual_run(db, schedule_id, since_ms) or _find_overlap(db, schedule_id, due_ms, [due_ms]),
+        removed_ms=removal_ms(db, dependant, *due_ms),
+        edits=edits_since(db, dependant, due_ms[0], head.now_ms),
     )
 
 
@@ -254,20 +275,20 @@ def _attempt_span(attempt: Attempt) -> Span:
     return attempt.claimed_ms, attempt.ended_ms or MAX_TIMESTAMP_MS
 
 
-def _find_dependant_rival(db: sqlite3.Connection, upstream: Schedule, since_ms: int, due_ms: Span) -> Rival | None:
-    """Return a manual run of a schedule down the chain that the upstream's success for these times would start."""
+def _find_started_dependants(db: sqlite3.Connection, upstream: Schedule, due_ms: Span) -> tuple[list[Schedule], bool]:
+    """Return the schedules down the chain that a success for these times would start, and whether there may be more."""
+    started = []
     waiting = deque(nearby_runs.dependants(db, *upstream.spec.full_name))
     for _ in range(MAX_DEPENDANTS):
         if not waiting:
-            return None
+            break
         dependant = _schedule(db, waiting.popleft())
         record = queries.run_or_skip_at(db, dependant.schedule_id, due_ms[0])
         if due_ms[0] == due_ms[1] and (isinstance(record, Run) or is_resolved(record)):
             continue  # it is not started again, so neither are its own dependants
-        if (rival := _find_manual_run(db, dependant.schedule_id, since_ms)) is not None:
-            return rival
+        started.append(dependant)
         waiting += nearby_runs.dependants(db, *dependant.spec.full_name)
-    return Rival("manual", None) if waiting else None
+    return started, bool(waiting)
 
 
 def _if_since(at_ms: int | None, since_ms: int) -> int | None:

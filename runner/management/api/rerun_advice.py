@@ -3,34 +3,67 @@
 import sqlite3
 from typing import Final, NamedTuple
 
+from msgspec.structs import replace
+
 from fencepost.models.common import ActionForm
-from fencepost.runner.checkpoint.apply.follow_edit import has_earlier_definition
+from fencepost.models.outstanding import EDITED_SINCE
+from fencepost.runner.checkpoint.apply.follow_edit import current_target, has_earlier_definition
 from fencepost.runner.checkpoint.apply.reopen import check_rerun
 from fencepost.runner.checkpoint.ops import VERSION
 from fencepost.runner.checkpoint.ops.management_ops import Rerun
-from fencepost.runner.checkpoint.records import Run
+from fencepost.runner.checkpoint.records import Run, Schedule
+from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.management.api.dry_run import UNSENT
+from fencepost.runner.management.api.edit_history import edited_keys
 from fencepost.runner.management.api.repeat_evidence import doubt_of_run
+from fencepost.worker.protocol.kinds import kind_of
 
-EDITED: Final = "The schedule has been edited since; --current runs the new definition in place of the old one."
-_KEEPS_DEFINITION: Final = "The schedule has been edited since, but this run can only repeat the old definition."
+EDITED: Final = f"{EDITED_SINCE}; --current runs the new definition in place of the old one."
 
 
 class RerunAdvice(NamedTuple):
-    """A rerun without any override, and whether the work may have run; see `forms.caution.Doubt`."""
+    """A rerun without any override.
+
+    Attributes:
+        may_have_run: see `forms.caution.Doubt`.
+        needs_choice: an edit changed the work, so no script may be given `action`. That runs the old definition, and
+            its caution has the command for the new one.
+    """
 
     action: ActionForm
     may_have_run: bool
+    needs_choice: bool = False
 
 
 def rerun_action(db: sqlite3.Connection, run: Run) -> RerunAdvice:
-    """Return the rerun of a run. After an edit it has `--current`, because the old definition may be why it failed."""
+    """Return the rerun of a run. After an edit of limits alone it has `--current`, because they may be why it failed."""
     commit, (caution, may_have_run) = Commit.read_only(db, 0, VERSION), doubt_of_run(db, run)
-    current = False
-    if has_earlier_definition(commit, run):
-        refusal = check_rerun(commit, Rerun(UNSENT, run.run_id, succeeded=False, despite=None, current=True))
-        current = refusal is None or refusal.reason != "incompatible_definition"
-        if not current:
-            caution = f"{caution or ''} {_KEEPS_DEFINITION}".lstrip()
-    return RerunAdvice(ActionForm(verb="rerun", run_id=run.run_id, caution=caution, current=current), may_have_run)
+    action = ActionForm(verb="rerun", run_id=run.run_id, caution=caution)
+    if not has_earlier_definition(commit, run):
+        return RerunAdvice(action, may_have_run)
+    with_current = replace(action, current=True)
+    keys = _edited_keys(db, run, commit.cache.schedule_of(run))
+    if not keys:
+        return RerunAdvice(with_current, may_have_run)
+    edit = f"{EDITED_SINCE} ({', '.join(keys)})"
+    refusal = check_rerun(commit, Rerun(UNSENT, run.run_id, succeeded=False, despite=None, current=True))
+    if refusal is not None and refusal.reason == "incompatible_definition":
+        choice = f"{edit}, but this run can only repeat the old definition."
+    else:
+        choice = f"{edit}; check which definition is right for this work. To run the new one: `{with_current.command}`."
+    return RerunAdvice(replace(action, caution=f"{caution or ''} {choice}".lstrip()), may_have_run, needs_choice=True)
+
+
+def _edited_keys(db: sqlite3.Connection, run: Run, schedule: Schedule) -> list[str]:
+    """Return the keys by which the current definition would make a run execute or receive something else."""
+    old = queries.verified_target(db, run.schedule_id, run.digest)
+    if old is None:
+        return ["its target"]  # the run's copy is damaged
+    new = current_target(db, run, schedule)
+    if new is not None:
+        return edited_keys(old, new)
+    if run.is_notification or schedule.spec.is_rule:
+        return ["its rule"]  # a notification's target holds its events, so it cannot be compared
+    has_same_kind = kind_of(schedule.spec.target) == run.kind
+    return ["params"] if has_same_kind else edited_keys(old, schedule.spec.target)

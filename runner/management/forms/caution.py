@@ -1,14 +1,16 @@
 """Decides whether a command that runs past work needs a caution. All advice to rerun, backfill or redeliver uses this.
 
-A caution is the default. It is omitted only if both of these hold:
+A caution is the default. It is omitted only if all of these hold:
 
 1. Nothing else can have done the work. That includes idempotent work, because another run has another key.
 2. The work is idempotent, or none of its own attempts can have had an effect. Failed does not show that.
+3. It runs no occurrence under a definition whose work has been edited since.
+4. The same holds for each dependant that its success would start.
 
 This only words advice: it refuses nothing and changes no state. `api.repeat_evidence` reads the evidence.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Final, Literal, NamedTuple, TypeAlias
 
 from msgspec import Struct
@@ -41,6 +43,18 @@ class Rival(NamedTuple):
     run: Run | None
 
 
+class Edits(NamedTuple):
+    """The edits of what a job executes or receives, since it was due.
+
+    Attributes:
+        keys: of the schedule file, such as `command.argv`.
+        is_incomplete: there may have been others.
+    """
+
+    keys: Sequence[str] = ()
+    is_incomplete: bool = False
+
+
 class Evidence(Struct, frozen=True, kw_only=True):
     """What is known about a run, or about occurrences that have none.
 
@@ -48,12 +62,15 @@ class Evidence(Struct, frozen=True, kw_only=True):
         restored_ms: a restore since the work's period began, which may have lost any run.
         retimed_ms: a change of the schedule's times since then.
         rewinds_ms: those of these two times that are a clock rewind's, because it replaced the event's own.
+        removed_ms: a removal of the schedule that lasted until the work was due.
+        edits: of occurrences without a run, which would get the current definition.
         max_runs: the schedule's limit. It does not count skips, backfills or reruns, so a later run replaces them.
         is_pruned: retention may have deleted a manual run since the work was due.
         is_forced: it was backfilled although it may have run.
         effects: its own attempts that may have had an effect, oldest first.
         may_be_delivered: it is a webhook that its receiver may have accepted.
-        dependant_rival: a manual run of a dependant that the work's success would start again.
+        dependants: by name, the evidence of each schedule that the work's success would start.
+        has_more_dependants: the search for those stopped early.
         may_stand_in: it is a manual run, and another run of its schedule may be advised for the same work.
     """
 
@@ -61,13 +78,16 @@ class Evidence(Struct, frozen=True, kw_only=True):
     restored_ms: int | None = None
     retimed_ms: int | None = None
     rewinds_ms: Sequence[int] = ()
+    removed_ms: int | None = None
+    edits: Edits = Edits()
     max_runs: int | None = None
     is_pruned: bool = False
     is_forced: bool = False
     effects: Sequence[Attempt] = ()
     is_idempotent: bool = False
     may_be_delivered: bool = False
-    dependant_rival: Rival | None = None
+    dependants: Mapping[str, "Evidence"] = {}
+    has_more_dependants: bool = False
     may_stand_in: bool = False
 
 
@@ -75,8 +95,8 @@ class Doubt(NamedTuple):
     """The decision.
 
     Attributes:
-        caution: one sentence to print before the command; None if the command is safe to paste.
-        may_have_run: the work was cut off, or another run may have done it.
+        caution: what to print before the command; None if the command is safe to paste.
+        may_have_run: the work was cut off, or another run may have done it or that of a dependant.
     """
 
     caution: str | None
@@ -84,7 +104,15 @@ class Doubt(NamedTuple):
 
 
 def decide(evidence: Evidence) -> Doubt:
-    """Return the most serious reason to check the work's effects before running it."""
+    """Return the most serious reason to check the work's effects before running it, and any to check its definition."""
+    own = _decide_own_work(evidence)
+    of_dependant = next(_dependant_cautions(evidence), None)
+    # A person who finds that the work was not done must still learn of an edit.
+    cautions = (own.caution or of_dependant, next(_edit_cautions(evidence), None))
+    return Doubt(" ".join(filter(None, cautions)) or None, own.may_have_run or of_dependant is not None)
+
+
+def _decide_own_work(evidence: Evidence) -> Doubt:
     if (other_run := next(_other_run_cautions(evidence), None)) is not None:
         return Doubt(other_run, may_have_run=True)
     if evidence.may_be_delivered:
@@ -92,8 +120,6 @@ def decide(evidence: Evidence) -> Doubt:
     cut_off = [attempt for attempt in evidence.effects if _was_cut_off(attempt)]
     if evidence.effects and not evidence.is_idempotent:
         return Doubt(_describe_attempt((cut_off or evidence.effects)[-1]), may_have_run=bool(cut_off))
-    if evidence.dependant_rival is not None:
-        return Doubt(_describe_dependant(evidence.dependant_rival.run), may_have_run=bool(cut_off))
     if evidence.may_stand_in:
         return Doubt(_STANDS_IN, may_have_run=bool(cut_off))
     return Doubt(None, may_have_run=bool(cut_off))
@@ -111,6 +137,9 @@ def _other_run_cautions(evidence: Evidence) -> Iterator[str]:
     if evidence.retimed_ms is not None:
         change = f"The schedule's times changed {_describe_time(evidence, evidence.retimed_ms)}"
         yield f"{change}; a run at another time may have done this work."
+    if evidence.removed_ms is not None:
+        removal = f"The schedule was removed at {_format_time(evidence.removed_ms)}"
+        yield f"{removal}; another schedule may have done this work before it was applied again."
     if evidence.max_runs is not None:
         yield f"The schedule has max_runs = {evidence.max_runs}; another run may take the place of this work."
     if evidence.is_pruned:
@@ -124,10 +153,26 @@ def _describe_rival(rival: Rival) -> str:
     return f"{subject} {_describe_result(rival.run)}; it may {'have done' if rival.run.state in TERMINAL else 'do'} this work."
 
 
-def _describe_dependant(run: Run | None) -> str:
-    if run is None:
-        return "Its success starts its dependants, whose work a manual run may have done."
-    return f"Its success starts {run.namespace}/{run.schedule}, whose manual run {_describe_result(run)}."
+def _dependant_cautions(evidence: Evidence) -> Iterator[str]:
+    for name, dependant in evidence.dependants.items():
+        rival = dependant.rival
+        if rival is not None and rival.run is not None:
+            yield f"Its success starts {name}, whose {rival.kind} run {_describe_result(rival.run)}."
+        elif any(_other_run_cautions(dependant)):
+            yield f"Its success starts {name}, whose work another run may have done."
+    if evidence.has_more_dependants:
+        yield "Its success starts its dependants, whose work a manual run may have done."
+
+
+def _edit_cautions(evidence: Evidence) -> Iterator[str]:
+    subjects = {"The schedule": evidence}
+    subjects |= {f"Its dependant {name}": dependant for name, dependant in evidence.dependants.items()}
+    check = "check that its current definition is right for this work"
+    for subject, each in subjects.items():
+        if each.edits.keys:
+            yield f"{subject} has been edited since ({', '.join(each.edits.keys)}); {check}."
+        elif each.edits.is_incomplete:
+            yield f"{subject} may have been edited since; {check}."
 
 
 def _describe_result(run: Run) -> str:

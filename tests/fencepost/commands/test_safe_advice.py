@@ -336,7 +336,7 @@ async def test_a_manual_run_of_a_dependant_is_a_reason_not_to_run_its_upstream()
     found = await advice(site)
     assert (found.caution.startswith("Its success starts demo/payout, whose manual"), found.may_have_run) == (
         True,
-        False,
+        True,
     )
     assert await bank.paste(found.command) == {0: 2}
 
@@ -438,26 +438,6 @@ async def test_an_attempt_whose_repeat_is_harmless_has_no_caution(settings, resu
     found = await advice(site)
     assert (found.caution, found.may_have_run) == (None, may_have_run)
     assert await bank.paste(found.command) == {0: 1}
-
-
-async def test_after_a_correction_the_printed_rerun_runs_it():
-    site, bank = await bank_with(daily(command={"argv": ["pay", "old-account"]}))
-    run_id = site.fail(site.due(six(0)))
-    await site.apply(daily(command={"argv": ["pay", "new-account"]}))
-    found = await advice(site)
-    assert "has been edited since" in (await site.cli("status")).out
-    await bank.paste(found.command)
-    run = queries.run(site.db, run_id)
-    assert list(queries.verified_target(site.db, run.schedule_id, run.digest).argv) == ["pay", "new-account"]
-
-
-async def test_current_is_not_offered_if_it_would_be_refused():
-    site, _ = await bank_with()
-    site.fail(site.due(six(0)))
-    await site.apply({name: value for name, value in daily().items() if name != "command"} | {"call": {"task": "pay"}})
-    found = await advice(site)
-    assert found.caution.endswith("can only repeat the old definition.")
-    assert (await site.cli(found.command)).code is Exit.DONE
 
 
 @pytest.mark.parametrize("excluded", [[0], [1], [0, 2], [0, 1, 2]])
@@ -623,7 +603,7 @@ async def test_the_console_warns_before_it_acts():
         dialog = html.unescape(await browser.get("act/trigger?schedule=demo/payout"))
         assert ("does not settle" in dialog, f"fencepost resolve {failed} --done" in dialog) == (True, True)
         await bank.trigger()
-        await site.apply(daily(command={"argv": ["corrected"]}))
+        await site.apply(daily(command={"argv": ["payout"], "timeout_ms": 60_000}))
         (button,) = re.findall(r'hx-get="[./]*(act/rerun\?[^"]+)"', await browser.get("runs?outstanding=true"))
         for path in ("", "runs?outstanding=true", "schedules/demo/payout", f"runs/{failed}", html.unescape(button)):
             assert "A manual run succeeded at" in await browser.get(path), path

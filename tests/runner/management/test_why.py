@@ -149,7 +149,7 @@ async def test_the_backfill_that_why_suggests_works() -> None:
 
 async def test_an_unrelated_edit_keeps_the_disabled_reason_and_backfill_advice() -> None:
     owner = await disabled_for(2)
-    await change(owner, "/v1/apply", {"schedules": [HOURLY | {"command": {"argv": ["false"]}}]}, 4)
+    await change(owner, "/v1/apply", {"schedules": [HOURLY | {"retry": {"attempts": 2}}]}, 4)
     before, *rows = await why(owner, "00:00:00", "02:00:00")
     assert (before["what"], "`" in before["says"]) == ("before_definition", False), "another scheduler may have run it"
     span = {"from": "2026-01-01T01:00:00Z", "to": "2026-01-01T02:00:00Z"}

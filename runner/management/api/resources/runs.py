@@ -61,6 +61,7 @@ from fencepost.runner.management.api.dry_run import UNSENT
 from fencepost.runner.management.api.filters import selection_of
 from fencepost.runner.management.api.full_pages import PageSearch
 from fencepost.runner.management.api.outstanding import describe_if_outstanding, without_polls
+from fencepost.runner.management.api.outstanding_lists import OutstandingPage
 from fencepost.runner.management.api.parameters import (
     body_without_query,
     check_statement,
@@ -228,7 +229,7 @@ def list_runs(
         without=[_filter_id(db, principal, each) for each in excluded] or None,
         without_jobs=len(excluded) < len(without) or None,
     )
-    forms = partial(_history_forms, is_running=is_running)
+    forms = partial(_history_forms, selection=selection, is_running=is_running)
     if selection.outstanding:
         return PageSearch(selection, page_of_outstanding, forms).read(db, before, limit)
     search = PageSearch(selection, page_of_history, forms, must_fill=not selection.needs_run)
@@ -236,17 +237,19 @@ def list_runs(
 
 
 def _history_forms(
-    db: sqlite3.Connection, rows: Sequence[Run | SkipRange], is_running: IsStillRunning
+    db: sqlite3.Connection, rows: Sequence[Run | SkipRange], selection: Selection, is_running: IsStillRunning
 ) -> Iterator[RunOrRange]:
     attempts = queries.attempts_by_run(db, {row.run_id for row in rows if isinstance(row, Run)})
     zones = timezones(db, {row.schedule_id for row in rows})
+    describe_alone = partial(describe_if_outstanding, db, is_running=is_running)
+    page = OutstandingPage(db, rows, describe_alone, selection if selection.outstanding else None)
 
     def form_of(row: Run | SkipRange) -> RunOrRange:
         zone = zones[row.schedule_id]
         if isinstance(row, SkipRange):
-            return replace(range_form(row, zone), outstanding=describe_if_outstanding(db, row, is_running))
+            return replace(range_form(row, zone), outstanding=page.describe(row))
         form = with_cancelled_work(run_form(row, attempts[row.run_id], zone), db, row)
-        return replace(form, outstanding=describe_if_outstanding(db, row, is_running))
+        return replace(form, outstanding=page.describe(row))
 
     return map(form_of, rows)
 

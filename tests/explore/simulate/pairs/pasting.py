@@ -11,7 +11,7 @@ from tests.explore.simulate.pairs.resolving import MAX_BACKFILLED, MAX_PRINTED
 _COMMAND = re.compile(r"fencepost (?:rerun|backfill|redeliver|trigger) [^`\n]+")
 _SUBJECT = re.compile(r"[0-9a-f-]{36}|\w/\w|--namespace|--host")
 """Distinguishes a command from the mention of an option, or one with a placeholder."""
-_CAUTION = re.compile(r"\bmay\b|\bprobably\b|\bwhose manual run\b|\bcan only repeat\b|\bso check that\b|^caution:")
+_CAUTION = re.compile(r"\bmay\b|\bprobably\b|\bwhose \w+ run\b|\bcheck (that|which)\b|\bthe old definition\b|^caution:")
 FRESH_S = 3
 """For how long the output of the operator's last command counts as advice."""
 

@@ -1,0 +1,96 @@
+"""Finds the edits and removals of a schedule that matter to advice on its past work.
+
+An edit of what a job executes or receives may be a repair, or the next period's data. Only a person knows which.
+"""
+
+import sqlite3
+from collections.abc import Iterable
+from typing import Final
+
+from msgspec import json, to_builtins
+
+from fencepost.models.facts import Fact
+from fencepost.runner.checkpoint.apply.value_changes import ELLIPSIS
+from fencepost.runner.checkpoint.records import Schedule
+from fencepost.runner.checkpoint.states.occurrence import coverage_of
+from fencepost.runner.checkpoint.tables.events import RETENTION_MS
+from fencepost.runner.checkpoint.tables.schema import FACT_NAME
+from fencepost.runner.management.forms.caution import Edits
+from fencepost.worker.protocol import Target
+from fencepost.worker.protocol.kinds import TARGET_KINDS, kind_of
+
+MAX_EDITS: Final = 20
+"""How many edits are read. A search that stops there counts as doubt."""
+
+_LIMITS: Final = frozenset({"timeout_ms", "retry_on", "nofile", "memory_mib", "cpu_s", "resources"})
+"""The fields of a target that bound its work. Any other, also a future one, counts as the work itself."""
+_PARTS_OF_ARGS: Final = frozenset({"unset", "defaults", "base64_args"})
+_TARGET_KEYS: Final = frozenset(kind.file_key for kind in TARGET_KINDS.values())
+
+_APPLIES: Final = (
+    f"FROM events INDEXED BY events_of_applies WHERE op = 'apply' AND {FACT_NAME} = :name AND at_ms >= :since"
+    " AND json_extract(fact, '$.code') = 'schedule'"
+)
+_EDITS: Final = f"SELECT fact {_APPLIES} AND to_state != 'created' LIMIT {MAX_EDITS}"
+_REVIVAL: Final = f"SELECT 1 {_APPLIES} AND at_ms < :before AND revision > :revision LIMIT 1"
+_DELETION: Final = (
+    "SELECT at_ms, revision FROM events INDEXED BY events_of_deletions WHERE op = 'delete' AND why = ? AND at_ms < ?"
+    " ORDER BY at_ms DESC, revision DESC LIMIT 1"
+)
+
+
+def edited_keys(old: Target, new: Target) -> list[str]:
+    """Return the schedule file keys, other than limits, in which two targets differ."""
+    old_key, new_key = (TARGET_KINDS[kind_of(each)].file_key for each in (old, new))
+    if old_key != new_key:
+        return [old_key, new_key]
+    before, after = _encode_fields(old), _encode_fields(new)
+    return _keys_of_work(f"{new_key}.{name}" for name in before | after if before.get(name) != after.get(name))
+
+
+def edits_since(db: sqlite3.Connection, schedule: Schedule, since_ms: int, now_ms: int) -> Edits:
+    """Return what the audit log has on edits of a schedule's work. An occurrence without a run stores no target."""
+    since_ms = max(since_ms, coverage_of(schedule).created_ms)
+    rows = [row for name in _names(schedule) for row in db.execute(_EDITS, {"name": name, "since": since_ms})]
+    facts = [json.decode(text, type=Fact) for (text,) in rows]
+    keys = [change.key for fact in facts for change in fact.changes or ()]
+    # A revival records no changes, because a deleted schedule has no target. Nor did early cluster versions.
+    lacks_changes = ELLIPSIS in keys or any(fact.changes is None for fact in facts)
+    lacks_edits = len(facts) >= MAX_EDITS or since_ms < now_ms - RETENTION_MS
+    return Edits(_keys_of_work(keys), is_incomplete=lacks_changes or lacks_edits)
+
+
+def removal_ms(db: sqlite3.Connection, schedule: Schedule, first_ms: int, last_ms: int) -> int | None:
+    """Return when a revived schedule was deleted or pruned, if it was absent at any time of an inclusive span."""
+    if (schedule.defined_ms or 0) < first_ms:
+        return None  # a revival sets that time, which outlives its audit event
+    names = _names(schedule)
+    deletions: list[tuple[int, int]] = [row for name in names for row in db.execute(_DELETION, (name, last_ms))]
+    if not deletions:
+        return None
+    deleted_ms, revision = max(deletions)
+    bounds = {"since": deleted_ms, "before": first_ms, "revision": revision}
+    was_back = any(db.execute(_REVIVAL, {"name": name, **bounds}).fetchone() for name in names)
+    return None if was_back else deleted_ms
+
+
+def _encode_fields(target: Target) -> dict[str, bytes]:
+    """Return each field as JSON, in which `1`, `1.0` and `true` differ."""
+    return {name: json.encode(value, order="sorted") for name, value in to_builtins(target).items()}
+
+
+def _keys_of_work(dotted_keys: Iterable[str]) -> list[str]:
+    """Keep the keys that define the work. The names of variables and arguments are cut off: viewers read advice."""
+    found = set()
+    for key in dotted_keys:
+        table, _, rest = key.partition(".")
+        field = rest.partition(".")[0]
+        if table == "params":
+            found.add(table)
+        elif table in _TARGET_KEYS and field not in _LIMITS:
+            found.add(f"{table}.{'args' if field in _PARTS_OF_ARGS else field}")
+    return sorted(found)
+
+
+def _names(schedule: Schedule) -> list[str]:
+    return [f"{schedule.spec.namespace}/{name}" for name in (schedule.spec.name, *schedule.earlier_names)]
