@@ -1,5 +1,6 @@
 """Finds the cautions of an apply that the state machine cannot: it evaluates no calendar, and knows no caller's scope."""
 
+import dataclasses
 import sqlite3
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
@@ -142,6 +143,16 @@ def with_retiming(review: Review, retiming: Retiming, head: Head) -> Review:
     except BadExpression:  # the stored zone is not installed any more, and this apply may be the repair
         return review
     return replace(review, findings=review.findings + findings)
+
+
+def gap_of_revival(retiming: Retiming, head: Head) -> Gap | None:
+    """Return the period that a removed schedule leaves out by returning with other times."""
+    revived = dataclasses.replace(retiming, row=replace(retiming.row, deleted_ms=None))
+    try:
+        found = _compare(revived, head, head.now_ms)
+    except BadExpression:  # as in `with_retiming`
+        return None
+    return found if isinstance(found, Gap) else None
 
 
 def _findings_of(retiming: Retiming, head: Head) -> Iterator[Finding]:

@@ -13,12 +13,14 @@ from fencepost.runner.calendar import BadExpression, next_run, timing_of
 from fencepost.runner.calendar.retiming import last_occurrence_ms
 from fencepost.runner.checkpoint.apply.deployment.plan import Deployment
 from fencepost.runner.checkpoint.apply.new_runs.dependency_edits import missed_successes, scheduled_ms
+from fencepost.runner.checkpoint.apply.write_schedules import pause_after
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.states.occurrence import has_same_times
 from fencepost.runner.checkpoint.tables import coverage, predecessors
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import format_timestamp
+from fencepost.runner.management.api.apply_review import gap_of_revival, read_retiming
 from fencepost.runner.schedule_spec import After, Manual, ScheduleSpec
 
 _LAST_DELETION: Final = "SELECT at_ms, json_extract(fact, '$.reason') FROM events WHERE op = 'delete' AND why = ? ORDER BY at_ms DESC LIMIT 1"
@@ -33,18 +35,45 @@ class _Missed(NamedTuple):
 
 
 def revival_warnings(commit: Commit, op: Apply, plan: Deployment, spec: ScheduleSpec) -> list[str]:
-    """Return a warning if a definition revives a pruned schedule that would have run meanwhile."""
+    """Warn if a definition revives a pruned schedule that would have run meanwhile, or leaves out required work."""
     row = plan.rows.get(spec.full_name)
-    if row is None or row.deleted_ms is None or not row.was_pruned or spec.is_rule or spec.shadow:
+    if row is None or row.deleted_ms is None or spec.is_rule or spec.shadow:
         return []
-    missed = _read_missed(commit, spec, row, row.deleted_ms)
+    left_out = _left_out_warnings(commit, op, plan, spec, row)
+    missed = _read_missed(commit, spec, row, row.deleted_ms) if row.was_pruned else None
     if missed is None:
-        return []
+        return left_out
     spec = replace(spec, schedule_id=row.schedule_id)
     was_replaced = spec.full_name in plan.replaced or predecessors.ran_between(
         commit.tables, spec, row.deleted_ms, commit.now_ms, same_namespace=op.bounded
     )
-    return [_describe(spec, missed, was_replaced=was_replaced)]
+    return [_describe(spec, missed, was_replaced=was_replaced), *left_out]
+
+
+def _left_out_warnings(commit: Commit, op: Apply, plan: Deployment, spec: ScheduleSpec, row: Schedule) -> list[str]:
+    """Warn if required work returns after its new time and before its old one, so that the period gets neither."""
+    is_enabled, _ = pause_after(spec, row, commit.now_ms)
+    if not is_enabled or spec.full_name in plan.replaced:  # a replacement is reviewed like any other retiming
+        return []
+    retiming = read_retiming(commit, spec, plan, {spec.full_name: spec})
+    if retiming is None or isinstance(spec.trigger, After):
+        return []
+    if not (retiming.is_required or _leads_to_required_work(op, spec)):
+        return []
+    if (gap := gap_of_revival(retiming, commit.head)) is None:
+        return []
+    name, dropped, following = spec.qualified_name, format_timestamp(gap.dropped_ms), format_timestamp(gap.next_ms)
+    advice = ActionForm(verb="trigger", schedule=name).advise_in_clause("to make up for it")
+    return [
+        f"{name}: required work is left out: it no longer runs at {dropped}, and next runs at {following}; {advice}"
+    ]
+
+
+def _leads_to_required_work(op: Apply, spec: ScheduleSpec) -> bool:
+    """Return whether the apply declares a required dependant of a schedule. Its stored ones were removed with it."""
+    trigger = After(spec.name)
+    dependants = (each for each in op.schedules if each.trigger == trigger and each.namespace == spec.namespace)
+    return any(each.required or _leads_to_required_work(op, each) for each in dependants)
 
 
 def repeated_revival_warnings(db: sqlite3.Connection, row: Schedule) -> list[str]:

@@ -1,0 +1,57 @@
+"""A schedule that returns after a removal neither repeats nor drops a day without a word."""
+
+import pytest
+
+from tests.support.required import schedule, site_with
+
+HOUR = 60
+DAY = 24 * HOUR
+REMOVED = "the schedule was removed at 2026-01-01T07:00:00Z; another schedule may have done this work"
+
+
+def daily(hour, **settings):
+    return schedule(cron=f"0 {hour} * * *", **settings)
+
+
+async def deploy(site, minute, *schedules):
+    """Apply the whole set at a time, strictly and with pruning, and return the warnings."""
+    site.clock.now_ms = max(site.clock.now_ms, site.at_ms(minute))
+    body = {"schedules": [schedule("other", cron=None, manual=True, required=False), *schedules]}
+    return (await site.post("/v1/apply", body, source="file", prune="true", strict="true")).get("warnings", [])
+
+
+async def removed_at_seven(removal, *schedules):
+    site = await site_with(*schedules)
+    await deploy(site, 0, *schedules)
+    site.clock.now_ms = site.at_ms(7 * HOUR)
+    await (deploy(site, 7 * HOUR) if removal == "prune" else site.named("/v1/delete"))
+    return site
+
+
+@pytest.mark.parametrize("removal", ["prune", "delete"])
+async def test_only_the_days_of_a_removal_have_its_caution(removal):
+    site = await removed_at_seven(removal, daily(9))
+    await deploy(site, 10 * HOUR, daily(9))
+    site.skip(DAY + 9 * HOUR, DAY + 9 * HOUR)
+    assert (await site.items())[0]["action"]["caution"] is None
+    span = f"demo/payout --from {site.at(9 * HOUR)} --to {site.at(9 * HOUR)}"
+    before, command, _ = (await site.cli(f"why {span}")).out.partition("fencepost backfill")
+    assert command
+    assert REMOVED in before
+    assert REMOVED in (await site.cli(f"backfill {span}")).out
+
+
+@pytest.mark.parametrize("removal", ["prune", "delete"])
+@pytest.mark.parametrize(("hour", "required", "warns"), [(6, True, True), (6, False, False), (10, True, False)])
+async def test_a_revival_names_the_required_day_that_its_new_time_leaves_out(removal, hour, required, warns):
+    site = await removed_at_seven(removal, daily(9, required=required))
+    warnings = await deploy(site, 8 * HOUR, daily(hour, required=required))
+    expected = f"required work is left out: it no longer runs at {site.at(9 * HOUR)}"
+    assert [expected in each for each in warnings] == [True] * warns
+
+
+async def test_a_revival_names_the_day_that_a_required_dependant_loses():
+    receipt = schedule("receipt", after="payout")
+    site = await removed_at_seven("prune", daily(9, required=False), receipt)
+    (warning,) = await deploy(site, 8 * HOUR, daily(6, required=False), receipt)
+    assert warning.startswith("demo/payout: required work is left out")
