@@ -1,22 +1,21 @@
 """Reruns, cancels or resolves every match of a selection, for the blocking and the asyncio client."""
 
-import logging
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from datetime import datetime
 from typing import Any, NamedTuple
 
-from fencepost.client import api, bulk, rerun_dependants
+from fencepost.client import api, bulk
 from fencepost.client.application.arguments import to_timestamp
+from fencepost.client.application.change_warnings import log_warnings
 from fencepost.client.application.errors import NotDone, OutcomeUnknown
 from fencepost.client.application.retries import Retrier, new_key, unsettled
 from fencepost.client.bulk import BulkResult
 from fencepost.client.messages import Steps
-from fencepost.models.bulk import BulkAction, MatchesForm
-from fencepost.models.calls import Read
+from fencepost.models.bulk import BatchResult, BulkAction, MatchesForm
+from fencepost.models.calls import Change, Read
 from fencepost.models.common import JobStateName
 from fencepost.models.resolutions import Decision
-from fencepost.models.runs import DEFINITION_CHANGED
 
 
 class Filters(NamedTuple):
@@ -86,8 +85,19 @@ def bulk_steps(
     if options.dry_run:
         result.add(map(bulk.preview, matches))
         return result
-    for batch in bulk.batches(selection, matches, timeout_ms, decision):
-        call = batch.with_query(because=because)
+    calls = (batch.with_query(because=because) for batch in bulk.batches(selection, matches, timeout_ms, decision))
+    try:
+        yield from _send_batches(retrier, calls, options, result)
+    finally:
+        log_warnings(result)  # also those of the batches before a failure
+    return result
+
+
+def _send_batches(
+    retrier: Retrier, calls: Iterable[Change[BatchResult]], options: BulkOptions, result: BulkResult
+) -> Steps[None]:
+    """Send each batch, and add its outcomes to `result`."""
+    for call in calls:
         try:
             result.add((yield from retrier.change(call, result.key, is_new=not options.key)).results)
         except NotDone as error:
@@ -97,18 +107,6 @@ def bulk_steps(
             raise OutcomeUnknown(f"{message}: {error}", key=result.key, code=error.code, status=error.status) from error
         if options.progress is not None:
             options.progress(result)
-    _log_warnings(result)
-    return result
-
-
-def _log_warnings(result: BulkResult) -> None:
-    logger = logging.getLogger("fencepost.client")
-    if result.outdated:
-        logger.warning("%d of the reruns: %s", len(result.outdated), DEFINITION_CHANGED)
-    if result.in_doubt:
-        logger.warning("%s", bulk.describe_doubt(len(result.in_doubt)))
-    for warning in rerun_dependants.describe_warnings(result.dependants):
-        logger.warning("%s", warning)
 
 
 def _list_matches(retrier: Retrier, selection: Read[MatchesForm]) -> Steps[MatchesForm]:

@@ -5,7 +5,6 @@ import math
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime
-from functools import lru_cache
 from http import HTTPStatus
 from typing import Final, Literal, TypeVar
 
@@ -27,6 +26,7 @@ from fencepost.client.application.arguments import (
     without_none,
 )
 from fencepost.client.application.bulk import BulkOptions, Filters, bulk_steps
+from fencepost.client.application.change_warnings import log_warnings
 from fencepost.client.application.errors import (
     Conflict,
     NotDone,
@@ -182,7 +182,7 @@ class Operations:
             decided = (yield from self.retrier.change(call, key, is_new=is_new)).results
             results.update((each.job.id, each.job) for each in decided if each.job)  # before a further request can fail
             submissions = {
-                job.options.id: self._accept_equal_job(_logging_warnings(outcome_of(result)), job.call, job.options)
+                job.options.id: self._accept_equal_job(outcome_of(result), job.call, job.options)
                 for job, result in zip(batch, decided, strict=True)
                 if result.error is None or result.error.status != HTTPStatus.TOO_MANY_REQUESTS
             }
@@ -233,9 +233,9 @@ class Operations:
                 raise
         found = {name: getattr(job, name) for name in ("namespace", "id", "state", "run_id", "at")}
         warning = describe_unsuccessful_duplicate(job.id, job.state)
-        return _log_warnings(
-            JobChanged(**found, created=False, again=False, warnings=[warning] if warning else msgspec.UNSET)
-        )
+        existing = JobChanged(**found, created=False, again=False, warnings=[warning] if warning else msgspec.UNSET)
+        log_warnings(existing)
+        return existing
 
     def submit_webhook(
         self, endpoint: str, options: JobOptions, *, body: object = "{}", method: str | None = None
@@ -246,7 +246,7 @@ class Operations:
 
     def _submit(self, body: bytes, key: str | None, *, is_new: bool = False) -> Steps[JobChanged]:
         call = Change(SUBMIT_JOB.path, JobChanged, body=body)
-        return _logging_warnings(self._change_checking_bytes(call, key, is_new=is_new))
+        return self._change_checking_bytes(call, key, is_new=is_new)
 
     def _change_checking_bytes(self, call: Change[T], key: str | None, *, is_new: bool = False) -> Steps[T]:
         """Send a change. Raises TypeError if a connected worker would not decode the bytes in its arguments."""
@@ -346,7 +346,7 @@ class Operations:
         run_submission_checks()
         values = dict(sorted((params or {}).items()))
         body = ManualBody(*split_name(schedule), "allow" if allow_overlap else None, values)
-        return _logging_trigger_warnings(self.retrier.change(TRIGGER_SCHEDULE.call(body), key))
+        return self.retrier.change(TRIGGER_SCHEDULE.call(body), key)
 
     def cancel(self, run_id: str, *, key: str | None = None) -> Steps[RunMoved]:
         return self.retrier.change(CANCEL_RUN.call(CancelBody(run_id)), key)
@@ -363,7 +363,7 @@ class Operations:
     ) -> Steps[RunMoved]:
         timeout_ms = to_whole_units("run_timeout", run_timeout, per_second=1_000)
         body = RerunBody(run_id, succeeded=succeeded, force=force, current=current, timeout_ms=timeout_ms)
-        return _logging_rerun_warnings(self.retrier.change(RERUN.call(body), key))
+        return self.retrier.change(RERUN.call(body), key)
 
     def rerun_many(
         self,
@@ -496,32 +496,3 @@ class Operations:
 def _set_fields(struct: msgspec.Struct) -> dict[str, object]:
     fields = msgspec.structs.asdict(struct).items()
     return {name: list(each) if isinstance(each, tuple) else each for name, each in fields if each is not msgspec.UNSET}
-
-
-def _logging_warnings(submission: Steps[JobChanged]) -> Steps[JobChanged]:
-    return _log_warnings((yield from submission))
-
-
-def _log_warnings(job: JobChanged) -> JobChanged:
-    for warning in job.warnings or ():
-        _log_once("a job submitted to namespace %s: %s", job.namespace, warning)
-    return job
-
-
-def _logging_trigger_warnings(trigger: Steps[Triggered]) -> Steps[Triggered]:
-    run = yield from trigger
-    for warning in run.warnings or ():
-        _log_once("%s", warning)
-    return run
-
-
-def _logging_rerun_warnings(rerun: Steps[RunMoved]) -> Steps[RunMoved]:
-    run = yield from rerun
-    for warning in run.warnings or ():
-        _log_once("the rerun of %s: %s", run.run_id, warning)
-    return run
-
-
-@lru_cache(maxsize=128)  # a batch of jobs has the same warning for each
-def _log_once(template: str, *values: str) -> None:
-    logging.getLogger("fencepost.client").warning(template, *values)

@@ -11,6 +11,7 @@ from http import HTTPStatus
 from typing import Final, TypeVar
 
 from fencepost.client.application.call_queue import CallQueues
+from fencepost.client.application.change_warnings import log_warnings
 from fencepost.client.application.errors import (
     Conflict,
     NotDone,
@@ -116,7 +117,7 @@ class Retrier:
         """Send a change, retrying under one idempotency key; return its result, or raise `NotDone` or `OutcomeUnknown`.
 
         None generates a key. A given `key` must be a UUIDv7, or this raises ValueError. Unless `is_new`, the change may
-        have been sent under it before.
+        have been sent under it before. The result's warnings are logged.
         """
         sent_before = key is not None and not is_new
         key = new_key() if key is None else checked_key(key)
@@ -125,6 +126,7 @@ class Retrier:
         self.before_change()
         result = yield from self._run_in_turn(tries, math.inf)
         if result is not None:
+            log_warnings(result.value)
             return result.value
         error = self._error(tries.cause)
         if not tries.is_unknown:

@@ -1,0 +1,53 @@
+"""Logs the warnings in the result of a change, because most programs discard that result.
+
+They are never Python warnings: under `-W error`, a change that was made would raise.
+"""
+
+import logging
+from collections import Counter
+from functools import lru_cache
+from typing import Final
+
+from fencepost.client import rerun_dependants
+from fencepost.client.bulk import BulkResult, describe_doubt
+from fencepost.client.formatting import plural
+from fencepost.models.jobs import JobBatchResult, JobChanged
+from fencepost.models.runs import DEFINITION_CHANGED, RunMoved
+from fencepost.models.schedules import Triggered
+
+_logger: Final = logging.getLogger("fencepost.client")
+
+
+def log_warnings(result: object) -> None:
+    """Log the warnings of any change's result. The batches of a bulk action are logged together, as its `BulkResult`."""
+    if isinstance(result, JobBatchResult):
+        for submission in result.results:
+            log_warnings(submission.job)
+    elif isinstance(result, BulkResult):
+        _log_bulk_warnings(result)
+    for warning in getattr(result, "warnings", None) or ():
+        if isinstance(result, JobChanged):
+            _log_once("a job submitted to namespace %s: %s", result.namespace, warning)
+        elif isinstance(result, Triggered):
+            _log_once("%s", warning)
+        elif isinstance(result, RunMoved):
+            _logger.warning("the rerun of %s: %s", result.run_id, warning)
+        else:
+            _logger.warning("%s", warning)
+
+
+@lru_cache(maxsize=128)  # an application may submit or trigger on every request, with the same warning each time
+def _log_once(template: str, *values: str) -> None:
+    _logger.warning(template, *values)
+
+
+def _log_bulk_warnings(result: BulkResult) -> None:
+    obstacles = Counter(each.warning for each in result.changed if each.warning)
+    for obstacle, count in obstacles.items():
+        _logger.warning("%s cannot start: %s", plural(count, "run"), obstacle)
+    if result.outdated:
+        _logger.warning("%d of the reruns: %s", len(result.outdated), DEFINITION_CHANGED)
+    if result.in_doubt:
+        _logger.warning("%s", describe_doubt(len(result.in_doubt)))
+    for warning in rerun_dependants.describe_warnings(result.dependants):
+        _logger.warning("%s", warning)

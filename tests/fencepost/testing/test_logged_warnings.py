@@ -1,0 +1,67 @@
+"""The clients log the warnings of every change, and raise no Python warning for them."""
+
+from datetime import UTC, datetime, timedelta
+
+import pytest
+
+import fencepost
+from fencepost.client.application import change_warnings
+from fencepost.testing import AsyncClient, Client
+
+pytestmark = pytest.mark.filterwarnings("error")
+START = datetime(2021, 3, 1, tzinfo=UTC)
+
+
+@pytest.fixture
+def logged(caplog):
+    change_warnings._log_once.cache_clear()
+    return lambda: [each.getMessage() for each in caplog.records if each.name == "fencepost.client"]
+
+
+@pytest.fixture
+def payments():
+    paid = []
+
+    @fencepost.task("pay", idempotent=False)
+    def pay(run):
+        paid.append(run.id)
+
+    return paid
+
+
+def test_a_schedule_that_is_moved_to_a_later_hour_logs_that_it_repeats_the_day(payments, logged):
+    client = Client(now=START)
+    client.put_schedule("shop/pay", task="pay", cron="0 6 * * *")
+    client.advance(timedelta(hours=7))
+    assert logged() == []
+    moved = client.put_schedule("shop/pay", task="pay", cron="0 9 * * *")
+    client.advance(timedelta(hours=7))
+    assert (len(payments), logged()) == (2, moved.warnings)
+    assert "will run again in the same period" in logged()[0]
+
+
+async def test_the_asyncio_client_logs_the_warning_of_each_apply(logged):
+    client = AsyncClient(now=START)
+    results = [await client.put_schedule("shop/pay", task="absent", manual=True) for _ in range(2)]
+    assert logged() == [*results[0].warnings, *results[1].warnings]
+
+
+def test_submissions_with_the_same_warning_log_it_once(logged):
+    client = Client(now=START)
+    jobs = client.submit_many({name: fencepost.NewJob("absent") for name in "ab"}, namespace="shop")
+    expected = [f"a job submitted to namespace shop: {jobs['a'].warnings[0]}"]
+    assert logged() == expected
+    client.submit("absent", namespace="shop", id="c")
+    assert logged() == expected
+
+
+def test_an_interrupted_bulk_rerun_logs_the_warnings_of_what_it_changed(logged):
+    def interrupt(_):
+        raise InterruptedError
+
+    client = Client(now=START)
+    client.put_schedule("shop/pay", task="absent", manual=True)
+    client.cancel(client.trigger("shop/pay").run_id)
+    with pytest.raises(InterruptedError):
+        client.rerun_many(namespace="shop", state="Cancelled", progress=interrupt)
+    assert logged()[-1].startswith("1 run cannot start: ")
