@@ -30,9 +30,9 @@ from fencepost.runner.ids import NAME
 from fencepost.runner.management.definitions.schedule import spec_of
 from fencepost.runner.management.definitions.triggers import Calendars
 from fencepost.runner.management.forms.schedules import body_of
-from fencepost.schedules.expect_notes import expect_notes
 from fencepost.schedules.file_text import file_text
 from fencepost.schedules.importing.files import STDIN
+from fencepost.schedules.timing_notes import timing_notes
 
 _SIGNS: Final = {"-": Bad, "+": Good}
 
@@ -78,8 +78,8 @@ def _apply(arguments: Namespace, shell: Shell) -> Exit:
     allow_empty = bool(arguments.namespace)
     loaded = shell.body or msgspec.json.encode(load_sources(arguments.file, arguments.tasks, allow_empty=allow_empty))
     body, key = msgspec.Raw(loaded), shell.key(arguments)
-    if b'"expect' in loaded:
-        _note_short_expect(body, shell)
+    if b'"expect' in loaded or b'"all"' in loaded:  # most sets need not be decoded
+        _print_timing_notes(body, shell)
     try:
         # Voters reject the options that they lack, so each refusal reveals an older release.
         for send in (_send_with_strict, _send_before_strict):
@@ -101,9 +101,9 @@ def _note_older_voters(error: Failure | Uncertain, shell: Shell) -> None:
         shell.warn("if the voters are not all upgraded to 0.6, omit --strict")
 
 
-def _note_short_expect(body: msgspec.Raw, shell: Shell) -> None:
+def _print_timing_notes(body: msgspec.Raw, shell: Shell) -> None:
     with suppress(InputError):  # the cluster accepts more spellings, and reports what is invalid
-        for note in expect_notes(_decode_definitions(body), shell.now_ms()):
+        for note in timing_notes(_decode_definitions(body), shell.now_ms()):
             shell.warn(f"note: {note}")
 
 

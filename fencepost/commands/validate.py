@@ -13,10 +13,10 @@ from fencepost.cli.stdio import warn, write_stdout
 from fencepost.errors import Exit, InputError
 from fencepost.models.definitions import ApplyBody
 from fencepost.schedules.argument_notes import misplaced_setting_notes
-from fencepost.schedules.expect_notes import expect_notes
 from fencepost.schedules.idempotent_notes import listed_failure_notes, undeclared_notes
 from fencepost.schedules.json_schema import schedule_file_schema
 from fencepost.schedules.schedule_set import load_schedule_files
+from fencepost.schedules.timing_notes import timing_notes
 from fencepost.schedules.validation import Report, validate
 from fencepost.worker.task import registered
 from fencepost.worker.task_warnings import undeclared_tasks
@@ -74,7 +74,7 @@ def validate_files(arguments: Namespace) -> Exit:
         warn(f"warning: {warning}")
     for note in (*undeclared_notes(body, undeclared_tasks(registered())), *listed_failure_notes(body)):
         warn(f"note: {note}")
-    for note in (*expect_notes(body, now_ms), *misplaced_setting_notes(body, parameters)):
+    for note in (*timing_notes(body, now_ms), *misplaced_setting_notes(body, parameters)):
         warn(f"note: {note}")
     return Exit.DONE
 
