@@ -269,8 +269,8 @@ class Caution(Struct, frozen=True, omit_defaults=True):
 
     Attributes:
         kind: `inferred_rename`, `repeated_period`, `skipped_period`, `lost_restraint`, `moved_work`, `possible_copy`,
-            `other_namespace`, `overwritten`, `concurrent_retiming`, `redefined` or `frozen_upstream`. Later releases may
-            add kinds.
+            `other_namespace`, `overwritten`, `concurrent_retiming`, `redefined`, `frozen_upstream` or `repeated_time`.
+            Later releases may add kinds.
         other: the schedule that this one replaces or may copy; for `repeated_period`, the one that it runs after;
             for `redefined`, the one whose unfinished run it stops waiting for; for `frozen_upstream`, the one whose due
             occurrences it leaves out.

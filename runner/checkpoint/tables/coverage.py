@@ -3,7 +3,7 @@
 # ruff: noqa: S608 -- statements are built from constants; values are always bound
 
 import sqlite3
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from operator import itemgetter
 from typing import Final
 
@@ -303,6 +303,15 @@ def run_times_within(
     )
     span = (RunCursor(max(at_ms, 0), 0, "").first_run_id for at_ms in (first_ms, last_ms + 1))
     return [at_ms for (at_ms,) in db.execute(query, (schedule_id, state.value, *span, limit))]
+
+
+def run_times_among(db: sqlite3.Connection, schedule_id: str, times_ms: Iterable[int]) -> list[int]:
+    """Return those of the given times for which a schedule has a run."""
+    query = (
+        "SELECT scheduled_for_ms FROM runs"
+        " WHERE schedule_id = ? AND scheduled_for_ms IN (SELECT value FROM json_each(?))"
+    )
+    return [at_ms for (at_ms,) in db.execute(query, (schedule_id, msgspec.json.encode(list(times_ms)).decode()))]
 
 
 def expired_pauses(db: sqlite3.Connection, now_ms: int, limit: int) -> list[str]:

@@ -31,6 +31,7 @@ from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.api import held_back
+from fencepost.runner.management.api.apply_past_times import find_repeated_times
 from fencepost.runner.management.api.apply_preview import preview
 from fencepost.runner.management.api.apply_review import find_other_namespaces, read_retiming, with_retiming
 from fencepost.runner.management.api.apply_revivals import repeated_revival_warnings, revival_warnings
@@ -160,6 +161,8 @@ def prepare(_: sqlite3.Connection, body: ApplyBody, principal: Principal, option
             *find_other_namespaces(db, matched, plan, principal),
             *check_frozen_upstreams(commit, matched, plan),
         )
+        # Unlike a finding, these are not stored: release 0.8.0 would take their kind for a period that is left out.
+        plan.cautions += find_repeated_times(commit, matched, plan)
         findings = tuple(map(Finding, cautions))
         review = Review(commit.revision, is_strict=options.strict, findings=findings)
         finish = partial(preview, principal) if options.dry_run else _change

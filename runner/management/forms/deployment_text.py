@@ -90,13 +90,22 @@ def _word_caution(caution: Caution) -> _Wording:
         case "concurrent_retiming":
             problem = "another apply changed it at the same time, so the new times may repeat or leave out a run"
             wording = _Wording(problem, "apply again", f"compare them with the runs in `fencepost why {new}`")
-        case "repeated_period":
-            wording = _word_repeat(caution)
-        case "redefined" | "frozen_upstream":
-            wording = _word_redefined(caution)
         case _:
-            wording = _word_gap(caution)
+            wording = _word_occurrences(caution)
     return wording
+
+
+def _word_occurrences(caution: Caution) -> _Wording:
+    """Word a caution about occurrences that are repeated or left out."""
+    match caution.kind:
+        case "repeated_period":
+            return _word_repeat(caution)
+        case "repeated_time":
+            return _word_repeated_time(caution)
+        case "redefined" | "frozen_upstream":
+            return _word_redefined(caution)
+        case _:
+            return _word_gap(caution)
 
 
 def _word_repeat(caution: Caution) -> _Wording:
@@ -107,6 +116,15 @@ def _word_repeat(caution: Caution) -> _Wording:
     # A schedule that runs after another has no `start`.
     after = f"to leave that run out, run `fencepost disable {caution.schedule} --until {caution.start}`"
     return _Wording(problem, f"to leave that run out, apply after {caution.new_time}", after)
+
+
+def _word_repeated_time(caution: Caution) -> _Wording:
+    old = caution.other or ""
+    problem = f"runs {caution.old_time} at once, but {old}, which this apply removes, may already have done that work"
+    before = "remove the past times from `at`, or add --force to run them again"
+    if caution.schedule.partition("/")[0] == old.partition("/")[0]:
+        before = f"if it is a rename, {_add_renamed_from(old)}; otherwise {before}"
+    return _Wording(problem, before, "check the job's effects for a repeat")
 
 
 def _word_redefined(caution: Caution) -> _Wording:
