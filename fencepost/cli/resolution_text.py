@@ -41,7 +41,7 @@ def dependant_hints(commands: Iterable[tuple[str | None, str]]) -> list[Part]:
     return ["No dependant was started. To run those that are still needed:", *listed] if listed else []
 
 
-def _range_lines(result: RangePreview | RangeResolved, changed: str, left: str) -> Iterator[str]:
+def _range_lines(result: RangePreview | RangeResolved, changed: str, left: str) -> Iterator[Part]:
     for each in result.changed:
         earlier = f"; it was resolved as {outcome_text(each.replaces)}" if each.replaces else ""
         yield f"{changed}: {_describe_times(each)} ({each.why}{earlier})"
@@ -49,6 +49,8 @@ def _range_lines(result: RangePreview | RangeResolved, changed: str, left: str) 
         yield f"{left}: {_describe_times(each)} ({_LEFT.get(each.why, '{why}').format(why=each.why, run_id=each.run_id)})"
     if not result.changed and not result.left:
         yield "no unsuccessful occurrences in this range"
+    for warning in result.warnings or ():
+        yield Bad(f"warning: {warning}")
 
 
 def _describe_times(occurrences: OccurrencesForm) -> str:

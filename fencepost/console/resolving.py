@@ -55,7 +55,8 @@ def describe_run(result: Resolved) -> str:
 def describe_range(result: RangeResolved) -> str:
     left = f" {plural(_count(result.left), 'other is', 'others are')} unchanged." if result.left else ""
     changed = plural(_count(result.changed), "occurrence is", "occurrences are")
-    return f"{changed} updated.{left} {describe_dependants(offer_backfills(result))}".rstrip()
+    warnings = "".join(f" Warning: {each}." for each in result.warnings or ())
+    return f"{changed} updated.{left}{warnings} {describe_dependants(offer_backfills(result))}".rstrip()
 
 
 def describe_empty_range(result: RangeResolved) -> str:

@@ -2,7 +2,7 @@
 
 from typing import Final, Literal, TypeAlias
 
-from msgspec import Struct, field
+from msgspec import UNSET, Struct, UnsetType, field
 
 from fencepost.models.calls import Mutation, Subject
 from fencepost.models.common import ActionForm, Decided, RunId, RunStateName, ScheduleName
@@ -131,11 +131,16 @@ class OccurrencesForm(Struct, frozen=True, rename={"first": "from", "last": "to"
 
 
 class RangePreview(Struct, frozen=True, kw_only=True):
-    """The result of a dry run, which changes nothing."""
+    """The result of a dry run, which changes nothing.
+
+    Attributes:
+        warnings: that work which is done does not count toward `max_runs`; omitted if there are none.
+    """
 
     dry_run: Literal[True] = True
     changed: list[OccurrencesForm]
     left: list[OccurrencesForm]
+    warnings: list[str] | UnsetType = UNSET
 
 
 class RangeResolved(Decided):
@@ -144,12 +149,14 @@ class RangeResolved(Decided):
     Attributes:
         commands: the backfills that run the dependants of work that is done.
         actions: `commands` as fields, each with its caution.
+        warnings: that work which is done does not count toward `max_runs`; omitted if there are none.
     """
 
     changed: list[OccurrencesForm]
     left: list[OccurrencesForm]
     commands: list[str] = field(default_factory=list)
     actions: list[ActionForm] = field(default_factory=list)
+    warnings: list[str] | UnsetType = UNSET
 
 
 RESOLVE: Final = Mutation("/v1/resolve", ResolveBody, Resolved, Subject.RUN)

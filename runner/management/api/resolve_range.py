@@ -1,19 +1,21 @@
 """Turns a schedule's time range into the operation that resolves it, or into its dry-run result."""
 
 import sqlite3
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from functools import partial
+from typing import Any
 
-from msgspec import convert
+from msgspec import ValidationError, convert
 from msgspec.structs import replace
 
 from fencepost.cluster.http.auth import Principal
-from fencepost.models.resolutions import DONE, UNDO, RangePreview, ResolveRangeBody
+from fencepost.models.resolutions import DONE, UNDO, OccurrencesForm, RangePreview, ResolveRangeBody
 from fencepost.runner.calendar import BadExpression, next_occurrence, occurrences, timing_of
 from fencepost.runner.checkpoint.apply.resolve_range import RangeSelection, check_range
 from fencepost.runner.checkpoint.apply.schedules import NO_SUCH_SCHEDULE
 from fencepost.runner.checkpoint.limits import MAX_WAITING
 from fencepost.runner.checkpoint.ops.resolution_ops import ResolveRange, SkipCut
+from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.records import RunState, Schedule, SkipRange
 from fencepost.runner.checkpoint.tables import coverage, queries
 from fencepost.runner.checkpoint.tables.transaction import Commit
@@ -22,8 +24,16 @@ from fencepost.runner.management.api.backfill import ScheduleRange, parse_range,
 from fencepost.runner.management.api.calendar_evidence import STEP
 from fencepost.runner.management.api.dependant_backfills import backfills_after, response_fields
 from fencepost.runner.management.api.dry_run import UNSENT, dry_run
+from fencepost.runner.management.api.max_runs_warning import uncounted_work_warnings
 from fencepost.runner.management.api.replies import refusal_problem
-from fencepost.runner.management.api.request_kinds import Change, DeferredChange, ParsedRequest, Read, Steps
+from fencepost.runner.management.api.request_kinds import (
+    Change,
+    DeferredChange,
+    ParsedRequest,
+    Read,
+    Steps,
+    after_yield,
+)
 
 
 def parse(body: ResolveRangeBody, principal: Principal) -> ParsedRequest:
@@ -38,7 +48,30 @@ def parse(body: ResolveRangeBody, principal: Principal) -> ParsedRequest:
     read = Read(plan, needs_commit=True)
     if body.dry_run:
         return read
-    return DeferredChange(lambda _: read, retry=lambda _: Change(lambda operation, _: replace(op, operation=operation)))
+
+    def retry(stored: OpResult) -> Steps[Read]:
+        return after_yield(Read(partial(_repeat_change, op=op, stored=stored)))
+
+    return DeferredChange(lambda _: read, retry=retry)
+
+
+def _repeat_change(db: sqlite3.Connection, *, op: ResolveRange, stored: OpResult) -> Change:
+    """Return the change that gets a key's stored result, with its warnings, which are not stored."""
+    return Change(lambda operation, _: replace(op, operation=operation), _warning_fields(db, op, stored.detail))
+
+
+def _warning_fields(db: sqlite3.Connection, op: ResolveRange, report: Mapping[str, Any]) -> dict[str, object]:
+    """Return the response's `warnings` for the report of a resolution, if it has any."""
+    schedule = queries.schedule_named(db, op.namespace, op.name)
+    if op.outcome != DONE or schedule is None:
+        return {}
+    try:
+        changed = convert(report.get("changed"), list[OccurrencesForm])
+    except ValidationError:  # the key has a refusal, or the result of another request
+        return {}
+    times_ms = [parse_range(op.namespace, op.name, each.first, each.last).first_ms for each in changed]
+    warnings = list(uncounted_work_warnings(db, schedule, times_ms))
+    return {"warnings": warnings} if warnings else {}
 
 
 def _read_records(
@@ -145,13 +178,15 @@ def _unplanned_after_ms(schedule: Schedule, span: ScheduleRange, restored_ms: in
 
 
 def _change_or_preview(
-    _db: sqlite3.Connection, *, op: ResolveRange, principal: Principal, is_dry_run: bool, commit: Commit
+    db: sqlite3.Connection, *, op: ResolveRange, principal: Principal, is_dry_run: bool, commit: Commit
 ) -> RangePreview | Change:
     selection = dry_run(commit, op, principal, check_range)
+    report = selection.report()
+    warnings = _warning_fields(db, op, report)
     if is_dry_run:
-        return convert(selection.report(), RangePreview)
+        return convert(report | warnings, RangePreview)
     actions = backfills_after(commit, selection.schedule, _ends_ms(selection)) if op.outcome == DONE else []
-    return Change(lambda operation, _: replace(op, operation=operation), response_fields(actions))
+    return Change(lambda operation, _: replace(op, operation=operation), response_fields(actions) | warnings)
 
 
 def _ends_ms(selection: RangeSelection) -> list[int]:
