@@ -307,7 +307,7 @@ def _apply_op(commit: Commit, op: Op) -> OpResult:
         if cancelled:  # by their overlap policy; the owner must wake the workers that have to stop them
             all_cancelled = [*result.detail.get("cancelled", ()), *cancelled]
             result = replace(result, detail={**result.detail, "cancelled": all_cancelled})
-    if commit.cache.dropped_skips or commit.skips_to_copy:
+    if commit.cache.dropped_skips or commit.skips_to_copy or commit.failure_skips:
         inherited_skips.follow_skips(commit)
     return replace(result, changed=commit.take_changed(), news=commit.take_events())
 

@@ -62,7 +62,9 @@ def on_released(commit: Commit, run: Run) -> None:
         return
     span = (run.scheduled_for_ms, run.scheduled_for_ms, 1)
     unstored = SkipRange(run.schedule_id, run.namespace, run.schedule, *span, NOT_SUCCEEDED, commit.revision, 0, 0)
-    commit.skips_to_copy.append(replace(unstored, retained_from_ms=run.retained_from_ms))
+    unstored = replace(unstored, retained_from_ms=run.retained_from_ms)
+    commit.skips_to_copy.append(unstored)
+    commit.failure_skips.append(unstored)
 
 
 def without_marks(commit: Commit, run: Run) -> Run:

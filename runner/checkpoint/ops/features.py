@@ -227,3 +227,5 @@ class Feature(Enum):
     """A dependant follows a backfill into skipped times from before a retiming, and records none of them twice."""
     UNSTARTED_RUNS_FOLLOW = 8
     """A run that fits no worker also takes its schedule's edited definition after a permit that started nothing."""
+    CHAINED_FAILURES = 9
+    """A failure is recorded for all required work down a chain that a success would start, however new that work is."""

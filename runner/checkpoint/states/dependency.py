@@ -35,6 +35,8 @@ A logged command is applied by the rules of its cluster version. "=" means as in
 | T inside a copied range      |                   |                      | May add a skip; no run | Runs, or nothing  |
 |   that could not be split    |                   |                      | after a resumption     | (UNSPLIT_RANGES)  |
 
+From version 9 (CHAINED_FAILURES), `inherited_skips` takes a failure as far down the chain as a success would go.
+
 `apply.new_runs.dependants` reads the facts and acts on the decision. The previews of a rerun and a backfill call the same
 function, with the result that they are meant to have. See docs/jobs/dependencies.md, and docs/internals/terms.md.
 """

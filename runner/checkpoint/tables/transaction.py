@@ -59,6 +59,7 @@ class Commit:
         version: the command's cluster version, whose behavior every later release must reproduce.
         finished_runs: planned runs that ended in the running op, for the schedules that run after theirs.
         skips_to_copy: ranges that the running op recorded, and that dependants with required work inherit.
+        failure_skips: new or existing skips that wait for a run which ended without success in the running op.
         operation: the caller and key of the current operation, if it has them.
         displace_budget: the remaining budget of `MAX_DISPLACED`.
         revision: the revision that this command makes; every row it changes carries it.
@@ -70,6 +71,7 @@ class Commit:
     version: int
     finished_runs: list[Run] = field(default_factory=list)
     skips_to_copy: list[SkipRange] = field(default_factory=list)
+    failure_skips: list[SkipRange] = field(default_factory=list)
     operation: Operation | None = None
     displace_budget: int = MAX_DISPLACED
     now_ms: int = field(init=False)

@@ -21,6 +21,8 @@ from tests.explore.simulate.backlog.plans import draw_backlog
 from tests.explore.simulate.backlog.scenario import BacklogScenario
 from tests.explore.simulate.bank.plans import with_charges, with_command_bank, with_payments
 from tests.explore.simulate.bursts.plans import draw_bursts
+from tests.explore.simulate.chains.plans import draw_chains
+from tests.explore.simulate.chains.scenario import ChainScenario
 from tests.explore.simulate.edits.plans import draw_edits
 from tests.explore.simulate.edits.scenario import EditScenario
 from tests.explore.simulate.healing import Healing
@@ -48,6 +50,7 @@ DRAW = {
     "jobs": lambda seed: with_cache_size(with_payments(draw_jobs(seed))),
     "backlog": lambda seed: with_cache_size(draw_backlog(seed)),
     "edits": lambda seed: with_cache_size(draw_edits(seed)),
+    "chains": lambda seed: with_cache_size(draw_chains(seed)),
     "alerts": lambda seed: with_cache_size(draw_alerts(seed)),
     "reverts": draw_reverts,
     "pairs": lambda seed: with_cache_size(with_charges(draw_pairs(seed))),
@@ -61,6 +64,7 @@ _SCENARIOS = {
     "jobs": JobScenario,
     "backlog": BacklogScenario,
     "edits": EditScenario,
+    "chains": ChainScenario,
     "alerts": AlertScenario,
     "reverts": RevertScenario,
     "pairs": PairScenario,

@@ -19,6 +19,7 @@ SEEDS = {
     "backlog": 20,
     "alerts": 40,
     "edits": 40,
+    "chains": 40,
     "reverts": 60,
     "pairs": 400,
     "adoption": 20,

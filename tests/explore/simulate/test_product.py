@@ -12,6 +12,7 @@ from tests import promises
 from tests.explore.simulate import overload, simulate
 from tests.explore.simulate.alerts.oracle import Oracle as AlertOracle
 from tests.explore.simulate.backlog.oracle import Oracle as BacklogOracle
+from tests.explore.simulate.chains.oracle import Oracle as ChainOracle
 from tests.explore.simulate.edits.oracle import Oracle as EditOracle
 from tests.explore.simulate.jobs.oracle import Oracle as JobOracle
 from tests.explore.simulate.operations.oracle import Oracle as OperationsOracle
@@ -32,6 +33,7 @@ PLANTED_IN = {
     "backlog": BacklogOracle,
     "alerts": AlertOracle,
     "edits": EditOracle,
+    "chains": ChainOracle,
     "reverts": RevertOracle,
     "pairs": PairOracle,
     "volumes": VolumeOracle,

@@ -120,3 +120,45 @@ async def test_a_dependant_cannot_be_resolved_while_its_upstream_runs_again(has_
     site.fail(*site.run_ids())
     await site.follow((await site.items())[0]["resolve_command"])
     assert await site.items() == []
+
+
+async def backfill_before_creation(site):
+    """Backfill the last three minutes before `load` was created, and return the IDs of the runs."""
+    return (await site.named("/v1/backfill", "load", **{"from": site.at(-3), "to": site.at(-1)}))["runs"]
+
+
+async def test_a_failed_backfill_from_before_the_chain_leaves_its_required_end_outstanding():
+    site = await site_with(*chain())
+    first, second, _ = await backfill_before_creation(site)
+    site.succeed(first)
+    site.fail(second)
+    assert [minute for name, minute in site.work() if name == "payout"] == [-3, -1]
+    (item,) = await site.items()
+    assert (item["schedule"], item["at"]) == ("payout", site.at(-2))
+    await site.follow(item["run_command"])
+    assert site.work() == [("load", -2), ("check", -2), ("payout", -2)]
+    assert await site.items() == []
+
+
+@pytest.mark.parametrize("obstacle", [None, "resolved", "paused", "predecessor", "earlier trigger"])
+async def test_a_failed_rerun_reaches_a_new_dependant_exactly_if_a_success_does(obstacle):
+    load, check, payout = chain()
+    site = await site_with(load, check)
+    failed = site.fail(site.due(1, "load"))
+    site.clock.now_ms += 1_000
+    match obstacle:
+        case "resolved":
+            await site.named("/v1/resolve/range", "check", outcome="done", **{"from": site.at(1), "to": site.at(1)})
+        case "paused":
+            await site.named("/v1/disable", "check")
+        case "predecessor":
+            await site.apply(schedule("timed", command=payout["command"]))
+        case "earlier trigger":
+            await site.apply(schedule())
+    site.clock.now_ms += 1_000
+    await site.apply(payout)
+    await site.post("/v1/rerun", {"run_id": failed})
+    site.fail(failed)
+    assert await site.summary() == ([] if obstacle else [("payout", 1, 1, "not_succeeded")])
+    await site.post("/v1/rerun", {"run_id": failed})
+    assert (("payout", 1) in site.work()) is (obstacle is None)

@@ -2,6 +2,7 @@
 
 from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint.apply.new_runs.backfill import clear_skips, enqueue_past_run
+from fencepost.runner.checkpoint.apply.new_runs.inherited_skips import queue_failure
 from fencepost.runner.checkpoint.apply.new_runs.materialise import insert_skip
 from fencepost.runner.checkpoint.apply.new_runs.new_run import NewRunPlacement, planned_run, start_at_once_ms
 from fencepost.runner.checkpoint.apply.outstanding import has_required_dependant
@@ -34,6 +35,8 @@ def trigger_dependants(commit: Commit) -> tuple[str, ...]:
             records = read_records(commit, schedule, upstream)
             decision = dependency.decide(commit.head, schedule, upstream, records, commit.version)
             cancelled += _carry_out(commit, schedule, upstream, records, decision)
+            if not upstream.succeeded:
+                queue_failure(commit, schedule, upstream.at_ms)
     return tuple(cancelled)
 
 

@@ -6,6 +6,7 @@ are split wherever the original is. A dependant's occurrence therefore has a ski
 
 from collections.abc import Iterator
 
+from fencepost.models.common import Launch
 from fencepost.runner.checkpoint.apply.new_runs import skip_ranges
 from fencepost.runner.checkpoint.apply.new_runs.materialise import insert_skip
 from fencepost.runner.checkpoint.apply.new_runs.skip_ranges import Part
@@ -28,12 +29,52 @@ from fencepost.runner.schedule_spec import After
 
 
 def follow_skips(commit: Commit) -> None:
-    """Split and copy skips along their chains. This empties `cache.dropped_skips` and `commit.skips_to_copy`."""
+    """Split and copy skips along their chains. This empties `dropped_skips`, `skips_to_copy` and `failure_skips`."""
     dropped = commit.cache.dropped_skips
     while dropped:
         _split_twins(commit, dropped.popitem()[1])
-    while commit.skips_to_copy:
-        _copy_to_dependants(commit, commit.skips_to_copy.pop())
+    if not commit.has(Feature.CHAINED_FAILURES):
+        commit.failure_skips.clear()
+    while commit.skips_to_copy or commit.failure_skips:
+        if commit.skips_to_copy:
+            _copy_to_dependants(commit, commit.skips_to_copy.pop())
+        else:
+            _pass_failure_on(commit, commit.failure_skips.pop())
+
+
+def queue_failure(commit: Commit, dependant: Schedule, at_ms: int) -> None:
+    """Have an upstream failure pass through a dependant, if that has a skip which a success would replace with a run.
+
+    The skip may be from an earlier failure, since which the chain has grown.
+    """
+    skip = commit.cache.skip_at(dependant.schedule_id, at_ms)
+    if skip is None or skip.count > 1 or skip.reason != NOT_SUCCEEDED:
+        return
+    if skip.resolution is None and _follows_success(commit, dependant, at_ms):
+        commit.failure_skips.append(skip)
+
+
+def _pass_failure_on(commit: Commit, skip: SkipRange) -> None:
+    """Record a failure for each dependant that a success would start. Unlike other skips, it reaches newer ones too."""
+    schedule = commit.cache.schedule(skip.schedule_id)
+    assert schedule is not None, "it was read in this operation"
+    at_ms = skip.first_ms
+    for dependant in heirs_of(commit, schedule, skip):
+        if _follows_success(commit, dependant, at_ms) and _is_undecided(commit, dependant, at_ms):
+            insert_skip(commit, dependant, (at_ms, at_ms, 1), NOT_SUCCEEDED, awaits_kept=skip.retained_from_ms == KEPT)
+        queue_failure(commit, dependant, at_ms)
+
+
+def _follows_success(commit: Commit, dependant: Schedule, at_ms: int) -> bool:
+    return is_followed(dependant, Upstream(run_id="", at_ms=at_ms, succeeded=True), commit.version)
+
+
+def _is_undecided(commit: Commit, dependant: Schedule, at_ms: int) -> bool:
+    """Return whether an occurrence has no record, and neither a predecessor nor lost history may have run it."""
+    if commit.cache.skip_at(dependant.schedule_id, at_ms) is not None:
+        return False  # the usual case, which is spared the queries below
+    verdict = coverage.classify(commit.tables, commit.head, dependant, at_ms, version=commit.version)
+    return verdict.record is None and verdict.launch is not Launch.POSSIBLE
 
 
 def _copy_to_dependants(commit: Commit, skip: SkipRange) -> None:
@@ -61,8 +102,7 @@ def _lost_to_retiming(commit: Commit, dependant: Schedule, skip: SkipRange) -> b
 
 def _is_held_back(commit: Commit, dependant: Schedule, skip: SkipRange) -> bool:
     """Return whether a success would have reached a newer dependant, had a predecessor not held back one above it."""
-    success = Upstream(run_id="", at_ms=skip.first_ms, succeeded=True)
-    if not commit.has(Feature.SHARED_TARGETS) or not is_followed(dependant, success, commit.version):
+    if not commit.has(Feature.SHARED_TARGETS) or not _follows_success(commit, dependant, skip.first_ms):
         return False
     link = dependant
     while (upstream := coverage.upstream_of(commit.tables, link)) is not None:

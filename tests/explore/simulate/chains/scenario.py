@@ -1,0 +1,69 @@
+"""Runs a chain plan with a scripted worker. The list of outstanding work is checked between its actions."""
+
+import asyncio
+from dataclasses import replace
+
+from tests.explore.simulate.chains.oracle import Oracle
+from tests.explore.simulate.chains.plans import ROOT, STEP_S
+from tests.explore.simulate.jobs.deployment import TIMING, Deployment
+from tests.explore.simulate.operations.cluster import SLOTS, Worker
+from tests.explore.simulate.operations.scenario import NAMESPACE
+from tests.explore.simulate.operations.timetable import START_S, timestamp
+
+DAY_S = 86_400
+
+
+class ChainScenario(Deployment):
+    timing = replace(TIMING, poll_s=5, contact_s=15)  # a new owner has heard from its workers within one step
+
+    def _create_oracle(self):
+        return Oracle(self.cluster.now_s, self.report)
+
+    def _calm_slots(self):
+        return SLOTS
+
+    async def _set_up(self):
+        await self._define(ROOT, cron="0 0 * * *")  # no plan lasts until midnight
+        self._worker = Worker(self.cluster, self.oracle, self.note)
+        self._working = asyncio.create_task(self._worker.run())
+
+    async def _define(self, name, **settings):
+        settings |= {"command": {"argv": ["work", "1", name]}, "on_unknown": "release"}
+        await self._require("apply", {"schedules": [{"namespace": NAMESPACE, "name": name, **settings}]})
+
+    async def _act(self, kind, *args):
+        await self._check()
+        await super()._act(kind, *args)
+
+    async def _check(self):
+        rows = await self.cluster.list_runs(outstanding="true")
+        self.oracle.check_outstanding({(row["schedule"], row["scheduled_for"]) for row in rows})
+
+    async def _finish(self):
+        await asyncio.sleep(STEP_S)
+        await self._act("attest")
+        await self._act("rerun", {})
+        await asyncio.sleep(STEP_S)
+        await self._check()
+        self.oracle.check_all_done()
+        self._working.cancel()
+
+    async def do_add(self, name, upstream, is_required):
+        await self._define(name, after=upstream, required=is_required)
+        self.oracle.added(name, upstream, is_required)
+
+    async def do_backfill(self, days_ago, outcomes):
+        """Backfill a day from before the chain. `outcomes` are those of the next runs that do not succeed, by schedule."""
+        self._worker.outcomes = dict(outcomes)
+        at = timestamp((START_S // DAY_S - days_ago) * DAY_S)
+        await self._require("backfill", {"namespace": NAMESPACE, "name": ROOT, "from": at, "to": at})
+
+    async def do_rerun(self, outcomes):
+        """Rerun every unsuccessful run. The cluster refuses those that are still Unknown."""
+        self._worker.outcomes = dict(outcomes)
+        for run_id in list(self.oracle.unsuccessful):
+            await self._post("rerun", {"run_id": run_id})
+
+    async def do_attest(self):
+        for run_id in await super().do_attest():
+            self.oracle.finished(self.oracle.unsuccessful[run_id], "attested")
