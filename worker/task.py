@@ -51,6 +51,7 @@ class StopRequest:
         has_returned: the function has finished; only its hooks and tracked work can still be running.
         fails_for: `timeout` or `shutdown`, if the request is known to be one of those and so fails the attempt.
         on_first_read: called when the task first reads `Run.cancelled` as true, unless it was cancelled before that.
+        was_checked: the task has called `Run.raise_if_cancelled`, with or without a request.
         caller: the `current_caller` in which the function was called.
     """
 
@@ -58,6 +59,7 @@ class StopRequest:
     is_announced = False
     is_timeout = False
     was_seen = False
+    was_checked = False
     reached_subprocesses = False
     has_returned = False
     fails_for = ""
@@ -104,13 +106,15 @@ class Run:
     _retry_on: Collection[str] | None = field(default=None, repr=False, compare=False)
     _is_last_attempt: bool | None = field(default=None, repr=False, compare=False)
     _idempotent: bool | None = field(default=None, repr=False, compare=False)
+    _on_stop_check: "Callable[[Run], None] | None" = field(default=None, repr=False, compare=False)
 
     @property
     def cancelled(self) -> bool:
         """Whether the task should stop: the run was cancelled, it timed out, or the worker is shutting down.
 
+        A long blocking function should check this regularly, and give up by raising, as `raise_if_cancelled` describes.
         A task that reads this as true and then returns may or may not have finished, so it does not succeed, and is
-        retried only if it is idempotent. To give up, call `raise_if_cancelled`.
+        retried only if it is idempotent.
         """
         request = self._cancelled
         if not request.is_set:
@@ -122,13 +126,20 @@ class Run:
         return True
 
     def raise_if_cancelled(self) -> None:
-        """Raise `asyncio.CancelledError` if the task should stop. A blocking function must call this regularly.
+        """Raise `asyncio.CancelledError` if the task should stop. For work that is harmless to repeat.
 
         The attempt is then Cancelled or, after a timeout or shutdown, Failed and subject to `retry`. If work that the
         task handed off is running and does not fail, the attempt may be complete and is not retried.
 
-        Under `idempotent=False`, this asks for a retry only in the function's own thread or asyncio task.
+        Every retry starts the function from the top. Under `idempotent=False` this still asks for one, and logs a
+        warning if attempts remain. There, write `if run.cancelled: raise RetryLater(after=0)` if the task records and
+        skips its finished items. Otherwise write `if run.cancelled: raise PermanentError("stopped")`, which leaves the
+        run to a person.
         """
+        if not self._cancelled.was_checked:
+            self._cancelled.was_checked = True
+            if self._on_stop_check is not None:
+                self._on_stop_check(self)
         if self.cancelled:
             from asyncio import CancelledError  # noqa: PLC0415 - slow to import, and blocking tasks rarely need it
 
@@ -195,7 +206,7 @@ def idempotent_setting(run: Run) -> bool | None:
 
 
 def asks_for_retry(run: Run, fault: BaseException, *, by_listing: bool = False) -> bool:
-    """Return whether an exception asserts that the attempt had no effect. Of a group, every part must.
+    """Return whether an exception asks for a retry, even under `idempotent=False`. Of a group, every part must.
 
     An injected `CancelledError` does not, and neither does an exception that merely wraps one that does.
 

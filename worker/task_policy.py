@@ -24,6 +24,8 @@ Duration: TypeAlias = timedelta | float | str
 class RetryLater(Exception):
     """Raise it in a task to fail this attempt and start the next after a chosen delay, if `retry` allows one.
 
+    The retry starts the function from the top. Under `idempotent=False`, raise it only where that repeats no effect.
+
     Attributes:
         after_ms: the delay, which replaces the backoff.
     """

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 from fencepost.worker.engine import task_log
 from fencepost.worker.engine.base import Refused
 from fencepost.worker.engine.outcome_table import Ending, StopCause, apply_verdict
+from fencepost.worker.engine.retry_warnings import on_stop_check
 from fencepost.worker.engine.signature import BadArguments, Signature
 from fencepost.worker.engine.task_result import Result, one_line
 from fencepost.worker.outcome import Outcome
@@ -36,6 +37,7 @@ def build_run(claim: Claim, token: int, now_ms: int) -> Run:
         _retry_on=None if target.retry_on is UNSET else target.retry_on,
         _is_last_attempt=None if claim.is_last_attempt is UNSET else claim.is_last_attempt,
         _idempotent=None if claim.idempotent is UNSET else claim.idempotent,
+        _on_stop_check=on_stop_check,
     )
 
 

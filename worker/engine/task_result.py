@@ -92,7 +92,7 @@ class Result(NamedTuple):
 
     @property
     def requests_retry(self) -> bool:
-        """Whether the task asserts that it had no effect. A stop request can cause a listed exception at any point."""
+        """Whether the task asks for a retry. A stop request can cause a listed exception at any point."""
         return self.asked_for_retry or (self.is_listed and not self.was_stopped)
 
     def with_work_of(self, tracker: "Tracker") -> "Result":

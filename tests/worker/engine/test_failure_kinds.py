@@ -57,6 +57,10 @@ def pay(run, how: str):
         time.sleep(0.002)
     raise ConnectionError
 
+@task("checks")
+def checks(run):
+    run.raise_if_cancelled()
+
 @task("pay-async")
 async def pay_async(how: str):
     STARTED.write_text(f"{os.getpid()}\\n")
@@ -74,6 +78,15 @@ def empty_registry(monkeypatch):
 def task_engine(folder, function, **policy):
     fencepost.task("work", **policy)(function)
     return TaskEngine(signatures(registry.registered()), commands.HostClock(), folder)
+
+
+def isolated_engine(folder, tmp_path, monkeypatch):
+    (tmp_path / "paying_jobs.py").write_text(MODULE)
+    monkeypatch.syspath_prepend(tmp_path)
+    import_module("paying_jobs")
+    del sys.modules["paying_jobs"]
+    tasks = signatures(registry.registered())
+    return IsolatedTaskEngine(tasks, commands.engine(folder), commands.HostClock(), folder, drain_s=3600)
 
 
 async def outcome_of(folder, function, setting=UNSET, **policy):
@@ -316,18 +329,30 @@ async def test_the_log_agrees_with_the_setting(tmp_path, caplog, setting, declar
     ],
 )
 async def test_an_isolated_task(folder, tmp_path, monkeypatch, name, how, stop, kind):
-    (tmp_path / "paying_jobs.py").write_text(MODULE)
-    monkeypatch.syspath_prepend(tmp_path)
-    import_module("paying_jobs")
-    del sys.modules["paying_jobs"]
-    tasks, started = signatures(registry.registered()), tmp_path / "started"
-    engine = IsolatedTaskEngine(tasks, commands.engine(folder), commands.HostClock(), folder, drain_s=3600)
+    engine, started = isolated_engine(folder, tmp_path, monkeypatch), tmp_path / "started"
     work = await submit(engine, name, folder.name, how=how)
     if stop is not None:
         await until(lambda: started.exists() and started.read_text().endswith("\n"))
         work.interrupt() if stop == "worker" else os.kill(int(started.read_text()), signal.SIGTERM)
     outcome = await work.observe()
     assert (outcome.failure_kind, outcome.permanent, outcome.retry_excluded) == (kind, kind != ASKED, kind != ASKED)
+
+
+@pytest.mark.processes
+@pytest.mark.usefixtures("kill_leftovers")
+async def test_the_worker_warns_once_of_an_isolated_task_that_checks_for_a_stop(folder, tmp_path, monkeypatch, caplog):
+    engine, counts = isolated_engine(folder, tmp_path, monkeypatch), []
+    for n, is_last in enumerate((True, False, False)):
+        work = await submit(engine, "checks", f"{folder.name}-{n}", is_last=is_last)
+        assert (await work.observe()).succeeded
+        counts.append(caplog.text.count("starts the function from the top"))
+    assert counts == [0, 1, 1]
+
+
+async def test_a_worker_warns_of_a_stop_check_and_of_an_undeclared_list(tmp_path, caplog):
+    engine = task_engine(tmp_path, give_up, retry_on=ConnectionError)
+    await (await submit(engine, is_last=False, idempotent=False)).observe()
+    assert caplog.text.count("starts the function from the top") == 2
 
 
 def record(exit_code, cause="exited", **fields):
