@@ -22,17 +22,20 @@ INSTALLED_APPS = os.environ["APPS"].split()
 CACHES = {
     "default": {"BACKEND": os.environ["BACKEND"], "LOCATION": os.environ["LOCATION"]},
     "unused": {"BACKEND": "missing.Cache"},
+    "unbuilt": {"BACKEND": "jobs.UnusedRedisCache"},
 }
 if "Redis" in os.environ["BACKEND"]:  # enough for a pool that no two attempts use at once
     CACHES["default"]["OPTIONS"] = {"max_connections": 1}
 """
 TASKS = """
-import asyncio
+import asyncio, pathlib
 import django
 django.setup()
 
-from django.core.cache import cache
+from django.core.cache import cache, caches
 from django.core.cache.backends.redis import RedisCache
+from redis.backoff import NoBackoff
+from redis.retry import Retry
 
 import fencepost
 
@@ -40,8 +43,23 @@ class PrefixedRedisCache(RedisCache):
     def __init__(self, server, params):
         super().__init__(server, params | {"KEY_PREFIX": "shop"})
 
+class RetryingRedisCache(RedisCache):
+    def __init__(self, server, params):
+        super().__init__(server, params | {"OPTIONS": {"retry": Retry(NoBackoff(), 3)}})
+
+class PingingRedisCache(RedisCache):
+    def __init__(self, server, params):
+        super().__init__(server, params)
+        self._cache.get_client().ping()
+
+class UnusedRedisCache(RedisCache):
+    def __init__(self, server, params):
+        pathlib.Path("built").touch()
+        super().__init__(server, params)
+
 @fencepost.task("plain")
 def plain(n: int):
+    assert isinstance(caches["default"], django.core.cache.BaseCache)
     cache.set(f"k{n}", n)
     assert cache.get(f"k{n}") == n
 
@@ -160,6 +178,9 @@ def run_jobs(cluster, backend, location, asgiref, apps, then):
             for job in client.submit_many(jobs, namespace="shop").values():
                 assert job.wait(HANG_S).state == "Succeeded", log.read_text()[-4000:]
             then()
+            assert not (cluster.dir / "built").exists(), "a cache that no task uses was built"
+            assert "Fencepost cannot" not in log.read_text()
+            assert "all attempts share" not in log.read_text()
         finally:
             worker.terminate()
 
@@ -181,6 +202,16 @@ def test_attempts_reuse_redis_connections(cluster, backend, asgiref, apps):
     port = free_base_port(1) + 1
     with redis_server(port) as counts:
         run_jobs(cluster, backend, f"redis://127.0.0.1:{port}", asgiref, apps, check)
+
+
+@pytest.mark.parametrize("backend", ["jobs.RetryingRedisCache", "jobs.PingingRedisCache"])
+def test_redis_connections_that_cannot_be_reused_are_closed(cluster, backend):
+    def check():
+        wait_for("the connections to close", lambda: 1 <= counts()[0] <= SLOTS)
+
+    port = free_base_port(1) + 1
+    with redis_server(port) as counts:
+        run_jobs(cluster, backend, f"redis://127.0.0.1:{port}", "newest", "fencepost.django", check)
 
 
 @pytest.mark.parametrize("runner", ["worker", "test client"])

@@ -25,16 +25,19 @@ def separate_context(_run: Run) -> AbstractContextManager[object]:
     inherited = copy_context()
     _copy_decimal_context()
     _copy_asgiref_locals()
+    caches = _find("django.core.cache", "caches")
+    has_caches = _is_django_configured() and hasattr(caches, "__delitem__")  # from Django 3.2
     with ExitStack() as stack:
         if _is_django_configured():
             _drop_database_connections()
-            caches = _find("django.core.cache", "caches")
-            if hasattr(caches, "__delitem__"):  # from Django 3.2
-                stack.enter_context(django_caches.separate_clients(caches))
+        if has_caches:
+            stack.enter_context(django_caches.separate_clients(caches))
         if fork_scopes := _find("sentry_sdk", "isolation_scope"):
             stack.enter_context(fork_scopes())
         stack.enter_context(flask_context.replace_app_context())
         warn_about_shared_objects(inherited)
+        if has_caches:  # after the warning, which would take these caches for inherited objects
+            stack.enter_context(django_caches.reuse_redis_pools(caches))
         return stack.pop_all()
 
 

@@ -5,35 +5,119 @@ Django's Redis client is thread-safe, but is never closed. Later attempts theref
 """
 
 import sys
-from collections.abc import Iterator
-from contextlib import contextmanager, suppress
-from typing import Any, Final
+import threading
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
+from functools import partial
+from typing import Any, Final, NamedTuple
+
+from fencepost.worker.engine.integrations import optional
 
 # ruff: noqa: ANN401 - Django is optional, so its types cannot be named
 # ruff: noqa: SLF001 - Django has no public access to a Redis cache's pools
 
-_idle_pools: Final[dict[str, list[object]]] = {}
-"""The pools of finished attempts, by `_pool_key`. No two attempts share one, because `max_connections` limits each."""
+_optional_reuse: Final = partial(optional, "reuse the connections of a RedisCache", "Django")
+
+
+class _Pools(NamedTuple):
+    """One client's connection pools, and the settings from which it creates them."""
+
+    settings: str
+    by_server: dict[int, Any]
+
+
+_idle_pools: Final[dict[str, list[_Pools]]] = {}
+"""The pools of finished attempts, by alias. No two attempts share one, because `max_connections` limits each."""
 
 
 @contextmanager
 def separate_clients(caches: Any) -> Iterator[None]:
     """Replace the clients in Django's `caches` for the current context. The inherited ones stay open for their owner."""
     _drop_clients(caches)
-    for alias in caches:
-        if _is_redis(_imported_backend(caches.settings[alias])):
-            with suppress(Exception):  # a task that uses this cache gets the error itself
-                _borrow_pools(caches[alias])  # created now, so that the attempt's child asyncio tasks inherit it
     try:
         yield
     finally:
-        _return_pools(caches)
         _drop_clients(caches)  # pylibmc disconnects only when it is freed, and a finished attempt's context may linger
+
+
+@contextmanager
+def reuse_redis_pools(caches: Any) -> Iterator[None]:
+    """Lend idle pools to each Redis cache that the current context uses. Enter it inside `separate_clients`."""
+    borrowers = []
+    with _optional_reuse():
+        for alias in caches:
+            if _is_redis(_imported_backend(caches.settings[alias])):
+                borrower = _Borrower(caches, alias)
+                borrowers.append(borrower)
+                caches[alias] = borrower.lazy_cache()  # set now, so that the attempt's child asyncio tasks share it
+    try:
+        yield
+    finally:
+        for each in borrowers:
+            each.return_pools()
+        with _optional_reuse():
+            for cache in caches.all(initialized_only=True):
+                # Django itself built this one, because its class had not been imported when the attempt began.
+                if _is_redis(type(cache)) and "_cache" in vars(cache):
+                    _disconnect(cache._cache._pools.values())
 
 
 def forget_pools() -> None:
     """Make later attempts create new pools. A test may have patched how they are made since the last attempt."""
     _idle_pools.clear()
+
+
+class _Borrower:
+    """One attempt's Redis cache. It is built on first use, because a subclass may connect in its `__init__`."""
+
+    def __init__(self, caches: Any, alias: str) -> None:
+        self._create_cache = partial(caches.create_connection, alias)
+        self._idle = _idle_pools.setdefault(alias, [])
+        self._cache: Any = None
+        self._pools: _Pools | None = None
+        self._lock = threading.RLock()
+
+    def lazy_cache(self) -> object:
+        lazy = sys.modules["django.utils.functional"].SimpleLazyObject(self._build)
+        vars(lazy)["close"] = self._close  # otherwise `caches.close_all()` would build it
+        return lazy
+
+    def return_pools(self) -> None:
+        if self._pools is not None and self._pools.by_server:
+            self._idle.append(self._pools)
+
+    def _build(self) -> Any:
+        with self._lock:
+            if self._cache is None:
+                self._cache = self._create_cache()
+                with _optional_reuse():
+                    self._borrow_pools(self._cache._cache)
+            return self._cache
+
+    def _close(self, **options: object) -> None:
+        if self._cache is not None:
+            self._cache.close(**options)
+
+    def _borrow_pools(self, client: Any) -> None:
+        """Take one idle entry even if it does not fit, so that there are never more entries than slots."""
+        settings = repr((type(self._cache), client._servers, client._pool_class, client._pool_options))
+        own = client._pools
+        self._pools = _Pools(settings, own)
+        try:
+            idle = self._idle.pop()
+        except IndexError:
+            return
+        if idle.settings == settings and not own:
+            own.update(idle.by_server)
+        else:  # a subclass made new options or has connected already, perhaps through a pool that it shares
+            _disconnect(each for each in idle.by_server.values() if each not in own.values())
+
+
+def _disconnect(pools: Iterable[Any]) -> None:
+    """Close idle connections. Another thread may still use the pool, and only the default class locks it for this."""
+    for pool in list(pools):
+        if type(pool) is sys.modules["redis"].ConnectionPool:
+            pool.disconnect(inuse_connections=False)
 
 
 def _drop_clients(caches: Any) -> None:
@@ -53,21 +137,3 @@ def _imported_backend(settings: dict[str, Any]) -> object:
 def _is_redis(backend: object) -> bool:
     redis_cache = getattr(sys.modules.get("django.core.cache.backends.redis"), "RedisCache", None)
     return isinstance(redis_cache, type) and isinstance(backend, type) and issubclass(backend, redis_cache)
-
-
-def _pool_key(cache: Any) -> str:
-    """Identify what a pool was created from. Tests override the settings of an alias."""
-    return repr((type(cache), cache._servers, cache._options))
-
-
-def _borrow_pools(cache: Any) -> None:
-    with suppress(KeyError, IndexError):
-        pools = _idle_pools[_pool_key(cache)].pop()
-        cache._cache._pools = pools
-
-
-def _return_pools(caches: Any) -> None:
-    for alias in caches:
-        cache = getattr(caches._connections, alias, None)  # unlike `caches[alias]`, this creates none
-        if _is_redis(type(cache)) and (pools := getattr(vars(cache).get("_cache"), "_pools", None)):
-            _idle_pools.setdefault(_pool_key(cache), []).append(pools)
