@@ -1,10 +1,12 @@
 """Gives an attempt a Flask application context, if it inherits one, and tears that context down afterwards."""
 
+import inspect
 import sys
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from typing import Any
 
+from fencepost.worker.engine.integrations import optional
 from fencepost.worker.engine.shared_objects import MAX_DEPTH, is_immutable
 from fencepost.worker.task_registrations import log_once
 
@@ -32,7 +34,8 @@ def _flask_with_context() -> Any:
 @contextmanager
 def _new_context(flask: Any) -> Iterator[None]:
     """Only plain data is taken from the inherited `g`, which is also where applications cache a connection."""
-    _warn_about_loaded_objects(flask.current_app)
+    with optional("warn about objects in the inherited db.session", "Flask-SQLAlchemy"):
+        _warn_about_loaded_objects(flask.current_app)
     inherited_g = _unwrap(flask.g)
     context = flask.current_app.app_context()
     for name, value in vars(inherited_g).copy().items():
@@ -63,7 +66,21 @@ def _inherited_context(flask: Any) -> Iterator[None]:
     finally:
         _pop_contexts_above(flask, inherited_g)
         if flask.has_app_context():  # otherwise the task has popped it, which tore it down
+            _tear_down(flask, app, error)
+
+
+def _tear_down(flask: Any, app: Any, error: BaseException | None) -> None:
+    """Call the teardown functions, which commit unless they receive the error.
+
+    Like Flask, pass it by position where that is known: a subclass may have given the parameter another name.
+    """
+    match list(inspect.signature(flask.Flask.do_teardown_appcontext).parameters):
+        case [_, "exc"]:
             app.do_teardown_appcontext(error)
+        case [_, _, "exc"]:  # from Flask 3.2
+            app.do_teardown_appcontext(_unwrap(flask.globals.app_ctx), error)
+        case _:
+            app.do_teardown_appcontext(exc=error)
 
 
 def _pop_contexts_above(flask: Any, *known_g: object) -> None:
