@@ -15,13 +15,15 @@ from weakref import WeakKeyDictionary, WeakSet
 
 from asgiref.sync import AsyncToSync
 from django import db
+from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.backends.signals import connection_created
 
 from fencepost.client.application.submission_checks import add_submission_check
 from fencepost.manual import cite
+from fencepost.worker.engine.integrations import optional
 
-_CALLBACK_RUNNERS: Final = frozenset({"run_and_clear_commit_hooks", "captureOnCommitCallbacks"})
-"""Django's functions that call `on_commit` callbacks, in production and in a `TestCase`."""
+# ruff: noqa: SLF001 - Django and asgiref have no public names for these, and those of `sys` are documented
+
 _INTERMEDIARIES: Final = sys.stdlib_module_names | {"fencepost", "asgiref", "uvloop"}
 """The packages whose frames lie between the application's call and the check."""
 
@@ -44,6 +46,7 @@ def _remember_connection(connection: object, **_: object) -> None:
     _connections[thread] = WeakSet([*_connections.get(thread, ()), connection])
 
 
+@optional("warn about submissions inside a transaction", "Django or asgiref")
 def _warn_in_transaction() -> None:
     thread = _calling_thread()
     connections = [*_connections.get(thread, ()), *db.connections.all(initialized_only=True)]
@@ -52,7 +55,7 @@ def _warn_in_transaction() -> None:
         return
     frames = _calling_frames(thread)
     # A callback can run inside a block: ATOMIC_REQUESTS commits one database while the next one's is still open.
-    if any(each.f_code.co_name in _CALLBACK_RUNNERS for each in frames):
+    if _callback_runners() & {each.f_code.co_name for each in frames}:
         return
     site = _call_site(frames)
     if site in _warned_sites:
@@ -69,28 +72,33 @@ def _warn_in_transaction() -> None:
 
 def _is_in_application_block(connection: Any) -> bool:  # noqa: ANN401 - Django has no annotations
     """Ignore the blocks that `TestCase` opens, by the mark that `atomic(durable=True)` reads for the same purpose."""
-    return any(not getattr(block, "_from_testcase", False) for block in connection.atomic_blocks)
+    return any(not block._from_testcase for block in connection.atomic_blocks)
 
 
 def _calling_thread() -> threading.Thread:
-    """Return the thread that waits for this code in `async_to_sync`, or else the current one.
-
-    asgiref has no public name for it. If its attributes change, the warning is lost, but never the submission.
-    """
-    executor = getattr(getattr(AsyncToSync, "executors", None), "current", None)
-    has_returned = getattr(executor, "_broken", True)
-    if has_returned:
+    """Return the thread that waits for this code in `async_to_sync`, or else the current one."""
+    executor = getattr(AsyncToSync.executors, "current", None)
+    if executor is None or executor._broken:  # it has returned
         return threading.current_thread()
-    return getattr(executor, "_work_thread", threading.current_thread())
+    waiting: threading.Thread = executor._work_thread
+    return waiting
+
+
+def _callback_runners() -> set[str]:
+    """Return the names of Django's functions that call `on_commit` callbacks, in production and in a `TestCase`."""
+    runners = [BaseDatabaseWrapper.run_and_clear_commit_hooks]
+    if test_case := getattr(sys.modules.get("django.test"), "TestCase", None):
+        runners.append(test_case.captureOnCommitCallbacks)
+    return {each.__name__ for each in runners}
 
 
 def _calling_frames(thread: threading.Thread) -> list[FrameType]:
     """Return the calls that led here, innermost first, continuing in `thread` if that is waiting for them."""
-    own = _stack(sys._getframe())  # noqa: SLF001 - documented
+    own = _stack(sys._getframe())
     if thread is threading.current_thread():
         return list(own)
     coroutines = takewhile(lambda frame: _package(frame) != "asyncio", own)  # the rest is whatever started the loop
-    waiting = sys._current_frames().get(thread.ident or 0)  # noqa: SLF001 - documented
+    waiting = sys._current_frames().get(thread.ident or 0)
     return [*coroutines, *_stack(waiting)]
 
 

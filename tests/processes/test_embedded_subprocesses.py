@@ -8,7 +8,7 @@ from contextlib import contextmanager, suppress
 
 import pytest
 
-from fencepost import Client, WaitTimeout
+from fencepost import Client
 from fencepost.worker.engine import host
 from tests.support.django_state import import_path
 from tests.support.pid_namespaces import UNSHARE, require_pid_namespaces
@@ -17,13 +17,15 @@ from tests.support.processes import ENVIRON, HANG_S, STABLE_OWNER, Cluster, wait
 pytestmark = [pytest.mark.host, pytest.mark.gate, pytest.mark.processes]
 
 APPLICATION = """
-import contextlib, ctypes, os, pathlib, signal, subprocess, sys, threading, time
+import asyncio, contextlib, ctypes, os, signal, subprocess, sys, threading, time
 import fencepost, psutil
+from fencepost.worker.task import CURRENT_TRACKER
 
 prctl = ctypes.CDLL(None).prctl
 if sys.argv[1] == "subreaper":
     prctl(36, 1, 0, 0, 0)
-assert (os.getpid() == 1) == (sys.argv[1] == "init")
+is_init = os.getpid() == 1  # its sentinel is a child, while a subprocess runs
+assert is_init == (sys.argv[1] == "init")
 signal.signal(signal.SIGTERM, lambda *_: None)  # a server that drains its requests first
 
 @fencepost.task("scrape")
@@ -35,7 +37,7 @@ def scrape():
         child.kill()
         child.wait()
     prctl(37, ctypes.byref(is_subreaper := ctypes.c_int()), 0, 0, 0)
-    assert (len(children), is_subreaper.value) == (1, sys.argv[1] == "subreaper")
+    assert (len(children), is_subreaper.value) == (1 + is_init, sys.argv[1] == "subreaper")
 
 @fencepost.task("convert")
 def convert():
@@ -43,12 +45,46 @@ def convert():
     psutil.wait_procs(psutil.Process().children())
 
 @fencepost.task("reap")
-def reap():
+async def reap():  # blocks the event loop
     child, reaped = subprocess.Popen(["true"]), []
     with contextlib.suppress(ChildProcessError):
         while True:
             reaped.append(os.waitpid(-1, 0)[0])
-    assert reaped == [child.pid]
+    assert child.pid in reaped and len(reaped) <= 1 + is_init
+
+@fencepost.task("wait-for-each")
+def wait_for_each():
+    for _ in range(3):
+        children = [subprocess.Popen([program]) for program in ("true", "false")]
+        assert {os.wait()[0] for _ in children} == {each.pid for each in children}
+
+@fencepost.task("lose-child")
+def lose_child():
+    subprocess.run(["sh", "-c", "kill $$"])
+    convert()
+    assert CURRENT_TRACKER.get().exits.signal_wait_s() <= 1, "a retired sentinel was taken for a lost one"
+
+@fencepost.task("leave-helper")
+def leave_helper():
+    helpers.append(subprocess.Popen(["cat"], stdin=subprocess.PIPE))
+
+helpers = []
+
+# Like rsync, it handles the signal. It first outlasts several checks of whether the sentinel is still needed.
+COPY = "trap 'exit 20' TERM; sleep 0.3; : > started; while :; do sleep 0.1; done"
+
+@fencepost.task("copy-subprocess")
+def copy_with_subprocess():
+    convert()  # outlives the attempt's first sentinel
+    subprocess.run(COPY, shell=True)
+
+@fencepost.task("copy-system")
+def copy_with_system():
+    os.system(COPY)
+
+@fencepost.task("copy-asyncio")
+async def copy_with_asyncio():
+    await (await asyncio.create_subprocess_shell(COPY)).wait()
 
 @fencepost.task("signal-group")
 def signal_group():
@@ -59,7 +95,6 @@ def signal_group():
 @fencepost.task("export")
 def export():
     subprocess.run(["sh", "-c", ": > started; exec sleep 600"])
-    pathlib.Path("returned").touch()
 
 @fencepost.task("fork")
 def fork():
@@ -108,23 +143,43 @@ def session_members(leader):
     return [each.pid for each in found if each is not None and each.alive and each.session == leader.pid]
 
 
+def children_of_init(runtime):
+    (init,) = host.children(runtime.pid)
+    return host.children(init.pid)
+
+
+def signal_every_process(leader, role):
+    for pid in session_members(leader):  # as systemd does with a cgroup
+        if role != "init" or pid != leader.pid:  # `unshare` stands for the container runtime
+            with suppress(ProcessLookupError):
+                os.kill(pid, signal.SIGTERM)
+
+
 @pytest.mark.parametrize("role", ["plain", "subreaper", "init"])
 def test_tasks_manage_their_children_until_every_process_is_signalled(cluster, tmp_path, role):
     with application(cluster, tmp_path, role) as (process, submit):
-        for task in ("scrape", "convert", "reap", "signal-group"):
+        for task in ("scrape", "convert", "reap", "wait-for-each", "signal-group"):
             assert submit(task).wait(HANG_S).state == "Succeeded", task
+            if role == "init":
+                wait_for("the sentinel to exit", lambda: not children_of_init(process))
         job = submit("export")
         wait_for("the export to start", (tmp_path / "started").exists)
-        for pid in session_members(process):  # as systemd does with a cgroup
-            if role != "init" or pid != process.pid:  # `unshare` stands for the container runtime
-                os.kill(pid, signal.SIGTERM)
-        if role == "init":  # it has no sentinel, so the result waits for the application to stop its worker
-            wait_for("the task to return", (tmp_path / "returned").exists)
-            with pytest.raises(WaitTimeout):
-                job.wait(3)
-            process.stdin.close()
+        signal_every_process(process, role)
         assert job.wait(HANG_S).reason == "interrupted"
     wait_for("its processes to exit", lambda: not session_members(process))
+
+
+def test_pid_1_notices_a_signal_that_a_subprocess_handles(cluster, tmp_path):
+    with application(cluster, tmp_path, "init") as (process, submit):
+        assert submit("lose-child").wait(HANG_S).state == "Succeeded"
+        assert submit("leave-helper").wait(HANG_S).state == "Succeeded"
+        wait_for("only the helper to remain", lambda: len(children_of_init(process)) == 1)
+        for starter in ("system", "asyncio", "subprocess"):
+            job = submit(f"copy-{starter}")
+            wait_for("the copy to start", (tmp_path / "started").exists)
+            (tmp_path / "started").unlink()
+            signal_every_process(process, "init")
+            assert job.wait(HANG_S).reason == "interrupted", starter
 
 
 def test_a_killed_application_leaves_no_process_although_a_fork_survives(cluster, tmp_path):

@@ -18,13 +18,13 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import Executor, Future, ProcessPoolExecutor, ThreadPoolExecutor
 from contextlib import nullcontext, suppress
 from functools import cache, partial, wraps
-from importlib import import_module
 from multiprocessing.pool import TERMINATE, ApplyResult, IMapIterator, ThreadPool
 from multiprocessing.process import BaseProcess
 from pathlib import Path
 from types import CodeType, SimpleNamespace
 from typing import Any, Final
 
+from fencepost.worker.engine import anyio_threads
 from fencepost.worker.engine.builtin_wrapper import BuiltinWrapper
 from fencepost.worker.engine.task_result import exit_status
 from fencepost.worker.engine.tracking import Tracker
@@ -64,10 +64,18 @@ def install() -> None:
     _patch_with_tracking(IMapIterator, "__init__", _submit_to_pool)
     if sys.platform != "win32":  # `fencepost.testing` also runs on Windows
         _install_for_processes()
-    with suppress(ImportError):  # imported now, because a task may import anyio only when it runs
-        backend = import_module("anyio._backends._asyncio")
-        owner = getattr(backend, "AsyncIOBackend", backend)  # anyio 3 has module-level functions
-        _patch_with_tracking(owner, "run_sync_in_worker_thread", _run_in_anyio_thread)
+    _install_for_anyio()
+
+
+def _install_for_anyio() -> None:
+    """Import anyio now, because a task may do so only when it runs."""
+    try:
+        owner, name = anyio_threads.find_entry_point()
+    except Exception:  # noqa: BLE001 - a changed anyio matters only to the tasks that use it
+        if "anyio" in sys.modules:  # otherwise it is not installed
+            _patch_with_tracking(threading.Thread, "start", _refuse_anyio_thread)
+    else:
+        _patch_with_tracking(owner, name, _run_in_anyio_thread)
 
 
 def _install_for_processes() -> None:
@@ -218,6 +226,16 @@ async def _run_in_anyio_thread(tracker: Tracker, run_sync: Original, job: Any, /
         future.cancel()  # a job that has not started by now never will
 
 
+def _refuse_anyio_thread(_tracker: Tracker, start: Original, /, *args: Any, **kwargs: Any) -> Any:
+    """Start a thread, unless it is for anyio's jobs. Untracked, those could still be running during a retry."""
+    caller = next((module for module, _ in _callers() if not module.startswith(_FORWARDERS)), "")
+    if caller.startswith("anyio."):
+        raise RuntimeError(
+            "Fencepost cannot track the threads of this version of anyio; upgrade Fencepost, or use an earlier anyio"
+        )
+    return start(*args, **kwargs)
+
+
 def _start_thread(tracker: Tracker, start: Original, thread: Any, /, *args: Any, **kwargs: Any) -> Any:
     """Start a thread; if application code started it, track it and the work that it starts."""
     reaps_a_child = any(module == "asyncio.unix_events" for module, _ in _callers())  # the child itself is tracked
@@ -247,11 +265,11 @@ def _observe_failure(thread: threading.Thread) -> Callable[[], bool]:
 
 def _start_process(tracker: Tracker, start: Original, process: Any, /, *args: Any, **kwargs: Any) -> None:
     """Start a process, and track it if application code started it or one of `_WAITING_CALLS` did."""
-    circumstances = tracker.before_process()
-    start(process, *args, **kwargs)
-    _observe_signals()
-    handle = getattr(process, "_popen", process)  # `exitcode` would reap it, and fails after `close`
-    tracker.watch_exit(process.pid, handle, circumstances)
+    with tracker.starting_process() as circumstances:
+        start(process, *args, **kwargs)
+        _observe_signals()
+        handle = getattr(process, "_popen", process)  # `exitcode` would reap it, and fails after `close`
+        tracker.watch_exit(process.pid, handle, circumstances)
     if _called_by_application(tracker) or any((module, code.co_name) in _WAITING_CALLS for module, code in _callers()):
         is_joined = isinstance(process, BaseProcess) and not process.daemon
         tracker.add_process(process.pid, handle, is_background=lambda: True, delays_exit=is_joined)
@@ -261,10 +279,10 @@ def _run_shell(tracker: Tracker, system: Original, /, *args: Any, **kwargs: Any)
     """Call `os.system`, and record how its shell exited."""
     if tracker.exits is None:
         return system(*args, **kwargs)
-    start = tracker.exits.before_start()
-    status = system(*args, **kwargs)
-    if status > 0:  # -1 is no wait status: the shell could not be started
-        tracker.exits.record(os.waitstatus_to_exitcode(status), start)
+    with tracker.exits.starting() as start:
+        status = system(*args, **kwargs)
+        if status > 0:  # -1 is no wait status: the shell could not be started
+            tracker.exits.record(os.waitstatus_to_exitcode(status), start)
     return status
 
 
@@ -282,7 +300,8 @@ def _start_asyncio_process(
         _observe_signals()
         if not isinstance(transport, BaseSubprocessTransport):
             _wrap_native_signals()
-        tracker.watch_exit(process.pid, process, tracker.before_process())
+        with tracker.starting_process() as circumstances:
+            tracker.watch_exit(process.pid, process, circumstances)
         is_of_library = _called_by_library(tracker)
         tracker.add_process(process.pid, process, is_background=lambda: is_of_library and _accepts_input(process))
 

@@ -2,7 +2,7 @@
 
 An application server may drain its requests for many seconds between that signal and stopping its embedded worker. A
 sentinel is an idle process that reports the signal at once. It shares the application's process group and cgroup, but
-is an orphan, because tasks wait for and kill the application's descendants.
+is an orphan, because tasks wait for and kill the application's descendants. For PID 1, see `child_sentinels`.
 """
 
 import os
@@ -40,6 +40,7 @@ class Sentinel:
 
     def __init__(self, pid: int, stdin: IO[bytes], stdout: IO[bytes]) -> None:
         self.pid = pid
+        self.is_retired = False
         self._stdin = stdin
         self._stdout = stdout
         self._saw_shutdown = False
@@ -62,6 +63,12 @@ class Sentinel:
         """Make it exit."""
         with self._lock:
             self._poll()
+            self._close_pipes()
+
+    def retire(self) -> None:
+        """Make it exit because nothing is left to watch. Unlike a lost sentinel, a retired one has missed no signal."""
+        with self._lock:
+            self.is_retired = self.is_watching()
             self._close_pipes()
 
     def _poll(self) -> None:
@@ -96,7 +103,7 @@ class Sentinels:
         """Return a sentinel that is watching now, or None if none can be started."""
         with self._lock:
             if self._current is None or not self._current.is_watching():
-                self._current = None if self._is_closed else _start()
+                self._current = None if self._is_closed else start_sentinel()
             return self._current
 
     def close(self) -> None:
@@ -107,9 +114,8 @@ class Sentinels:
                 self._current.close()
 
 
-def _start() -> Sentinel | None:
-    if os.getpid() == 1:
-        return None  # every process of a container is a descendant of its first
+def start_sentinel() -> Sentinel | None:
+    """Return a new sentinel, or None if none can be started."""
     if os.access(_SHELL, os.X_OK):
         argv = [_SHELL, "-c", _SHELL_LAUNCHER, _SHELL, _SHELL_SENTINEL]
     elif Path(sys.executable or "").name.startswith("python"):

@@ -9,6 +9,7 @@ from pathlib import PurePath
 from types import FunctionType, NoneType
 from typing import Any, Final
 
+from fencepost.worker.engine.integrations import optional
 from fencepost.worker.task import CURRENT_RUN, CURRENT_TRACKER, EXITING_HOOKS
 from fencepost.worker.task_registrations import log_once
 
@@ -48,9 +49,9 @@ def _shared_objects(variable: ContextVar[Any], value: Any, inherited: Context) -
     """Yield the inherited objects in a variable, each after a description of where it is."""
     if variable in _OWN_VARIABLES or variable not in inherited:
         return
-    if variable.name == ASGIREF_LOCAL:  # a copy of its storage still has the same members
-        storage = getattr(value, "data", value)  # asgiref wraps the dictionary from 3.12
-        for name, member in storage.items() if isinstance(storage, dict) else [("", value)]:
+    is_local = variable.name == ASGIREF_LOCAL or type(value).__module__ == "asgiref.local"
+    if is_local:  # a copy of its storage still has the same members
+        for name, member in _members_of_local(value).items():
             if _MANAGED_CLASSES.isdisjoint(_class_names(member)):
                 yield f"the attribute {name!r} of an asgiref Local", member
     elif value is not inherited[variable]:
@@ -61,6 +62,15 @@ def _shared_objects(variable: ContextVar[Any], value: Any, inherited: Context) -
                 yield "the OpenTelemetry context", each
     else:
         yield f"the context variable {variable.name!r}", value
+
+
+def _members_of_local(storage: Any) -> dict[str, object]:
+    if isinstance(storage, dict):  # before asgiref 3.12
+        return storage
+    members: dict[str, object] = {}
+    with optional("warn about shared objects in a Local", "asgiref"):
+        members.update(storage.data)
+    return members
 
 
 def _class_names(value: object) -> list[str]:

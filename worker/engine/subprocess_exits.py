@@ -7,11 +7,14 @@ that the worker survives counts as a shutdown for the subprocesses that started 
 import os
 import signal
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from math import inf
 from time import monotonic
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 if TYPE_CHECKING:
+    from fencepost.worker.engine.child_sentinels import ChildSentinels
     from fencepost.worker.engine.sentinel import Sentinel, Sentinels
     from fencepost.worker.engine.tracked_process import TrackedProcess
 
@@ -59,11 +62,35 @@ class SubprocessExits:
         self._expires_at_s: float | None = None
         self._poll_at = _MIN_POLL_AT
         self._lock = threading.RLock()  # a finalizer may start or signal a process while the lock is held
+        self._starting_count = 0
+        self._failed_at_s = -inf
+        self._child_sentinels: ChildSentinels | None = None
+        if sentinels is not None and os.getpid() == 1:
+            from fencepost.worker.engine import child_sentinels  # noqa: PLC0415 - only for Unix
+
+            self._child_sentinels = child_sentinels.ChildSentinels(self._needs_sentinel, self._lock)
+
+    @contextmanager
+    def starting(self) -> Iterator[Start]:
+        """Yield `before_start()`, and keep its sentinel until the block has called `watch` or `record`."""
+        with self._lock:
+            self._starting_count += 1
+        try:
+            yield self.before_start()
+        finally:
+            with self._lock:
+                self._starting_count -= 1
+
+    def close(self) -> None:
+        """Stop the attempt's own sentinel, if it has one."""
+        if self._child_sentinels is not None:
+            self._child_sentinels.close()
 
     def before_start(self) -> Start:
         """Return what `watch` or `record` needs to know about a process that is about to start."""
         preceded_shutdown = not self._is_worker_stopping()
-        sentinel = None if self._sentinels is None else self._sentinels.current()
+        sentinels = self._child_sentinels or self._sentinels
+        sentinel = None if sentinels is None else sentinels.current()
         return Start(preceded_shutdown, sentinel, self._count_hangups())
 
     def watch(self, process: "TrackedProcess", start: Start) -> None:
@@ -89,6 +116,7 @@ class SubprocessExits:
         if is_terminated or (status and start.preceded_shutdown):
             with self._lock:
                 self._recent_exits.add(start)
+                self._failed_at_s = monotonic()
                 self._expires_at_s = None
                 if is_terminated:
                     self._recent_terminations.add(start)
@@ -123,6 +151,12 @@ class SubprocessExits:
         sentinels = filter(None, map(self._sentinel_of, self._recent_exits.copy()))
         return self._is_worker_stopping() or any(each.saw_shutdown() for each in sentinels)
 
+    def _needs_sentinel(self) -> bool:
+        """Return whether a subprocess is running, or failed so recently that its signal may yet reach the sentinel."""
+        self._record_new_exits()
+        has_just_failed = monotonic() - self._failed_at_s < SIGNAL_WAIT_S
+        return bool(self._starting_count or self._running) or has_just_failed
+
     def _sentinel_of(self, start: Start) -> "Sentinel | None":
         return None if start.sentinel in self._ignored_sentinels else start.sentinel
 
@@ -132,7 +166,7 @@ class SubprocessExits:
         A mere error status never gets the long delay, which would hold up or interrupt every task that runs `grep`.
         """
         sentinels = map(self._sentinel_of, self._recent_terminations.copy())
-        is_blind = self._sentinels is not None and any(each is None or not each.is_watching() for each in sentinels)
+        is_blind = self._sentinels is not None and any(map(_may_have_missed_signal, sentinels))
         return APPLICATION_WAIT_S if is_blind else SIGNAL_WAIT_S
 
     def _record_new_exits(self) -> None:
@@ -142,6 +176,10 @@ class SubprocessExits:
                     self._running.pop(each, None)
                     self.record(each.status, start)
             self._poll_at = max(_MIN_POLL_AT, 2 * len(self._running))
+
+
+def _may_have_missed_signal(sentinel: "Sentinel | None") -> bool:
+    return sentinel is None or not (sentinel.is_watching() or sentinel.is_retired)
 
 
 def _is_target(pid: int, target: int) -> bool:

@@ -4,6 +4,7 @@ import asyncio
 import threading
 from collections.abc import Callable
 from concurrent.futures import Future
+from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
@@ -103,9 +104,9 @@ class Tracker:
         )
         self._add(process, item)
 
-    def before_process(self) -> "Start | None":
-        """Return what `watch_exit` needs to know about a process that is about to start."""
-        return None if self.exits is None else self.exits.before_start()
+    def starting_process(self) -> AbstractContextManager["Start | None"]:
+        """Return the context in which to start a process and call `watch_exit`, which needs its value."""
+        return nullcontext() if self.exits is None else self.exits.starting()
 
     def watch_exit(self, pid: int, handle: "ProcessHandle", start: "Start | None") -> None:
         """Report a process's exit to `exits`, whether or not it is tracked."""
@@ -196,13 +197,12 @@ class Tracker:
         """
         with self._lock:
             if not self._items:
-                self.is_closed = True
+                self._close()
                 return ""
             self._prune()
             running = self.running_work()
             if all(ignore_background and each.is_background() for each in self._items.copy().values()):
-                self.is_closed = True
-                self._items.clear()
+                self._close()
         return running
 
     def running_work(self) -> str:
@@ -210,6 +210,12 @@ class Tracker:
         names = [*dict.fromkeys(each.name for each in self._items.copy().values())]
         more = f" and {len(names) - _MAX_NAMED} more" if len(names) > _MAX_NAMED else ""
         return ", ".join(names[:_MAX_NAMED]) + more
+
+    def _close(self) -> None:
+        self.is_closed = True
+        self._items.clear()
+        if self.exits is not None:
+            self.exits.close()
 
     def _add(self, key: object, item: _Item) -> None:
         """Track an item unless the tracker is closed, occasionally pruning finished ones."""
