@@ -241,7 +241,7 @@ async def _run_worker(setup: WorkerSetup, file_to_reload: str | None, probes: Wo
 
 def _create_task_engine(setup: WorkerSetup) -> TaskEngine:
     """Create an engine that learns of each SIGHUP, because one to the process group kills the subprocesses of tasks."""
-    needs_sentinel = application_handles_sighup() and os.getpid() != 1  # PID 1 cannot have one
+    needs_sentinel = application_handles_sighup()
     engine = TaskEngine(setup.tasks, setup.clock, setup.folder, Sentinels() if needs_sentinel else None)
     engine.calls.count_hangups = count_hangups
     return engine
