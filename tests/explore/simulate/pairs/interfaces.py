@@ -48,7 +48,7 @@ class Outcome:
         succeeded: the command exited with 0, or the method returned.
         value: the command's last JSON value, or the method's result; None after an error.
         output: the texts that a command printed.
-        error: what the method raised.
+        error: what the command or method raised.
     """
 
     succeeded: bool
@@ -108,7 +108,7 @@ class Interfaces:
     Attributes:
         used: each command, method and route that has made a successful change.
         warnings: how many changes have succeeded with a warning.
-        output: the texts that all commands have printed, except in a dry run.
+        output: the texts that all commands have printed, except in a dry run or as JSON.
     """
 
     def __init__(self, cluster, context, note):
@@ -140,8 +140,8 @@ class Interfaces:
         outcome = await self._in_thread(lambda: arguments.do(arguments, shell), (Failure, Uncertain))
         if outcome.value is Exit.DONE:
             self.used.add(" ".join(("fencepost", *argv[: 2 if "action" in arguments else 1])))
-        outcome = Outcome(outcome.value is Exit.DONE, values[-1], tuple(output))
-        self.output += output * ("--dry-run" not in argv)
+        outcome = Outcome(outcome.value is Exit.DONE, values[-1], tuple(output), outcome.error)
+        self.output += output * {"--dry-run", "--json"}.isdisjoint(argv)
         self.warnings += outcome.has_warned and "--dry-run" not in argv
         return outcome
 
