@@ -1,0 +1,36 @@
+"""Scenarios whose results differ between cluster versions 8 and 9. As in `scenarios.py`, they assert nothing.
+
+Release 0.8.0 runs them too, so they use only what it had.
+"""
+
+from itertools import product
+
+from fencepost.runner.checkpoint.ops.attempt_ops import LoseOp
+from fencepost.runner.checkpoint.ops.schedule_ops import Backfill
+from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.schedule_spec import After, Retry
+from fencepost.worker.protocol import CommandTarget
+from tests.support.checkpoint import spec, webhook_checkpoint
+from tests.upgrades.scenario_steps import launch
+
+
+def unsuccessful_backfill_before_a_chain(outcome):
+    """Backfill a time before the creation of two dependants, of which the second is required."""
+    driver = webhook_checkpoint(spec(retry=Retry(1), on_unknown="release"))
+    driver.now_ms = 5_000
+    chain = {"price": {"trigger": After("tick")}, "invoice": {"trigger": After("price"), "required": True}}
+    for name, settings in chain.items():
+        driver.apply(spec(name, schedule_id=f"id of {name}", target=CommandTarget((name,)), **settings))
+    revision = queries.schedule_named(driver.db, "demo", "tick").definition_revision
+    driver.do(Backfill(driver.operation(), "demo", "tick", revision, (0,)))
+    (run_id,) = driver.claimable()
+    n = launch(driver, run_id)
+    if outcome == "failed":
+        driver.finish(run_id, n, succeeded=False)
+    else:
+        driver.do(LoseOp(run_id=run_id, attempt=n, why="worker_out_of_contact"))
+
+
+SCENARIOS = {
+    unsuccessful_backfill_before_a_chain: product(("failed", "released")),
+}
