@@ -23,7 +23,14 @@ PROVIDER_URL = os.environ.get("BILLING_PROVIDER_URL", "http://127.0.0.1:8001")
 
 if database := os.environ.get("BILLING_DATABASE"):
     # The driver reads PGHOST, PGUSER and PGPASSWORD.
-    DATABASES = {"default": {"ENGINE": "django.db.backends.postgresql", "NAME": database}}
+    DATABASES = {
+        "default": {
+            "ENGINE": "django.db.backends.postgresql",
+            "NAME": database,
+            # Give up on a silent server after 10 s, so that `payments.record` has time to reconnect.
+            "OPTIONS": {"connect_timeout": 10, "tcp_user_timeout": 10_000},
+        }
+    }
 else:
     DATABASES = {
         "default": {

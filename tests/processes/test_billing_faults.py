@@ -14,6 +14,7 @@ import threading
 from collections import Counter, defaultdict
 from contextlib import ExitStack, closing, contextmanager
 from http.client import HTTPConnection
+from itertools import cycle
 
 import pytest
 
@@ -30,12 +31,21 @@ FAULTS = [
     [Fault.LOST_REQUEST, Fault.BUSY, None, Fault.LOST_REQUEST],
 ]
 """For the customers who get a refund, in turn. The faults after `None` meet the refund."""
+STORED_ERRORS = [
+    [Fault.ERROR_AFTER_PAYING],  # so that the refund must look up the charge's ID
+    [Fault.ERROR, Fault.CONFLICT],
+    [Fault.INVALID, Fault.UNAUTHORIZED],
+]
+"""They take their turns after FAULTS. Each needs a person, even with a key."""
 CRASHING_WEB = """
 import os, signal
 from django.core.management import call_command
 from billing import tasks
 tasks.{function} = lambda *_, **__: os.kill(os.getpid(), signal.SIGKILL)
 call_command("runserver", "--noreload", "{port}")
+"""
+DROP_CONNECTIONS = """
+select pg_terminate_backend(pid) from pg_stat_activity where backend_type = 'client backend' and pid <> pg_backend_pid()
 """
 SLOTS = 4
 
@@ -50,19 +60,23 @@ class StallingProvider(MockProvider):
         self.accepted = 0
         self.in_progress = []
         self.overlaps = []
+        self.declines_refund = set()
 
     def pay(self, payment, key):
         with self.changed:
             others = [each for each in self.in_progress if each != payment]
             self.overlaps += [each for each in others if each["customer"] == payment["customer"]]
-            status = super().pay(payment, key)
-            if status == 200:
+            if payment["kind"] == "refund" and payment["customer"] in self.declines_refund:
+                self.declines_refund.remove(payment["customer"])
+                self.faults[payment["customer"]].insert(0, Fault.DECLINED)
+            reply = super().pay(payment, key)
+            if reply and reply.status == 200:
                 self.accepted += 1
                 position = self.accepted
                 self.in_progress.append(payment)
                 self.changed.wait_for(lambda: position <= self.limit)
                 self.in_progress.remove(payment)
-            return status
+            return reply
 
     def stall_after(self, count):
         """Send the withheld replies, and this many more."""
@@ -82,6 +96,7 @@ class Business:
         self.project = Project(cluster.folder, database)
         self.port = free_base_port(1) + 1
         self.steps = Counter()
+        self.settled = []
         self.day = None
 
     def deploy(self, method, customers):
@@ -165,21 +180,31 @@ class Business:
         jobs = [job for job in self.guide_list("--outstanding") if job["state"] in ("Failed", "Quiesced")]
         paid = {each["reference"] for each in self.provider.payments()}
         for job in jobs:
-            verb = "resolve" if job["id"] in paid else "rerun"
-            line = re.sub(r"customer-\S+", job["id"], guide_command(f"fencepost {verb} billing/"))
-            done = self.cluster.cli(*shlex.split(line)[1:])
-            assert done.returncode == 0, done.stderr
-            self.steps[verb] += 1
+            if job["id"] in paid:
+                self.settle(job, "resolve")
+            elif confirm := re.search(r"`(.* confirm_unpaid .*)`", self.cluster.cli("show", job["run_id"]).stdout):
+                self.project.run(confirm[1])
+                self.steps["confirm_unpaid"] += 1
+            else:
+                self.settle(job, "rerun")
+            self.settled.append(job["id"])
 
-    def finish(self, *, with_person):
+    def settle(self, job, verb):
+        line = re.sub(r"customer-\S+", job["id"], guide_command(f"fencepost {verb} billing/"))
+        done = self.cluster.cli(*shlex.split(line)[1:])
+        assert done.returncode == 0, done.stderr
+        self.steps[verb] += 1
+
+    def finish(self, *, with_person, attests=False):
         """Wait until no row is open, and no payment's job is unfinished or outstanding."""
 
         def is_finished():
             self.cluster.assert_running("worker")
-            if with_person:
+            if attests:
                 self.attest_unknown_payments()
+            if with_person:
                 self.settle_doubtful_payments()
-            if self.database.query("select 1 from billing_payment where state in ('waiting', 'sent') limit 1"):
+            if self.database.query("select 1 from billing_payment where state in ('waiting', 'sent', 'rejected')"):
                 return False
             jobs = self.cluster.json("jobs")
             return jobs and all(job["state"] == "Succeeded" or "resolution" in job for job in jobs)
@@ -221,7 +246,11 @@ def test_every_payment_is_made_once_and_in_order(tmp_path, method, charges, refu
     with running_business(tmp_path, 3, method, charges) as business:
         cluster, provider = business.cluster, business.provider
         provider.faults = {customer: [Fault.BUSY] for customer in customers[::4]}
-        provider.faults |= {customer: list(FAULTS[rank % len(FAULTS)]) for rank, customer in enumerate(refunded)}
+        planned = dict(zip(refunded, cycle(FAULTS + STORED_ERRORS)))
+        provider.faults |= {customer: list(faults) for customer, faults in planned.items()}
+        with_stored_error = [customer for customer, faults in planned.items() if faults in STORED_ERRORS]
+        with_declined_refund = with_stored_error[1::3]
+        provider.declines_refund = set(with_declined_refund)
         provider.stall_after(charges // 10)
         business.start_night()
 
@@ -241,14 +270,20 @@ def test_every_payment_is_made_once_and_in_order(tmp_path, method, charges, refu
         provider.wait_for_stall()
         owner = cluster.wait_for_owner()
         cluster.kill(owner)
+        business.database.query(DROP_CONNECTIONS)  # of tasks that are about to record a payment
         provider.stall_after(math.inf)
         business.refund(refunded[-1])
         wait_for("another owner", lambda: cluster.owner() not in (None, owner))
         cluster.start(owner)
 
-        business.finish(with_person=method == "bank")
+        business.finish(with_person=True, attests=method == "bank")
         business.assert_paid(customers, refunded)
-        assert set(+business.steps) == ({"attest", "resolve", "rerun"} if method == "bank" else set())
+        if method == "card":  # no other fault needs a person
+            expected = [f"customer-{customer}/charge-{business.day}" for customer in with_stored_error]
+            expected += [f"customer-{customer}/refund-{business.day}" for customer in with_declined_refund]
+            assert sorted(business.settled) == sorted(expected)
+        else:
+            assert set(+business.steps) == {"attest", "resolve", "rerun", "confirm_unpaid"}
         assert not any(provider.faults.values())
         assert business.project.run(f"DAY={business.day}; {guide_command('not_charged')}") == ""
         poll = business.request("POST", f"/days/{business.day}/reports")["poll"]
@@ -272,7 +307,7 @@ def test_an_outage_and_a_restore_neither_lose_nor_repeat_a_payment(tmp_path):
         wait_for("the new jobs to refuse", lambda: len(business.guide_list("--outstanding")) == 2, 3 * HANG_S)
         business.assert_paid([1, 2], refunded=[])
         business.project.run(f"python manage.py confirm_unpaid customer-3/charge-{business.day}")
-        business.finish(with_person=True)
+        business.finish(with_person=True, attests=True)
         business.assert_paid([1, 2, 3], refunded=[2])
 
 
@@ -286,8 +321,12 @@ def test_confirm_unpaid_pays_a_job_that_had_failed_in_the_backup(tmp_path):
         business.restore(tmp_path / "backups")
 
         # A new owner refuses reruns of restored work until the workers have had time to report.
-        confirm = f"python manage.py confirm_unpaid customer-1/charge-{business.day} || true"
-        wait_for("the rerun", lambda: "will be sent" in business.project.run(confirm), 2 * HANG_S)
+        reference = f"customer-1/charge-{business.day}"
+        printed = business.project.run(f"python manage.py confirm_unpaid {reference} 2>&1 || true")
+        if "will be sent" not in printed:
+            assert "rerun the job with --force" in printed
+            rerun = ("rerun", f"billing/{reference}", "--force")
+            wait_for("the rerun", lambda: business.cluster.cli(*rerun).returncode == 0, 2 * HANG_S)
         business.finish(with_person=False)
         business.assert_paid([1], refunded=[])
 

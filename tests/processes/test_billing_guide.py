@@ -27,7 +27,7 @@ def test_the_projects_own_tests_pass(tmp_path, server):
     with server() as database:
         project = Project(tmp_path, database)
         project.run("python manage.py makemigrations --check")
-        assert re.search(r"Found [1-9]\d* test", project.run("python -W error manage.py test", 5 * HANG_S))
+        assert re.search(r"Found [1-9]\d* test", project.run("python -W error manage.py test --failfast", 5 * HANG_S))
 
 
 def test_the_walkthrough(tmp_path):
@@ -50,19 +50,20 @@ def test_the_walkthrough(tmp_path):
 
         printed = re.search(r"not_charged \$DAY\n([^`]*)", GUIDE)[1]
         wait_for("the printed list", lambda: run("not_charged") == printed)
-        wait_for("two doubts", lambda: set(re.findall(r"customer-(\d+)", run("--outstanding"))) == {"6", "8"})
+        wait_for("three doubts", lambda: set(re.findall(r"customer-(\d+)", run("--outstanding"))) == {"6", "8", "11"})
+        assert guide_command("confirm_unpaid").replace("$DAY", project.env["DAY"]) in run("fencepost show")
         assert statement() == [("charge", customer) for customer in range(1, 8)]
         assert (project.folder / re.search(r"--config (\S+)", guide_command("attest"))[1]).exists()
 
-        for step in ("resolve", "rerun billing/", "/refunds/"):
+        for step in ("resolve", "rerun billing/", "confirm_unpaid", "/refunds/"):
             run(step)
         declined = "customer-9 declined\ncustomer-10 declined\n"
         wait_for("the sweep", lambda: run("not_charged") == declined, 2 * HANG_S)
         wait_for("the refund", lambda: "Succeeded" in project.run("fencepost jobs --prefix customer-1/refund"))
         assert json.loads(run("/days/")) == {"poll": "/reports/1"}
         report = wait_for("the report", lambda: json.loads(run("/reports/1"))["result"])
-        assert report == {"cents": {"charge": 800, "refund": 100}, "not_charged": [9, 10]}
-        assert statement() == [*(("charge", customer) for customer in range(1, 9)), ("refund", 1)]
+        assert report == {"cents": {"charge": 900, "refund": 100}, "not_charged": [9, 10]}
+        assert statement() == [*(("charge", customer) for customer in range(1, 9)), ("charge", 11), ("refund", 1)]
     finally:
         demo.send_signal(signal.SIGTERM)
         demo.wait(HANG_S)

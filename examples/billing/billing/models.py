@@ -18,12 +18,13 @@ class State(models.TextChoices):
     WAITING = "waiting"  # definitely not paid yet
     SENT = "sent"  # may have been paid
     PAID = "paid"
-    DECLINED = "declined"
+    DECLINED = "declined"  # a charge that the customer's bank refused
+    REJECTED = "rejected"  # not paid, and owed until a person decides
     CANCELLED = "cancelled"
     VOID = "void"  # a refund whose charge was not paid
 
 
-OPEN = (State.WAITING, State.SENT)
+OPEN = (State.WAITING, State.SENT, State.REJECTED)
 
 
 class Customer(models.Model):
@@ -38,7 +39,7 @@ class Customer(models.Model):
 class Payment(models.Model):
     """One charge or refund. A customer's payments are made in the order of their primary keys."""
 
-    reference = models.TextField(unique=True)  # also the job's ID and the idempotency key
+    reference = models.TextField(unique=True)  # also the job's ID
     customer = models.ForeignKey(Customer, models.PROTECT)
     kind = models.TextField(choices=Kind)
     day = models.DateField(db_index=True)
@@ -50,12 +51,18 @@ class Payment(models.Model):
     opened_at = models.DateTimeField(default=timezone.now)
     sent_at = models.DateTimeField(null=True)
     sent_by_run = models.TextField(default="")
-    sends = models.PositiveIntegerField(default=0)  # since it was last WAITING
+    key_number = models.PositiveIntegerField(default=1)  # only `confirm_unpaid` raises it
+    provider_id = models.TextField(default="")  # a refund names its charge by this
     decision = models.TextField(default="")  # who closed it and why, if a person did
     updated_at = models.DateTimeField(auto_now=True)
 
     def __str__(self) -> str:
         return self.reference
+
+    @property
+    def key(self) -> str:
+        """The idempotency key. A bank payment has one too, which lets `confirm_unpaid` refuse a second call."""
+        return str(self.reference) if self.key_number == 1 else f"{self.reference}@{self.key_number}"
 
 
 class Report(models.Model):

@@ -1,21 +1,35 @@
 """Every change to the payments table. Each holds the customer's row lock, and none calls another service."""
 
+import logging
+import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from datetime import date, timedelta
 
-from django.db import InterfaceError, OperationalError, transaction
+from django.db import InterfaceError, OperationalError, connection, transaction
 from django.db.models import Q
 from django.utils import timezone
 
 import fencepost
 from billing.models import OPEN, Customer, Kind, Method, Payment, State
-from billing.provider import KEY_LIFETIME
+from billing.provider import KEY_LIFETIME, Answer
 
 RETENTION = timedelta(days=7)
 """How long Fencepost keeps a job after it has succeeded, or was resolved or cancelled."""
 CLOCK_MARGIN = timedelta(hours=1)
 MAX_WAIT_S = 300
+RECORD_WITHIN_S = 60
+RECONNECT_DELAY_S = 1
+
+logger = logging.getLogger(__name__)
+
+
+class MissingChargeId(Exception):
+    """A refund is due, but its charge has no provider's ID, for example because a person resolved it."""
+
+    def __init__(self, charge: Payment) -> None:
+        super().__init__(charge.reference)
+        self.charge = charge
 
 
 @transaction.atomic
@@ -42,37 +56,46 @@ def add_refund(charge: Payment) -> Payment:
     return refund
 
 
-def claim(reference: str, run: fencepost.Run) -> Payment:
+def claim(reference: str, run: fencepost.Run, charge_id: str = "") -> Payment:
     """Commit that a run is about to send a payment, and return the row. Send it only if its state is SENT.
 
     Raises `RetryLater` if the payment must wait, and `PermanentError` if a person must check it.
+    After `MissingChargeId`, look the ID up and pass it as `charge_id`.
     """
     wait_s = min(run.attempt, MAX_WAIT_S)
     try:
         # `durable` refuses an outer transaction, whose rollback would erase the claim of a payment that was made.
         with transaction.atomic(durable=True), _editing(reference) as payment:
+            if payment.state == State.REJECTED:
+                raise build_refusal(payment, "was rejected and is still owed")
             if doubt := _find_doubt(payment, run):
-                raise fencepost.PermanentError(
-                    f"{payment} {doubt}. Check the provider's statement. Then resolve this job, "
-                    f"or pay it with `python manage.py confirm_unpaid {payment}`."
-                )
-            if payment.state not in OPEN:
-                return payment
-            if payment.state == State.SENT:
-                payment.sends += 1
-                return payment
-            if _is_behind_another(payment):
-                raise fencepost.RetryLater(after=wait_s)
-            if payment.refund_of and payment.refund_of.state != State.PAID:
-                payment.state = State.VOID
-                return payment
-            payment.state = State.SENT
-            payment.sent_at = timezone.now()
-            payment.sent_by_run = run.id
-            payment.sends = 1
+                raise build_refusal(payment, doubt)
+            if payment.state == State.WAITING:
+                if _is_behind_another(payment):
+                    raise fencepost.RetryLater(after=wait_s)
+                if payment.refund_of and payment.refund_of.state != State.PAID:
+                    payment.state = State.VOID
+                    return payment
+                payment.state = State.SENT
+                payment.sent_at = timezone.now()
+                payment.sent_by_run = run.id
+            charge = payment.refund_of
+            if payment.state == State.SENT and charge and not charge.provider_id:
+                if not charge_id:
+                    raise MissingChargeId(charge)  # and the claim is not saved
+                charge.provider_id = charge_id
+                charge.save()
             return payment
     except (InterfaceError, OperationalError) as error:  # the database is down, and this attempt has sent nothing
         raise fencepost.RetryLater(after=wait_s) from error
+
+
+def build_refusal(payment: Payment, problem: str) -> fencepost.PermanentError:
+    """Return the error that fails a job whose payment no retry or rerun can make."""
+    return fencepost.PermanentError(
+        f"The {payment.kind} {problem}. Check the statement. Then resolve it, "
+        f"or run `python manage.py confirm_unpaid {payment.key}`."
+    )
 
 
 def _find_doubt(payment: Payment, run: fencepost.Run) -> str | None:
@@ -96,14 +119,40 @@ def _find_doubt(payment: Payment, run: fencepost.Run) -> str | None:
 
 def _is_behind_another(payment: Payment) -> bool:
     ahead = Q(state=State.SENT) | Q(state=State.WAITING, pk__lt=payment.pk)
-    return Payment.objects.filter(ahead, customer=payment.customer_id).exists()
+    undecided_charge = Q(state=State.REJECTED, pk=payment.refund_of_id)
+    return Payment.objects.filter(ahead | undecided_charge, customer=payment.customer_id).exists()
 
 
-def record(reference: str, state: State) -> str:
-    """Store the provider's answer, and return it."""
-    with _editing(reference) as payment:
-        payment.state = state
-    return state.value
+def record(payment: Payment, answer: Answer) -> str:
+    """Store the provider's answer, and return the row's state. Raises `PermanentError` if the money is still owed."""
+    if payment.kind == Kind.REFUND and answer.state == State.DECLINED:
+        answer = answer._replace(state=State.REJECTED)
+    _save_answer(payment, answer)
+    if answer.state == State.REJECTED:
+        raise build_refusal(payment, f"is still owed after {answer.error}")
+    return str(answer.state)
+
+
+def _save_answer(payment: Payment, answer: Answer) -> None:
+    """Wait for the database within this attempt, which alone knows the answer. `RetryLater` would send again."""
+    deadline_s = time.monotonic() + RECORD_WITHIN_S
+    while True:
+        try:
+            with _editing(payment.reference) as row:
+                row.state = answer.state
+                row.provider_id = answer.provider_id
+        except (InterfaceError, OperationalError) as error:
+            outcome = f"paid as {answer.provider_id}" if answer.state == State.PAID else "not paid"
+            problem = f"The provider answered that {payment} was {outcome}, but the database has not recorded it."
+            logger.warning(problem)  # in case the worker is killed while it waits
+            if time.monotonic() >= deadline_s:
+                if payment.method == Method.CARD:  # its key gets the same answer again, so it needs nobody
+                    raise RuntimeError(problem) from error
+                raise fencepost.PermanentError(problem) from error
+            connection.close()  # the next query reconnects
+            time.sleep(RECONNECT_DELAY_S)
+        else:
+            return
 
 
 def record_decision(seen: Payment, state: State, decision: str) -> None:
@@ -122,14 +171,23 @@ def cancel(reference: str) -> bool:
         return payment.state in (State.CANCELLED, State.DECLINED, State.VOID)
 
 
-def reopen(reference: str) -> None:
-    """Store a person's finding that a payment was not made. Raises ValueError if it must stay closed."""
-    with _editing(reference) as payment:
-        if payment.state not in OPEN and not payment.decision:
+def reopen(seen: Payment, key: str) -> None:
+    """Store a person's finding that nothing was paid under a key, and replace the key.
+
+    Raises ValueError if the row must stay closed, has another key, or has changed since it was read as `seen`.
+    """
+    with _editing(seen.reference) as payment:
+        if key != payment.key:
+            raise ValueError(f"{key} is not the current key; someone may have sent the payment again, so check its job")
+        if payment.updated_at != seen.updated_at:
+            raise ValueError(f"{payment} has just changed; check its job and the statement again")
+        is_final = payment.state not in OPEN and not payment.decision
+        if is_final or payment.provider_id:
             raise ValueError(f"{payment} is already {payment.state}; resolve its job instead")
         if Payment.objects.filter(refund_of=payment, state=State.VOID).exists():
             raise ValueError(f"{payment} was dropped with its refund, so nothing is owed; resolve its job instead")
         payment.state = State.WAITING
+        payment.key_number += 1
         payment.opened_at = timezone.now()
         payment.decision = ""
 

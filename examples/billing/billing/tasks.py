@@ -18,29 +18,49 @@ RETRY = {"attempts": 10_000, "jitter": "2s"}
 
 @fencepost.task("billing.pay-by-card", idempotent=True, required=True, required_within="2h", retry=RETRY)
 def pay_by_card(run: fencepost.Run, reference: str) -> str:
-    payment = payments.claim(reference, run)
+    payment = _claim(reference, run)
     if payment.state != State.SENT:
         return str(payment.state)
     try:
-        answer = provider.send(payment, idempotency_key=reference)
-    except provider.Busy as busy:
-        if payment.sends == 1:  # otherwise an earlier request may have paid
-            payments.record(reference, State.WAITING)
+        answer = provider.send(payment, idempotency_key=payment.key)
+    except provider.Busy as busy:  # the row stays SENT, because an earlier request may have paid
         raise fencepost.RetryLater(after=busy.retry_after_s) from busy
-    return payments.record(reference, answer)
+    except provider.StoredError as error:
+        raise payments.build_refusal(payment, f"may have been paid despite {error}") from error
+    return payments.record(payment, answer)
 
 
 @fencepost.task("billing.pay-by-bank", idempotent=False, required=True, required_within="2h", retry=RETRY)
 def pay_by_bank(run: fencepost.Run, reference: str) -> str:
-    payment = payments.claim(reference, run)
+    payment = _claim(reference, run)
     if payment.state != State.SENT:
         return str(payment.state)
     try:
         answer = provider.send(payment)
     except provider.Busy as busy:
-        payments.record(reference, State.WAITING)
+        payments.record(payment, provider.Answer(State.WAITING))
         raise fencepost.RetryLater(after=busy.retry_after_s) from busy
-    return payments.record(reference, answer)
+    except Exception as error:
+        raise fencepost.PermanentError(f"{payment} may have been paid; check the statement ({error})") from error
+    return payments.record(payment, answer)
+
+
+def _claim(reference: str, run: fencepost.Run) -> Payment:
+    """Claim a payment. If a refund lacks the ID of its charge, first ask the provider, while no lock is held."""
+    try:
+        return payments.claim(reference, run)
+    except payments.MissingChargeId as missing:
+        charge = missing.charge
+    try:
+        ids = provider.find_ids(charge)
+    except provider.Busy as busy:
+        raise fencepost.RetryLater(after=busy.retry_after_s) from busy
+    if len(ids) != 1:
+        raise fencepost.PermanentError(
+            f"The provider lists {len(ids)} payments for {charge}. "
+            "Set that row's provider_id and rerun this job, or refund it by hand and resolve the job."
+        )
+    return payments.claim(reference, run, charge_id=ids[0])
 
 
 @fencepost.task("billing.nightly", idempotent=True, required=True, required_within="2h", retry={"attempts": 20})
@@ -98,6 +118,8 @@ def _find_problem(payment: Payment, job: fencepost.Job) -> str | None:
     payment.refresh_from_db()  # the job may have finished after the sweep read the row
     if payment.state not in OPEN:
         return None
+    if job.state == "Succeeded" and payment.state == State.REJECTED:
+        return "it was rejected, but its job succeeded; rerun it with --succeeded, which sends nothing, and settle it"
     if job.state == "Succeeded":
         return "its job succeeded, but the database has lost that; correct the row from the provider's statement"
     if payment.state == State.SENT:

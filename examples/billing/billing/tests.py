@@ -1,19 +1,21 @@
 """The application on virtual time. The provider's statement shows what was paid."""
 
 import logging
+import re
 from datetime import timedelta
 from io import StringIO
 from pathlib import Path
 from tempfile import TemporaryDirectory
+from unittest import skipUnless
 from unittest.mock import patch
 
 from django.core.management import CommandError, call_command
-from django.db import OperationalError, transaction
+from django.db import OperationalError, connection, transaction
 from django.test import Client, TransactionTestCase
 
 import fencepost
 import fencepost.testing
-from billing import payments, tasks
+from billing import payments, provider, tasks
 from billing.models import Customer, Method, Payment, State, not_charged
 from mock_provider import Fault, MockProvider
 
@@ -24,6 +26,7 @@ class BillingTestCase(TransactionTestCase):
     """One customer, whose charge for today has a row but no job yet."""
 
     method = Method.CARD
+    state_when_busy = "sent"
 
     def setUp(self):
         folder = Path(self.enterContext(TemporaryDirectory()))
@@ -33,10 +36,13 @@ class BillingTestCase(TransactionTestCase):
         self.enterContext(patch.object(tasks, "client", lambda *_: self.cluster))
         self.enterContext(patch("django.utils.timezone.now", lambda: self.cluster.now))
         self.enterContext(patch.object(logging.getLogger("fencepost"), "handlers", [logging.NullHandler()]))
+        self.enterContext(patch.object(payments, "RECONNECT_DELAY_S", 0))
+        self.provider.clock = lambda: self.cluster.now
         self.client = Client(headers={"Authorization": "Bearer test"})
         self.day = self.cluster.now.date()
         self.customer = Customer.objects.create(method=self.method)
         self.charge = payments.add_charge(self.customer.pk, self.day)
+        self.reference = self.charge.reference  # of the payment that the operator's steps below act on
 
     def sweep(self, *faults):
         self.provider.faults[self.customer.pk] = list(faults)
@@ -47,7 +53,7 @@ class BillingTestCase(TransactionTestCase):
         return self.client.post(f"/customers/{self.customer.pk}/refunds/{self.day}")
 
     def job(self):
-        return self.cluster.job(self.charge.reference, namespace=tasks.NAMESPACE)
+        return self.cluster.job(self.reference, namespace=tasks.NAMESPACE)
 
     def resolve(self, outcome):
         self.cluster.resolve(self.job().status().run_id, outcome, because="checked")
@@ -56,9 +62,36 @@ class BillingTestCase(TransactionTestCase):
         self.cluster.rerun(self.job().status().run_id)
         self.cluster.advance("1m")
 
-    def confirm_unpaid(self):
-        call_command("confirm_unpaid", self.charge.reference, stdout=StringIO())
+    def confirm_unpaid(self, key=None):
+        call_command("confirm_unpaid", key or self.reference, stdout=StringIO())
         self.cluster.advance("1m")
+
+    def after_sending(self, action):
+        send = provider.send
+
+        def send_and_act(*args, **options):
+            answer = send(*args, **options)
+            action()
+            return answer
+
+        return patch.object(provider, "send", send_and_act)
+
+    def pay_without_recording(self):
+        outage = patch.object(Payment, "save", side_effect=OperationalError)
+        with self.after_sending(outage.start), patch.object(payments, "RECORD_WITHIN_S", 0), self.assertLogs("billing"):
+            self.sweep()
+        outage.stop()
+
+    def migrate_again(self):
+        """Take the rows back to the first schema, which has no key or provider's ID, and upgrade them."""
+        call_command("migrate", "billing", "0001", verbosity=0)
+        call_command("migrate", verbosity=0)
+
+    def check_paged(self, text):
+        job = self.job().status()
+        self.assertEqual(job.state, "Failed")
+        self.assertTrue(job.outstanding)
+        self.assertIn(text, job.error)
 
     def pass_retention(self):
         self.cluster.advance(PAST_RETENTION)
@@ -102,11 +135,11 @@ class EitherProvider:
         self.sweep()
         self.check(["charge", "refund"], ["paid", "paid"])
 
-    def test_a_429_is_unpaid_and_keeps_its_turn_until_retry_after(self):
+    def test_a_429_keeps_its_turn_until_retry_after(self):
         self.provider.retry_after_s = 90
         self.request_refund()
         self.sweep(Fault.BUSY)
-        self.check([], ["waiting", "waiting"])
+        self.check([], [self.state_when_busy, "waiting"])
         self.cluster.advance("1m")
         self.check(["charge", "refund"], ["paid", "paid"])
 
@@ -115,7 +148,7 @@ class EitherProvider:
             self.sweep()
         with patch("socket.create_connection", side_effect=ConnectionRefusedError):
             self.sweep()
-        self.check([], ["waiting"])
+        self.check([], [self.state_when_busy])
         self.sweep()
         self.check(["charge"], ["paid"])
 
@@ -125,6 +158,78 @@ class EitherProvider:
         self.check([], ["declined", "void"])
         self.assertEqual(list(not_charged(self.day)), [self.customer])
         self.assertEqual(list(self.cluster.jobs(outstanding=True)), [])
+
+    def test_a_declined_refund_pages_until_it_is_reopened(self):
+        self.reference = self.request_refund().json()["reference"]
+        self.sweep(None, Fault.DECLINED)
+        self.check_paged("still owed")
+        self.assertFalse(payments.cancel(self.reference))
+        self.rerun()
+        self.check_paged("still owed")
+        self.lose_jobs()
+        self.sweep()
+        self.check_paged("still owed")
+        self.check(["charge"], ["paid", "rejected"])
+        self.confirm_unpaid()
+        self.check(["charge", "refund"], ["paid", "paid"])
+
+    def test_a_declined_refund_blocks_nothing_and_can_be_resolved(self):
+        self.reference = self.request_refund().json()["reference"]
+        payments.add_charge(self.customer.pk, self.day + timedelta(days=1))
+        self.sweep(None, Fault.DECLINED)
+        self.check(["charge", "charge"], ["paid", "rejected", "paid"])
+        self.resolve("done")
+        self.sweep()
+        self.check(["charge", "charge"], ["paid", "paid", "paid"])
+
+    def test_a_second_confirmation_does_not_pay(self):
+        self.sweep(Fault.ERROR)
+        self.sweep(Fault.ERROR_AFTER_PAYING)
+        self.confirm_unpaid()
+        self.assertRaisesMessage(CommandError, "not the current key", self.confirm_unpaid)
+        self.sweep()
+        self.check(["charge"], ["sent"])
+
+    def test_a_refund_looks_up_the_id_of_a_resolved_charge(self):
+        self.request_refund()
+        self.sweep(Fault.ERROR_AFTER_PAYING)
+        self.check_paged("may have been paid")
+        self.resolve("done")
+        with patch("http.client.HTTPConnection.getresponse", side_effect=TimeoutError):
+            self.sweep()
+        self.check(["charge"], ["paid", "waiting"])
+        self.sweep()
+        self.check(["charge", "refund"], ["paid", "paid"])
+        self.resolve("undo")
+        self.assertRaisesMessage(CommandError, "already paid", self.confirm_unpaid)
+
+    def test_a_refund_pages_unless_the_provider_lists_one_charge(self):
+        self.sweep(Fault.ERROR)
+        self.resolve("done")
+        self.reference = self.request_refund().json()["reference"]
+        self.sweep()
+        self.check_paged("lists 0 payments")
+        by_hand = [provider.send(self.charge) for _ in range(2)]
+        self.rerun()
+        self.check_paged("lists 2 payments")
+        self.check(["charge", "charge"], ["paid", "waiting"])
+        Payment.objects.filter(pk=self.charge.pk).update(provider_id=by_hand[1].provider_id)
+        self.rerun()
+        self.assertEqual(self.provider.payments()[-1]["charge"], by_hand[1].provider_id)
+
+    @skipUnless(connection.vendor == "postgresql", "SQLite has no connection to drop")
+    def test_a_dropped_connection_does_not_lose_the_answer(self):
+        def drop_connection():
+            other = connection.copy()
+            with other.cursor() as cursor:
+                cursor.execute("SELECT pg_terminate_backend(%s, 60000)", [connection.connection.info.backend_pid])
+            other.close()
+
+        with self.after_sending(drop_connection), self.assertLogs("billing"):
+            self.sweep()
+        self.check(["charge"], ["paid"])
+        self.assertEqual(Payment.objects.get().provider_id, self.provider.payments()[0]["id"])
+        self.assertEqual(len(self.cluster.get_run(self.job().status().run_id).attempts), 1)
 
     def test_a_cancelled_row_is_not_paid(self):
         tasks.sweep()
@@ -191,6 +296,78 @@ class CardTests(EitherProvider, BillingTestCase):
         self.assertFalse(payments.cancel(self.charge.reference))
         self.check(["charge"], ["sent"])
 
+    def test_a_429_for_a_librarys_own_retry_does_not_allow_a_cancellation(self):
+        send = provider.send
+        self.provider.retry_after_s = 90
+        with self.after_sending(lambda: send(self.charge, self.reference)):
+            self.sweep(None, Fault.BUSY)
+        self.assertFalse(payments.cancel(self.reference))
+        self.sweep()
+        self.check(["charge"], ["paid"])
+
+    def test_errors_that_are_not_stored_need_nobody(self):
+        self.sweep(Fault.LOST_REPLY, Fault.CONFLICT, Fault.UNAUTHORIZED)
+        self.cluster.advance("5m")
+        self.check(["charge"], ["paid"])
+
+    def test_a_400_that_is_not_stored_does_not_erase_a_doubt(self):
+        self.provider.retry_after_s = 90
+        self.sweep(Fault.LOST_REPLY, Fault.BUSY)
+        Payment.objects.update(cents=200)  # the request no longer matches its key
+        self.cluster.advance("5m")
+        self.check(["charge"], ["sent"])
+
+    def test_a_stored_500_stays_in_doubt_through_reruns(self):
+        self.sweep(Fault.ERROR_AFTER_PAYING)
+        self.rerun()
+        self.check_paged("HTTP 500")
+        self.assertFalse(payments.cancel(self.reference))
+        self.cluster.advance("2d")
+        self.rerun()
+        self.check(["charge"], ["sent"])
+
+    def test_each_stored_error_names_the_key_to_confirm(self):
+        self.sweep(Fault.ERROR, None, Fault.INVALID)
+        for state in ("sent", "rejected"):
+            self.check([], [state])
+            self.confirm_unpaid(re.search(r"confirm_unpaid (\S+)`", self.job().status().error)[1])
+        self.check(["charge"], ["paid"])
+
+    def test_a_rejected_charge_keeps_its_refund_waiting(self):
+        self.request_refund()
+        self.sweep(Fault.INVALID)
+        self.check_paged("HTTP 400")
+        self.check([], ["rejected", "waiting"])
+        self.confirm_unpaid()
+        self.check(["charge", "refund"], ["paid", "paid"])
+
+    def test_an_answer_that_was_not_recorded_is_replayed(self):
+        self.pay_without_recording()
+        self.check(["charge"], ["sent"])
+        self.sweep()
+        self.check(["charge"], ["paid"])
+
+    def test_the_migration_keeps_the_key_and_restores_the_doubt(self):
+        provider.send(self.charge, idempotency_key=self.reference)
+        Payment.objects.update(sent_at=self.cluster.now)
+        payments.add_refund(self.charge)
+        self.migrate_again()
+        self.check(["charge"], ["sent", "waiting"])
+        self.sweep()
+        self.check(["charge", "refund"], ["paid", "paid"])
+
+    def test_the_migration_reports_a_declined_refund(self):
+        self.reference = self.request_refund().json()["reference"]
+        Payment.objects.filter(reference=self.reference).update(state=State.DECLINED)
+        self.sweep()
+        self.migrate_again()
+        self.assertRaisesMessage(fencepost.PermanentError, "--succeeded", tasks.sweep)
+        self.cluster.rerun(self.job().status().run_id, succeeded=True)
+        self.sweep()
+        self.check_paged("still owed")
+        self.confirm_unpaid()
+        self.check(["charge", "refund"], ["paid", "paid"])
+
     def test_a_job_that_was_cancelled_after_sending_is_reported_as_doubtful(self):
         self.provider.retry_after_s = 90
         self.sweep(Fault.LOST_REPLY, Fault.BUSY)
@@ -216,6 +393,7 @@ class CardTests(EitherProvider, BillingTestCase):
 
 class BankTests(EitherProvider, BillingTestCase):
     method = Method.BANK
+    state_when_busy = "waiting"
 
     def test_done_reaches_the_row_and_outlasts_retention(self):
         self.request_refund()
@@ -250,8 +428,21 @@ class BankTests(EitherProvider, BillingTestCase):
         self.check(["charge"], ["sent"])
 
     def test_a_database_error_after_the_payment_is_not_retried(self):
-        with patch.object(payments, "record", side_effect=OperationalError):
-            self.sweep()
+        self.pay_without_recording()
+        self.sweep()
+        self.check_paged("was paid as pay_1")
+        self.check(["charge"], ["sent"])
+
+    def test_a_slow_confirmation_does_not_overrule_a_rerun(self):
+        reopen = payments.reopen
+
+        def reopen_slowly(*args):
+            self.rerun()
+            reopen(*args)
+
+        self.sweep(Fault.LOST_REQUEST, Fault.LOST_REPLY)
+        with patch.object(payments, "reopen", reopen_slowly):
+            self.assertRaisesMessage(CommandError, "has just changed", self.confirm_unpaid)
         self.check(["charge"], ["sent"])
 
     def test_a_new_job_does_not_repeat_a_doubtful_payment(self):
@@ -326,6 +517,9 @@ class ApplicationTests(BillingTestCase):
         self.assertRaisesMessage(fencepost.PermanentError, refund.reference, tasks.sweep)
         self.cluster.advance()
         self.check(["charge"], ["paid", "waiting"])
+
+    def test_confirm_unpaid_names_a_mistyped_key(self):
+        self.assertRaisesMessage(CommandError, "no payment has the key customer-0", self.confirm_unpaid, "customer-0")
 
     def test_a_refund_needs_the_token(self):
         self.client = Client()

@@ -21,11 +21,12 @@ FAULTS = {
     8: [Fault.LOST_REQUEST],
     9: [Fault.DECLINED],
     10: [Fault.DECLINED],
+    11: [Fault.ERROR],
 }
 
 
 class Command(BaseCommand):
-    help = "Run the mock provider, a development cluster and the web server, with ten customers, until Ctrl-C."
+    help = "Run the mock provider, a development cluster and the web server, with eleven customers, until Ctrl-C."
 
     def add_arguments(self, parser: ArgumentParser) -> None:
         parser.add_argument("--port", type=int, default=8000, help="of the web server; the provider takes the next")
@@ -37,7 +38,8 @@ class Command(BaseCommand):
             raise CommandError(f"cannot start the provider on port {port + 1}: {error}; try another --port") from error
         call_command("migrate", verbosity=0)
         if not Customer.objects.exists():
-            Customer.objects.bulk_create(Customer(method=method) for method in [Method.CARD, Method.BANK] * 5)
+            methods = [Method.CARD, Method.BANK] * 5 + [Method.CARD]
+            Customer.objects.bulk_create(Customer(method=method) for method in methods)
             provider.faults = FAULTS
 
         # Your shell may hold the credentials of a real cluster.
