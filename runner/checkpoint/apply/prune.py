@@ -11,7 +11,7 @@ from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Prune
 from fencepost.runner.checkpoint.records import RunState, Schedule
-from fencepost.runner.checkpoint.tables import events, open_failures, payloads, rows
+from fencepost.runner.checkpoint.tables import events, open_failures, payloads, revisions, rows
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.schedule_spec import After
 
@@ -42,6 +42,8 @@ def prune(commit: Commit, op: Prune) -> OpResult:
     if schedule is None:
         return OpResult("refused", "no_such_schedule")
     expired = expired_history(commit.tables, schedule, op.before_ms, commit.now_ms, op.limit, version=commit.version)
+    if commit.has(Feature.MARKS):
+        _keep_revisions(commit, schedule, expired)
     runs = expired.planned + expired.manual
     if runs:
         delete_runs(commit, schedule, runs)
@@ -54,6 +56,16 @@ def prune(commit: Commit, op: Prune) -> OpResult:
         commit.cache.forget_metrics(schedule.schedule_id)
     detail = {"runs": len(runs), "skips": len(expired.skips), "more": expired.more}
     return OpResult("done", detail={**detail, "pruned_before_ms": pruned_before_ms})
+
+
+def _keep_revisions(commit: Commit, schedule: Schedule, expired: ExpiredHistory) -> None:
+    """Record when the expired history last changed, so that it still outdates the marks from before that."""
+    db = commit.tables
+    of_planned = revisions.of_runs(db, [run.run_id for run in expired.planned])
+    of_skips = revisions.of_skips(db, schedule.schedule_id, expired.skips)
+    of_manual = revisions.of_runs(db, [run.run_id for run in expired.manual])
+    deleted = revisions.Deleted(pruned=max(of_planned, of_skips), forgotten=of_manual)
+    revisions.record_deleted(db, schedule.schedule_id, deleted)
 
 
 def delete_runs(commit: Commit, schedule: Schedule, runs: Sequence[ExpiredRun]) -> None:

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from fencepost.models.common import Launch
 from fencepost.models.facts import Fact
+from fencepost.runner.checkpoint.apply import marks
 from fencepost.runner.checkpoint.apply.follow_edit import adopt_definition, current_target, has_earlier_definition
 from fencepost.runner.checkpoint.apply.notification_runs import has_lost_its_events
 from fencepost.runner.checkpoint.apply.overlap import delay_live_runs
@@ -62,6 +63,7 @@ def rerun(commit: Commit, op: Rerun) -> OpResult:
         run = replace(run, timeout_ms=op.timeout_ms)
     elif op.current:
         run = replace(run, timeout_ms=None)  # that of an earlier rerun would hide the definition's
+    run = replace(run, bulk_key=op.bulk_key or None)
     result = reopen_run(commit, run, history, reopen, Cause(op.operation.principal, "rerun", fact=fact))
     if result.kind == "done" and op.current and has_earlier_definition(commit, run):
         target = current_target(commit.tables, run, schedule)
@@ -90,6 +92,10 @@ def check_rerun(commit: Commit, op: Rerun) -> OpResult | None:
     run, history = found
     schedule = commit.cache.schedule(run.schedule_id)
     assert schedule is not None, "a schedule's row outlives its runs"
+    is_deselected = bool(op.unless_resolved) and is_resolved(run)
+    # This comes first, because the other refusals suggest overrides, and none of those applies to outdated advice.
+    if op.mark and not is_deselected and (outdated := marks.check_run(commit, op.mark, run, op.bulk_key or None)):
+        return outdated
     attempts = history.attempts
     alive = [attempt for attempt in attempts if attempt.reported_status == ALIVE]
     succeeded = (
@@ -104,7 +110,7 @@ def check_rerun(commit: Commit, op: Rerun) -> OpResult | None:
         "not_ended": run.state in {RunState.PENDING, RunState.ACTIVE},
         "schedule_deleted": schedule.deleted_ms is not None,
         "no_events": has_lost_its_events(commit, run),
-        "resolved": bool(op.unless_resolved) and is_resolved(run),
+        "resolved": is_deselected,
         "resolved_done": is_done(run) and not op.succeeded,
         HAS_SUCCEEDED: succeeded and not op.succeeded,
         STILL_ALIVE: (bool(alive) or op.sign_of_life is not None) and op.despite is None,

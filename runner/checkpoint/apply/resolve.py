@@ -8,6 +8,7 @@ from msgspec.structs import replace
 from fencepost.models.facts import Fact
 from fencepost.models.resolutions import UNDO, Decision
 from fencepost.runner.checkpoint.apply import notifications, outstanding
+from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.management_ops import Operation
 from fencepost.runner.checkpoint.ops.resolution_ops import Resolve
 from fencepost.runner.checkpoint.ops.results import OpResult
@@ -71,6 +72,8 @@ def store_resolution(commit: Commit, run: Run, resolution: Resolution | None) ->
     """Write a run's resolution, and return the new row."""
     # The row keeps its revision, which shows whether the run's result comes from a backup.
     run = replace(run, resolution=None if resolution is None else resolutions.encode(resolution))
+    if commit.has(Feature.MARKS):
+        run = replace(run, resolved_revision=commit.revision, bulk_key=None)
     commit.cache.put_run(run)
     commit.mark_changed(f"run:{run.run_id}")
     return run

@@ -18,13 +18,14 @@ from fencepost.runner.checkpoint.apply.new_runs.skip_ranges import Part
 from fencepost.runner.checkpoint.apply.resolve import AUDIT_OP, NOT_RESOLVED, RESOLVED, after_change, new_resolution
 from fencepost.runner.checkpoint.apply.schedules import NO_SUCH_SCHEDULE
 from fencepost.runner.checkpoint.limits import MAX_WAITING
+from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.resolution_ops import ResolveRange
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.records import Run, RunState, Schedule, SkipRange
 from fencepost.runner.checkpoint.states import resolution as resolutions
 from fencepost.runner.checkpoint.states.occurrence import DELIBERATE, HAS_RUN
 from fencepost.runner.checkpoint.states.run import TERMINAL
-from fencepost.runner.checkpoint.tables import coverage, queries
+from fencepost.runner.checkpoint.tables import coverage, queries, revisions
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit, Handlers
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.schedule_spec import After
@@ -211,10 +212,16 @@ def _update_skip(commit: Commit, selected: _Selected, resolution: str | None) ->
     assert part is not None, "it was stored a moment ago"
     is_removed = resolution is None and part.reason == UNRECORDED
     commit.cache.drop_skip(part, with_event=is_removed)
-    part = replace(part, resolution=resolution)
+    part = replace(part, resolution=resolution, resolved_revision=_resolved_revision(commit))
     if not is_removed:
         commit.cache.insert_skip(part)
+    elif part.resolved_revision is not None:
+        revisions.record_deleted(commit.tables, part.schedule_id, revisions.Deleted(forgotten=part.resolved_revision))
     return part
+
+
+def _resolved_revision(commit: Commit) -> int | None:
+    return commit.revision if commit.has(Feature.MARKS) else None
 
 
 def _insert_unrecorded(commit: Commit, schedule: Schedule, at_ms: int, resolution: str | None) -> SkipRange:
@@ -234,6 +241,7 @@ def _insert_unrecorded(commit: Commit, schedule: Schedule, at_ms: int, resolutio
         line_revision=commit.revision,
         line_ordinal=ordinal,
         resolution=resolution,
+        resolved_revision=_resolved_revision(commit),
     )
     commit.cache.insert_skip(skip)
     commit.mark_changed(f"skip:{schedule.schedule_id}.{at_ms}")

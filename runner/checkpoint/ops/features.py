@@ -229,3 +229,5 @@ class Feature(Enum):
     """A run that fits no worker also takes its schedule's edited definition after a permit that started nothing."""
     CHAINED_FAILURES = 9
     """A failure is recorded for all required work down a chain that a success would start, however new that work is."""
+    MARKS = 9
+    """An offered rerun, redelivery or backfill has a mark, and is refused if its work has changed since."""

@@ -8,6 +8,7 @@ from msgspec import UNSET, Struct, UnsetType, field
 
 from fencepost.models.calls import Mutation
 from fencepost.models.cluster import ACCEPT_CLOCK, DRAIN, FREEZE, RECORD_BACKUP, UNDRAIN, UNFREEZE
+from fencepost.models.marks import Mark
 from fencepost.models.runs import CANCEL_RUN, RETRY_NOW
 from fencepost.runner.schedule_spec import Missed
 
@@ -164,12 +165,14 @@ class Redeliver(Struct, frozen=True, tag="redeliver"):
 
     Attributes:
         succeeded: include successful deliveries.
+        mark: leave out each of `run_ids` whose work has changed since then.
     """
 
     operation: Operation
     run_ids: tuple[str, ...]
     missed: tuple[MissedInstants, ...] = ()
     succeeded: bool = False
+    mark: Mark | UnsetType = UNSET
 
 
 class Rerun(Struct, frozen=True, tag="rerun"):
@@ -183,6 +186,8 @@ class Rerun(Struct, frozen=True, tag="rerun"):
         timeout_ms: replaces the timeout of the run's later attempts.
         current: the run takes its schedule's current definition.
         unless_resolved: refuse if a person has resolved it, because it was selected by filters and not named.
+        mark: refuse if its work has changed since then.
+        bulk_key: the idempotency key of the marked bulk rerun that it is part of.
     """
 
     operation: Operation
@@ -194,6 +199,8 @@ class Rerun(Struct, frozen=True, tag="rerun"):
     timeout_ms: int | UnsetType = UNSET
     current: bool | UnsetType = UNSET
     unless_resolved: bool | UnsetType = UNSET
+    mark: Mark | UnsetType = UNSET
+    bulk_key: str | UnsetType = UNSET
 
 
 class RetryNow(Struct, frozen=True, tag="retry_now"):

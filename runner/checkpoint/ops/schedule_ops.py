@@ -7,6 +7,7 @@ from msgspec import UNSET, Struct, UnsetType, field
 from fencepost.models.common import ClusterEventType, Source
 from fencepost.models.definitions import Caution
 from fencepost.models.deliveries import DELETE_ENDPOINT, ENABLE_ENDPOINT
+from fencepost.models.marks import Mark
 from fencepost.models.params import ParamValue
 from fencepost.models.schedules import DELETE_SCHEDULE, ENABLE_SCHEDULE
 from fencepost.runner.checkpoint.ops.management_ops import DeclaredRoute, Operation
@@ -202,6 +203,8 @@ class Backfill(Struct, frozen=True, tag="backfill"):
         slices: where `instants` lie in skip ranges.
         succeeded: `force` also applies to occurrences whose work reported success.
         running: those of `instants` whose work a connected worker lists as running.
+        mark: refuse if the work of `span_ms` has changed since then.
+        span_ms: the requested range, with `mark`. `instants` may lack a time that has got a run meanwhile.
     """
 
     operation: Operation
@@ -216,6 +219,8 @@ class Backfill(Struct, frozen=True, tag="backfill"):
     slices: tuple[SkipSlice, ...] | UnsetType = UNSET
     succeeded: bool | UnsetType = UNSET
     running: tuple[int, ...] | UnsetType = UNSET
+    mark: Mark | UnsetType = UNSET
+    span_ms: tuple[int, int] | UnsetType = UNSET
 
 
 class Materialise(Struct, frozen=True, gc=False, tag="materialise"):

@@ -6,6 +6,7 @@ from typing import Final, get_args
 from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
+from fencepost.models.marks import Mark
 from fencepost.runner.checkpoint.ops import Op
 from fencepost.runner.checkpoint.ops.attempt_ops import (
     AdmitOp,
@@ -37,6 +38,7 @@ from fencepost.runner.checkpoint.ops.management_ops import (
     Note,
     Operation,
     PastSkips,
+    Redeliver,
     Refuse,
     Rerun,
     ReserveKey,
@@ -163,6 +165,12 @@ SINCE: Final[Mapping[type[Struct] | tuple[type[Struct], str], Feature]] = {
     (Finish, "forbids_repeat"): Feature.IDEMPOTENT_WORK,
     (CannotTell, "process_exited"): Feature.IDEMPOTENT_WORK,
     RetryNow: Feature.RETRY_NOW,
+    Mark: Feature.MARKS,
+    (Rerun, "mark"): Feature.MARKS,
+    (Rerun, "bulk_key"): Feature.MARKS,
+    (Redeliver, "mark"): Feature.MARKS,
+    (Backfill, "mark"): Feature.MARKS,
+    (Backfill, "span_ms"): Feature.MARKS,
 }
 """The feature that introduced a struct or field. A field counts only when it is set."""
 EVENTS_SINCE: Final[Mapping[str, Feature]] = {STRANDED: Feature.STRANDED_WORK, CONDITION: Feature.CONDITIONS}

@@ -142,6 +142,8 @@ RUNS: Final = TableWriter(
         "retained_from_ms",
         "superseded",
         "idempotent",
+        "resolved_revision",
+        "bulk_key",
     ),
     derived=("holds_slot",),
 )

@@ -32,6 +32,7 @@ CREATE TABLE pools (
 # `tail_skip_ms`: start of the skip range that contains the latest occurrence, if that was skipped.
 # `has_own_payload`: it is a job whose target is in `job_payloads`.
 # `turn_ms`: when its queue last moved, if it is required or leads to required work; see `states.lateness`.
+# `pruned_revision` and `forgotten_revision`: see `revisions.Deleted`.
 # `listens`: see `listens_of`. `job_due_ms` is set until a one-off job gets its run or is cancelled; from then on,
 # `job_check_ms` is the earliest time at which its retention can end. `job_delayed_ms`: the time from which its delay counts.
 _SCHEDULES: Final = """
@@ -58,6 +59,7 @@ CREATE TABLE schedules (
     has_kept_work INTEGER,
     has_own_payload INTEGER,
     turn_ms INTEGER,
+    pruned_revision INTEGER, forgotten_revision INTEGER,
     UNIQUE (namespace, name)
 ) STRICT, WITHOUT ROWID"""
 
@@ -141,6 +143,7 @@ CREATE TABLE runs (
     backlog TEXT, retry_jitter_ms INTEGER, created_revision INTEGER, overrides TEXT, timeout_ms INTEGER,
     lost_result TEXT, resolution TEXT,
     outstanding_revision INTEGER, retained_from_ms INTEGER, superseded INTEGER, idempotent INTEGER,
+    resolved_revision INTEGER, bulk_key TEXT,
     UNIQUE (schedule_id, scheduled_for_ms)
 ) STRICT, WITHOUT ROWID"""
 
@@ -151,7 +154,7 @@ CREATE TABLE skips (
     namespace TEXT NOT NULL, schedule TEXT NOT NULL,
     count INTEGER NOT NULL, reason TEXT NOT NULL, revision INTEGER NOT NULL,
     line_revision INTEGER NOT NULL, line_ordinal INTEGER NOT NULL, blocked_by TEXT, resolution TEXT,
-    outstanding_revision INTEGER, retained_from_ms INTEGER, outlives_pruning INTEGER,
+    outstanding_revision INTEGER, retained_from_ms INTEGER, outlives_pruning INTEGER, resolved_revision INTEGER,
     PRIMARY KEY (schedule_id, first_ms)
 ) STRICT, WITHOUT ROWID"""
 
@@ -307,6 +310,8 @@ FAILED_ATTEMPT: Final = "state = 'Failed'"
 RESOLVED: Final = "resolution IS NOT NULL"
 """SQL: a person has resolved the skip range, or the run if it has an `ended_ms`."""
 CONTRADICTED: Final = f"{RESOLVED} AND json_extract(resolution, '$.contradiction') IS NOT NULL"
+RUN_CHANGED: Final = "MAX(revision, IFNULL(resolved_revision, 0))"
+"""SQL: the revision that last changed the run or its resolution."""
 
 SPEC_NOT_IDEMPOTENT: Final = "json_extract(spec, '$.idempotent') IS 0"
 NOT_IDEMPOTENT: Final = (
@@ -408,6 +413,7 @@ _TRIGGERS: Final = tuple(
 
 _INDEXES: Final = (
     "CREATE UNIQUE INDEX runs_triggered ON runs (schedule_id, trigger_id) WHERE trigger_id IS NOT NULL",
+    f"CREATE INDEX runs_manual_by_change ON runs (schedule_id, {RUN_CHANGED}, bulk_key) WHERE trigger_id IS NOT NULL",
     "CREATE INDEX runs_of_schedule ON runs (schedule_id, state, run_id)",
     "CREATE INDEX runs_of_namespace ON runs (namespace, state, run_id)",
     "CREATE INDEX runs_by_state ON runs (state, run_id)",
@@ -465,6 +471,7 @@ _INDEXES: Final = (
     "CREATE INDEX skips_of_namespace ON skips (namespace, last_ms, schedule_id)",
     f"CREATE INDEX skips_resolved ON skips (last_ms) WHERE {RESOLVED}",
     f"CREATE INDEX skips_contradicted ON skips (first_ms) WHERE {CONTRADICTED}",
+    "CREATE INDEX skips_once_resolved ON skips (schedule_id, last_ms) WHERE resolved_revision IS NOT NULL",
     "CREATE INDEX skips_by_retention ON skips (schedule_id, retained_from_ms) WHERE retained_from_ms IS NOT NULL",
     (
         "CREATE INDEX runs_by_retention ON runs (schedule_id, trigger_id IS NOT NULL, retained_from_ms)"

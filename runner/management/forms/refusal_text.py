@@ -7,6 +7,7 @@ import msgspec
 
 from fencepost.models.common import MAX_ATTESTED, MAX_POOLS, MAX_SCHEDULES
 from fencepost.models.facts import Fact
+from fencepost.models.marks import OUTDATED
 from fencepost.runner.checkpoint import legacy_text
 from fencepost.runner.checkpoint.apply.dependencies import MAX_DEPENDANTS
 from fencepost.runner.checkpoint.apply.deployment.pruning import MAX_ROWS
@@ -15,6 +16,7 @@ from fencepost.runner.checkpoint.tables.queries import MAX_CHAIN
 from fencepost.runner.management.forms.advice import Advice
 from fencepost.runner.management.forms.deployment_text import explain_deployment_refusal
 from fencepost.runner.management.forms.fact_text import report_sentence
+from fencepost.runner.management.forms.outdated import explain_outdated
 from fencepost.runner.management.forms.param_text import describe_param_error
 from fencepost.runner.params import ParamError
 from fencepost.worker.protocol.history import ROLLBACK_RECOVERY
@@ -295,6 +297,8 @@ _NOTES: Final = {
 
 def explain_refusal(reason: str, detail: Mapping[str, Any]) -> Advice:
     """Turn a state machine reason code into a readable summary and fix, naming the values in `detail`."""
+    if reason == OUTDATED:
+        return explain_outdated(detail)
     if "param" in detail:
         return Advice(f"parameter {describe_param_error(msgspec.convert(detail['param'], ParamError))}")
     detail = with_text_fields(detail)

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from fencepost.models.common import Launch
 from fencepost.models.facts import Fact
 from fencepost.runner import ids
+from fencepost.runner.checkpoint.apply import marks
 from fencepost.runner.checkpoint.apply.freeze import FROZEN
 from fencepost.runner.checkpoint.apply.new_runs import skip_ranges
 from fencepost.runner.checkpoint.apply.new_runs.new_run import (
@@ -106,6 +107,8 @@ def _record_overrides(commit: Commit, run_id: str, op: Backfill, verdict: Verdic
 def check_backfill(commit: Commit, op: Backfill) -> tuple[Schedule, Selection] | OpResult:
     """Return a backfill's schedule and occurrences, or its refusal. Writes nothing."""
     schedule = queries.schedule_named(commit.tables, op.namespace, op.name)
+    if schedule is not None and (outdated := _check_mark(commit, schedule, op)):
+        return outdated
     reason = NO_SUCH_SCHEDULE if schedule is None else _refusal_reason(commit, schedule, op)
     if schedule is None or reason is not None:
         return OpResult("refused", reason)
@@ -116,6 +119,14 @@ def check_backfill(commit: Commit, op: Backfill) -> tuple[Schedule, Selection] |
     if op.force and commit.has(Feature.BACKFILL_EVIDENCE):
         selection.report.update(count_possible_repeats(selection))
     return schedule, selection
+
+
+def _check_mark(commit: Commit, schedule: Schedule, op: Backfill) -> OpResult | None:
+    if not op.mark:
+        return None
+    if not op.span_ms or not all(ids.MIN_TIMESTAMP_MS <= at_ms <= ids.MAX_TIMESTAMP_MS for at_ms in op.span_ms):
+        return OpResult("refused", "malformed_plan")
+    return marks.check_span(commit, op.mark, schedule, op.span_ms, op.instants[:MAX_WAITING])
 
 
 def count_possible_repeats(selection: Selection) -> dict[str, int]:

@@ -6,6 +6,8 @@ from typing import Final
 from msgspec.structs import replace
 
 from fencepost.models.facts import Fact
+from fencepost.models.marks import OUTDATED
+from fencepost.runner.checkpoint.apply import marks
 from fencepost.runner.checkpoint.apply.endpoints import NO_SUCH_ENDPOINT
 from fencepost.runner.checkpoint.apply.new_runs import skip_ranges
 from fencepost.runner.checkpoint.apply.new_runs.new_run import NewRunPlacement, planned_run
@@ -63,6 +65,8 @@ def _reopen_refusal(commit: Commit, op: Redeliver, run_id: str) -> dict[str, str
     run = commit.cache.run(run_id)
     if run is None:
         return {"run_id": run_id, "why": "no_such_run"}
+    if op.mark and (outdated := marks.check_run(commit, op.mark, run)):
+        return {**outdated.detail, "why": OUTDATED}
     endpoint = commit.cache.endpoint(run.namespace, run.endpoint or "")
     violations = {
         "endpoint_disabled": endpoint is not None and endpoint.off and commit.has(Feature.REDELIVERY_CHECKS_ENDPOINT),
