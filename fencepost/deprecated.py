@@ -40,6 +40,7 @@ ABBREVIATIONS: Final = MappingProxyType(
         ("join", "--s"): "--start",
         ("logs", "--a"): "--attempt",
         ("next", "--a"): "--after",
+        ("redeliver", "--a"): "--after",
         ("rerun", "--c"): "--config",
         ("rerun", "--d"): "--despite-evidence",
         ("rerun", "--h"): "--help",

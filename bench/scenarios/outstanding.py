@@ -18,6 +18,7 @@ from fencepost.cluster.storage.sqlite import open_writer
 from fencepost.models.definitions import ScheduleBody
 from fencepost.models.jobs import JobBody
 from fencepost.runner.checkpoint.apply.expired import MAX_PASSED_OVER, expired_history
+from fencepost.runner.checkpoint.ops import VERSION
 from fencepost.runner.checkpoint.ops.attempt_ops import ClaimOp, ReportOp
 from fencepost.runner.checkpoint.ops.job_ops import SubmitJob
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Materialise
@@ -118,7 +119,7 @@ def _status_items(db: sqlite3.Connection) -> object:
 
 
 def _groups(db: sqlite3.Connection) -> object:
-    return list(group_forms(db, outstanding.groups(db, None), START_MS, without_polls))
+    return list(group_forms(db, outstanding.groups(db, None), START_MS, without_polls, VERSION))
 
 
 def _first_page(db: sqlite3.Connection) -> object:

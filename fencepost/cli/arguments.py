@@ -1,6 +1,7 @@
 """Parses the names and times that commands take as arguments."""
 
 import shlex
+from typing import Final
 
 from fencepost.cli.parser import Parser
 from fencepost.config.nearest import quoted
@@ -8,6 +9,7 @@ from fencepost.config.toml_file import NAME_FORM
 from fencepost.errors import InputError
 from fencepost.models.common import ScheduleName
 from fencepost.models.jobs import JobName
+from fencepost.models.marks import is_mark
 from fencepost.runner.calendar.timestamps import RELATIVE_EXAMPLES, parse_relative_ms, parse_utc_ms
 from fencepost.runner.ids import NAME, SCHEDULE_PREFIX, format_timestamp, is_job, job_id, job_ids_meant_by, job_name
 
@@ -96,3 +98,13 @@ def query_time_ms(text: str, now_ms: int, option: str) -> int:
 def query_time(text: str | None, now_ms: int, option: str) -> str | None:
     """Resolve an absolute or relative time option to an API timestamp; raises InputError."""
     return None if text is None else format_timestamp(query_time_ms(text, now_ms, option))
+
+
+MARK_HELP: Final = "do nothing if the work has changed since Fencepost printed the command with this mark"
+
+
+def mark_argument(text: str | None) -> str | None:
+    """Return the value of `--as-of`, if it was given. Raises InputError unless it is a mark."""
+    if text is not None and not is_mark(text):
+        raise InputError(f"--as-of is {text!r}; copy the whole mark, such as g1r482, from the printed command")
+    return text

@@ -8,7 +8,7 @@ from msgspec import UNSET, Struct, structs
 from fencepost.cli.output import Bad, Good, Page, Part
 from fencepost.cli.resolution_text import format_resolved
 from fencepost.client.formatting import cell, plural
-from fencepost.client.lost_hosts import rerun_command
+from fencepost.client.lost_hosts import rerun_command, shared_mark
 from fencepost.client.queued_runs import name_runs
 from fencepost.client.records import describe_cancel_reply
 from fencepost.client.rerun_dependants import describe_starts
@@ -17,6 +17,7 @@ from fencepost.models.common import ActionForm, Decided
 from fencepost.models.definitions import AppliedSchedule, PreviewForm, PrunedSchedule
 from fencepost.models.deliveries import NotSent, RedeliveryForm
 from fencepost.models.jobs import JobChanged
+from fencepost.models.marks import with_mark
 from fencepost.models.recovery import (
     Attested,
     AttestedAttempt,
@@ -165,7 +166,7 @@ def _summarize_follow_ups(stopped: Sequence[Attested | AttestedAttempt]) -> Iter
     yield "if it was: fencepost resolve RUN --done --because TEXT"
     singles = [each for each in stopped if each.rerun_refusal or each.needs_single_rerun]
     if len(singles) < len(stopped):
-        yield "if it was not: fencepost rerun RUN"
+        yield f"if it was not: {with_mark('fencepost rerun RUN', shared_mark(stopped))}"
     for each in singles:
         yield from _offer_rerun("no plain rerun" if each.rerun_refusal else "if it was not", each)
 

@@ -44,4 +44,4 @@ def items(forms: Sequence[OutstandingForm]) -> Iterator[Part]:
 
 def commands(form: OutstandingForm) -> Iterator[Part]:
     """Yield the commands that run and resolve an item."""
-    yield from (ShellCommand(f"  {each}") for each in (form.run_command, form.resolve_command) if each)
+    yield from (ShellCommand(f"  {each}") for each in (form.offered_command, form.resolve_command) if each)

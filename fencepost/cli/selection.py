@@ -8,7 +8,7 @@ from itertools import chain
 from typing import Final
 
 from fencepost.cli import output, resolution_text, run_text, whole_days
-from fencepost.cli.arguments import query_time, schedule_or_job_name
+from fencepost.cli.arguments import MARK_HELP, query_time, schedule_or_job_name
 from fencepost.cli.parser import Parser, text_argument
 from fencepost.cli.restore_wait import send_after_reports
 from fencepost.cli.shell import PAGE, Shell, add_output_options
@@ -20,6 +20,7 @@ from fencepost.errors import Exit, Failure, InputError, OutputError, Uncertain
 from fencepost.models.bulk import DEFAULT_STATES, MAX_BATCH, STATES, BatchResult, BulkAction, MatchesForm, MatchForm
 from fencepost.models.calls import Change, Read
 from fencepost.models.common import cautioned_commands
+from fencepost.models.marks import is_mark
 from fencepost.models.resolutions import RESOLVABLE, UNDO, Decision, outcome_text
 from fencepost.models.runs import DEFINITION_CHANGED, RangeForm
 from fencepost.runner.ids import format_timestamp
@@ -79,6 +80,8 @@ def add_bulk_options(command: Parser, action: BulkAction) -> None:
     command.add_argument("--state", action="append", type=str.capitalize, choices=states, help=description)
     command.add_argument("--dry-run", action="store_true", help="list the matches without changing them")
     description = "with --key, resume an interrupted command without adding later matches"
+    if action == "rerun":
+        description = f"{MARK_HELP}; or, {description}"
     command.add_argument("--as-of", metavar="MARK", type=text_argument, help=description)
     add_output_options(command, " (with filters)")
 
@@ -88,15 +91,21 @@ def given_filters(arguments: Namespace) -> list[str]:
     return [_option(name) for name in _SELECTORS if getattr(arguments, name) not in (None, False)]
 
 
-def is_bulk(arguments: Namespace) -> bool:
+def is_bulk(arguments: Namespace, *, takes_mark: bool = False) -> bool:
     """Return whether a command has filters in place of RUN. Raises InputError unless it has exactly one of them."""
+    if not takes_mark and is_mark(arguments.as_of or ""):
+        raise InputError(
+            f"--as-of {arguments.as_of} is the mark of a rerun of finished work; this command cannot check it"
+        )
     given = given_filters(arguments)
     if arguments.run is None and not given:
         raise InputError("RUN or a filter is required, such as --schedule NS/NAME or --namespace NS")
     if arguments.run is not None and given:
         raise InputError(f"{given[0]} is not allowed with RUN; give one run, or filters")
-    if arguments.run is not None and (arguments.dry_run or arguments.as_of):
-        raise InputError("--dry-run and --as-of need filters; to inspect one run, use `fencepost show RUN`")
+    if arguments.run is not None and arguments.dry_run:
+        raise InputError("--dry-run needs filters; to inspect one run, use `fencepost show RUN`")
+    if arguments.run is not None and arguments.as_of and not takes_mark:
+        raise InputError("--as-of needs filters; it resumes a command that had them")
     return arguments.run is None
 
 
@@ -110,12 +119,14 @@ def run_bulk_action(
     **options: bool,
 ) -> Exit:
     """List a selection and, unless it is a dry run, change it in batches. Exits with 1 if a safeguard left a match."""
+    mark = _mark_of(arguments)
     selection = api.matches(
         action=action,
         schedule=None if arguments.schedule is None else schedule_or_job_name(arguments.schedule),
         state=",".join(states) if states else None,
         one_off=arguments.one_off,
-        as_of=arguments.as_of,
+        as_of=None if mark else arguments.as_of,
+        mark=mark,
         undo=decision == UNDO,
     ).with_query(**filters(arguments, shell), **options)
     key = shell.key(arguments)
@@ -154,6 +165,12 @@ def run_bulk_action(
     return Exit.DONE if is_complete and not is_refused else Exit.REFUSED
 
 
+def _mark_of(arguments: Namespace) -> str | None:
+    """Return `--as-of` if it is a mark, and not the moment of an interrupted selection."""
+    as_of: str | None = arguments.as_of
+    return as_of if as_of is not None and is_mark(as_of) else None
+
+
 def _list_matches(selection: Read[MatchesForm], shell: Shell) -> MatchesForm:
     listing = bulk.Listing(selection)
     while (call := listing.next_call()) is not None:
@@ -187,7 +204,8 @@ def _send_batches(
     batches: Iterable[Change[BatchResult]], found: MatchesForm, result: BulkResult, arguments: Namespace, shell: Shell
 ) -> bool:
     """Send every batch, adding to `result` and printing progress. Return False if an error stopped it partway."""
-    resume, shown_ms = f"--key {result.key} --as-of {found.as_of}", shell.now_ms()
+    as_of = _mark_of(arguments) or found.as_of  # a mark excludes later matches too
+    resume, shown_ms = f"--key {result.key} --as-of {as_of}", shell.now_ms()
 
     def progress() -> str:
         return f"{len(result.changed) + len(result.left):,} of {result.matched:,} runs"
@@ -203,7 +221,7 @@ def _send_batches(
     except (Uncertain, KeyboardInterrupt) as error:
         reason = f"stopped after {progress()}, and the next batch is unconfirmed: {str(error) or 'interrupted'}"
         is_final = isinstance(error, Uncertain) and error.is_final
-        raise Uncertain(result.key, reason, {"as_of": [found.as_of]}, is_final=is_final) from error
+        raise Uncertain(result.key, reason, {"as_of": [as_of]}, is_final=is_final) from error
     except Failure as error:
         if not result.changed:
             raise

@@ -6,6 +6,8 @@ from dataclasses import dataclass, field
 from typing import Final
 from urllib.parse import unquote
 
+from msgspec import UNSET, UnsetType
+
 from fencepost.client.formatting import plural
 from fencepost.client.records import schedule_of
 from fencepost.models.bulk import (
@@ -126,6 +128,7 @@ class Listing:
         self._last: MatchesForm | None = None
         self._found: dict[str, MatchForm] = {}
         self._unselected: list[MatchForm] = []
+        self._mark: str | UnsetType = UNSET
 
     def next_call(self) -> Read[MatchesForm] | None:
         """Return the request for the next page, or None after the last."""
@@ -136,13 +139,16 @@ class Listing:
     def add(self, page: MatchesForm) -> None:
         self._last = page = selected(self._selection, page)
         self._unselected += page.unselected
+        self._mark = self._mark or page.mark  # a later one would hide changes to the earlier pages
         for match in page.matches:
             self._found.setdefault(_identity(match), match)
 
     def result(self) -> MatchesForm:
         """Return the pages so far as one."""
         assert self._last is not None, "a selection has at least one page"
-        return MatchesForm(list(self._found.values()), self._last.as_of, self._last.next, self._unselected)
+        return MatchesForm(
+            list(self._found.values()), self._last.as_of, self._last.next, self._unselected, mark=self._mark
+        )
 
 
 def _identity(match: MatchForm) -> str:
@@ -186,7 +192,8 @@ def batches(
         run_ids = [each.run.run_id for each in batch if each.run is not None]
         if query["action"] == "rerun":
             options = {name: bool(query.get(name)) for name in RERUN_OPTIONS}
-            yield RERUN_BATCH.call(RerunBatchBody(run_ids, timeout_ms=timeout_ms, schedule=None, **options))
+            mark = str(query["mark"]) if query.get("mark") else None
+            yield RERUN_BATCH.call(RerunBatchBody(run_ids, timeout_ms=timeout_ms, schedule=None, mark=mark, **options))
         elif query["action"] == "retry_now":
             yield RETRY_NOW_BATCH.call(RetryNowBatchBody(run_ids))
         elif query["action"] == "resolve":

@@ -9,7 +9,8 @@ from fencepost.client.formatting import plural
 from fencepost.conditions import health
 from fencepost.models.cluster import StatusForm
 from fencepost.models.common import MAX_ATTESTED
-from fencepost.models.recovery import AttestedBody, HostAttested
+from fencepost.models.marks import Mark, with_mark
+from fencepost.models.recovery import Attested, AttestedAttempt, AttestedBody, HostAttested
 from fencepost.models.recovery_advice import PodCheck, RecoveryAdvice, advice_for, cause_check
 from fencepost.models.runs import AttemptInFull, UnknownForm
 from fencepost.models.wording import abbreviate
@@ -127,4 +128,10 @@ def format_row(row: AttestedBody) -> str:
 
 def rerun_command(attested: HostAttested) -> str:
     """Return the command that reruns an attestation's runs, and none of an earlier host with the same name."""
-    return f"fencepost rerun --host {shlex.quote(attested.host)} --state Quiesced --ended-since {attested.at}"
+    command = f"fencepost rerun --host {shlex.quote(attested.host)} --state Quiesced --ended-since {attested.at}"
+    return with_mark(command, shared_mark(attested.attested))
+
+
+def shared_mark(attempts: Iterable[Attested | AttestedAttempt]) -> Mark | None:
+    """Return a mark for all the reruns of one response. They were offered in the same state, so the latest fits each."""
+    return max((Mark.parse(each.action.mark) for each in attempts if each.action and each.action.mark), default=None)

@@ -6,7 +6,7 @@ from functools import partial
 from msgspec.structs import replace
 
 from fencepost.cli import change_text, whole_days
-from fencepost.cli.arguments import add_time_range, schedule_name, time_argument
+from fencepost.cli.arguments import MARK_HELP, add_time_range, mark_argument, schedule_name, time_argument
 from fencepost.cli.declared import add_subject
 from fencepost.cli.parser import Commands
 from fencepost.cli.restore_wait import send_after_reports
@@ -38,6 +38,7 @@ def register(commands: Commands) -> None:
     backfill.add_argument(
         "--dry-run", action="store_true", help="show the effect on each occurrence without changing anything"
     )
+    backfill.add_argument("--as-of", metavar="MARK", help=MARK_HELP)
     add_output_options(backfill, " (with --dry-run)")
 
 
@@ -51,6 +52,7 @@ def _backfill(arguments: Namespace, shell: Shell) -> Exit:
         include_skipped=arguments.include_skipped,
         force=arguments.force,
         succeeded=arguments.succeeded,
+        mark=mark_argument(arguments.as_of),
     )
     bounds = whole_days.parse_bound("--from", arguments.first), whole_days.parse_bound("--to", arguments.last)
     whole_days.warn_of_range(shell, f"{name.namespace}/{name.name}", *bounds, partial(_find_occurrences, shell, body))
@@ -64,6 +66,8 @@ def _find_occurrences(
     shell: Shell, body: BackfillBody, first_ms: int, last_ms: int, *, timezone: str
 ) -> list[whole_days.Work]:
     """Return the occurrences that a backfill would run with other bounds."""
-    call = api.preview_backfill(replace(body, first=format_timestamp(first_ms), last=format_timestamp(last_ms)))
+    call = api.preview_backfill(
+        replace(body, first=format_timestamp(first_ms), last=format_timestamp(last_ms), mark=None)
+    )
     name = f"{body.namespace}/{body.name}"
     return [whole_days.occurrence(name, at, timezone) for at in shell.client.read(call).value.creates]

@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from functools import partial
 
 from fencepost.cli import change_text, schedule_text, whole_days
-from fencepost.cli.arguments import full_name, time_argument
+from fencepost.cli.arguments import MARK_HELP, full_name, mark_argument, time_argument
 from fencepost.cli.parser import Commands, text_argument
 from fencepost.cli.run_lookup import RUN_HELP, resolve_run_for_change
 from fencepost.cli.shell import PAGE, Shell, add_change, add_output_options, add_paging_options, add_read
@@ -39,6 +39,7 @@ def register(commands: Commands) -> None:
         "--delivered", action="store_true", help="include successful deliveries, or a RUN that is resolved as done"
     )
     redeliver.add_argument("--dry-run", action="store_true", help="count the deliveries without sending them")
+    redeliver.add_argument("--as-of", metavar="MARK", help=f"with RUN, {MARK_HELP}")
     add_output_options(redeliver, " (with --dry-run)")
 
 
@@ -56,6 +57,9 @@ def _redeliver(arguments: Namespace, shell: Shell) -> Exit:
         raise InputError("specify RUN, or --endpoint NS/NAME and --since ISO")
     if arguments.dry_run and not by_endpoint:
         raise InputError("--dry-run requires --endpoint and --since")
+    mark = mark_argument(arguments.as_of)
+    if mark is not None and by_endpoint:
+        raise InputError("--as-of requires RUN; the redelivery of an endpoint has no mark")
     endpoint = None if arguments.endpoint is None else full_name(arguments.endpoint, "endpoint")
     run_id = None
     if arguments.run is not None:
@@ -66,6 +70,7 @@ def _redeliver(arguments: Namespace, shell: Shell) -> Exit:
         since=None if arguments.since is None else time_argument(arguments.since, "--since"),
         delivered=arguments.delivered,
         after=arguments.after,
+        mark=mark,
     )
     if endpoint is not None:
         bounds = whole_days.parse_bound("--since", arguments.since), whole_days.parse_bound("--until", None)

@@ -3,6 +3,7 @@
 from argparse import Namespace
 
 from fencepost.cli import selection
+from fencepost.cli.arguments import mark_argument
 from fencepost.cli.parser import Commands, text_argument
 from fencepost.cli.restore_wait import send_after_reports
 from fencepost.cli.run_lookup import RUN_HELP, resolve_run_for_change
@@ -47,13 +48,16 @@ def _rerun(arguments: Namespace, shell: Shell) -> Exit:
     if retry_now.is_requested(arguments):
         return retry_now.retry_now(arguments, shell)
     timeout_ms = None if arguments.run_timeout is None else _parse_timeout_ms(arguments.run_timeout)
-    if selection.is_bulk(arguments):
+    if selection.is_bulk(arguments, takes_mark=True):
         if arguments.wait or arguments.despite is not None:
             raise InputError("--wait and --despite-evidence apply to one run; give RUN in place of the filters")
         options = {name: getattr(arguments, name) for name in bulk.RERUN_OPTIONS}
         return selection.run_bulk_action("rerun", arguments.state, arguments, shell, timeout_ms, **options)
+    mark = mark_argument(arguments.as_of)
     run_id = resolve_run_for_change(arguments, shell, lambda name: RERUN.call(RerunBody(name)))
-    body = RerunBody(run_id, arguments.succeeded, arguments.despite, arguments.force, timeout_ms, arguments.current)
+    body = RerunBody(
+        run_id, arguments.succeeded, arguments.despite, arguments.force, timeout_ms, arguments.current, mark
+    )
     sleep = sleep_for_wait(arguments, shell)
     before = () if sleep is None else finished_attempts(run_id, shell)
     code, _ = send_after_reports(shell, lambda: shell.submit(arguments, RERUN.call(body), to_stderr=arguments.wait))

@@ -13,6 +13,7 @@ from fencepost.conditions.health import WorkerState
 from fencepost.models.cluster import StatusForm, TroubledForm
 from fencepost.models.common import ActionForm
 from fencepost.models.conditions import ConditionKey, PausedForm, UnsuccessfulJobsForm
+from fencepost.models.marks import MARKS_SINCE, Mark, with_mark
 from fencepost.models.wording import abbreviate, plural
 
 _CHECK_EFFECTS: Final = "Nothing retries such work, and it may be partly or fully done: check its effects"
@@ -59,7 +60,7 @@ def _task_failing(status: StatusForm) -> Iterator[Finding]:
             f"{_describe_jobs(jobs)}{error}.",
             each.task,
             each.namespace,
-            next_step=Message("See ", show_run(each.run_id), ". ", _recovery_step(jobs)),
+            next_step=Message("See ", show_run(each.run_id), ". ", _recovery_step(jobs, status)),
             count=each.failed,
             explained_by=_outstanding_key(jobs)
             + causes
@@ -169,7 +170,7 @@ def _reason_suffix(work: TroubledForm | UnsuccessfulJobsForm) -> str:
     return f" ({work.reason.replace('_', ' ')})" if work.reason and work.reason != "interrupted" else ""
 
 
-def _recovery_step(jobs: list[UnsuccessfulJobsForm]) -> Message:
+def _recovery_step(jobs: list[UnsuccessfulJobsForm], status: StatusForm) -> Message:
     """Advise a command that selects only work which reported a failure or never started.
 
     It covers more jobs than a status can examine, so it always has a caution, and must hold for any mix of them. The
@@ -188,6 +189,8 @@ def _recovery_step(jobs: list[UnsuccessfulJobsForm]) -> Message:
             f"run `{command} --dry-run`", "see these jobs", _jobs_page(namespace, task, state=passed_over.state)
         )
         return Message(f"{caution} For each one's caution and command, ", preview, ".")
+    if status.cluster_version >= MARKS_SINCE:
+        command = with_mark(command, Mark(status.generation, status.revision))
     if len(jobs) == 1:
         rerun = Link(f"run `{command}`", "rerun these jobs", _jobs_page(namespace, task, state=jobs[0].state))
     else:

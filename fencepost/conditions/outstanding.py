@@ -91,7 +91,7 @@ def _describe_latest(group: OutstandingGroupForm) -> str:
     parts = (
         f"The latest of {group.namespace}/{group.name}, due {due}, is {latest.state}{reason}.",
         latest.full_note,
-        latest.run_command and f"To run it: `{latest.run_command}`.",
+        latest.offered_command and f"To run it: `{latest.offered_command}`.",
         latest.resolve_command and f"If it was done: `{latest.resolve_command}`.",
     )
     return " ".join(filter(None, parts))

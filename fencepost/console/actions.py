@@ -5,6 +5,8 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Final, Generic, TypeAlias, TypeVar
 
+from msgspec import UNSET, UnsetType
+
 from fencepost.client import api
 from fencepost.client.formatting import plural
 from fencepost.client.records import describe_cancel_reply, may_be_complete
@@ -32,7 +34,7 @@ from fencepost.models.deliveries import ENABLE_ENDPOINT, REDELIVER, RedeliverBod
 from fencepost.models.jobs import CANCEL_JOB, JobChanged, JobName
 from fencepost.models.recovery import ATTEST, ATTEST_HOST
 from fencepost.models.resolutions import RESOLVE, RESOLVE_RANGE
-from fencepost.models.runs import CANCEL_RUN, RERUN, RETRY_NOW, CancelBody, RerunBody, RetryNowBody, RunMoved
+from fencepost.models.runs import CANCEL_RUN, RERUN, RETRY_NOW, CancelBody, RerunBody, RetryNowBody, RunMoved, ShowForm
 from fencepost.models.schedules import (
     BACKFILL_SCHEDULE,
     DISABLE_SCHEDULE,
@@ -101,9 +103,25 @@ AnyAction: TypeAlias = Action[Any, Any] | SelectionAction
 
 async def _load_run(ctx: PageContext) -> DialogData:
     """Return dialog data with the run that `run_id` names, read through the cache; `run` is None if unavailable."""
-    run = (await ctx.read(api.run(ctx.params["run_id"]))).value
+    return _run_data((await ctx.read(api.run(ctx.params["run_id"]))).value)
+
+
+def _run_data(run: ShowForm | None) -> DialogData:
     dependants = () if run is None else run.dependants or ()
     return {"run": run, "may_be_complete": run is not None and may_be_complete(run), **dependants_data(dependants)}
+
+
+async def _load_repeat(ctx: PageContext) -> DialogData:
+    """Return the data of a rerun's or redelivery's dialog. Without the run, it has no caution or mark, and offers nothing."""
+    fetched = await ctx.fetch(api.run(ctx.params["run_id"]))
+    if (run := fetched.value) is None:
+        return {**_run_data(None), "count": 0, "error": fetched.error}
+    return {**_run_data(run), "fields": _with_mark(ctx.params, run.mark), "error": None}
+
+
+def _with_mark(fields: Form, mark: str | UnsetType) -> Form:
+    """Add the mark of what a dialog shows. That of the button which opened it wins, because it may be older."""
+    return {"mark": mark, **fields} if mark else fields
 
 
 async def _load_schedules(ctx: PageContext) -> DialogData:
@@ -136,7 +154,8 @@ async def _load_backfill(ctx: PageContext) -> DialogData:
         return {"needs_range": False, "preview": None, "count": 0, "error": f"the cluster is frozen since {since}"}
     preview = await ctx.fetch(api.preview_backfill(_backfill_body(ctx.params)))
     count = len(preview.value.creates) if preview.value else 0
-    return {"needs_range": False, "preview": preview.value, "count": count, "error": preview.error}
+    fields = _with_mark(ctx.params, preview.value.mark if preview.value else UNSET)
+    return {"needs_range": False, "fields": fields, "preview": preview.value, "count": count, "error": preview.error}
 
 
 async def _load_redelivery(ctx: PageContext) -> DialogData:
@@ -204,6 +223,7 @@ def _backfill_body(form: Form) -> BackfillBody:
         last=to_utc(form["to"], form.get("in")),
         include_skipped=form.get("include_skipped") == "true",
         force=form.get("force") == "true",
+        mark=form.get("mark"),
     )
 
 
@@ -233,10 +253,17 @@ def _cancel_body(form: Form) -> CancelBody:
 
 
 def _rerun_body(form: Form) -> RerunBody:
-    """Build a rerun request from the form's `run_id`, `succeeded`, `force`, `current` and `run_timeout`."""
+    """Build a rerun request from the form's `run_id`, `succeeded`, `force`, `current`, `run_timeout` and `mark`."""
     succeeded, force = form.get("succeeded") == "true", form.get("force") == "true"
     current = form.get("current") == "true"
-    return RerunBody(form["run_id"], succeeded=succeeded, force=force, current=current, timeout_ms=run_timeout_ms(form))
+    return RerunBody(
+        form["run_id"],
+        succeeded=succeeded,
+        force=force,
+        current=current,
+        timeout_ms=run_timeout_ms(form),
+        mark=form.get("mark"),
+    )
 
 
 def _redeliver_all_body(form: Form) -> RedeliverBody:
@@ -323,7 +350,7 @@ def _describe_freeze(result: Frozen) -> str:
     return "No new runs start until the cluster is unfrozen." if result.frozen else "Due runs start now."
 
 
-RERUN_RUN: Final = Action("rerun", RERUN, _rerun_body, _load_run, _describe_warnings, other_role="operator")
+RERUN_RUN: Final = Action("rerun", RERUN, _rerun_body, _load_repeat, _describe_warnings, other_role="operator")
 RESOLVE_RUN: Final = Action("resolve", RESOLVE, resolving.run_body, _load_run, resolving.describe_run)
 ACTIONS: Final[Sequence[AnyAction]] = (
     Action("cancel", CANCEL_RUN, _cancel_body, _load_run, _describe_cancel, awaits_stop=_is_cancelling),
@@ -359,7 +386,7 @@ ACTIONS: Final[Sequence[AnyAction]] = (
         resolving.describe_range,
         not_run=resolving.describe_empty_range,
     ),
-    Action("redeliver", REDELIVER, lambda form: RedeliverBody(form["run_id"]), _load_run),
+    Action("redeliver", REDELIVER, lambda form: RedeliverBody(form["run_id"], mark=form.get("mark")), _load_repeat),
     Action("redeliver-all", REDELIVER, _redeliver_all_body, _load_redelivery, _describe_redelivery),
     Action[ManualBody, Triggered](
         "trigger",

@@ -39,7 +39,7 @@ _BATCHES: Final = {
 def _selection(action: BulkAction, form: Mapping[str, str]) -> Read[MatchesForm]:
     call = api.matches(action=action, one_off=form.get("one_off") == "true", as_of=form.get("as_of") or None)
     options = {name: form.get(name) == "true" for name in ("current", "backfilled")}
-    return call.with_query(**options, **selection_filter(form))
+    return call.with_query(mark=form.get("mark"), **options, **selection_filter(form))
 
 
 def run_timeout_ms(form: Mapping[str, str]) -> int | None:
@@ -57,7 +57,7 @@ def dependants_data(dependants: Sequence[DependantForm]) -> dict[str, list[str]]
 
 
 async def load_dialog(action: BulkAction, ctx: PageContext) -> Mapping[str, object]:
-    """Count the matches and the refusals. The form keeps `as_of`, so the action affects nothing newer."""
+    """Count the matches and the refusals. The form keeps `as_of` and the mark, so the action affects nothing newer."""
     listing = bulk.Listing(_selection(action, ctx.params))
     for _ in range(MAX_COUNTED_PAGES):
         if (call := listing.next_call()) is None:
@@ -70,8 +70,9 @@ async def load_dialog(action: BulkAction, ctx: PageContext) -> Mapping[str, obje
     result, more = bulk.start_result("", found), found.next is not None
     result.add(map(bulk.preview, found.matches))
     filters = selection_filter(ctx.params) | ({"one_off": "true"} if ctx.param("one_off") == "true" else {})
+    mark = {"mark": found.mark} if found.mark else {}
     return {
-        "fields": filters | {"as_of": found.as_of, "total": "" if more else str(len(result.changed))},
+        "fields": filters | mark | {"as_of": found.as_of, "total": "" if more else str(len(result.changed))},
         "filters": filters,
         "count": len(result.changed),
         "first_matches": [each for each in found.matches if each.refusal is None][:MAX_NAMED],

@@ -14,6 +14,7 @@ from fencepost.console.bulk import BulkRun
 from fencepost.console.form_keys import FormKey
 from fencepost.console.resolving import describe_dependants
 from fencepost.errors import Failure, Unauthenticated, Uncertain
+from fencepost.models.marks import OUTDATED
 from fencepost.models.recovery import Attested, HostAttested, SkippedMeanwhile
 from fencepost.models.resolutions import RESOLVE_RANGE
 from fencepost.models.uuid7 import derive_key
@@ -31,7 +32,7 @@ class Outcome:
 
     Attributes:
         skipped: after an attestation, the occurrences missed meanwhile.
-        is_final: the outcome is unknown, and a retry cannot settle it.
+        is_final: a retry cannot settle an unknown outcome, or would be refused again.
         fields: the form that continues a bulk action.
         awaits_stop: the change is done, but the work that it asked to stop may still be running.
         review: after an attestation, the query of the page that asks whether its work was done.
@@ -168,4 +169,6 @@ async def _perform_one(action: Action[Any, Any], fields: Mapping[str, str], key:
 def _refused(error: Failure) -> Outcome:
     if error.code == "key_reused":  # the browser missed the first outcome, and the user then edited the form
         return Outcome("unknown", "Outcome unknown.", "This form was already sent with other values.", is_final=True)
+    if error.code == OUTDATED:
+        return Outcome("not_done", "Not done.", error.summary, is_final=True)
     return Outcome("not_done", "Not done.", error.summary)

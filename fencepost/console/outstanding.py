@@ -31,6 +31,7 @@ def dialog_fields(action: ActionForm) -> dict[str, str]:
         "schedule": action.schedule,
         "from": action.first,
         "to": action.last,
+        "mark": action.mark or None,
         "include_skipped": "true" if action.include_skipped else None,
         "prefer_current": "true" if action.current else None,  # it ticks a box, which the user can clear
     }

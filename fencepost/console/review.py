@@ -20,6 +20,7 @@ from fencepost.console.jobs import split_job_name
 from fencepost.console.outcome import CONCURRENCY, Outcome, not_sent, perform
 from fencepost.console.sign_in import UNRECOGNIZED
 from fencepost.errors import Unauthenticated
+from fencepost.models.bulk import RERUN_BATCH, BatchResult, RerunBatchBody
 from fencepost.models.calls import Read
 from fencepost.models.jobs import JobForm
 from fencepost.models.resolutions import DONE, NOT_NEEDED
@@ -45,6 +46,7 @@ class Question:
         outcome: of sending the answer; None if it was not sent, because it changes nothing.
         is_settled: the answer took effect or the run has moved on, so the question is not asked again.
         job: None for a schedule's run, or if it could not be read.
+        sent_mark: the mark in the submitted form, if any.
     """
 
     run_id: str
@@ -54,6 +56,12 @@ class Question:
     outcome: Outcome | None = None
     is_settled: bool = False
     job: JobForm | None = None
+    sent_mark: str | None = None
+
+    @property
+    def mark(self) -> str | None:
+        """The mark of the run as this question shows it."""
+        return self.sent_mark if self.run is None else self.run.mark or None
 
     @property
     def call(self) -> str:
@@ -96,9 +104,28 @@ def version_of(run: ShowForm) -> str:
     return str(max((attempt.n for attempt in run.attempts), default=0))
 
 
+def _batch_of_one(form: Mapping[str, str]) -> RerunBatchBody:
+    """The person has answered for this very run, so it is included as in a single rerun."""
+    return RerunBatchBody([form["run_id"]], permanent=True, may_have_run=True, mark=form["mark"])
+
+
+def _describe_refusal(batch: BatchResult) -> str:
+    return "".join(f"Refused: {each.refusal.message}." for each in batch.results if each.refusal)
+
+
+def _describe_warning(batch: BatchResult) -> str:
+    return "".join(f"Warning: {each.warning}." for each in batch.results if each.warning)
+
+
+_MARKED_RERUN: Final = Action(
+    "rerun", RERUN_BATCH, _batch_of_one, describe=_describe_warning, not_run=_describe_refusal
+)
+"""The reruns of a form are one bulk action. As single ones, that of a manual run would outdate the others."""
+
+
 @dataclass(frozen=True, slots=True)
 class Submission:
-    """A submitted form, with the fields `seen.RUN`, `answer.RUN` and `because`.
+    """A submitted form, with the fields `seen.RUN`, `mark.RUN`, `answer.RUN` and `because`.
 
     Attributes:
         account: the user's own, which reads and resolves.
@@ -112,14 +139,19 @@ class Submission:
 
     async def send(self) -> Sequence[Question]:
         """Act on every answer. Raises `Unauthenticated` only for the user's own credential."""
-        run_ids = [name.removeprefix("seen.") for name in self.form if name.startswith("seen.")]
+        run_ids = [name.removeprefix("seen.") for name in self.form if name.startswith("seen.")][:MAX_QUESTIONS]
         semaphore = asyncio.Semaphore(CONCURRENCY)
 
         async def send_limited(run_id: str) -> Question:
             async with semaphore:
-                return await with_job(await self._send_answer(run_id), self.account.fetch)
+                question = replace(await self._send_answer(run_id), sent_mark=self.form.get(f"mark.{run_id}"))
+                return await with_job(question, self.account.fetch)
 
-        return await asyncio.gather(*map(send_limited, run_ids[:MAX_QUESTIONS]))
+        # Reruns go first, because the resolution of a manual run would outdate their marks.
+        reruns = [each for each in run_ids if self.form.get(f"answer.{each}") == NOT_DONE]
+        questions = await asyncio.gather(*map(send_limited, reruns))
+        questions += await asyncio.gather(*(send_limited(each) for each in run_ids if each not in reruns))
+        return sorted(questions, key=lambda question: run_ids.index(question.run_id))
 
     async def _send_answer(self, run_id: str) -> Question:
         seen, answer = self.form[f"seen.{run_id}"], self.form.get(f"answer.{run_id}", "")
@@ -147,6 +179,9 @@ class Submission:
         if account is None:
             return not_sent(key, NEEDS_OPERATOR)
         fields = {"run_id": run_id, "outcome": answer, "because": self.form.get("because", "")}
+        if answer == NOT_DONE and (mark := self.form.get(f"mark.{run_id}")):
+            action, key = _MARKED_RERUN, self.key
+            fields["mark"] = mark
         try:
             return await perform(action, fields, key, account)
         except Unauthenticated:

@@ -3,10 +3,12 @@
 from typing import Annotated, Final, Literal, TypeAlias
 
 from msgspec import UNSET, Meta, Struct, UnsetType
+from msgspec.structs import replace
 
 from fencepost.models.calls import Mutation
 from fencepost.models.common import ActionForm, JobStateName, RunId
 from fencepost.models.jobs import SCHEDULED, JobForm, JobName
+from fencepost.models.marks import MarkText
 from fencepost.models.resolutions import RESOLVABLE, Decision
 from fencepost.models.runs import DependantForm, RunForm, RunTimeoutMs
 
@@ -74,6 +76,7 @@ class MatchesForm(Struct, frozen=True):
         unselected: the Quiesced runs that a rerun without `state` leaves, although they satisfy its filters; for
             `retry_now`, every run with a refusal. Do not send them.
         retry_after_s: a match was restored from a backup, and its rerun is refused for this long, while workers report.
+        mark: for a rerun that relies on this page and later ones; present from cluster version 9.
     """
 
     matches: list[MatchForm]
@@ -81,6 +84,7 @@ class MatchesForm(Struct, frozen=True):
     next: str | None
     unselected: list[MatchForm] = []
     retry_after_s: int | UnsetType = UNSET
+    mark: str | UnsetType = UNSET
 
 
 NOT_SELECTED: Final = RefusalForm(
@@ -105,7 +109,7 @@ def without_unselected(page: MatchesForm, action: BulkAction) -> MatchesForm:
             unselected.append(MatchForm(run=each.run, refusal=NOT_SELECTED, action=each.action))
         else:
             matches.append(each)
-    return MatchesForm(matches, page.as_of, page.next, unselected, page.retry_after_s)
+    return replace(page, matches=matches, unselected=unselected)
 
 
 class RerunBatchBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
@@ -118,6 +122,7 @@ class RerunBatchBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defau
         may_have_run: also rerun work with `idempotent = false` that may have had an effect.
         timeout_ms: as in a single rerun.
         current: as in a single rerun.
+        mark: as in a single rerun, for each run. The reruns under this key do not outdate it.
         schedule: NAMESPACE/NAME that the selection names. If there is none, the request is refused with 404. Unless the
             action has begun under this key, that refusal is stored for all of its batches.
     """
@@ -130,6 +135,7 @@ class RerunBatchBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defau
     current: bool = False
     schedule: str | None = None
     may_have_run: bool = False
+    mark: MarkText | None = None
 
 
 class RetryNowBatchBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):

@@ -3,10 +3,12 @@
 import shlex
 from collections.abc import Sequence
 from enum import StrEnum
-from typing import TYPE_CHECKING, Annotated, Final, Literal, TypeAlias, get_args
+from typing import TYPE_CHECKING, Annotated, Final, Literal, Self, TypeAlias, get_args
 
-from msgspec import Meta, Struct
+from msgspec import UNSET, Meta, Struct, UnsetType
+from msgspec.structs import replace
 
+from fencepost.models.marks import Mark, with_mark
 from fencepost.worker.protocol.targets import NAME_PATTERN
 
 # Per request. The state machine enforces these too, so changing one needs a new cluster version.
@@ -86,7 +88,7 @@ UNCHECKED: Final = "This work may already be done; check its effects first."
 """The caution of a command whose work nothing has examined, such as one that an older voter suggests."""
 
 
-class ActionForm(Struct, frozen=True, kw_only=True, rename={"first": "from", "last": "to"}):
+class ActionForm(Struct, frozen=True, kw_only=True, rename={"first": "from", "last": "to", "line": "command"}):
     """A command that runs past work, with what to know before you run it. Every interface words it through this class.
 
     Attributes:
@@ -99,6 +101,8 @@ class ActionForm(Struct, frozen=True, kw_only=True, rename={"first": "from", "la
         include_skipped: as in a backfill.
         force: as in a backfill.
         current: as in a rerun.
+        mark: the state for which it is offered, from cluster version 9; send it as the request's `mark`.
+        line: the command line, with the mark, so that it does nothing once the work has changed.
     """
 
     verb: Literal["rerun", "redeliver", "backfill", "trigger"]
@@ -111,10 +115,22 @@ class ActionForm(Struct, frozen=True, kw_only=True, rename={"first": "from", "la
     include_skipped: bool = False
     force: bool = False
     current: bool = False
+    mark: str | UnsetType = UNSET
+    line: str | UnsetType = UNSET
+
+    def offered(self, mark: Mark | None) -> Self:
+        """Return it with its mark, and with `command` as a field for scripts."""
+        marked = replace(self, mark=UNSET if mark is None else str(mark))
+        return replace(marked, line=marked.command)
 
     @property
     def command(self) -> str:
         """The command line. Never print it without its caution."""
+        return with_mark(self.unmarked_command, shlex.quote(self.mark) if self.mark else None)
+
+    @property
+    def unmarked_command(self) -> str:
+        """The command line for the fields that CLIs before 0.9.0 print and run."""
         words = ["fencepost", self.verb, self.run_id or self.schedule]
         if self.endpoint is not None:
             words += ["--endpoint", self.endpoint, "--since", self.first]

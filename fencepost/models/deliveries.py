@@ -6,6 +6,7 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 
 from fencepost.models.calls import Mutation, Subject
 from fencepost.models.common import Decided, RunId, ScheduleName
+from fencepost.models.marks import MarkText
 from fencepost.models.resolutions import ResolutionForm
 from fencepost.worker.protocol.targets import Value
 
@@ -174,6 +175,7 @@ class RedeliverBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaul
         delivered: include successful deliveries or, with `run_id`, one that is resolved as done.
         dry_run: report the deliveries without sending them; requires `endpoint`.
         after: the `cursor` of the previous response, to continue exactly where it stopped.
+        mark: as in a rerun; requires `run_id`.
     """
 
     run_id: RunId | None = None
@@ -182,6 +184,7 @@ class RedeliverBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaul
     delivered: bool = False
     dry_run: bool = False
     after: Annotated[str, Meta(pattern=r"^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}\Z")] | None = None
+    mark: MarkText | None = None
 
 
 class NotSent(Struct):

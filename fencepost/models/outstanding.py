@@ -27,10 +27,10 @@ class OutstandingForm(Struct, frozen=True, kw_only=True):
         may_have_run: this work, or other work that its command runs, may be partly or fully done, because it was cut
             off or another run may have done it.
         note: what to know or do first, in full sentences, including the caution of `action`; may be empty.
-        run_command: runs it; null if it cannot run now, needs an override or a choice between two definitions, or
-            another item of the list has the same command.
+        run_command: runs it, without the mark of `action.command`; null if it cannot run now, needs an override or a
+            choice between two definitions, or another item of the list has the same command.
         resolve_command: records that it was done; null while it cannot be resolved.
-        action: `run_command` as fields, with its caution; present if there is one.
+        action: `run_command` as fields, with its caution and mark; present if there is one.
     """
 
     namespace: str
@@ -48,6 +48,11 @@ class OutstandingForm(Struct, frozen=True, kw_only=True):
     run_command: str | None = None
     resolve_command: str | None = None
     action: ActionForm | UnsetType = UNSET
+
+    @property
+    def offered_command(self) -> str | None:
+        """The command to print. Voters before 0.8.0 send no action."""
+        return self.action.command if self.action else self.run_command
 
     @property
     def full_note(self) -> str:

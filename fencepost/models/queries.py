@@ -164,6 +164,7 @@ class MatchesQuery(FilterQuery, kw_only=True):
         permanent: As in the batch of a rerun.
         current: As in the batch of a rerun.
         may_have_run: As in the batch of a rerun.
+        mark: As in the batch of a rerun.
         undo: For `resolve`: select the runs whose resolution is to be removed.
         as_of: From the first page. Excludes later work from a cancellation, and otherwise runs that changed later.
         after: `next` of the previous page.
@@ -180,6 +181,7 @@ class MatchesQuery(FilterQuery, kw_only=True):
     permanent: bool = False
     current: bool = False
     may_have_run: bool = False
+    mark: str | None = None
     undo: bool = False
     as_of: str | None = None
     after: str | None = None

@@ -11,6 +11,7 @@ from fencepost.models.calls import Mutation, Subject
 from fencepost.models.common import AuditText, Decided, RunId, RunStateName
 from fencepost.models.definitions import RetryBody
 from fencepost.models.facts import Fact
+from fencepost.models.marks import MarkText
 from fencepost.models.outstanding import OutstandingForm
 from fencepost.models.resolutions import ResolutionForm
 from fencepost.worker.protocol.worker_pod import WorkerPod
@@ -351,6 +352,7 @@ class ShowForm(RunFields, frozen=True, kw_only=True):
         idempotent: the setting that applies to it, if any.
         will_retry: present if it is idempotent, and is retried once its Unknown attempt is attested.
         caution: present if it ended without success, and running it again may repeat an effect; one sentence.
+        mark: for a rerun or redelivery that relies on this response; present if it has finished, from cluster version 9.
     """
 
     not_before: str
@@ -379,6 +381,7 @@ class ShowForm(RunFields, frozen=True, kw_only=True):
     idempotent: bool | UnsetType = UNSET
     will_retry: bool | UnsetType = UNSET
     caution: str | UnsetType = UNSET
+    mark: str | UnsetType = UNSET
 
 
 class OutputForm(Struct, frozen=True, kw_only=True):
@@ -427,6 +430,7 @@ class RerunBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=T
         force: rerun it even if its result was restored from a backup, so that it may have been rerun since.
         timeout_ms: how long each later attempt of the run may take, in place of the timeout that it was created with.
         current: give the run its schedule's current definition, in place of the one that it was created with.
+        mark: of the offered action. The request is refused with `outdated` if its work has changed since.
     """
 
     run_id: RunId
@@ -435,6 +439,7 @@ class RerunBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=T
     force: bool = False
     timeout_ms: RunTimeoutMs | None = None
     current: bool = False
+    mark: MarkText | None = None
 
 
 class RetryNowBody(Struct, frozen=True, forbid_unknown_fields=True):

@@ -7,6 +7,7 @@ from msgspec import UNSET, Struct, UnsetType, field
 from fencepost.models.calls import Mutation, Subject
 from fencepost.models.common import Decided, Launch, Name, Overlap, RunStateName, ScheduleName, Source
 from fencepost.models.definitions import CatchUpBody, RetryBody, ScheduleSettings
+from fencepost.models.marks import MarkText
 from fencepost.models.params import ParamValues
 from fencepost.models.recovery import SkippedMeanwhile
 from fencepost.models.resolutions import ResolutionForm
@@ -324,6 +325,7 @@ class BackfillBody(
         include_skipped: also run skipped occurrences that never launched; deliberate skips are left alone.
         force: also run occurrences that may already have run (pruned, restored, or served by an earlier definition).
         succeeded: like `force`, and even if a worker reported after a restore that their work succeeded.
+        mark: of the offered action. The request is refused with `outdated` if its work has changed since.
     """
 
     first: str
@@ -332,6 +334,7 @@ class BackfillBody(
     include_skipped: bool = False
     force: bool = False
     succeeded: bool = False
+    mark: MarkText | None = None
 
 
 class LeftForm(Struct, frozen=True):
@@ -357,6 +360,7 @@ class BackfillForm(Struct, frozen=True, kw_only=True):
         creates: the occurrences that would get a run, oldest first.
         before_creation: how many of them predate the schedule.
         may_have_run: how many of them need `force`, because they may already have run.
+        mark: for a backfill that relies on this response; present from cluster version 9.
     """
 
     dry_run: Literal[True] = True
@@ -366,6 +370,7 @@ class BackfillForm(Struct, frozen=True, kw_only=True):
     unresolved: list[UnresolvedForm] | UnsetType = UNSET
     warnings: list[str] | UnsetType = UNSET
     may_have_run: int | UnsetType = UNSET
+    mark: str | UnsetType = UNSET
 
 
 class Backfilled(Decided):

@@ -119,7 +119,8 @@ def test_the_advised_command_reruns_what_retry_on_excluded(shop):
     shop.wait_until(**dict.fromkeys((*names, "closed"), "Failed"))
     (shop.folder / "fixed").touch()
     advised = wait_for(
-        "advice", lambda: re.search(r"fencepost rerun [^`]*24h", " ".join(shop.cli("status").stdout.split()))
+        "advice",
+        lambda: re.search(r"fencepost rerun [^`]*24h --as-of \w+", " ".join(shop.cli("status").stdout.split())),
     )
     assert "queued 12 reruns" in shop.do(advised[0])
     shop.wait_until(**dict.fromkeys(names, "Succeeded"))

@@ -195,16 +195,18 @@ class Site:
 
     async def follow(self, command):
         """Send the request that a printed command stands for."""
+        command, _, mark = command.partition(" --as-of ")
+        marked = {"mark": mark} if mark else {}
         match shlex.split(command):
             case ["fencepost", "rerun" | "redeliver" as action, run_id]:
-                return await self.post(f"/v1/{action}", {"run_id": run_id})
+                return await self.post(f"/v1/{action}", {"run_id": run_id, **marked})
             case ["fencepost", "resolve", run_id, "--done", "--because", "TEXT"]:
                 return await self.post("/v1/resolve", {"run_id": run_id, "outcome": "done"})
             case ["fencepost", "resolve", name, "--from", first, "--to", last, "--done", "--because", "TEXT"]:
                 fields = {"from": first, "to": last, "outcome": "done"}
                 return await self.named("/v1/resolve/range", name.removeprefix("demo/"), **fields)
             case ["fencepost", "backfill", name, "--from", first, "--to", last, "--include-skipped"]:
-                fields = {"from": first, "to": last, "include_skipped": True}
+                fields = {"from": first, "to": last, "include_skipped": True, **marked}
                 return await self.named("/v1/backfill", name.removeprefix("demo/"), **fields)
         raise AssertionError(f"unexpected command: {command}")
 

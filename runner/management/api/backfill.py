@@ -11,8 +11,10 @@ from msgspec.structs import replace
 
 from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.problem import Problem
+from fencepost.models.marks import Mark
 from fencepost.models.schedules import BackfillBody, BackfillForm
 from fencepost.runner.calendar import BadExpression, occurrences, timing_of
+from fencepost.runner.checkpoint.apply.marks import mark_of_span
 from fencepost.runner.checkpoint.apply.new_runs.backfill import (
     DELETED,
     Selection,
@@ -38,6 +40,7 @@ from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.api import calendar_evidence, held_back
 from fencepost.runner.management.api.calendar_evidence import STEP
 from fencepost.runner.management.api.dry_run import UNSENT, dry_run
+from fencepost.runner.management.api.offers import requested_mark
 from fencepost.runner.management.api.parameters import bad_request, parse_timestamp
 from fencepost.runner.management.api.repeat_evidence import backfill_action
 from fencepost.runner.management.api.replies import refusal_problem
@@ -97,10 +100,10 @@ def parse(body: BackfillBody, principal: Principal) -> ParsedRequest:
     query = partial(_read_recorded_times, body=body, span=span, principal=principal)
     if body.dry_run:
         return Read(query)
-    return DeferredChange(query, retry=partial(_prepare_retry, span))
+    return DeferredChange(query, retry=partial(_prepare_retry, body, span))
 
 
-def _prepare_retry(span: ScheduleRange, stored: OpResult) -> Steps[Change | Read]:
+def _prepare_retry(body: BackfillBody, span: ScheduleRange, stored: OpResult) -> Steps[Change | Read]:
     """Lead to an empty operation, which gets the key's stored result, and to the warnings, which are not stored."""
 
     def finish(caution: str | None, held: list[str]) -> Change:
@@ -117,7 +120,7 @@ def _prepare_retry(span: ScheduleRange, stored: OpResult) -> Steps[Change | Read
             return finish(None, [])
         runs = filter(None, (queries.run(db, run_id) for run_id in stored.detail["runs"]))
         chosen_ms = [run.scheduled_for_ms for run in runs if run.scheduled_for_ms is not None]
-        cautioned = partial(finish, _caution_clause(db, schedule, chosen_ms))
+        cautioned = partial(finish, _caution_clause(db, body, schedule, chosen_ms))
         if not held_back.may_concern_backfill(commit, schedule, span.first_ms):
             return cautioned([])
         return held_back.read_backfill_warnings(schedule, chosen_ms, _doubted_times(stored.detail), cautioned)
@@ -189,14 +192,17 @@ def _build_op(
         force=body.force or UNSET,
         slices=slices or UNSET,
         succeeded=body.succeeded or UNSET,
+        mark=requested_mark(body.mark),
+        span_ms=UNSET if body.mark is None else (span.first_ms, span.last_ms),
     )
-    query = partial(_change_or_preview, op=op, planned=planned, body=body, principal=principal)
+    query = partial(_change_or_preview, op=op, span=span, planned=planned, body=body, principal=principal)
     return Read(query, needs_commit=True, needs_fleet=True)
 
 
 def _change_or_preview(
     db: sqlite3.Connection,
     op: Backfill,
+    span: ScheduleRange,
     planned: Sequence[int],
     body: BackfillBody,
     principal: Principal,
@@ -227,19 +233,24 @@ def _change_or_preview(
     finish: Callable[[list[str]], BackfillForm | Change]
     if body.dry_run:
         _, selection = dry_run(commit, op, principal, check_backfill)
-        finish = partial(_preview, selection, unstored, _caution_clause(db, schedule, selection.chosen))
+        mark = mark_of_span(commit, schedule, (span.first_ms, span.last_ms)) if commit.has(Feature.MARKS) else None
+        finish = partial(_preview, selection, mark, unstored, _caution_clause(db, body, schedule, selection.chosen))
     elif isinstance(checked := check_backfill(commit, op), OpResult):
         return _change(op, unstored, None, [])
     else:
         _, selection = checked
-        finish = partial(_change, op, unstored, _caution_clause(db, schedule, selection.chosen))
+        finish = partial(_change, op, unstored, _caution_clause(db, body, schedule, selection.chosen))
     if not op.instants or not held_back.may_concern_backfill(commit, schedule, op.instants[0]):
         return finish([])
     return held_back.read_backfill_warnings(schedule, list(selection.chosen), _doubted_times(selection.report), finish)
 
 
-def _caution_clause(db: sqlite3.Connection, schedule: Schedule, times_ms: Collection[int]) -> str | None:
-    """Word a backfill's caution as a warning. The page that advised the backfill may be older than its reason."""
+def _caution_clause(
+    db: sqlite3.Connection, body: BackfillBody, schedule: Schedule, times_ms: Collection[int]
+) -> str | None:
+    """Word a backfill's caution as a warning, unless its mark shows that it was offered with that caution."""
+    if body.mark is not None and not body.dry_run:
+        return None
     return backfill_action(db, schedule, min(times_ms), max(times_ms)).caution_clause if times_ms else None
 
 
@@ -251,9 +262,11 @@ def _change(op: Backfill, unstored: Mapping[str, object], caution: str | None, h
 
 
 def _preview(
-    selection: Selection, unstored: Mapping[str, object], caution: str | None, held: list[str]
+    selection: Selection, mark: Mark | None, unstored: Mapping[str, object], caution: str | None, held: list[str]
 ) -> BackfillForm:
     fields = {**selection.report, **_warnings({**unstored, **selection.report}, held, caution)}
+    if mark is not None:
+        fields["mark"] = str(mark)
     return convert({"creates": list(map(format_timestamp, selection.chosen)), **fields}, BackfillForm)
 
 

@@ -18,11 +18,11 @@ from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.listener import Reply, Request
 from fencepost.models.bulk import NOT_IDEMPOTENT, BatchResult, ItemResult, RefusalForm
 from fencepost.models.common import LOST_RESULT_CODES, ActionForm
+from fencepost.models.marks import OUTDATED
 from fencepost.models.uuid7 import derive_key
 from fencepost.runner.checkpoint.apply import cancel, reopen, resolve
 from fencepost.runner.checkpoint.apply.jobs import NO_SUCH_JOB
 from fencepost.runner.checkpoint.apply.target_scope import ScopeCheck
-from fencepost.runner.checkpoint.ops import VERSION
 from fencepost.runner.checkpoint.ops.job_ops import CancelJob, SubmitJob
 from fencepost.runner.checkpoint.ops.management_ops import CancelOp, Operation, Rerun, RetryNow
 from fencepost.runner.checkpoint.ops.resolution_ops import Resolve
@@ -76,6 +76,8 @@ def _with_own_key(op: Item, request: Operation) -> Item:
     """Give an operation the request's caller and a key of its own, which depends neither on the batch nor on options."""
     change = f"{_action(op)} {_subject(op)}"
     digest = hashlib.sha256(change.encode()).hexdigest()
+    if isinstance(op, Rerun) and op.mark:
+        op = replace(op, bulk_key=request.key)
     return replace(op, operation=replace(request, key=derive_key(request.key, change), digest=digest))
 
 
@@ -140,7 +142,8 @@ def refusal_form(result: OpResult | None) -> RefusalForm | None:
         return NOT_IDEMPOTENT
     if code == "still_alive":  # only a single rerun has the override
         return RefusalForm(code, "the job may still be running; check it with `fencepost show`, and rerun it by its ID")
-    return RefusalForm(code, str(explain_refusal(code, {})))
+    detail = {"change": result.detail["change"]} if code == OUTDATED else {}
+    return RefusalForm(code, str(explain_refusal(code, detail)))
 
 
 async def submit_batch(
@@ -161,7 +164,8 @@ async def submit_batch(
         known, warnings = await voter.node.read(preview)
         if schedule is not None:
             await require_schedule(voter, operation, principal, schedule)
-        backfills = await voter.node.read(partial(_dependant_backfills, ops=ops))
+        version = voter.node.status().cluster_version
+        backfills = await voter.node.read(partial(_dependant_backfills, ops=ops, version=version))
         unsent = [index for index in _submission_order(ops) if known[index] is None]
         if unsent:
             await record_start(voter, operation)
@@ -178,8 +182,8 @@ def _submission_order(ops: Sequence[Item]) -> list[int]:
     return sorted(range(len(ops)), key=lambda index: run_ids[index])
 
 
-def _dependant_backfills(db: sqlite3.Connection, *, ops: Sequence[Item]) -> list[list[ActionForm]]:
-    commit = Commit.read_only(db, 0, VERSION)
+def _dependant_backfills(db: sqlite3.Connection, *, ops: Sequence[Item], version: int) -> list[list[ActionForm]]:
+    commit = Commit.read_only(db, 0, version)
     return [backfills_after_run(commit, op) if isinstance(op, Resolve) else [] for op in ops]
 
 
@@ -236,7 +240,7 @@ def _item_result(op: Item, result: OpResult, warnings: RerunWarnings, backfills:
         again=result.again,
         warning=UNSET if refusal else warnings.cannot_start or UNSET,
         definition_changed=UNSET if refusal else warnings.definition_changed or UNSET,
-        commands=UNSET if refusal else [each.command for each in backfills] or UNSET,
+        commands=UNSET if refusal else [each.unmarked_command for each in backfills] or UNSET,
         actions=UNSET if refusal else backfills or UNSET,
         in_doubt=UNSET if refusal else warnings.in_doubt or UNSET,
         dependants=UNSET if refusal else list(warnings.dependants) or UNSET,

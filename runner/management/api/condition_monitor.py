@@ -117,7 +117,9 @@ def _undecided(management: Management, status: StatusForm) -> set[str]:
 async def _all_conditions(management: Management, status: StatusForm, now_ms: int) -> list[Condition]:
     """Return the conditions of a status that lists no schedules, and those of every schedule and task that may page."""
     groups = await management.node.read(lambda db: list(outstanding.groups(db, None)))
-    describe = partial(group_forms, now_ms=now_ms, is_running=management.owner.is_still_running)
+    describe = partial(
+        group_forms, now_ms=now_ms, is_running=management.owner.is_still_running, version=status.cluster_version
+    )
     described = await _read_in_slices(management, describe, groups)
     status = replace(status, outstanding_groups=described, late=await _late_groups(management, status, now_ms))
     conditions = find_conditions(status)

@@ -11,6 +11,7 @@ from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.states.occurrence import NOT_SUCCEEDED
 from fencepost.runner.checkpoint.tables import coverage
 from fencepost.runner.checkpoint.tables.transaction import Commit
+from fencepost.runner.management.api.offers import offer
 from fencepost.runner.management.api.repeat_evidence import backfill_action
 
 
@@ -29,13 +30,13 @@ def backfills_after(commit: Commit, upstream: Schedule, times_ms: Sequence[int])
         dependant = commit.cache.schedule(schedule_id)
         assert dependant is not None, "it was listed a moment ago"
         if not dependant.spec.shadow and any(_never_ran(commit, dependant, at_ms) for at_ms in times_ms):
-            actions.append(backfill_action(commit.tables, dependant, times_ms[0], times_ms[-1]))
+            actions.append(offer(commit, backfill_action(commit.tables, dependant, times_ms[0], times_ms[-1])))
     return actions
 
 
 def response_fields(actions: Sequence[ActionForm]) -> dict[str, object]:
     """Return the fields with which a resolution's response offers these backfills."""
-    return {"commands": [each.command for each in actions], "actions": to_builtins(actions)}
+    return {"commands": [each.unmarked_command for each in actions], "actions": to_builtins(actions)}
 
 
 def _never_ran(commit: Commit, dependant: Schedule, at_ms: int) -> bool:

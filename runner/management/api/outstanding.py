@@ -34,6 +34,7 @@ from fencepost.runner.checkpoint.tables.outstanding import TASK_PREFIX, Group
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import format_timestamp, job_id
 from fencepost.runner.management.api.dry_run import UNSENT
+from fencepost.runner.management.api.offers import offer
 from fencepost.runner.management.api.outstanding_lists import OutstandingPage
 from fencepost.runner.management.api.repeat_evidence import backfill_action, doubt_of_occurrences, doubt_of_run
 from fencepost.runner.management.api.request_kinds import IsStillRunning
@@ -99,28 +100,30 @@ def with_outstanding(
     is_cut = {"outstanding": len(keys) > MAX_ITEMS, "outstanding_groups": len(groups) > MAX_GROUPS}
     now_ms = max(wall_ms, queries.head(db).now_ms)
     records = [outstanding.record_at(db, key) for key in keys[:MAX_ITEMS]]
-    page = OutstandingPage(db, records, partial(describe, db, is_running=is_running))
+    page = OutstandingPage(db, records, partial(describe, db, is_running=is_running, version=form.cluster_version))
     return replace(
         form,
         outstanding=[item for item in map(page.describe, records) if item],
         outstanding_counts=counts,
-        outstanding_groups=list(group_forms(db, groups[:MAX_GROUPS], now_ms, is_running)),
+        outstanding_groups=list(group_forms(db, groups[:MAX_GROUPS], now_ms, is_running, form.cluster_version)),
         truncated=sorted([*form.truncated, *(name for name, applies in is_cut.items() if applies)]),
     )
 
 
 def describe_if_outstanding(
-    db: sqlite3.Connection, record: Run | SkipRange, is_running: IsStillRunning
+    db: sqlite3.Connection, record: Run | SkipRange, is_running: IsStillRunning, version: int
 ) -> OutstandingForm | UnsetType:
     """Describe a record that a list has read. A page is rendered in steps, between which its job may be pruned."""
     is_listed = is_outstanding(record) and queries.has_schedule(db, record.schedule_id)
-    return describe(db, record, is_running) if is_listed else UNSET
+    return describe(db, record, is_running, version) if is_listed else UNSET
 
 
-def describe(db: sqlite3.Connection, record: Run | SkipRange, is_running: IsStillRunning) -> OutstandingForm:
+def describe(
+    db: sqlite3.Connection, record: Run | SkipRange, is_running: IsStillRunning, version: int
+) -> OutstandingForm:
     """Describe an outstanding run or skip range."""
     schedule = _schedule_of(db, record)
-    spec, advice = schedule.spec, _advise(db, schedule, record, is_running)
+    spec, advice = schedule.spec, _advise(db, schedule, record, is_running, version)
     action = advice.action
     is_range = isinstance(record, SkipRange) and record.first_ms < record.last_ms
     return OutstandingForm(
@@ -136,7 +139,7 @@ def describe(db: sqlite3.Connection, record: Run | SkipRange, is_running: IsStil
         reason=plain_reason(record.reason),
         may_have_run=advice.may_have_run,
         note=_sentences(advice.note, action.caution if action else None),  # all that older clients show
-        run_command=action.command if action else None,
+        run_command=action.unmarked_command if action else None,
         resolve_command=resolve_command(db, record),
         action=action or UNSET,
     )
@@ -152,9 +155,11 @@ def resolve_command(db: sqlite3.Connection, record: Run | SkipRange) -> str | No
     return f"fencepost resolve {schedule.spec.qualified_name} {_span(record.first_ms, record.last_ms)} {_RESOLVE}"
 
 
-def _advise(db: sqlite3.Connection, schedule: Schedule, record: Run | SkipRange, is_running: IsStillRunning) -> _Advice:
+def _advise(
+    db: sqlite3.Connection, schedule: Schedule, record: Run | SkipRange, is_running: IsStillRunning, version: int
+) -> _Advice:
     if isinstance(record, SkipRange):
-        advice = _advise_backfill(db, schedule, record, is_running)
+        advice = _advise_backfill(db, schedule, record, is_running, version)
         if advice.may_have_run:
             return advice
         # The doubt matters without a command too, for the person who resolves the work or does it by hand.
@@ -166,10 +171,12 @@ def _advise(db: sqlite3.Connection, schedule: Schedule, record: Run | SkipRange,
         return _Advice(note, may_have_run=True)
     if record.state not in TERMINAL:
         return _Advice("Its rerun or backfill has not finished.")
-    return _advise_redelivery(db, record) if record.is_delivery else _advise_rerun(db, record, is_running)
+    if record.is_delivery:
+        return _advise_redelivery(db, record, version)
+    return _advise_rerun(db, record, is_running, version)
 
 
-def _advise_rerun(db: sqlite3.Connection, run: Run, is_running: IsStillRunning) -> _Advice:
+def _advise_rerun(db: sqlite3.Connection, run: Run, is_running: IsStillRunning, version: int) -> _Advice:
     commit, attempts = Commit.read_only(db, 0, VERSION), queries.attempts(db, run.run_id)
     rerun = Rerun(UNSENT, run.run_id, succeeded=False, despite=None)
     is_listed = is_running(commit.head, run.run_id, attempts)
@@ -183,23 +190,24 @@ def _advise_rerun(db: sqlite3.Connection, run: Run, is_running: IsStillRunning) 
         obstacle = _ASK_OWNER.format(run.run_id) if refusal is None else _DELETED
         caution, may_have_run = doubt_of_run(db, run)
         return _Advice(_sentences(caution, obstacle), None, may_have_run)
-    action, may_have_run, needs_choice = rerun_action(db, run)
+    action, may_have_run, needs_choice = rerun_action(db, run, version)
     if needs_choice:
         return _Advice(f"{action.advise('To run the old definition')}.", None, may_have_run, needs_choice=True)
     return _Advice(EDITED if action.current else "", action, may_have_run)
 
 
-def _advise_redelivery(db: sqlite3.Connection, run: Run) -> _Advice:
+def _advise_redelivery(db: sqlite3.Connection, run: Run, version: int) -> _Advice:
     caution, may_have_run = doubt_of_run(db, run)
     endpoint = queries.endpoint(db, run.namespace, run.endpoint or "")
     if endpoint is None or endpoint.off:
         obstacle = f"Its endpoint {run.namespace}/{run.endpoint} is {'disabled' if endpoint else 'deleted'}."
         return _Advice(_sentences(caution, obstacle), None, may_have_run)
-    return _Advice("", ActionForm(verb="redeliver", run_id=run.run_id, caution=caution), may_have_run)
+    action = ActionForm(verb="redeliver", run_id=run.run_id, caution=caution)
+    return _Advice("", offer(Commit.read_only(db, 0, version), action), may_have_run)
 
 
 def _advise_backfill(
-    db: sqlite3.Connection, schedule: Schedule, skip: SkipRange, is_running: IsStillRunning
+    db: sqlite3.Connection, schedule: Schedule, skip: SkipRange, is_running: IsStillRunning, version: int
 ) -> _Advice:
     if skip.reason == UNKNOWN_TIMES:
         return _Advice(_UNKNOWN_TIMES)
@@ -223,10 +231,12 @@ def _advise_backfill(
     }
     if (note := next((note for note, applies in obstacles.items() if applies), None)) is not None:
         return _Advice(note)
-    return _advise_upstream(db, schedule, skip, is_running) if verdict.forbidden else _backfill(db, schedule, skip)
+    if verdict.forbidden:
+        return _advise_upstream(db, schedule, skip, is_running, version)
+    return _backfill(db, schedule, skip, version)
 
 
-def _backfill(db: sqlite3.Connection, schedule: Schedule, skip: SkipRange) -> _Advice:
+def _backfill(db: sqlite3.Connection, schedule: Schedule, skip: SkipRange, version: int) -> _Advice:
     """Return the backfill of a range that never launched, or of as much of it as one request can run."""
     note, last_ms = "", skip.last_ms
     has_known_times = is_reproducible(schedule, skip) and skip.reason != NOT_SUCCEEDED
@@ -238,7 +248,7 @@ def _backfill(db: sqlite3.Connection, schedule: Schedule, skip: SkipRange) -> _A
     elif skip.count > MAX_WAITING:
         note = f"The backfill runs the first {FIRST_BACKFILLED}; one request can run up to {MAX_WAITING:,}."
         last_ms = min(last_ms, _nth_occurrence_ms(schedule, first_ms, FIRST_BACKFILLED))
-    return _Advice(note, backfill_action(db, schedule, first_ms, last_ms))
+    return _Advice(note, offer(Commit.read_only(db, 0, version), backfill_action(db, schedule, first_ms, last_ms)))
 
 
 def _first_backfilled_ms(
@@ -270,14 +280,14 @@ def _nth_occurrence_ms(schedule: Schedule, first_ms: int, n: int) -> int:
 
 
 def _advise_upstream(
-    db: sqlite3.Connection, schedule: Schedule, skip: SkipRange, is_running: IsStillRunning
+    db: sqlite3.Connection, schedule: Schedule, skip: SkipRange, is_running: IsStillRunning, version: int
 ) -> _Advice:
     """Return the advice for the upstream occurrence that a dependant waits for. Its success starts the dependant."""
     found = _find_blocker(db, schedule, skip)
     if found is None or found[1].resolution is not None:
         return _Advice("The schedule that it ran after did not succeed for this time, and will not run it now.")
     upstream, record = found
-    name, advice = upstream.spec.qualified_name, _advise(db, upstream, record, is_running)
+    name, advice = upstream.spec.qualified_name, _advise(db, upstream, record, is_running, version)
     if isinstance(record, Run) and record.state not in TERMINAL:
         return _Advice(f"It waits for run {record.run_id} of {name}.")
     if not _is_started_by(db, schedule, upstream, skip.first_ms):
@@ -326,7 +336,7 @@ def _find_blocker(
 
 
 def group_forms(
-    db: sqlite3.Connection, groups: Iterable[Group], now_ms: int, is_running: IsStillRunning
+    db: sqlite3.Connection, groups: Iterable[Group], now_ms: int, is_running: IsStillRunning, version: int
 ) -> Iterator[OutstandingGroupForm]:
     """Describe those of these groups that still exist, with a few seeks each."""
     for group in groups:
@@ -340,7 +350,7 @@ def group_forms(
             schedule_id=None if is_job else group.work,
             stage=group.stage,
             count=group.occurrences,
-            latest=describe(db, record, is_running),
+            latest=describe(db, record, is_running, version),
             revision=revision,
         )
         yield _with_run(db, form, record, now_ms) if isinstance(record, Run) else _with_upstream(db, form, record)

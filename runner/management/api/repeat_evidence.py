@@ -43,8 +43,15 @@ def doubt_of_run(db: sqlite3.Connection, run: Run) -> Doubt:
 
 
 def caution_of_other_runs(db: sqlite3.Connection, run: Run) -> str | None:
-    """Return the caution of a rerun without regard to its own attempts: the part that can arise after it was advised."""
+    """Return the caution of a rerun without regard to its own attempts."""
     return _decide(db, replace(_evidence_of_run(db, run), effects=(), may_be_delivered=False)).caution
+
+
+def caution_of_own_attempts(commit: Commit, run: Run, attempts: Sequence[Attempt]) -> str | None:
+    """Return the caution that these attempts of a run raise, if it is under `idempotent = false`."""
+    if effective_idempotent(run, commit.cache.schedule_of(run).spec) is not False:
+        return None
+    return caution.decide(Evidence(effects=_effects(commit.head, run, attempts))).caution
 
 
 def _decide(db: sqlite3.Connection, evidence: Evidence) -> Doubt:

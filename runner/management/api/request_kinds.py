@@ -10,6 +10,7 @@ from fencepost.runner.checkpoint.ops import Op
 from fencepost.runner.checkpoint.ops.management_ops import Operation
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.records import Attempt, Head
+from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.management.api.ports import JoinConfig, Voter
 from fencepost.runner.workers.fleet import Fleet
 from fencepost.runner.workers.task_fit import TargetProblem
@@ -85,6 +86,7 @@ class Change:
         result_fields: derives further fields of the answer from the committed result.
         warnings: derives warnings about the workers from the committed result.
         review_refusal: returns the result to answer with if the state machine refuses the change.
+        advise: like `result_fields`, for fields that also depend on the state after a successful commit.
     """
 
     build: Callable[[Operation, NewId], Op]
@@ -93,6 +95,7 @@ class Change:
     result_fields: Callable[[Mapping[str, Any]], Mapping[str, object]] = lambda _: {}
     warnings: Callable[[Mapping[str, Any], Fleet], list[str]] | None = None
     review_refusal: Callable[[sqlite3.Connection, OpResult, Fleet], OpResult] | None = None
+    advise: Callable[[Commit, Mapping[str, Any]], Mapping[str, object]] | None = None
 
 
 @dataclass(frozen=True, slots=True)

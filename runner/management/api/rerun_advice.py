@@ -16,6 +16,7 @@ from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.management.api.dry_run import UNSENT
 from fencepost.runner.management.api.edit_history import edited_keys
+from fencepost.runner.management.api.offers import offer
 from fencepost.runner.management.api.repeat_evidence import doubt_of_run
 from fencepost.worker.protocol.kinds import kind_of
 
@@ -36,13 +37,14 @@ class RerunAdvice(NamedTuple):
     needs_choice: bool = False
 
 
-def rerun_action(db: sqlite3.Connection, run: Run) -> RerunAdvice:
+def rerun_action(db: sqlite3.Connection, run: Run, version: int) -> RerunAdvice:
     """Return the rerun of a run. After an edit of limits alone it has `--current`, because they may be why it failed."""
     commit, (caution, may_have_run) = Commit.read_only(db, 0, VERSION), doubt_of_run(db, run)
-    action = ActionForm(verb="rerun", run_id=run.run_id, caution=caution)
+    cluster = Commit.read_only(db, 0, version)
+    action = offer(cluster, ActionForm(verb="rerun", run_id=run.run_id, caution=caution))
     if not has_earlier_definition(commit, run):
         return RerunAdvice(action, may_have_run)
-    with_current = replace(action, current=True)
+    with_current = offer(cluster, replace(action, current=True))
     keys = _edited_keys(db, run, commit.cache.schedule_of(run))
     if not keys:
         return RerunAdvice(with_current, may_have_run)

@@ -13,7 +13,7 @@ from fencepost.runner.checkpoint.ops.management_ops import Rerun
 from fencepost.runner.checkpoint.records import Run, RunState
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.transaction import Commit
-from fencepost.runner.management.api.repeat_evidence import caution_of_other_runs, is_in_doubt
+from fencepost.runner.management.api.repeat_evidence import caution_of_other_runs, caution_of_own_attempts, is_in_doubt
 from fencepost.runner.management.api.request_kinds import DiagnoseTarget
 from fencepost.runner.management.api.rerun_dependants import dependants_of_rerun
 from fencepost.worker.protocol import Target
@@ -26,7 +26,7 @@ class RerunWarnings(NamedTuple):
         cannot_start: why none of the pool's workers can run it; None if one can, or the pool has none.
         definition_changed: it keeps a definition that its schedule no longer has.
         dependants: the schedules that its success concerns.
-        in_doubt: it may repeat an effect. A bulk rerun counts these; a single one has `other_run_warnings`.
+        in_doubt: it may repeat an effect. A bulk rerun counts these; a single one has `unmarked_rerun_warnings`.
     """
 
     cannot_start: str | None = None
@@ -49,13 +49,19 @@ def rerun_warnings(commit: Commit, op: Rerun, diagnose: DiagnoseTarget) -> Rerun
     return warnings._replace(dependants=dependants_of_rerun(commit, run), in_doubt=is_in_doubt(commit, run))
 
 
-def other_run_warnings(commit: Commit, run_id: str) -> list[str]:
-    """Warn if another run may have done the work. The page that advised this rerun may be older than that run."""
-    run = commit.cache.run(run_id)
-    if run is None or (caution := caution_of_other_runs(commit.cache.db, run)) is None:
+def unmarked_rerun_warnings(commit: Commit, run_id: str, *, is_retry: bool) -> list[str]:
+    """Warn if the work may be done. Without a mark, nothing shows that the caller has read its current caution.
+
+    Args:
+        is_retry: an earlier try of this request made the rerun, so the attempts since then are its own result.
+    """
+    if (run := commit.cache.run(run_id)) is None:
         return []
-    clause = ActionForm(verb="rerun", run_id=run_id, caution=caution).caution_clause
-    return [f"{clause}; to withdraw the rerun before it starts, run `fencepost cancel {run_id} --pending`"]
+    attempts = [each for each in commit.cache.attempts(run_id) if not is_retry or each.n <= run.reopened_after]
+    cautions = (caution_of_other_runs(commit.cache.db, run), caution_of_own_attempts(commit, run, attempts))
+    clauses = [ActionForm(verb="rerun", caution=each).caution_clause for each in cautions if each is not None]
+    withdraw = f"to withdraw the rerun before it starts, run `fencepost cancel {run_id} --pending`"
+    return [f"{clause}; {withdraw}" for clause in clauses]
 
 
 def _target_warnings(commit: Commit, run: Run, op: Rerun, diagnose: DiagnoseTarget) -> RerunWarnings:

@@ -1,6 +1,5 @@
 """Adds advice to the response of a committed change. It is read after the commit, so no voter stores or hashes it."""
 
-import sqlite3
 from collections.abc import Callable, Mapping
 from typing import Any, Final, TypeAlias
 
@@ -13,6 +12,7 @@ from fencepost.runner.checkpoint.ops.schedule_ops import SetEnabled, Trigger
 from fencepost.runner.checkpoint.records import RunState
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.transaction import Commit
+from fencepost.runner.management.api.offers import offer
 from fencepost.runner.management.api.repeat_evidence import backfill_action, needs_single_rerun
 from fencepost.runner.management.api.rerun_advice import rerun_action
 from fencepost.runner.management.api.retry_now import remaining_obstacle
@@ -21,51 +21,51 @@ from fencepost.runner.management.api.trigger_warning import trigger_warnings
 Fields: TypeAlias = Mapping[str, Any]
 
 
-def _advise_trigger(db: sqlite3.Connection, result: Fields) -> Fields:
-    run = queries.run(db, result.get("run_id", ""))
-    warnings = [] if run is None else trigger_warnings(db, run)
+def _advise_trigger(commit: Commit, result: Fields) -> Fields:
+    run = queries.run(commit.tables, result.get("run_id", ""))
+    warnings = [] if run is None else trigger_warnings(commit.tables, run)
     return {"warnings": warnings} if warnings else {}
 
 
-def _advise_enable(db: sqlite3.Connection, result: Fields) -> Fields:
+def _advise_enable(commit: Commit, result: Fields) -> Fields:
     skipped = result.get("skipped")
-    return {"skipped": _with_backfill(db, skipped, include_skipped=False)} if skipped else {}
+    return {"skipped": _with_backfill(commit, skipped, include_skipped=False)} if skipped else {}
 
 
-def _advise_retry_now(db: sqlite3.Connection, result: Fields) -> Fields:
-    obstacle = remaining_obstacle(Commit.read_only(db, 0, VERSION), result["run_id"])
+def _advise_retry_now(commit: Commit, result: Fields) -> Fields:
+    obstacle = remaining_obstacle(Commit.read_only(commit.tables, 0, VERSION), result["run_id"])
     return {} if obstacle is None else {"warnings": [obstacle]}
 
 
-def _advise_attestation(db: sqlite3.Connection, result: Fields) -> Fields:
-    fields = dict(_rerun_fields(db, result)) if "run_id" in result else {}
+def _advise_attestation(commit: Commit, result: Fields) -> Fields:
+    fields = dict(_rerun_fields(commit, result)) if "run_id" in result else {}
     if attested := result.get("attested"):
-        fields["attested"] = [{**each, **_rerun_fields(db, each)} for each in attested]
+        fields["attested"] = [{**each, **_rerun_fields(commit, each)} for each in attested]
     if skipped := result.get("skipped"):
-        fields["skipped"] = [_with_backfill(db, each, include_skipped=True) for each in skipped]
+        fields["skipped"] = [_with_backfill(commit, each, include_skipped=True) for each in skipped]
     return fields
 
 
-def _rerun_fields(db: sqlite3.Connection, attested: Fields) -> Fields:
-    run = queries.run(db, attested["run_id"])
+def _rerun_fields(commit: Commit, attested: Fields) -> Fields:
+    run = queries.run(commit.tables, attested["run_id"])
     if run is None or run.state is not RunState.QUIESCED or attested.get("rerun_refusal"):
         return {}
-    action = rerun_action(db, run).action
-    is_passed_over = needs_single_rerun(Commit.read_only(db, 0, VERSION), run)
+    action = rerun_action(commit.tables, run, commit.version).action
+    is_passed_over = needs_single_rerun(commit, run)
     return {"action": to_builtins(action), **({"needs_single_rerun": True} if is_passed_over else {})}
 
 
-def _with_backfill(db: sqlite3.Connection, skipped: Fields, *, include_skipped: bool) -> Fields:
+def _with_backfill(commit: Commit, skipped: Fields, *, include_skipped: bool) -> Fields:
     namespace, _, name = skipped["schedule"].partition("/")
-    schedule = queries.schedule_named(db, namespace, name)
+    schedule = queries.schedule_named(commit.tables, namespace, name)
     first_ms, last_ms = parse_utc_ms(skipped["from"]), parse_utc_ms(skipped["to"])
     if schedule is None or first_ms is None or last_ms is None:  # a stored result may be older than a rename
         return skipped
-    action = backfill_action(db, schedule, first_ms, last_ms, include_skipped=include_skipped)
-    return {**skipped, "action": to_builtins(action)}
+    action = backfill_action(commit.tables, schedule, first_ms, last_ms, include_skipped=include_skipped)
+    return {**skipped, "action": to_builtins(offer(commit, action))}
 
 
-ADVISERS: Final[Mapping[type, Callable[[sqlite3.Connection, Fields], Fields]]] = {
+ADVISERS: Final[Mapping[type, Callable[[Commit, Fields], Fields]]] = {
     Trigger: _advise_trigger,
     SetEnabled: _advise_enable,
     RetryNow: _advise_retry_now,

@@ -31,6 +31,7 @@ from fencepost.runner.checkpoint.ops.management_ops import Operation
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply
 from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import uuid7
 from fencepost.runner.job_quotas import JobQuotas
 from fencepost.runner.management.api.batch_budget import BatchBudget
@@ -296,8 +297,11 @@ class Management:
         fields = {**change.extra_fields, **change.result_fields(result.detail)}
         if change.warnings is not None and (warnings := change.warnings(result.detail, self.owner.fleet())):
             fields["warnings"] = warnings
-        if result.kind == "done" and (advise := ADVISERS.get(type(op))) is not None:
-            fields |= await self.node.read(lambda db: advise(db, {**result.detail, **fields}))
+        if result.kind == "done" and (advise := change.advise or ADVISERS.get(type(op))) is not None:
+            version = self.node.status().cluster_version
+            fields |= await self.node.read(
+                lambda db: advise(Commit.read_only(db, 0, version), {**result.detail, **fields})
+            )
         if result.kind == "done" and isinstance(op, NOTED_OPS):
             notes = await self.node.read(lambda db: notes_on(db, op, result.detail))
             fields |= {"notes": notes} if notes else {}

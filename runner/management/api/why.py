@@ -18,11 +18,13 @@ from fencepost.runner.checkpoint.states.occurrence import DELIBERATE, HAS_RUN, V
 from fencepost.runner.checkpoint.states.run import TERMINAL
 from fencepost.runner.checkpoint.tables import coverage, queries
 from fencepost.runner.checkpoint.tables.coverage import recorded_times
+from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.api import calendar_evidence
 from fencepost.runner.management.api.backfill import ScheduleRange, parse_range, too_many_occurrences, unprocessable
 from fencepost.runner.management.api.calendar_evidence import STEP
 from fencepost.runner.management.api.dependency_chains import Chain, DependencyChains, describe_slot_holder
+from fencepost.runner.management.api.offers import offer
 from fencepost.runner.management.api.parameters import parse_timestamp
 from fencepost.runner.management.api.permissions import may_read_output, visible_schedule
 from fencepost.runner.management.api.repeat_evidence import doubt_of_occurrences
@@ -138,6 +140,7 @@ def _enumerate_occurrences(
                 with_reasons=with_reasons,
             ),
             needs_diagnosis=True,
+            needs_commit=True,
         )
 
     return Read(
@@ -180,6 +183,7 @@ def _explain_all(
     newest: bool,  # noqa: FBT001 -- by its name, as all of them
     diagnose: DiagnoseTarget,
     *,
+    commit: Commit,
     with_reasons: bool,
 ) -> list[WhyForm]:
     """Explain each occurrence, including recorded ones from earlier definitions.
@@ -216,7 +220,7 @@ def _explain_all(
         # A backfill omits what the calendar has excluded since. That of a dependant has no calendar.
         is_excluded = at_ms in planned and planned[at_ms].skipped in DELIBERATE
         rows.append((form, None if is_excluded and decided is not None and decided[0] is chain[-1] else action))
-    return with_backfill_commands(rows, partial(_with_caution, db, chain))
+    return with_backfill_commands(rows, partial(_with_caution, db, chain), partial(offer, commit))
 
 
 def _with_caution(db: sqlite3.Connection, chain: Chain, backfill: ActionForm) -> ActionForm:

@@ -1,6 +1,12 @@
 """An explanation kept apart from its fix, so that a client without a command line can omit the CLI advice."""
 
-from typing import NamedTuple
+from collections.abc import Callable
+from typing import NamedTuple, TypeAlias
+
+from fencepost.models.common import ActionForm
+
+Offer: TypeAlias = Callable[[ActionForm], ActionForm]
+"""Gives an action its mark; see `api.offers`."""
 
 
 class Advice(NamedTuple):

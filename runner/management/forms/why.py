@@ -28,6 +28,7 @@ from fencepost.runner.checkpoint.states.occurrence import (
 )
 from fencepost.runner.checkpoint.states.run import MISSED_WINDOW, TERMINAL
 from fencepost.runner.ids import format_timestamp
+from fencepost.runner.management.forms.advice import Offer
 from fencepost.runner.management.forms.blocked import describe_run
 from fencepost.runner.management.forms.occurrence_lists import schedule_name
 from fencepost.runner.management.forms.resolutions import resolution_form
@@ -198,7 +199,7 @@ def _backfill(row: Schedule, verdict: Verdict) -> ActionForm | None:
 
 
 def with_backfill_commands(
-    rows: Iterable[tuple[WhyForm, ActionForm | None]], examine: Callable[[ActionForm], ActionForm]
+    rows: Iterable[tuple[WhyForm, ActionForm | None]], examine: Callable[[ActionForm], ActionForm], offer: Offer
 ) -> list[WhyForm]:
     """Append the backfill command to each explanation; neighbours with the same explanation share one.
 
@@ -213,8 +214,8 @@ def with_backfill_commands(
             backfill = replace(action, first=same[0].at, last=same[-1].at)
             if (examined := examined + 1) <= MAX_EXAMINED:
                 backfill = examine(backfill)
-            offer = f"`{backfill.command}` would run {'them' if same[1:] else 'it'}"
-            says = "; ".join(filter(None, (message, backfill.caution_clause, offer)))
+            clause = f"`{offer(backfill).command}` would run {'them' if same[1:] else 'it'}"
+            says = "; ".join(filter(None, (message, backfill.caution_clause, clause)))
             same = [replace(each, says=says) for each in same]
         answer += same
     return answer

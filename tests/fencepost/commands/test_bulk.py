@@ -72,7 +72,7 @@ def test_the_next_step_of_a_mass_failure_reruns_its_jobs_and_no_others(shop):
         shop.run(shop.submit(f"shop/{n}"))
     shop.run(shop.submit("shop/mail", "mail"))
     shop.run(shop.submit("crm/other"))
-    (command,) = re.findall(r"fencepost rerun [^`]*24h", " ".join(shop.cli("status").split()))
+    (command,) = re.findall(r"fencepost rerun [^`]*24h --as-of \w+", " ".join(shop.cli("status").split()))
     assert shop.cli(command).endswith("queued 12 reruns")
     assert shop.ids("Failed") == ["other", "mail"]
 

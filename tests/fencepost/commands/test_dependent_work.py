@@ -58,9 +58,11 @@ def test_enable_prints_the_backfill_of_this_pause_only(site):
         site.cli("enable demo/payout")
         site.cli("disable demo/payout --hold")
         site.advance(*hours, work=True)
-    assert follow_enable(site) == f"to run them: fencepost backfill demo/payout --from {at(2)} --to {at(3)}"
+    assert (
+        follow_enable(site) == f"to run them: fencepost backfill demo/payout --from {at(2)} --to {at(3)} --as-of g1r2"
+    )
     assert paid(site) == [2, 3]
-    assert f"`fencepost backfill demo/payout --from {at(1)} --to {at(1)}`" in site.cli(
+    assert f"`fencepost backfill demo/payout --from {at(1)} --to {at(1)} --as-of g1r2`" in site.cli(
         f"why demo/payout --from {at(1)} --to {at(1)}"
     )
 
@@ -96,7 +98,7 @@ def test_enable_does_not_offer_resolved_occurrences(site):
     site.cli("disable demo/payout")
     site.advance(1, 2, work=True)
     site.cli(f"resolve demo/payout --from {at(1)} --to {at(1)} --done --because 'paid by hand'")
-    assert follow_enable(site).endswith(f"--from {at(2)} --to {at(2)}")
+    assert follow_enable(site).endswith(f"--from {at(2)} --to {at(2)} --as-of g1r2")
     assert paid(site) == [2]
 
 

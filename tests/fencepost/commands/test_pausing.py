@@ -174,7 +174,7 @@ def test_a_closed_pipe_does_not_hide_the_cancellations(queue, monkeypatch):
     [
         ("cancel", "RUN or a filter is required"),
         (f"{CANCEL} accb96c4", "not allowed with"),
-        ("cancel accb96c4 --dry-run", "need filters"),
+        ("cancel accb96c4 --dry-run", "needs filters"),
         ("cancel --schedule tick", "NAME"),
     ],
 )

@@ -85,7 +85,7 @@ class Advice:
 async def advice(site):
     """Return the advice, after checking that every interface prints the same caution before the same command."""
     (item,) = await site.items()
-    command, caution = item["run_command"], item["action"]["caution"] if item["run_command"] else None
+    command, caution = (item["action"]["command"], item["action"]["caution"]) if item["run_command"] else (None, None)
     (condition,) = (
         each
         for each in find_conditions(convert(await site.get("/v1/status"), StatusForm))
@@ -526,11 +526,12 @@ async def test_the_advice_for_a_mass_failure_leads_to_each_job_that_a_bulk_rerun
     (line,) = (each for each in (await site.cli("status")).out.splitlines() if "11 jobs of task pay" in each)
     (command,) = re.findall(COMMAND, line)
     assert "may have had effects" in line.partition(command)[0]
-    assert command.endswith(" --dry-run") == (latest is False)
+    assert command.endswith(" --dry-run") == (latest is False) == (" --as-of " not in command)
     printed = await site.cli(command)
     assert pending(site, runs) == [job for job in runs if settings[job] is None and latest is None]
     offers = re.findall(f"job:(.+): it ran .* it may have had effects .*`({COMMAND})`", printed.err)
-    assert dict(offers) == {job: f"fencepost rerun {runs[job]}" for job in runs if settings[job] is False}
+    commands = {job: offer.rpartition(" --as-of ")[0] for job, offer in offers}
+    assert commands == {job: f"fencepost rerun {runs[job]}" for job in runs if settings[job] is False}
 
 
 @pytest.mark.parametrize("states", ["", " --state Quiesced"])
@@ -564,7 +565,8 @@ async def test_an_attestation_prints_reruns_that_run_every_job_and_each_has_a_ca
     body = {"host": "web-1", "attempts": rows} | dict.fromkeys(("attester", "statement", "evidence"), "checked")
     lines = format_outcome(Result(await site.post("/v1/attest/host", body, principal=RECOVERY), HostAttested))
     offers = [(previous, *re.findall(COMMAND, line)) for previous, line in pairwise(lines) if re.search(COMMAND, line)]
-    offers = [(previous, command) for previous, command in offers if not command.endswith(" RUN")]
+    assert all(" --as-of " in command for _, command in offers)
+    offers = [(previous, command) for previous, command in offers if " RUN " not in command]
     assert all(previous.startswith("caution: ") for previous, _ in offers)
     bulk = [command for _, command in offers if "--host" in command]
     assert len(bulk) == (idempotent is None)

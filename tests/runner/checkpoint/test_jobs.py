@@ -8,6 +8,7 @@ from msgspec.structs import replace
 from fencepost.models.definitions import RetryBody
 from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.apply import jobs as job_rules
+from fencepost.runner.checkpoint.ops import VERSION
 from fencepost.runner.checkpoint.ops.attempt_ops import CloseOp, FenceOp
 from fencepost.runner.checkpoint.ops.job_ops import CancelJob, JobQuota, PruneJobs, RescheduleJob, StartJobs
 from fencepost.runner.checkpoint.ops.management_ops import ForgetOperations, Rerun, SetFrozen
@@ -16,6 +17,7 @@ from fencepost.runner.checkpoint.ops.versions import required_version
 from fencepost.runner.checkpoint.tables import jobs, queries, schedule_health, schedule_lists
 from fencepost.runner.checkpoint.tables.notifications import uncovered_namespaces
 from fencepost.runner.checkpoint.tables.planned import WorkScope, scopes_with_work
+from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import job_name
 from fencepost.runner.management.api.permissions import LOCAL
 from fencepost.runner.management.api.resources.jobs import find_job
@@ -43,7 +45,7 @@ def rescheduling(driver, at_ms):
 
 
 def job(driver, job_id="Order-42", namespace="demo"):
-    return find_job(driver.db, LOCAL, namespace, job_id)
+    return find_job(driver.db, LOCAL, namespace, job_id, Commit.read_only(driver.db, 0, VERSION))
 
 
 def turn(driver, now_ms):

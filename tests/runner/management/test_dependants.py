@@ -92,7 +92,7 @@ async def test_each_occurrence_reports_what_it_waits_for_or_why_it_was_skipped()
     missed = f"demo/tick did not run; `fencepost why demo/tick --from {at} --to {at}` says why"
     assert three == (
         "missed_window",
-        f"{missed}; `fencepost backfill demo/tick --from {at} --to {at} --include-skipped` would run it",
+        f"{missed}; `fencepost backfill demo/tick --from {at} --to {at} --include-skipped --as-of g1r2` would run it",
     )
     assert (what, says.endswith("once demo/tick has succeeded")) == ("planned", True)
     ((what, _), *_) = await why(owner, "mail", "02:00", "02:00")
@@ -110,7 +110,7 @@ async def test_no_backfill_is_suggested_for_occurrences_before_an_upstream_renam
     end(live, one, succeeded=True)
     (redefined,) = await why(owner, "report", "01:00", "01:00")
     at = "2026-01-01T01:00:00Z"
-    again = f"`fencepost backfill demo/report --from {at} --to {at} --include-skipped` would run it"
+    again = f"`fencepost backfill demo/report --from {at} --to {at} --include-skipped --as-of g1r6` would run it"
     caution = f"the schedule's times changed at {at}; a run at another time may have done this work"
     assert redefined == (
         "redefined",

@@ -72,7 +72,7 @@ async def test_each_occurrence_reports_its_outcome_and_blocker() -> None:
     )
     waits = f"is waiting to start; see `fencepost show {run_id}`"
     assert (ran["run_id"], ran["says"]) == (run_id, f"its run {waits}")
-    replay = "`fencepost backfill demo/tick --from 2026-01-01T02:00:00Z --to 2026-01-01T0{}:00:00Z --include-skipped` would run"
+    replay = "`fencepost backfill demo/tick --from 2026-01-01T02:00:00Z --to 2026-01-01T0{}:00:00Z --include-skipped --as-of g1r2` would run"
     assert (skipped["run_id"], skipped["says"]) == (
         run_id,
         f"blocked by a run that {waits}; an overlapping run is Pending; it may do this work; {replay.format(3)} them",
@@ -141,7 +141,7 @@ async def test_the_backfill_that_why_suggests_works() -> None:
     owner = await disabled_for(3)
     rows = await why(owner, "01:00:00", "03:00:00")
     span = {"from": "2026-01-01T01:00:00Z", "to": "2026-01-01T03:00:00Z"}
-    command = f"`fencepost backfill demo/tick --from {span['from']} --to {span['to']}` would run them"
+    command = f"`fencepost backfill demo/tick --from {span['from']} --to {span['to']} --as-of g1r2` would run them"
     assert [row["says"] for row in rows] == [f"the schedule was disabled then; {command}"] * 3
     assert len(decoded(await change(owner, "/v1/backfill", NAME | span, 4))["runs"]) == 3
     assert words(await why(owner, "01:00:00", "03:00:00")) == ["Pending"] * 3
@@ -153,7 +153,7 @@ async def test_an_unrelated_edit_keeps_the_disabled_reason_and_backfill_advice()
     before, *rows = await why(owner, "00:00:00", "02:00:00")
     assert (before["what"], "`" in before["says"]) == ("before_definition", False), "another scheduler may have run it"
     span = {"from": "2026-01-01T01:00:00Z", "to": "2026-01-01T02:00:00Z"}
-    command = f"`fencepost backfill demo/tick --from {span['from']} --to {span['to']}` would run them"
+    command = f"`fencepost backfill demo/tick --from {span['from']} --to {span['to']} --as-of g1r5` would run them"
     why_not = "the schedule was disabled then"
     assert [row["says"] for row in rows] == [f"{why_not}; {command}"] * 2
     assert len(decoded(await change(owner, "/v1/backfill", NAME | span, 5))["runs"]) == 2

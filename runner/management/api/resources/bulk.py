@@ -28,9 +28,11 @@ from fencepost.models.bulk import (
     without_unselected,
 )
 from fencepost.models.jobs import SCHEDULED
+from fencepost.models.marks import Mark, is_mark
 from fencepost.models.queries import LIST_MATCHES, MatchesQuery
 from fencepost.models.resolutions import DONE, UNDO
 from fencepost.runner.checkpoint.apply.follow_edit import has_earlier_definition
+from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.job_ops import CancelJob
 from fencepost.runner.checkpoint.ops.management_ops import CancelOp, Rerun, RetryNow
 from fencepost.runner.checkpoint.records import RunState
@@ -43,6 +45,7 @@ from fencepost.runner.management.api import restore_wait
 from fencepost.runner.management.api.batches import Includes, Item, predict_refusal, refusal_form, submit_batch
 from fencepost.runner.management.api.dry_run import UNSENT
 from fencepost.runner.management.api.filters import selection_of
+from fencepost.runner.management.api.offers import requested_mark
 from fencepost.runner.management.api.parameters import bad_request, body_without_query, name_parts
 from fencepost.runner.management.api.permissions import require_access, visible_schedule
 from fencepost.runner.management.api.repeat_evidence import is_in_doubt
@@ -74,8 +77,7 @@ def get_matches(request: Request, query: MatchesQuery) -> ParsedRequest:
         raise bad_request(f"state is {other[0]!r}; to {query.action}, write any of: {', '.join(STATES[query.action])}.")
     if query.action == "retry_now" and query.ended_since is not None:
         raise bad_request("ended_since matches no Pending run; select by due time, with since and until.")
-    if query.as_of is not None and _AS_OF.fullmatch(query.as_of) is None:
-        raise bad_request(f"as_of is {query.as_of[:100]!r}; use the value from the first page or try.")
+    _check_as_of_and_mark(query)
     if query.namespace is not None:
         require_access(request.principal, query.namespace)
     selection = replace(selection_of(query, request.principal), states=states, worker=query.worker)
@@ -85,6 +87,18 @@ def get_matches(request: Request, query: MatchesQuery) -> ParsedRequest:
     if query.action == "rerun":
         return Read(partial(_with_restore_wait, find=find), needs_commit=True, needs_fleet=True)
     return Read(find, needs_commit=True)
+
+
+def _check_as_of_and_mark(query: MatchesQuery) -> None:
+    if query.mark is not None and not is_mark(query.mark):
+        raise bad_request(f"mark is {query.mark[:100]!r}; use the whole mark of the offer, such as g1r482.")
+    if query.mark is not None and query.action != "rerun":
+        raise bad_request(f"mark applies only to a rerun; leave it out to {query.action}.")
+    if query.as_of is None or _AS_OF.fullmatch(query.as_of):
+        return
+    if is_mark(query.as_of):  # from an older CLI, which would send its batches without the mark
+        raise bad_request(f"as_of is the mark {query.as_of}; use a CLI of 0.9.0 or later, which sends it as mark.")
+    raise bad_request(f"as_of is {query.as_of[:100]!r}; use the value from the first page or try.")
 
 
 def _with_restore_wait(
@@ -101,7 +115,10 @@ def _with_restore_wait(
 def post_rerun_batch(request: Request) -> ParsedRequest:
     body = body_without_query(request, RerunBatchBody)
     rerun = partial(Rerun, succeeded=body.succeeded, force=body.force or UNSET, timeout_ms=body.timeout_ms or UNSET)
-    ops = [rerun(UNSENT, run_id, current=body.current or UNSET, unless_resolved=True) for run_id in body.run_ids]
+    mark = requested_mark(body.mark)
+    ops = [
+        rerun(UNSENT, run_id, current=body.current or UNSET, unless_resolved=True, mark=mark) for run_id in body.run_ids
+    ]
     return OwnerRequest(
         partial(
             submit_batch,
@@ -156,6 +173,8 @@ def list_matches(
         matches += found
         if following is not None or index + 1 == len(passes):
             page = MatchesForm(matches, as_of, None if following is None else f"{index}:{following}")
+            if query.action == "rerun" and commit.has(Feature.MARKS):
+                page = structs.replace(page, mark=str(Mark(head.generation, head.revision)))
             if query.action == "retry_now":
                 return _without_refused(page)
             return page if query.state else without_unselected(page, query.action)
@@ -231,7 +250,7 @@ def _run_matches(
             )
         # The suggested rerun has no override, so it would be refused if the selection needed one.
         if refusal == NOT_IDEMPOTENT and not (query.succeeded or query.force):
-            match = structs.replace(match, action=rerun_action(commit.cache.db, run).action)
+            match = structs.replace(match, action=rerun_action(commit.cache.db, run, commit.version).action)
         matches.append(match)
     return matches, following
 
@@ -251,4 +270,5 @@ def _previewed_op(query: MatchesQuery, principal: Principal, run_id: str) -> Ite
         force=query.force or UNSET,
         current=query.current or UNSET,
         unless_resolved=True,
+        mark=requested_mark(query.mark),
     )

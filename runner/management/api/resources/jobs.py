@@ -25,10 +25,12 @@ from fencepost.models.queries import GET_JOB, LIST_JOBS, JobQuery, JobsQuery, Su
 from fencepost.runner.checkpoint.apply.jobs import ignored_settings
 from fencepost.runner.checkpoint.ops.job_ops import RescheduleJob, SubmitJob
 from fencepost.runner.checkpoint.ops.results import OpResult
+from fencepost.runner.checkpoint.ops.versions import FIRST_VERSION
 from fencepost.runner.checkpoint.states.run import TERMINAL
 from fencepost.runner.checkpoint.tables import deliveries, jobs, queries
 from fencepost.runner.checkpoint.tables.cursors import DueCursor
 from fencepost.runner.checkpoint.tables.selection import page_of_jobs, page_of_newest_jobs
+from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import format_timestamp, job_id, job_name
 from fencepost.runner.management.api import parameters
 from fencepost.runner.management.api.apply import check_base64
@@ -144,7 +146,7 @@ def _invalid_job(error: InvalidDefinition) -> Problem:
 @router.get(GET_JOB)
 def get_job(request: Request, query: JobQuery) -> ParsedRequest:
     find = partial(find_job, principal=request.principal, namespace=query.namespace, caller_id=query.id)
-    return Read(find, needs_diagnosis=True, needs_liveness=True)
+    return Read(find, needs_diagnosis=True, needs_liveness=True, needs_commit=True)
 
 
 def submission_warnings(spec: ScheduleSpec, body: JobBody, result: Mapping[str, Any], fleet: Fleet) -> list[str]:
@@ -168,13 +170,13 @@ def get_jobs(request: Request, query: JobsQuery) -> ParsedRequest:
     due = parameters.parse_before(query.after, DueCursor.parse, "after") if is_newest_first else None
     name = None if is_newest_first or query.after is None else "/".join(parameters.split_name(query.after, "after"))
 
-    def read(db: sqlite3.Connection, is_running: IsStillRunning) -> object:
-        forms = partial(_job_forms, principal=request.principal, is_running=is_running)
+    def read(db: sqlite3.Connection, is_running: IsStillRunning, commit: Commit) -> object:
+        forms = partial(_job_forms, principal=request.principal, is_running=is_running, version=commit.version)
         if is_newest_first:
             return PageSearch(selection, page_of_newest_jobs, forms).read(db, due, query.limit)
         return PageSearch(selection, page_of_jobs, forms).read(db, name, query.limit)
 
-    return Read(read, needs_liveness=True)
+    return Read(read, needs_liveness=True, needs_commit=True)
 
 
 def find_job(
@@ -182,6 +184,7 @@ def find_job(
     principal: Principal,
     namespace: str,
     caller_id: str,
+    commit: Commit,
     diagnose: DiagnoseTarget | None = None,
     is_running: IsStillRunning = without_polls,
 ) -> JobForm:
@@ -189,7 +192,7 @@ def find_job(
     job = jobs.by_name(db, namespace, job_name(caller_id)) if may_access(principal, namespace) else None
     if job is None:
         raise not_found("job", f"{namespace}/{caller_id}")
-    form = job_form(db, queries.head(db).cluster_id, job, principal, is_running)
+    form = job_form(db, queries.head(db).cluster_id, job, principal, is_running, version=commit.version)
     target = queries.verified_target(db, job.spec.schedule_id, job.digest)
     if diagnose is not None and form.state in {SCHEDULED, "Pending"}:
         problem = diagnose(target, form.pool, namespace, not_idempotent=job.spec.idempotent is False)
@@ -199,10 +202,12 @@ def find_job(
 
 
 def _job_forms(
-    db: sqlite3.Connection, schedule_ids: Sequence[str], principal: Principal, is_running: IsStillRunning
+    db: sqlite3.Connection, schedule_ids: Sequence[str], principal: Principal, is_running: IsStillRunning, version: int
 ) -> list[JobForm]:
     cluster_id = queries.head(db).cluster_id
-    return [job_form(db, cluster_id, job, principal, is_running) for job in jobs.by_ids(db, schedule_ids)]
+    return [
+        job_form(db, cluster_id, job, principal, is_running, version=version) for job in jobs.by_ids(db, schedule_ids)
+    ]
 
 
 def job_form(
@@ -211,8 +216,10 @@ def job_form(
     job: jobs.Job,
     reader: Principal | None = None,
     is_running: IsStillRunning = without_polls,
+    *,
+    version: int = FIRST_VERSION,
 ) -> JobForm:
-    """Describe a job. Its error is included only for a `reader` who may see it."""
+    """Describe a job. Its error needs a `reader` who may see it, and the mark of its rerun the cluster's `version`."""
     spec, run = job.spec, None if job.is_scheduled else queries.run(db, job.run_id(cluster_id))
     ended_ms = run.ended_ms if run is not None and run.state in TERMINAL else job.cancelled_ms
     form = JobForm(
@@ -237,6 +244,6 @@ def job_form(
         required=spec.required,
         idempotent=spec.idempotent,
         required_within_s=spec.required_within_s,
-        outstanding=UNSET if run is None else describe_if_outstanding(db, run, is_running),
+        outstanding=UNSET if run is None else describe_if_outstanding(db, run, is_running, version),
     )
     return form if run is None else with_cancelled_work(form, db, run)

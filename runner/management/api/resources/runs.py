@@ -35,6 +35,7 @@ from fencepost.runner.checkpoint.apply.attestation import is_retried_once_attest
 from fencepost.runner.checkpoint.apply.follow_edit import has_earlier_definition
 from fencepost.runner.checkpoint.apply.freeze import current_freeze
 from fencepost.runner.checkpoint.apply.idempotency import key_time_ms, lost_result_reason
+from fencepost.runner.checkpoint.apply.marks import mark_of_run
 from fencepost.runner.checkpoint.apply.overlap import concurrency_limit, queued_behind
 from fencepost.runner.checkpoint.apply.reopen import check_rerun
 from fencepost.runner.checkpoint.apply.write_run import effective_idempotent
@@ -60,6 +61,7 @@ from fencepost.runner.management.api import parameters, run_output
 from fencepost.runner.management.api.dry_run import UNSENT
 from fencepost.runner.management.api.filters import selection_of
 from fencepost.runner.management.api.full_pages import PageSearch
+from fencepost.runner.management.api.offers import requested_mark
 from fencepost.runner.management.api.outstanding import describe_if_outstanding, without_polls
 from fencepost.runner.management.api.outstanding_lists import OutstandingPage
 from fencepost.runner.management.api.parameters import (
@@ -89,7 +91,7 @@ from fencepost.runner.management.api.request_kinds import (
     after_yield,
 )
 from fencepost.runner.management.api.rerun_dependants import dependants_of_rerun
-from fencepost.runner.management.api.rerun_warning import other_run_warnings, rerun_warnings
+from fencepost.runner.management.api.rerun_warning import rerun_warnings, unmarked_rerun_warnings
 from fencepost.runner.management.api.restore_wait import require_visible_and_reported
 from fencepost.runner.management.api.retry_now import waiting_retry_time, with_retry_time
 from fencepost.runner.management.api.router import Router
@@ -120,6 +122,7 @@ def get_runs(request: Request, query: RunsQuery) -> ParsedRequest:
             selection=dataclasses.replace(selection_of(query, request.principal), worker=query.worker),
         ),
         needs_liveness=True,
+        needs_commit=True,
     )
 
 
@@ -174,19 +177,25 @@ def post_rerun(request: Request) -> ParsedRequest:
         force=body.force or UNSET,
         timeout_ms=body.timeout_ms or UNSET,
         current=body.current or UNSET,
+        mark=requested_mark(body.mark),
     )
     read = Read(partial(_rerun_with_warnings, op=op), needs_commit=True, needs_diagnosis=True)
-    return DeferredChange(lambda _: read, retry=lambda _: after_yield(read))
+    again = dataclasses.replace(read, query=partial(read.query, is_retry=True))
+    return DeferredChange(lambda _: read, retry=lambda _: after_yield(again))
 
 
-def _rerun_with_warnings(_db: sqlite3.Connection, op: Rerun, commit: Commit, diagnose: DiagnoseTarget) -> Change:
+def _rerun_with_warnings(
+    _db: sqlite3.Connection, op: Rerun, commit: Commit, diagnose: DiagnoseTarget, *, is_retry: bool = False
+) -> Change:
     retry_at = waiting_retry_time(commit, op.run_id)
     change = Change(
         lambda operation, _: replace(op, operation=operation),
         review_refusal=lambda _db, refusal, _fleet: with_retry_time(refusal, retry_at),
     )
     warnings = rerun_warnings(commit, op, diagnose)
-    sentences = [*warnings.sentences(), *other_run_warnings(commit, op.run_id)]
+    sentences = warnings.sentences()
+    if not op.mark:
+        sentences += unmarked_rerun_warnings(commit, op.run_id, is_retry=is_retry)
     fields = {"warnings": sentences, "dependants": warnings.dependants}
     return dataclasses.replace(change, extra_fields={name: value for name, value in fields.items() if value})
 
@@ -204,6 +213,7 @@ def list_runs(
     limit: int,
     selection: Selection,
     is_running: IsStillRunning,
+    commit: Commit,
     without: Sequence[tuple[str, str]] = (),
 ) -> Page | Steps[Read]:
     """Return runs and skip ranges, newest first, or outstanding ones oldest first.
@@ -229,7 +239,7 @@ def list_runs(
         without=[_filter_id(db, principal, each) for each in excluded] or None,
         without_jobs=len(excluded) < len(without) or None,
     )
-    forms = partial(_history_forms, selection=selection, is_running=is_running)
+    forms = partial(_history_forms, selection=selection, is_running=is_running, version=commit.version)
     if selection.outstanding:
         return PageSearch(selection, page_of_outstanding, forms).read(db, before, limit)
     search = PageSearch(selection, page_of_history, forms, must_fill=not selection.needs_run)
@@ -237,11 +247,15 @@ def list_runs(
 
 
 def _history_forms(
-    db: sqlite3.Connection, rows: Sequence[Run | SkipRange], selection: Selection, is_running: IsStillRunning
+    db: sqlite3.Connection,
+    rows: Sequence[Run | SkipRange],
+    selection: Selection,
+    is_running: IsStillRunning,
+    version: int,
 ) -> Iterator[RunOrRange]:
     attempts = queries.attempts_by_run(db, {row.run_id for row in rows if isinstance(row, Run)})
     zones = timezones(db, {row.schedule_id for row in rows})
-    describe_alone = partial(describe_if_outstanding, db, is_running=is_running)
+    describe_alone = partial(describe_if_outstanding, db, is_running=is_running, version=version)
     page = OutstandingPage(db, rows, describe_alone, selection if selection.outstanding else None)
 
     def form_of(row: Run | SkipRange) -> RunOrRange:
@@ -291,7 +305,7 @@ def show_run(
     effective = replace(run, idempotent=idempotent)
     form = show_form(effective, attempts, events, waiting, zones[run.schedule_id], will_retry=will_retry)
     form = replace(form, idempotent=UNSET if idempotent is None else idempotent)
-    form = replace(form, outstanding=describe_if_outstanding(db, run, is_running))
+    form = replace(form, outstanding=describe_if_outstanding(db, run, is_running, version))
     if len(events) > MAX_ROWS:
         form = replace(form, events=events[:MAX_ROWS], has_older_events=True)
     form = replace(with_cancelled_work(form, db, run), maybe_delivered=may_have_been_delivered(db, run))
@@ -307,6 +321,8 @@ def show_run(
     form = replace(form, pool_queue=next(iter(pool_queues(db, principal, attempts).values()), UNSET))
     if run.state in TERMINAL and run.state is not RunState.SUCCEEDED:
         form = replace(form, caution=doubt_of_run(db, run).caution or UNSET)
+    if run.state in TERMINAL and commit.has(Feature.MARKS):
+        form = replace(form, mark=str(mark_of_run(commit, run)))
     if run.state in TERMINAL and (dependants := dependants_of_rerun(commit, run)):
         form = replace(form, dependants=dependants)
     return replace(form, restored=True) if is_from_backup(db, queries.head(db), run) else form

@@ -20,6 +20,7 @@ from fencepost.runner.checkpoint.tables import queries, schedule_lists
 from fencepost.runner.checkpoint.tables.cursors import RunCursor
 from fencepost.runner.checkpoint.tables.notifications import count_pending_notifications
 from fencepost.runner.management.api import deliveries, parameters
+from fencepost.runner.management.api.offers import requested_mark
 from fencepost.runner.management.api.parameters import (
     body_without_query,
     name_parts,
@@ -57,10 +58,12 @@ def post_redeliver(request: Request) -> ParsedRequest:
     """Parse a request to resend one webhook, or an endpoint's since a given time; only the latter has a dry run."""
     body = body_without_query(request, RedeliverBody)
     if body.run_id is not None and (body.endpoint, body.since, body.after, body.dry_run) == (None, None, None, False):
-        run_ids = (body.run_id,)
-        return Change(lambda operation, _: Redeliver(operation, run_ids, succeeded=body.delivered))
+        run_ids, mark = (body.run_id,), requested_mark(body.mark)
+        return Change(lambda operation, _: Redeliver(operation, run_ids, succeeded=body.delivered, mark=mark))
     if body.run_id is not None or body.endpoint is None or body.since is None:
         raise parameters.bad_request("Name one run, or an endpoint and since.")
+    if body.mark is not None:
+        raise parameters.bad_request("mark requires run_id; the redelivery of an endpoint has none.")
     name = parameters.split_name(body.endpoint, "endpoint")
     redelivery = deliveries.RedeliveryRequest(
         name, parameters.parse_timestamp(body.since, "since"), body.delivered, body.after or ""

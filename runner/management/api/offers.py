@@ -1,0 +1,36 @@
+"""Gives each offered command its mark; see `checkpoint.apply.marks`.
+
+Take the mark in the same read as the advice. A later one would vouch for changes that the advice has not examined.
+"""
+
+from msgspec import UNSET, UnsetType
+
+from fencepost.models.common import ActionForm
+from fencepost.models.marks import Mark
+from fencepost.runner.checkpoint.apply.marks import mark_of_run, mark_of_span
+from fencepost.runner.checkpoint.ops.features import Feature
+from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables.transaction import Commit
+from fencepost.runner.management.api.parameters import parse_timestamp, split_name
+
+
+def offer(commit: Commit, action: ActionForm) -> ActionForm:
+    """Return an action as a response has it: with its command line and, if the cluster can check one, its mark."""
+    return action.offered(_mark_of(commit, action) if commit.has(Feature.MARKS) else None)
+
+
+def requested_mark(text: str | None) -> Mark | UnsetType:
+    """Convert the validated `mark` of a request to that of an operation."""
+    return UNSET if text is None else Mark.parse(text)
+
+
+def _mark_of(commit: Commit, action: ActionForm) -> Mark:
+    if action.run_id is not None and (run := commit.cache.run(action.run_id)) is not None:
+        return mark_of_run(commit, run)
+    if action.schedule is not None and action.first is not None and action.last is not None:
+        schedule = queries.schedule_named(commit.tables, *split_name(action.schedule, "schedule"))
+        span_ms = (parse_timestamp(action.first, "from"), parse_timestamp(action.last, "to"))
+        if schedule is not None:
+            return mark_of_span(commit, schedule, span_ms)
+    # The work was pruned or renamed while the response was being built. This mark is older than any work.
+    return Mark(commit.head.generation, 0)
