@@ -114,7 +114,7 @@ async def _observe_once(work: Work, key: Key) -> StoreOutcome | MarkLost | Recei
         return outcome_command(result) if isinstance(result, Outcome) else result
     except OutcomeUnknown as fault:
         _log.error("outcome_unknown", run_id=key[0], attempt=key[1], why=str(fault))
-        return MarkLost(f"outcome_unknown: {fault}", fault.alive)
+        return MarkLost(f"outcome_unknown: {fault}", fault.alive, process_exited=fault.process_exited)
     except OSError as fault:  # a host error affects only this attempt
         _log.exception("host_error", run_id=key[0], attempt=key[1])
         return MarkLost(f"outcome_unknown: a host error prevented monitoring the job: {fault}")

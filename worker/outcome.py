@@ -26,11 +26,13 @@ class Receipt(Struct, frozen=True, omit_defaults=True):
             start time, by which a later incarnation identifies the process.
         started_ms: this host's wall clock just before submission.
         process_lock: for an in-process task, the lock that its process holds until it exits (`engine.process_lock`).
+        pid_namespace: for a command or isolated task, where its PID is valid (`engine.host.pid_namespace`).
     """
 
     execution_id: str
     started_ms: int
     process_lock: str = ""
+    pid_namespace: str = ""
 
 
 class Outcome(Struct, frozen=True):

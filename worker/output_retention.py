@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Final
 
 from fencepost.log import LogThrottle, get_logger
+from fencepost.worker.engine import process_lock
 from fencepost.worker.engine.output_folder import OutputFolder, OutputLimits, Usage
 from fencepost.worker.engine.task_exit import RESULT, RETURNED
 from fencepost.worker.engine.task_process import REQUEST, UNCALLED
@@ -28,7 +29,7 @@ _NEEDED_FREE: Final = 96 << 20, 200  # above what `DiskSpace` requires to accept
 _BATCH: Final = 100
 _PAUSE_S: Final = 0.002
 _LOG_INTERVAL_S: Final = 3_600.0
-_TASK_FILES: Final = frozenset({REQUEST, RESULT, RETURNED, UNCALLED})
+_TASK_FILES: Final = frozenset({REQUEST, RESULT, RETURNED, UNCALLED, process_lock.NAME_FILE})
 
 _log = get_logger("worker.output")
 

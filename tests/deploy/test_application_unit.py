@@ -1,10 +1,12 @@
 """The systemd unit of "Go to production", as printed, on a host with systemd."""
 
+import json
+
 import pytest
 
 from tests.support.debian_hosts import MISSING, running_host
 from tests.support.processes import wait_for
-from tests.support.shop_service import EFFECTS, UNIT, effects, install_shop, run_states, start_job, wait_until
+from tests.support.shop_service import EFFECTS, UNIT, effects, install_shop, run_states, start_job, trigger, wait_until
 
 pytestmark = [
     pytest.mark.host,
@@ -38,6 +40,33 @@ def test_an_isolated_task_outlives_its_worker(host, action):
     host.run(f"systemctl {action} {UNIT}")
     host.run(f"touch {EFFECTS}/isolated.release")
     check_succeeded_once(host, run)
+
+
+HARMLESS = {
+    "plain": 'call.task = "plain"',
+    "isolated": 'call.task = "isolated"',
+    "command": f"""command.argv = ["sh", "-c", '''cd {EFFECTS}; echo $FENCEPOST_RUN_ID >> command.started
+        until [ -e command.release ]; do sleep 0.2; done; echo $FENCEPOST_RUN_ID >> command.finished''']""",
+}
+
+
+@pytest.mark.parametrize("name", HARMLESS)
+def test_idempotent_work_is_retried_after_its_whole_unit_is_killed(host, name):
+    schedule = f'[[schedule]]\nnamespace = "shop"\nname = "harmless-{name}"\nmanual = true\nidempotent = true\n'
+    host.put("harmless.toml", (schedule + HARMLESS[name]).encode())
+    host.run(f"fencepost apply -f harmless.toml && rm -f {EFFECTS}/{name}.release")
+    run = trigger(host, f"harmless-{name}")
+    wait_until(host, f"grep -qs {run} {EFFECTS}/{name}.started")
+    # This host is a PID namespace. An unrelated process rules out a container proof, which a real host never has.
+    host.run("systemd-run sleep 600")
+    for signal in ("STOP", "KILL"):  # otherwise a keeper could record the kill as a result
+        host.run(f"systemctl kill --signal {signal} {UNIT} fencepost-worker.service")
+    wait_for("the retry", lambda: effects(host, "*.started").count(run) == 2)
+    host.run(f"touch {EFFECTS}/{name}.release")
+    wait_for("the result", lambda: run_states(host)[run] == "Succeeded")
+    first, _ = json.loads(host.stdout_of(f"fencepost show {run} --json"))["attempts"]
+    assert (first["state"], first["reason"]) == ("Quiesced", "process_exited")
+    assert effects(host, "*.finished").count(run) == 1
 
 
 def test_a_reboot_waits_for_tasks_and_keeps_the_ledger(host):

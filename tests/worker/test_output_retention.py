@@ -88,7 +88,10 @@ def test_files_that_an_outcome_may_still_need_are_never_deleted(store):
 
 
 def test_the_request_and_result_of_a_settled_task_are_deleted(store):
-    attempts = [("a", SETTLED, ("request.json", "result.json")), ("b", SETTLED, ("request.json", "out"))]
+    attempts = [
+        ("a", SETTLED, ("request.json", "result.json", "process_lock")),
+        ("b", SETTLED, ("request.json", "out")),
+    ]
     assert store.retain(OutputLimits(), attempts) == "b"
     assert [path.name for path in store.folder.directory("b", 1).iterdir()] == ["out"]
 

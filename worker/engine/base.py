@@ -38,11 +38,13 @@ class OutcomeUnknown(Exception):
 
     Attributes:
         alive: part of the work is definitely still running.
+        process_exited: its main process has definitely exited, and no other process of it is visible.
     """
 
-    def __init__(self, what: str, *, alive: bool = False) -> None:
+    def __init__(self, what: str, *, alive: bool = False, process_exited: bool = False) -> None:
         super().__init__(what)
         self.alive = alive
+        self.process_exited = process_exited
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,7 +64,7 @@ class WorkRef:
         claim: for a remote job, the result of `claim_to_store`.
         consumed_ms: when the permit was consumed, UTC.
         stop_requested: the ledger records a cancellation.
-        process_lock: as in the receipt.
+        process_lock: as in the receipt, like `pid_namespace`.
     """
 
     run_id: str
@@ -73,6 +75,7 @@ class WorkRef:
     consumed_ms: int | None = None
     stop_requested: bool = False
     process_lock: str = ""
+    pid_namespace: str = ""
 
 
 class Work(Protocol):
@@ -127,13 +130,11 @@ class Liveness(Struct, frozen=True):
         description: the evidence, for the operator.
         alive: part of the work is running.
         quiet: the work is definitely not running and cannot start.
-        process_exited: the process that ran this in-process task has definitely exited.
     """
 
     description: str
     alive: bool
     quiet: bool = False
-    process_exited: bool = False
 
 
 class Engine(Protocol):
@@ -184,6 +185,18 @@ class Locator(Protocol):
 
     async def locate(self, ref: WorkRef) -> str | None:
         """Return the execution ID of another worker's attempt if `reattach` could follow its work. Has no effect on it."""
+        ...
+
+
+@runtime_checkable
+class ExitWitness(Protocol):
+    """An engine whose work has a main process on this host: the command, or the process that calls the task."""
+
+    def has_main_process_exited(self, ref: WorkRef) -> bool:
+        """Return whether lost work's main process has definitely exited, and left no result. False proves nothing.
+
+        The answer is valid in any container, and needs no scan. It says nothing about subprocesses.
+        """
         ...
 
 

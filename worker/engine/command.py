@@ -234,6 +234,20 @@ class CommandEngine:
         """Return whether an earlier incarnation's cgroup provably has no processes."""
         return is_empty(cgroup)
 
+    def may_have_result(self, ref: WorkRef) -> bool:
+        """Return whether lost work's keeper has recorded a result, or still may."""
+        return self._keepers.may_have_result(ref.run_id, ref.attempt)
+
+    def has_main_process_exited(self, ref: WorkRef) -> bool:
+        """Look for the command's PID and start time (see `base.ExitWitness`).
+
+        A lock cannot serve here, because a command may close the files that it inherits.
+        """
+        if ref.execution_id is None or self.may_have_result(ref):
+            return False
+        boot, pid, started = ref.execution_id.split("/")
+        return boot == self._boot and host.is_exit_confirmed((int(pid), int(started)), ref.pid_namespace)
+
     def check_liveness(self, ref: WorkRef) -> Liveness:
         """Scan /proc for an attempt's surviving processes and describe them. A failed scan counts as alive."""
         try:
@@ -276,7 +290,8 @@ class CommandWork:
         if self._record.command is None:
             return None
         pid, ticks = self._record.command
-        return Receipt(f"{self._record.boot}/{pid}/{ticks}", self._record.started_ms)
+        execution_id = f"{self._record.boot}/{pid}/{ticks}"
+        return Receipt(execution_id, self._record.started_ms, pid_namespace=self._record.pid_namespace)
 
     def stop(self) -> None:
         """Stop the command because its run was cancelled."""
@@ -319,7 +334,9 @@ class CommandWork:
             await _kill_orphans(self._record.run_id, self._record.attempt, self._limits)
             raise OutcomeUnknown(
                 f"the supervisor (pid {self._record.keeper[0]}) died. The worker terminated the job processes it found;"
-                " any that cleared their environment may still be running"
+                " any that cleared their environment may still be running",
+                # Left to a recheck, idempotent work would first become Unknown, and page.
+                process_exited=_has_left_no_process(self._record),
             )
         if record.trouble:
             raise OutcomeUnknown(record.trouble, alive=record.alive)
@@ -346,6 +363,16 @@ async def _kill_orphans(run_id: str, attempt: int, limits: Limits) -> None:
         alive = host.find_by_environment(run_id, attempt)
         for each in alive if loop.time() >= kill_at_s else ():
             host.send_signal(each.key, SIGKILL)
+
+
+def _has_left_no_process(record: Record) -> bool:
+    """Return whether a command of this boot has definitely exited, and a scan finds no other process of it."""
+    if record.command is None or not host.is_exit_confirmed(record.command, record.pid_namespace):
+        return False
+    try:
+        return not host.find_related(record.run_id, record.attempt, keeper=None, leader=record.command)
+    except OSError:
+        return False
 
 
 def _attribute_stop(record: Record, *, is_cancelled: bool) -> Record:

@@ -4,7 +4,16 @@ from collections.abc import Collection, Mapping
 from typing import Final
 
 from fencepost.worker.capability import LaunchCapability
-from fencepost.worker.engine.base import Engine, HostEngine, Liveness, Locator, ReceiptIssuer, Work, WorkRef
+from fencepost.worker.engine.base import (
+    Engine,
+    ExitWitness,
+    HostEngine,
+    Liveness,
+    Locator,
+    ReceiptIssuer,
+    Work,
+    WorkRef,
+)
 from fencepost.worker.engine.container import Container
 from fencepost.worker.outcome import Outcome, Receipt
 from fencepost.worker.protocol import Claim, StreamName, TaskTarget, kind_of
@@ -65,6 +74,11 @@ class Engines:
         """Ask the work's engine whether it is still running. A kind without an engine yields no proof."""
         engine = self._engines.get(ref.kind)
         return Liveness(_UNSUPPORTED_KIND, alive=False) if engine is None else engine.check_liveness(ref)
+
+    def has_main_process_exited(self, ref: WorkRef) -> bool:
+        """Ask the engine of `ref.kind`, if it is a `base.ExitWitness`."""
+        engine = self._engines.get(ref.kind)
+        return isinstance(engine, ExitWitness) and engine.has_main_process_exited(ref)
 
     def has_disk_space(self) -> bool:
         """Return whether the command engine has enough free disk space for more work."""

@@ -73,6 +73,20 @@ def is_in_host_pid_namespace() -> bool:
         return not IS_LINUX
 
 
+def pid_namespace() -> str:
+    """Name the namespace of the PIDs that this process sees; "" if /proc shows another, or shifts start times.
+
+    Within a boot, the kernel reuses a name only after every process of its earlier namespace has exited.
+    """
+    offsets = _PROC / "self/timens_offsets"
+    try:
+        is_shifted = offsets.exists() and any(digit in "123456789" for digit in offsets.read_text())
+        is_own = (_PROC / "self").readlink().name == str(os.getpid())
+        return str((_PROC / "self/ns/pid").stat().st_ino) if is_own and not is_shifted else ""
+    except OSError:
+        return ""
+
+
 def machine() -> str | None:
     """Return this machine's identity: its machine ID and hardware network addresses.
 
@@ -139,6 +153,23 @@ def has_exited(key: Key) -> bool:
     except OSError as fault:
         return not is_exhausted(fault)
     return not current.alive or current.key != key
+
+
+def is_exit_confirmed(key: Key, namespace: str) -> bool:
+    """Return whether a process of this boot, which was identified in that `pid_namespace`, has definitely exited.
+
+    Unlike `has_exited`, it also holds for another user's process, which /proc may hide.
+    """
+    if not namespace or namespace != pid_namespace():
+        return False
+    current = read_process(key[0])
+    if current is not None:
+        return current.key != key or not current.alive
+    try:
+        os.kill(key[0], 0)  # sends nothing
+    except OSError as fault:
+        return fault.errno == errno.ESRCH
+    return False
 
 
 def now_ticks() -> int:

@@ -10,6 +10,7 @@ on the standard library.
 """
 
 import ctypes
+import fcntl
 import gc
 import json
 import os
@@ -95,6 +96,9 @@ class Keeper:
         self._subreaper = libc.prctl(_PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0) == 0
         self._socket, self._file, self._limits, self._reset_signals = sock, file, limits, reset_signals
         self._boot, self._key = host.boot_id(), host.key_of(os.getpid())
+        self._namespace = host.pid_namespace()
+        with suppress(OSError):  # shows a worker in any container that a result may still come
+            fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
         self._spawn, self._start_timer = start, KillTimer()
         self._stop_requested = False
         self._count_oom_kills = partial(count_kills, find_counter())
@@ -116,7 +120,7 @@ class Keeper:
 
         A failed start is published as a refusal. A timer kills this keeper if the start outlasts the permit.
         """
-        record = Record(job.run_id, job.attempt, self._boot, self._key, job.started_ms)
+        record = Record(job.run_id, job.attempt, self._boot, self._key, job.started_ms, pid_namespace=self._namespace)
         streams: list[Stream] = []
         oom_kills = RecentKills(self._count_oom_kills, time.monotonic())
         try:

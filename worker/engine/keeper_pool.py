@@ -1,6 +1,7 @@
 """The worker's pool of keeper processes: creates them, assigns commands and reads their records."""
 
 import asyncio
+import fcntl
 import os
 import socket
 import tempfile
@@ -194,6 +195,16 @@ class KeeperPool:
         path, record = self._detached.get((run_id, attempt), (None, None))
         return record if path is None else read_record(path) or record
 
+    def may_have_result(self, run_id: str, attempt: int) -> bool:
+        """Return whether the keeper of a `detached_record` has recorded a result, or is alive and still may."""
+        path, _ = self._detached.get((run_id, attempt), (None, None))
+        if path is None:
+            return False
+        if _is_locked(path):  # checked first: a dead keeper's record cannot change
+            return True
+        record = read_record(path)
+        return record is not None and record.is_final
+
     def delete_record(self, run_id: str, attempt: int) -> None:
         """Delete an attempt's leftover record, if any."""
         path, _ = self._detached.pop((run_id, attempt), (None, None))
@@ -277,6 +288,16 @@ class KeeperPool:
         keeper = OwnKeeper(ours, Path(name), server, self.recycle)
         self._own.add(keeper)
         return keeper
+
+
+def _is_locked(path: Path) -> bool:
+    """Return whether a keeper is seen to hold its record file."""
+    try:
+        with path.open("rb") as file:
+            fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
+    except OSError as fault:
+        return isinstance(fault, BlockingIOError)
+    return False
 
 
 def read_record(path: Path) -> Record | None:

@@ -61,10 +61,8 @@ def _may_enter_other_containers() -> bool:
 
 def _is_proc_reliable() -> bool:
     """Return whether /proc shows this namespace, hides no process, and does not shift start times."""
-    offsets = Path("/proc/self/timens_offsets")
-    is_shifted = offsets.exists() and re.search(r"[1-9]", offsets.read_text())
     is_partial = "hidepid=" in Path("/proc/self/mountinfo").read_text(errors="replace")
-    return Path("/proc/self").readlink().name == str(os.getpid()) and not is_shifted and not is_partial
+    return bool(host.pid_namespace()) and not is_partial
 
 
 def _inode(kind: str) -> int:

@@ -1,8 +1,10 @@
-"""Confirms that the process which called an in-process task has exited.
+"""Confirms that the process which called a task has exited.
 
-That process holds a lock on one byte of its ledger's directory, and each receipt names the lock. The kernel drops it
-only once the last thread is gone. Unlike a PID, it means the same in every container, and is not reused. Unlike the
-ledger's lock, it is not released when a worker fails inside a process that lives on.
+That process holds a lock on one byte of a directory. A worker locks its ledger's directory, and names the lock in each
+receipt. An isolated task locks its output directory, and names the lock in a file there.
+
+The kernel drops a lock only once the last thread is gone. Unlike a PID, it means the same in every container, and is
+not reused. Unlike the ledger's lock, it is not released when a worker fails inside a process that lives on.
 
 It says nothing about the task's subprocesses, so it is no proof of stop (`ledger/recovery.py`).
 """
@@ -19,13 +21,14 @@ from fencepost.worker.engine import forks, host
 
 _FLOCK: Final = struct.Struct("hhqqi0q")  # the type, whence, start, length and PID of fcntl(2)
 _OPEN_FLAGS: Final = os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC
+NAME_FILE: Final = "process_lock"
 
 _held: Final[dict["ProcessLock", int]] = {}
 """The descriptor of each lock. It keeps the object alive, so that a forked child closes its copy."""
 
 
 class ProcessLock:
-    """This process's lock in a ledger's directory.
+    """This process's lock in a directory.
 
     Attributes:
         name: the directory's identity and the byte; "" while the lock is not held.
@@ -56,12 +59,35 @@ class ProcessLock:
             os.close(descriptor)
 
 
+def hold_for_task(folder: Path) -> None:
+    """Lock an isolated task's directory until this process exits. If that fails, `has_task_exited` stays False."""
+    lock = ProcessLock(folder)
+    lock.acquire()
+    if not lock.name:
+        return
+    with suppress(OSError):
+        # A task that calls exec is still running.
+        os.set_inheritable(_held[lock], True)  # noqa: FBT003 - positional-only
+        (folder / NAME_FILE).write_bytes(f"{lock.name}\n".encode())
+
+
+def has_task_exited(folder: Path) -> bool:
+    """Return whether the process that called `hold_for_task` has definitely exited."""
+    try:
+        line = (folder / NAME_FILE).read_bytes().decode("ascii", errors="replace")
+    except OSError:
+        return False
+    # A partly written name would denote another byte, which is free.
+    is_complete = line.endswith("\n")
+    return is_complete and has_holder_exited(folder, line.removesuffix("\n"))
+
+
 def has_holder_exited(folder: Path, name: str) -> bool:
     """Return whether the kernel that granted the named lock confirms that nobody holds it. False proves nothing."""
     directory, _, offset = name.rpartition("/")
     if not host.IS_LINUX or not offset.isdecimal():
         return False
-    with suppress(OSError):
+    with suppress(OSError, ValueError, struct.error):  # the last two for an offset that is out of range
         descriptor = os.open(folder, _OPEN_FLAGS)
         try:
             if _identify(descriptor) != directory:

@@ -105,6 +105,7 @@ class Record:
         shutdown: a shutdown stopped the command. The keeper sets it if the init system's SIGTERM preceded the exit, and
             the worker if its own stop request was not a cancellation.
         out_of_memory: the command died of SIGKILL when its cgroup counted an out-of-memory kill.
+        pid_namespace: the `host.pid_namespace` of `keeper` and `command`; "" if it is unknown.
     """
 
     run_id: str
@@ -128,6 +129,7 @@ class Record:
     output_error: str = ""
     shutdown: bool = False
     out_of_memory: bool = False
+    pid_namespace: str = ""
 
     @property
     def is_final(self) -> bool:

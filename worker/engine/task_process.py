@@ -18,7 +18,7 @@ from operator import attrgetter
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, NamedTuple, NoReturn, NotRequired, TypedDict
 
-from fencepost.worker.engine import forks, task_result
+from fencepost.worker.engine import forks, process_lock, task_result
 from fencepost.worker.engine.signature import signatures
 from fencepost.worker.engine.task_exit import TaskExit
 from fencepost.worker.engine.task_hooks import call_async, call_blocking
@@ -94,6 +94,7 @@ def main(folder: str) -> NoReturn:
     IN_TASK_PROCESS.set()
     faulthandler.enable()
     forks.reset_signals_in_children()
+    process_lock.hold_for_task(Path(folder))
     request: Request = json.loads(Path(folder, REQUEST).read_bytes())
     run = _build_run(request)
     try:

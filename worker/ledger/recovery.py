@@ -24,7 +24,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from fencepost.log import get_logger
-from fencepost.worker.engine.base import Engine, HostEngine, Liveness, Work, WorkRef
+from fencepost.worker.engine.base import Engine, ExitWitness, HostEngine, Liveness, Work, WorkRef
 from fencepost.worker.engine.engines import ISOLATED_TASK
 from fencepost.worker.engine.outcome_table import RESULTS, Ending
 from fencepost.worker.ledger.ledger import Key
@@ -46,6 +46,7 @@ _CGROUP_EMPTY_WITHOUT_PROOF: Final = (
     "; the previous worker's cgroup is empty, which is no proof: a process can leave it, for example with su or sudo -i"
 )
 _NAMESPACE_NOT_CLEAR: Final = "; there is no proof of its stop while another process in this PID namespace, such as a sidecar's, could be part of it"
+_PROCESS_EXITED: Final = "its main process has exited, but work that it started may still be running"
 _SENDER_EXITED: Final = "the sending worker exited, so the request is no longer in flight and cannot start"
 _IN_ANOTHER_CONTAINER: Final = Liveness(
     "it ran in another container, whose processes this worker cannot see; it stops when that container exits",
@@ -152,7 +153,19 @@ def _describe_loss(row: LedgerRow, engine: Engine, *, is_hidden: bool) -> MarkLo
     if row.stop_noted_ms is not None:
         phase += "; a stop had been requested"
     evidence = f"{phase}; {liveness.description}"
-    return MarkLost(evidence, alive=liveness.alive, quiet=liveness.quiet, process_exited=liveness.process_exited)
+    return MarkLost(evidence, alive=liveness.alive, quiet=liveness.quiet, process_exited=_has_exited(row, engine))
+
+
+def _has_exited(row: LedgerRow, engine: Engine) -> bool:
+    """Return whether the work's main process has definitely exited, and the engine finds no other process of it.
+
+    That is no proof of stop, because a subprocess may survive unseen. It only lets idempotent work be retried.
+    """
+    ref = work_ref(row)
+    if not isinstance(engine, ExitWitness) or not engine.has_main_process_exited(ref):
+        return False
+    # The scan comes second, so that the main process cannot start another one after it.
+    return not engine.check_liveness(ref).alive
 
 
 def _is_in_another_container(row: LedgerRow, host: Host | None) -> bool:
@@ -311,18 +324,23 @@ def recheck_lost(
     if shared_proof is not None and row.kind in _RUNS_ON_HOST:
         proof = f"another instance confirms that {shared_proof}, so the job is not running and cannot start"
         return _mark_stopped(proof, row.evidence)
-    return _recheck_process_exit(row, engine) or _recheck_liveness(row, engine, host, scan_processes=scan_processes)
+    return _recheck_processes(row, engine, host, scan_processes=scan_processes)
 
 
-def _recheck_process_exit(row: LedgerRow, engine: HostEngine) -> MarkLost | None:
-    """Return the command that records the exit of an in-process task's process, once that can be confirmed.
+def _recheck_processes(
+    row: LedgerRow, engine: HostEngine, host: Host | None, *, scan_processes: bool
+) -> MarkLost | None:
+    """Return the command that records the exit of the main process, or else any change of `alive`.
 
-    The command is no proof of stop, because the task's subprocesses may survive. The caller excludes quiet rows.
+    The command is no proof of stop. The caller excludes quiet rows.
     """
-    if row.process_exited or row.receipt is None or not row.receipt.process_lock:
-        return None
-    liveness = engine.check_liveness(work_ref(row))
-    return MarkLost(liveness.description, process_exited=True) if liveness.process_exited else None
+    update = _recheck_liveness(row, engine, host, scan_processes=scan_processes)
+    # A command's survivor would cause a scan at every check. An in-process task's check has no scan.
+    awaits_scan = row.kind == "command" and row.alive and not scan_processes
+    if row.process_exited or awaits_scan or not _has_exited(row, engine):
+        return update
+    evidence = f"{_PROCESS_EXITED}; before that: {row.evidence}" if update is None else update.evidence
+    return MarkLost(evidence, process_exited=True)
 
 
 def _recheck_liveness(
@@ -441,4 +459,5 @@ def work_ref(row: LedgerRow) -> WorkRef:
         consumed_ms=row.consumed_ms,
         stop_requested=row.stop_noted_ms is not None,
         process_lock=row.receipt.process_lock if row.receipt is not None else "",
+        pid_namespace=row.receipt.pid_namespace if row.receipt is not None else "",
     )

@@ -78,8 +78,7 @@ class LedgerRow(Struct, frozen=True, kw_only=True, omit_defaults=True):
         history: observations that a pod's final status may no longer show, by subject. Reported if it has no result.
         fingerprint: only in a compact row, a checksum of the original binding.
         offered: it was reserved for an offer, and the cluster is not known to have a permit for it.
-        process_exited: the process that ran this lost in-process task, or reserved this unconsumed row, has exited.
-            That is no proof of stop.
+        process_exited: as in `protocol.CannotTell`. That is no proof of stop.
     """
 
     binding: Binding

@@ -389,9 +389,9 @@ class CannotTell(Report, frozen=True, tag="cannot_tell", kw_only=True):
 
     Attributes:
         alive: the worker last saw the job's processes running.
-        process_exited: the process that ran this in-process task, or that never consumed the permit, has exited. A
-            task's subprocesses and remote work may still be running, so this is no proof of a stop. Before cluster
-            version 8 this is ignored.
+        process_exited: the main process of this task or command has exited, or the worker process that never consumed
+            the permit has. Subprocesses and remote work may still be running, so this is no proof of a stop. It is
+            ignored before cluster version 8, and before version 9 for a launched command or a Cancelling attempt.
     """
 
     alive: bool = False

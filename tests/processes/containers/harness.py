@@ -67,8 +67,8 @@ class Site:
     def container(self, argv, pod=None):
         return Container(argv, self.folder, self.cluster.log("worker"), pod)
 
-    def start_jobs(self, engines):
-        self.cluster.apply("".join(map(schedule, engines)))
+    def start_jobs(self, engines, settings=""):
+        self.cluster.apply("".join(schedule(engine) + settings for engine in engines))
         for engine in engines:
             assert self.cluster.cli("trigger", f"test/{engine}").returncode == 0
         wait_for("every job to start", lambda: all(map(self.effects, engines)))
@@ -87,6 +87,10 @@ class Site:
     def run(self, engine):
         """Return the engine's oldest run."""
         return self.cluster.json("show", self.cluster.runs("--schedule", f"test/{engine}")[-1]["run_id"])
+
+    def wait_for_attempts(self, engine, count):
+        wait_for(f"{count} starts of {engine}", lambda: self.effects(engine).count("start") == count)
+        return self.run(engine)
 
     def wait_for_state(self, engine, *states):
         return wait_for(f"{engine} to be {states}", lambda: (run := self.run(engine))["state"] in states and run)
