@@ -217,8 +217,10 @@ def read_view(db: sqlite3.Connection, query: TurnQuery, memory: CheckpointCache)
     planned = query.scopes.read(db, query.now_ms) if workers.first else frozenset()
     running = representative_attempts(by_worker, finishing, query.contact_of)
     demand = cache(partial(slot_demand, planned, running, query.contact_of))
-    found, scan_cursors, delivery_cursor = _find_work(db, query, _NO_WORKERS if head.frozen else workers, pools, demand)
-    notifications, notification_cursors = _find_notifications(db, query, with_reserve, pools)
+    history = partial(_history, db, query, by_worker)
+    takers = _NO_WORKERS if head.frozen else workers
+    found, scan_cursors, delivery_cursor = _find_work(db, query, takers, pools, demand, history)
+    notifications, notification_cursors = _find_notifications(db, query, with_reserve, pools, history)
     claimable = _merge_scans(notifications, found)
     following = _survey(db, query)
     slots = FreeSlots(planned, workers.first, pools, found)
@@ -249,7 +251,7 @@ def read_view(db: sqlite3.Connection, query: TurnQuery, memory: CheckpointCache)
         drafts=read_drafts(db, [each.run_id for each in claimable if each.lane == Lane.NOTIFICATION]),
         jobs=due_jobs,
         expired=_scan_retention(db, query),
-        rejections=_history(db, query).rejections(query.refusals) if query.refusals else {},
+        rejections=history().rejections(query.refusals) if query.refusals else {},
         paced=tuple(query.paced),
         submitted=submitted,
         following=following,
@@ -292,9 +294,14 @@ def _expired_claims(db: sqlite3.Connection, query: TurnQuery, attempts: Iterable
     ]
 
 
-def _history(db: sqlite3.Connection, query: TurnQuery) -> AttemptHistory:
+def _history(db: sqlite3.Connection, query: TurnQuery, by_worker: AttemptsByWorker) -> AttemptHistory:
     return AttemptHistory(
-        db, query.connected, query.now_ms, awaits_workers=query.awaits_workers, overdue_ms=query.retry_overdue_ms
+        db,
+        query.connected,
+        by_worker,
+        query.now_ms,
+        awaits_workers=query.awaits_workers,
+        overdue_ms=query.retry_overdue_ms,
     )
 
 
@@ -303,8 +310,10 @@ def _versions(db: sqlite3.Connection, query: TurnQuery) -> TaskVersions:
     return TaskVersions(query.connected, is_excluded, awaits_workers=query.awaits_workers)
 
 
-def _support(db: sqlite3.Connection, query: TurnQuery, workers: CapacitySample) -> TargetSupport:
-    return TargetSupport(db, workers, _history(db, query), _versions(db, query), query.clocks_ms)
+def _support(
+    db: sqlite3.Connection, query: TurnQuery, workers: CapacitySample, history: AttemptHistory
+) -> TargetSupport:
+    return TargetSupport(db, workers, history, _versions(db, query), query.clocks_ms)
 
 
 def _find_work(
@@ -313,11 +322,12 @@ def _find_work(
     workers: CapacitySample,
     pools: Mapping[str, Pool],
     demand: Callable[[], SlotDemand],
+    history: Callable[[], AttemptHistory],
 ) -> tuple[list[Claimable], Mapping[Kind, ScanCursor], EndpointKey | None]:
     """Return the ready runs of schedules and jobs for which these workers have a slot, and the next cursors."""
     if not (capacities := workers.first) or not (waiting := queries.waiting_pools(db)):
         return [], query.scan_cursors, query.delivery_cursor
-    scan, support = Scan(db, query.now_ms, query.set_aside), _support(db, query, workers)
+    scan, support = Scan(db, query.now_ms, query.set_aside), _support(db, query, workers, history())
     pools = {name: pools[name] for name in waiting}
     wanted = partial(_demand, query, support, lanes=_WORK, reservations=Reservations(demand, pools, capacities))
     found: list[Claimable] = []
@@ -347,13 +357,17 @@ def _demand(
 
 
 def _find_notifications(
-    db: sqlite3.Connection, query: TurnQuery, workers: CapacitySample, pools: Mapping[str, Pool]
+    db: sqlite3.Connection,
+    query: TurnQuery,
+    workers: CapacitySample,
+    pools: Mapping[str, Pool],
+    history: Callable[[], AttemptHistory],
 ) -> tuple[list[Claimable], NotificationCursors]:
     """Return the ready notifications that these workers can take, also during a freeze, and the next cursors."""
     if not (capacities := workers.first):
         return [], query.notification_cursors
     exempt = Feature.EXEMPT_NOTIFICATIONS.is_in(query.cluster_version)
-    scan, support = Scan(db, query.now_ms, query.set_aside), _support(db, query, workers)
+    scan, support = Scan(db, query.now_ms, query.set_aside), _support(db, query, workers, history())
     commands, hooks = notification_filters(capacities, pools, exempt=exempt)
     cursor, after = query.notification_cursors
     demand = partial(_demand, query, support, lanes=ONLY_NOTIFICATIONS, exempt=exempt)

@@ -41,6 +41,7 @@ class WorkerCapacity:
         reserve: further slots, for exempt notifications.
         count: how many interchangeable workers it stands for when free slots are added up (`capacity_sample`).
         is_drained: it gets a notification only if no other worker can take it.
+        has_new_suspect: this turn has assigned it a run that was lost twice in a row.
     """
 
     contact: Contact
@@ -49,6 +50,7 @@ class WorkerCapacity:
     reserve: int = 0
     count: int = 1
     is_drained: bool = False
+    has_new_suspect: bool = False
 
     def free_for(self, kind: Kind, pool: str, *, exempt: bool = False) -> int:
         """Return the free slots for a kind and pool; zero or less means none."""
@@ -259,6 +261,7 @@ def assign_runs(
         if (chosen := _choose_preferring(requester, run, remaining, workers)) is None:
             return False
         chosen.occupy_slot(run.kind, run.pool, exempt=run.exempt)
+        chosen.has_new_suspect |= run.is_suspect
         sending[run.namespace, run.endpoint] += 1
         if pool is not None:
             workers.holders_for(chosen.contact, run.kind, run.pool).take(run.namespace)
@@ -303,6 +306,8 @@ def _choose_worker(
         for each in remaining
         if (free := each.free_for(kind, pool, exempt=candidate.exempt)) > 0 and can_run(each.contact, candidate)
     ]
+    if candidate.is_suspect:
+        eligible = [one for one in eligible if not one[1].has_new_suspect]
     if candidate.exempt:
         eligible = [one for one in eligible if not one[1].is_drained] or eligible
     for worker in candidate.failed_on:
@@ -335,6 +340,8 @@ def _namespace_queues(
 def can_run(contact: Contact, candidate: Claimable) -> bool:
     """Return whether the worker supports the run's target and serves its pool and namespace, ignoring slots."""
     if contact.worker in candidate.avoided:
+        return False
+    if contact.worker in candidate.occupied:
         return False
     if not candidate.extensions <= contact.extensions:
         return False

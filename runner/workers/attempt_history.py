@@ -17,8 +17,10 @@ from fencepost.runner.checkpoint.states.attempt_commands import NOT_CONSUMED, RE
 from fencepost.runner.checkpoint.states.attempt_numbers import find_attempt
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.claimable import Claimable
+from fencepost.runner.checkpoint.tables.open_attempts import AttemptsByWorker
 from fencepost.runner.workers.assignment import can_run, claimable_with
 from fencepost.runner.workers.contact import AttemptKey, Contact
+from fencepost.runner.workers.repeated_losses import was_lost_twice, workers_with_suspects
 from fencepost.worker.protocol import Finish
 from fencepost.worker.protocol.kinds import TARGET_KINDS
 
@@ -40,6 +42,7 @@ class AttemptHistory:
         self,
         db: sqlite3.Connection,
         connected: Collection[Contact],
+        by_worker: AttemptsByWorker,
         now_ms: int,
         *,
         awaits_workers: bool,
@@ -55,6 +58,7 @@ class AttemptHistory:
         self._wait_ms = now_ms - overdue_ms
         self.describe_fleet = cache(self._describe_fleet)
         self._attempts = cache(partial(queries.attempts, db))
+        self.workers_with_suspects = cache(partial(workers_with_suspects, by_worker, self._attempts))
         self._is_excluded = cache(partial(queries.is_drained_or_retired, db))
 
     def with_history(self, run: Claimable) -> Claimable:
@@ -87,6 +91,12 @@ class AttemptHistory:
         untried = [each for each in self._connected if each.worker not in workers and self._may_take(each, run)]
         awaited = {each.worker for each in [one for one in untried if one.host not in hosts] or untried}
         return replace(run, avoided=frozenset(each.worker for each in self._connected) - awaited) if awaited else run
+
+    def with_losses(self, run: Claimable) -> Claimable:
+        """Return the run with `is_suspect` and `occupied` filled in."""
+        if run.attempt == 1 or TARGET_KINDS[run.kind].is_delivery or not was_lost_twice(self._attempts(run.run_id)):
+            return run
+        return replace(run, is_suspect=True, occupied=self.workers_with_suspects())
 
     def avoids_until_ms(self, ready_ms: int) -> int:
         """Return when a retry that was due at this time stops waiting for another worker."""

@@ -114,7 +114,8 @@ class TargetSupport:
     def with_routing(self, run: Claimable) -> Claimable:
         """Return the run with the workers and versions that it avoids."""
         run = self._versions.with_preference(self.history.with_history(run))
-        return self.history.with_avoided(run)  # last, so that it waits only for a worker that meets the others
+        run = self.history.with_avoided(run)  # after those, so that it waits only for a worker that meets them
+        return self.history.with_losses(run)
 
     def early_until_ms(self, run: Claimable) -> int | None:
         """Return the run's due time if the clocks are behind it."""
@@ -161,6 +162,7 @@ class FreeWorkers:
             return routed
         causes.needs.add(run.needs or "")
         causes.routed.add(run.needs or "")
+        causes.has_suspects |= routed.is_suspect
         if routed.needs_particular_workers:
             causes.workers.update(support.history.awaited(routed))
         return Obstacle(support.history.avoids_until_ms(ready_ms) if routed.avoided else None)
@@ -188,6 +190,7 @@ class FreeWorkers:
             accepted,
             awaited or None,
             self._support.history.describe_fleet(frozenset(causes.routed)) if causes.routed else None,
+            self._support.history.workers_with_suspects() if causes.has_suspects else None,
         )
 
     def unused_by(self, runs: Sequence[Claimable]) -> "FreeWorkers | None":

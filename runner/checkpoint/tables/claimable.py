@@ -119,6 +119,8 @@ class Claimable(Struct, frozen=True, gc=False):
         avoided: the workers that may not take it yet, because it waits for one on which it has not failed.
         rejected_by: the code versions to avoid, because they refused it.
         worse_forms: the signatures to avoid, because another fits its arguments better.
+        is_suspect: it was lost twice in a row, so it may be what kills its workers (`workers.repeated_losses`).
+        occupied: the workers that may not take it, because they have another suspect.
     """
 
     run_id: str
@@ -140,6 +142,8 @@ class Claimable(Struct, frozen=True, gc=False):
     avoided: frozenset[str] = frozenset()
     rejected_by: frozenset[str] = frozenset()
     worse_forms: frozenset[TaskForm] = frozenset()
+    is_suspect: bool = False
+    occupied: frozenset[str] = frozenset()
 
     @property
     def kind(self) -> Kind:
@@ -149,7 +153,7 @@ class Claimable(Struct, frozen=True, gc=False):
     @property
     def needs_particular_workers(self) -> bool:
         """Whether its earlier attempts rule out some workers that could otherwise take it."""
-        return bool(self.avoided or self.rejected_by)
+        return bool(self.avoided or self.rejected_by or self.occupied)
 
 
 class Takers(Protocol):

@@ -73,16 +73,18 @@ class Causes:
         routed: those of runs that wait for better workers, and so depend on all connected ones.
         workers: the workers for which such runs wait.
         held: the IDs of schedules whose own change can free their runs, such as held ones.
+        has_suspects: runs wait for a worker to finish another that was lost twice in a row.
     """
 
     needs: set[str] = field(default_factory=set)
     routed: set[str] = field(default_factory=set)
     workers: set[str] = field(default_factory=set)
     held: set[str] = field(default_factory=set)
+    has_suspects: bool = False
 
     def __len__(self) -> int:
         """Count the causes that an audience describes."""
-        return len(self.needs) + len(self.routed) + len(self.workers)
+        return len(self.needs) + len(self.routed) + len(self.workers) + self.has_suspects
 
 
 def after(position: Position) -> Position:
