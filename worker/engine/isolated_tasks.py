@@ -19,6 +19,7 @@ from fencepost.worker.engine.command import CommandEngine, CommandWork, command_
 from fencepost.worker.engine.fork_server import command_server_argv
 from fencepost.worker.engine.outcome_table import Ending, StopCause, apply_verdict
 from fencepost.worker.engine.output_folder import OutputFolder
+from fencepost.worker.engine.process_lock import has_task_exited
 from fencepost.worker.engine.record import UNSTOPPED, Record
 from fencepost.worker.engine.retry_warnings import warn_of_stop_check, warn_of_undeclared_list
 from fencepost.worker.engine.signature import Signature
@@ -167,6 +168,14 @@ class IsolatedTaskEngine:
     def check_liveness(self, ref: WorkRef) -> Liveness:
         """Report which processes of the attempt are alive (see `base.Engine`)."""
         return self._commands.check_liveness(ref)
+
+    def has_main_process_exited(self, ref: WorkRef) -> bool:
+        """Check the task's PID as for a command, or else its own lock (see `base.ExitWitness`)."""
+        if self._commands.has_main_process_exited(ref):
+            return True
+        if self._commands.may_have_result(ref):
+            return False
+        return has_task_exited(self._output.directory(ref.run_id, ref.attempt))
 
     def _write_request(self, claim: Claim, target: TaskTarget, run: task_log.AttemptName, folder: Path) -> None:
         """Validate the arguments and create the task's request and marker files, unless the request exists. Raises Refused."""

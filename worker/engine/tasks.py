@@ -160,8 +160,11 @@ class TaskEngine:
             f"process {process} exited, which stopped the task{cause}; work that the task started in other processes"
             " or over the network may still be running",
             alive=False,
-            process_exited=has_holder_exited(self._data_dir, ref.process_lock),
         )
+
+    def has_main_process_exited(self, ref: WorkRef) -> bool:
+        """Check the lock of the worker process that made the call (see `base.ExitWitness`)."""
+        return has_holder_exited(self._data_dir, ref.process_lock)
 
     def has_disk_space(self) -> bool:
         """Return whether the data directory has enough free space for more work, and log when that changes."""
