@@ -120,7 +120,7 @@ def overdue_attempt_ops(
             case AttemptState.CANCELLING if not attempt.unresolved:
                 reason = _silence_reason(contact, served_s, silence_s) or _replaced_reason(attempt, contact)
                 reason = reason or _stop_overdue_reason(attempt, contact, waited_s, served_s, timing)
-                if reason is not None:
+                if reason is not None and not _awaits_successor(attempt, contact, reason, waited_s, timing):
                     ops.append(_lose_op(attempt, reason, contact))
             case _:
                 pass
@@ -233,7 +233,7 @@ def _replaced_reason(attempt: Attempt, contact: Contact | None) -> str | None:
 
 
 def _awaits_successor(attempt: Attempt, contact: Contact | None, reason: str, waited_s: float, timing: Timing) -> bool:
-    """Whether a restarted worker is about to report on idempotent work, which may then be retried at once.
+    """Whether a restarted worker is about to report on idempotent work, which may then be Quiesced at once.
 
     Its first poll can overtake that report. Declaring the attempt lost in between would raise the event `unknown`.
     """

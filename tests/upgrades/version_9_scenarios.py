@@ -9,7 +9,7 @@ from fencepost.runner.checkpoint.ops.attempt_ops import LoseOp
 from fencepost.runner.checkpoint.ops.schedule_ops import Backfill
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.schedule_spec import After, Retry
-from fencepost.worker.protocol import CommandTarget
+from fencepost.worker.protocol import Accept, CannotTell, CommandTarget, TaskTarget
 from tests.support.checkpoint import spec, webhook_checkpoint
 from tests.upgrades.scenario_steps import launch
 
@@ -31,6 +31,17 @@ def unsuccessful_backfill_before_a_chain(outcome):
         driver.do(LoseOp(run_id=run_id, attempt=n, why="worker_out_of_contact"))
 
 
+def exit_of_a_main_process(kind, is_cancelled):
+    target = CommandTarget(("report",)) if kind == "command" else TaskTarget("report")
+    driver = webhook_checkpoint(spec(target=target, idempotent=True, on_unknown="prove", retry=Retry(3)))
+    run_id = driver.admitted()
+    driver.report(Accept, run_id, execution_id="e1", started_ms=driver.now_ms)
+    if is_cancelled:
+        driver.cancel(run_id)
+    driver.report(CannotTell, run_id, process_exited=True)
+
+
 SCENARIOS = {
+    exit_of_a_main_process: product(("command", "task"), (False, True)),
     unsuccessful_backfill_before_a_chain: product(("failed", "released")),
 }

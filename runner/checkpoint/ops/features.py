@@ -231,3 +231,5 @@ class Feature(Enum):
     """A failure is recorded for all required work down a chain that a success would start, however new that work is."""
     MARKS = 9
     """An offered rerun, redelivery or backfill has a mark, and is refused if its work has changed since."""
+    CONFIRMED_EXITS = 9
+    """The exit of its main process also finishes an idempotent command, and idempotent work that is Cancelling."""

@@ -159,6 +159,7 @@ _SAME_LEDGER = (Reason.LEDGER_DIFFERS, Reason.GENERATION_DIFFERS)
 """The report comes from a ledger that observed the work, and the cluster has not been restored since the claim."""
 _SAME_EXECUTION = (*_SAME_LEDGER, Reason.EXECUTION_DIFFERS)
 _SAME_INCARNATION = (*_SAME_LEDGER, Reason.INCARNATION_DIFFERS)
+_EXIT_GUARDS = (*_SAME_LEDGER, Reason.MAY_OVERLAP)
 _SAME_LEDGER_IN_ANY_GENERATION = (Reason.LEDGER_DIFFERS,)
 """For commands that only say whether the worker is following the work. These also count after a restore."""
 _LOSE_GUARDS = (Reason.MAY_BE_ANSWERED,)
@@ -229,8 +230,9 @@ MOVES: Final = MappingProxyType[Pair, Rule](
         (_ACCEPTED, Quiet): Transition((_UNKNOWN, _QUIESCED, _FAILED), _SAME_LEDGER),
         (_UNKNOWN, Quiet): Transition((_QUIESCED,), (*_SAME_LEDGER, Reason.HELD)),
         (_CANCELLING, Quiet): Transition((_CANCELLED,), _SAME_LEDGER),
-        # Weaker evidence, for idempotent tasks. Cancelling has no row, because Cancelled promises that nothing runs.
-        (_UNKNOWN, ConfirmExit): Transition((_QUIESCED,), (*_SAME_LEDGER, Reason.MAY_OVERLAP)),
+        # Weaker evidence, for idempotent work. It never gives Cancelled, which promises that nothing runs.
+        (_UNKNOWN, ConfirmExit): Transition((_QUIESCED,), _EXIT_GUARDS),
+        (_CANCELLING, ConfirmExit): Transition((_QUIESCED,), _EXIT_GUARDS),
         # An attestation is neither a result nor a worker's confirmation, so it never gives Failed or Cancelled.
         (_UNKNOWN, Attest): Transition((_QUIESCED,), _ATTEST_GUARDS),
         (_CANCELLING, Attest): Transition((_QUIESCED,), _ATTEST_GUARDS),

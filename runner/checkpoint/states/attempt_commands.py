@@ -125,9 +125,9 @@ class Resume(Struct, frozen=True, gc=False):
 
 
 class ConfirmExit(Struct, frozen=True, gc=False):
-    """A worker's successor has confirmed the exit of the process that ran an in-process task, or launched nothing.
+    """A worker has confirmed the exit of a task's or command's main process, or of a worker that launched nothing.
 
-    That is no proof of a stop, because the task's subprocesses and remote work may continue.
+    That is no proof of a stop, because the work's subprocesses and remote work may continue.
 
     Attributes:
         ledger: identity of that worker's ledger.

@@ -111,7 +111,9 @@ def with_effects(attempt: Attempt, state: AttemptState, command: Command, now_ms
         case Quiet():
             return _after_proof_of_stop(attempt, state, command, now_ms)
         case ConfirmExit():
-            return replace(attempt, state=state, reason=PROCESS_EXITED, ended_ms=now_ms, reported_status=GONE)
+            return replace(
+                attempt, state=state, reason=PROCESS_EXITED, unresolved=False, ended_ms=now_ms, reported_status=GONE
+            )
         case Fence():
             return replace(attempt, state=state, fenced=True, reason=command.why, ended_ms=now_ms)
         case Cancel():

@@ -271,11 +271,17 @@ def _proof_needs_attestation(request: Request[Quiet]) -> bool:
 
 
 def _overlap_is_not_harmless(request: Request[ConfirmExit]) -> bool:
-    """What the task started may outlive its process. Only idempotent work accepts that, and only under `prove`."""
+    """What the work started may outlive its main process. Only idempotent work accepts that, and only under `prove`."""
     facts, attempt = request.facts, request.attempt
-    # Other kinds of work survive their worker, which reports its exit for them only if it had not launched them.
-    ends_with_worker = attempt.kind == "task" or attempt.execution_id is None
-    return not (ends_with_worker and facts.idempotent and facts.accepts_host_proof)
+    if Feature.CONFIRMED_EXITS.is_in(facts.version):
+        has_main_process = TARGET_KINDS[attempt.kind].runs_on_host
+    elif attempt.state is AttemptState.CANCELLING:
+        return True
+    else:
+        has_main_process = attempt.kind == "task"
+    # For other kinds of work, a worker reports an exit only if it had not launched them.
+    is_covered = has_main_process or attempt.execution_id is None
+    return not (is_covered and facts.idempotent and facts.accepts_host_proof)
 
 
 def _worker_has_stopped_observing(request: Request[Resume]) -> bool:

@@ -159,7 +159,7 @@ def describe_report(report: Fact) -> Fact:
     if (report.code, report.reason) == ("quiet", "interrupted"):
         text = "the worker reported that the job was interrupted and has stopped"
     if (report.code, report.reason) == ("quiet", PROCESS_EXITED):
-        text = f"the worker confirmed that its earlier process has exited; {MAY_OVERLAP}"
+        text = f"the worker confirmed that the attempt's process has exited; {MAY_OVERLAP}"
     if report.attempt is not None and report.run_id is None:
         text += f" in attempt {report.attempt}, which the backup lacks"
     if report.same_ledger is not None:
@@ -184,7 +184,7 @@ def evidence_lines(attempt: Attempt) -> str:
         """Render a stored evidence line as a timestamp and version 1 text."""
         report = _with_poll_message(decode_report(line))
         if report.reason == PROCESS_EXITED:
-            report = replace(report, message=f"only the worker's process has exited; {MAY_OVERLAP}")
+            report = replace(report, message=f"only the attempt's own process has exited; {MAY_OVERLAP}")
         return f"{report.at} {legacy_text.report_line(report, is_delivery=attempt.is_delivery)}"
 
     return "\n".join(convert(line) if is_structured(line) else line for line in attempt.evidence.split("\n"))

@@ -18,8 +18,8 @@ GRID = """
 Claimed     again   grant     NotLaunched NotLaunched no         no        no             no        no         no         no        no         no       no       Unknown    no         no
 Admitted    no      regrant   exists      Cancelling  Accepted   Succeeded no             Failed    Admitted   Unknown    Unknown   Unknown    again    no       Unknown    Accepted   no
 Accepted    no      permitted exists      Cancelling  keep       Succeeded no             no        Accepted   Unknown    Unknown   Unknown    again    no       Unknown    Accepted   no
-Cancelling  no      permitted exists      again       Cancelling Succeeded Cancelled      Cancelled Cancelling Cancelling Cancelled Cancelling again    no       Cancelling Cancelling no
-unresolved  no      permitted exists      again       Cancelling Succeeded Cancelled      Cancelled Cancelling Cancelling Cancelled Cancelling again    Quiesced Cancelling Cancelling no
+Cancelling  no      permitted exists      again       Cancelling Succeeded Cancelled      Cancelled Cancelling Cancelling Cancelled Cancelling again    no       Cancelling Cancelling Quiesced
+unresolved  no      permitted exists      again       Cancelling Succeeded Cancelled      Cancelled Cancelling Cancelling Cancelled Cancelling again    Quiesced Cancelling Cancelling Quiesced
 Unknown     no      permitted exists      Cancelling  Unknown    Succeeded keep           Failed    keep       keep       keep      keep       Admitted Quiesced Unknown    Unknown    Quiesced
 Succeeded   no      permitted exists      no          keep       keep      keep           keep      keep       keep       keep      keep       no       no       no         no         no
 Failed      no      permitted exists      no          keep       keep      keep           keep      keep       keep       keep      keep       no       no       no         no         no

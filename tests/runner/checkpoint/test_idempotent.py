@@ -180,7 +180,7 @@ async def test_a_waiting_retry_outlasts_its_deadline_and_retention_and_obeys_hol
 
 @pytest.mark.parametrize(
     ("idempotent", "kind", "on_unknown"),
-    [(None, "task", "prove"), (False, "task", "prove"), (True, "task", "hold"), (True, "command", "prove")],
+    [(None, "task", "prove"), (False, "task", "prove"), (True, "task", "hold"), (True, "pod", "prove")],
 )
 async def test_the_exit_of_a_process_counts_for_no_other_work(idempotent, kind, on_unknown):
     site = await started(idempotent, kind, on_unknown=on_unknown)
@@ -216,7 +216,10 @@ async def test_an_exit_never_confirms_a_cancellation():
     site = await started(True)
     await site.post("/v1/cancel", {"run_id": site.run_id})
     site.exits()
-    assert site.states == ("Cancelling", "Cancelling")
+    assert site.states == STOPPED
+
+    site = await started(True)
+    await site.post("/v1/cancel", {"run_id": site.run_id})
     site.lose()
     assert "will_retry" not in await site.show()
     await site.attest()
