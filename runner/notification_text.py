@@ -9,7 +9,7 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from fencepost.conditions.titles import title_of
-from fencepost.models.wording import NOT_RETRIED
+from fencepost.models.wording import ISOLATE, NOT_RETRIED
 from fencepost.runner.checkpoint.ops.attempt_ops import RenderedNotification
 from fencepost.runner.checkpoint.ops.results import ConditionDetail, NotificationEvent
 from fencepost.runner.checkpoint.tables.event_queue import SUBJECT_TYPES, Entry, count_events
@@ -144,8 +144,22 @@ def _fits(draft: Draft) -> bool:
 
 def _entry_text(entry: Entry) -> str:
     """Return an event's text, preceded by the count of any that were folded into it."""
-    text = event_text(entry.event, entry.exception, will_retry=entry.will_retry, may_be_done=entry.may_be_done)
+    text = event_text(
+        entry.event,
+        entry.exception,
+        will_retry=entry.will_retry,
+        may_be_done=entry.may_be_done,
+        note=_exhaustion_note(entry),
+    )
     return _repeats_prefix(entry) + text
+
+
+def _exhaustion_note(entry: Entry) -> str:
+    """Name the run, because a condition's page can cover several."""
+    if not entry.is_exhausted:
+        return ""
+    note = f"Run {entry.event.run_id} ran out of attempts."
+    return f"{note} {ISOLATE}" if entry.needs_isolation else note
 
 
 def _repeats_prefix(entry: Entry) -> str:
@@ -156,7 +170,12 @@ def _repeats_prefix(entry: Entry) -> str:
 
 
 def event_text(
-    event: NotificationEvent, exception: str | None = None, *, will_retry: bool = False, may_be_done: bool = False
+    event: NotificationEvent,
+    exception: str | None = None,
+    *,
+    will_retry: bool = False,
+    may_be_done: bool = False,
+    note: str = "",
 ) -> str:
     """Return an event's headline, followed by any advice."""
     headline, advice = _headline_and_advice(event, exception)
@@ -166,7 +185,7 @@ def event_text(
         advice = f"{NOT_RETRIED} {advice}"
     # Retries can reorder chat messages, and a late "Resolved" must not pass for the present state.
     as_of = f"As of {format_timestamp(event.at_ms // 1000 * 1000)}." if event.kind == CONDITION else ""
-    return " ".join(filter(None, (f"{headline}.", advice, as_of, event.detail.link if event.detail else None)))
+    return " ".join(filter(None, (f"{headline}.", advice, note, as_of, event.detail.link if event.detail else None)))
 
 
 def _with_link(event: NotificationEvent, console_url: str) -> NotificationEvent:

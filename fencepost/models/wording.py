@@ -5,6 +5,10 @@ from typing import Final
 
 MAX_NAMED: Final = 5
 NOT_RETRIED: Final = "It was not retried, because the work is not idempotent and may have had its effect."
+ISOLATE: Final = (
+    "It was lost with its worker at least twice in a row, so the task may be killing the worker:"
+    ' declare it with `isolation="process"`.'
+)
 _TRACEBACK: Final = "Traceback (most recent call last):"
 
 

@@ -16,11 +16,12 @@ from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.event_queue import Entry
 from fencepost.runner.checkpoint.tables.notifications import Draft, drafts
 from fencepost.runner.checkpoint.tables.transaction import Commit
+from fencepost.runner.workers.repeated_losses import has_run_out_of_attempts, needs_isolation
 from fencepost.worker.protocol import INTERRUPTED
 
 
 def read_drafts(db: sqlite3.Connection, run_ids: Sequence[str]) -> dict[str, Draft]:
-    """Return `drafts`, with `will_retry` and `may_be_done` set in their entries."""
+    """Return `drafts`, with the facts about retries set in their entries."""
     return {
         run_id: replace(draft, entries=[_with_retry_facts(db, each) for each in draft.entries])
         for run_id, draft in drafts(db, run_ids).items()
@@ -28,7 +29,22 @@ def read_drafts(db: sqlite3.Connection, run_ids: Sequence[str]) -> dict[str, Dra
 
 
 def _with_retry_facts(db: sqlite3.Connection, entry: Entry) -> Entry:
+    entry = _with_exhaustion(db, entry)
     return replace(entry, will_retry=_will_retry(db, entry.event), may_be_done=_may_be_done(db, entry.event))
+
+
+def _with_exhaustion(db: sqlite3.Connection, entry: Entry) -> Entry:
+    """Mark the report of a problem whose run has used up its attempts without a result."""
+    event = entry.event
+    if event.run_id is None or event.is_over or event.kind == "recovered":
+        return entry
+    run = queries.run(db, event.run_id)
+    if run is None or run.state is not RunState.QUIESCED:
+        return entry
+    attempts = queries.attempts(db, run.run_id)
+    if not has_run_out_of_attempts(run, attempts):
+        return entry
+    return replace(entry, is_exhausted=True, needs_isolation=needs_isolation(attempts))
 
 
 def _may_be_done(db: sqlite3.Connection, event: NotificationEvent) -> bool:

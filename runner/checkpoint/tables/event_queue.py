@@ -53,6 +53,8 @@ class Entry(Struct, frozen=True, omit_defaults=True):
         exception: the class that a failed task raised. The owner adds it for rendering, and it is never stored.
         will_retry: its Unknown run is retried once it has stopped. Like `exception`, it is never stored.
         may_be_done: its Failed run is not idempotent, and may have had its effect. It is never stored either.
+        is_exhausted: its idempotent run is Quiesced, with no attempts left. It is never stored.
+        needs_isolation: that run kept dying with its worker's process. It is never stored.
     """
 
     event: NotificationEvent
@@ -61,6 +63,8 @@ class Entry(Struct, frozen=True, omit_defaults=True):
     exception: str | None = None
     will_retry: bool = False
     may_be_done: bool = False
+    is_exhausted: bool = False
+    needs_isolation: bool = False
 
     @property
     def topic(self) -> str:

@@ -10,6 +10,7 @@ from fencepost.manual import cite
 from fencepost.models.facts import Fact
 from fencepost.models.recovery_advice import COMMAND, IN_PROCESS, advice_for
 from fencepost.models.runs import WaitingForm
+from fencepost.models.wording import ISOLATE
 from fencepost.runner.checkpoint.apply.freeze import Freeze
 from fencepost.runner.checkpoint.records import Attempt, AttemptState, Pool, Run, RunState, Schedule
 from fencepost.runner.checkpoint.states.attempt import is_attestable, was_launched
@@ -23,6 +24,7 @@ from fencepost.runner.management.forms.advice import Advice
 from fencepost.runner.management.forms.blocked import pause_end
 from fencepost.runner.management.forms.fact_text import MAY_OVERLAP, loss_reason, report_sentence
 from fencepost.runner.management.forms.lost_work import is_reported_unlaunched
+from fencepost.runner.workers.repeated_losses import has_run_out_of_attempts, needs_isolation
 from fencepost.runner.workers.task_fit import TargetProblem
 from fencepost.worker.protocol import INTERRUPTED
 from fencepost.worker.protocol.kinds import TARGET_KINDS
@@ -59,7 +61,7 @@ def explain_uncertainty(run: Run, attempts: Sequence[Attempt], *, will_retry: bo
             for attempt in attempts
             if attempt.state is AttemptState.QUIESCED
             for text in _describe_quiesced(run, attempt, is_followed=_is_followed(run, attempt, attempts))
-        ]
+        ] + _describe_exhaustion(run, attempts)
     if all(attempt.released for attempt in uncertain):
         source = "job" if run.is_job else "schedule"
         action = "" if is_outstanding(run) or run.idempotent is False else " and needs no action"
@@ -112,6 +114,7 @@ def waiting_reason(
     problem: TargetProblem | None = None,
     shared: bool = False,
     is_retry: bool = False,
+    is_suspect: bool = False,
 ) -> WaitingForm | None:
     """Return what a Pending run waits for; None for any other run.
 
@@ -123,6 +126,7 @@ def waiting_reason(
         problem: why workers cannot run its target.
         shared: another namespace plans work for the same pool.
         is_retry: it may be waiting for a worker on which it has not failed.
+        is_suspect: it was lost twice in a row.
     """
     if run.state is not RunState.PENDING:
         return None
@@ -140,6 +144,8 @@ def waiting_reason(
         return WaitingForm("pool_full", f"a slot in pool {pool.name}: {pool.held} of {pool.limit} are in use")
     elsewhere = "; for a limited time, a retry waits for one on which it has not failed" if is_retry else ""
     summary = _describe_needed_worker(run, problem, shared=shared) + elsewhere
+    if is_suspect:
+        summary += "; it was lost twice in a row, and a worker runs only one such run at a time"
     is_stranded = problem is not None and problem.waits
     return WaitingForm("no_worker", summary, "fencepost status", stranded=is_stranded or UNSET)
 
@@ -179,6 +185,14 @@ def _is_followed(run: Run, quiesced: Attempt, attempts: Sequence[Attempt]) -> bo
     return is_waiting or any(was_launched(each) for each in attempts if each.n > quiesced.n)
 
 
+def _describe_exhaustion(run: Run, attempts: Sequence[Attempt]) -> list[str]:
+    """Return sentences on why idempotent work is no longer retried, if it has used up its attempts."""
+    if not has_run_out_of_attempts(run, attempts):
+        return []
+    exhausted = "The run ran out of attempts."
+    return [exhausted, ISOLATE] if needs_isolation(attempts) else [exhausted]
+
+
 def _describe_stop(attempt: Attempt) -> str:
     """Return a sentence on how the stop of a Quiesced attempt was established."""
     if attempt.reason == INTERRUPTED:
@@ -187,7 +201,8 @@ def _describe_stop(attempt: Attempt) -> str:
     if attempt.reason == PROCESS_EXITED and is_reported_unlaunched(attempt):
         return f"Attempt {attempt.n} never launched, because its worker's process exited first."
     if attempt.reason == PROCESS_EXITED:
-        return f"Attempt {attempt.n} ended with its worker's process; {MAY_OVERLAP}."
+        process = "its main process" if has_keeper(attempt) else "its worker's process"
+        return f"Attempt {attempt.n} ended with {process}; {MAY_OVERLAP}."
     proof = "its host proved this" if attempt.reason == PROVED_STOPPED else "recovery staff attested to this"
     return f"Attempt {attempt.n} has stopped: {proof}."
 
