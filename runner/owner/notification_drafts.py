@@ -11,7 +11,7 @@ from fencepost.runner.checkpoint.ops import VERSION
 from fencepost.runner.checkpoint.ops.results import NotificationEvent
 from fencepost.runner.checkpoint.records import RunState
 from fencepost.runner.checkpoint.states.completion import is_declared_permanent
-from fencepost.runner.checkpoint.states.repeats import may_have_had_effect
+from fencepost.runner.checkpoint.states.repeats import has_outdated_request, ran_without_asking
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.event_queue import Entry
 from fencepost.runner.checkpoint.tables.notifications import Draft, drafts
@@ -57,7 +57,8 @@ def _may_be_done(db: sqlite3.Connection, event: NotificationEvent) -> bool:
     attempts = queries.attempts(db, run.run_id)
     if is_declared_permanent(run, attempts):
         return False  # the task itself ruled out a retry
-    return any(may_have_had_effect(repeat_policy(run), each) for each in attempts if each.n > run.reopened_after)
+    policy, current = repeat_policy(run), [each for each in attempts if each.n > run.reopened_after]
+    return any(ran_without_asking(policy, each) or has_outdated_request(policy, each) for each in current)
 
 
 def _will_retry(db: sqlite3.Connection, event: NotificationEvent) -> bool:

@@ -41,7 +41,25 @@ def exit_of_a_main_process(kind, is_cancelled):
     driver.report(CannotTell, run_id, process_exited=True)
 
 
+def listed_exit_around_an_edit_to_false(edited):
+    """Exit with a listed code, which an edit to `false` removes while the run is queued, running or waiting."""
+    driver = webhook_checkpoint(spec(retry=Retry(3, on_exit_codes=(1, 75))))
+    run_id = driver.create_run(1_000)
+
+    def edit_if(moment):
+        if moment == edited:
+            driver.apply(spec(retry=Retry(3, on_exit_codes=(75,)), idempotent=False))
+
+    edit_if("queued")
+    n = launch(driver, run_id)
+    edit_if("running")
+    driver.finish(run_id, n, succeeded=False)
+    edit_if("waiting")
+    launch(driver, run_id)
+
+
 SCENARIOS = {
+    listed_exit_around_an_edit_to_false: product(("queued", "running", "waiting")),
     exit_of_a_main_process: product(("command", "task"), (False, True)),
     unsuccessful_backfill_before_a_chain: product(("failed", "released")),
 }

@@ -199,6 +199,7 @@ def _finish_report(row: LedgerRow) -> Finish:
         retry_excluded=outcome.retry_excluded or UNSET,
         failure_kind=outcome.failure_kind or UNSET,
         forbids_repeat=outcome.forbids_repeat or UNSET,
+        retry_request=outcome.retry_request or UNSET,
         retry_in_ms=UNSET if outcome.retry_in_ms is None else outcome.retry_in_ms,
         host=outcome.host or UNSET,
     )

@@ -13,7 +13,17 @@ from fencepost.worker.engine.retry_warnings import on_stop_check
 from fencepost.worker.engine.signature import BadArguments, Signature
 from fencepost.worker.engine.task_result import Result, one_line
 from fencepost.worker.outcome import Outcome
-from fencepost.worker.protocol import CUT_OFF, MAX_RETRY_AFTER_MS, PERMANENT, RETRY_REQUESTED, Claim, TaskTarget
+from fencepost.worker.protocol import (
+    AFTER_STOP,
+    CUT_OFF,
+    EXPLICIT,
+    LISTED,
+    MAX_RETRY_AFTER_MS,
+    PERMANENT,
+    RETRY_REQUESTED,
+    Claim,
+    TaskTarget,
+)
 from fencepost.worker.protocol.shared_defaults import unset_tree
 from fencepost.worker.task import Run, job_id_of
 from fencepost.worker.task_policy import policy_of
@@ -123,6 +133,8 @@ def task_outcome(result: Result, ending: Ending, cause: StopCause | None, ended_
         at_least_ms = min(result.retry_in_ms, MAX_RETRY_AFTER_MS)  # older voters read only `retry_after_ms`
         observed = replace(observed, retry_in_ms=result.retry_in_ms, retry_after_ms=at_least_ms)
     outcome = apply_verdict(observed, "task", ending, cause)
+    if outcome.failure_kind == RETRY_REQUESTED:
+        outcome = replace(outcome, retry_request=_retry_request(result, cause))
     return forbid_unrequested_retry(outcome) if result.forbids_repeat else outcome
 
 
@@ -132,3 +144,9 @@ def _failure_kind(result: Result, cause: StopCause | None) -> str | None:
     if result.requests_retry:
         return RETRY_REQUESTED
     return CUT_OFF if result.was_stopped else None
+
+
+def _retry_request(result: Result, cause: StopCause | None) -> str:
+    if cause is not None or result.was_stopped:
+        return AFTER_STOP
+    return EXPLICIT if result.asked_for_retry else LISTED

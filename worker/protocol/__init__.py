@@ -297,7 +297,11 @@ class Acceptance(Struct, frozen=True, gc=False):
 FailureReason = Literal["exit", "raised", "remote", "http", "no_answer", "timeout", "refused", "not_started"]
 
 RETRY_REQUESTED: Final = "retry_requested"
-"""The `failure_kind` of a task that asked for a retry, and so asserts that the attempt had no effect."""
+"""The `failure_kind` of a task that asked for a retry."""
+# The values of `Finish.retry_request`.
+EXPLICIT: Final = "explicit"
+LISTED: Final = "listed"
+AFTER_STOP: Final = "after_stop"
 CUT_OFF: Final = "cut_off"
 """The `failure_kind` of work that was stopped at a point that it did not choose, and so may have had its effect."""
 
@@ -324,6 +328,8 @@ class Finish(Report, frozen=True, gc=False, tag="finish", kw_only=True):
             this is ignored.
         forbids_repeat: the task declares `idempotent=False` and did not ask for a retry. This overrides
             `retry_excluded` unless the permit recorded that declaration, as it does from cluster version 8.
+        retry_request: how a task asked for a retry: `after_stop` after a stop request, or else `explicit` with only
+            `RetryLater`, or `listed` through `retry_on`. Before cluster version 9 this is ignored.
     """
 
     succeeded: bool
@@ -339,6 +345,7 @@ class Finish(Report, frozen=True, gc=False, tag="finish", kw_only=True):
     retry_excluded: bool | UnsetType = UNSET
     failure_kind: Word | UnsetType = UNSET
     forbids_repeat: bool | UnsetType = UNSET
+    retry_request: Word | UnsetType = UNSET
 
 
 WorkResult = Literal["succeeded", "failed", "not_started", "unknown"]

@@ -28,6 +28,7 @@ from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint.apply import notification_runs
 from fencepost.runner.checkpoint.apply.overlap import concurrency_limit
 from fencepost.runner.checkpoint.apply.recheck import withdraw_if_not_idempotent, withdraw_if_refused
+from fencepost.runner.checkpoint.apply.retry_lists import judge_retry_list
 from fencepost.runner.checkpoint.apply.write_run import (
     effective_idempotent,
     history_of,
@@ -307,6 +308,8 @@ def decide_permit(commit: Commit, op: AdmitOp) -> Attempt | OpResult:  # noqa: P
         # worker's ledger lets a reservation launch only once.
         return OpResult("granted", token=decision.token, again=True)
     assert admitted is not None
+    if admitted.idempotent is False and commit.has(Feature.DECLARED_RETRIES):
+        return replace(admitted, retry_list=judge_retry_list(commit, run, declared=_declared_by(op)))
     return admitted
 
 

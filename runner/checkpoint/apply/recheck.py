@@ -6,13 +6,19 @@ from typing import Final
 from msgspec.structs import replace
 
 from fencepost.models.facts import Fact
+from fencepost.runner.checkpoint.apply.retry_lists import judge_retry_list
 from fencepost.runner.checkpoint.apply.write_run import effective_idempotent, run_with_history, write_transition
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.records import Attempt, AttemptState, Run, RunState
 from fencepost.runner.checkpoint.states import run as run_states
 from fencepost.runner.checkpoint.states.attempt import was_attested
 from fencepost.runner.checkpoint.states.completion import STILL_ALIVE, objections
-from fencepost.runner.checkpoint.states.repeats import NOT_IDEMPOTENT, may_have_had_effect
+from fencepost.runner.checkpoint.states.repeats import (
+    NOT_IDEMPOTENT,
+    OUTDATED,
+    has_outdated_request,
+    ran_without_asking,
+)
 from fencepost.runner.checkpoint.states.resolution import result_outside_attempts
 from fencepost.runner.checkpoint.states.run import RETRY_WITHDRAWN, WITHDRAWN, RunHistory
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit
@@ -73,7 +79,7 @@ def objection_to_rerun(
 
 
 def withdraw_if_not_idempotent(commit: Commit, run_id: str, *, declared: bool | None = None) -> None:
-    """Withdraw a retry that has no permit yet, if the run is under `false` and an attempt may have had an effect.
+    """Withdraw a retry that has no permit yet, if the run is under `false` and an attempt made no request that counts.
 
     Args:
         declared: the setting in the code of the worker that requests the permit.
@@ -85,9 +91,19 @@ def withdraw_if_not_idempotent(commit: Commit, run_id: str, *, declared: bool | 
     if effective_idempotent(run, commit.cache.schedule_of(run).spec, declared=declared) is not False:
         return
     # `history` keeps the setting under which the run came to wait. Under `false`, it would derive a finished run.
-    policy = replace(history.policy, idempotent=False)
-    if any(may_have_had_effect(policy, attempt) for attempt in history.current_attempts()):
+    if not _is_retry_requested(commit, run, history, declared=declared):
         _withdraw(commit, replace(run, idempotent=False), history, Fact(RETRY_WITHDRAWN, NOT_IDEMPOTENT))
+
+
+def _is_retry_requested(commit: Commit, run: Run, history: RunHistory, *, declared: bool | None) -> bool:
+    """Return whether each launch since the last rerun asked for a retry, in a way that counts under `false`."""
+    policy, attempts = replace(history.policy, idempotent=False), history.current_attempts()
+    if any(ran_without_asking(policy, attempt) for attempt in attempts):
+        return False
+    if not commit.has(Feature.DECLARED_RETRIES):
+        return True
+    is_list_outdated = judge_retry_list(commit, run, declared=declared) == OUTDATED
+    return not any(has_outdated_request(policy, attempt, is_list_outdated=is_list_outdated) for attempt in attempts)
 
 
 def withdraw_retries_of(commit: Commit, schedule_ids: Iterable[str]) -> None:

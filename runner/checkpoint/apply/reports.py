@@ -207,7 +207,8 @@ def _recheck_waiting(commit: Commit, run: Run, known: Sequence[Attempt]) -> None
         known: the attempts from before the report, which tell what evidence is new.
     """
     if run.idempotent is False:
-        withdraw_if_not_idempotent(commit, run.run_id)  # an attempt that never started may follow one that did
+        # The request for a retry may be outdated, or an attempt that never started may follow one that did.
+        withdraw_if_not_idempotent(commit, run.run_id)
     if run.reopened_after or run.idempotent:
         withdraw_if_refused(commit, run.run_id, known)  # the earlier work may turn out to be running or complete
 

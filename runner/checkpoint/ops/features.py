@@ -233,3 +233,5 @@ class Feature(Enum):
     """An offered rerun, redelivery or backfill has a mark, and is refused if its work has changed since."""
     CONFIRMED_EXITS = 9
     """The exit of its main process also finishes an idempotent command, and idempotent work that is Cancelling."""
+    DECLARED_RETRIES = 9
+    """Under `idempotent = false`, a request for a retry or a list of failures from before that declaration does not count."""

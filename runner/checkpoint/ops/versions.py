@@ -165,6 +165,7 @@ SINCE: Final[Mapping[type[Struct] | tuple[type[Struct], str], Feature]] = {
     (Finish, "forbids_repeat"): Feature.IDEMPOTENT_WORK,
     (CannotTell, "process_exited"): Feature.IDEMPOTENT_WORK,
     RetryNow: Feature.RETRY_NOW,
+    (Finish, "retry_request"): Feature.DECLARED_RETRIES,
     Mark: Feature.MARKS,
     (Rerun, "mark"): Feature.MARKS,
     (Rerun, "bulk_key"): Feature.MARKS,
@@ -188,7 +189,7 @@ _DISPENSABLE: Final[Mapping[type[Struct], tuple[str, ...]]] = {
 _DISPENSABLE_IN_REPORTS: Final[Mapping[type[Struct], tuple[str, ...]]] = {
     ConfirmStopped: ("result", "in_flight"),
     Quiet: ("interrupted", "in_flight"),  # leaves a plain proof: never a success, and never retried
-    Finish: ("retry_excluded", "failure_kind", "forbids_repeat"),  # `permanent` stays, and decides alone
+    Finish: ("retry_excluded", "failure_kind", "forbids_repeat", "retry_request"),  # `permanent` decides alone
     CannotTell: ("process_exited",),  # leaves the attempt Unknown
 }
 

@@ -149,6 +149,7 @@ def _after_finish(attempt: Attempt, state: AttemptState, finish: Finish) -> Atte
         outran_cancel=finished_before_stop,
         retry_excluded=True if retry_excluded else None,
         failure_kind=None if finish.succeeded else finish.failure_kind or None,
+        retry_request=finish.retry_request or None,
         unresolved=False,
         tail=_output_tail(finish),
     )

@@ -60,7 +60,7 @@ MAX_EVIDENCE_CHARS: Final = 8192
 
 _CODES: Final = {Forfeit: "forfeited", HandOver: "handed_over", Quiet: "quiet"}
 _RAISED: Final = re.compile(
-    r"(was asked to stop, and )?raised ([\w<>]+\.)*(?P<name>[A-Za-z_]\w{0,63})([:;]|$)", re.ASCII
+    r"(?P<stop>was asked to stop, and )?raised ([\w<>]+\.)*(?P<name>[A-Za-z_]\w{0,63})([:;]|$)", re.ASCII
 )
 """How the workers of every release begin their report of an exception."""
 _encoder = msgspec.json.Encoder(order="sorted")
@@ -330,10 +330,20 @@ def exception_class(attempt: Attempt) -> str | None:
     Every role and every chat may see the name, unlike the exception's message. The module is left out, because chat
     services turn dotted names into links.
     """
+    found = _match_exception(attempt)
+    return found["name"] if found else None
+
+
+def raised_after_stop(attempt: Attempt) -> bool:
+    """Return whether a failed task's report names a stop request. Release 0.8.0 reports that in no other field."""
+    found = _match_exception(attempt)
+    return found is not None and found["stop"] is not None
+
+
+def _match_exception(attempt: Attempt) -> re.Match[str] | None:
     if attempt.kind != "task" or attempt.state is not AttemptState.FAILED:
         return None
     for report in reports_of(attempt):
         if report.code == "failed":
-            found = _RAISED.match(report.message or "")
-            return found["name"] if found else None
+            return _RAISED.match(report.message or "")
     return None

@@ -12,6 +12,14 @@ running is never repeated. `run_status` applies the limit on attempts, and cance
 
 A run's state is derived from these answers, so they read only what is fixed once an attempt has finished. Evidence that
 can still change, such as a late report, withdraws a retry instead (`apply.recheck`).
+
+Under `false`, not every request for a retry says that nothing was done:
+
+| The request                                            | Its retry | A rerun       |
+|--------------------------------------------------------|-----------|---------------|
+| predates the declaration, or rests on a list that does | withdrawn | has a caution |
+| follows a stop request, or rests on an undeclared list | stays     | has a caution |
+| any other                                              | stays     | is safe       |
 """
 
 from collections.abc import Iterable
@@ -22,11 +30,16 @@ from msgspec import Struct
 from fencepost.runner.checkpoint.records import Attempt, AttemptState
 from fencepost.runner.checkpoint.states.attempt import was_launched
 from fencepost.runner.checkpoint.states.attempt_commands import EXIT, NOT_STARTED, REFUSED
+from fencepost.runner.checkpoint.states.evidence import raised_after_stop
 from fencepost.runner.checkpoint.states.new_attempt import RESTORED
-from fencepost.worker.protocol import CUT_OFF, PERMANENT, RETRY_REQUESTED, Finish
+from fencepost.worker.protocol import AFTER_STOP, CUT_OFF, EXPLICIT, PERMANENT, RETRY_REQUESTED, Finish
 
 NOT_IDEMPOTENT: Final = "not_idempotent"
 """Why a retry was withdrawn: the work turned out to be under `false`, and an earlier attempt may have had an effect."""
+OUTDATED: Final = "outdated"
+"""An `Attempt.retry_list` that the run's schedule did not have together with `false`."""
+UNDECLARED: Final = "undeclared"
+"""An `Attempt.retry_list` that comes from the task while `false` comes only from the call, or the reverse."""
 
 
 class RepeatPolicy(Struct, frozen=True, gc=False):
@@ -49,7 +62,7 @@ def may_repeat(policy: RepeatPolicy, stopped: Attempt, current: Iterable[Attempt
     """
     if policy.idempotent is False:
         # An earlier attempt counts too: it may have been retried before the work was known to be under `false`.
-        if any(may_have_had_effect(policy, attempt) for attempt in current):
+        if any(ran_without_asking(policy, attempt) for attempt in current):
             return False
         return _asked_for_retry(policy, stopped) or _is_retried_by_policy(policy, stopped)
     if policy.idempotent and _is_retried_as_idempotent(stopped):
@@ -57,14 +70,59 @@ def may_repeat(policy: RepeatPolicy, stopped: Attempt, current: Iterable[Attempt
     return _is_retried_by_policy(policy, stopped)
 
 
-def may_have_had_effect(policy: RepeatPolicy, attempt: Attempt) -> bool:
-    """Return whether an attempt's work may have done something. Failed does not rule that out.
-
-    Only under `false` does a request for a retry assert that nothing was done.
-    """
+def ran_without_asking(policy: RepeatPolicy, attempt: Attempt) -> bool:
+    """Return whether an attempt's work may have started, unless it asked for a retry and the run is under `false`."""
     if not was_launched(attempt) or _was_refused(attempt):
         return False
     return not (policy.idempotent is False and _asked_for_retry(policy, attempt))
+
+
+def has_outdated_request(policy: RepeatPolicy, attempt: Attempt, *, is_list_outdated: bool = False) -> bool:
+    """Return whether an attempt asked for a retry in terms that predate `false`, and so promised nothing.
+
+    Args:
+        is_list_outdated: the run's list is `OUTDATED` by now, which settles the doubt about an `UNDECLARED` one.
+    """
+    if not was_launched(attempt) or not _asked_for_retry(policy, attempt):
+        return False
+    if attempt.idempotent is not False:
+        return True
+    if not _rests_on_list(attempt):
+        return False
+    return attempt.retry_list == OUTDATED or (attempt.retry_list == UNDECLARED and is_list_outdated)
+
+
+def may_have_had_effect(policy: RepeatPolicy, attempt: Attempt) -> bool:
+    """Return whether an attempt's work may have done something. Failed does not rule that out.
+
+    Only advice uses this, so it may differ between releases.
+    """
+    if ran_without_asking(policy, attempt) or has_outdated_request(policy, attempt):
+        return True
+    if _asked_for_retry(policy, attempt) and attempt.failure_kind == CUT_OFF:
+        return True  # it exited with a listed code after a stop request
+    return gave_up(attempt) or asked_by_undeclared_list(attempt)
+
+
+def gave_up(attempt: Attempt) -> bool:
+    """Return whether a task asked for a retry after a stop request, which can find it halfway through its effects."""
+    if attempt.failure_kind != RETRY_REQUESTED:
+        return False
+    if attempt.retry_request is None:  # an earlier worker or cluster version
+        return attempt.reason == "timeout" or raised_after_stop(attempt)
+    return attempt.retry_request == AFTER_STOP
+
+
+def asked_by_undeclared_list(attempt: Attempt) -> bool:
+    """Return whether a task asked through a `retry_on` that may or may not have been written for `false`."""
+    return attempt.failure_kind == RETRY_REQUESTED and attempt.retry_list == UNDECLARED and _rests_on_list(attempt)
+
+
+def _rests_on_list(attempt: Attempt) -> bool:
+    """Return whether an attempt's request for a retry may be only a listed exception or exit code."""
+    if attempt.retry_request is None:
+        return not attempt.postponed  # all that an earlier worker reports of a `RetryLater`
+    return attempt.retry_request not in {EXPLICIT, AFTER_STOP}
 
 
 def is_interruption(policy: RepeatPolicy, finish: Finish) -> bool:

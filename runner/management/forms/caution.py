@@ -18,6 +18,7 @@ from msgspec import Struct
 from fencepost.models.wording import format_duration
 from fencepost.runner.checkpoint.records import Attempt, AttemptState, Run, RunState
 from fencepost.runner.checkpoint.states.attempt_commands import EXIT
+from fencepost.runner.checkpoint.states.repeats import asked_by_undeclared_list, gave_up
 from fencepost.runner.checkpoint.states.run import TERMINAL
 from fencepost.runner.ids import format_timestamp
 from fencepost.worker.protocol import CUT_OFF, INTERRUPTED, PERMANENT
@@ -117,7 +118,7 @@ def _decide_own_work(evidence: Evidence) -> Doubt:
         return Doubt(other_run, may_have_run=True)
     if evidence.may_be_delivered:
         return Doubt("It may have been delivered; a redelivery has the same idempotency key.", may_have_run=True)
-    cut_off = [attempt for attempt in evidence.effects if _was_cut_off(attempt)]
+    cut_off = [attempt for attempt in evidence.effects if _was_cut_off(attempt) or _asked_in_doubt(attempt)]
     if evidence.effects and not evidence.is_idempotent:
         return Doubt(_describe_attempt((cut_off or evidence.effects)[-1]), may_have_run=bool(cut_off))
     if evidence.may_stand_in:
@@ -190,6 +191,11 @@ def _was_cut_off(attempt: Attempt) -> bool:
     return was_signalled or attempt.reason not in _OWN_FAILURES
 
 
+def _asked_in_doubt(attempt: Attempt) -> bool:
+    """Return whether a task's request for a retry is honored, although it may have done part of its work."""
+    return gave_up(attempt) or asked_by_undeclared_list(attempt)
+
+
 def _describe_attempt(attempt: Attempt) -> str:
     if attempt.state is AttemptState.SUCCEEDED:
         return "An earlier attempt succeeded; the work is probably done."
@@ -198,6 +204,14 @@ def _describe_attempt(attempt: Attempt) -> str:
         return f"{ran} and was interrupted; it may have finished."
     if attempt.state is not AttemptState.FAILED:
         return "It was stopped or lost without a result; it may have run, and may have finished."
+    return _describe_failure(attempt, ran)
+
+
+def _describe_failure(attempt: Attempt, ran: str) -> str:
+    if gave_up(attempt):
+        return f"{ran} and gave up when asked to stop; it may have had effects, and a rerun starts from the top."
+    if asked_by_undeclared_list(attempt):
+        return f"{ran} and failed; it may have had effects, because retry_on was not declared with idempotent=False."
     if _was_cut_off(attempt):
         return f"{ran} and {'timed out' if attempt.reason == 'timeout' else 'was killed'}; it may have finished."
     return f"{ran} and failed; it may have had effects before that."

@@ -299,7 +299,7 @@ async def test_late_evidence_withdraws_the_retry_of_a_lost_attempt(evidence, is_
         (None, "cut off", "Failed"),
         (True, "interrupted", "Quiesced"),
         (True, "proved stopped", "Quiesced"),
-        (None, "asks", None),
+        (None, "asks", "Failed"),
         (True, "not started", None),
     ],
 )

@@ -143,6 +143,7 @@ class Hopeless(fencepost.PermanentError, ConnectionError):
 async def test_without_a_stop_request(tmp_path, fault, retry_on, kind, idempotent):
     outcome = await outcome_of(tmp_path, raising(fault), retry_on=retry_on, idempotent=idempotent)
     assert outcome.failure_kind == kind
+    assert outcome.retry_request == (kind and ("explicit" if isinstance(fault, fencepost.RetryLater) else "listed"))
     assert outcome.permanent is (kind is None and (idempotent is False or retry_on is not None))
     assert outcome.retry_excluded is (outcome.permanent and not isinstance(fault, Hopeless))
 
@@ -217,6 +218,7 @@ async def test_after_a_stop_request(tmp_path, react, kind):
     outcome = await outcome_of_shutdown(tmp_path, react, retry_on=ConnectionError, idempotent=False)
     assert (outcome.failure_kind, outcome.permanent) == (kind, kind != ASKED)
     assert outcome.retry_excluded is (kind == CUT_OFF)
+    assert outcome.retry_request == ("after_stop" if kind == ASKED else None)
     if react in {give_up, give_up_in_a_helper_thread, give_up_beside_a_charge, wait_for_a_job}:
         assert "raised asyncio.exceptions.CancelledError" in outcome.evidence
 
@@ -336,6 +338,7 @@ async def test_an_isolated_task(folder, tmp_path, monkeypatch, name, how, stop, 
         work.interrupt() if stop == "worker" else os.kill(int(started.read_text()), signal.SIGTERM)
     outcome = await work.observe()
     assert (outcome.failure_kind, outcome.permanent, outcome.retry_excluded) == (kind, kind != ASKED, kind != ASKED)
+    assert outcome.retry_request == {"listed": "listed", "gives up": "after_stop"}.get(how)
 
 
 @pytest.mark.processes
