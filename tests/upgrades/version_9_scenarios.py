@@ -6,7 +6,8 @@ Release 0.8.0 runs them too, so they use only what it had.
 from itertools import product
 
 from fencepost.runner.checkpoint.ops.attempt_ops import LoseOp
-from fencepost.runner.checkpoint.ops.schedule_ops import Backfill
+from fencepost.runner.checkpoint.ops.resolution_ops import Resolve, ResolveRange
+from fencepost.runner.checkpoint.ops.schedule_ops import Backfill, Prune
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.schedule_spec import After, Retry
 from fencepost.worker.protocol import Accept, CannotTell, CommandTarget, TaskTarget
@@ -58,7 +59,26 @@ def listed_exit_around_an_edit_to_false(edited):
     launch(driver, run_id)
 
 
+def change_that_outdates_a_mark(change):
+    """Change a failed run, or the occurrence that was skipped behind it."""
+    driver = webhook_checkpoint(spec(retry=Retry(1), overlap="skip"))
+    run_id = driver.admitted(1_000)
+    driver.now_ms = 2_000
+    driver.materialise(2_000)
+    driver.finish(run_id, succeeded=False)
+    row = queries.schedule_named(driver.db, "demo", "tick")
+    if change == "resolve":
+        driver.do(Resolve(driver.operation(), run_id, "done"))
+    elif change == "resolve_range":
+        span = {"schedule_revision": row.definition_revision, "first_ms": 2_000, "last_ms": 2_000}
+        driver.do(ResolveRange(operation=driver.operation(), namespace="demo", name="tick", outcome="done", **span))
+    else:
+        driver.now_ms += 2_000 * row.spec.retention_s
+        driver.do(Prune(row.schedule_id, driver.now_ms, 100))
+
+
 SCENARIOS = {
+    change_that_outdates_a_mark: product(("resolve", "resolve_range", "prune")),
     listed_exit_around_an_edit_to_false: product(("queued", "running", "waiting")),
     exit_of_a_main_process: product(("command", "task"), (False, True)),
     unsuccessful_backfill_before_a_chain: product(("failed", "released")),
