@@ -44,6 +44,7 @@ from fencepost.runner.management.api.apply_sources import (
 from fencepost.runner.management.api.apply_upstreams import check_frozen_upstreams, check_skip_limit, upstreams_to_plan
 from fencepost.runner.management.api.dry_run import UNSENT
 from fencepost.runner.management.api.ended_schedules import stays_ended
+from fencepost.runner.management.api.offers import offer
 from fencepost.runner.management.api.permissions import require_access
 from fencepost.runner.management.api.replies import TITLES, refusal_problem
 from fencepost.runner.management.api.request_kinds import Change, DiagnoseTarget, NewId, Read, Steps
@@ -53,7 +54,11 @@ from fencepost.runner.management.definitions.policies import MAX_INTEGER, Invali
 from fencepost.runner.management.definitions.schedule import calendar_warnings, former_names, spec_of, target_warning
 from fencepost.runner.management.definitions.triggers import BadCalendar, Calendars
 from fencepost.runner.management.forms.blocked import describe_problem
-from fencepost.runner.management.forms.deployment_text import describe_caution, explain_strict_refusal
+from fencepost.runner.management.forms.deployment_text import (
+    ApplyWarning,
+    describe_warnings,
+    explain_strict_refusal,
+)
 from fencepost.runner.owner.long_work import is_long_check
 from fencepost.runner.params import default_target, has_required_params
 from fencepost.runner.schedule_spec import (
@@ -85,8 +90,8 @@ class _Checks(NamedTuple):
     op: Apply
     plan: Deployment
     checked_tasks: Container[str]
-    finish: Callable[[Apply, list[str], list[Caution]], Change | Read]
-    warnings: list[str]
+    finish: Callable[[Apply, Sequence[ApplyWarning], list[Caution]], Change | Read]
+    warnings: Sequence[ApplyWarning]
     review: Review
 
 
@@ -401,19 +406,19 @@ def _with_ids(op: Apply, operation: Operation, new_id: NewId) -> Apply:
     )
 
 
-def _change(op: Apply, warnings: list[str], cautions: Sequence[Caution] = ()) -> Change:
+def _change(op: Apply, warnings: Sequence[ApplyWarning], cautions: Sequence[Caution] = ()) -> Change:
     if op.review:  # the result says which of its findings held at the commit
         reviewed = {each.caution for each in op.review.findings}
         cautions = [each for each in cautions if each not in reviewed]
 
-    def result_fields(result: Mapping[str, Any]) -> dict[str, object]:
+    def advise(commit: Commit, result: Mapping[str, Any]) -> dict[str, object]:
         # The result lacks the cautions of a large apply's earlier steps, and all of them before cluster version 6.
         merged = list(dict.fromkeys([*cautions, *convert(result.get("cautions", ()), list[Caution])]))
-        sentences = [*warnings, *map(describe_caution, merged)]
+        sentences = describe_warnings(warnings, merged, partial(offer, commit))
         fields = {"warnings": sentences, "cautions": to_builtins(merged)}
         return {name: value for name, value in fields.items() if value}
 
-    return Change(partial(_with_ids, op), result_fields=result_fields)
+    return Change(partial(_with_ids, op), advise=advise)
 
 
 def _past_warnings(spec: ScheduleSpec, row: Schedule | None, past: Sequence[int]) -> list[str]:

@@ -2,6 +2,8 @@
 
 import sqlite3
 from collections import defaultdict
+from collections.abc import Sequence
+from functools import partial
 from typing import Final
 from uuid import UUID
 
@@ -19,10 +21,14 @@ from fencepost.runner.checkpoint.ops.schedule_ops import Apply
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.management.api.dry_run import dry_run
+from fencepost.runner.management.api.offers import offer
 from fencepost.runner.management.api.permissions import protect_global_rules
 from fencepost.runner.management.api.request_kinds import Read
 from fencepost.runner.management.api.stopped_work import notes_on_stop
-from fencepost.runner.management.forms.deployment_text import describe_caution
+from fencepost.runner.management.forms.deployment_text import (
+    ApplyWarning,
+    describe_warnings,
+)
 from fencepost.runner.management.forms.fact_text import describe_keys
 from fencepost.runner.owner.long_work import is_long_check
 from fencepost.runner.schedule_spec import EndpointSpec, ScheduleSpec
@@ -33,7 +39,7 @@ _KEYS_LOOK_OLD: Final = (
 )
 
 
-def preview(principal: Principal, op: Apply, warnings: list[str], cautions: list[Caution]) -> Read:
+def preview(principal: Principal, op: Apply, warnings: Sequence[ApplyWarning], cautions: list[Caution]) -> Read:
     """Return the read that lists what the state machine would change, or raises its refusal."""
 
     def query(db: sqlite3.Connection, commit: Commit, now_ms: int) -> PreviewForm:
@@ -60,7 +66,7 @@ def preview(principal: Principal, op: Apply, warnings: list[str], cautions: list
             new_pools=[pool.name for pool in plan.pools if pool.name not in limits],
             endpoints=[_full_name(spec) for spec, _ in plan.endpoints],
             new_endpoints=[_full_name(spec) for spec, stored in plan.endpoints if stored is None],
-            warnings=[*warnings, *map(describe_caution, cautions)],
+            warnings=describe_warnings(warnings, cautions, partial(offer, commit)),
             cautions=cautions or UNSET,
             renames={name: _full_name(row.spec) for name, row in renames.items() if row} or UNSET,
             deletes=sorted(map("/".join, plan.deployment.pruned_names)) or UNSET,

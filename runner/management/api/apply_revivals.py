@@ -4,6 +4,7 @@ These are warnings and not cautions: `--strict` must not stand in the way of a r
 """
 
 import sqlite3
+from collections.abc import Sequence
 from typing import Final, NamedTuple
 
 from msgspec.structs import replace
@@ -21,6 +22,7 @@ from fencepost.runner.checkpoint.tables import coverage, predecessors
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.api.apply_review import gap_of_revival, read_retiming
+from fencepost.runner.management.forms.deployment_text import ApplyWarning, MissedWork
 from fencepost.runner.schedule_spec import After, Manual, ScheduleSpec
 
 _LAST_DELETION: Final = "SELECT at_ms, json_extract(fact, '$.reason') FROM events WHERE op = 'delete' AND why = ? ORDER BY at_ms DESC LIMIT 1"
@@ -34,7 +36,7 @@ class _Missed(NamedTuple):
     can_backfill: bool
 
 
-def revival_warnings(commit: Commit, op: Apply, plan: Deployment, spec: ScheduleSpec) -> list[str]:
+def revival_warnings(commit: Commit, op: Apply, plan: Deployment, spec: ScheduleSpec) -> Sequence[ApplyWarning]:
     """Warn if a definition revives a pruned schedule that would have run meanwhile, or leaves out required work."""
     row = plan.rows.get(spec.full_name)
     if row is None or row.deleted_ms is None or spec.is_rule or spec.shadow:
@@ -130,12 +132,12 @@ def _missed_by_calendar(spec: ScheduleSpec, row: Schedule, after_ms: int, until_
         return None
 
 
-def _describe(spec: ScheduleSpec, missed: _Missed, *, was_replaced: bool) -> str:
+def _describe(spec: ScheduleSpec, missed: _Missed, *, was_replaced: bool) -> ApplyWarning:
     name, first, last = spec.qualified_name, format_timestamp(missed.first_ms), format_timestamp(missed.last_ms)
     occurrences = f"the occurrence of {first}" if first == last else f"the occurrences from {first} to {last}"
-    backfill = ActionForm(verb="backfill", schedule=name, first=first, last=last)
-    action = backfill if missed.can_backfill else ActionForm(verb="trigger", schedule=name)
-    advice = action.advise_in_clause("if that work is still needed")
+    problem = f"{name}: it missed {occurrences} while it was pruned"
     if was_replaced:
         advice = "another schedule had its target meanwhile, so check the job's effects before you make up for that"
-    return f"{name}: it missed {occurrences} while it was pruned; {advice}"
+        return f"{problem}; {advice}"
+    backfill = ActionForm(verb="backfill", schedule=name, first=first, last=last)
+    return MissedWork(problem, backfill if missed.can_backfill else ActionForm(verb="trigger", schedule=name))

@@ -16,7 +16,8 @@ from fencepost.runner.management.api.parameters import parse_timestamp, split_na
 
 def offer(commit: Commit, action: ActionForm) -> ActionForm:
     """Return an action as a response has it: with its command line and, if the cluster can check one, its mark."""
-    return action.offered(_mark_of(commit, action) if commit.has(Feature.MARKS) else None)
+    is_marked = commit.has(Feature.MARKS) and action.verb != "trigger"  # which names no past work
+    return action.offered(_mark_of(commit, action) if is_marked else None)
 
 
 def requested_mark(text: str | None) -> Mark | UnsetType:
@@ -32,5 +33,5 @@ def _mark_of(commit: Commit, action: ActionForm) -> Mark:
         span_ms = (parse_timestamp(action.first, "from"), parse_timestamp(action.last, "to"))
         if schedule is not None:
             return mark_of_span(commit, schedule, span_ms)
-    # The work was pruned or renamed while the response was being built. This mark is older than any work.
+    # The work was pruned meanwhile, or has this name only in a dry run. This mark is older than any work.
     return Mark(commit.head.generation, 0)

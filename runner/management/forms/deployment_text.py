@@ -1,14 +1,14 @@
 """The warnings and refusals of a deployment. Their advice names the schedules, so that it can be followed as printed."""
 
 from collections.abc import Container, Mapping, Sequence
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, TypeAlias
 
 import msgspec
 
 from fencepost.models.common import ActionForm
 from fencepost.models.definitions import Caution
 from fencepost.models.wording import MAX_NAMED
-from fencepost.runner.management.forms.advice import Advice
+from fencepost.runner.management.forms.advice import Advice, Offer
 
 _RESTRAINTS: Final[Mapping[str | None, str]] = {
     "held": "is disabled and held",
@@ -26,9 +26,28 @@ class _Wording(NamedTuple):
     after: str
 
 
-def describe_caution(caution: Caution) -> str:
+class MissedWork(NamedTuple):
+    """A warning with the action that makes up for it. It is worded last, because the apply outdates any earlier mark."""
+
+    problem: str
+    action: ActionForm
+
+    def describe(self, offer: Offer) -> str:
+        return f"{self.problem}; {offer(self.action).advise_in_clause('if that work is still needed')}"
+
+
+ApplyWarning: TypeAlias = str | MissedWork
+
+
+def describe_warnings(warnings: Sequence[ApplyWarning], cautions: Sequence[Caution], offer: Offer) -> list[str]:
+    """Return the `warnings` of an apply's response."""
+    sentences = [each if isinstance(each, str) else each.describe(offer) for each in warnings]
+    return sentences + [describe_caution(each, offer) for each in cautions]
+
+
+def describe_caution(caution: Caution, offer: Offer) -> str:
     """Return a caution as a warning, which advises how to repair what a refusal can still prevent."""
-    wording = _word_caution(caution)
+    wording = _word_caution(caution, offer)
     return f"{caution.schedule}: {wording.problem}; {wording.after}"
 
 
@@ -42,7 +61,7 @@ def explain_strict_refusal(cautions: Sequence[Caution], listed: Container[str] =
 
 
 def _describe_refused(caution: Caution, *, is_listed: bool) -> str:
-    problem, fix, _ = _word_caution(caution)
+    problem, fix, _ = _word_caution(caution, lambda action: action)  # only the unused part has a command
     if is_listed and caution.kind == "repeated_period":
         # `start` would be refused if no later time is listed.
         fix = (
@@ -52,7 +71,7 @@ def _describe_refused(caution: Caution, *, is_listed: bool) -> str:
     return f"{caution.schedule}: {problem}; {fix}"
 
 
-def _word_caution(caution: Caution) -> _Wording:
+def _word_caution(caution: Caution, offer: Offer) -> _Wording:
     new = caution.schedule
     old = caution.other or ""
     state = _RESTRAINTS.get(caution.restraint)
@@ -91,11 +110,11 @@ def _word_caution(caution: Caution) -> _Wording:
             problem = "another apply changed it at the same time, so the new times may repeat or leave out a run"
             wording = _Wording(problem, "apply again", f"compare them with the runs in `fencepost why {new}`")
         case _:
-            wording = _word_occurrences(caution)
+            wording = _word_occurrences(caution, offer)
     return wording
 
 
-def _word_occurrences(caution: Caution) -> _Wording:
+def _word_occurrences(caution: Caution, offer: Offer) -> _Wording:
     """Word a caution about occurrences that are repeated or left out."""
     match caution.kind:
         case "repeated_period":
@@ -103,9 +122,9 @@ def _word_occurrences(caution: Caution) -> _Wording:
         case "repeated_time":
             return _word_repeated_time(caution)
         case "redefined" | "frozen_upstream":
-            return _word_redefined(caution)
+            return _word_redefined(caution, offer)
         case _:
-            return _word_gap(caution)
+            return _word_gap(caution, offer)
 
 
 def _word_repeat(caution: Caution) -> _Wording:
@@ -127,7 +146,7 @@ def _word_repeated_time(caution: Caution) -> _Wording:
     return _Wording(problem, before, "check the job's effects for a repeat")
 
 
-def _word_redefined(caution: Caution) -> _Wording:
+def _word_redefined(caution: Caution, offer: Offer) -> _Wording:
     trigger = ActionForm(verb="trigger", schedule=caution.schedule)
     after = f"{trigger.advise_in_clause('if it is needed')} once {caution.other} has succeeded"
     if caution.kind == "frozen_upstream":
@@ -140,19 +159,19 @@ def _word_redefined(caution: Caution) -> _Wording:
     times = caution.old_time if is_single else f"{caution.old_time} to {caution.last_missed}"
     problem = f"it no longer waits for {caution.other}, which is unfinished, and skips {times} (redefined)"
     if caution.first_missed is not None:
-        backfill = _backfill(caution, include_skipped=True)
+        backfill = offer(_backfill(caution, include_skipped=True))
         after = (
             f"{backfill.advise_in_clause('unless the new trigger does that work')} once {caution.other} has succeeded"
         )
     return _Wording(problem, f"to keep that work, apply after {caution.other} has finished", after)
 
 
-def _word_gap(caution: Caution) -> _Wording:
+def _word_gap(caution: Caution, offer: Offer) -> _Wording:
     problem = f"a period is left out: it no longer runs at {caution.old_time}, and next runs at {caution.new_time}"
     if caution.first_missed is None:
         action = ActionForm(verb="trigger", schedule=caution.schedule)
     else:
-        action = _backfill(caution, force=bool(caution.needs_force))
+        action = offer(_backfill(caution, force=bool(caution.needs_force)))
     after = action.advise_in_clause("to make up for it")
     return _Wording(problem, f"to keep that run, apply after {caution.old_time}", after)
 

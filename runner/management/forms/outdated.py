@@ -24,4 +24,6 @@ def explain_outdated(detail: Mapping[str, Any]) -> Advice:
     summary = f"the command is out of date: {change.format(detail.get('changed_schedule', 'a schedule'))}"
     if "from" in detail:
         return Advice(summary, _SEE, f"fencepost why {detail['schedule']} --from {detail['from']} --to {detail['to']}")
-    return Advice(summary, _SEE, f"fencepost show {detail.get('run_id', 'RUN')}")
+    if "run_id" in detail:
+        return Advice(summary, _SEE, f"fencepost show {detail['run_id']}")
+    return Advice(summary, f"{_SEE} or `fencepost show RUN`", "fencepost status")  # for many runs of a bulk rerun

@@ -33,6 +33,7 @@ from tests.support.inserted_rows import insert_attempt, insert_run, insert_sched
 from tests.support.live_management import TICK, change, live_cluster
 from tests.support.management import BEARERS, CLUSTER, NOW_MS, Voter, cluster, decoded, write_configurations
 from tests.support.processes import ENVIRON, ROOT
+from tests.support.required import site_with
 
 READING = {"status", "unknown", "runs", "show", "logs", "why", "next", "schedules", "events"}
 CHANGING = {"trigger", "cancel", "resolve", "disable", "freeze"}
@@ -391,3 +392,13 @@ async def test_a_key_from_before_a_restore_is_unknown_without_repeat_arguments()
         result = await call_tool(client, "trigger", schedule="demo/tick")
     assert (result["certainty"], result["problem"]["code"]) == ("unknown", "key_before_restore")
     assert "repeat" not in result
+
+
+async def test_an_agent_gets_no_rerun_without_its_mark() -> None:
+    site = await site_with()
+    failed = site.fail(site.due(1))
+    (item,) = await site.items()
+    async with agent(site.voter) as client:
+        for tool, arguments in {"status": {}, "runs": {"outstanding": True}, "show": {"run": failed}}.items():
+            text = json.dumps(await call_tool(client, tool, **arguments))
+            assert text.count("fencepost rerun") == text.count(f"{failed} --as-of {item['action']['mark']}") > 0, tool

@@ -1,5 +1,6 @@
 """A dry run and the change itself agree: both fail alike, or the change does what was listed."""
 
+import re
 from collections import Counter
 from random import Random
 
@@ -43,7 +44,9 @@ async def compare(site, path, body, principal=OPERATOR, **query):
     )
     if "code" in reply:
         return reply["code"]
-    assert preview.get("warnings", []) == reply.get("warnings", [])
+    # The command in a warning has the mark of the state in which it is printed.
+    previewed, printed = (re.sub(r"--as-of \w+", "MARK", str(each.get("warnings", []))) for each in (preview, reply))
+    assert previewed == printed
     {"apply": check_apply, "backfill": check_backfill, "redeliver": check_redelivery}[path](site.db, preview, reply)
     return path
 
