@@ -253,6 +253,19 @@ def test_oracle_detects_a_missing_warning(name, monkeypatch):
     assert WARNED_OF[name] in "\n".join(run(saved_plan(name)).violations)
 
 
+@pytest.mark.parametrize(
+    ("state", "retiming", "violation"),
+    [
+        ("succeeded today", "retime later", "rule 4: a period ran twice"),
+        ("due later today", "retime earlier", "rule 4: a period was left out"),
+    ],
+)
+def test_a_restore_excuses_nothing_that_preceded_it(state, retiming, violation, monkeypatch):
+    monkeypatch.setattr(Outcome, "has_warned", False)
+    next_day = Action(0, "wait", (70,)), Action(0, "outage", (timetable.DAY_S,)), Action(0, "wait", (40,))
+    assert violation in "\n".join(run(pair_plan(state, retiming, *next_day, "restore")).violations)
+
+
 def test_oracle_detects_a_change_that_nobody_asked_for(monkeypatch):
     monkeypatch.setitem(ACTIONS, "pause", lambda operator: operator._command("disable shop/report"))
     assert run(pair_plan("succeeded today", "pause")).violations == ["rule 4: changed without being asked: report"]

@@ -24,6 +24,7 @@ from tests.explore.simulate.pairs.oracle import (
     work_of,
 )
 from tests.explore.simulate.pairs.pasting import Paster
+from tests.explore.simulate.pairs.precautions import Precaution
 from tests.explore.simulate.pairs.project import ALERTS, NAMESPACE, WEBHOOK, WEBHOOK_NAMESPACE, Release, file_table
 from tests.explore.simulate.pairs.resolving import Resolver
 from tests.explore.simulate.pairs.timetable import PERIOD_S
@@ -115,8 +116,10 @@ class Operator:
     async def _deploy(self, release, command="apply --prune --yes"):
         """Deploy a release. A new name states the old one unless nothing else changes, or the cluster had it before."""
         intent = self._oracle.intent
-        # The setting is also an argument of the task, so changing it changes the target.
-        is_same_target = intent.call == release.call and intent.idempotent == self.project.idempotent
+        is_same_target = intent.call == release.call
+        if Precaution.STATE_AN_EDITED_RENAME in self._scenario.precautions:
+            # The setting is also an argument of the task, so changing it changes the target.
+            is_same_target &= intent.idempotent == self.project.idempotent
         is_same_work = is_same_target and intent.timetable == release.timetable
         is_only_renamed = intent.is_defined and is_same_work and not intent.is_made_at_run_time
         if release.name not in {None, *intent.names} and not is_only_renamed:
@@ -201,10 +204,12 @@ class Operator:
             return  # the deployment would be its only source
         release, moved = Release(intent.name, intent.call, timetable=intent.timetable), f"store/{intent.name}"
         deployed = copy(self.project)
-        deployed.idempotent = intent.idempotent  # it is part of the target, and a restore may have taken it back
+        if Precaution.MOVE_THE_DEPLOYED_TARGET in self._scenario.precautions:
+            deployed.idempotent = intent.idempotent  # it is part of the target, and a restore may have taken it back
         declarations = {moved: deployed.declarations(release)[self._schedule]}
         command = "apply --prune --yes"
-        if intent.timetable.listed and self.project.is_retargeted:
+        is_edited_list = intent.timetable.listed and self.project.is_retargeted
+        if is_edited_list and Precaution.MOVE_AN_EDITED_LIST_STRICTLY in self._scenario.precautions:
             # A past time with another target is new work. It is due at once, so deleting its schedule comes too late.
             command += " --strict"
         if (await self._apply(self._with_set(command), declarations, {})).has_warned:

@@ -43,20 +43,30 @@ class QuietCommands:
         self._timeout_s = timeout_s
         self._first_period = self._period_of(now_s() + oracle.intent.timetable.until_next_s(now_s()))
         self._stopped_since = None  # the period in which an operator stopped the schedule
-        self._stopped_periods, self._excused_periods = set(), set()
+        self._stopped_periods = set()
+        self._excused_periods = {}  # each with the launches that it had by then, which still count
         self._webhook_keys, self._timetable = {}, oracle.intent.timetable
 
     def _period_of(self, at_s):
         return self._oracle.intent.timetable.period_of(at_s)
 
-    def _excuse(self):
-        """Record a warning, a restore or a rewind, which may concern any period up to the next."""
+    def _excuse(self, before):
+        """Record a warning, a restore or a rewind, which may concern any period up to the next.
+
+        It excuses nothing that had already happened. `before` is the `Listing` from before the action.
+        """
         current = self._period_of(self._now_s())
+        if self._keeps_history:
+            # The owner may be deferring its planning, so only a gap before the latest record shows a loss.
+            latest = max(self._recorded_periods(before), default=self._first_period)
+            self._check_dropped_periods(before, until=min(latest, current))
+        launches = self._by_period(self._scheduled_launches())
         earliest = min(self._first_period, current)  # the plan may have begun under a clock that was ahead
-        self._excused_periods.update(range(earliest - 1, current + 2))
+        for period in range(earliest - 1, current + 2):
+            self._excused_periods.setdefault(period, launches[period])
 
     def acted(self, before, after, named, *, has_warned):
-        """Check the lists of schedules around an action.
+        """Compare the `Listing` before an action with the list of schedules after it.
 
         Args:
             named: the names that its commands gave or pruned; None if it may change any.
@@ -67,12 +77,12 @@ class QuietCommands:
         # Warnings count the runs of a local hour. Under an odd offset, its two-minute periods straddle those of UTC.
         is_moved_within_local_periods = old != new and old.zone == new.zone != "UTC" and not new.is_daily
         if has_warned or named is None:
-            self._excuse()
+            self._excuse(before)
             return
         if is_moved_within_local_periods:
-            self._excuse()
+            self._excuse(before)
         definitions = {each["schedule_id"]: _definition(each) for each in after}
-        for schedule in before:
+        for schedule in before.schedules.values():
             is_asked = f"{schedule['namespace']}/{schedule['name']}" in named
             is_unchanged = definitions.get(schedule["schedule_id"]) == _definition(schedule)
             self._oracle.require(is_asked or is_unchanged, f"rule 4: changed without being asked: {schedule['name']}")
@@ -92,30 +102,44 @@ class QuietCommands:
     def check(self, listing):
         """Check the `Listing` at the end of a plan."""
         self._track_stops()
-        launches = [each for each in self._oracle.launches() if each.work.startswith(SCHEDULE)]
-        scheduled = [each for each in launches if each.work.endswith(timestamp(each.due_s))]
+        scheduled = self._scheduled_launches()
         self._check_repeated_periods(scheduled)
         self._check_live_occurrences(listing, scheduled)
         self._check_redefinitions(listing)
         if self._keeps_history:
-            self._check_dropped_periods(listing)
+            self._check_dropped_periods(listing, until=self._period_of(self._now_s()) + 1)
             self._check_dependant(listing, scheduled)
+
+    def _scheduled_launches(self):
+        launches = [each for each in self._oracle.launches() if each.work.startswith(SCHEDULE)]
+        return [each for each in launches if each.work.endswith(timestamp(each.due_s))]
+
+    def _by_period(self, launches):
+        periods = defaultdict(list)
+        for launch in launches:
+            periods[self._period_of(launch.due_s)].append(launch)
+        return periods
 
     def _check_repeated_periods(self, launches):
         """Rule 1 covers launches under one idempotency key. A second key for a period repeats it too."""
-        keys = defaultdict(set)
-        for launch in launches:
-            if launch.execution.completed:
-                keys[self._period_of(launch.due_s)].add(launch.execution.key)
-        for period in sorted(keys.keys() - self._excused_periods):
-            self._oracle.require(len(keys[period]) == 1, f"rule 4: a period ran twice: {self._describe(period)}")
+        effects = self._by_period(each for each in launches if each.execution.completed)
+        for period, paid in sorted(effects.items()):
+            counted = [each for each in paid if each in self._excused_periods.get(period, paid)]
+            keys = {each.execution.key for each in counted}
+            self._oracle.require(len(keys) <= 1, f"rule 4: a period ran twice: {self._describe(period)}")
+            self._oracle.counts["periods with an effect"] += 1
+            self._oracle.counts["periods with an effect that rule 4 excuses"] += counted != paid
 
-    def _check_dropped_periods(self, listing):
-        """Require a run or a skip for each period. Rule 3 checks that runs launch."""
-        accounted = self._excused_periods | self._stopped_periods
+    def _recorded_periods(self, listing):
+        recorded = set()
         for first_s, last_s in map(span_s, _occurrences(listing, SCHEDULE)):
-            accounted.update(range(self._period_of(first_s), self._period_of(last_s) + 1))
-        for period in range(self._first_period, self._period_of(self._now_s()) + 1):
+            recorded.update(range(self._period_of(first_s), self._period_of(last_s) + 1))
+        return recorded
+
+    def _check_dropped_periods(self, listing, until):
+        """Require a run or a skip for each period before `until`. Rule 3 checks that runs launch."""
+        accounted = self._recorded_periods(listing) | self._excused_periods.keys() | self._stopped_periods
+        for period in range(self._first_period, until):
             is_to_come = self._oracle.intent.timetable.due_s(period) > self._now_s() - _PLANNING_S
             violation = f"rule 4: a period was left out: {self._describe(period)}"
             self._oracle.require(period in accounted or is_to_come, violation)

@@ -13,6 +13,7 @@ from tests.explore.simulate.pairs.actions import ACTIONS, JOB, POSTPONE_S, Opera
 from tests.explore.simulate.pairs.interfaces import Interfaces
 from tests.explore.simulate.pairs.oracle import DEPENDANT, SCHEDULE, TASK, UNFINISHED, WEBHOOK_SCHEDULE, Launch, Oracle
 from tests.explore.simulate.pairs.periods import Periods
+from tests.explore.simulate.pairs.precautions import Precaution
 from tests.explore.simulate.pairs.project import Project
 from tests.explore.simulate.pairs.quiet_commands import QuietCommands, due_s_of
 from tests.explore.simulate.pairs.required_work import RequiredWork
@@ -48,6 +49,7 @@ class PairScenario(Deployment):
     # A poll is dated by the turn before it, so a pulse plus a held poll (10 s) must be shorter than `contact_s`.
     timing = replace(TIMING, pulse_s=18, poll_s=15, contact_s=30, sweep_s=160)
     cluster_type, last_step = PartitionedCluster, None
+    precautions = frozenset(Precaution)
 
     async def _run(self):
         async with asyncio.TaskGroup() as tasks:
@@ -124,9 +126,9 @@ class PairScenario(Deployment):
                 await action(self.operator)
                 self._has_changed = self._last_change() != before
                 if self._has_changed:
-                    schedules = self.operator.listing.schedules.values(), await list_schedules(self.cluster)
+                    listing, schedules = self.operator.listing, await list_schedules(self.cluster)
                     has_warned = self.interfaces.warnings > warnings
-                    self._quiet_commands.acted(*schedules, self.operator.named, has_warned=has_warned)
+                    self._quiet_commands.acted(listing, schedules, self.operator.named, has_warned=has_warned)
                     is_paste = action is Operator.paste_as_printed
                     self.operator.paster.changed(() if is_paste else self.interfaces.output)
                     if not is_paste:
@@ -262,7 +264,8 @@ class PairScenario(Deployment):
     async def restore(self, name):
         """Replace the voters. Workers and their work carry on."""
         image, snapshot, resolved, required = self._backups.get(name) or self._backups["old"]
-        self.pager.open.clear()  # the manual's step: the backup lacks the alerts that opened after it
+        if Precaution.RESOLVE_ALERTS_BEFORE_A_RESTORE in self.precautions:
+            self.pager.open.clear()
         self.cluster.restore(image)
         self.oracle.restored(snapshot)
         self.resolved.restored(resolved)
