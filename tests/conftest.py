@@ -21,7 +21,7 @@ from tests.support import port_reservations
 from tests.support.steady_loop import SteadyLoop
 from tests.support.tiers import EXTENDED, GATE, read_slow_functions, tier_of
 
-pytest_plugins = ["tests.release.journal"]
+pytest_plugins = ["tests.release.journal", "tests.support.failures"]
 
 settings.register_profile("repeatable", deadline=None, derandomize=True, suppress_health_check=[HealthCheck.too_slow])
 settings.load_profile("repeatable")
@@ -159,11 +159,11 @@ def pytest_collection_finish() -> None:
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
-    """Report the number of states searched and the simulator's fresh seeds."""
+    """Report the number of states searched and the simulators' seeds."""
     properties = [each for report in terminalreporter.getreports("passed") for each in report.user_properties]
     visited = [value for name, value in properties if name == "states visited"]
     if visited:
         terminalreporter.write_line(f"exhaustive search: {len(visited)} walks, {sum(visited):,} states visited")
     for name, value in properties:
-        if name == "fresh seeds":
-            terminalreporter.write_line(f"simulator: {name}: {value}")
+        if name == "seeds":
+            terminalreporter.write_line(f"simulator: {value}")

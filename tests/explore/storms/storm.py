@@ -8,7 +8,7 @@ from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
-from shutil import disk_usage
+from shutil import copy, disk_usage
 
 from tests import promises
 from tests.explore.linearizability.cells import Add, Cell, Read
@@ -40,14 +40,14 @@ class Report:
     violations: list[str]
 
 
-async def storm(network: str, seed: int, seconds: float, fault: str = "") -> Report:
-    """Run one storm.
+async def storm(network: str, seed: int, seconds: float, fault: str = "", logs: Path | None = None) -> Report:
+    """Run one storm. However it ends, copy its logs to the directory `logs`.
 
     Raises:
         Unavailable: this machine cannot have such a network.
         AssertionError: the voters did not converge or make progress after healing.
     """
-    with _folder() as folder:
+    with _folder(logs) as folder:
         async with open_network(network) as between, _running(StormCluster(folder, between, fault)) as rig:
             clients, nemesis = Clients(rig, random.Random(f"{seed} clients")), Nemesis(rig, seed)
             async with asyncio.TaskGroup() as group:
@@ -111,8 +111,13 @@ async def _read_all(rig: StormCluster, clients: Clients) -> None:
 
 
 @contextmanager
-def _folder() -> Iterator[Path]:
+def _folder(logs: Path | None) -> Iterator[Path]:
     """Use tmpfs if it has space: the page cache survives SIGKILL, so fsync would only add delay."""
     roomy = MEMORY.is_dir() and disk_usage(MEMORY).free > MEMORY_BYTES
     with tempfile.TemporaryDirectory(prefix="storm", dir=MEMORY if roomy else None) as folder:
-        yield Path(folder)
+        try:
+            yield Path(folder)
+        finally:
+            if logs:
+                for log in Path(folder).glob("*.log"):
+                    copy(log, logs)
