@@ -30,6 +30,7 @@ from tests.explore.simulate.plan import Action, Plan
 from tests.explore.simulate.quiet import logs_silenced
 from tests.explore.simulate.scenario import run_plan
 from tests.explore.simulate.simulate import REGRESSIONS
+from tests.support.failures import FAILURES
 
 PARTS = 500
 
@@ -298,8 +299,20 @@ def test_oracle_uses_no_product_code():
         assert "fencepost" not in Path(module.__file__).read_text()
 
 
+def test_the_search_of_all_pairs_saves_each_failing_plan(tmp_path, monkeypatch):
+    def try_one_pair(*_, **__):
+        result = every_pair.Result()
+        result.run("unknown after a crash", "rename", interface="cli", version=4)
+        return result
+
+    monkeypatch.setattr(every_pair, "try_pairs", try_one_pair)
+    assert every_pair.main(["0", str(len(every_pair.starts())), "--jobs=1", f"--save={tmp_path / 'plans'}"]) == 1
+    (saved,) = (tmp_path / "plans").iterdir()
+    assert "despite an Unknown hold" in run(Plan.from_json(saved.read_text())).violations[0]
+
+
 @pytest.mark.exhaustive
 @pytest.mark.timeout(1_800)
 @pytest.mark.parametrize("part", range(PARTS))
-def test_every_pair(part):
-    assert every_pair.main([str(part), str(PARTS), "--jobs=1"]) == 0
+def test_every_pair(part, pytestconfig):
+    assert every_pair.main([str(part), str(PARTS), "--jobs=1", f"--save={pytestconfig.rootpath / FAILURES}"]) == 0

@@ -7,6 +7,7 @@ from collections import Counter
 from dataclasses import dataclass, field
 from functools import partial
 from itertools import product
+from pathlib import Path
 from random import Random
 
 from tests.explore.simulate.pairs.actions import ACTIONS
@@ -88,14 +89,20 @@ def main(arguments=None):
     parser.add_argument("--version", type=int, help="cluster version (default: the latest)")
     parser.add_argument("--required", type=float, default=REQUIRED_SHARE, help="share of the starts with required work")
     parser.add_argument("--jobs", type=int, help="number of processes (default: one per core)")
+    parser.add_argument("--save", type=Path, help="directory for failing plans")
+    options = parser.parse_args(arguments)
     counts, kinds = Counter(), Counter()
-    for result in _results(parser.parse_args(arguments)):
+    for result in _results(options):
         counts.update(result.counts, failures=len(result.failures))
         for description, plan, violations in result.failures:
             print(f"{description}: {violations[0][:600]}", flush=True)
             if not kinds[kind_of(violations[0])]:
                 print(f"  plan: {plan.to_json()}")
             kinds[kind_of(violations[0])] += 1
+            if options.save:
+                options.save.mkdir(parents=True, exist_ok=True)
+                path = options.save / f"every-pair-{options.part}-{kinds.total()}.json"
+                path.write_text(plan.to_json() + "\n", encoding="utf-8")
     print(", ".join(f"{count:,} {what}" for what, count in counts.items()))
     return 1 if kinds else 0
 
