@@ -1,6 +1,5 @@
 """Short storms over real processes; `make storm` runs long ones. The seed is printed, and taken from STORM_SEED."""
 
-import asyncio
 import os
 import secrets
 from pathlib import Path
@@ -15,14 +14,18 @@ pytestmark = [pytest.mark.random, pytest.mark.processes, pytest.mark.timeout(150
 SECONDS = 3.5
 
 
+def watch_logs_in(folder: Path) -> None:
+    for log in sorted(folder.iterdir()):
+        watch_log(log)
+
+
 async def survived(network: str, logs: Path) -> None:
     seed = int(os.environ.get("STORM_SEED") or secrets.randbelow(1 << 32))
     print(f"STORM_SEED={seed}")
     try:
         report = await storm(network, seed, SECONDS, logs=logs)
     finally:
-        for log in await asyncio.to_thread(sorted, logs.glob("*.log")):
-            watch_log(log)
+        watch_logs_in(logs)
     print(report)
     assert not report.violations, "\n".join(report.violations)
 
