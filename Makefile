@@ -4,7 +4,9 @@ VENV := .venv
 READY := $(VENV)/.ready
 # Integration tests often wait for the processes that they start.
 JOBS ?= $(if $(filter test-integration,$@),4,3)
-PARTS := host exhaustive exclusive vm storms python lowest seeds model mutants pairs
+# A release needs the repeatable parts. The others look for new faults, in .github/workflows/search.yml.
+RELEASE_PARTS := host exhaustive exclusive vm python lowest model mutants
+PARTS := $(RELEASE_PARTS) storms seeds pairs newest
 PART ?= $(PARTS)
 NEWEST_PYTHON ?= /opt/newest-python/bin/python
 # Without bytecode on disk, every process that a test starts would compile the whole program again.
@@ -13,16 +15,17 @@ TEST_ENV := PYTHONHASHSEED=0 PYTHONDONTWRITEBYTECODE=
 NO_PLUGINS := $(addprefix -p no:,anyio platformdirs schemathesis time_machine)
 PYTEST = $(VENV)/bin/python -m pytest -q -rfEs $(NO_PLUGINS) -n $(JOBS) $(addprefix --journal=,$(TEST_JOURNAL)) $(addprefix --without=,$(TEST_WITHOUT))
 HOST_PYTEST = $(TEST_ENV) PYTHONPATH=$(VENV)/host $(PYTEST) --dist loadgroup
+HOST_PACKAGES := --no-deps -r tests/host.txt
 LOCK_FLAGS := --quiet --allow-unsafe --generate-hashes --strip-extras --no-emit-index-url --no-emit-find-links --no-emit-options --no-emit-trusted-host
 
-.PHONY: help demo test test-dependencies test-integration test-python-only test-eager-tasks test-extended durations release-check check generate docs wheel deb image search simulate simulate-calendar simulate-cluster simulate-crashes sweep mutants mutants-cluster storm bench lock clean
+.PHONY: help demo test test-dependencies test-integration test-python-only test-eager-tasks test-with-frameworks test-extended durations release-check check generate docs wheel deb image search simulate simulate-calendar simulate-cluster simulate-crashes sweep mutants mutants-cluster storm bench lock clean
 
 help:
 	@echo "make demo               Run three voters and a worker, kill the owner and check every run (30 s; DEMO_SECONDS=0 runs until Ctrl-C)"
 	@echo "make test               Run the quick tests"
 	@echo "make test-integration   Run the rest of the CI gate: slower tests, real processes, upgrades (.ci/install installs what they need)"
 	@echo "make test-extended      Run the tests outside the gate (PART=one of: $(PARTS); needs .ci/install --extended)"
-	@echo "make release-check      Run the gate and every extended part; resumes (PART=gate or others runs only those; FRESH_SEEDS=1000)"
+	@echo "make release-check      Run the gate and the repeatable extended parts; resumes (PART=gate or others runs only those)"
 	@echo "make durations          Measure the tests, and choose the quick ones again (TEST_JOURNAL=file reuses a gate's journal)"
 	@echo "make check              Run ruff, mypy and import-linter"
 	@echo "make generate           Rewrite the generated files: references, tables, OpenAPI contracts and expected CLI output"
@@ -60,7 +63,7 @@ test: $(READY)
 # gevent is kept off their path too, because the task server preloads less where it is installed.
 # oldest/ has the oldest asgiref that Django allows.
 $(VENV)/host: $(READY) tests/host.txt
-	@$(VENV)/bin/python -m pip install --quiet --disable-pip-version-check --no-compile --upgrade --no-deps --target $@ -r tests/host.txt
+	@$(VENV)/bin/python -m pip install --quiet --disable-pip-version-check --no-compile --upgrade --target $@ $(HOST_PACKAGES)
 	@rm -rf $@/patchers && mkdir $@/patchers && mv $@/gevent $@/patchers
 	@$(VENV)/bin/python -m pip install --quiet --disable-pip-version-check --no-compile --upgrade --no-deps --target $@/oldest asgiref==3.8.1
 	@npm install --silent --no-audit --no-fund --prefix $@ standardwebhooks@1.4.2 axe-core@4.14.1
@@ -90,6 +93,22 @@ extended-lowest:
 	$(VENV)/lowest/bin/python -m pip install --quiet --disable-pip-version-check -r $(VENV)/lowest/pins.txt
 	$(MAKE) test-python-only VENV=$(VENV)/lowest
 
+# The newest version that pyproject.toml allows of each dependency, and the newest of each package in tests/host.txt.
+# The browser tests find axe-core only in the main environment.
+extended-newest: UNPINNED := $(VENV)/unpinned
+extended-newest: $(VENV)/host
+	rm -rf $(UNPINNED)
+	$(MAKE) $(UNPINNED)/.ready VENV=$(UNPINNED)
+	$(UNPINNED)/bin/python -m pip install --disable-pip-version-check --no-build-isolation --upgrade --upgrade-strategy eager --editable '.[kubernetes,mcp]'
+	sed 's/==.*//' tests/host.txt > $(UNPINNED)/host.txt
+	$(MAKE) $(UNPINNED)/host VENV=$(UNPINNED) HOST_PACKAGES='-r $(UNPINNED)/host.txt'
+	$(UNPINNED)/bin/python -m pip freeze --path $(UNPINNED)/host
+	$(MAKE) --keep-going test test-integration test-with-frameworks VENV=$(UNPINNED)
+
+# The host tests outside the gate that run tasks under Django, Flask, anyio and other libraries.
+test-with-frameworks: $(VENV)/host
+	$(HOST_PYTEST) --tier host tests/worker/engine $(foreach name,django fastapi flask host_application lifespan,tests/processes/test_$(name)*.py)
+
 # The gate without its host tests.
 test-python-only: $(READY)
 	$(TEST_ENV) $(PYTEST) --dist loadgroup --tier quick --tier integration -m "not host"
@@ -113,9 +132,10 @@ option = $(if $(filter command line,$(origin $2)),$1 $($2))
 
 # Uses the same Python as the gate, so that all parts share one environment.
 release-check:
+	$(if $(call option,set,FRESH_SEEDS),$(error The release check has fixed seeds. Use: make test-extended PART=seeds FRESH_SEEDS=$(FRESH_SEEDS)))
 	@.ci/install --extended
 	@$(MAKE) --no-print-directory test-dependencies PYTHON=/usr/bin/python3
-	@$(VENV)/bin/python -m tests.release.check $(PARTS) $(call option,--only,PART) $(call option,--without,WITHOUT) $(call option,--fresh-seeds,FRESH_SEEDS)
+	@$(VENV)/bin/python -m tests.release.check $(RELEASE_PARTS) $(call option,--only,PART) $(call option,--without,WITHOUT)
 
 check: $(READY)
 	$(VENV)/bin/ruff check .

@@ -4,15 +4,13 @@ on:
   push:
     branches: [main]
   pull_request:
-  schedule:
-    - cron: "17 2 * * 0"
-  workflow_dispatch:
+  workflow_dispatch: # runs the release check
 
 permissions:
   contents: read
 
 env:
-  IS_RELEASE_CHECK: ${{ github.event_name == 'schedule' || github.event_name == 'workflow_dispatch' }}
+  IS_RELEASE_CHECK: ${{ github.event_name == 'workflow_dispatch' }}
 
 jobs:
   test:
@@ -61,3 +59,11 @@ jobs:
         with:
           path: build/release-check
           key: release-check-${{ github.run_id }}-${{ github.run_attempt }}
+
+      - name: Upload the failing plans and logs
+        uses: actions/upload-artifact@v4
+        if: failure()
+        with:
+          name: failures-${{ github.run_attempt }}
+          path: build/failures
+          if-no-files-found: ignore

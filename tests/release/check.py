@@ -1,4 +1,4 @@
-"""`make release-check`: runs the gate and every extended part on one commit.
+"""`make release-check`: runs the gate and every repeatable part on one commit.
 
 Each part keeps a journal in build/release-check, so repeating the command resumes it and retries what did not pass.
 """
@@ -16,7 +16,6 @@ from tests.release.journal import Entry, left_out_reason, read_journal
 
 ROOT = Path(__file__).parents[2]
 GATE = "gate"
-SEEDS = "seeds"
 OPTIONAL_MARKERS = ("real_node", "vm")
 
 
@@ -28,8 +27,6 @@ class Part:
     commit: str | None
     exit_code: int | None
     entries: dict[str, Entry]
-    fresh_seeds: int | None = None
-    """The number of seeds of each simulator, if it is not the default."""
 
     def tests(self, outcome):
         return {test: entry.reason for test, entry in self.entries.items() if entry.outcome == outcome}
@@ -38,33 +35,25 @@ class Part:
 def load_part(folder, name):
     status = folder / f"{name}.status"
     stored = json.loads(status.read_text()) if status.exists() else {"commit": None, "exit_code": None}
-    return Part(name, entries=read_journal(folder / f"{name}.jsonl"), **stored)
+    return Part(name, stored["commit"], stored["exit_code"], read_journal(folder / f"{name}.jsonl"))
 
 
-def run_part(folder, name, commit, command, *, without="", fresh_seeds=None):
+def run_part(folder, name, commit, command, *, without=""):
     """Run a part, unless it has passed. Results from another commit are discarded."""
-    if name != SEEDS:
-        fresh_seeds = None
     earlier = load_part(folder, name)
     journal = folder / f"{name}.jsonl"
     if earlier.commit != commit:
         journal.unlink(missing_ok=True)
-    elif earlier.exit_code == 0 and earlier.fresh_seeds == fresh_seeds and not earlier.tests("skipped"):
+    elif earlier.exit_code == 0 and not earlier.tests("skipped"):
         return
 
     def store(exit_code):
         draft = folder / f"{name}.draft"
-        draft.write_text(json.dumps({"commit": commit, "exit_code": exit_code, "fresh_seeds": fresh_seeds}))
+        draft.write_text(json.dumps({"commit": commit, "exit_code": exit_code}))
         draft.replace(folder / f"{name}.status")
 
     store(None)
-    env = {
-        **os.environ,
-        "TEST_JOURNAL": str(journal),
-        "TEST_WITHOUT": without,
-        "FRESH_SEEDS": str(fresh_seeds or ""),
-        "MAKEFLAGS": "",
-    }
+    env = {**os.environ, "TEST_JOURNAL": str(journal), "TEST_WITHOUT": without, "MAKEFLAGS": ""}
     store(subprocess.run(command, cwd=ROOT, env=env, check=False).returncode)
 
 
@@ -101,8 +90,6 @@ def summarize(parts, commit, without=""):
 
 def describe_totals(part, commit):
     totals = ", ".join(f"{len(part.tests(outcome)):,} {outcome}" for outcome in ("passed", "failed", "skipped"))
-    if part.fresh_seeds:
-        totals += f"; {part.fresh_seeds:,} seeds of each simulator"
     earlier = f", at the earlier commit {part.commit}" if part.commit not in {None, commit} else ""
     return f"{part.name:<8} {totals}{earlier}"
 
@@ -120,18 +107,15 @@ def find_failures(part, left_out_reasons):
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("extended", nargs="+", help="every part of `make test-extended`")
+    parser.add_argument("extended", nargs="+", help="the repeatable parts of `make test-extended`")
     parser.add_argument("--only", nargs="*", help="run only these parts, and report the stored results of the others")
     parser.add_argument("--without", default="", help="leave out the tests with these markers, separated by commas")
-    parser.add_argument("--fresh-seeds", type=int, help="run this many new seeds of each simulator")
     options = parser.parse_args()
     names = [GATE, *options.extended]
     if unknown := set(options.only or ()) - set(names):
         parser.error(f"no part is called {min(unknown)}; choose from: {' '.join(names)}")
     if unknown := set(options.without.split(",")) - {"", *OPTIONAL_MARKERS}:
         parser.error(f"{min(unknown)} cannot be left out; choose from: {','.join(OPTIONAL_MARKERS)}")
-    if options.fresh_seeds is not None and options.fresh_seeds < 1:
-        parser.error(f"FRESH_SEEDS must be at least 1, not {options.fresh_seeds}")
 
     def git(*words):
         return subprocess.check_output(["git", *words], cwd=ROOT, text=True).strip()
@@ -145,7 +129,7 @@ def main():
     try:
         for name in options.only or names:
             command = [".ci/run"] if name == GATE else ["make", f"extended-{name}"]
-            run_part(folder, name, commit, command, without=options.without, fresh_seeds=options.fresh_seeds)
+            run_part(folder, name, commit, command, without=options.without)
             print(f"\n{name} finished after {(time.monotonic() - started_s) / 60:.1f} minutes of the check", flush=True)
     except KeyboardInterrupt:
         print("Interrupted. Repeat the command to resume.")

@@ -8,9 +8,11 @@ import sys
 import pytest
 import yaml
 
-from tests.explore.fresh_seeds import batches
+from tests.explore.seed_batches import batches
 from tests.release.check import ROOT, Part, load_part, run_part, summarize
 from tests.release.journal import Entry, read_journal
+from tests.support.failures import FAILURES
+from tests.support.tiers import EXTENDED, tier_of
 
 SUITE = """
 import os
@@ -51,12 +53,12 @@ def test_pod(node): pass
 """
 SEEDED_SUITE = """
 import pytest
-from tests.explore.fresh_seeds import batch_id, batches
+from tests.explore.seed_batches import batches
 
-@pytest.mark.parametrize("batch", batches(8), ids=batch_id)
+@pytest.mark.parametrize("batch", batches(8))
 def test_seeds(batch, request):
     with request.path.with_name("ran").open("a") as file:
-        print(*batch, file=file)
+        print(*batch.draw(), file=file)
 """
 BUSY_SUITE = """
 import subprocess, sys
@@ -157,24 +159,36 @@ def test_a_whole_part_can_be_left_out(without, has_passed):
     assert (result, lines[2:] == ["vm: LEFT OUT t", PARTIAL]) == (has_passed, has_passed)
 
 
-def test_more_fresh_seeds_extend_a_part_that_has_passed(tmp_path, monkeypatch):
-    monkeypatch.setenv("FRESH_SEEDS", "1")  # the caller's environment does not count
+def test_more_fresh_seeds_extend_a_part_that_has_passed(tmp_path):
     command = suite_command(tmp_path, SEEDED_SUITE)
 
-    def run(**options):
+    def count_seeds(fresh_seeds):
         (tmp_path / "ran").write_text("")
-        run_part(tmp_path, "seeds", "a", command, **options)
-        lines, _ = summarize([load_part(tmp_path, "seeds")], "a")
-        return len((tmp_path / "ran").read_text().split()), lines[1]
+        env = {**os.environ, "TEST_JOURNAL": str(tmp_path / "journal"), "FRESH_SEEDS": fresh_seeds}
+        subprocess.run(command, cwd=ROOT, env=env, check=True)
+        return len((tmp_path / "ran").read_text().split())
 
-    assert run() == (8, "seeds    4 passed, 0 failed, 0 skipped")
-    assert run(fresh_seeds=11) == (3, "seeds    6 passed, 0 failed, 0 skipped; 11 seeds of each simulator")
+    assert count_seeds("") == 8 + 8
+    assert count_seeds("11") == 3
+
+
+def batches_in(tier, default):
+    return [each.values[0] for each in batches(default) if tier_of("", {mark.name for mark in each.marks}, ()) == tier]
 
 
 @pytest.mark.parametrize("default", [4, 60, 400])
 def test_the_batches_have_each_seed_once(monkeypatch, default):
     monkeypatch.setenv("FRESH_SEEDS", "1001")
-    assert [seed for batch in batches(default) for seed in batch] == list(range(1_001))
+    assert [each for batch in batches_in("seeds", default) for each in batch.positions] == list(range(1_001))
+
+
+def test_the_release_check_has_fixed_seeds_and_the_search_fresh_ones(monkeypatch):
+    def draw(tier):
+        return [seed for batch in batches_in(tier, 60) for seed in batch.draw()]
+
+    monkeypatch.setenv("FRESH_SEEDS", "30")
+    assert draw("exhaustive") == list(range(1_000, 1_060))
+    assert draw("seeds") != draw("seeds")
 
 
 @pytest.mark.parametrize("workers", [0, 1])
@@ -184,8 +198,26 @@ def test_the_journal_has_the_cpu_time_of_a_test_and_its_children(tmp_path, worke
     assert idle.cpu_s < 0.3 <= busy.cpu_s
 
 
-def test_the_scheduled_job_leaves_out_real_nodes():
-    steps = yaml.safe_load((ROOT / ".github/workflows/ci.yml").read_text())["jobs"]["test"]["steps"]
+def job_of(workflow):
+    (job,) = yaml.safe_load((ROOT / ".github/workflows" / workflow).read_text())["jobs"].values()
+    return job
+
+
+def test_each_part_is_in_either_the_release_check_or_the_scheduled_search():
+    checked = dry_run("make release-check").partition("tests.release.check")[2].split()
+    searched = job_of("search.yml")["strategy"]["matrix"]["part"]
+    assert searched == ["storms", "seeds", "pairs", "newest"]
+    assert sorted(checked + searched) == sorted([*EXTENDED, "python", "lowest", "newest"])
+
+
+@pytest.mark.parametrize("workflow", ["ci.yml", "search.yml"])
+def test_a_failed_job_uploads_its_plans_and_logs(workflow):
+    (upload,) = [step for step in job_of(workflow)["steps"] if "upload-artifact" in step.get("uses", "")]
+    assert (upload["if"], upload["with"]["path"]) == ("failure()", str(FAILURES))
+
+
+def test_the_release_job_leaves_out_real_nodes():
+    steps = job_of("ci.yml")["steps"]
     (command,) = [step["run"] for step in steps if "release-check" in step.get("run", "")]
     assert dry_run(command).split()[-2:] == ["--without", "real_node"]
     assert "--without=real_node" in dry_run("make extended-host", TEST_WITHOUT="real_node")

@@ -7,7 +7,7 @@ from pathlib import Path
 DURATIONS = Path(__file__).parents[1] / "durations.txt"
 GATE = ("quick", "integration")
 """The tiers that `.ci/run` runs."""
-EXTENDED = ("host", "exhaustive", "exclusive", "vm", "storms", "seeds", "model", "mutants", "pairs")
+EXTENDED = ("host", "exhaustive", "exclusive", "vm", "model", "mutants", "storms", "seeds", "pairs")
 """The tiers that `make test-extended` runs, each as a part of the same name."""
 
 TIERS_BY_PATH = {

@@ -1,11 +1,9 @@
 """No occurrence repeats, starts early or is lost when a wrong future time is rewound."""
 
-from random import SystemRandom
-
 import pytest
 
 from fencepost.runner.checkpoint.apply import rewind
-from tests.explore.fresh_seeds import batch_id, batches
+from tests.explore.seed_batches import batches
 from tests.explore.simulate.quiet import logs_silenced
 from tests.explore.simulate.wrong_clock import WrongClock
 
@@ -21,11 +19,9 @@ def test_fixed_seed(seed, monkeypatch):
     assert violations_of(seed, monkeypatch) == []
 
 
-@pytest.mark.random
 @pytest.mark.timeout(900)
-@pytest.mark.parametrize("batch", batches(100), ids=batch_id)
-def test_fresh_seeds(monkeypatch, batch):
-    first = SystemRandom().randrange(10**9)
-    for seed in range(first, first + len(batch)):
+@pytest.mark.parametrize("batch", batches(100))
+def test_further_seeds(monkeypatch, batch):
+    for seed in batch.draw():
         with monkeypatch.context() as patched:
             assert violations_of(seed, patched) == [], f"seed {seed}"

@@ -1,15 +1,15 @@
-"""New random seeds. Any violation fails, and its plan is printed and saved in `regressions/` for the gate."""
+"""Fixed and fresh seeds. Any violation fails, and its plan is printed and saved in build/failures."""
 
 import os
 import subprocess
 import sys
 from pathlib import Path
-from random import SystemRandom
 
 import pytest
 
-from tests.explore.fresh_seeds import batch_id, batches
+from tests.explore.seed_batches import batches
 from tests.explore.simulate import simulate
+from tests.support.failures import FAILURES
 
 ROOT = Path(__file__).parents[3]
 SEEDS = {
@@ -28,18 +28,15 @@ SEEDS = {
     "overload": 4,
 }
 """The default number of seeds of each kind."""
-BATCHES = [
-    pytest.param(kind, len(batch), id=f"{kind}-{batch_id(batch)}") for kind in SEEDS for batch in batches(SEEDS[kind])
-]
+BATCHES = [each for kind, default in SEEDS.items() for each in batches(default, kind)]
 
 
-@pytest.mark.random
 @pytest.mark.timeout(900)
-@pytest.mark.parametrize(("kind", "seeds"), BATCHES)
-def test_fresh_seeds_violate_nothing(record_property, kind, seeds):
-    first = SystemRandom().randrange(10**9)
-    record_property("fresh seeds", f"{seeds} {kind} seeds from {first}")
-    options = (str(seeds), str(first), f"--kind={kind}", "--jobs=1")
+@pytest.mark.parametrize(("kind", "batch"), BATCHES)
+def test_seeds_violate_nothing(record_property, kind, batch):
+    seeds = batch.draw()
+    record_property("seeds", f"{len(seeds)} {kind} seeds from {seeds.start}")
+    options = (str(len(seeds)), str(seeds.start), f"--kind={kind}", "--jobs=1", f"--save={FAILURES}")
     env = {**os.environ, "PYTHONHASHSEED": "0"}  # makes a replay exact
     done = subprocess.run(
         [sys.executable, "-m", simulate.__name__, *options],

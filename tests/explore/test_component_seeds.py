@@ -1,21 +1,18 @@
-"""New random seeds for the Raft, crash and calendar simulators. A failure prints each seed with its violation."""
+"""Fixed and fresh seeds for the Raft, crash and calendar simulators. A failure prints each seed with its violation."""
 
 import os
 import subprocess
 import sys
 from pathlib import Path
-from random import SystemRandom
 
 import pytest
 
-from tests.explore.fresh_seeds import batch_id, batches
+from tests.explore.seed_batches import batches
 
 ROOT = Path(__file__).parents[2]
 SEEDS = {"raft": 80, "crash": 8, "calendar": 400}
 """The default number of seeds of each simulator."""
-BATCHES = [
-    pytest.param(kind, len(batch), id=f"{kind}-{batch_id(batch)}") for kind in SEEDS for batch in batches(SEEDS[kind])
-]
+BATCHES = [each for kind, default in SEEDS.items() for each in batches(default, kind)]
 
 
 def module_and_arguments(kind, first, seeds):
@@ -27,13 +24,12 @@ def module_and_arguments(kind, first, seeds):
     }[kind]
 
 
-@pytest.mark.random
 @pytest.mark.timeout(900)
-@pytest.mark.parametrize(("kind", "seeds"), BATCHES)
-def test_fresh_seeds_violate_nothing(record_property, kind, seeds):
-    first = SystemRandom().randrange(10**9)
-    record_property("fresh seeds", f"{seeds} {kind} seeds from {first}")
-    words = module_and_arguments(kind, first, seeds)
+@pytest.mark.parametrize(("kind", "batch"), BATCHES)
+def test_seeds_violate_nothing(record_property, kind, batch):
+    seeds = batch.draw()
+    record_property("seeds", f"{len(seeds)} {kind} seeds from {seeds.start}")
+    words = module_and_arguments(kind, seeds.start, len(seeds))
     env = {**os.environ, "PYTHONHASHSEED": "0"}  # makes a replay exact
     command = [sys.executable, "-m", *words.split()]
     done = subprocess.run(command, cwd=ROOT, env=env, capture_output=True, text=True, check=False)
