@@ -22,6 +22,7 @@ _RUNS: Final = {
     "failed": "failed",
     "interrupted": "was stopped before it had a result",
     "unknown": "has an unknown outcome",
+    "recovering": "is no longer Unknown, and has yet to finish",
     "missed": "did not start in time",
     "overdue": "has not finished, and a success is overdue",
     "blocked": "has not finished, and no occurrence gets through",

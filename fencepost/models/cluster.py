@@ -149,7 +149,7 @@ class TroubledForm(Struct, frozen=True):
     Attributes:
         by: what keeps it unhealthy: failed, unknown, missed or overdue.
         task: the Python task that it calls, if any.
-        problem: as `by`, but up to date and more exact: also interrupted, blocked or behind.
+        problem: as `by`, but up to date and more exact: also interrupted, recovering, blocked or behind.
         may_heal: notifications wait, because it may soon succeed by itself, or its run has just been attested.
         run_id: the run that shows the problem, which the fields from `state` to `worker` describe.
         kind: of its target. With `pool`, `user` and `endpoint`, it shows which conditions affect the schedule.

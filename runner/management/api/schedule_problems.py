@@ -15,7 +15,7 @@ from fencepost.runner.calendar import BadExpression
 from fencepost.runner.calendar.definition import timing_of
 from fencepost.runner.calendar.timing import next_run
 from fencepost.runner.checkpoint.ops.features import Feature
-from fencepost.runner.checkpoint.records import Run, RunState, Schedule
+from fencepost.runner.checkpoint.records import AttemptState, Run, RunState, Schedule
 from fencepost.runner.checkpoint.states.evidence import exception_class
 from fencepost.runner.checkpoint.states.outstanding import is_outstanding
 from fencepost.runner.checkpoint.states.run import MISSED_WINDOW
@@ -130,6 +130,11 @@ class _Review:
         failed = [each for each in runs if each.state in {RunState.FAILED, RunState.QUIESCED}]
         run = next(reversed(failed or runs), None)
         problem = (by or "") if run is None else _PROBLEMS[run.state]
+        if run is None and by == "unknown" and (run := self._recovering_run()) is not None:
+            problem = "overdue" if is_overdue else "recovering"
+            may_heal = not is_overdue
+            if self._is_recent_retry(run):
+                stall = None  # it would count the time for which the run was Unknown, which had its own page
         if stall is not None:
             if problem != "unknown" and (may_heal or not failed):
                 problem, run = stall.kind, queries.run(db, stall.run_id)
@@ -168,6 +173,20 @@ class _Review:
         runs = (queries.run(self.db, each) for each in sorted({*ids, *listed} - {None}))
         unsuccessful = (run for run in runs if run and run.state in _PROBLEMS)  # a listed run may await its rerun
         return [run for run in unsuccessful if run.state is not RunState.SKIPPED or run.reason == MISSED_WINDOW]
+
+    def _recovering_run(self) -> Run | None:
+        """Return a run that was Unknown, if all such runs are under way again, as a retry or on a worker that is back."""
+        listed = sorted(open_failures.first_and_last(self.db, self.row.schedule_id))
+        runs = [queries.run(self.db, each) for each in listed]
+        are_under_way = all(run is not None and run.state in {RunState.PENDING, RunState.ACTIVE} for run in runs)
+        return runs[-1] if runs and are_under_way else None
+
+    def _is_recent_retry(self, run: Run) -> bool:
+        """Return whether a run has not yet had the time to succeed since its first lost attempt was confirmed stopped."""
+        attempts = (each for each in queries.attempts(self.db, run.run_id) if each.n > run.reopened_after)
+        stopped_ms = next((each.ended_ms for each in attempts if each.state is AttemptState.QUIESCED), None)
+        usual_ms = stalls.usual_duration_ms(self.db, self.row.schedule_id) or 0
+        return stopped_ms is not None and self.now_ms < stopped_ms + max(stalls.FIRST_RUN_MS, SLOWER * usual_ms)
 
     def _awaits_next_occurrence(self, runs: list[Run], success_due_ms: int) -> bool:
         """Return whether the occurrence after the first problem or a pause was due soon, and may still succeed."""
