@@ -131,7 +131,7 @@ def unknown(rows: Sequence[UnknownForm], recovery_config: str | None = None, sta
             *(printed_name(row), row.run_id, row.attempt),
             f"{row.state}, released" if row.released else state(row.state, stuck=True),
             *(row.since and RelativeTime(row.since), row.worker, row.incarnation, row.row_revision),
-            *(row.host, f"pod {row.worker_pod.label}: {row.why}" if row.worker_pod else row.why),
+            *(row.host, _why_unknown(row)),
         )
         for row in rows
     ]
@@ -164,6 +164,14 @@ def unknown(rows: Sequence[UnknownForm], recovery_config: str | None = None, sta
         return [*page, "See `fencepost show RUN` for an attempt's start and the evidence."]
     page.append("See `fencepost show RUN` for the evidence. After verifying that the work has stopped, attest it:")
     return [*page, *list(_attest_commands(rows, recovery_config, status))[:MAX_COMMANDS]]
+
+
+def _why_unknown(row: UnknownForm) -> str:
+    """Return the last column. The task and pod share it, because scripts read the others by position."""
+    subjects = [f"task {row.task}"] if row.task else []
+    if row.worker_pod:
+        subjects.append(f"pod {row.worker_pod.label}")
+    return f"{' in '.join(subjects)}: {row.why}" if subjects else row.why
 
 
 def _advice_by_engine(rows: Sequence[UnknownForm]) -> Iterator[str]:

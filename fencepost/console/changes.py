@@ -9,6 +9,7 @@ from typing import Final
 
 from fencepost.client.formatting import plural
 from fencepost.client.records import value_changes
+from fencepost.console.jobs import split_job_name
 from fencepost.models.facts import Fact, ValueChange
 from fencepost.models.resolutions import UNDO
 from fencepost.models.runs import EventForm
@@ -85,7 +86,7 @@ def _summarize_change(group: Sequence[EventForm]) -> Change:
     """Summarize a group of related audit events as one row."""
     first, count = group[0], len(group)
     op, is_about_runs = first.op, first.op in _RUN_OPERATIONS
-    what = (first.schedule or "a run") if is_about_runs else (first.why or "")
+    what = (_work_of(first) or "a run") if is_about_runs else (first.why or "")
     if op == "acquire":
         what = f"from {first.from_state}" if first.from_state and first.from_state != first.to_state else ""
     elif count > 1:
@@ -98,7 +99,7 @@ def _summarize_change(group: Sequence[EventForm]) -> Change:
     if op == "resolve" and first.fact:
         verb, what = _describe_resolution(first.fact, what)
     reasons = (row.evidence for row in reversed(group) if count == 1 or _object_kind(row) != "pools")
-    named = (row.schedule if is_about_runs else row.why for row in reversed(group))
+    named = (_work_of(row) if is_about_runs else row.why for row in reversed(group))
     return Change(
         revision=first.revision,
         at=first.at,
@@ -113,6 +114,12 @@ def _summarize_change(group: Sequence[EventForm]) -> Change:
             ((row.why or "") if count > 1 else "", value_changes(row)) for row in reversed(group) if value_changes(row)
         ],
     )
+
+
+def _work_of(event: EventForm) -> str | None:
+    """Return the schedule that an event of a run concerns, or its job with the ID as it was submitted."""
+    job = split_job_name(event.schedule) if event.schedule else None
+    return f"{job['namespace']}/job:{job['id']}" if job else event.schedule
 
 
 def _describe_resolution(fact: Fact, runs: str) -> tuple[str, str]:

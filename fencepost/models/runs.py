@@ -243,6 +243,7 @@ class UnknownForm(Struct, frozen=True, kw_only=True):
         pool_queue: present if runs wait for its slot in a full pool.
         never_launched: present if its worker's ledger shows that no attempt of the run launched.
         will_retry: present if the run is idempotent, and is retried once this attempt is attested.
+        task: present for a one-off job: the task that it calls.
     """
 
     namespace: str
@@ -273,6 +274,7 @@ class UnknownForm(Struct, frozen=True, kw_only=True):
     never_launched: bool | UnsetType = UNSET
     worker_pod: WorkerPod | UnsetType = UNSET
     will_retry: bool | UnsetType = UNSET
+    task: str | UnsetType = UNSET
 
 
 class WaitingForm(Struct, frozen=True):

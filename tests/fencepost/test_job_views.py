@@ -151,3 +151,16 @@ def test_a_job_is_not_guessed_if_its_literal_id_cannot_be_looked_up(error):
     shell.client.read.side_effect = [error, Mock()]
     with pytest.raises(type(error)):
         read_job_by_printed_name("shop/job:42", shell)
+
+
+def test_unknown_names_the_task_of_a_job_in_its_last_column():
+    driver = incident.build_incident()
+    run_id = submit(driver, "7f3a", namespace="ops").detail["run_id"]
+    driver.launch(run_id)
+    driver.lose(run_id)
+    owner, _ = incident.voters(driver.db)
+    headings, *rows = incident.cli_output(owner, ["unknown"]).splitlines()
+    row = next(each for each in rows if each.startswith("ops/job:7f3a"))
+    assert row[headings.index("WHY") :].startswith("task charge: ")
+    listed = json.loads(incident.cli_output(owner, ["unknown", "--json"]))
+    assert {each["run_id"]: each["task"] for each in listed if "task" in each} == {run_id: "charge"}

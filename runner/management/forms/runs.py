@@ -145,6 +145,7 @@ def as_still_running(form: ShowForm, attempts: Sequence[Attempt]) -> ShowForm:
 
 def unknown_form(run: Run, attempt: Attempt, since_ms: int | None, timezone: str, generation: int) -> UnknownForm:
     """Return the list entry of an attestable attempt; `generation` is the cluster's."""
+    job_task = run.needs if run.is_job and run.kind == "task" else None
     return UnknownForm(
         namespace=run.namespace,
         schedule=run.schedule,
@@ -170,6 +171,7 @@ def unknown_form(run: Run, attempt: Attempt, since_ms: int | None, timezone: str
         restored=attempt.generation < generation,
         engine=engine_of(run, attempt),
         worker_pod=_worker_pod(attempt),
+        task=job_task or UNSET,
     )
 
 

@@ -186,3 +186,18 @@ async def test_a_user_finds_and_cancels_a_scheduled_job_that_cannot_start():
         await window.keyboard.press("Enter")
         await window.wait_for_selector("#question >> text=no further one will start")
         await window.wait_for_selector("#verdict >> text=Cancelled: never started")
+
+
+async def test_the_list_of_changes_shows_a_job_id_as_it_was_submitted():
+    driver = incident.build_incident()
+    submit(driver, ODD_ID, namespace="ops")
+    driver.do(CancelJob(driver.operation(), "ops", job_name(ODD_ID)))
+    async with console(incident.voters(driver.db)) as served:
+        await served.sign_in()
+        page = await served.get("changes")
+    assert f"cancelled ops/job:{ODD_ID}" in html.unescape(page)
+    assert "<i>é" not in page
+
+
+async def test_the_unknown_page_names_the_task_of_a_job(site):
+    assert re.search(r">ops/lost</a> <span[^>]*>task charge<", await site.get("unknown"))
