@@ -69,8 +69,8 @@ def test_the_day_that_an_earlier_hour_leaves_out_is_backfilled_without_force(sit
     site.advance(29.5)
     advice = site.deploy(file=[daily(5)])
     assert f"no longer runs at {at(30)}, and next runs at {at(53)}" in advice
-    site.deploy(file=[daily(5, expect="2d")])
     if adviser == "why":
+        site.deploy(file=[daily(5, expect="2d")])  # which outdates the command that the apply printed
         advice = site.cli(f"why demo/tick --from {at(0)}")
         assert f"was changed at {at(29.5)}" in advice
     assert "--force" not in advice
