@@ -74,7 +74,10 @@ def with_charges(plan):
     for steps in random.sample(_PASTES, 2):
         at = random.randint(last_of_state + 1, len(actions))
         actions[at:at] = [Action(0, kind, tuple(args)) for kind, *args in (*steps, _PASTE)]
-    return replace(plan, bank=True, actions=(*actions, Action(0, _PASTE[0], _PASTE[1:])))
+    for action in (Action(0, "read_advice"), Action(0, "run_script"), Action(0, "paste_kept", (1,))):
+        actions.insert(random.randint(last_of_state + 1, len(actions)), action)
+    ending = Action(0, "paste_kept", (2,)), Action(0, _PASTE[0], _PASTE[1:])
+    return replace(plan, bank=True, actions=(*actions, *ending))
 
 
 def _charging_set_up(random, action):

@@ -480,6 +480,9 @@ class Operator:
     async def run_as_printed(self):
         await self.resolver.run_as_printed()
 
+    async def read_advice(self):
+        await self.paster.read(self._span())
+
     async def paste_as_printed(self):
         await self.paster.paste(self._span())
 

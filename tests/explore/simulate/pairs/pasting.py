@@ -1,4 +1,7 @@
-"""An operator who pastes every command that runs work and has no caution. It reads only text, as a person does."""
+"""An operator who pastes every command that runs work and has no caution, at once or much later.
+
+It reads only text, as a person does. Its script reads JSON.
+"""
 
 import re
 import shlex
@@ -12,6 +15,7 @@ _COMMAND = re.compile(r"fencepost (?:rerun|backfill|redeliver|trigger) [^`\n]+")
 _SUBJECT = re.compile(r"[0-9a-f-]{36}|\w/\w|--namespace|--host")
 """Distinguishes a command from the mention of an option, or one with a placeholder."""
 _CAUTION = re.compile(r"\bmay\b|\bprobably\b|\bwhose \w+ run\b|\bcheck (that|which)\b|\bthe old definition\b|^caution:")
+_OUTDATED = "is out of date"
 FRESH_S = 3
 """For how long the output of the operator's last command counts as advice."""
 
@@ -37,24 +41,62 @@ class Paster:
     def __init__(self, scenario):
         self._scenario, self._oracle, self._interfaces = scenario, scenario.oracle, scenario.interfaces
         self._last_output, self._pages_seen = [], 0
+        self._kept = {}  # an ordered set
 
     def changed(self, output):
         """Record what a change has printed. Earlier output and pages may now be out of date."""
         self._last_output = [(self._scenario.cluster.now_s(), text) for text in output]
         self._pages_seen = len(self._scenario.pager.pages)
 
+    def keep(self, texts):
+        """Remember the commands without a caution in these texts for the rest of the plan."""
+        self._kept |= self._safe_commands(texts)
+
+    def kept_commands(self):
+        """Return every command that was ever printed or paged without a caution."""
+        self.keep(page.text for page in self._scenario.pager.pages)
+        return list(self._kept)
+
     async def paste(self, span):
         """`span` is the options that select recent occurrences."""
-        found = [each for text in await self._read(span) for each in offers(text)]
-        self._oracle.counts["pastes: commands with a caution"] += len({line for line, warns in found if warns})
-        safe = dict.fromkeys(line for line, warns in found if not warns and not self._is_long(line))
-        for line in safe:
-            await self._paste(line)
-
-    async def _read(self, span):
-        scenario, intent = self._scenario, self._oracle.intent
+        scenario = self._scenario
         texts = [text for at_s, text in self._last_output if abs(scenario.cluster.now_s() - at_s) <= FRESH_S]
         texts += [page.text for page in scenario.pager.pages[self._pages_seen :]]
+        answers = await self.read(span)
+        texts += answers
+        cautioned = {line for text in texts for line, warns in offers(text) if warns}
+        self._oracle.counts["pastes: commands with a caution"] += len(cautioned)
+        fresh = self._safe_commands(answers)
+        for line in self._safe_commands(texts):
+            outcome = await self.paste_line(line)
+            is_refused = line in fresh and _is_outdated(outcome)
+            self._oracle.require(not is_refused, f"invariant 34: a fresh command was out of date: {line}")
+            if outcome.succeeded:
+                fresh = {}  # the other commands may cover the same work
+
+    async def run_script(self):
+        """Run each `run_command` whose `may_have_run` is false, as a script for 0.7.0 does. It knows no cautions."""
+        listed = await self._interfaces.command("runs --outstanding --json")
+        rows = [each for each in listed.value or () if each["outstanding"]["run_command"]]
+        lines = [each["outstanding"]["run_command"] for each in rows]
+        self._oracle.require(len(set(lines)) == len(lines), f"invariant 34: a list has a command twice: {lines}")
+        executions = [each.execution for each in self._oracle.launches()]
+        if any(each.completed and each.end == "failed" and not each.saw_stop for each in executions):
+            return  # the flag is false after an ordinary failure, so the script suits only work that fails before paying
+        for row, line in zip(rows, lines, strict=True):
+            # A manual run here stands in for an occurrence, which only its caution says.
+            is_manual = not row["scheduled_for"] and row["outstanding"]["job_id"] is None
+            if not (row["outstanding"]["may_have_run"] or is_manual or self._is_long(line)):
+                self._oracle.counts["pastes: by the script"] += 1
+                await self.paste_line(line)
+
+    def _safe_commands(self, texts):
+        found = (each for text in texts for each in offers(text))
+        return dict.fromkeys(line for line, warns in found if not warns and not self._is_long(line))
+
+    async def read(self, span):
+        """Return what the CLI prints now about past work."""
+        scenario, intent, texts = self._scenario, self._oracle.intent, []
         runs = (await scenario.read_history()).runs.values()
         questions = [["status"], ["runs", "--outstanding"]]
         questions += [
@@ -69,10 +111,11 @@ class Paster:
         times_s = [seconds(each) for each in re.findall(r"--(?:from|to) (\S+)", line)]
         return times_s and times_s[-1] - times_s[0] >= MAX_BACKFILLED * self._oracle.intent.timetable.period_s
 
-    async def _paste(self, line):
+    async def paste_line(self, line):
         _, verb, *words = shlex.split(line)
         unfinished = (await self._scenario.read_history()).unfinished(UNFINISHED)
         outcome = await self._interfaces.command(verb, *words)
+        self._oracle.counts["pastes: out of date"] += _is_outdated(outcome)
         for work, row in (await self._scenario.read_history()).runs.items():
             if work in unfinished or row["state"] not in UNFINISHED or row["run_id"] not in str(outcome.value):
                 continue
@@ -81,3 +124,8 @@ class Paster:
             if verb == "trigger":
                 self._oracle.periods.triggered(work)
             self._oracle.periods.pasted(line, work, unfinished)
+        return outcome
+
+
+def _is_outdated(outcome):
+    return _OUTDATED in str(outcome.error) or any(_OUTDATED in each for each in outcome.output)

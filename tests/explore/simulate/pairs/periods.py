@@ -4,6 +4,7 @@ A *period* is what one payment settles: a day or two minutes of a schedule, or a
 repeat only of idempotent work under the same key.
 """
 
+from itertools import count
 from typing import NamedTuple
 
 from tests import promises
@@ -15,10 +16,15 @@ MADE_UP_FOR = 3
 
 
 class Paste(NamedTuple):
-    """A pasted command, and how many other changes operators had made before it."""
+    """A pasted command, and how many other changes operators had made before it.
+
+    Attributes:
+        number: tells two pastes of one command apart.
+    """
 
     command: str
     changes: int
+    number: int
 
 
 class Entry(NamedTuple):
@@ -41,9 +47,10 @@ class Periods:
         self._oracle, self._now_s, self._began_s = oracle, now_s, now_s()
         self._entries, self._pastes, self._made_up = [], {}, {}
         self._changes, self.max_runs = 0, None
+        self._numbers = count()
 
     def changed(self):
-        """Record a change other than a paste. No advice from before it could have known what it leads to."""
+        """Record a change other than a paste. No command pasted before it could have known what it leads to."""
         self._changes += 1
 
     def triggered(self, work):
@@ -66,7 +73,7 @@ class Periods:
     def pasted(self, command, work, unfinished):
         """Record that a pasted command queued this work. Its success also starts a dependant that is not `unfinished`."""
         for each in {work, work.replace(SCHEDULE, DEPENDANT)} - unfinished:
-            self._pastes[each] = Paste(command, self._changes)
+            self._pastes[each] = Paste(command, self._changes, next(self._numbers))
 
     def launched(self, work, execution):
         self._entries.append(Entry(work, execution, self._changes, self._pastes.get(work)))

@@ -3,6 +3,7 @@
 import asyncio
 from dataclasses import replace
 from functools import partial
+from random import Random
 from typing import NamedTuple
 
 from tests.explore.simulate.jobs.deployment import TIMING, Deployment, endpoint
@@ -115,7 +116,7 @@ class PairScenario(Deployment):
         if not self.cluster.is_monitored:
             self.cluster.monitor()
 
-    async def _operate(self, *actions):
+    async def _operate(self, *actions, pastes=False):
         """No permit is granted until the oracle knows the result of an action."""
         async with self.cluster.acting:
             await asyncio.sleep(0.02)  # work that has its permit starts first
@@ -124,12 +125,13 @@ class PairScenario(Deployment):
                 self.operator.named, warnings = set(), self.interfaces.warnings
                 self.interfaces.output.clear()
                 await action(self.operator)
+                self.operator.paster.keep(self.interfaces.output)
                 self._has_changed = self._last_change() != before
                 if self._has_changed:
                     listing, schedules = self.operator.listing, await list_schedules(self.cluster)
                     has_warned = self.interfaces.warnings > warnings
                     self._quiet_commands.acted(listing, schedules, self.operator.named, has_warned=has_warned)
-                    is_paste = action is Operator.paste_as_printed
+                    is_paste = pastes or action is Operator.paste_as_printed
                     self.operator.paster.changed(() if is_paste else self.interfaces.output)
                     if not is_paste:
                         self.oracle.periods.changed()
@@ -139,6 +141,20 @@ class PairScenario(Deployment):
     async def do_operator(self, *names):
         """Take an action. Given several, take each in turn until one changes something."""
         await self._operate(*map(ACTIONS.get, names))
+
+    async def do_read_advice(self):
+        await self._operate(Operator.read_advice)
+
+    async def do_run_script(self):
+        await self._operate(lambda operator: operator.paster.run_script(), pastes=True)
+
+    async def do_paste_kept(self, times):
+        """Paste every kept command so many times, in a random order. The work of each has time to finish."""
+        lines = self.operator.paster.kept_commands() * times
+        Random(f"{self.plan.seed} {len(lines)} pastes").shuffle(lines)
+        for line in lines:
+            await self._operate(lambda operator, line=line: operator.paster.paste_line(line), pastes=True)
+            await self._wait_until(lambda: not self._running(), PERIOD_S // 4)
 
     def _last_change(self):
         query = "SELECT count(*), max(revision) FROM events WHERE actor IN ('operator', 'recovery')"
