@@ -19,6 +19,8 @@ RETRIES = {
     "bank_lost_attempt_is_falsely_attested": {"true, last launch falsely attested": 2},
     "bank_lost_attempt_reports_success_late": {},
     "bank_lost_attempt_is_still_running": {},
+    "bank_request_precedes_false": {},
+    "bank_list_precedes_false": {},
 }
 
 

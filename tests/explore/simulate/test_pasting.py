@@ -15,7 +15,7 @@ from tests.explore.simulate.scenario import run_plan
 
 OUTAGE, PAGED, PASTE = Action(0, "outage", (100,)), Action(0, "wait", (45,)), "paste as printed"
 SKIPS = {"policies": {"catch_up": {"policy": "none"}}}
-DECLINED = {"script": [[NEVER, "is declined"]], "idempotent": False}
+DECLINED = {"script": [[NEVER, "retries later"]], "idempotent": False}
 LOST_REPLY = {"script": [[1, "loses the reply"]]}
 
 SAFE = {
@@ -28,6 +28,7 @@ CAUTIONED = {
     "lost_reply": (("failed",), LOST_REPLY),
     "lost_reply_under_false": (("failed",), LOST_REPLY | {"idempotent": False}),
     "timeout": (("failed",), {"script": [[1, "returns", "aborts"]], "timeout_s": 12}),
+    "gave_up": (("failed",), {"script": [[1, "returns", "always checks"]], "timeout_s": 12, "idempotent": False}),
     "edited_to_false": (("failed", Action(0, "declare", (False,))), LOST_REPLY | {"idempotent": True}),
     "made_up": (("due later today", OUTAGE, "trigger", PAGED), SKIPS),
     "idempotent_made_up": (("failed", "trigger", PAGED), DECLINED | {"idempotent": True}),

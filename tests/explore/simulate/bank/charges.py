@@ -1,4 +1,4 @@
-"""Tasks that move money. The bank may take it at any point, and a task asks for a retry only while it has not."""
+"""Tasks that move money. The bank may take it at any point, and a task raises a refusal only while it has not."""
 
 import asyncio
 from contextvars import ContextVar
@@ -14,7 +14,7 @@ FORBIDS_REPEAT = ContextVar("forbids_repeat", default=False)
 
 
 class Declined(ValueError):
-    """The bank has refused. It is the only failure that a `retry_on` may list."""
+    """The bank has refused. It is the only failure that a `retry_on` may list under `false`."""
 
 
 _ERRORS = {
@@ -34,7 +34,8 @@ class Charge(NamedTuple):
         pays_at: after how many steps the bank takes the money, or `NEVER`.
         ending: "returns", or a key of `_ERRORS`.
         on_stop: "continues" or "returns". "aborts" raises: an async task lets `CancelledError` escape. "checks" calls
-            `raise_if_cancelled` before the payment, and continues after it.
+            `raise_if_cancelled` before the payment, and continues after it. "always checks" also calls it after the
+            payment, which is safe only with one attempt.
     """
 
     pays_at: int
@@ -84,7 +85,7 @@ async def call_async(charge, run, pay):
 def _gives_up(charge, run, step, error):
     """React to a stop request: return whether the task returns now, or raise."""
     has_paid = charge.pays_at <= step
-    if charge.on_stop == "checks" and not has_paid:
+    if charge.on_stop == "always checks" or (charge.on_stop == "checks" and not has_paid):
         run.raise_if_cancelled()
     if charge.on_stop == "aborts":
         raise error

@@ -142,6 +142,8 @@ def _settings(name, payer):
     call["timeout_ms"] = payer["timeout_s"] and payer["timeout_s"] * 1000
     if payer["lists_declined"]:
         call["retry_on"] = [f"{Declined.__module__}.{Declined.__name__}"]
+    if payer.get("lists_lost_reply") and payer["idempotent"] is not False:
+        call["retry_on"] = [*call.get("retry_on", ()), "ConnectionError"]
     retry = {"attempts": payer["attempts"], "backoff_ms": payer["backoff_s"] * 1000}
     optional = {key: payer[key] for key in ("idempotent", "on_unknown")}
     return {"call": call, "retry": _without_none(retry), **_without_none(optional)}

@@ -17,7 +17,7 @@ _CHARGES = {
     "finishes": Charge(STEPS, on_stop="aborts"),
     "finishes anyway": Charge(STEPS),
     "overruns": Charge(STEPS, on_stop="aborts", step_s=20),
-    "fails": Charge(NEVER, "is declined", "aborts"),
+    "fails": Charge(NEVER, "retries later", "aborts"),
     "fails late": Charge(STEPS, "loses the reply", "aborts"),
     "hands off": Charge(STEPS, on_stop="aborts"),
 }
@@ -58,8 +58,20 @@ def with_payments(plan):
         for kind, *args in random.choice(_incidents(random, names)):
             at_s += args[0] if kind == "wait" else random.randrange(1, 14)
             added += [Action(at_s, kind, tuple(args))] * (kind != "wait")
+    _list_lost_replies(Random(f"{plan.seed} lists"), added)
     actions = sorted((*plan.actions, *added), key=lambda action: action.at_s)
     return replace(plan, bank=True, version=version, actions=tuple(actions))
+
+
+def _list_lost_replies(random, actions):
+    """Let some payers retry a lost reply until they are edited to `false`.
+
+    The manual has such a list removed before a task's own code declares `False`, so plans that deploy that have none.
+    """
+    if any(each.kind == "declare" for each in actions):
+        return
+    for _, payer in (each.args for each in actions if each.kind in _KINDS_OF_PAYER):
+        payer["lists_lost_reply"] = random.random() < 0.5
 
 
 def with_charges(plan):
@@ -89,16 +101,17 @@ def _charging_set_up(random, action):
         added["timeout_s"] = 12
     script = settings.get("script") or random.choices(list(_CHARGES), k=random.choice((0, 1, 1)))
     if _CHARGES.keys() >= set(script):
-        added |= {"script": [_as_charge(random, each) for each in script], "scripted": 3}
+        added |= {"script": [_as_charge(random, each, added["attempts"]) for each in script], "scripted": 3}
     return Action(0, "set_up", (interface, settings | added))
 
 
-def _as_charge(random, behaviour):
+def _as_charge(random, behaviour, attempts):
     charge = _CHARGES[behaviour]
     if charge.pays_at != NEVER:
         charge = charge._replace(pays_at=random.randint(0, STEPS))
     if charge.on_stop == "aborts":
-        charge = charge._replace(on_stop=random.choice(("aborts", "aborts", "checks", "returns")))
+        checks = "always checks" if attempts == 1 else "checks"
+        charge = charge._replace(on_stop=random.choice(("aborts", "aborts", checks, "returns")))
     return list(charge)
 
 
