@@ -94,15 +94,17 @@ extended-lowest:
 	$(MAKE) test-python-only VENV=$(VENV)/lowest
 
 # The newest version that pyproject.toml allows of each dependency, and the newest of each package in tests/host.txt.
+# A package in both gets one version, or a namespace package such as opentelemetry would mix two.
 # The browser tests find axe-core only in the main environment.
 extended-newest: UNPINNED := $(VENV)/unpinned
 extended-newest: $(VENV)/host
 	rm -rf $(UNPINNED)
 	$(MAKE) $(UNPINNED)/.ready VENV=$(UNPINNED)
-	$(UNPINNED)/bin/python -m pip install --disable-pip-version-check --no-build-isolation --upgrade --upgrade-strategy eager --editable '.[kubernetes,mcp]'
 	sed 's/==.*//' tests/host.txt > $(UNPINNED)/host.txt
 	$(MAKE) $(UNPINNED)/host VENV=$(UNPINNED) HOST_PACKAGES='-r $(UNPINNED)/host.txt'
-	$(UNPINNED)/bin/python -m pip freeze --path $(UNPINNED)/host
+	$(UNPINNED)/bin/python -m pip freeze --path $(UNPINNED)/host > $(UNPINNED)/constraints.txt
+	cat $(UNPINNED)/constraints.txt
+	$(UNPINNED)/bin/python -m pip install --disable-pip-version-check --no-build-isolation --upgrade --upgrade-strategy eager --constraint $(UNPINNED)/constraints.txt --editable '.[kubernetes,mcp]'
 	$(MAKE) --keep-going test test-integration test-with-frameworks VENV=$(UNPINNED)
 
 # The host tests outside the gate that run tasks under Django, Flask, anyio and other libraries.
