@@ -114,7 +114,8 @@ def _used_bytes(db: sqlite3.Connection) -> int:
 
 def _status_items(db: sqlite3.Connection) -> object:
     return [
-        describe(db, outstanding.record_at(db, key), without_polls) for key in outstanding.oldest(db, None, MAX_ITEMS)
+        describe(db, outstanding.record_at(db, key), without_polls, VERSION)
+        for key in outstanding.oldest(db, None, MAX_ITEMS)
     ]
 
 
@@ -124,7 +125,7 @@ def _groups(db: sqlite3.Connection) -> object:
 
 def _first_page(db: sqlite3.Connection) -> object:
     return [
-        describe(db, each, without_polls)
+        describe(db, each, without_polls, VERSION)
         for each in page_of_outstanding(db, Selection(outstanding=True), None, PAGE)[0]
     ]
 

@@ -2,6 +2,7 @@
 
 import re
 import shlex
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
@@ -26,6 +27,13 @@ def record(name):
 @fencepost.task("pay")
 def pay(name: str):
     record(name)
+
+@fencepost.task("payout", idempotent=False, required=True, retry={"attempts": 1})
+def payout(name: str):
+    if not pathlib.Path("fixed").exists():
+        raise fencepost.RetryLater(after=0)
+    record(name)
+    raise ConnectionError("the reply was lost")
 
 @fencepost.task("slow")
 async def slow(name: str):
@@ -109,6 +117,21 @@ def test_a_bulk_rerun_leaves_a_payment_that_completed_after_its_timeout(shop):
     assert (refused.returncode, "--succeeded" in refused.stderr) == (1, True)
     shop.wait_until(late="Quiesced", cut="Succeeded")
     assert shop.paid() == ["cut", "late"]
+
+
+def test_a_command_that_three_people_paste_pays_once(shop):
+    shop.start_worker()
+    shop.submit("payout", "rent", idempotent=False, required=True, retry={"attempts": 1})
+    shop.wait_until(rent="Failed")
+    advice = shop.do("runs --outstanding")
+    assert " may " not in advice
+    words = shlex.split(re.search(r"fencepost (rerun .*)", advice)[1])
+    (shop.folder / "fixed").touch()
+    with ThreadPoolExecutor() as people:
+        assert sorted(people.map(lambda _: shop.cli(*words).returncode, range(2))) == [0, 1]
+    shop.wait_until(rent="Failed")
+    late = shop.cli(*words)
+    assert (late.returncode, "out of date" in late.stderr, shop.paid()) == (1, True, ["rent"])
 
 
 def test_the_advised_command_reruns_what_retry_on_excluded(shop):

@@ -5,7 +5,9 @@ from typing import Any
 
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
+from msgspec import UNSET
 
+from fencepost.models.marks import Mark
 from fencepost.runner import schedule_spec
 from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.apply.admission import binding_of
@@ -64,6 +66,7 @@ from tests.support.history import read_history
 from tests.support.rows import endpoint
 
 INTS = st.one_of(st.integers(-2, 6), st.integers(0, 9).map(lambda n: n * 1_000), st.integers(-(1 << 63), (1 << 64) - 1))
+MARKS = st.one_of(st.just(UNSET), st.builds(Mark, st.just(1) | INTS, INTS))
 INSTANTS = st.one_of(st.integers(0, 9).map(lambda n: n * 1_000), st.integers(-LARGEST, LARGEST))
 EXIT_CODES = st.none() | st.integers(-(1 << 31), (1 << 32) - 1)
 COUNTS = st.one_of(st.integers(0, 3), st.integers(0, (1 << 64) - 1))
@@ -238,7 +241,7 @@ def _recover(draw: Any, driver: CheckpointDriver) -> ops.Op:
         AttestHostOp(operation, draw(TEXTS), **words, attempts=(*rows, AttestedRow(**where, row_revision=1))),
         SetFrozen(operation, frozen=draw(st.integers(0, 3)) == 0),
         _redeliver(draw, driver, operation),
-        Rerun(operation, where["run_id"], draw(st.booleans())),
+        Rerun(operation, where["run_id"], draw(st.booleans()), mark=draw(MARKS)),
         RetryNow(operation, where["run_id"]),
     )
     return draw(st.sampled_from(made))
@@ -253,7 +256,7 @@ def _redeliver(draw: Any, driver: CheckpointDriver, operation: Operation) -> ops
             left = draw(st.sampled_from([(), rest]))
             revision = schedule.definition_revision
             missed.append(MissedInstants(row.schedule_id, revision, row.first_ms, (row.first_ms,), left))
-    return Redeliver(operation, (draw(about(driver.db))["run_id"],), tuple(missed), draw(st.booleans()))
+    return Redeliver(operation, (draw(about(driver.db))["run_id"],), tuple(missed), draw(st.booleans()), draw(MARKS))
 
 
 def _other(draw: Any, driver: CheckpointDriver) -> ops.Op:
@@ -291,7 +294,8 @@ def _backfill(draw: Any, driver: CheckpointDriver, operation: Operation) -> ops.
     name = draw(NAMES)
     schedule = queries.schedule_named(driver.db, "demo", name)
     revision = INTS if schedule is None else st.just(schedule.definition_revision) | INTS
-    return Backfill(operation, "demo", name, draw(revision), tuple(draw(st.lists(INTS, max_size=3))))
+    marked = {"mark": draw(MARKS), "span_ms": draw(st.just(UNSET) | st.tuples(INTS, INTS))}
+    return Backfill(operation, "demo", name, draw(revision), tuple(draw(st.lists(INTS, max_size=3))), **marked)
 
 
 def _resolve(draw: Any, driver: CheckpointDriver, operation: Operation) -> ops.Op:

@@ -110,7 +110,7 @@ async def test_force_runs_the_dependant_of_a_success_after_a_timeout_once(site, 
     time_out(site, site.block(1), "succeeded")
     await site.post("enable", DEPENDANT)
     assert (await site.backfill(1, 1, name="report", include_skipped=True))["runs"] == []
-    assert "--force` would run it" in (await site.why(1, 1, "report"))[0]["says"]
+    assert "--force --as-of g1r2` would run it" in (await site.why(1, 1, "report"))[0]["says"]
     assert await force_dependant(site) == [1]
     assert await force_dependant(site) == [1]
 
