@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from fencepost.commands import parser
+from fencepost.worker.shutdown_plan import DEFAULT_GRACE_S
 from tests.support.containers import FOLDER, services
 
 SERVICES = services()
@@ -22,6 +23,12 @@ def test_each_service_has_a_valid_command_and_its_own_volume(name: str) -> None:
 
 def test_a_containerized_worker_does_not_use_hand_over() -> None:
     assert not parser().parse_words(PARTS["worker1"]["command"]).hand_over, "its commands end with the container"
+
+
+def test_the_example_deployment_outlasts_its_workers_shutdown() -> None:
+    text = (ROOT / "docs/jobs/deploy-an-application.md").read_text()
+    (grace_s,) = re.findall(r"terminationGracePeriodSeconds: (\d+)", text)
+    assert int(grace_s) >= DEFAULT_GRACE_S + 30
 
 
 def test_stop_grace_periods_match_the_voters_unit() -> None:
