@@ -136,7 +136,7 @@ def assert_version_8_features_kept(cluster, release):
     """Check a schedule's declarations, and that a bulk rerun passes over the job that may have paid."""
     (transfer,) = cluster.json("show", "demo/transfer")["schedules"]
     assert (transfer["idempotent"], transfer["required_within_s"]) == (False, 30 * 86_400)
-    done = cluster.cli("rerun", "--namespace", "demo", "--task", "shop.pay")
+    done = cluster.cli("rerun", "--namespace", "demo", "--task", "shop.pay", "--force")
     assert "--may-have-run" in done.stdout + done.stderr
     lost_reply = declared_runs(release)["lost_reply"]
     assert summary(cluster.json("show", lost_reply["run_id"])) == summary(lost_reply)

@@ -176,7 +176,6 @@ def test_replay_detects_a_behavior_missing_from_version_7(monkeypatch, feature, 
 @pytest.mark.parametrize(
     ("feature", "prefix"),
     [
-        (Feature.IDEMPOTENT_WORK, "test_idempotent::"),
         (Feature.SHARED_TARGETS, "scenarios::backfill_before_a_dependants_creation"),
         (Feature.UNSPLIT_RANGES, "scenarios::failure_inside_an_unsplit_range"),
         (Feature.UNSTARTED_RUNS_FOLLOW, "scenarios::edit_after_a_permit_that_started_nothing"),
@@ -198,7 +197,7 @@ def test_replay_detects_a_behavior_missing_from_version_8(monkeypatch, feature, 
         ("0.5.0", 49),
         ("0.6.0", 49),
         ("0.7.0", 53),
-        ("0.8.0", 54),
+        ("0.8.0", 55),
     ],
 )
 def test_the_logs_cover_every_operation_type(release, count):

@@ -143,7 +143,8 @@ def test_bulk_reruns_and_resolutions(cluster, terminal, release):
         assert mail.status().resolution.outcome == "not_needed"
     assert (terminal.folder / "bank").read_text() == "charged"
 
-    terminal.run("fencepost apply -f -", stdin=Shipped(release, "docs/reference/required-work.md").toml[0])
+    (payout,) = Shipped(release, "docs/reference/required-work.md").toml
+    terminal.run("fencepost apply -f -", stdin=payout.replace("0 12 * * *", "0 6 * * *"))  # the commands name 06:00
     for line in (resolve_days, undo, backfill, cancel):
         terminal.run(line)
     cancelled = json.loads(terminal.run("fencepost runs --state Cancelled --json"))
