@@ -14,6 +14,7 @@ class Bounds:
         webhook: each run is a delivery, retried until its deadline.
         on_unknown: the schedule's policy, unless it is a webhook.
         idempotent: the schedule declares `idempotent = true`.
+        confirms_exits: a later incarnation can confirm the exit of lost work's main process, but finds no result.
         workers: the number of workers, each initially running.
         lives: worker incarnations in total, counting the initial ones as one.
         capacity: the pool's limit.
@@ -41,6 +42,7 @@ class Bounds:
     webhook: bool = False
     on_unknown: str = "hold"
     idempotent: bool = False
+    confirms_exits: bool = False
     workers: int = 1
     lives: int = 2
     capacity: int = 2

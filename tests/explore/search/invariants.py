@@ -49,6 +49,10 @@ def first_violation(world: World, s: State) -> str:
         seen = [_with_observations(world, s, one, at) for at, one in attempts]
         if found := next(chain(*map(promises.check_attempt, seen), promises.check_run_work(run.state.value, seen)), ""):
             return found
+        if any(one.reason == "process_exited" and one.work == "alive" for one in seen):
+            return "invariant 33: an exit is recorded for work that is running"
+        if any(one.reason == "process_exited" and one.state != "Quiesced" for one in seen):
+            return "invariant 6: an exit, which a subprocess may survive, confirms a cancellation"
         if count := sum(one.counts for one in seen):
             alive[run.run_id] = count
     return next(chain(promises.check_overlap(alive, most), _check_capacity(alive, world.bounds)), "")

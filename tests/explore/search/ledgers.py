@@ -50,8 +50,9 @@ class LedgerModel:
     """Ledger rows and the messages sent for them."""
 
     def __init__(self, ops: Interned, bounds: Bounds) -> None:
-        self._engines = {state: _Engine(state, addressable=bounds.remote, keeps=bounds.keeps) for state in "-iLaSFRX"}
+        self._engines = {state: _Engine(state, bounds) for state in "-iLaSFRX"}
         self._bounds, self._keeps = bounds, bounds.keeps
+        self._inspects_lost_work = bounds.keeps or bounds.confirms_exits
         self._loses_power = "power_loss" in bounds.budget
         self.rows = Interned()
         self.messages = Interned()
@@ -128,7 +129,7 @@ class LedgerModel:
 
     def recovered(self, task: Task, who: Incarnation) -> Task:
         """Return the task after startup recovery by a new incarnation. Opening a ledger syncs it."""
-        key = (task.row, who, task.engine if self._keeps else "")
+        key = (task.row, who, task.engine if self._inspects_lost_work else "")
         if key not in self._recovered:
             row: LedgerRow = self.rows[task.row]
             open_rows = [row] if row.answer is None else []
@@ -152,7 +153,7 @@ class LedgerModel:
     def recheck_lost(self, task: Task, who: Incarnation) -> Task | None:
         """Recheck a lost attempt and return the updated task, or None if unchanged."""
         row: LedgerRow | None = self.rows[task.row]
-        if not self._keeps or row is None or row.state is not RowState.LOST or row.answer is None:
+        if not self._inspects_lost_work or row is None or row.state is not RowState.LOST or row.answer is None:
             return None
         found = recovery.recheck_lost(row, self._engines[task.engine], self.host(who), scan_processes=True)
         return None if found is None else self.step(task, found)[0]
@@ -235,14 +236,18 @@ class _Reattached(NamedTuple):
 class _Engine:
     """A stub engine holding one attempt's state, for recovery by a later incarnation.
 
-    With `addressable`, accepted jobs can be reattached. With `keeps`, it also knows outcomes missing from the ledger
+    With `remote`, accepted jobs can be reattached. With `keeps`, it also knows outcomes missing from the ledger
     and can prove that a job has stopped.
     """
 
-    def __init__(self, state: str, *, addressable: bool, keeps: bool) -> None:
+    def __init__(self, state: str, bounds: Bounds) -> None:
         self._state = state
-        self._addressable = addressable or keeps
-        self._keeps = keeps
+        self._addressable = bounds.remote or bounds.keeps
+        self._keeps = bounds.keeps
+        self._confirms_exits = bounds.confirms_exits
+
+    def has_main_process_exited(self, trace: WorkRef) -> bool:
+        return self._confirms_exits and trace.execution_id is not None and self._state in "SFX"
 
     def reattach(self, trace: WorkRef) -> _Reattached | None:
         if self._keeps and self._state in "aSFRX":

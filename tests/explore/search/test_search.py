@@ -37,6 +37,7 @@ STATES = {
     "offer-crash": 2_729,
     "offer-takeover": 1_890,
     "offer-cancel": 2_076,
+    "exit": 10_515,
     "idempotent": 3_492,
 }
 

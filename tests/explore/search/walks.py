@@ -16,6 +16,7 @@ _PLAIN: Final = replace(_ONE, ends="S", late_messages=False)
 _REMOTE: Final = replace(_PLAIN, remote=True, elsewhere=True)
 _WITNESS: Final = replace(_PLAIN, lives=1, witnesses=True)
 _IDEMPOTENT: Final = Bounds("idempotent", idempotent=True, slots=2, ends="S", late_messages=False)
+_EXIT: Final = replace(_IDEMPOTENT, name="exit", confirms_exits=True, on_unknown="prove", budget={"crash": 1})
 
 SHORT: Final = (
     replace(_ONE, remote=True, expiry=True, budget={"crash": 1, "cancel": 1}),
@@ -58,6 +59,7 @@ SHORT: Final = (
     replace(_PLAIN, name="offer-takeover", lives=1, late_messages=True, budget={"offer": 1, "takeover": 1}),
     replace(_PLAIN, name="offer-cancel", lives=1, expiry=True, budget={"offer": 1, "cancel": 1}),
     replace(_IDEMPOTENT, lives=1, budget={"attest": 1}),
+    _EXIT,
 )
 
 FULL: Final = (
@@ -121,6 +123,7 @@ FULL: Final = (
     replace(
         _IDEMPOTENT, name="idempotent-cancel", lives=1, ends="SF", late_messages=True, budget={"attest": 1, "cancel": 1}
     ),
+    replace(_EXIT, name="exit+", budget={"crash": 1, "cancel": 1}),
     replace(_IDEMPOTENT, name="idempotent-crash", keeps=True, on_unknown="prove", budget={"crash": 1, "attest": 1}),
 )
 

@@ -30,6 +30,7 @@ class ActionRunner:
         self._handlers: dict[str, Callable[..., object]] = {
             "kill voter": faults.kill,
             "kill worker": faults.kill,
+            "kill service": faults.kill_service,
             "stop voter": faults.stop_voter,
             "stop alone": faults.stop_alone,
             "drain worker": faults.drain_worker,

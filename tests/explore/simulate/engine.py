@@ -38,6 +38,7 @@ PODS = 0.5  # share of misbehaving jobs that a restarted worker can reattach to
 CONTAINERS = 0.2  # share of hosts whose jobs all die with the worker
 CONFINED = 0.6  # share of hosts whose jobs cannot leave their cgroup
 ESCAPES = 0.5  # share of the other hosts' jobs
+ISOLATED = 0.5  # share of jobs whose exit another container can confirm
 STOP_DEADLINE_S = 1.5  # a job still running this long after a stop has an unknown outcome
 
 
@@ -186,6 +187,15 @@ class Machine:
             work.cause = cause
             self._world.checker.causes.stopped(work.key)
 
+    def confirms_exit(self, work: Work) -> bool:
+        """Return whether a job's process is known to be gone without a result. It matters only with a bank."""
+        if not self._world.plan.bank or work.alive or work.behaviour.reception is not None:
+            return False
+        if work.behaviour.addressable and work.exit_code is not None:
+            return False  # its keeper has the result
+        holds_lock = Random(f"{self._world.plan.seed} {work.key} is isolated").random() < ISOLATED
+        return holds_lock or not self.is_container
+
     def worker_died(self, life: Incarnation, *, power: bool) -> None:
         """Mark a dead worker's jobs unwatched and kill those that die with it. With `power`, kill all and reboot."""
         self.boots += power
@@ -229,7 +239,7 @@ class SimulatedWork:
         if work.alive:
             raise OutcomeUnknown(f"{work.execution_id} does not end", alive=True)
         if work.exit_code is None:
-            raise OutcomeUnknown(f"{work.execution_id} is not there")
+            raise OutcomeUnknown(f"{work.execution_id} is not there", process_exited=self._machine.confirms_exit(work))
         return _outcome(work, work.exit_code)
 
 
@@ -334,6 +344,10 @@ class SimulatedEngine:
 
     def is_cgroup_empty(self, cgroup: str) -> bool:
         return self._machine.is_empty(cgroup)
+
+    def has_main_process_exited(self, ref: WorkRef) -> bool:
+        work = self._machine.works.get((ref.run_id, ref.attempt))
+        return work is not None and self._machine.confirms_exit(work)
 
     def check_liveness(self, ref: WorkRef) -> Liveness:
         work = self._machine.works.get((ref.run_id, ref.attempt))

@@ -66,6 +66,18 @@ class Faults:
             process.fuse.crash_countdown = count
         self.restart_after_exit(name, down_s)
 
+    def kill_service(self, who: str, down_s: float) -> None:
+        """Kill a worker with its keepers and jobs, except those that left its cgroup, and later restart it."""
+        name = self.resolve_host(who)
+        if name is None:
+            return
+        self._world.kill(name, power=False)
+        machine = self._world.machines[name]
+        for work in machine.works.values():
+            if not work.escaped:
+                machine.end(work, None)
+        self.restart_after_exit(name, down_s)
+
     def corrupt_tables(self, who: str, down_s: float) -> None:
         """Kill a voter, corrupt the stored commands in its checkpoint, and restart it.
 

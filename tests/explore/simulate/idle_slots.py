@@ -4,6 +4,7 @@ Backlog plans check it more strictly, from launches alone.
 """
 
 import asyncio
+from collections import Counter
 
 from tests import promises
 from tests.explore.simulate.slots import SlotDemand, free_slots
@@ -24,6 +25,26 @@ WHERE r.state = 'Pending' AND r.not_before_ms <= :now AND coalesce(r.closing_ms 
 """
 _DUE_JOBS = "SELECT schedule_id, job_due_ms FROM schedules WHERE job_due_ms <= :now AND NOT (SELECT frozen FROM head)"
 
+_COLUMNS = ("run_id", "n", "worker", "state", "reason", "ended_ms")
+_AFTER_LOSSES = """
+SELECT run_id, n, worker, state, reason, ended_ms FROM attempts
+WHERE run_id IN (SELECT run_id FROM attempts WHERE state = 'Quiesced')
+"""
+
+
+def _suspects(attempts):
+    """Return the runs that were lost twice in a row, and the workers that have one. The others may have to wait."""
+    losses, occupied = Counter(), set()
+    for row in sorted(attempts, key=lambda row: row["n"]):
+        if row["ended_ms"] is None:
+            if losses[row["run_id"]] >= 2:
+                occupied.add(row["worker"])
+        elif row["state"] == "Quiesced" and row["reason"] not in {"interrupted", "restored"}:
+            losses[row["run_id"]] += 1
+        elif row["state"] != "NotLaunched" and row["reason"] not in {"not_started", "not_consumed"}:
+            losses[row["run_id"]] = 0
+    return {run_id for run_id, count in losses.items() if count >= 2}, occupied
+
 
 async def watch_idle_slots(cluster, calm_slots, counts, report):
     """Report ready work that outlasts an owner's turn beside a free slot. Runs until it is cancelled.
@@ -38,6 +59,10 @@ async def watch_idle_slots(cluster, calm_slots, counts, report):
             return set()
         cluster.log.machine.flush(db)
         found = {tuple(row) for sql in (_READY, _DUE_JOBS) for row in db.execute(sql, {"now": now_ms})}
+        if found:
+            attempts = [dict(zip(_COLUMNS, row, strict=True)) for row in db.execute(_AFTER_LOSSES)]
+            suspects, occupied = _suspects(attempts)
+            found = {each for each in found if not (occupied and each[0] in suspects)}
         (taken,) = db.execute("SELECT count(*) FROM attempts WHERE ended_ms IS NULL").fetchone() if found else (0,)
         return found if found and calm_slots() > taken else set()
 
@@ -86,6 +111,9 @@ class HealedSlots:
         world, process = self._world, self._world.live_workers[host]
         scope, wanted = world.scope_of(process.name), SlotDemand(delivers=False, pool=run["pool"])
         if process.stop_requested or (scope is not None and run["namespace"] not in scope):
+            return 0
+        suspects, occupied = _suspects(world.checker.rows.attempts.values())
+        if run["run_id"] in suspects and process.name in occupied:
             return 0
         held = {key for key, row in unfinished.items() if row["worker"] == process.name}
         held |= {work.key for work in world.running_jobs() if work.host == host}

@@ -45,7 +45,7 @@ class AttemptRules:
             holds = self._rows.runs[key[0]]["on_unknown"] != "prove"
             self._expect(not holds, f"{key} is Quiesced by a proof, and its run waits for a human")
         elif state == "Quiesced" and row["reason"] == "process_exited":
-            self._check_worker_exit(key)
+            self._check_exit(key)
         elif state == "Quiesced" and row.get("failure_kind") == "cut_off":
             self._check_cut_off(key)
         elif state == "Quiesced" and row["reason"] == "interrupted":
@@ -59,12 +59,12 @@ class AttemptRules:
         if row["timeout_ms"] is not None:
             self._expect(state not in {"Unknown", "Quiesced"}, f"{key} is a delivery's, and waits for a human")
 
-    def _check_worker_exit(self, key: Key) -> None:
-        """Check that a worker's exit ends only idempotent work that it never launched. These plans have no tasks."""
+    def _check_exit(self, key: Key) -> None:
+        """Check that an exit finishes only idempotent work under `prove`, which never launched or no longer runs."""
         work, run = self._rows._world.work_of(key), self._rows.runs[key[0]]
-        self._expect(work is None, f"{key} is Quiesced by its worker's exit, and was launched: {work}")
+        self._expect(work is None or not work.alive, f"{key} is Quiesced by an exit, and is running: {work}")
         needs_nobody = run["idempotent"] and run["on_unknown"] == "prove"
-        self._expect(needs_nobody, f"{key} is Quiesced by its worker's exit, and its run waits for a human")
+        self._expect(needs_nobody, f"{key} is Quiesced by an exit, and its run waits for a human")
 
     def _check_cut_off(self, key: Key) -> None:
         """Check that a failure is Quiesced only under `false`, and only after a shutdown or a signal stopped its work."""

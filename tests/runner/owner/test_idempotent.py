@@ -16,7 +16,7 @@ from fencepost.worker.protocol.task_form import TaskForm
 from tests.support.clock import simulate
 from tests.support.management import OPERATOR
 from tests.support.rows import spec
-from tests.support.runner import FakeWorker, operation, running, tick, trigger_run, voter
+from tests.support.runner import FakeWorker, cancel, operation, running, tick, trigger_run, voter
 
 TASKS = [TaskForm("pay", ())]
 
@@ -62,6 +62,26 @@ def test_a_run_under_false_waits_for_a_worker_that_honours_it(origin):
 
             claim = await FakeWorker(one, "w2", "i2", "l2", tasks=TASKS).claim()
             assert (claim.binding.run_id, claim.idempotent) == (run_id, False)
+
+    simulate(scenario)
+
+
+def test_a_restarted_worker_has_time_to_report_on_cancelled_work():
+    async def scenario():
+        one = voter()
+        async with running(one):
+            await one.apply(payout(True))
+            run_id = await trigger_run(one)
+            claim = await FakeWorker(one, tasks=TASKS).launched()
+            await cancel(one, run_id)
+            successor = FakeWorker(one, incarnation="i2", life=2, tasks=TASKS)
+            successor.hold(claim, "accepted", observable=False)
+            await poll_without_claims(successor)
+            assert not queries.attempts(one.log.db, run_id)[0].unresolved
+            await successor.report(
+                CannotTell(run_id=run_id, attempt=1, incarnation="i1", ledger="l1", process_exited=True)
+            )
+            assert one.states() == ["Quiesced"]
 
     simulate(scenario)
 

@@ -71,6 +71,8 @@ def test_each_worker_gets_one_at_a_time_and_other_work_passes(origin):
                 await asyncio.gather(*(lose(worker, claim) for claim in together))
 
             (first,) = await launch_all(worker)
+            waiting = next(each for each in together if each.schedule != first.schedule)
+            assert "lost twice in a row" in shown(one, waiting.binding.run_id).waits_for
             await submit(one, "other")
             assert [each.schedule for each in await launch_all(worker, 2)] == ["job:other"]
             await worker.report(worker.finish(first))

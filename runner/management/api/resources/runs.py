@@ -103,6 +103,7 @@ from fencepost.runner.management.forms.lost_work import never_launched
 from fencepost.runner.management.forms.resolutions import resolution_form
 from fencepost.runner.management.forms.runs import as_still_running, event_form, range_form, run_form, show_form
 from fencepost.runner.workers.attempt_history import retried_failures
+from fencepost.runner.workers.repeated_losses import was_lost_twice
 
 router: Final = Router()
 
@@ -358,6 +359,7 @@ def read_waiting_reason(db: sqlite3.Connection, run: Run, diagnose: DiagnoseTarg
         problem=problem,
         shared=any(each.pool == run.pool and each.namespace != run.namespace for each in scopes_with_work(db)),
         is_retry=bool(retried_failures(run, queries.attempts(db, run.run_id))),
+        is_suspect=was_lost_twice(queries.attempts(db, run.run_id)),
     )
 
 

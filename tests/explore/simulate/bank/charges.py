@@ -9,6 +9,8 @@ from fencepost.worker.task_policy import RetryLater
 
 STEPS = 4
 NEVER = STEPS + 1
+KILLS_WORKER = "kills its worker"
+"""An ending that comes during the first step."""
 FORBIDS_REPEAT = ContextVar("forbids_repeat", default=False)
 """Whether this worker process has a release whose paying tasks declare `idempotent=False`."""
 
@@ -32,7 +34,7 @@ class Charge(NamedTuple):
 
     Attributes:
         pays_at: after how many steps the bank takes the money, or `NEVER`.
-        ending: "returns", or a key of `_ERRORS`.
+        ending: "returns", `KILLS_WORKER`, or a key of `_ERRORS`.
         on_stop: "continues" or "returns". "aborts" raises: an async task lets `CancelledError` escape. "checks" calls
             `raise_if_cancelled` before the payment, and continues after it. "always checks" also calls it after the
             payment, which is safe only with one attempt.

@@ -4,10 +4,12 @@ import asyncio
 from collections import defaultdict
 
 from tests.explore.simulate.bank.accounts import Bank
-from tests.explore.simulate.bank.charges import FORBIDS_REPEAT, Declined
+from tests.explore.simulate.bank.charges import FORBIDS_REPEAT, KILLS_WORKER, Charge, Declined
+from tests.explore.simulate.loop import INCARNATION
 from tests.explore.simulate.operations.scenario import NAMESPACE, STATEMENT
 from tests.explore.simulate.operations.timetable import timestamp
 
+CRASH_AFTER_S = 1.5
 DUE_AFTER_S = (2, 100)
 DEFAULT_ATTEMPTS = {True: 3, False: 1, None: 1}
 FIRST_VERSION = 8
@@ -26,18 +28,32 @@ class Payers:
         self._current, self._current_at_backup = {}, {}  # each schedule's setting
         self._occurrences, self._closed = {}, {}  # by run ID; why an occurrence must not launch
         self._runs = defaultdict(set)
+        self._suspects = {}  # by worker process, its latest launch of work that was killed twice in a row
 
     def payment_launched(self, execution):
         declared = execution.declared
         name, _ = occurrence = self._occurrences[execution.run_id] = execution.token
         self.note(f"launch {occurrence}.{execution.attempt}: {execution.behaviour}")
         self._runs[name].add(execution.run_id)
+        self._check_suspect(execution)
+        if Charge(*execution.behaviour).ending == KILLS_WORKER:
+            self.hosts[INCARNATION.get().name].crash_after(CRASH_AFTER_S)
         self._check_retry(occurrence, declared)
         is_forbidden = self._current.get(name) is False
         is_forbidden |= FORBIDS_REPEAT.get() and self.cluster.version >= FIRST_VERSION
         idempotent = False if is_forbidden else declared
         self._payments[execution] = self._bank.submitted(occurrence, idempotent, task_forbids=FORBIDS_REPEAT.get())
         self._bank.started(self._payments[execution])
+
+    def _check_suspect(self, execution):
+        """Check that a worker runs only one occurrence at a time whose last two launches died with their worker."""
+        if [each.end for each in self._bank.since_request(execution.token)[-2:]] != ["killed", "killed"]:
+            return
+        self.oracle.counts["bank: launches after two losses"] += 1
+        other = self._suspects.get(INCARNATION.get())
+        is_alone = other is None or other.end is not None or self._closed.get(other.token) == "restored"
+        self.oracle.require(is_alone, f"{execution.token} was lost twice, and runs beside another such run")
+        self._suspects[INCARNATION.get()] = execution
 
     def _check_retry(self, occurrence, declared):
         payer, earlier = self._payers[occurrence[0]], self._bank.since_request(occurrence)

@@ -3,11 +3,13 @@
 from dataclasses import replace
 from random import Random
 
-from tests.explore.simulate.bank.charges import NEVER, PAYS, STEPS, Charge, draw_charge
+from tests.explore.simulate.bank.charges import KILLS_WORKER, NEVER, PAYS, STEPS, Charge, draw_charge
 from tests.explore.simulate.jobs.plans import LENGTH_S, WORKERS
 from tests.explore.simulate.plan import Action
 
 P_BANK = 0.6  # per plan
+P_SERVICE_KILL = 0.4  # per kill of a worker in a fault plan with a bank
+P_CRASHING_TASK = 0.3  # per job plan with a bank
 P_UPGRADE = 0.2  # per job plan with a bank
 WITHOUT_SETTING = 7
 """The last cluster version that cannot store `idempotent`."""
@@ -39,7 +41,18 @@ _PAIR_EVENTS = (
 def with_command_bank(plan):
     """Return a fault plan whose schedules may declare `idempotent`, unless it cannot reach a version that stores that."""
     can_declare = plan.version in {None, WITHOUT_SETTING}
-    return replace(plan, bank=can_declare and Random(f"{plan.seed} bank").random() < P_BANK)
+    random = Random(f"{plan.seed} bank")
+    if not can_declare or random.random() >= P_BANK:
+        return replace(plan, bank=False)
+    return replace(plan, bank=True, actions=tuple(_with_service_kill(random, each) for each in plan.actions))
+
+
+def _with_service_kill(random, action):
+    """Extend some kills of a worker to its whole service."""
+    if action.kind != "kill worker" or random.random() >= P_SERVICE_KILL:
+        return action
+    worker, *_, down_s = action.args
+    return Action(action.at_s, "kill service", (worker, down_s))
 
 
 def with_payments(plan):
@@ -59,6 +72,8 @@ def with_payments(plan):
             at_s += args[0] if kind == "wait" else random.randrange(1, 14)
             added += [Action(at_s, kind, tuple(args))] * (kind != "wait")
     _list_lost_replies(Random(f"{plan.seed} lists"), added)
+    if random.random() < P_CRASHING_TASK:
+        added += crashing_batch(random.randrange(1, LENGTH_S))
     actions = sorted((*plan.actions, *added), key=lambda action: action.at_s)
     return replace(plan, bank=True, version=version, actions=tuple(actions))
 
@@ -72,6 +87,14 @@ def _list_lost_replies(random, actions):
         return
     for _, payer in (each.args for each in actions if each.kind in _KINDS_OF_PAYER):
         payer["lists_lost_reply"] = random.random() < 0.5
+
+
+def crashing_batch(at_s, neighbours=7):
+    """Return the submissions of an idempotent job that kills its worker every time, and of its harmless neighbours."""
+    payer = _payer(Random(0)) | {"kind": "async", "idempotent": True, "backoff_s": 4}
+    payer |= dict.fromkeys(("attempts", "timeout_s", "on_unknown"))
+    charges = {"culprit": Charge(NEVER, KILLS_WORKER)} | {f"neighbour-{n}": Charge(STEPS) for n in range(neighbours)}
+    return [Action(at_s, "pay", (name, payer | {"script": [list(charge)]})) for name, charge in charges.items()]
 
 
 def with_charges(plan):

@@ -150,6 +150,11 @@ class WorkerHost:
         """Send SIGTERM while the process waits for its next permit, which it then forfeits."""
         self._admission.on_permit_request = self.drain
 
+    def crash_after(self, delay_s):
+        """Kill the current process later, unless it has exited by then."""
+        life = self.lives[-1]
+        self._loop.after(delay_s, self._scenario.life, lambda: life.alive and self.kill())
+
     def kill(self, task_end="killed"):
         """Send SIGKILL."""
         life = self.lives[-1]
