@@ -161,8 +161,8 @@ class FreeWorkers:
         if routed is run or self._accepts(routed):
             return routed
         causes.needs.add(run.needs or "")
-        causes.routed.add(run.needs or "")
         causes.has_suspects |= routed.is_suspect
+        causes.routed.add(run.needs or "")
         if routed.needs_particular_workers:
             causes.workers.update(support.history.awaited(routed))
         return Obstacle(support.history.avoids_until_ms(ready_ms) if routed.avoided else None)
