@@ -342,8 +342,14 @@ async def test_the_console_offers_the_skipped_occurrences_after_an_attestation(s
         assert f"fencepost backfill demo/tick --from {at(2)} --to {at(5)} --include-skipped" in page
         query = page.split("act/backfill?")[1].split('"')[0].replace("&amp;", "&")
         assert "Run 4 missed occurrences" in await web.get(f"act/backfill?{query}")
-        for expected in ("4 runs are queued", "No run was created"):
-            assert expected in await (await web.post("act/backfill", key=site.key(), **dict(parse_qsl(query)))).text()
+        marked = dict(parse_qsl(query))
+        unmarked = {name: value for name, value in marked.items() if name != "mark"}
+        for expected, fields in {
+            "4 runs are queued": marked,
+            "out of date": marked,
+            "No run was created": unmarked,
+        }.items():
+            assert expected in await (await web.post("act/backfill", key=site.key(), **fields)).text()
     assert sorted(site.drain()) == [1, 2, 3, 4, 5, 6]
 
 
