@@ -22,7 +22,8 @@ pytestmark = [pytest.mark.host, pytest.mark.gate, pytest.mark.processes, pytest.
 HELD = CLUSTER_VERSIONS[PREVIOUS]
 VARIABLE = "FENCEPOST_HOLD_CLUSTER_VERSION"
 HELLO = MANUAL.format(name="hello", target='command.argv = ["true"]')
-NEEDS_NEW_VERSION = MANUAL.format(name="new", target='idempotent = false\ncommand.argv = ["true"]')
+LEAP_DAY = MANUAL.format(name="leap", target='command.argv = ["true"]').replace("2096", "2024")
+BACKFILL = ("backfill", "test/leap", "--from", "2024-02-01T00:00:00Z", "--to", "2024-03-01T00:00:00Z")
 REQUIRED = (
     MANUAL.format(name="owed", target='required = true\ncommand.argv = ["false"]').replace("2096", "2024")
     + MANUAL.format(name="lost", target='required = true\ncommand.argv = ["sh", "-c", "sleep 1; kill -KILL $PPID"]')
@@ -61,8 +62,8 @@ def settled_status(cluster):
 
 
 def refusal_of_new_feature(cluster, *options):
-    (cluster.folder / "new.toml").write_text(NEEDS_NEW_VERSION)
-    done = cluster.cli("apply", "-f", str(cluster.folder / "new.toml"), *options, retry_for_s=HANG_S)
+    cluster.apply(LEAP_DAY)
+    done = cluster.cli(*BACKFILL, "--as-of", "g1r1", *options, retry_for_s=HANG_S)
     assert done.returncode == 1, done.stdout + done.stderr
     return " ".join(done.stderr.split())
 
@@ -181,7 +182,8 @@ def test_one_voter_holds_a_new_cluster_until_it_is_released(cluster):
         cluster.start("node1")
     wait_for("the late hold", lambda: "cannot lower it" in " ".join(cluster.cli("status").stdout.split()))
     assert settled_status(cluster)["cluster_version"] == VERSION
-    cluster.apply(NEEDS_NEW_VERSION)
+    mark = json.loads(run(cluster, *BACKFILL, "--dry-run", "--json"))["mark"]
+    run(cluster, *BACKFILL, "--as-of", mark)
 
 
 def test_a_hold_outlasts_init_grow_restore_and_join_from_a_shell_without_it(new_host, tmp_path):  # noqa: F811
