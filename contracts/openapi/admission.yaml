@@ -746,9 +746,9 @@ components:
           type: boolean
           default: false
         process_exited:
-          description: the process that ran this in-process task, or that never consumed the permit, has exited.
-            A task's subprocesses and remote work may still be running, so this is no proof of a stop. Before cluster
-            version 8 this is ignored.
+          description: the main process of this task or command has exited, or the worker process that never consumed
+            the permit has. Subprocesses and remote work may still be running, so this is no proof of a stop. It
+            is ignored before cluster version 8, and before version 9 for a launched command or a Cancelling attempt.
           type: boolean
     Claim:
       description: An open claim, sent by the owner to the assigned worker.
@@ -1133,6 +1133,11 @@ components:
           description: the task declares `idempotent=False` and did not ask for a retry. This overrides `retry_excluded`
             unless the permit recorded that declaration, as it does from cluster version 8.
           type: boolean
+        retry_request:
+          description: 'how a task asked for a retry: `after_stop` after a stop request, or else `explicit` with
+            only `RetryLater`, or `listed` through `retry_on`. Before cluster version 9 this is ignored.'
+          type: string
+          maxLength: 64
     Forfeit:
       description: The same incarnation durably fenced this attempt in its ledger before consuming it.
       type: object

@@ -2923,6 +2923,12 @@ paths:
         schema:
           type: boolean
           default: false
+      - name: mark
+        in: query
+        required: false
+        description: As in the batch of a rerun.
+        schema:
+          type: string
       - name: undo
         in: query
         required: false
@@ -4719,6 +4725,12 @@ components:
         current:
           description: as in a rerun.
           type: boolean
+        mark:
+          description: the state for which it is offered, from cluster version 9; send it as the request's `mark`.
+          type: string
+        command:
+          description: the command line, with the mark, so that it does nothing once the work has changed.
+          type: string
     AddCredentialBody:
       description: Body of POST /v1/credentials/add.
       type: object
@@ -5345,6 +5357,13 @@ components:
           description: like `force`, and even if a worker reported after a restore that their work succeeded.
           type: boolean
           default: false
+        mark:
+          description: of the offered action. The request is refused with `outdated` if its work has changed since.
+          type:
+          - string
+          - 'null'
+          pattern: ^g([0-9]{1,18})r([0-9]{1,18})$
+          default: null
     BackfillForm:
       description: The result of a backfill dry run, which changes nothing.
       type: object
@@ -5379,6 +5398,9 @@ components:
         may_have_run:
           description: how many of them need `force`, because they may already have run.
           type: integer
+        mark:
+          description: for a backfill that relies on this response; present from cluster version 9.
+          type: string
     Backfilled:
       description: The created runs and the omitted occurrences.
       type: object
@@ -5627,8 +5649,8 @@ components:
       properties:
         kind:
           description: '`inferred_rename`, `repeated_period`, `skipped_period`, `lost_restraint`, `moved_work`,
-            `possible_copy`, `other_namespace`, `overwritten`, `concurrent_retiming`, `redefined` or `frozen_upstream`.
-            Later releases may add kinds.'
+            `possible_copy`, `other_namespace`, `overwritten`, `concurrent_retiming`, `redefined`, `frozen_upstream`
+            or `repeated_time`. Later releases may add kinds.'
           type: string
         schedule:
           type: string
@@ -7531,6 +7553,9 @@ components:
           description: a match was restored from a backup, and its rerun is refused for this long, while workers
             report.
           type: integer
+        mark:
+          description: for a rerun that relies on this page and later ones; present from cluster version 9.
+          type: string
     MissedForm:
       description: 'Missed occurrences that a redelivery sends: first, last and count.'
       type: object
@@ -7893,14 +7918,15 @@ components:
           - string
           - 'null'
         may_have_run:
-          description: the work may be partly or fully done, because it was cut off or another run may have done
-            it.
+          description: this work, or other work that its command runs, may be partly or fully done, because it was
+            cut off or another run may have done it.
           type: boolean
         note:
           description: what to know or do first, in full sentences, including the caution of `action`; may be empty.
           type: string
         run_command:
-          description: runs it; null if it cannot run now, or only with an override.
+          description: runs it, without the mark of `action.command`; null if it cannot run now, needs an override
+            or a choice between two definitions, or another item of the list has the same command.
           type:
           - string
           - 'null'
@@ -7910,7 +7936,7 @@ components:
           - string
           - 'null'
         action:
-          description: '`run_command` as fields, with its caution; present if there is one.'
+          description: '`run_command` as fields, with its caution and mark; present if there is one.'
           $ref: '#/components/schemas/ActionForm'
     OutstandingGroupForm:
       description: The outstanding occurrences of one schedule, or of the one-off jobs of one task, that wait for
@@ -8515,6 +8541,11 @@ components:
           type: array
           items:
             $ref: '#/components/schemas/OccurrencesForm'
+        warnings:
+          description: that work which is done does not count toward `max_runs`; omitted if there are none.
+          type: array
+          items:
+            type: string
     RangeResolved:
       description: The occurrences whose resolution was stored or removed, and those that were left.
       type: object
@@ -8546,6 +8577,11 @@ components:
           type: array
           items:
             $ref: '#/components/schemas/ActionForm'
+        warnings:
+          description: that work which is done does not count toward `max_runs`; omitted if there are none.
+          type: array
+          items:
+            type: string
     Ready:
       description: The voter is ready; includes the current leader.
       type: object
@@ -8596,6 +8632,13 @@ components:
           - string
           - 'null'
           pattern: ^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$
+          default: null
+        mark:
+          description: as in a rerun; requires `run_id`.
+          type:
+          - string
+          - 'null'
+          pattern: ^g([0-9]{1,18})r([0-9]{1,18})$
           default: null
     Redelivered:
       description: The runs queued for redelivery.
@@ -8792,6 +8835,13 @@ components:
           description: also rerun work with `idempotent = false` that may have had an effect.
           type: boolean
           default: false
+        mark:
+          description: as in a single rerun, for each run. The reruns under this key do not outdate it.
+          type:
+          - string
+          - 'null'
+          pattern: ^g([0-9]{1,18})r([0-9]{1,18})$
+          default: null
     RerunBody:
       description: Body of POST /v1/rerun.
       type: object
@@ -8832,6 +8882,13 @@ components:
           description: give the run its schedule's current definition, in place of the one that it was created with.
           type: boolean
           default: false
+        mark:
+          description: of the offered action. The request is refused with `outdated` if its work has changed since.
+          type:
+          - string
+          - 'null'
+          pattern: ^g([0-9]{1,18})r([0-9]{1,18})$
+          default: null
     RescheduleBody:
       description: 'Body of POST /v1/jobs/reschedule: exactly one of `at` and `delay_ms`, not before the job''s
         current due time.'
@@ -10131,6 +10188,10 @@ components:
         caution:
           description: present if it ended without success, and running it again may repeat an effect; one sentence.
           type: string
+        mark:
+          description: for a rerun or redelivery that relies on this response; present if it has finished, from
+            cluster version 9.
+          type: string
     SkippedMeanwhile:
       description: Occurrences skipped while an attested run was open, or a dependant was paused; a backfill with
         `include_skipped` runs them.
@@ -10885,7 +10946,7 @@ components:
           - string
           - 'null'
         problem:
-          description: 'as `by`, but up to date and more exact: also interrupted, blocked or behind.'
+          description: 'as `by`, but up to date and more exact: also interrupted, recovering, blocked or behind.'
           type:
           - string
           - 'null'
@@ -11101,6 +11162,9 @@ components:
         will_retry:
           description: present if the run is idempotent, and is retried once this attempt is attested.
           type: boolean
+        task:
+          description: 'present for a one-off job: the task that it calls.'
+          type: string
     UnknownGroupForm:
       description: The required runs of one schedule, or of the one-off jobs of one task, that await attestation.
       type: object
