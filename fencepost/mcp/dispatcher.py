@@ -107,7 +107,7 @@ def _without_definition(event: dict[str, Any]) -> dict[str, Any]:
 def _with_marked_commands(answer: object) -> object:
     """Give each `run_command` the mark of its action. An agent may hand either one to a person."""
     match answer:
-        case {"run_command": str(), "action": {"command": str(command)}}:
+        case {"run_command": str(), "action": {"command": str(command)}} if isinstance(answer, dict):
             return {**answer, "run_command": command}
         case dict():
             return {name: _with_marked_commands(value) for name, value in answer.items()}

@@ -77,7 +77,7 @@ class Engines:
 
     def has_main_process_exited(self, ref: WorkRef) -> bool:
         """Ask the engine of `ref.kind`, if it is a `base.ExitWitness`."""
-        engine = self._engines.get(ref.kind)
+        engine: object = self._engines.get(ref.kind)
         return isinstance(engine, ExitWitness) and engine.has_main_process_exited(ref)
 
     def has_disk_space(self) -> bool:
