@@ -36,8 +36,9 @@ def register(commands: Commands) -> None:
 def _serve(arguments: Namespace) -> int:
     if arguments.file is None and not arguments.tasks:
         raise InputError(f"a schedule file or --tasks MODULE is required (see `fencepost {arguments.command} --help`)")
-    from fencepost.process import one_machine
+    from fencepost.process import log_relay, one_machine
 
-    return one_machine.run(
-        arguments.file, arguments.data, write_stdout, live=arguments.command == "dev", modules=arguments.tasks
-    )
+    if arguments.command == "dev":
+        return one_machine.run(arguments.file, arguments.data, write_stdout, live=True, modules=arguments.tasks)
+    with log_relay.queued_stdout() as write:
+        return one_machine.run(arguments.file, arguments.data, write, live=False, modules=arguments.tasks)

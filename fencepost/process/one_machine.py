@@ -15,7 +15,7 @@ import sys
 import time
 import uuid
 from collections.abc import Callable, Collection, Iterator, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager, nullcontext, suppress
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
@@ -46,6 +46,7 @@ from fencepost.process.dev_terminal import DevTerminal
 from fencepost.process.forced_stop import WorkerStop
 from fencepost.process.host_shutdown import extend_stop_timeout, is_host_shutting_down, stop_scope
 from fencepost.process.local_address import is_local
+from fencepost.process.log_relay import relay_logs
 from fencepost.process.schedule_follower import ScheduleFollower, load_watched_file
 from fencepost.process.supervised_process import SupervisedProcess
 from fencepost.provisioning import init
@@ -89,6 +90,7 @@ def run(
         data: the cluster folder, created if missing; None for `FOLDER` next to the file.
         write: prints to the user.
         live: also print each run's result and output, and reload the modules when their code is edited.
+            Otherwise, copy the logs of the processes to standard error.
         modules: modules with Python tasks, and with schedules, which are applied together with the file's.
 
     Raises:
@@ -105,8 +107,10 @@ def run(
     terminal = DevTerminal(folder / "worker.log", write, stopping)
     write = terminal.write
     reloader = CodeReloader(modules, sources if live else (), write)
+    logs = [folder / f"{name}.log" for name in (*_local_voter_names(folder), "worker", "console")]
     with (
         _stop_on_signal(stop, is_dev=live),
+        nullcontext() if live else relay_logs(logs),
         _supervise_processes(folder, modules, terminal, stop, is_dev=live) as processes,
     ):
         supervise_during = partial(_supervise_during, DaemonThread("follower"), processes.values(), stopping)

@@ -74,7 +74,7 @@ class _Stderr:
         """Do nothing, because loggers call this after every line."""
 
 
-def _describe_loss(lines: int) -> str:
+def describe_loss(lines: int) -> str:
     """Return the log line by which `LogWriter` reports dropped lines, in the format of any other event."""
     event: Any = {"event": "log_lines_dropped", "level": "warning", "lines": lines}
     for processor in _FORMAT:
@@ -82,7 +82,7 @@ def _describe_loss(lines: int) -> str:
     return f"{event}\n"
 
 
-_writer: Final = LogWriter(2, _describe_loss)
+_writer: Final = LogWriter(2, describe_loss)
 atexit.register(flush_log)
 os.register_at_fork(after_in_child=_writer.reset)
 
