@@ -53,10 +53,11 @@ def headline(view: StatusForm) -> list[Part]:
         return [Bad(f"{view.node} sees no owner. {connected} {health.describe_no_owner(view)}"), *problems, *notes]
     style = Good if quorum.available == quorum.total else Warn
     summary = style(f"Owner: {view.owner}. {connected} {health.describe_tolerance(quorum)}.")
-    has_failures = any(kind.is_failed_work for kind, _ in lines)
-    verdict = (
-        Warn("Some jobs did not succeed, but too few for an alert.") if has_failures else Good("No action needed.")
-    )
+    verdict: Part = Good("No action needed.")
+    if any(kind.is_failed_work for kind, _ in lines):
+        verdict = Warn("Some jobs did not succeed, but too few for an alert.")
+    elif view.retrying:
+        verdict = Warn("Some work is being retried after an error.")
     return [summary, *(problems or [verdict]), *notes]
 
 

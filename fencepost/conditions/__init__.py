@@ -16,6 +16,7 @@ from fencepost.conditions import (
     outstanding,
     pods,
     resolutions,
+    retrying,
     voters,
     work,
     workers,
@@ -27,7 +28,19 @@ from fencepost.models.wording import MAX_NAMED, abbreviate
 
 TYPES: Final[dict[str, ConditionType]] = {
     each.name: each
-    for module in (history, voters, consoles, workers, pods, work, resolutions, outstanding, late, failed_work)
+    for module in (
+        history,
+        voters,
+        consoles,
+        workers,
+        pods,
+        work,
+        resolutions,
+        outstanding,
+        late,
+        failed_work,
+        retrying,
+    )
     for each in module.catalog.types
 }
 """By name, in the order in which they are shown."""

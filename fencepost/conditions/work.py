@@ -22,6 +22,7 @@ _LISTS: Final = {
     "rollback_reports": "workers that report a rollback",
     "untracked_pods": "untracked pods",
     "calendars": "calendars that end soon",
+    "retrying": "schedules that are being retried",
 }
 
 _STUCK_LINE: Final = " has the line at which it is stuck. Restart its worker if it does not return."

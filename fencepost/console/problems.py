@@ -13,7 +13,7 @@ from fencepost.models.conditions import ConditionKey
 MAX_ROWS_PER_TYPE: Final = 10
 """Further causes share a row, so that they cannot push another type off the screen."""
 MAX_SYMPTOMS_PER_TYPE: Final = 3
-_JOB_STATES: Final = {"task_failing": "Failed", "jobs_interrupted": "Quiesced"}
+_JOB_STATES: Final = {"task_failing": "Failed", "retries_failing": "Pending", "jobs_interrupted": "Quiesced"}
 _PAGES: Final = {
     **{each.name: ("cluster", "Cluster") for module in (voters, workers) for each in module.catalog.types},
     **dict.fromkeys(("stranded", "long_wait"), ("runs?state=Pending", "Waiting runs")),

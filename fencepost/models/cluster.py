@@ -15,6 +15,7 @@ from fencepost.models.conditions import (
     PastTimeoutForm,
     PausedForm,
     QuotaForm,
+    RetryingForm,
     SurveyForm,
     UnresolvedHostForm,
     UnsuccessfulJobsForm,
@@ -350,6 +351,7 @@ class StatusForm(Struct, frozen=True, kw_only=True):
         late: required work that is unfinished after its `required_within`; long lists are truncated.
         unknown_required: required work that awaits attestation, and is not outstanding.
         unpaged_namespaces: the first namespaces with required work whose conditions no enabled rule receives.
+        retrying: work that is being retried after an error, from cluster version 9; many schedules are truncated.
         contradicted: the oldest resolutions that a later report contradicts.
         quotas: those that are at least half used, of namespaces that have credentials of their own.
         notifies_conditions: whether a rule for all namespaces subscribes to `condition`; null for a
@@ -407,6 +409,7 @@ class StatusForm(Struct, frozen=True, kw_only=True):
     leftover_work: list[LeftoverWorkForm] = []
     failing_tasks: list[FailingTaskForm] = []
     unsuccessful_jobs: list[UnsuccessfulJobsForm] = []
+    retrying: list[RetryingForm] = []
     failing_workers: list[FailingWorkerForm] = []
     outstanding: list[OutstandingForm] = []
     outstanding_counts: dict[str, int] = {}

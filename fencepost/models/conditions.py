@@ -115,6 +115,32 @@ class UnsuccessfulJobsForm(Struct, frozen=True):
     needs_single_rerun: bool = False
 
 
+class RetryingForm(Struct, frozen=True, kw_only=True):
+    """The one-off jobs of a task, or the runs of a schedule, that await or make a retry after an error.
+
+    Attributes:
+        task: null for a schedule.
+        schedule: null for one-off jobs.
+        has_more: counting stopped at `count`.
+        keeps_failing: the jobs meet the condition `retries_failing`.
+        run_id: the run with the latest error, which the remaining fields describe.
+        exception: the class that it raised, without its module.
+        error: its exception or last line of output; null if there is none or the caller may not read it.
+    """
+
+    namespace: str
+    task: str | None
+    schedule: str | None
+    count: int
+    has_more: bool
+    keeps_failing: bool
+    run_id: str
+    reason: str | None
+    exit_code: int | None
+    exception: str | None
+    error: str | None
+
+
 class ContradictedForm(Struct, frozen=True, kw_only=True):
     """A run or a range of skipped occurrences whose resolution a worker's later report contradicts.
 

@@ -32,6 +32,7 @@ class TaskFailure(Struct, frozen=True, kw_only=True):
     """A task's most recently failed or interrupted job.
 
     Attributes:
+        state: Pending or Active if the job is being retried. The other fields then describe its failed attempt.
         error: as in `JobForm`.
     """
 

@@ -16,7 +16,7 @@ Each takes effect once the [cluster version](../operate/upgrade.md#cluster-versi
 
 A condition is something that needs an operator. `status`, `top`, `doctor`, the console, \
 [notifications](../jobs/notifications.md#conditions) and the metric `fencepost_condition` all show the same list, \
-and `status` prints "No action needed" only if it has nothing but `info` entries, and no failed jobs. \
+and `status` prints "No action needed" only if it has nothing but `info` entries, no failed jobs, and no work that is being retried after an error. \
 Programs read `conditions` in \
 `fencepost status --json`. In `GET /v1/status`, only the owner includes those of workers, clocks and waiting work.
 

@@ -9,7 +9,9 @@ from typing import Final
 
 from fencepost.client import api
 from fencepost.client.records import schedule_of
-from fencepost.conditions import needing_action
+from fencepost.conditions import find_of_type, needing_action, summarize
+from fencepost.conditions.definition import parts_of
+from fencepost.conditions.retrying import WORK_RETRYING
 from fencepost.console import fence
 from fencepost.console.account import Fetched
 from fencepost.console.causes import Cause, count_intentional, group_by_cause, is_followed_by
@@ -65,6 +67,7 @@ async def _load_problems(ctx: PageContext, interrupted: int) -> PageData:
     held = sorted((row for row in unknown.rows if not row.released), key=lambda row: row.since or "")
     cases = await asyncio.gather(*(_fetch_attempt_details(ctx, row) for row in held[:MAX_CASES]))
     problems = fold_conditions(needing_action(status)) if status else []
+    retrying = find_of_type(WORK_RETRYING, status, present=()) if status else []
     return {
         "backup": status and status.backup,
         "worker_lines": worker_rows(status) if status and status.workers is not None else None,
@@ -75,6 +78,7 @@ async def _load_problems(ctx: PageContext, interrupted: int) -> PageData:
         "held": held,
         "cases": cases,
         "problems": [(each, await _waiting_schedules(ctx, each.stalled_pools)) for each in problems],
+        "retrying": [parts_of(message) for _, message in summarize(retrying)],
         "findings": list(findings(status, problems, len(held), interrupted)) if status else [],
     }
 

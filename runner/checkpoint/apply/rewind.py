@@ -94,6 +94,7 @@ def _capped(*columns: str) -> str:
 _MOVE_BACK: Final = (
     f"UPDATE runs SET {_moved('closes_ms', 'closing_ms')} WHERE ended_ms IS NULL AND NOT {_IS_TIMED_JOB}",
     f"UPDATE runs SET {_moved('not_before_ms')}, revision = :revision WHERE ended_ms IS NULL",
+    f"UPDATE runs SET {_capped('first_error_ms', 'last_error_ms')} WHERE ended_ms IS NULL AND last_error_ms > :to",
     (
         "UPDATE runs SET not_before_ms = MAX(not_before_ms, IFNULL(triggered_ms, scheduled_for_ms))"
         f" WHERE ended_ms IS NULL AND {_IS_TIMED_JOB} AND NOT {_STAYS_DUE}"

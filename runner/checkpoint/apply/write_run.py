@@ -26,6 +26,7 @@ from fencepost.runner.checkpoint.records import Attempt, Run, RunState
 from fencepost.runner.checkpoint.states import run as run_states
 from fencepost.runner.checkpoint.states.attempt import TERMINAL, UNCERTAIN
 from fencepost.runner.checkpoint.states.resolution import is_replaced_by_rerun
+from fencepost.runner.checkpoint.states.retried_error import retried_error
 from fencepost.runner.checkpoint.states.retry_backoff import NO_REQUEST, RequestedDelay, retry_delay_ms
 from fencepost.runner.checkpoint.states.run import RunHistory, RunStatus
 from fencepost.runner.checkpoint.tables import queries
@@ -203,6 +204,7 @@ def _put_run(
     # The backoff starts once, when the run returns to Pending. Later writes must not extend it.
     if is_pending and run.state is not _PENDING:
         not_before_ms = _next_attempt_due_ms(commit, run, history, requested)
+        run = _with_error_times(commit, run, history)
     ended = run_states.is_finished_or_released(history, status)
     after = replace(
         run,
@@ -243,6 +245,21 @@ def _put_run(
     elif _retries_after_release(run, status) and queries.slot_holder_id(commit.tables, run.schedule_id) is None:
         # The run gave up the slot when it was released. It is queued again, and there is no holder to pass it on.
         pass_slot_to_next_run(commit, run.schedule_id)
+
+
+def _with_error_times(commit: Commit, run: Run, history: RunHistory) -> Run:
+    """Return a run that has become Pending again with the times of its errors, by which `status` finds it."""
+    if not commit.has(Feature.RETRYING_WORK):
+        return run
+    if run.is_delivery or run.is_notification:
+        return run  # endpoints and rules have conditions of their own
+    error = retried_error(reversed(history.current_attempts()))
+    if error is None:
+        return replace(run, first_error_ms=None, last_error_ms=None)
+    if error.n != history.attempts[-1].n:
+        return run  # the attempt that has just ended added no error
+    # The attempt's own `ended_ms` comes from its worker's clock.
+    return replace(run, first_error_ms=run.first_error_ms or commit.now_ms, last_error_ms=commit.now_ms)
 
 
 def _next_attempt_due_ms(commit: Commit, run: Run, history: RunHistory, requested: RequestedDelay) -> int:

@@ -235,3 +235,5 @@ class Feature(Enum):
     """The exit of its main process also finishes an idempotent command, and idempotent work that is Cancelling."""
     DECLARED_RETRIES = 9
     """Under `idempotent = false`, a request for a retry or a list of failures from before that declaration does not count."""
+    RETRYING_WORK = 9
+    """Work that is being retried after an error appears in `status`, and a task whose retries keep failing pages."""

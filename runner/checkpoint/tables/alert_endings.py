@@ -11,7 +11,7 @@ from fencepost.runner.checkpoint.ops.schedule_ops import AlertMember, Ending
 from fencepost.runner.checkpoint.records import RunState, Schedule
 from fencepost.runner.checkpoint.states.outstanding import is_outstanding
 from fencepost.runner.checkpoint.states.resolution import is_resolved
-from fencepost.runner.checkpoint.tables import outstanding, queries, schedule_lists, unsuccessful_jobs
+from fencepost.runner.checkpoint.tables import outstanding, queries, retrying, schedule_lists, unsuccessful_jobs
 from fencepost.runner.checkpoint.tables.stalls import SOON_MS
 
 STABLE_SUCCESSES: Final = 3
@@ -65,6 +65,22 @@ def _of_jobs(
     is_left = unsuccessful_jobs.latest(db, task, outcomes, (since_ms, now_ms))
     is_closed = run is not None and (run.state is RunState.SUCCEEDED or is_resolved(run))
     return "resolved" if is_closed and not is_left else "expired"
+
+
+def _of_retries(db: sqlite3.Connection, task: str, member: AlertMember, now_ms: int) -> Ending | None:
+    """Only a success shows a fix. Jobs also stop retrying when they are cancelled or use up their attempts."""
+    success_ms = retrying.last_success_ms(db, task, now_ms)
+    if success_ms is not None and success_ms >= member.seen_ms:
+        return "resolved"
+    if retrying.count(db, retrying.group_of_task(task), limit=1):
+        return None
+    if (run := queries.run(db, member.example)) is None:
+        return "expired"
+    if run.ended_ms is None:
+        return None
+    if run.state is RunState.SUCCEEDED:  # a clock rewind has put that before the page
+        return "resolved"
+    return "removed" if run.cancelled else "expired"
 
 
 def _of_outstanding(db: sqlite3.Connection, subject: str, _member: AlertMember, _now_ms: int) -> Ending | None:
@@ -139,6 +155,7 @@ _READERS: Final[dict[str, Callable[[sqlite3.Connection, str, AlertMember, int], 
     "late": _of_late,
     "pause_overdue": _of_pause,
     "task_failing": partial(_of_jobs, unsuccessful_jobs.FAILURES),
+    "retries_failing": _of_retries,
     "jobs_interrupted": partial(_of_jobs, ("interrupted",)),
     "resolution_contradicted": _of_contradiction,
     "stranded": _of_waiting_work,

@@ -144,6 +144,8 @@ RUNS: Final = TableWriter(
         "idempotent",
         "resolved_revision",
         "bulk_key",
+        "first_error_ms",
+        "last_error_ms",
     ),
     derived=("holds_slot",),
 )

@@ -143,7 +143,7 @@ CREATE TABLE runs (
     backlog TEXT, retry_jitter_ms INTEGER, created_revision INTEGER, overrides TEXT, timeout_ms INTEGER,
     lost_result TEXT, resolution TEXT,
     outstanding_revision INTEGER, retained_from_ms INTEGER, superseded INTEGER, idempotent INTEGER,
-    resolved_revision INTEGER, bulk_key TEXT,
+    resolved_revision INTEGER, bulk_key TEXT, first_error_ms INTEGER, last_error_ms INTEGER,
     UNIQUE (schedule_id, scheduled_for_ms)
 ) STRICT, WITHOUT ROWID"""
 
@@ -306,6 +306,12 @@ SPEC_TASK: Final = "IFNULL('endpoint:' || json_extract(spec, '$.target.endpoint'
 RESCHEDULED: Final = "triggered_ms != scheduled_for_ms"
 """SQL: the run is a one-off job that was due at `triggered_ms`, and not at the time in its ID."""
 FAILED_ATTEMPT: Final = "state = 'Failed'"
+RETRYING: Final = "last_error_ms IS NOT NULL AND (state = 'Pending' OR state = 'Active')"
+"""SQL: the run awaits or makes a retry after an error."""
+RETRY_GROUP: Final = (
+    f"IIF({JOB_RUN}, 'task/' || namespace || '/' || needs, 'schedule/' || namespace || '/' || schedule_id)"
+)
+"""SQL: the runs that `status` reports together: a task's one-off jobs, or a schedule's runs."""
 
 RESOLVED: Final = "resolution IS NOT NULL"
 """SQL: a person has resolved the skip range, or the run if it has an `ended_ms`."""
@@ -433,6 +439,8 @@ _INDEXES: Final = (
     f"CREATE INDEX runs_of_job_task ON runs ({JOB_TASK}, state, ended_ms, namespace, endpoint, needs, schedule) WHERE {JOB_RUN}",
     f"CREATE INDEX runs_resolved_jobs ON runs ({JOB_TASK}, state, ended_ms) WHERE {RESOLVED} AND {JOB_RUN}",
     f"CREATE INDEX runs_abandoned_jobs ON runs ({HAS_EXPIRED}, {JOB_TASK}, ended_ms) WHERE {ABANDONED_JOB}",
+    f"CREATE INDEX runs_by_first_error ON runs ({RETRY_GROUP}, first_error_ms) WHERE {RETRYING}",
+    f"CREATE INDEX runs_by_last_error ON runs ({RETRY_GROUP}, last_error_ms) WHERE {RETRYING}",
     f"CREATE INDEX runs_contradicted ON runs (run_id) WHERE {CONTRADICTED}",
     # No index that starts with a digest may hold new jobs, because each would change another page.
     f"CREATE INDEX runs_by_target ON runs (digest) WHERE NOT {JOB_RUN}",

@@ -106,7 +106,7 @@ def _undecided(management: Management, status: StatusForm) -> set[str]:
     if not management.failures.is_complete:
         undecided |= {"task_failing", "worker_failing"}
     if status.clock != "ok":  # a wrong clock would make these expire
-        undecided |= {"task_failing", "jobs_interrupted", "pause_overdue", "late"}
+        undecided |= {"task_failing", "retries_failing", "jobs_interrupted", "pause_overdue", "late"}
     if any(each.is_serving is None for each in status.consoles):
         undecided |= {"no_console", "console_down"}
     if any(each.certificate_days is None for each in status.consoles):

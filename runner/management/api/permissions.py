@@ -77,7 +77,14 @@ def visible_error(db: sqlite3.Connection, principal: Principal, run: Run) -> str
     if run.state is RunState.SUCCEEDED or not may_read_output(principal, run):
         return None
     attempts = queries.attempts(db, run.run_id)
-    return (failure_line(attempts[-1].tail)[:MAX_ERROR_CHARS] if attempts else "") or None
+    return visible_error_of(principal, run, attempts[-1]) if attempts else None
+
+
+def visible_error_of(principal: Principal, run: Run, attempt: Attempt) -> str | None:
+    """Return the line that explains why this attempt failed, if the principal may read it."""
+    if not may_read_output(principal, run):
+        return None
+    return failure_line(attempt.tail)[:MAX_ERROR_CHARS] or None
 
 
 def redact_output(principal: Principal, run: Run, attempts: Sequence[Attempt]) -> Sequence[Attempt]:

@@ -27,6 +27,7 @@ from fencepost.runner.management.api.outstanding import with_outstanding
 from fencepost.runner.management.api.parameters import decode_query
 from fencepost.runner.management.api.pool_load import read_pool_load
 from fencepost.runner.management.api.replies import DISKS_LOW, json_reply
+from fencepost.runner.management.api.retrying import with_retrying
 from fencepost.runner.management.api.run_totals import uncapped_counts
 from fencepost.runner.management.api.schedule_problems import find_suspects, troubled_forms
 from fencepost.runner.management.api.service import UNAVAILABLE, Management
@@ -118,6 +119,7 @@ def status_query(
             fleet = management.owner.fleet(queries.drained_workers(db))
             form = with_late(db, form, principal.namespaces, wall_ms, fleet.diagnose)
         form = with_required_work(db, form, principal.namespaces)
+        form = with_retrying(db, form, principal, wall_ms)
         form = replace(
             form, leftover_work=list(leftover_work_forms(db, management.memory.open_attempts(db), principal))
         )

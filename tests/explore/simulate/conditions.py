@@ -117,6 +117,16 @@ class ConditionChecker:
         reply = await voter.serve(Call("desk", "management", "GET", "/v1/status", headers, b""))
         return msgspec.json.decode(reply.body, type=StatusForm) if reply.status == 200 else None
 
+    def _is_true_retry(self, condition):
+        """Return whether it reports a retry that the rows show. One may wait indefinitely behind an Unknown run."""
+        rows = self._world.checker.rows
+        return condition.name == "work_retrying" and any(
+            attempt["state"] == "Failed"
+            for run_id, run in rows.runs.items()
+            if run_id in condition.next_step and run["state"] in {"Pending", "Active"}
+            for attempt in rows.attempts_of(run_id)
+        )
+
     async def expect_health(self, allowed=frozenset()):
         """Require that every voter reports no other conditions, at the latest after `GRACE_S`.
 
@@ -135,7 +145,9 @@ class ConditionChecker:
                 found |= (
                     {"no status"}
                     if status is None
-                    else {each.name for each in status.conditions} - allowed - {"upgrading"}
+                    else {each.name for each in status.conditions if not self._is_true_retry(each)}
+                    - allowed
+                    - {"upgrading"}
                 )
             if not found:
                 return

@@ -88,6 +88,7 @@ def test_cluster_version_4_breaks_the_invariant(incident, violation):
         ("hang", "checkpoint.tables.stalls.find_stall", "no page"),
         ("falls_behind", "checkpoint.tables.stalls.find_stall", "no page"),
         ("relapse", "checkpoint.tables.failures._relapse_ms", "no page"),
+        ("expired_key", "checkpoint.tables.retrying.keeps_failing", "no page"),
         ("blip", "management.api.schedule_problems._Review._soon_after", "a page without a problem"),
         ("usual_overlap", "checkpoint.tables.stalls.usual_duration_ms", "a page without a problem"),
         ("missing_task", "management.api.condition_monitor.find_ending", "an alert outlasts"),

@@ -95,6 +95,18 @@ async def test_an_inspector_is_denied_only_the_arguments():
         assert "Arguments may contain secrets" in await site.get(f"runs/{run_id}")
 
 
+async def test_the_error_of_a_job_that_awaits_a_retry_is_on_the_overview_and_in_the_tasks():
+    driver = payouts.build_payouts(bad=False)
+    run_id = submit(driver, idempotent=True).detail["run_id"]
+    driver.finish(run_id, driver.launch(run_id), succeeded=False, tail="OSError: <key> expired")
+    async with console(payouts.voters(bad=False, driver=driver)) as site:
+        page = await (await site.sign_in()).text()
+        tasks = (await site.get("jobs")).partition('class="rows tasks"')[2].partition("</table>")[0]
+    assert section(page, "verdict").startswith("Some work is being retried after an error")
+    assert "task charge in demo is being retried. Latest error: OSError: &lt;key&gt;" in section(page, "retrying")
+    assert "OSError: &lt;key&gt; expired" in tasks
+
+
 async def test_one_interrupted_job_needs_action():
     driver = payouts.build_payouts(bad=False)
     async with console(payouts.voters(bad=False, driver=driver)) as site:

@@ -399,3 +399,16 @@ async def test_an_applications_failed_jobs_fail_only_a_strict_check(strict, verd
     failing = [each for each in check() if each.check == "task_failing"]
     assert ([each.verdict for each in failing], summary in as_page(failing)[-1]) == ([verdict], True)
     assert {each.check: each.verdict for each in check(clock="clock_stepped")}["clock_stepped"] == "wrong"
+
+
+@pytest.mark.parametrize(
+    ("name", "strict", "verdict"),
+    [("work_retrying", True, "note"), ("retries_failing", False, "note"), ("retries_failing", True, "wrong")],
+)
+async def test_retries_fail_a_strict_check_only_once_they_keep_failing(name, strict, verdict):
+    status = decoded(await cluster()[0].ask("GET", "/v1/status"))
+    work = {"namespace": "shop", "task": "charge", "count": 10, "has_more": False, "run_id": "r"}
+    work |= dict.fromkeys(("schedule", "reason", "exit_code", "exception", "error"))
+    status["retrying"] = [work | {"keeps_failing": name == "retries_failing"}]
+    findings = evaluate([client(Probe(outcome="answered", status=200, body=status))], strict=strict)
+    assert [each.verdict for each in findings if each.check == name] == [verdict]

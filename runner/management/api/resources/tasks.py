@@ -9,9 +9,9 @@ from fencepost.cluster.http.listener import Request
 from fencepost.models.queries import LIST_TASKS, TasksQuery
 from fencepost.models.tasks import TaskFailure, TaskForm
 from fencepost.runner.checkpoint.records import RunState
-from fencepost.runner.checkpoint.tables import queries, task_counts
+from fencepost.runner.checkpoint.tables import queries, retrying, task_counts
 from fencepost.runner.ids import format_timestamp
-from fencepost.runner.management.api.permissions import may_access, visible_error
+from fencepost.runner.management.api.permissions import may_access, visible_error, visible_error_of
 from fencepost.runner.management.api.request_kinds import Page, ParsedRequest, Read, Steps, after_yield
 from fencepost.runner.management.api.router import Router
 
@@ -43,7 +43,6 @@ def _task_form(db: sqlite3.Connection, principal: Principal, task: str, since_ms
     namespace, _, name = task.partition("/")
     finished = partial(task_counts.count_finished, db, task, since_ms=since_ms)
     unfinished = partial(task_counts.count_unfinished, db, task)
-    failure = task_counts.latest_finished(db, task, since_ms, RunState.FAILED, RunState.QUIESCED)
     return TaskForm(
         namespace=namespace,
         task=name,
@@ -57,8 +56,24 @@ def _task_form(db: sqlite3.Connection, principal: Principal, task: str, since_ms
         running=unfinished(RunState.ACTIVE, RunState.CANCELLING),
         resolved=task_counts.count_resolved(db, task, since_ms),
         median_s=task_counts.median_duration_s(db, task, since_ms),
-        last_failure=failure and _failure_form(db, principal, *failure),
+        last_failure=_last_failure(db, principal, task, since_ms),
     )
+
+
+def _last_failure(db: sqlite3.Connection, principal: Principal, task: str, since_ms: int) -> TaskFailure | None:
+    finished = task_counts.latest_finished(db, task, since_ms, RunState.FAILED, RunState.QUIESCED)
+    if retried := retrying.latest_error(db, retrying.group_of_task(task)):
+        run, attempt = retried
+        assert run.last_error_ms is not None, "it was found by this time"
+        if finished is None or run.last_error_ms > finished[0]:
+            return TaskFailure(
+                run_id=run.run_id,
+                state=run.state.value,
+                reason=attempt.reason,
+                ended_at=format_timestamp(run.last_error_ms),
+                error=visible_error_of(principal, run, attempt),
+            )
+    return finished and _failure_form(db, principal, *finished)
 
 
 def _failure_form(db: sqlite3.Connection, principal: Principal, ended_ms: int, run_id: str) -> TaskFailure:

@@ -13,6 +13,8 @@ CANNOT_START_S = 300
 """More for work that no worker can run, which may be a deployment in progress."""
 REVIEW_S = 900
 """More for an attested run, while the attester finds out whether its work was done."""
+RETRIED_S = 300
+"""For this long, jobs that are being retried are no problem."""
 CLOSE_WITHIN_S = 900
 FREQUENT_S = 900
 HOST = "rack7"
@@ -66,6 +68,7 @@ class Oracle:
         self.problems, self.schedules, self.alerts, self._open = [], {}, {}, {}
         self._failed_jobs, self._streaks, self._delays, self._launches = {}, {}, [], []
         self.first_failures = {}
+        self._rejected_jobs = {}
 
     def defined(self, work, every_s, expect_s, *, can_start):
         self.schedules[work] = Schedule(every_s, expect_s, {work.partition("/")[2]}, self._now_s())
@@ -91,7 +94,9 @@ class Oracle:
     def finished(self, work, run_id, outcome, late_s, *, is_live=True):
         if outcome == "fails":
             self.first_failures.setdefault(work, self._now_s())
-        if (schedule := self.schedules.get(work)) is None:
+        if outcome == "is rejected":
+            self._job_rejected(work, run_id)
+        elif (schedule := self.schedules.get(work)) is None:
             self._job_finished(work, run_id, outcome)
         elif outcome == "succeeds" and not is_live:
             self.settled(work, run_id)
@@ -115,6 +120,13 @@ class Oracle:
         if failed_runs == {run_id}:
             self.ended(work, "Resolved")
         failed_runs.discard(run_id)
+
+    def _job_rejected(self, work, run_id):
+        """The job will be retried. A page is false before ten have been failing for `RETRIED_S`."""
+        rejected = self._rejected_jobs.setdefault(work, set())
+        rejected.add(run_id)
+        if len(rejected) >= 10 and not self._lasting(work):
+            self._begin(work, "keep failing", RETRIED_S).began_s += RETRIED_S
 
     def _job_finished(self, work, run_id, outcome):
         failed = self._failed_jobs.setdefault(work, set())

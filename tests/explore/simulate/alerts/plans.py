@@ -107,6 +107,16 @@ def _expiry(_random, name):
     yield 0, "jobs", name, 12, "expires"
 
 
+def _expired_key(_random, name):
+    yield 0, "jobs", name, 10, "is rejected"
+    yield LASTS_S, "behave", name, "succeeds"
+
+
+def _brief_outage(_random, name):
+    yield 0, "jobs", name, 10, "is rejected"
+    yield 150, "behave", name, "succeeds"
+
+
 def _blip(random, name):
     yield 0, "schedule", name, random.choice((74, 300))
     yield 1, "behave", name, random.choice(("fails", "interrupted", "proved")), "succeeds"
@@ -137,10 +147,12 @@ PROBLEMS = {
     each.__name__[1:]: each
     for each in (
         *(_daily, _mass_failure, _shared_task, _frequent, _hang, _falls_behind),
-        *(_missing_task, _lost, _relapse, _rollout, _expiry, _flood, _backfill, _other_rerun),
+        *(_missing_task, _lost, _relapse, _rollout, _expiry, _flood, _backfill, _other_rerun, _expired_key),
     )
 }
-ROUTINE = {each.__name__[1:]: each for each in (_blip, _tolerated, _usual_overlap, _cancellation, _few_failures)}
+ROUTINE = {
+    each.__name__[1:]: each for each in (_blip, _tolerated, _usual_overlap, _cancellation, _few_failures, _brief_outage)
+}
 
 
 def plan_of(seed, incidents, disturbances=(), rules=()):

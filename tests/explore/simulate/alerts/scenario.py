@@ -266,6 +266,7 @@ class AlertScenario(Deployment):
         namespace, task = work.split("/")
         job = {"namespace": namespace, "call": {"task": task}, "retry": {"attempts": 1}, "on_unknown": "prove"}
         job |= {"pool": "full", "deadline_s": DEADLINE_S} if behaviour == "expires" else {}
+        job |= {"retry": {"attempts": 100, "backoff_ms": 100_000, "factor": 1}} if behaviour == "is rejected" else {}
         for job_id in [f"j{next(self._ids)}" for _ in range(number)]:
             self._worker.works[f"{namespace}/job:{job_id}"] = work
             run_id = (await self._require("jobs", job | {"id": job_id}))["run_id"]
