@@ -131,7 +131,7 @@ def _changes_downstream(
     """Yield the changes of the dependants that a success may start. A paused one counts: it can be enabled by then."""
     # The first change is named in the result, which must be the same on every voter.
     for schedule_id in sorted(nearby_runs.dependants(db, *upstream.spec.full_name)):
-        if span_ms[0] == span_ms[1] and _is_settled(queries.run_or_skip_at(db, schedule_id, span_ms[0])):
+        if is_settled(db, schedule_id, span_ms):
             continue  # it is not started again, so neither are its own dependants
         dependant = queries.schedule(db, schedule_id)
         assert dependant is not None, "it was listed a moment ago"
@@ -141,7 +141,11 @@ def _changes_downstream(
         yield from _changes_downstream(db, dependant, span_ms, bulk_key)
 
 
-def _is_settled(record: Run | SkipRange | None) -> bool:
+def is_settled(db: sqlite3.Connection, dependant_id: str, span_ms: Span) -> bool:
+    """Return whether an upstream's success is known not to start a dependant. It does start a Skipped run."""
+    if span_ms[0] != span_ms[1]:
+        return False
+    record = queries.run_or_skip_at(db, dependant_id, span_ms[0])
     has_run = isinstance(record, Run) and record.state is not RunState.SKIPPED
     return has_run or is_resolved(record)
 

@@ -52,6 +52,7 @@ _OVERRIDES: Final = "If it was not done, `fencepost docs reference/overrides` ex
 _ASK_OWNER: Final = (
     "Only the owner knows whether it is still running: run `fencepost show {}` when the owner is reachable."
 )
+_CHANGED: Final = "It changed while this list was read; see `fencepost show {}`."
 _DELETED: Final = "Its schedule was deleted, so it cannot run until that is applied again."
 _EXCLUDED: Final = "The schedule now excludes it, so no backfill runs it. Resolve it, or remove the exclusion."
 _UNKNOWN_TIMES: Final = (
@@ -115,7 +116,18 @@ def describe_if_outstanding(
 ) -> OutstandingForm | UnsetType:
     """Describe a record that a list has read. A page is rendered in steps, between which its job may be pruned."""
     is_listed = is_outstanding(record) and queries.has_schedule(db, record.schedule_id)
-    return describe(db, record, is_running, version) if is_listed else UNSET
+    if not is_listed:
+        return UNSET
+    form = describe(db, record, is_running, version)
+    if isinstance(record, Run) and _has_changed(db, record):
+        # The mark is the present one, and would vouch for a change that the advice has not examined.
+        return replace(form, note=_CHANGED.format(record.run_id), run_command=None, action=UNSET)
+    return form
+
+
+def _has_changed(db: sqlite3.Connection, listed: Run) -> bool:
+    run = queries.run(db, listed.run_id)
+    return run is None or (run.revision, run.resolution) != (listed.revision, listed.resolution)
 
 
 def describe(

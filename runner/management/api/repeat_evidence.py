@@ -13,12 +13,13 @@ from typing import Final
 from msgspec.structs import replace
 
 from fencepost.models.common import ActionForm
+from fencepost.runner.checkpoint.apply.marks import is_settled
 from fencepost.runner.checkpoint.apply.new_runs.new_run import repeat_policy
 from fencepost.runner.checkpoint.apply.write_run import effective_idempotent
 from fencepost.runner.checkpoint.records import Attempt, Head, Run, Schedule
 from fencepost.runner.checkpoint.states.occurrence import RESTORED, coverage_of
 from fencepost.runner.checkpoint.states.repeats import may_have_had_effect
-from fencepost.runner.checkpoint.states.resolution import is_done, is_resolved
+from fencepost.runner.checkpoint.states.resolution import is_done
 from fencepost.runner.checkpoint.states.run import TERMINAL
 from fencepost.runner.checkpoint.tables import coverage, nearby_runs, queries, time_jumps
 from fencepost.runner.checkpoint.tables.deliveries import may_have_been_delivered
@@ -290,8 +291,7 @@ def _find_started_dependants(db: sqlite3.Connection, upstream: Schedule, due_ms:
         if not waiting:
             break
         dependant = _schedule(db, waiting.popleft())
-        record = queries.run_or_skip_at(db, dependant.schedule_id, due_ms[0])
-        if due_ms[0] == due_ms[1] and (isinstance(record, Run) or is_resolved(record)):
+        if is_settled(db, dependant.schedule_id, due_ms):
             continue  # it is not started again, so neither are its own dependants
         started.append(dependant)
         waiting += nearby_runs.dependants(db, *dependant.spec.full_name)

@@ -12,9 +12,11 @@ from fencepost.models.cluster import StatusForm
 from fencepost.models.marks import MARKS_SINCE, Mark
 from fencepost.runner.checkpoint.apply.restore import Restore, restore
 from fencepost.runner.checkpoint.ops import Acquire, Command, encode
+from fencepost.runner.checkpoint.ops.attempt_ops import CloseOp
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.management_ops import Operation, Rerun, RewindClock
 from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.management.api.outstanding import describe_if_outstanding
 from tests.support.management import decoded
 from tests.support.required import BANK, DAY_MS, JOB, Site, schedule, site_with
 
@@ -228,6 +230,30 @@ async def test_a_resolved_dependant_counts_only_once_the_command_would_start_it(
     else:
         await do(site, first)
         assert site.work() == [("payout", 1)]
+
+
+async def test_a_dependant_whose_run_was_skipped_counts_for_the_caution_as_for_the_mark():
+    site = await site_with(schedule(), REPORT)
+    payout = site.succeed(site.due(1))
+    (report,) = pending(site)
+    site.clock.now_ms = queries.run(site.db, report).start_deadline_ms + 1
+    site.live.commit(CloseOp(report))
+    mark = (await site.get(f"/v1/runs/{payout}"))["mark"]
+    site.succeed(await trigger(site, "report"))
+
+    await assert_refused(site, f"rerun {payout} --succeeded --as-of {mark}", "a manual run of demo/report")
+    result = await do(site, f"rerun {payout} --succeeded")
+    assert site.work() == [("payout", 1), ("report", 1)]
+    assert "starts demo/report, whose manual run" in result.out + result.err
+
+
+async def test_a_run_that_is_resolved_while_its_list_is_rendered_gets_no_command():
+    site = await site_with(PAYOUT)
+    listed = queries.run(site.db, site.fail(site.due(1)))
+    await do(site, f"resolve {listed.run_id} --not-needed --because refunded")
+    item = describe_if_outstanding(site.db, listed, lambda *_: False, MARKS_SINCE)
+    assert item.offered_command is None
+    assert "It changed" in item.note
 
 
 async def test_a_backfill_whose_run_was_pruned_is_refused_even_with_an_override():
