@@ -77,11 +77,19 @@ def _is_in_application_block(connection: Any) -> bool:  # noqa: ANN401 - Django 
 
 def _calling_thread() -> threading.Thread:
     """Return the thread that waits for this code in `async_to_sync`, or else the current one."""
+    _require_current_executor()
     executor = getattr(AsyncToSync.executors, "current", None)
     if executor is None or executor._broken:  # it has returned
         return threading.current_thread()
     waiting: threading.Thread = executor._work_thread
     return waiting
+
+
+def _require_current_executor() -> None:
+    """Raise if asgiref has renamed `executors.current`. Its absence is normal outside `async_to_sync`, so read the code."""
+    names = AsyncToSync.__call__.__code__.co_names
+    if "executors" in names and "current" not in names:  # another library's wrapper has neither
+        raise AttributeError(name="current")
 
 
 def _callback_runners() -> set[str]:

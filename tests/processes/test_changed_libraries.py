@@ -37,6 +37,8 @@ async def without_anyio(_):
 
 async def main():
     assert (await outcome_of(Path.cwd(), without_anyio)).succeeded
+    if "idle" in sys.argv:
+        await run_sync(int)  # the application leaves a thread for the next job
     call, outcome = await start(Path.cwd(), abandon)
     await until(lambda: began.is_set() or outcome.done())
     print("began:", began.is_set(), "tracked:", call._tracker.running_work())
@@ -170,8 +172,10 @@ def test_anyio_threads_are_still_tracked(run, changes):
     assert "began: True tracked: anyio thread job\n" in output
 
 
-def test_an_anyio_thread_that_cannot_be_tracked_fails_only_its_own_task(run):
-    output, log = run("anyio", renamed("run_sync_in_worker_thread", "run_sync"), ANYIO.format(name="run_sync_renamed"))
+@pytest.mark.parametrize("thread", ["new", "idle"])
+def test_an_anyio_thread_that_cannot_be_tracked_fails_only_its_own_task(run, thread):
+    changes = renamed("run_sync_in_worker_thread", "run_sync")
+    output, log = run("anyio", changes, ANYIO.format(name="run_sync_renamed"), thread)
     assert "began: False" in output
     assert "reason: raised" in output
     assert "cannot track the threads of this version of anyio" in log
@@ -201,6 +205,7 @@ def test_pydantic_still_quotes_no_argument(run, changes, name, setup, warnings, 
         ("django", "_from_testcase"),
         ("django", "run_and_clear_commit_hooks"),
         ("django", "captureOnCommitCallbacks"),
+        ("asgiref", "current"),
         ("asgiref", "_broken"),
         ("asgiref", "_work_thread"),
     ],

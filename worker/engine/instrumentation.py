@@ -21,6 +21,7 @@ from functools import cache, partial, wraps
 from multiprocessing.pool import TERMINATE, ApplyResult, IMapIterator, ThreadPool
 from multiprocessing.process import BaseProcess
 from pathlib import Path
+from queue import Queue
 from types import CodeType, SimpleNamespace
 from typing import Any, Final
 
@@ -43,6 +44,9 @@ _FORWARDERS: Final = (
 _LOOP_MODULES: Final = frozenset({"asyncio.events", "asyncio.runners"})
 """These call the loop's callbacks. The frames above them only started the loop."""
 _MAX_THREADS: Final = 1_000
+_CHANGED_ANYIO: Final = (
+    "Fencepost cannot track the threads of this version of anyio; upgrade Fencepost, or use an earlier anyio"
+)
 _WAITING_CALLS: Final = frozenset({("subprocess", "run"), ("subprocess", "call")})
 """These wait for their process, so it is never a library's long-lived helper. A timeout orphans its children."""
 
@@ -74,6 +78,7 @@ def _install_for_anyio() -> None:
     except Exception:  # noqa: BLE001 - a changed anyio matters only to the tasks that use it
         if "anyio" in sys.modules:  # otherwise it is not installed
             _patch_with_tracking(threading.Thread, "start", _refuse_anyio_thread)
+            _patch_with_tracking(Queue, "put", _refuse_anyio_job)
     else:
         _patch_with_tracking(owner, name, _run_in_anyio_thread)
 
@@ -228,12 +233,22 @@ async def _run_in_anyio_thread(tracker: Tracker, run_sync: Original, job: Any, /
 
 def _refuse_anyio_thread(_tracker: Tracker, start: Original, /, *args: Any, **kwargs: Any) -> Any:
     """Start a thread, unless it is for anyio's jobs. Untracked, those could still be running during a retry."""
-    caller = next((module for module, _ in _callers() if not module.startswith(_FORWARDERS)), "")
-    if caller.startswith("anyio."):
-        raise RuntimeError(
-            "Fencepost cannot track the threads of this version of anyio; upgrade Fencepost, or use an earlier anyio"
-        )
+    if _called_by_anyio():
+        raise RuntimeError(_CHANGED_ANYIO)
     return start(*args, **kwargs)
+
+
+def _refuse_anyio_job(_tracker: Tracker, put: Original, queue: Any, /, item: Any, *args: Any, **kwargs: Any) -> Any:
+    """Queue an item, unless it is a job for an idle thread of anyio. None tells such a thread to exit."""
+    if item is not None and _called_by_anyio():
+        put(queue, None)  # anyio has taken the thread out of its pool, and would never use it again
+        raise RuntimeError(_CHANGED_ANYIO)
+    return put(queue, item, *args, **kwargs)
+
+
+def _called_by_anyio() -> bool:
+    modules = (module for module, _ in _callers() if module != "queue" and not module.startswith(_FORWARDERS))
+    return next(modules, "").startswith("anyio.")
 
 
 def _start_thread(tracker: Tracker, start: Original, thread: Any, /, *args: Any, **kwargs: Any) -> Any:
