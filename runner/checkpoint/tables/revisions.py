@@ -3,7 +3,7 @@
 # ruff: noqa: S608 -- statements are built from constants; values are always bound
 
 import sqlite3
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 
 from msgspec import json
@@ -11,10 +11,9 @@ from msgspec import json
 from fencepost.runner.checkpoint.records import BACKFILLED
 from fencepost.runner.checkpoint.tables.schema import RUN_CHANGED
 
-_MANUAL: Final = f"""
-    SELECT {RUN_CHANGED} FROM runs INDEXED BY runs_manual_by_change
-    WHERE schedule_id = :id AND trigger_id IS NOT NULL AND (:bulk_key IS NULL OR bulk_key IS NOT :bulk_key)
-    ORDER BY {RUN_CHANGED} DESC LIMIT 1"""
+_MANUAL_RUNS: Final = "FROM runs INDEXED BY runs_manual_by_change WHERE schedule_id = :id AND trigger_id IS NOT NULL"
+_MANUAL: Final = f"SELECT {RUN_CHANGED} {_MANUAL_RUNS} AND bulk_key IS :key ORDER BY {RUN_CHANGED} DESC LIMIT 1"
+_NEXT_BULK_KEY: Final = f"SELECT bulk_key {_MANUAL_RUNS} AND bulk_key > :key ORDER BY bulk_key LIMIT 1"
 _RUNS_WITHIN: Final = "FROM runs WHERE schedule_id = :id AND scheduled_for_ms BETWEEN :first AND :last"
 # A backfill leaves an ordinary run alone, so the progress of one that it already knew of does not concern it.
 _STARTED: Final = f"""
@@ -50,7 +49,16 @@ class Deleted(NamedTuple):
 
 def of_manual_runs(db: sqlite3.Connection, schedule_id: str, bulk_key: str | None) -> int:
     """Return the latest change of any manual run, except those that the bulk rerun with this key has reopened."""
-    return _read(db, _MANUAL, id=schedule_id, bulk_key=bulk_key)
+    # One seek for each key. A search in order of change would pass over every run that this bulk rerun has reopened.
+    others = [key for key in _bulk_keys(db, schedule_id) if key != bulk_key]
+    return max(_read(db, _MANUAL, id=schedule_id, key=key) for key in (None, *others))
+
+
+def _bulk_keys(db: sqlite3.Connection, schedule_id: str) -> Iterator[str]:
+    key = ""
+    while row := db.execute(_NEXT_BULK_KEY, {"id": schedule_id, "key": key}).fetchone():
+        (key,) = row
+        yield key
 
 
 def of_starts(db: sqlite3.Connection, schedule_id: str, first_ms: int, last_ms: int) -> int:

@@ -419,7 +419,7 @@ _TRIGGERS: Final = tuple(
 
 _INDEXES: Final = (
     "CREATE UNIQUE INDEX runs_triggered ON runs (schedule_id, trigger_id) WHERE trigger_id IS NOT NULL",
-    f"CREATE INDEX runs_manual_by_change ON runs (schedule_id, {RUN_CHANGED}, bulk_key) WHERE trigger_id IS NOT NULL",
+    f"CREATE INDEX runs_manual_by_change ON runs (schedule_id, bulk_key, {RUN_CHANGED}) WHERE trigger_id IS NOT NULL",
     "CREATE INDEX runs_of_schedule ON runs (schedule_id, state, run_id)",
     "CREATE INDEX runs_of_namespace ON runs (namespace, state, run_id)",
     "CREATE INDEX runs_by_state ON runs (state, run_id)",

@@ -10,13 +10,16 @@ from fencepost.conditions.pages import page_text
 from fencepost.errors import Exit, InputError
 from fencepost.models.cluster import StatusForm
 from fencepost.models.marks import MARKS_SINCE, Mark
+from fencepost.runner.checkpoint.apply.reopen import check_rerun
 from fencepost.runner.checkpoint.apply.restore import Restore, restore
 from fencepost.runner.checkpoint.ops import Acquire, Command, encode
 from fencepost.runner.checkpoint.ops.attempt_ops import CloseOp
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.management_ops import Operation, Rerun, RewindClock
 from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.management.api.outstanding import describe_if_outstanding
+from tests.support.costs import counting
 from tests.support.management import decoded
 from tests.support.required import BANK, DAY_MS, JOB, Site, schedule, site_with
 
@@ -368,6 +371,19 @@ async def test_a_bulk_rerun_of_manual_runs_does_not_outdate_itself_but_does_outd
     await assert_refused(site, command, "a manual run")
     await do(site, f"{command} --key {key}")
     assert pending(site) == rest
+
+
+async def test_the_cost_of_a_marked_rerun_does_not_grow_with_the_earlier_ones_of_its_bulk_command():
+    site = await site_with()
+    run_ids = [site.fail(await trigger(site)) for _ in range(200)]
+    head, steps = queries.head(site.db), []
+    for run_id in run_ids:
+        op = Rerun(Operation("op", site.key(), "d"), run_id, mark=Mark(head.generation, head.revision), bulk_key="b")
+        with counting(site.db) as cost:
+            assert check_rerun(Commit.read_only(site.db, 0, MARKS_SINCE), op) is None
+        steps.append(cost.steps)
+        site.live.commit(op)
+    assert sum(steps[-50:]) < 1.5 * sum(steps[:50])
 
 
 # ---- interfaces and versions
