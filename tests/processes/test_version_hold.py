@@ -289,7 +289,9 @@ def test_the_previous_release_knows_every_alert_that_a_held_cluster_can_store():
     """Its owner looks up the name of each open alert."""
     known = run_python(release_build(), "-c", "from fencepost.conditions import TYPES; print(*TYPES)").stdout.split()
     paged = {name for name, each in TYPES.items() if each.notify_after_s is not None}
-    assert paged - set(known) <= {"late"}, "gate a new page on the cluster version, as `late` is, and list it here"
+    assert paged - set(known) <= {"late", "retries_failing"}, (
+        "gate a new page on the cluster version, as `late` is, and list it here"
+    )
 
 
 @pytest.mark.parametrize("cluster", [1], indirect=True)
