@@ -77,7 +77,8 @@ def _problem(row: ScheduleForm) -> str | None:
     block = row.blocked.why if row.blocked else ""
     if block in {"disabled", "shadow"}:
         return block
-    if (problem := row.stalled or row.troubled_by) is None:
+    problem = "recovering" if row.recovering else row.stalled or row.troubled_by
+    if problem is None:
         return Bad(_BLOCKED[block]) if block in _BLOCKED else None
     since = f"last success {row.last_success}" if row.last_success else "no success recorded"
     return Bad(f"{_BLOCKED.get(block) or _PROBLEMS.get(problem, problem)}; {since}")

@@ -166,6 +166,7 @@ class ScheduleForm(ScheduleSettings, frozen=True, kw_only=True, forbid_unknown_f
         last_success: time of the latest retained success.
         troubled_by: what keeps it unhealthy; null if there is none.
         stalled: present while an earlier run blocks its occurrences, or they fall behind.
+        recovering: present while `troubled_by` is `unknown`, but that run is being retried or its worker is back.
         planned_until: watermark: every occurrence up to this time was recorded as a run or a skip.
         pruned_until: runs and skips up to this time may have been pruned.
         slot_run_id: the run that owns the overlap slot.
@@ -198,6 +199,7 @@ class ScheduleForm(ScheduleSettings, frozen=True, kw_only=True, forbid_unknown_f
     last_success: str | None
     troubled_by: ScheduleProblem | None
     stalled: StallKind | UnsetType = UNSET
+    recovering: bool | UnsetType = UNSET
     planned_until: str
     pruned_until: str | None
     slot_run_id: str | None

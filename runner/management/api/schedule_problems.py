@@ -84,6 +84,12 @@ def troubled_forms(db: sqlite3.Connection, schedule_ids: Iterable[str], now_ms: 
             yield _Review(db, row, chains.chain_of(row)[-1], now_ms).form(stall)
 
 
+def recovering_among(db: sqlite3.Connection, rows: Iterable[Schedule], now_ms: int) -> set[str | None]:
+    """Return the IDs of the schedules whose Unknown runs are all under way again, and have not stalled since."""
+    forms = troubled_forms(db, (row.schedule_id for row in rows if row.problem == "unknown"), now_ms)
+    return {each.schedule_id for each in forms if each.problem in {"recovering", "overdue"}}
+
+
 def _is_reported_as_outstanding(row: Schedule, problem: str, run: Run | None) -> bool:
     """Return whether the occurrences that show a problem are outstanding. Those that are missed or blocked are skips."""
     if run is not None and is_outstanding(run):

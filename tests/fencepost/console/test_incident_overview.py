@@ -3,21 +3,25 @@
 import re
 from importlib import import_module
 
+from msgspec import convert
 from msgspec.structs import replace
 
+from fencepost.cli import schedule_text
 from fencepost.conditions import TYPES
 from fencepost.conditions.definition import Condition, Finding
 from fencepost.console.problems import fold_conditions
 from fencepost.models.conditions import ConditionKey
+from fencepost.models.schedules import ScheduleForm
 from fencepost.runner.checkpoint.ops.attempt_ops import ReportOp
 from fencepost.runner.checkpoint.ops.schedule_ops import SetEnabled, Trigger
 from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.schedule_spec import Retry
 from fencepost.worker.protocol import Interruption, Quiet
 from tests.support import incident, payouts
-from tests.support.checkpoint import spec
+from tests.support.checkpoint import owned_checkpoint, spec
 from tests.support.console import console
 from tests.support.jobs import submit
-from tests.support.management import INSPECTOR, VIEWER
+from tests.support.management import INSPECTOR, VIEWER, decoded
 
 
 def section(page, name):
@@ -167,3 +171,17 @@ async def test_markup_in_a_task_name_stays_text():
         for path in ("", "jobs"):
             page = await site.get(path)
             assert ("<img" in page, "&lt;img src=x&gt;" in page) == (False, True)
+
+
+async def test_a_schedule_whose_lost_run_is_retried_has_no_unknown_outcome():
+    driver = owned_checkpoint(spec(idempotent=True, on_unknown="prove", retry=Retry(2)))
+    driver.now_ms = incident.NOW_MS - 70_000
+    run_id = driver.admitted(driver.now_ms // 1_000 * 1_000)
+    driver.lose(run_id)
+    driver.attest(run_id)
+    voters = incident.voters(driver.db)
+    rows = convert(decoded(await voters[0].ask("GET", "/v1/schedules")), list[ScheduleForm])
+    assert "recovering; no success recorded" in str(schedule_text.schedules(rows))
+    async with console(voters) as site:
+        await site.sign_in()
+        assert "Its run is no longer Unknown" in await site.get("schedules/demo/tick")

@@ -55,6 +55,7 @@ from fencepost.runner.management.api.request_kinds import (
     Read,
 )
 from fencepost.runner.management.api.router import Router
+from fencepost.runner.management.api.schedule_problems import recovering_among
 from fencepost.runner.management.definitions.spelling import decode_apply
 from fencepost.runner.management.forms.endpoints import endpoint_body
 from fencepost.runner.management.forms.notify import notify_body
@@ -163,6 +164,7 @@ def list_schedules(
         found += schedule_lists.by_id(db, [each for _, each, _ in held_up])
         found = [row for _, row in sorted({row.spec.full_name: row for row in found}.items())][:limit]
     stalled = stalls.kinds_among(db, found, wall_ms)
+    recovering = recovering_among(db, found, wall_ms)
     chains = DependencyChains(db, diagnose, found)
     results = schedule_lists.newest_results(db, [row.schedule_id for row in found])
     rows = [
@@ -180,6 +182,7 @@ def list_schedules(
     forms = (
         replace(form, stalled=stalled[form.schedule_id]) if form.schedule_id in stalled else form for form in forms
     )
+    forms = (replace(form, recovering=True) if form.schedule_id in recovering else form for form in forms)
     return Page(
         (form if form.enabled else replace(form, pause=pauses[form.schedule_id]) for form in forms),
         None if last is None else f"{last.namespace}/{last.name}",
