@@ -8,7 +8,7 @@ import logging
 import sys
 import threading
 from collections.abc import Iterator, Sequence
-from itertools import takewhile
+from itertools import dropwhile, takewhile
 from types import FrameType
 from typing import Any, Final
 from weakref import WeakKeyDictionary, WeakSet
@@ -24,12 +24,17 @@ from fencepost.worker.engine.integrations import optional
 
 # ruff: noqa: SLF001 - Django and asgiref have no public names for these, and those of `sys` are documented
 
-_INTERMEDIARIES: Final = sys.stdlib_module_names | {"fencepost", "asgiref", "uvloop"}
+_INTERMEDIARIES: Final = sys.stdlib_module_names | {"fencepost", "asgiref", "django", "uvloop"}
 """The packages whose frames lie between the application's call and the check."""
+_ENTRY_POINTS: Final = ("django.core.handlers.", "django.core.management.", "fencepost.", "unittest.case", "_pytest.")
+"""The modules that call a view, command, task or test. Middleware and servers lie beyond them."""
+MAX_CALLERS: Final = 8
+"""The lines that one warning names."""
+MAX_WARNINGS: Final = 100
 
 _connections: Final[WeakKeyDictionary[threading.Thread, WeakSet[Any]]] = WeakKeyDictionary()
 """`db.connections` hides a thread's connections from the coroutines that it runs or waits for."""
-_warned_sites: Final[set[str]] = set()
+_warned_paths: Final[set[tuple[str, ...]]] = set()
 
 
 def watch_transactions() -> None:
@@ -51,22 +56,26 @@ def _warn_in_transaction() -> None:
     thread = _calling_thread()
     connections = [*_connections.get(thread, ()), *db.connections.all(initialized_only=True)]
     aliases = sorted(each.alias for each in connections if _is_in_application_block(each))
-    if not aliases:
+    if not aliases or len(_warned_paths) >= MAX_WARNINGS:
         return
     frames = _calling_frames(thread)
     # A callback can run inside a block: ATOMIC_REQUESTS commits one database while the next one's is still open.
     if _callback_runners() & {each.f_code.co_name for each in frames}:
         return
-    site = _call_site(frames)
-    if site in _warned_sites:
+    # The innermost line may be in a helper that the whole application shares.
+    path = _call_path(frames)
+    if path in _warned_paths:
         return
-    _warned_sites.add(site)
+    _warned_paths.add(path)
+    site, *callers = path
     logging.getLogger("fencepost.client").warning(
         "%s submits work inside a transaction of the database %r (atomic() or ATOMIC_REQUESTS), so it can start before"
-        " the commit and runs even after a rollback; submit it from transaction.on_commit(), and see %s",
+        " the commit and runs even after a rollback; submit it from transaction.on_commit(), and see %s%s%s",
         site,
         aliases[0],
         cite("docs/jobs/django.md#submit-after-the-commit"),
+        "".join(f"; called from {each}" for each in callers),
+        "; further callers are not reported" if len(_warned_paths) >= MAX_WARNINGS else "",
     )
 
 
@@ -110,9 +119,17 @@ def _calling_frames(thread: threading.Thread) -> list[FrameType]:
     return [*coroutines, *_stack(waiting)]
 
 
-def _call_site(frames: Sequence[FrameType]) -> str:
-    frame = next((each for each in frames if _package(each) not in _INTERMEDIARIES), frames[-1])
-    return f"{frame.f_code.co_filename}:{frame.f_lineno}"
+def _call_path(frames: Sequence[FrameType]) -> tuple[str, ...]:
+    """Return the application's lines that led to the submission, innermost first, and each once despite recursion."""
+    from_submission = dropwhile(_is_intermediary, frames)
+    up_to_entry = takewhile(lambda frame: not _module(frame).startswith(_ENTRY_POINTS), from_submission)
+    own = [each for each in up_to_entry if not _is_intermediary(each)] or [frames[-1]]
+    lines = dict.fromkeys(f"{each.f_code.co_filename}:{each.f_lineno}" for each in own)
+    return tuple(lines)[:MAX_CALLERS]
+
+
+def _is_intermediary(frame: FrameType) -> bool:
+    return _package(frame) in _INTERMEDIARIES
 
 
 def _stack(frame: FrameType | None) -> Iterator[FrameType]:
@@ -122,4 +139,8 @@ def _stack(frame: FrameType | None) -> Iterator[FrameType]:
 
 
 def _package(frame: FrameType) -> str:
-    return str(frame.f_globals.get("__name__")).partition(".")[0]
+    return _module(frame).partition(".")[0]
+
+
+def _module(frame: FrameType) -> str:
+    return str(frame.f_globals.get("__name__"))

@@ -22,4 +22,4 @@ def test_only_submissions_inside_the_applications_transactions_are_logged(tmp_pa
         }
         done = subprocess.run(argv, cwd=ROOT, env=env, capture_output=True, text=True, timeout=HANG_S, check=False)
     assert done.returncode == 0, done.stderr
-    assert "Ran 11 tests" in done.stderr
+    assert "Ran 13 tests" in done.stderr

@@ -8,11 +8,13 @@ import sys
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from logging.handlers import BufferingHandler
+from unittest.mock import patch
 
 import django
 from asgiref.sync import async_to_sync, sync_to_async
 from django.conf import settings
 from django.db import transaction
+from django.dispatch import Signal
 from django.http import HttpResponse
 from django.test import TestCase, TransactionTestCase
 from django.test.runner import DiscoverRunner
@@ -57,9 +59,10 @@ class Submissions:
         self.log.addFilter(lambda record: not record.msg.startswith("a job submitted"))  # the voter has no worker
         logging.getLogger("fencepost.client").handlers = [self.log]
 
-    def warned_sites(self):
+    def warned_sites(self, pattern=r"^(.*):(\d+) submits work inside"):
         """Return the comment on the line that each warning names."""
-        places = [re.match(r"(.*):(\d+) submits work inside", each.getMessage()) for each in self.log.buffer]
+        places = [place for each in self.log.buffer for place in re.finditer(pattern, each.getMessage())]
+        assert len(places) == len(self.log.buffer)
         return [linecache.getline(place[1], int(place[2])).split("# site: ")[-1].strip() for place in places]
 
     def assert_submitted_quietly(self):
@@ -86,7 +89,28 @@ class InTestTransaction(Submissions, TestCase):
                 self.jobs.job("a", namespace="shop").status()
         assert self.warned_sites() == ["first", "second", "many", "webhook", "trigger"]
 
+    def test_each_caller_of_a_shared_helper_is_named_once(self):
+        def delay(**_):
+            self.jobs.submit(**JOB)  # site: helper
+
+        saved = Signal()
+        saved.connect(delay)
+        for _ in range(2):
+            with transaction.atomic():
+                delay()  # site: direct
+                saved.send(None)  # site: signal
+        assert self.warned_sites() == ["helper", "helper"]
+        assert self.warned_sites(r"called from ([^;]*):(\d+)") == ["direct", "signal"]
+
+    def test_the_warnings_are_bounded(self):
+        with patch.multiple("fencepost.django.transactions", MAX_WARNINGS=1, _warned_paths=set()), transaction.atomic():
+            self.jobs.submit(**JOB)  # site: last
+            self.jobs.submit(**JOB)
+        assert self.warned_sites() == ["last"]
+        assert self.log.buffer[0].getMessage().endswith("further callers are not reported")
+
     def test_atomic_requests(self):
+        self.client.get("/careless", jobs=self.jobs)
         self.client.get("/careless", jobs=self.jobs)
         assert self.warned_sites() == ["view"]
 
