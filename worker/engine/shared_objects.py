@@ -1,12 +1,14 @@
 """Warns about the mutable objects that all attempts inherit through a context variable."""
 
+import sys
 from collections.abc import Iterator
 from contextvars import Context, ContextVar, copy_context
 from dataclasses import fields
 from enum import Enum
+from functools import lru_cache
 from numbers import Number
 from pathlib import PurePath
-from types import FunctionType, NoneType
+from types import FunctionType, ModuleType, NoneType
 from typing import Any, Final
 
 from fencepost.worker.engine.integrations import optional
@@ -32,6 +34,10 @@ _MANAGED_CLASSES: Final = frozenset(
     }
 )
 """Objects that can remain in a `Local`: clients that no attempt can reach, and a language's read-only catalog."""
+_STATELESS_CLASSES: Final = frozenset(
+    {"django.tasks.backends.immediate.ImmediateBackend", "django_tasks.backends.immediate.ImmediateBackend"}
+)
+"""Defining a task of Django 6 or its backport leaves this in a `Local`. It holds only settings, but a subclass may not."""
 
 
 def warn_about_shared_objects(inherited: Context) -> None:
@@ -52,7 +58,8 @@ def _shared_objects(variable: ContextVar[Any], value: Any, inherited: Context) -
     is_local = variable.name == ASGIREF_LOCAL or type(value).__module__ == "asgiref.local"
     if is_local:  # a copy of its storage still has the same members
         for name, member in _members_of_local(value).items():
-            if _MANAGED_CLASSES.isdisjoint(_class_names(member)):
+            classes = _class_names(member)
+            if _MANAGED_CLASSES.isdisjoint(classes) and classes[0] not in _STATELESS_CLASSES:
                 yield f"the attribute {name!r} of an asgiref Local", member
     elif value is not inherited[variable]:
         return
@@ -60,8 +67,22 @@ def _shared_objects(variable: ContextVar[Any], value: Any, inherited: Context) -
         for member in value.values():  # the context is read-only, and so is the dictionary of its baggage
             for each in member.values() if type(member) is dict else [member]:
                 yield "the OpenTelemetry context", each
-    else:
-        yield f"the context variable {variable.name!r}", value
+    elif not is_immutable(value):  # spares the search for its module
+        yield _describe_variable(variable), value
+
+
+@lru_cache(maxsize=1_024)
+def _describe_variable(variable: ContextVar[Any]) -> str:
+    """Name a variable and, if it is a global, its module. A name such as "state" does not identify a library."""
+    description = f"the context variable {variable.name!r}"
+    # Modules are listed as their imports finish, so the defining one precedes its importers, except for the script.
+    for name, module in sorted(sys.modules.copy().items(), key=lambda item: item[0] == "__main__"):
+        if not issubclass(type(module), ModuleType):
+            continue
+        members = object.__getattribute__(module, "__dict__").copy()  # `vars` would load a lazy module
+        if any(each is variable for each in members.values()):
+            return f"{description} of {name}"
+    return description
 
 
 def _members_of_local(storage: Any) -> dict[str, object]:

@@ -76,6 +76,47 @@ def test_a_shared_mutable_object_is_named_once(caplog, value):
     assert "hunter2" not in warning
 
 
+def test_the_warning_names_the_module_that_defines_the_variable(tmp_path, monkeypatch, caplog):
+    (tmp_path / "tenant_scopes.py").write_text("import contextvars\nstate = contextvars.ContextVar('state')")
+    (tmp_path / "tenant_app.py").write_text("from tenant_scopes import state\nstate.set({})")
+    monkeypatch.syspath_prepend(tmp_path)
+    (warning,) = warnings_after(lambda: import_module("tenant_app"), caplog)
+    assert "the context variable 'state' of tenant_scopes;" in warning
+
+
+DJANGO_TASK = """
+import contextvars, copy, importlib, sys
+import django
+from django.conf import settings
+from fencepost.worker.engine.attempt_context import separate_context
+
+package = "django.tasks" if django.VERSION >= (6,) else "django_tasks"
+settings.configure(TASKS={"default": {"BACKEND": f"{package}.backends.{sys.argv[1]}"}})
+django.setup()
+tasks = importlib.import_module(package)
+
+@tasks.task()
+def mail(): ...
+
+def attempt():
+    with separate_context(None):
+        mail.enqueue()
+
+before = copy.deepcopy(vars(mail.get_backend()))
+contextvars.copy_context().run(attempt)
+print(vars(mail.get_backend()) != before)
+"""
+
+
+@pytest.mark.host
+@pytest.mark.gate
+@pytest.mark.parametrize(("backend", "changes"), [("immediate.ImmediateBackend", False), ("dummy.DummyBackend", True)])
+def test_a_backend_of_django_tasks_is_reported_only_if_attempts_change_it(backend, changes):
+    argv = [sys.executable, "-c", DJANGO_TASK, backend]
+    done = subprocess.run(argv, cwd=ROOT, capture_output=True, text=True, check=False, timeout=200)
+    assert (done.stdout.strip(), "all attempts share" in done.stderr) == (str(changes), changes), done.stderr
+
+
 def test_immutable_values_cause_no_warning(caplog):
     values = (None, "eu", 1.5, decimal.Decimal(1), UTC, UUID(int=1), Frozen(frozenset("a")), object())
     assert warnings_after(lambda: ContextVar("region").set(values), caplog) == []
