@@ -353,7 +353,10 @@ def _checked_names(name: str, aliases: object) -> list[str]:
     names = [*listed, name]
     for each in names:
         if _NAME.fullmatch(each) is None:
-            raise ValueError(f"invalid task name {each!r}: use up to 64 lower-case letters, digits, '.', '_' and '-'")
+            raise ValueError(
+                f"invalid task name {each!r}: use up to 64 lower-case letters, digits, '.', '_' and '-', beginning and"
+                " ending with a letter or digit"
+            )
     return names
 
 

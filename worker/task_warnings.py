@@ -85,7 +85,9 @@ def dropped_decorator_warning(name: str, outer: object = None, *, resolve_celery
         _called_through_decorator[name] = function
     return (
         f"task {name}: workers call it without the decorator above @fencepost.task at"
-        f" {code.co_filename}:{code.co_firstlineno}; move @fencepost.task above that decorator"
+        f" {code.co_filename}:{code.co_firstlineno}; move @fencepost.task above that decorator, unless it submits the"
+        " task, which would then submit itself forever; give such a wrapper its own name, as in"
+        f" `{code.co_name}_later = decorator({code.co_name})`"
     )
 
 

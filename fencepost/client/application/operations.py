@@ -448,8 +448,7 @@ class Operations:
                 if status.state in FINISHED:
                     return status
                 if status.state == "Unknown":
-                    message = f"{subject} may have run or may still be running; see `fencepost show {status.run_id}`"
-                    raise OutcomeUnknown(message, code="run_unknown")
+                    raise _unknown_run_error(subject, status)
                 last_seen = f"it is {status.state}"
             if (left_s := deadline_s - mono_s()) <= 0:
                 raise WaitTimeout(f"timed out waiting for {subject}: {last_seen}")
@@ -496,3 +495,10 @@ class Operations:
 def _set_fields(struct: msgspec.Struct) -> dict[str, object]:
     fields = msgspec.structs.asdict(struct).items()
     return {name: list(each) if isinstance(each, tuple) else each for name, each in fields if each is not msgspec.UNSET}
+
+
+def _unknown_run_error(subject: str, status: JobForm | ShowForm) -> OutcomeUnknown:
+    message = f"{subject} may have run or may still be running"
+    if status.idempotent is True:
+        message += "; it is idempotent, so a retry may follow once its stop is confirmed, and you can wait again"
+    return OutcomeUnknown(f"{message}; see `fencepost show {status.run_id}`", code="run_unknown")

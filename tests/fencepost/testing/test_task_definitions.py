@@ -266,3 +266,32 @@ def test_a_decorator_above_a_task_in_a_factory_is_reported_too(client):
     with pytest.warns(RuntimeWarning, match="move @fencepost.task above"):
         client.submit(fencepost.call(book), **JOB)
     assert len(task_warnings("book")) == 1
+
+
+SUBMITTING = """
+import fencepost
+
+calls = []
+
+def decorator(function):
+    return lambda client: client.submit(fencepost.call(function), namespace="shop", id="a")
+
+@decorator
+@fencepost.task("book")
+def book():
+    calls.append("book")
+"""
+
+
+def test_the_advice_for_a_decorator_that_submits_its_task_works(client, load):
+    load(SUBMITTING)
+    (warning,) = task_warnings("book")
+    advised = warning.split("`")[1]
+    module = load(SUBMITTING.replace("@decorator\n", "") + advised)
+    module.book_later(client).wait()
+    assert (module.calls, task_warnings("book")) == (["book"], [])
+
+
+def test_the_refusal_of_a_leading_underscore_gives_that_rule():
+    with pytest.raises(ValueError, match="beginning and ending with a letter or digit"):
+        fencepost.task("_load_icon")

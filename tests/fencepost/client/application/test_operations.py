@@ -230,9 +230,11 @@ def test_wait_stops_at_its_timeout(reply):
     assert script.now_s == pytest.approx(5)
 
 
-def test_wait_does_not_return_an_unknown_run_as_finished():
-    with pytest.raises(OutcomeUnknown):
-        Script(ok(JobForm, state="Unknown")).wait()
+@pytest.mark.parametrize("setting", [{}, {"idempotent": False}, {"idempotent": True}])
+def test_wait_does_not_return_an_unknown_run_as_finished(setting):
+    with pytest.raises(OutcomeUnknown) as unknown:
+        Script(ok(JobForm, state="Unknown", **setting)).wait()
+    assert ("a retry may follow" in str(unknown.value)) == setting.get("idempotent", False)
 
 
 def test_wait_does_not_report_a_vanished_job_as_not_done():
