@@ -13,6 +13,7 @@ from fencepost.cli.stdio import warn, write_stdout
 from fencepost.errors import Exit, InputError
 from fencepost.models.definitions import ApplyBody
 from fencepost.schedules.argument_notes import misplaced_setting_notes
+from fencepost.schedules.cron_notes import day_field_notes
 from fencepost.schedules.idempotent_notes import listed_failure_notes, undeclared_notes
 from fencepost.schedules.json_schema import schedule_file_schema
 from fencepost.schedules.schedule_set import load_schedule_files
@@ -59,22 +60,35 @@ def load_sources(files: Sequence[Path], modules: Sequence[str], *, allow_empty: 
 
 def validate_files(arguments: Namespace) -> Exit:
     """Check schedule files offline, print each next occurrence and any warnings and notes; raise InputError if invalid."""
-    body = load_sources([*arguments.file, *arguments.more_files], arguments.tasks)
+    files = [*arguments.file, *arguments.more_files]
+    body = load_sources(files, arguments.tasks, allow_empty=not files)
+    if not (files or body.schedules or registered()):
+        raise InputError(
+            f"--tasks {', '.join(arguments.tasks)} declares no tasks or schedules; name the module that uses"
+            " @fencepost.task or fencepost.schedule"
+        )
     now_ms = time.time_ns() // 1_000_000
     report = validate(body, now_ms)
     parameters: dict[str, set[str]] = {}
+    invalid_settings: list[str] = []
     if arguments.tasks:
         from fencepost.process.code_checks import code_warnings, parameter_names
         from fencepost.process.definitions import compare_second_import
+        from fencepost.process.task_settings import invalid_setting_notes
 
+        invalid_settings = invalid_setting_notes(registered())
         parameters = parameter_names()
         report.warnings.extend([*code_warnings(body), *compare_second_import(arguments.tasks)])
     write_stdout(format_report(report, json=arguments.json))
     for warning in report.warnings:
         warn(f"warning: {warning}")
-    for note in (*undeclared_notes(body, undeclared_tasks(registered())), *listed_failure_notes(body)):
+    for note in (
+        *invalid_settings,
+        *undeclared_notes(body, undeclared_tasks(registered())),
+        *listed_failure_notes(body),
+    ):
         warn(f"note: {note}")
-    for note in (*timing_notes(body, now_ms), *misplaced_setting_notes(body, parameters)):
+    for note in (*day_field_notes(body), *timing_notes(body, now_ms), *misplaced_setting_notes(body, parameters)):
         warn(f"note: {note}")
     return Exit.DONE
 

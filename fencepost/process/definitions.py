@@ -17,6 +17,7 @@ from fencepost.models.definitions import ApplyBody
 from fencepost.process.code_checks import checked_tasks, unstable_declarations
 from fencepost.process.source_files import imported_folders
 from fencepost.process.task_modules import discover_tasks
+from fencepost.process.task_settings import invalid_setting_notes
 from fencepost.schedules.schedule_set import load_schedule_files
 from fencepost.worker.engine.signature import Signature
 from fencepost.worker.errors import Unfit
@@ -34,6 +35,7 @@ class _Loaded(msgspec.Struct):
     folders: list[str] = []
     declared: int = 0
     undeclared_tasks: list[str] = []
+    invalid_settings: list[str] = []
     tables: list[dict[str, Any]] = []
 
 
@@ -83,6 +85,7 @@ def load_in_new_process(
     note_folders: Callable[[list[str]], object] = lambda _: None,
     note_declared: Callable[[int], object] = lambda _: None,
     note_undeclared_tasks: Callable[[list[str]], object] = lambda _: None,
+    note_invalid_settings: Callable[[list[str]], object] = lambda _: None,
 ) -> ApplyBody:
     """Like `load_definitions`, for a supervisor, which must not be changed by the application's imports.
 
@@ -90,6 +93,7 @@ def load_in_new_process(
         note_folders: receives the folders of the application's modules.
         note_declared: receives the number of schedules from code, which precede those of the files.
         note_undeclared_tasks: receives the tasks that should declare `idempotent`.
+        note_invalid_settings: receives the notes on tasks whose defaults a voter would refuse.
     """
     loaded = _ask_new_process([*map(os.fspath, files)], modules, allow_empty=allow_empty)
     if loaded.errors:
@@ -97,6 +101,7 @@ def load_in_new_process(
     note_folders(loaded.folders)
     note_declared(loaded.declared)
     note_undeclared_tasks(loaded.undeclared_tasks)
+    note_invalid_settings(loaded.invalid_settings)
     return loaded.body
 
 
@@ -138,6 +143,7 @@ def _main() -> None:
                 loaded.body = load_definitions([*map(Path, files)], modules, allow_empty=allow_empty)
                 loaded.declared = len(declared_entries())
                 loaded.undeclared_tasks = undeclared_tasks(registered())
+                loaded.invalid_settings = invalid_setting_notes(registered())
         except InputError as error:
             loaded.errors = [*error.lines]
         loaded.folders = imported_folders()

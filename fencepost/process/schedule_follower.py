@@ -60,6 +60,7 @@ def load_watched_file(
     note_folders: Callable[[list[str]], object] = lambda _: None,
     note_declared: Callable[[int], object] = lambda _: None,
     note_undeclared_tasks: Callable[[list[str]], object] = lambda _: None,
+    note_invalid_settings: Callable[[list[str]], object] = lambda _: None,
 ) -> ApplyBody:
     """Load the watched schedule file, and the schedules that the modules declare, as `load_in_new_process` does.
 
@@ -76,6 +77,7 @@ def load_watched_file(
             note_folders=note_folders,
             note_declared=note_declared,
             note_undeclared_tasks=note_undeclared_tasks,
+            note_invalid_settings=note_invalid_settings,
         )
     return load_schedules(file, allow_empty=allow_empty)
 
@@ -180,19 +182,20 @@ class ScheduleFollower:
             is_first_with_modules = bool(self._modules) and self._file_versions is None  # they may hold every name
             has_names = any(self._load_names())
             allow_empty, declared = is_first_with_modules or not has_names, list[int]()
-            undeclared = list[str]()
+            undeclared, invalid_settings = list[str](), list[str]()
             body = load_watched_file(
                 self._file,
                 modules=self._modules,
                 allow_empty=allow_empty,
                 note_declared=declared.append,
                 note_undeclared_tasks=undeclared.extend,
+                note_invalid_settings=invalid_settings.extend,
             )
             if body != ApplyBody(calendars=body.calendars) or has_names:
                 self._apply(body, api.source_query(next(iter(declared), None), has_files=bool(files)))
             else:
                 self._write(f"{self._label}: no schedules; submitted jobs will run")
-            self._print_new_notes(undeclared_notes(body, undeclared))
+            self._print_new_notes([*invalid_settings, *undeclared_notes(body, undeclared)])
         except (InputError, Unprocessable) as error:
             lines = error.lines if isinstance(error, InputError) else (str(error),)
             self._write("\n".join([*lines, "the schedules are unchanged"]))

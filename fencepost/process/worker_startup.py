@@ -23,6 +23,7 @@ from fencepost.process.certificates import open_admission
 from fencepost.process.host_shutdown import SHELL_WARNING, has_temporary_ledger, is_behind_shell
 from fencepost.process.other_systems import left_out
 from fencepost.process.system import SystemClock
+from fencepost.process.task_settings import invalid_setting_notes
 from fencepost.process.worker_health import HealthMonitor
 from fencepost.worker.admission.http_client import HttpAdmission
 from fencepost.worker.engine.base import Engine, HostEngine
@@ -132,6 +133,8 @@ def _stop_after_crash(setup: WorkerSetup, worker: Worker, failure: LifespanFaile
 def _log_warnings(setup: WorkerSetup) -> None:
     for warning in root_warnings(setup.config, os.geteuid(), has_tasks=bool(setup.tasks)):
         _log.warning("runs_as_root", why=warning)
+    for note in invalid_setting_notes(setup.tasks):
+        _log.warning("invalid_task_setting", why=note)
     if undeclared := undeclared_tasks(setup.tasks):
         _log.info("idempotent_not_declared", tasks=undeclared, why=DECLARE_IDEMPOTENT)
     if setup.scope is Stopping.CONTAINER and is_behind_shell():

@@ -153,3 +153,9 @@ def _expand_macro(text: str, parts: list[str]) -> str:
         near = get_close_matches(name, [each for each in ALIASES if abs(len(each) - len(name)) <= 1], n=1, cutoff=0.8)
         fix = f"did you mean {near[0]}?" if near else f"write one of {', '.join(ALIASES)}"
     raise BadExpression("cron", f"cron {text!r}: {parts[0]!r} is not a supported macro; {fix}")
+
+
+def matches_either_day_field(text: str) -> bool:
+    """Return whether a valid expression restricts both day fields, so that a day needs to match only one of them."""
+    *_, day, _, weekday = _split_fields(text)
+    return not (parse_days_of_month(day).starred or parse_days_of_week(weekday).starred)

@@ -21,6 +21,7 @@ def work(run):
 fencepost.task("harmless", idempotent=True)(work)
 fencepost.task("payment", idempotent=False, retry={"attempts": 3})(work)
 fencepost.task("undeclared", retry={"attempts": 3})(work)
+fencepost.task("mistyped", timeout="1h30")(work)
 """
 
 
@@ -49,3 +50,5 @@ def test_the_successor_has_only_the_idempotent_task_retried(tmp_path):
     assert sorted(starts.read_text().splitlines()) == ["harmless 1", "harmless 2", "payment 1", "undeclared 1"]
     notes = events(cluster, "worker", "idempotent_not_declared")
     assert [each["tasks"] for each in notes] == [["undeclared"]] * 2
+    invalid = events(cluster, "worker", "invalid_task_setting")
+    assert [each["why"].partition(",")[0] for each in invalid] == ["task mistyped has an invalid setting"] * 2

@@ -65,10 +65,10 @@ def checked_retry(
     factor_milli = round(body.factor * _MILLI)
     if factor_milli / _MILLI != body.factor:
         raise InvalidDefinition(("retry", "factor"), f"{body.factor} has more than three decimals")
-    if body.max_ms > MAX_BACKOFF_MS:
-        raise InvalidDefinition(
-            ("retry", "max_ms"), f"it is longer than {MAX_BACKOFF_MS // 86_400_000} days, the maximum backoff"
-        )
+    for key, delay_ms in (("backoff_ms", body.backoff_ms), ("max_ms", body.max_ms)):
+        if delay_ms > MAX_BACKOFF_MS:
+            message = f"it is longer than {MAX_BACKOFF_MS // 86_400_000} days, the maximum backoff"
+            raise InvalidDefinition(("retry", key), message)
     if body.backoff_ms > body.max_ms:
         raise InvalidDefinition(
             ("retry", "backoff_ms"), "the first delay is longer than max; raise max or lower backoff"

@@ -15,7 +15,7 @@ from msgspec import Struct, inspect
 
 from fencepost.duration import MS_PER, BadDuration, parse_duration_ms
 from fencepost.models.common import MAX_SCHEDULES
-from fencepost.models.definitions import ApplyBody
+from fencepost.models.definitions import ApplyBody, RetryBody
 from fencepost.models.params import ParamType
 from fencepost.runner.calendar.errors import abbreviate
 from fencepost.runner.calendar.trigger import MAX_TRIGGERS
@@ -67,6 +67,7 @@ class Normalizer:
         """Return a copy of `value`, found at path `keys`, that is ready for conversion to `struct`.
 
         Recursively, schedule-file keys become field names, durations become integers, and `shell` becomes `argv`.
+        An omitted `max` is at least `backoff`.
 
         Raises:
             InvalidDefinition: a value is invalid or ambiguous. Its path uses the keys as they were written.
@@ -75,7 +76,7 @@ class Normalizer:
             value = _expand_shell(value, keys)
         if not isinstance(value, dict):
             return value
-        fields, result = _nested_structs(struct), dict[str, object]()
+        fields, result = _nested_structs(struct), dict[str, Any]()
         for key, member in value.items():
             name, path = _FIELD_NAMES.get(key, key), (*keys, key)
             if name not in fields:
@@ -88,6 +89,9 @@ class Normalizer:
                 result[name] = _parse_duration_field(member, name, path)
             else:
                 result[name] = self._normalize_field(member, name, fields[name], path)
+        if struct is RetryBody and "backoff" in value:
+            # Only with this spelling: beside `backoff_ms`, the contract's constant default applies.
+            result.setdefault("max_ms", max(result["backoff_ms"], RetryBody().max_ms))
         return result
 
     def _normalize_field(self, value: object, name: str, struct: type[Struct] | None, keys: Keys) -> object:
