@@ -26,7 +26,7 @@ from shop.celery import app
 @app.task(bind=True, queue="carts")
 def expire_carts(self, days):
     with open("executed", "a") as file:
-        print(self.request.id, days, file=file)
+        print(self.request.id, repr(days), file=file)
 """
 REDIS = ["redis-server", "--port", "0", "--unixsocket", "redis.sock", "--save", ""]
 CELERY = [sys.executable, "-m", "celery", "--app", "shop.celery", "worker", "--queues", "carts", "--concurrency", "1"]
@@ -54,6 +54,7 @@ def documented(cluster, verb):
 def write_shop(folder):
     beat = re.search(r"(?s)```python\n(.*?)```", PAGE)[1].replace("after=10", "after=1")
     beat = re.sub(r"cron=.*\n.*timezone=.*", 'every="1s", overlap="queue_all", catch_up={"policy": "all"},', beat)
+    beat = "from decimal import Decimal\n" + beat.replace('"days": 30', '"days": Decimal(30)')
     (folder / "shop").mkdir()
     for name, text in {"__init__": "", "celery": APP, "tasks": TASKS, "beat": beat}.items():
         (folder / "shop" / f"{name}.py").write_text(text)
@@ -98,6 +99,6 @@ def test_each_occurrence_is_enqueued_once_through_a_broker_outage_and_a_leader_f
         finished = runs()
         wait_for("Celery to catch up", lambda: len(executions()) >= len(finished))
 
-    assert sorted(executions()) == sorted(f"{each['run_id']} 30" for each in finished)
+    assert sorted(executions()) == sorted(f"{each['run_id']} Decimal('30')" for each in finished)
     seconds = sorted(int(datetime.fromisoformat(each["scheduled_for"]).timestamp()) for each in finished)
     assert seconds == list(range(seconds[0], seconds[-1] + 1))

@@ -122,6 +122,9 @@ class Client(BaseClient[ConnectionPool]):
 
         Submitting an `id` again with equal arguments returns the existing job, and neither moves nor restarts it.
 
+        Arguments are sent as JSON, and only the task's annotations restore other types. In a plain `dict`, a `Decimal`,
+        a date or an integer key arrives as text. That logs a warning if this process has imported the task.
+
         Args:
             task: `fencepost.call(function, ...)`, which type checkers verify, or the name of a task that you cannot import.
             id: your name for the job, unique in the namespace.
@@ -131,7 +134,7 @@ class Client(BaseClient[ConnectionPool]):
             run_timeout: how long each attempt may run.
             retry: the retry policy for confirmed failures, such as `{"attempts": 3}`. Its keys override the task's.
             retry_on: retry only after these exceptions.
-            on_unknown: as in a schedule. An Unknown job is never retried.
+            on_unknown: as in a schedule. A job is not retried while it is Unknown.
             pool: the worker pool; by default `default`.
             retention: how long the finished job is kept and its `id` deduplicated; by default 7 days.
             required: unless it succeeds, the job stays outstanding until it is resolved. It overrides the task's.
@@ -141,7 +144,8 @@ class Client(BaseClient[ConnectionPool]):
 
         Raises:
             Conflict: the `id` is in use with another task or other arguments.
-            TypeError: an argument would not reach the task unchanged. Nothing was submitted.
+            TypeError: an argument has no JSON form, or is bytes, a dataclass or a model that the task declares but would
+                not receive equal. Nothing was submitted.
             ValueError: `idempotent` is True, but the task declares False.
 
         Example:

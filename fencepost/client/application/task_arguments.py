@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Any, Final, Literal, get_args, get_origin
 
 import msgspec
 
+from fencepost.client.application.text_arguments import is_plain_json, warn_if_text
 from fencepost.client.application.values import (
     SCALARS,
     Encoded,
@@ -57,7 +58,7 @@ class _Defaults(Enum):
 
 
 def encode_arguments(task: str, args: Mapping[str, object]) -> dict[str, object]:
-    """Return arguments that `values.to_json` writes as the task reads them.
+    """Return arguments that `values.to_json` writes as the task reads them, and warn of any that become text.
 
     Raises:
         TypeError: an argument would not arrive equal.
@@ -82,9 +83,19 @@ def _has_bytes_or_records(value: object) -> bool:
 
 
 def _encode_argument(task: str, name: str, value: object) -> object:
-    if isinstance(value, Encoded) or not _has_bytes_or_records(value):
-        return value  # both libraries read the same JSON
+    if isinstance(value, Encoded):
+        return value
+    depends_on_library = _has_bytes_or_records(value)  # otherwise both read the same JSON
+    if not depends_on_library and is_plain_json(value):
+        return value
     decoder = _parameter_decoder(registered().get(task), name)
+    encoded = _encode_for_decoder(task, name, value, decoder) if depends_on_library else value
+    if decoder is not None:
+        warn_if_text(task, name, value, encoded, decoder)
+    return encoded
+
+
+def _encode_for_decoder(task: str, name: str, value: object, decoder: "Decoder | None") -> Encoded:
     if decoder is None:
         has_bytes = any(isinstance(each, _BYTES) and each for each in _parts(value, stop_at=_instance_decoder))
         by_class = partial(_flatten_by_class, value, _Defaults.TAGS, text_bytes=False)
