@@ -10,6 +10,7 @@ from tests.explore.simulate.plan import Action
 P_BANK = 0.6  # per plan
 P_SERVICE_KILL = 0.4  # per kill of a worker in a fault plan with a bank
 P_CRASHING_TASK = 0.3  # per job plan with a bank
+P_SCRIPT = 0.7  # per pair plan with a bank
 P_UPGRADE = 0.2  # per job plan with a bank
 WITHOUT_SETTING = 7
 """The last cluster version that cannot store `idempotent`."""
@@ -109,7 +110,9 @@ def with_charges(plan):
     for steps in random.sample(_PASTES, 2):
         at = random.randint(last_of_state + 1, len(actions))
         actions[at:at] = [Action(0, kind, tuple(args)) for kind, *args in (*steps, _PASTE)]
-    for action in (Action(0, "read_advice"), Action(0, "run_script"), Action(0, "paste_kept", (1,))):
+    if random.random() < P_SCRIPT:  # a paste would leave it nothing to run
+        actions.insert(actions.index(Action(0, _PASTE[0], _PASTE[1:])), Action(0, "run_script"))
+    for action in (Action(0, "read_advice"), Action(0, "paste_kept", (1,))):
         actions.insert(random.randint(last_of_state + 1, len(actions)), action)
     ending = Action(0, "paste_kept", (2,)), Action(0, _PASTE[0], _PASTE[1:])
     return replace(plan, bank=True, actions=(*actions, *ending))
