@@ -5,6 +5,8 @@ another try. A run keeps the list that it was created with, whereas `false` can 
 therefore records what the list is worth, as `Attempt.retry_list`.
 """
 
+import sqlite3
+
 from msgspec import UNSET
 
 from fencepost.runner.checkpoint.apply.new_runs.new_run import retried_exit_codes
@@ -29,8 +31,7 @@ def judge_retry_list(commit: Commit, run: Run, *, declared: bool | None) -> str 
         # The task's own `retry_on` applies, if it has one. Only its own declaration vouches for that.
         return UNDECLARED if is_task and declared is not False else None
 
-    current = _retry_on(schedule.spec.target) if is_task else schedule.spec.retry.on_exit_codes
-    is_still_listed = own.issubset(current or ())
+    is_still_listed = _is_still_listed(own, run, schedule)
     if is_still_listed and schedule.spec.idempotent is False:
         return None
     if _was_edited(run, schedule) and _was_false_all_along(commit, run):
@@ -41,16 +42,38 @@ def judge_retry_list(commit: Commit, run: Run, *, declared: bool | None) -> str 
     return UNDECLARED if is_still_listed and task_forbids else OUTDATED
 
 
+def was_list_shortened(db: sqlite3.Connection, run: Run, schedule: Schedule) -> bool:
+    """Return whether a schedule under `false` has dropped a failure that a run of it still lists. For advice only.
+
+    The likely reason is that this failure can follow an effect. Such a run keeps its retries if it seems to have been
+    `false` all along, as every run does whose first permit was under `false` before cluster version 9.
+    """
+    if schedule.spec.idempotent is not False or not _was_edited(run, schedule):
+        return False
+    own = _stored_list(db, run)
+    return own is not None and not _is_still_listed(own, run, schedule)
+
+
+def _is_still_listed(own: frozenset[int] | frozenset[str], run: Run, schedule: Schedule) -> bool:
+    current = _retry_on(schedule.spec.target) if run.kind == "task" else schedule.spec.retry.on_exit_codes
+    return own.issubset(current or ())
+
+
 def _was_edited(run: Run, schedule: Schedule) -> bool:
     return not run.is_job and run.schedule_revision != schedule.definition_revision
 
 
 def _list_of_run(commit: Commit, run: Run, schedule: Schedule) -> frozenset[int] | frozenset[str] | None:
+    if _was_edited(run, schedule):
+        return _stored_list(commit.tables, run)
+    # The schedule has the same list, which saves a query.
+    return _retry_on(schedule.spec.target) if run.kind == "task" else retried_exit_codes(run)
+
+
+def _stored_list(db: sqlite3.Connection, run: Run) -> frozenset[int] | frozenset[str] | None:
     if run.kind != "task":
         return retried_exit_codes(run)
-    if not _was_edited(run, schedule):
-        return _retry_on(schedule.spec.target)  # the same list, without a query
-    return _retry_on(queries.verified_target(commit.tables, run.schedule_id, run.digest))
+    return _retry_on(queries.verified_target(db, run.schedule_id, run.digest))
 
 
 def _retry_on(target: Target | None) -> frozenset[str] | None:

@@ -92,11 +92,16 @@ def has_outdated_request(policy: RepeatPolicy, attempt: Attempt, *, is_list_outd
     return attempt.retry_list == OUTDATED or (attempt.retry_list == UNDECLARED and is_list_outdated)
 
 
-def may_have_had_effect(policy: RepeatPolicy, attempt: Attempt) -> bool:
+def may_have_had_effect(policy: RepeatPolicy, attempt: Attempt, *, is_list_shortened: bool = False) -> bool:
     """Return whether an attempt's work may have done something. Failed does not rule that out.
 
     Only advice uses this, so it may differ between releases.
+
+    Args:
+        is_list_shortened: the run's schedule no longer lists every failure that the run does.
     """
+    if is_list_shortened and _asked_for_retry(policy, attempt) and _rests_on_list(attempt):
+        return True
     if ran_without_asking(policy, attempt) or has_outdated_request(policy, attempt):
         return True
     if _asked_for_retry(policy, attempt) and attempt.failure_kind == CUT_OFF:

@@ -15,6 +15,7 @@ from msgspec.structs import replace
 from fencepost.models.common import ActionForm
 from fencepost.runner.checkpoint.apply.marks import is_settled
 from fencepost.runner.checkpoint.apply.new_runs.new_run import repeat_policy
+from fencepost.runner.checkpoint.apply.retry_lists import was_list_shortened
 from fencepost.runner.checkpoint.apply.write_run import effective_idempotent
 from fencepost.runner.checkpoint.records import Attempt, Head, Run, Schedule
 from fencepost.runner.checkpoint.states.occurrence import RESTORED, coverage_of
@@ -52,7 +53,7 @@ def caution_of_own_attempts(commit: Commit, run: Run, attempts: Sequence[Attempt
     """Return the caution that these attempts of a run raise, if it is under `idempotent = false`."""
     if effective_idempotent(run, commit.cache.schedule_of(run).spec) is not False:
         return None
-    return caution.decide(Evidence(effects=_effects(commit.head, run, attempts))).caution
+    return caution.decide(Evidence(effects=_cached_effects(commit, run, attempts))).caution
 
 
 def _decide(db: sqlite3.Connection, evidence: Evidence) -> Doubt:
@@ -79,7 +80,7 @@ def _evidence_of_run(db: sqlite3.Connection, run: Run) -> Evidence:
     return replace(
         evidence,
         is_forced=run.backlog == "forced",
-        effects=() if run.is_delivery else _effects(head, run, attempts),
+        effects=() if run.is_delivery else _effects(db, head, schedule, run, attempts),
         is_idempotent=_is_idempotent(run, schedule),
         may_be_delivered=may_have_been_delivered(db, run),
     )
@@ -110,7 +111,7 @@ def backfill_action(
 
 def is_in_doubt(commit: Commit, run: Run) -> bool:
     """Return whether `doubt_of_run` has a caution. Most runs of a bulk rerun show that by their cached attempts."""
-    effects = _effects(commit.head, run, commit.cache.attempts(run.run_id))
+    effects = _cached_effects(commit, run, commit.cache.attempts(run.run_id))
     own = Evidence(effects=effects, is_idempotent=_is_idempotent(run, commit.cache.schedule_of(run)))
     # Not `commit.tables`: its flush would evict the finished runs.
     return caution.decide(own).caution is not None or doubt_of_run(commit.cache.db, run).caution is not None
@@ -120,7 +121,7 @@ def needs_single_rerun(commit: Commit, run: Run) -> bool:
     """Return whether a bulk rerun passes over a run, because it is not idempotent and may have had an effect."""
     if effective_idempotent(run, commit.cache.schedule_of(run).spec) is not False:
         return False
-    return bool(_effects(commit.head, run, commit.cache.attempts(run.run_id)))
+    return bool(_cached_effects(commit, run, commit.cache.attempts(run.run_id)))
 
 
 def _is_idempotent(run: Run, schedule: Schedule) -> bool:
@@ -128,11 +129,18 @@ def _is_idempotent(run: Run, schedule: Schedule) -> bool:
     return effective_idempotent(run, schedule.spec) is True and schedule.spec.idempotent is True
 
 
-def _effects(head: Head, run: Run, attempts: Sequence[Attempt]) -> list[Attempt]:
+def _cached_effects(commit: Commit, run: Run, attempts: Sequence[Attempt]) -> list[Attempt]:
+    return _effects(commit.cache.db, commit.head, commit.cache.schedule_of(run), run, attempts)
+
+
+def _effects(
+    db: sqlite3.Connection, head: Head, schedule: Schedule, run: Run, attempts: Sequence[Attempt]
+) -> list[Attempt]:
     if lost_work.never_launched(head, attempts):
         return []
     policy = repeat_policy(run)
-    return [attempt for attempt in attempts if may_have_had_effect(policy, attempt)]
+    is_shortened = was_list_shortened(db, run, schedule)
+    return [attempt for attempt in attempts if may_have_had_effect(policy, attempt, is_list_shortened=is_shortened)]
 
 
 def _evidence_for_period(

@@ -116,14 +116,17 @@ async def test_retry_later_counts_beside_an_outdated_list(report):
 
 @pytest.mark.parametrize(("kind", "report"), LISTED_FAILURES)
 @pytest.mark.parametrize(
-    ("before", "after", "has_failure"),
-    [(False, False, True), (False, False, False), (False, None, False), (None, False, True)],
+    ("before", "after", "has_failure", "is_cautioned"),
+    [(False, False, True, False), (False, False, False, True), (False, None, False, False), (None, False, True, False)],
 )
-async def test_a_list_that_was_in_force_with_false_keeps_its_retries(kind, report, before, after, has_failure):
+async def test_a_list_that_was_in_force_with_false_keeps_its_retries(
+    kind, report, before, after, has_failure, is_cautioned
+):
+    """Dropping a failure from the list under `false` suggests that it can follow an effect."""
     site = await queued(listing(before, kind))
     await site.define(listing(after, kind, has_failure=has_failure))
     assert launches_until_final(site, report) == 3
-    assert not await has_caution(site)
+    assert await has_caution(site) is is_cautioned
 
 
 @pytest.mark.parametrize("report", [LISTED, ASKS])
