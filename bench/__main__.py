@@ -5,6 +5,7 @@ import signal
 import sys
 import tempfile
 from argparse import ArgumentDefaultsHelpFormatter, ArgumentParser, BooleanOptionalAction, Namespace
+from collections.abc import Collection
 from pathlib import Path
 
 from bench.peers import comparison, etcd
@@ -33,6 +34,7 @@ from bench.scenarios import (
     pods,
     realistic,
     restart,
+    restore,
     retained,
     run_cost,
     schedule_burst,
@@ -62,7 +64,7 @@ from bench.support.table import print_line
 
 SLOTS = 200
 TASK_SLOTS = 1_000
-DEFAULT_SCENARIOS = ("throughput", "election", "bulk", "restart", "calendar")
+DEFAULT_SCENARIOS = ("throughput", "election", "bulk", "restore", "restart", "calendar")
 TARGET_SCENARIOS = (
     "second-namespace",
     "idle-workers",
@@ -156,7 +158,7 @@ def parse_arguments() -> Namespace:
     parser.add_argument("--commands", type=int, default=2_000, help="commands: commands per round")
     parser.add_argument("--deliveries", type=int, default=2_000, help="webhooks: deliveries per round")
     parser.add_argument("--idle", type=int, default=20, help="idle, waiting, pods: seconds to measure")
-    parser.add_argument("--matches", type=int, default=10_000, help="bulk: jobs to cancel, and to rerun")
+    parser.add_argument("--matches", type=int, default=10_000, help="bulk: jobs to cancel, and to rerun; restore: runs")
     parser.add_argument("--due", type=int, default=10_000, help="backlog: jobs due at once")
     parser.add_argument("--waiting", type=int, default=5_000, help="waiting: attempts of each kind")
     parser.add_argument("--pods", type=int, default=1_000, help="pods: running pods")
@@ -221,6 +223,15 @@ def _builds(options: Namespace) -> list[builds.Build]:
     return [build, builds.export(options.against)] if options.against else [build]
 
 
+def _measure_bulk_commands(options: Namespace, folder: Path, scenarios: Collection[str]) -> None:
+    if "bulk" in scenarios:
+        print_line("\n## Bulk cancellation and rerun\n")
+        bulk.run(folder, _builds(options), options.matches)
+    if "restore" in scenarios:
+        print_line("\n## Attestation and rerun after a restore\n")
+        restore.run(folder, options.matches)
+
+
 def measure(options: Namespace, folder: Path) -> None:
     """Print the environment, then run the requested or default scenarios and print their results."""
     scenarios = options.scenarios or DEFAULT_SCENARIOS
@@ -236,9 +247,7 @@ def measure(options: Namespace, folder: Path) -> None:
         throughput.run(folder, options.repeats, options.warm, options.seconds, with_etcd=with_etcd)
     if "election" in scenarios:
         _measure_elections(options, folder, with_etcd=with_etcd)
-    if "bulk" in scenarios:
-        print_line("\n## Bulk cancellation and rerun\n")
-        bulk.run(folder, _builds(options), options.matches)
+    _measure_bulk_commands(options, folder, scenarios)
     if "restart" in scenarios:
         print_line("\n## Restart with a large state")
         restart.run(folder, options.rows, options.restarts, options.warm, options.seconds)

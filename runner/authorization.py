@@ -110,6 +110,7 @@ MANAGEMENT: Final[RoutePermissions] = MappingProxyType(
         ("GET", "/v1/deliveries"): _READ,
         ("GET", "/v1/events"): _READ,
         ("GET", "/v1/unknown"): _READ,
+        ("GET", "/v1/restored"): _READ,
         # A command's output and arguments may contain secrets.
         ("GET", "/v1/runs/{id}/output"): Access(_READERS - {VIEWER}, NamespaceScope.OWN, stdin=True, remote=True),
         ("GET", "/v1/schedules/{namespace}/{name}"): _CHANGE_FOUND,
@@ -147,6 +148,7 @@ MANAGEMENT: Final[RoutePermissions] = MappingProxyType(
         ("POST", "/v1/attest"): Access(_RECOVERY, NamespaceScope.OWN),
         ("POST", "/v1/attest/host"): Access(_RECOVERY, NamespaceScope.OWN),
         ("POST", "/v1/attest/incarnation"): Access(_RECOVERY, NamespaceScope.OWN),
+        ("POST", "/v1/attest/restored/batch"): Access(_RECOVERY, NamespaceScope.OWN),
         ("GET", "/v1/credentials"): Access(_READERS - READ_ONLY_ROLES, NamespaceScope.CLUSTER_WIDE, stdin=True),
         ("POST", "/v1/credentials/add"): _MANAGE_CREDENTIALS,
         ("POST", "/v1/credentials/rotate"): _MANAGE_CREDENTIALS,

@@ -35,6 +35,7 @@ from fencepost.models import (
     outstanding,
     recovery,
     resolutions,
+    restored,
     runs,
     schedules,
     tasks,
@@ -126,6 +127,7 @@ REFUSED: Final = {
     "row_revision": {"description": "The attempt's current revision.", "type": "integer"},
     "after": {"description": "Earliest time of an attestation.", "type": "string"},
     "heard": {"description": "The last report that the work is running.", "type": "string"},
+    "change": {"description": "What made a command `outdated`, such as `restore`.", "type": "string"},
     "retry_at": {
         "description": "When the retry is due for which a run waits, if a rerun is refused.",
         "type": "string",
@@ -169,6 +171,7 @@ _MODULES: Final = (
     probe,
     recovery,
     resolutions,
+    restored,
     runs,
     schedules,
     tasks,

@@ -109,6 +109,11 @@ BODIES: Final[dict[str, dict[str, Any]]] = {
         "attempts": [{"run_id": "r1", "attempt": 1, "row_revision": 1}],
         **STATEMENT,
     },
+    "/v1/attest/restored/batch": {
+        "generation": 1,
+        "attempts": [{"run_id": "r1", "attempt": 1, "row_revision": 1}],
+        **STATEMENT,
+    },
     "/v1/attest/host": {"host": "web-7", "attempts": [{"run_id": "r1", "attempt": 1, "row_revision": 1}], **STATEMENT},
     "/v1/credentials/add": {"name": "worker7", "role": "worker", "invitation": INVITATION, "pools": ["default"]},
     "/v1/credentials/rotate": {"name": "worker7", "invitation": INVITATION},

@@ -148,6 +148,7 @@ OPERATIONS: Final = {
         description="A page shorter than `limit` is not necessarily the last.",
         refusals=(404,),
     ),
+    ("GET", "/v1/restored"): _read("restored", "Count the runs that a restore left without a result"),
     ("GET", "/v1/unknown"): _read(
         "list_unknown",
         "List attempts that are not confirmed stopped, by worker and incarnation",
@@ -341,6 +342,9 @@ OPERATIONS: Final = {
         "attest_host",
         "Attest that the listed attempts stopped with their host",
         refusals="404 409 422",
+    ),
+    ("POST", "/v1/attest/restored/batch"): _change(
+        "attest_restored_batch", "Attest up to 200 attempts from before a restore", "409", description=_BATCH
     ),
     ("GET", "/v1/credentials"): Operation(
         "list_credentials",

@@ -1096,6 +1096,51 @@ paths:
           $ref: '#/components/responses/Failed'
         '503':
           $ref: '#/components/responses/Unavailable'
+  /v1/restored:
+    get:
+      operationId: restored
+      summary: Count the runs that a restore left without a result
+      security:
+      - bearer:
+        - inspector
+      - bearer:
+        - operator
+      - bearer:
+        - recovery
+      - bearer:
+        - viewer
+      responses:
+        '200':
+          description: Success.
+          headers:
+            Fencepost-Stale:
+              $ref: '#/components/headers/Fencepost-Stale'
+            Fencepost-Relayed:
+              $ref: '#/components/headers/Fencepost-Relayed'
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/RestoredDetails'
+        '400':
+          $ref: '#/components/responses/BadRequest'
+        '401':
+          $ref: '#/components/responses/Unauthorized'
+        '403':
+          $ref: '#/components/responses/Forbidden'
+        '408':
+          $ref: '#/components/responses/Timeout'
+        '413':
+          $ref: '#/components/responses/TooLarge'
+        '421':
+          $ref: '#/components/responses/Misdirected'
+        '429':
+          $ref: '#/components/responses/TooManyRequests'
+        '431':
+          $ref: '#/components/responses/HeadersTooLarge'
+        '500':
+          $ref: '#/components/responses/Failed'
+        '503':
+          $ref: '#/components/responses/Unavailable'
   /v1/unknown:
     get:
       operationId: list_unknown
@@ -2881,6 +2926,14 @@ paths:
         schema:
           type: boolean
           default: false
+      - name: restored
+        in: query
+        required: false
+        description: 'For a rerun, which needs `force`: only the attested runs of a restore that have not been rerun
+          or resolved. Those that need a person''s decision are `unselected`.'
+        schema:
+          type: boolean
+          default: false
       - name: state
         in: query
         required: false
@@ -4076,6 +4129,59 @@ paths:
           $ref: '#/components/responses/Failed'
         '503':
           $ref: '#/components/responses/Unavailable'
+  /v1/attest/restored/batch:
+    post:
+      operationId: attest_restored_batch
+      summary: Attest up to 200 attempts from before a restore
+      description: 'Each item is decided as by a single request. Send all batches of one action under one Idempotency-Key:
+        no run or job is changed twice under it.'
+      security:
+      - bearer:
+        - recovery
+      parameters:
+      - $ref: '#/components/parameters/because'
+      - $ref: '#/components/parameters/key'
+      requestBody:
+        description: At most 1048576 bytes.
+        required: true
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/AttestRestoredBody'
+      responses:
+        '200':
+          description: Success.
+          headers:
+            Fencepost-Relayed:
+              $ref: '#/components/headers/Fencepost-Relayed'
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/BatchResult'
+        '400':
+          $ref: '#/components/responses/BadRequest'
+        '401':
+          $ref: '#/components/responses/Unauthorized'
+        '403':
+          $ref: '#/components/responses/Forbidden'
+        '408':
+          $ref: '#/components/responses/Timeout'
+        '409':
+          $ref: '#/components/responses/Conflict'
+        '413':
+          $ref: '#/components/responses/TooLarge'
+        '415':
+          $ref: '#/components/responses/UnsupportedMediaType'
+        '421':
+          $ref: '#/components/responses/Misdirected'
+        '429':
+          $ref: '#/components/responses/TooManyRequests'
+        '431':
+          $ref: '#/components/responses/HeadersTooLarge'
+        '500':
+          $ref: '#/components/responses/Failed'
+        '503':
+          $ref: '#/components/responses/Unavailable'
   /v1/credentials:
     get:
       operationId: list_credentials
@@ -5215,6 +5321,41 @@ components:
           maxLength: 1024
           minLength: 1
           default: null
+    AttestRestoredBody:
+      description: Body of POST /v1/attest/restored/batch. The statement must cover every worker host, pod and remote
+        job.
+      type: object
+      required:
+      - generation
+      - attester
+      - statement
+      - evidence
+      - attempts
+      additionalProperties: false
+      properties:
+        generation:
+          description: the one in which the attester checked. After another restore, the request is refused.
+          type: integer
+          minimum: 1
+          maximum: 9007199254740992
+        attester:
+          type: string
+          maxLength: 1024
+          minLength: 1
+        statement:
+          type: string
+          maxLength: 1024
+          minLength: 1
+        evidence:
+          type: string
+          maxLength: 1024
+          minLength: 1
+        attempts:
+          description: as `GET /v1/unknown` listed them. One that is not `restored` is refused.
+          type: array
+          items:
+            $ref: '#/components/schemas/AttestedBody'
+          maxItems: 200
     Attested:
       description: The attested attempt and its run's new state.
       type: object
@@ -6672,6 +6813,11 @@ components:
           - 'null'
           items:
             $ref: '#/components/schemas/ValueChange'
+        backup_at:
+          description: when the backup of a restore was taken.
+          type:
+          - string
+          - 'null'
     FailingTaskForm:
       description: A task with an unusual number of one-off jobs that failed or expired in the last 24 hours, and
         were neither rerun nor resolved.
@@ -9061,6 +9207,66 @@ components:
           type: array
           items:
             $ref: '#/components/schemas/ActionForm'
+    RestoredDetails:
+      description: The restored runs, and what workers report about them.
+      type: object
+      required:
+      - summary
+      - generation
+      - revision
+      - running
+      - undecided
+      - retry_after_s
+      properties:
+        summary:
+          $ref: '#/components/schemas/RestoredForm'
+        generation:
+          description: with `revision`, the state that this response describes.
+          type: integer
+        revision:
+          type: integer
+        running:
+          description: the IDs of the unattested runs that a worker lists, or last reported, as running.
+          type: array
+          items:
+            type: string
+        undecided:
+          description: the first 100 of those that `summary` counts.
+          type: array
+          items:
+            $ref: '#/components/schemas/UndecidedRun'
+        retry_after_s:
+          description: workers may still report, so attestations are refused for this long; otherwise null.
+          type:
+          - integer
+          - 'null'
+    RestoredForm:
+      description: The restored runs in the caller's namespaces that have not been rerun, resolved or pruned.
+      type: object
+      required:
+      - unattested
+      - rerunnable
+      - undecided
+      - caution
+      - command
+      properties:
+        unattested:
+          description: how many await an attestation.
+          type: integer
+        rerunnable:
+          description: how many `command` selects.
+          type: integer
+        undecided:
+          description: how many others are attested. A person must resolve or rerun each.
+          type: integer
+        caution:
+          description: what a person must read before `command`. It includes the backup's age.
+          type: string
+        command:
+          description: the rerun, with its mark from cluster version 9; null if it would select nothing.
+          type:
+          - string
+          - 'null'
     RetiredIncarnation:
       description: A worker process that may launch nothing more.
       type: object
@@ -9145,6 +9351,63 @@ components:
           type: string
           maxLength: 64
           minLength: 1
+    RetryingForm:
+      description: The one-off jobs of a task, or the runs of a schedule, that await or make a retry after an error.
+      type: object
+      required:
+      - namespace
+      - task
+      - schedule
+      - count
+      - has_more
+      - keeps_failing
+      - run_id
+      - reason
+      - exit_code
+      - exception
+      - error
+      properties:
+        namespace:
+          type: string
+        task:
+          description: null for a schedule.
+          type:
+          - string
+          - 'null'
+        schedule:
+          description: null for one-off jobs.
+          type:
+          - string
+          - 'null'
+        count:
+          type: integer
+        has_more:
+          description: counting stopped at `count`.
+          type: boolean
+        keeps_failing:
+          description: the jobs meet the condition `retries_failing`.
+          type: boolean
+        run_id:
+          description: the run with the latest error, which the remaining fields describe.
+          type: string
+        reason:
+          type:
+          - string
+          - 'null'
+        exit_code:
+          type:
+          - integer
+          - 'null'
+        exception:
+          description: the class that it raised, without its module.
+          type:
+          - string
+          - 'null'
+        error:
+          description: its exception or last line of output; null if there is none or the caller may not read it.
+          type:
+          - string
+          - 'null'
     RevokeCredentialBody:
       description: Body of POST /v1/credentials/revoke; `older` revokes only the token from before the last rotation.
       type: object
@@ -9847,6 +10110,10 @@ components:
           enum:
           - behind
           - blocked
+        recovering:
+          description: present while `troubled_by` is `unknown`, but that run is being retried or its worker is
+            back.
+          type: boolean
         planned_until:
           description: 'watermark: every occurrence up to this time was recorded as a run or a skip.'
           type: string
@@ -10282,11 +10549,13 @@ components:
       - trouble
       - certificates
       - unresolved_hosts
+      - restored
       - contradicted
       - past_timeout
       - leftover_work
       - failing_tasks
       - unsuccessful_jobs
+      - retrying
       - failing_workers
       - outstanding
       - outstanding_counts
@@ -10508,6 +10777,11 @@ components:
           type: array
           items:
             $ref: '#/components/schemas/UnresolvedHostForm'
+        restored:
+          description: null unless the cluster has been restored from a backup.
+          anyOf:
+          - $ref: '#/components/schemas/RestoredForm'
+          - type: 'null'
         contradicted:
           description: the oldest resolutions that a later report contradicts.
           type: array
@@ -10529,6 +10803,11 @@ components:
           type: array
           items:
             $ref: '#/components/schemas/UnsuccessfulJobsForm'
+        retrying:
+          description: work that is being retried after an error, from cluster version 9; many schedules are truncated.
+          type: array
+          items:
+            $ref: '#/components/schemas/RetryingForm'
         failing_workers:
           type: array
           items:
@@ -10725,6 +11004,8 @@ components:
         run_id:
           type: string
         state:
+          description: Pending or Active if the job is being retried. The other fields then describe its failed
+            attempt.
           type: string
         reason:
           type:
@@ -11021,6 +11302,20 @@ components:
         name:
           type: string
         says:
+          type: string
+    UndecidedRun:
+      description: An attested run that a rerun of restored work leaves to a person.
+      type: object
+      required:
+      - run_id
+      - namespace
+      - schedule
+      properties:
+        run_id:
+          type: string
+        namespace:
+          type: string
+        schedule:
           type: string
     UnfinishedForm:
       description: The required runs that have no result yet, and so are neither done nor outstanding.
@@ -11916,6 +12211,9 @@ components:
           type: string
         heard:
           description: The last report that the work is running.
+          type: string
+        change:
+          description: What made a command `outdated`, such as `restore`.
           type: string
         retry_at:
           description: When the retry is due for which a run waits, if a rerun is refused.

@@ -8,7 +8,7 @@ from fencepost.errors import Failure, Uncertain
 
 T = TypeVar("T")
 
-MAX_WAITS: Final = 5
+MAX_WAITS: Final = 10
 """The period starts again with each new owner."""
 
 
@@ -20,7 +20,7 @@ def send_after_reports(shell: Shell, send: Callable[[], T], wait_in: Callable[[T
     """
     if shell.sleep is None:
         return send()
-    for _ in range(MAX_WAITS):
+    for waits in range(MAX_WAITS):
         try:
             result = send()
         except (Failure, Uncertain) as error:
@@ -32,6 +32,8 @@ def send_after_reports(shell: Shell, send: Callable[[], T], wait_in: Callable[[T
             wait_s = wait_in(result)
             if wait_s is None:
                 return result
+        # The owner counts time only once per pulse, so it can ask for the same last second many times.
+        wait_s = max(wait_s, 1 << waits)
         shell.warn(f"waiting {wait_s} s, so that workers can report any work from before the restore")
         shell.sleep(wait_s)
     return send()

@@ -5,7 +5,7 @@
 
 import json
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 
 from msgspec import UNSET
@@ -52,6 +52,7 @@ from fencepost.models.jobs import JobForm
 from fencepost.models.outstanding import EDITED_SINCE
 from fencepost.models.recovery_advice import RecoveryAdvice, pod_checks
 from fencepost.models.resolutions import DONE, RESOLVABLE
+from fencepost.models.restored import attest_restored_command
 from fencepost.models.runs import AttemptForm, AttemptInFull, EventForm, RangeForm, ShowForm, UnknownForm
 from fencepost.models.wording import abbreviate
 from fencepost.worker.protocol.worker_pod import WorkerPod
@@ -126,6 +127,7 @@ def events(rows: Sequence[EventForm]) -> Page:
 
 def unknown(rows: Sequence[UnknownForm], recovery_config: str | None = None, status: StatusForm | None = None) -> Page:
     """Format a table of unconfirmed attempts, recovery advice and up to `MAX_COMMANDS` commands that attest them."""
+    rows = sorted(rows, key=lambda row: row.released)  # those that block other work come first
     cells = [
         (
             *(printed_name(row), row.run_id, row.attempt),
@@ -142,28 +144,53 @@ def unknown(rows: Sequence[UnknownForm], recovery_config: str | None = None, sta
     listed = rows
     if queued := list(preview_queues(rows)):
         page += ["", *queued]
+    if restored := [row for row in rows if row.restored]:
+        page += _restored_advice(restored, recovery_config)
+    rows = [row for row in rows if not row.restored]
     if unlaunched := [row for row in rows if row.never_launched]:
         steps = "Attest:" if all(row.will_retry for row in unlaunched) else "Attest, then rerun:"
         page += ["", f"{plural(len(unlaunched), 'run')} never launched, and had no effect. {steps}"]
-        page += list(_proved_commands(unlaunched, listed, recovery_config))[:MAX_COMMANDS]
+        page += _first_commands(_proved_commands(unlaunched, listed, recovery_config))
     rows = [row for row in rows if not row.never_launched]
     if proved := list(filter(is_proved_stopped, rows)):
         steps = "Attest:" if all(row.will_retry for row in proved) else "Check the effects, then attest:"
         page += ["", f"{plural(len(proved), 'attempt')} proved stopped, with no result. {steps}"]
-        page += list(_proved_commands(proved, listed, recovery_config))[:MAX_COMMANDS]
+        page += _first_commands(_proved_commands(proved, listed, recovery_config))
         page += _cause_checks(proved)
     if not (rows := [row for row in rows if not is_proved_stopped(row)]):
         return page
     page += ["", *_advice_by_engine(rows)]
-    for group in group_by_pod_worker(rows)[:MAX_COMMANDS]:
+    pods = group_by_pod_worker(rows)
+    for group in pods[:MAX_COMMANDS]:
         page += _pod_checks(group[0].worker_pod or None, group[0].host)
-        page += ["Then attest:", *list(_attest_commands(group, recovery_config, status))[:MAX_COMMANDS]]
-    if any(map(pod_to_check, rows)):
+        page += ["Then attest:", *_first_commands(_attest_commands(group, recovery_config, status))]
+    page += _count_omitted(len(pods), "more pod")
+    if pods:
         page.append("")
     if not (rows := [row for row in rows if not pod_to_check(row)]):
         return [*page, "See `fencepost show RUN` for an attempt's start and the evidence."]
     page.append("See `fencepost show RUN` for the evidence. After verifying that the work has stopped, attest it:")
-    return [*page, *list(_attest_commands(rows, recovery_config, status))[:MAX_COMMANDS]]
+    return [*page, *_first_commands(_attest_commands(rows, recovery_config, status))]
+
+
+def _restored_advice(rows: Sequence[UnknownForm], recovery_config: str | None) -> list[Part]:
+    return [
+        "",
+        *_advice_by_engine(rows),
+        f"{plural(len(rows), 'restored run')} may never have run, or may be running on any host. Preview one attestation:",
+        ShellCommand(f"  {attest_restored_command(recovery_config)}"),
+    ]
+
+
+def _first_commands(commands: Iterable[ShellCommand]) -> list[Part]:
+    found = list(commands)
+    return [*found[:MAX_COMMANDS], *_count_omitted(len(found), "more command")]
+
+
+def _count_omitted(total: int, noun: str) -> list[str]:
+    if total <= MAX_COMMANDS:
+        return []
+    return [f"{plural(total - MAX_COMMANDS, noun)} omitted. Attest these and list again, or see `fencepost show RUN`."]
 
 
 def _why_unknown(row: UnknownForm) -> str:
@@ -215,7 +242,7 @@ def _proved_commands(
     totals = Counter(map(_group_selector, listed))
     groups: dict[str | None, list[UnknownForm]] = {}
     for row in rows:
-        groups.setdefault(_group_selector(row) if row.host and not row.restored else None, []).append(row)
+        groups.setdefault(_group_selector(row) if row.host else None, []).append(row)
     for selector, group in groups.items():
         is_partial = bool(group[0].worker_pod) and totals[selector] > min(len(group), MAX_ATTESTED)
         if selector is None or len(group) == 1 or is_partial:
@@ -243,6 +270,7 @@ def _attest_commands(
             yield _attest_command_hint(selector, recovery_config)
         else:
             singles += group
+    singles.sort(key=lambda row: row.released)
     yield from (attest_command(row.run_id, row.attempt, row.row_revision, recovery_config) for row in singles)
 
 

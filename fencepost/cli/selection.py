@@ -7,7 +7,7 @@ from functools import partial
 from itertools import chain
 from typing import Final
 
-from fencepost.cli import output, resolution_text, run_text, whole_days
+from fencepost.cli import output, resolution_text, restored_text, run_text, whole_days
 from fencepost.cli.arguments import MARK_HELP, query_time, schedule_or_job_name
 from fencepost.cli.parser import Parser, text_argument
 from fencepost.cli.restore_wait import send_after_reports
@@ -88,7 +88,8 @@ def add_bulk_options(command: Parser, action: BulkAction) -> None:
 
 def given_filters(arguments: Namespace) -> list[str]:
     """Return the options that the command line has among those that select runs."""
-    return [_option(name) for name in _SELECTORS if getattr(arguments, name) not in (None, False)]
+    names = (*_SELECTORS, "restored")  # only `rerun` has the last
+    return [_option(name) for name in names if getattr(arguments, name, None) not in (None, False)]
 
 
 def is_bulk(arguments: Namespace, *, takes_mark: bool = False) -> bool:
@@ -140,7 +141,7 @@ def run_bulk_action(
     result = bulk.start_result(key, found)
     if arguments.dry_run:
         result.add(map(bulk.preview, found.matches))
-        _warn_of_refusals(result, shell)
+        warn_of_refusals(result, shell)
         _offer_single_reruns(found, shell, limit=None)
         if result.outdated:
             reruns = plural(len(result.outdated), "rerun")
@@ -153,6 +154,8 @@ def run_bulk_action(
         verb = "remove the resolution of" if decision == UNDO else _VERBS.get(action, action)
         starts = rerun_dependants.describe_starts(result.dependants)
         page = [*_tables(accepted), *starts, f"would {verb} {plural(len(accepted), 'run')}"]
+        if options.get("restored"):
+            page += restored_text.undecided([each.run for each in found.unselected if each.run])
         return shell.show_local(arguments, [each.run or each.job for each in accepted], page)
     batches = bulk.batches(selection, found.matches, timeout_ms, decision)
     is_complete = _send_batches(batches, found, result, arguments, shell)
@@ -234,7 +237,7 @@ def print_changes(
     result: BulkResult, action: BulkAction, arguments: Namespace, shell: Shell, decision: Decision | None = None
 ) -> None:
     """Print each changed run and the totals. A failure to print only warns, because the changes are made."""
-    _warn_of_refusals(result, shell)
+    warn_of_refusals(result, shell)
     for warning, count in Counter(each.warning for each in result.changed if each.warning).items():
         shell.warn(f"{plural(count, 'run' if action == 'retry_now' else 'rerun')} cannot start: {warning}")
     if result.outdated:
@@ -286,7 +289,7 @@ def _summarize_resolutions(result: BulkResult, decision: Decision) -> str:
     return f"removed the resolution of {runs}" if decision == UNDO else f"resolved {runs} as {outcome_text(decision)}"
 
 
-def _warn_of_refusals(result: BulkResult, shell: Shell) -> None:
+def warn_of_refusals(result: BulkResult, shell: Shell) -> None:
     for refusal, count in result.refusals():
         first = next(each.run_id or each.job for each in result.left if each.refusal == refusal)
         shell.warn(f"left {f'run {first}' if count == 1 else f'{count:,} runs, such as {first}'}: {refusal.message}")

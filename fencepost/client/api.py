@@ -40,6 +40,7 @@ run: Final = queries.GET_RUN.call_on
 output: Final = queries.READ_OUTPUT.call_on
 events: Final = queries.LIST_EVENTS.call
 unknown: Final = queries.LIST_UNKNOWN.call
+restored: Final = queries.GET_RESTORED.call
 history: Final = queries.COUNT_HISTORY.call
 next_occurrences: Final = queries.LIST_NEXT.call
 upcoming: Final = queries.LIST_UPCOMING.call

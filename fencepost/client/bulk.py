@@ -100,7 +100,8 @@ def start_result(key: str, found: MatchesForm) -> BulkResult:
 
 def selected(selection: Read[MatchesForm], page: MatchesForm) -> MatchesForm:
     """Return a page as this release selects it. Voters before 0.5.0 list Quiesced runs for a rerun by default."""
-    is_default_rerun = selection.query["action"] == "rerun" and not selection.query.get("state")
+    names_states = selection.query.get("state") or selection.query.get("restored")
+    is_default_rerun = selection.query["action"] == "rerun" and not names_states
     return without_unselected(page, "rerun") if is_default_rerun else page
 
 

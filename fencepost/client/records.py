@@ -9,6 +9,7 @@ from msgspec import UNSET
 from fencepost.models.common import JOB_PREFIX
 from fencepost.models.deliveries import DeliveryForm, MissedRangeForm
 from fencepost.models.facts import ValueChange
+from fencepost.models.restored import UndecidedRun
 from fencepost.models.runs import AttemptForm, AttemptInFull, EventForm, RangeForm, RunForm, ShowForm, UnknownForm
 from fencepost.models.wording import NOT_RETRIED, abbreviate
 from fencepost.worker.protocol import CUT_OFF
@@ -23,7 +24,7 @@ def schedule_of(run: AnyRun) -> str:
     return f"{run.namespace}/{run.schedule}"
 
 
-def printed_name(row: AnyRun | UnknownForm | DeliveryForm | MissedRangeForm) -> str:
+def printed_name(row: AnyRun | UnknownForm | UndecidedRun | DeliveryForm | MissedRangeForm) -> str:
     """Return `NAMESPACE/NAME` with the slashes of a job's ID, which commands accept too.
 
     Other characters stay percent-encoded, so that the name is one word for a shell and for awk.

@@ -16,6 +16,7 @@ from fencepost.client.formatting import cell, plural
 from fencepost.client.lost_hosts import attested_rows, format_row, preview_host, runs_elsewhere
 from fencepost.client.queued_runs import preview_queues
 from fencepost.client.records import is_attestable, printed_name
+from fencepost.commands.attest_restored import attest_restored
 from fencepost.config.host_id import HOST_FORM, is_host_id
 from fencepost.config.nearest import quoted
 from fencepost.errors import Exit, Failure, Forbidden, InputError, Uncertain
@@ -35,7 +36,7 @@ from fencepost.runner.management.api.plain_line import is_one_plain_line
 
 MAX_STATEMENT_CHARS: Final = 1_024
 MAX_REVISION: Final = 2**53  # the largest integer that every JSON parser preserves
-_USAGE: Final = "specify RUN N, --host H, or --worker W --incarnation I (see `fencepost attest --help`)"
+_USAGE: Final = "specify RUN N, --host H, --restored, or --worker W --incarnation I (see `fencepost attest --help`)"
 
 
 class _NothingToAttest(Failure):
@@ -46,11 +47,12 @@ def register(commands: Commands) -> None:
     attest = add_change(
         commands,
         "attest",
-        "Record a person's confirmation that work has stopped. Covers one attempt or a lost host. Requires the recovery role and cannot be undone.",
+        "Record a person's confirmation that work has stopped. Covers one attempt, a lost host or a restore. Requires the recovery role and cannot be undone.",
         _attest,
     )
     attest.usage = (
-        "%(prog)s (RUN N [--row-revision R] | (--host H | --worker W --incarnation I) [--row RUN:N:R ...])"
+        "%(prog)s (RUN N [--row-revision R] | (--host H | --worker W --incarnation I) [--row RUN:N:R ...]"
+        " | --restored [--as-of TOKEN])"
         " --attester NAME --statement TEXT --evidence TEXT [--despite-evidence TEXT] [--config FILE] [--key K]"
     )
     attest.add_argument("run", metavar="RUN", nargs="?", type=text_argument, help=RUN_HELP)
@@ -92,6 +94,10 @@ def register(commands: Commands) -> None:
         metavar="TEXT",
         help="override a last report that the work is still running; the reason goes into the audit log",
     )
+    description = "preview and attest all runs that a restore left unconfirmed, on every host; launches none of them"
+    attest.add_argument("--restored", action="store_true", help=description)
+    description = "with --restored, the token of the preview that you checked (default: confirm at the terminal)"
+    attest.add_argument("--as-of", metavar="TOKEN", type=text_argument, help=description)
 
 
 def add_attestation_options(command: Parser) -> None:
@@ -131,6 +137,10 @@ _ROW_NUMBERS: Final = ((1, MAX_ATTEMPT), (0, MAX_REVISION))
 
 def _attest(arguments: Namespace, shell: Shell) -> Exit:
     """Build the attestation, asking for confirmation if needed, then submit it and print the result."""
+    if arguments.restored:
+        return _attest_restored(arguments, shell)
+    if arguments.as_of is not None:
+        raise InputError("--as-of needs --restored; other attestations take --row-revision or --row")
     try:
         attestation = _prepare_attestation(arguments, shell)
     except Failure as error:
@@ -147,6 +157,16 @@ def _attest(arguments: Namespace, shell: Shell) -> Exit:
         # If it was done, the rows have other revisions now, and the same key with another body would be refused.
         lost.retry_options = attestation.repeat_with
         raise
+
+
+def _attest_restored(arguments: Namespace, shell: Shell) -> Exit:
+    others = ("run", "row_revision", "host", "worker", "incarnation", "rows", "despite")
+    if any(getattr(arguments, name) is not None for name in others):
+        raise InputError("--restored takes no other selection and no --despite-evidence; remove those, or give RUN N")
+    try:
+        return attest_restored(arguments, shell)
+    except Forbidden as error:
+        raise Forbidden(f"{error}; {_forbidden_advice(shell)}") from error
 
 
 def _forbidden_advice(shell: Shell) -> str:

@@ -36,6 +36,8 @@ def register(commands: Commands) -> None:
     timeout = "let each later attempt take this long, such as 10m, in place of the run's timeout"
     rerun.add_argument("--run-timeout", metavar="DURATION", type=text_argument, help=timeout)
     selection.add_bulk_options(rerun, "rerun")
+    description = "only the attested, idempotent runs of a restore that were not cancelled or resolved; implies --force"
+    rerun.add_argument("--restored", action="store_true", help=description)
     rerun.add_argument(
         "--permanent", action="store_true", help="with filters, include tasks that raised PermanentError"
     )
@@ -52,6 +54,8 @@ def _rerun(arguments: Namespace, shell: Shell) -> Exit:
         if arguments.wait or arguments.despite is not None:
             raise InputError("--wait and --despite-evidence apply to one run; give RUN in place of the filters")
         options = {name: getattr(arguments, name) for name in bulk.RERUN_OPTIONS}
+        if arguments.restored:
+            options |= {"restored": True, "force": True}
         return selection.run_bulk_action("rerun", arguments.state, arguments, shell, timeout_ms, **options)
     mark = mark_argument(arguments.as_of)
     run_id = resolve_run_for_change(arguments, shell, lambda name: RERUN.call(RerunBody(name)))

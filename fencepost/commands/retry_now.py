@@ -14,6 +14,7 @@ from fencepost.models.runs import RETRY_NOW, RetryNowBody
 
 _RERUN_ONLY: Final = {
     **{name: f"--{name.replace('_', '-')}" for name in bulk.RERUN_OPTIONS},
+    "restored": "--restored",
     "despite": "--despite-evidence",
     "run_timeout": "--run-timeout",
 }

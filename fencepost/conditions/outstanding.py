@@ -19,7 +19,7 @@ _CAUSES: Final = {
     "ended": "Required work is outstanding: {}.",
     "upstream": "Required work is outstanding, because its upstream has no recorded success: {}.",
     "unknown": "Required work is outstanding, and its outcome is unknown: {}.",
-    "rerunning": "Required work is outstanding, and its rerun or backfill has not finished: {}.",
+    "rerunning": "Required work is outstanding, and its redelivery, rerun or backfill has not finished: {}.",
 }
 
 catalog: Final = Catalog()

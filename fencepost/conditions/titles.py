@@ -41,6 +41,7 @@ TITLES: Final = {
     "required_unpaged": "required work that no rule pages for",
     "resolution_contradicted": "a contradicted resolution",
     "retries_failing": "a task whose retries keep failing",
+    "restored_runs": "restored runs without a result",
     "rollback": "a rollback of the cluster's history",
     "rollback_reported": "a worker's report of lost history",
     "snapshot_space": "too little disk space for snapshots",

@@ -24,6 +24,7 @@ from fencepost.models.conditions import (
 from fencepost.models.consoles import ConsoleForm
 from fencepost.models.late import LateGroupForm, UnknownGroupForm
 from fencepost.models.outstanding import OutstandingForm, OutstandingGroupForm
+from fencepost.models.restored import RestoredForm
 
 ALLOW_POOL_HINT = (
     "run `fencepost worker pools NAME POOL,...` or, for a file-based credential, extend `pools` of its [[principal]] on"
@@ -352,6 +353,7 @@ class StatusForm(Struct, frozen=True, kw_only=True):
         unknown_required: required work that awaits attestation, and is not outstanding.
         unpaged_namespaces: the first namespaces with required work whose conditions no enabled rule receives.
         retrying: work that is being retried after an error, from cluster version 9; many schedules are truncated.
+        restored: null unless the cluster has been restored from a backup.
         contradicted: the oldest resolutions that a later report contradicts.
         quotas: those that are at least half used, of namespaces that have credentials of their own.
         notifies_conditions: whether a rule for all namespaces subscribes to `condition`; null for a
@@ -404,6 +406,7 @@ class StatusForm(Struct, frozen=True, kw_only=True):
     trouble: str | None
     certificates: dict[str, int]
     unresolved_hosts: list[UnresolvedHostForm] = []
+    restored: RestoredForm | None = None
     contradicted: list[ContradictedForm] = []
     past_timeout: list[PastTimeoutForm] = []
     leftover_work: list[LeftoverWorkForm] = []

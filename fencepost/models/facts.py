@@ -54,6 +54,7 @@ class Fact(Struct, frozen=True, omit_defaults=True):
         renamed_from: the schedule's previous name.
         alive: the worker last saw the job of a restored run running.
         timeout_ms: the timeout that a rerun set.
+        backup_at: when the backup of a restore was taken.
     """
 
     code: str
@@ -107,3 +108,4 @@ class Fact(Struct, frozen=True, omit_defaults=True):
     alive: bool | None = None
     timeout_ms: int | None = None
     changes: tuple[ValueChange, ...] | None = None
+    backup_at: str | None = None

@@ -16,6 +16,7 @@ from fencepost.models.definitions import ApplyBody
 from fencepost.models.deliveries import DeliveryForm, EndpointForm, MissedRangeForm, NotifyForm
 from fencepost.models.jobs import SCHEDULED, JobForm, JobOrder
 from fencepost.models.outstanding import UnfinishedForm
+from fencepost.models.restored import RestoredDetails
 from fencepost.models.runs import EventForm, OutputForm, RangeForm, RunForm, ShowForm, SpanForm, UnknownForm
 from fencepost.models.schedules import CountForm, ExplainedForm, PlannedForm, ScheduleForm, UpcomingForm, WhyForm
 from fencepost.models.tasks import TaskForm
@@ -158,6 +159,8 @@ class MatchesQuery(FilterQuery, kw_only=True):
         worker: Only runs with an attempt on this worker.
         one_off: Only one-off jobs.
         backfilled: Only runs that were backfilled or rerun.
+        restored: For a rerun, which needs `force`: only the attested runs of a restore that have not been rerun or
+            resolved. Those that need a person's decision are `unselected`.
         state: Comma-separated states. Defaults to Failed, or to all that a cancellation or `retry_now` can select.
         succeeded: As in the batch of a rerun.
         force: As in the batch of a rerun.
@@ -175,6 +178,7 @@ class MatchesQuery(FilterQuery, kw_only=True):
     worker: str | None = None
     one_off: bool = False
     backfilled: bool = False
+    restored: bool = False
     state: str | None = None
     succeeded: bool = False
     force: bool = False
@@ -396,6 +400,7 @@ GET_RUN: Final = ReadRoute("/v1/runs/{id}", NoQuery, ShowForm)
 READ_OUTPUT: Final = ReadRoute("/v1/runs/{id}/output", OutputQuery, OutputForm)
 LIST_EVENTS: Final = ReadRoute("/v1/events", EventsQuery, list[EventForm])
 LIST_UNKNOWN: Final = ReadRoute("/v1/unknown", UnknownQuery, list[UnknownForm])
+GET_RESTORED: Final = ReadRoute("/v1/restored", NoQuery, RestoredDetails)
 COUNT_HISTORY: Final = ReadRoute("/v1/history", HistoryQuery, list[SpanForm])
 LIST_NEXT: Final = ReadRoute("/v1/next", NextQuery, list[ExplainedForm | PlannedForm])
 LIST_UPCOMING: Final = ReadRoute("/v1/upcoming", UpcomingQuery, list[UpcomingForm])

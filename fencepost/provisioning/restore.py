@@ -5,6 +5,7 @@ interrupted restore thus leaves some voter without a folder, which prevents any 
 """
 
 import os
+import shlex
 import shutil
 import sqlite3
 import tempfile
@@ -25,6 +26,7 @@ from fencepost.cluster.storage.sqlite import enable_shrinking, open_unmodified
 from fencepost.config.files import NodeConfig
 from fencepost.errors import Failure
 from fencepost.manual import cite
+from fencepost.models.restored import attest_restored_command
 from fencepost.provisioning.data_dirs import (
     aside_path,
     finish_moving_aside,
@@ -276,6 +278,7 @@ def _load_backup(
                 request.statement,
                 origin.cluster_version,
                 request.freeze,
+                origin.taken_ms,
             )
             changed_ms = queries.head(db).now_ms
             (schedules,) = db.execute(
@@ -368,12 +371,18 @@ def next_steps(restored: Restored, started: Sequence[str] = ()) -> str:
     runs = ", ".join(f"{count} {state}" for state, count in restored.runs.items()) or "none"
     jobs = f"  scheduled one-off jobs: {restored.scheduled_jobs}; they run even if they were cancelled or postponed after the backup"
     definitions = "  schedules run as the backup defines them, even if they were edited, disabled or deleted since"
-    freeze_hint = "" if restored.frozen else " (to review them first, repeat the restore with --freeze)"
+    freeze_hint = (
+        ""
+        if restored.frozen
+        else " (to review them first, stop any running voter and repeat the restore with --freeze)"
+    )
     paused = (
         f"  required work that stays paused: {', '.join(restored.paused_required)};"
         " if its pause had ended since the backup, run `fencepost enable` again"
     )
     restored_at = format_timestamp(restored.restored_ms)
+    folder = placement.local_files[0].absolute().parent
+    operator_config, recovery_config = (shlex.quote(str(folder / name)) for name in ("operator.toml", "recovery.toml"))
     lines = [
         f"restored the backup of {format_timestamp(restored.taken_ms)} as generation {restored.generation}",
         f"  schedules: {restored.schedules}; newest change: {format_timestamp(restored.changed_ms)}",
@@ -387,10 +396,12 @@ def next_steps(restored: Restored, started: Sequence[str] = ()) -> str:
         *(f"  started {unit}" for unit in started),
         "next (do not restore on another host: voters from separate restores cannot elect a leader):",
         *([_RESOLVE_ALERTS] if restored.uses_pagerduty else []),
+        f"  export FENCEPOST_CONFIG={operator_config}   # for the commands below; in a voter's pod, run `fencepost status` for them",
         *(f"  {step}" for step in placement.next_steps(restored.data_dirs, is_started=bool(started))),
         *([_RECONNECT_WORKERS] if placement.config.voters != placement.old_urls else []),
         "  apply your schedule files again, if they have changed since the backup",
         "  fencepost unknown    # lists the runs that need an attestation",
+        *([f"  {attest_restored_command(recovery_config)}"] if restored.runs else []),
         "  fencepost runs --outstanding   # lists the required work that has no recorded success",
         *(["  fencepost unfreeze   # after repeating the changes made since the backup"] if restored.frozen else []),
     ]

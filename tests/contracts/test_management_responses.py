@@ -243,6 +243,11 @@ async def attestations(at: Rig, incident: IncidentDriver) -> None:
             if run["run_id"] != stuck:
                 incident.finish(run["run_id"])
     await at.ask(409, "POST /v1/attest/incarnation", life | {"attempts": []})
+    await at.ask(200, "GET /v1/restored")
+    for status, generation in ((200, 1), (409, 2)):
+        await at.ask(
+            status, "POST /v1/attest/restored/batch", {"generation": generation, "attempts": rows, **STATEMENT}
+        )
     await at.ask(409, "POST /v1/attest/host", {"host": "web-9", "attempts": rows, **STATEMENT})
     await at.ask(404, "POST /v1/attest/incarnation", life, role="restricted recovery")
     await at.ask(

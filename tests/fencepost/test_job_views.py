@@ -1,9 +1,6 @@
 """One-off jobs in the CLI and the console."""
 
 import json
-import shlex
-import subprocess
-from pathlib import Path
 from unittest.mock import Mock
 
 import pytest
@@ -77,18 +74,6 @@ async def test_jobs_do_not_displace_schedules_in_the_console():
         run_page = await site.get(f"runs/{run_id}")
         assert "ops/job:" in run_page
         assert "schedules/ops/job:" not in run_page
-
-
-def test_documented_bulk_attestation_includes_restored_jobs():
-    driver = incident.build_incident()
-    run_id = submit(driver, namespace="ops").detail["run_id"]
-    driver.restore()
-    page = (Path(__file__).parents[2] / "docs/incidents/disaster-recovery.md").read_text()
-    awk = shlex.split(page.partition("$ fencepost unknown | ")[2].partition(" > waiting")[0])
-    listing = incident.cli_output(incident.voters(driver.db)[0], ["unknown"])
-    selected = subprocess.check_output(awk, input=listing, text=True).splitlines()
-    (arguments,) = (line for line in selected if line.startswith(run_id))
-    assert f"fencepost attest {arguments} --config" in listing
 
 
 def test_run_commands_accept_the_case_sensitive_name_of_a_job():

@@ -1,18 +1,14 @@
 """Follow docs/incidents/disaster-recovery.md after losing all voters under load: workers continue, and nothing runs twice."""
 
-import os
 import re
 import shlex
 import shutil
-import subprocess
-import sys
 from collections import Counter
 from pathlib import Path
 
 import pytest
 
-from tests.support.attestations import is_attested
-from tests.support.processes import ENVIRON, ROOT, Cluster, fresh_key, running_cluster, wait_for
+from tests.support.processes import ROOT, Cluster, fresh_key, running_cluster, wait_for
 from tests.support.side_effects import RECORD_LAUNCH, WAIT_FOR_RELEASE, command_schedule, launches, release_jobs
 
 pytestmark = [pytest.mark.processes, pytest.mark.host, pytest.mark.timeout(300)]
@@ -51,18 +47,14 @@ def follow(cluster: Cluster, line: str, backup: Path) -> str:
 
 
 def attest_in_bulk(cluster: Cluster) -> bool:
-    """Run the page's bulk attestation as one script; return False if the page says to repeat it."""
-    program = cluster.folder / "bin" / "fencepost"
-    program.parent.mkdir(exist_ok=True)
-    program.write_text(f'#!/bin/sh\nexec {sys.executable} -m fencepost "$@"\n')
-    program.chmod(0o755)
-    lines = [f"set +e; {line}; set -e" if "test $? = 1" in line else line for line in lines_of("Attest in bulk")]
-    script = "\n".join(["set -e", *lines]).replace("/etc/fencepost", str(cluster.dir))  # to find nothing is no failure
-    path = {"PATH": f"{program.parent}:{os.environ['PATH']}", "FENCEPOST_CONFIG": str(cluster.dir / "operator.toml")}
-    done = subprocess.run(
-        ["bash", "-c", script], cwd=cluster.folder, env=ENVIRON | path, capture_output=True, text=True, check=False
-    )
-    return is_attested(done) and cluster.json("unknown") == []
+    """Run the page's attestation with the token of its preview; return False if it says to repeat it."""
+    line = lines_of("Attest the restored runs")[-1]
+    words = shlex.split(line.replace("/etc/fencepost", str(cluster.dir)))[1:]
+    done = cluster.call(*words)
+    if token := re.search(r"add --as-of (\S+)", done.stderr):
+        done = cluster.call(*words, "--as-of", token[1])
+    assert done.returncode == 0 or re.search("not attested|out of date", done.stderr), done.stderr
+    return done.returncode == 0 and cluster.json("unknown") == []
 
 
 def launched(folder: Path) -> Counter[tuple[str, str]]:

@@ -27,6 +27,7 @@ from fencepost.runner.checkpoint.tables.cache import Cache
 from fencepost.runner.checkpoint.tables.open_attempts import OpenAttempts
 from fencepost.runner.checkpoint.tables.run_counts import RunCounts
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit
+from fencepost.runner.ids import format_timestamp
 
 _OPEN: Final = "SELECT run_id FROM runs WHERE ended_ms IS NULL ORDER BY run_id"
 
@@ -41,6 +42,7 @@ class Restore(Struct, frozen=True):
         statement: recorded in the audit log.
         version: the cluster version whose rules apply.
         freeze: also freeze the cluster, so that lost cancellations can be repeated before any work starts.
+        backup_ms: when the backup was taken; defaults to its newest change.
     """
 
     generation: int
@@ -49,6 +51,7 @@ class Restore(Struct, frozen=True):
     statement: str
     version: int = VERSION
     freeze: bool = False
+    backup_ms: int | None = None
 
 
 def restore(db: sqlite3.Connection, declared: Restore) -> dict[str, int]:
@@ -70,6 +73,10 @@ def restore(db: sqlite3.Connection, declared: Restore) -> dict[str, int]:
     commit = Commit(cache, head, declared.attester, declared.version)
     cause = Cause(declared.attester, "restore", fact=Fact("restored", generation=declared.generation))
     stated = replace(cause, evidence=declared.statement)
+    if commit.has(Feature.BACKUP_TIMES):
+        backup_at = format_timestamp(declared.backup_ms or before.now_ms)
+        fact = Fact("restored", generation=declared.generation, backup_at=backup_at)
+        stated = replace(stated, fact=fact)
     commit.audit(stated, from_state=f"generation {before.generation}", to_state=f"generation {declared.generation}")
     operation = Operation(declared.attester, "", "")
     if rollback is not None:

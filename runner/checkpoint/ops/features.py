@@ -229,6 +229,8 @@ class Feature(Enum):
     """A run that fits no worker also takes its schedule's edited definition after a permit that started nothing."""
     CHAINED_FAILURES = 9
     """A failure is recorded for all required work down a chain that a success would start, however new that work is."""
+    BACKUP_TIMES = 9
+    """The audit event of a restore has the time of its backup."""
     MARKS = 9
     """An offered rerun, redelivery or backfill has a mark, and is refused if its work has changed since."""
     CONFIRMED_EXITS = 9

@@ -18,6 +18,7 @@ from fencepost.models.jobs import SCHEDULED
 from fencepost.runner.checkpoint.records import BACKFILLED, RunState
 from fencepost.runner.checkpoint.tables.cursors import DueCursor, RunCursor
 from fencepost.runner.checkpoint.tables.index_scan import IndexRange, Key, Scan, choose_scan, reading_keys
+from fencepost.runner.checkpoint.tables.restored import AWAITS_DECISION
 from fencepost.runner.checkpoint.tables.schema import (
     IS_JOB,
     IS_RULE,
@@ -60,6 +61,7 @@ _FILTERS: Final[Mapping[str, str]] = {
     "changed_after": "(runs.state != 'Pending' OR runs.revision > :changed_after)",
     "outstanding": "runs.outstanding_revision IS NOT NULL AND runs.resolution IS NULL",
     "awaits_result": "runs.outstanding_revision IS NULL AND json_extract(schedules.spec, '$.required')",
+    "restored": AWAITS_DECISION,
     "without_notifications": f"NOT {IS_RULE}",
 }
 _ITS_SCHEDULE: Final = "CROSS JOIN schedules ON schedules.schedule_id = runs.schedule_id"
@@ -115,6 +117,7 @@ class Selection:
     without_notifications: bool | None = None
     outstanding: bool | None = None
     awaits_result: bool | None = None
+    restored: bool | None = None
 
     @property
     def needs_run(self) -> bool:

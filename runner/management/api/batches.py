@@ -1,4 +1,4 @@
-"""Applies a batch of reruns, cancellations or resolutions as the operations that single requests use.
+"""Applies a batch of reruns, cancellations, resolutions or attestations as the operations that single requests use.
 
 Each operation's idempotency key derives from the request's key and its run or job. All batches of one bulk action share
 a key, so no run is changed twice under it, however the action is divided, retried or resumed.
@@ -24,15 +24,16 @@ from fencepost.runner.checkpoint.apply import cancel, reopen, resolve
 from fencepost.runner.checkpoint.apply.jobs import NO_SUCH_JOB
 from fencepost.runner.checkpoint.apply.target_scope import ScopeCheck
 from fencepost.runner.checkpoint.ops.job_ops import CancelJob, SubmitJob
-from fencepost.runner.checkpoint.ops.management_ops import CancelOp, Operation, Rerun, RetryNow
+from fencepost.runner.checkpoint.ops.management_ops import AttestOp, CancelOp, Operation, Rerun, RetryNow
 from fencepost.runner.checkpoint.ops.resolution_ops import Resolve
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.records import Run
+from fencepost.runner.checkpoint.states.attempt_numbers import find_attempt
 from fencepost.runner.checkpoint.states.completion import is_declared_permanent
 from fencepost.runner.checkpoint.tables import jobs, queries
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import job_id
-from fencepost.runner.management.api import retry_now
+from fencepost.runner.management.api import restore_wait, retry_now
 from fencepost.runner.management.api.batch_budget import cost_of
 from fencepost.runner.management.api.bulk_start import record_start, require_schedule
 from fencepost.runner.management.api.dependant_backfills import backfills_after_run
@@ -52,9 +53,11 @@ from fencepost.runner.management.api.rerun_warning import RerunWarnings, rerun_w
 from fencepost.runner.management.forms.refusal_text import explain_refusal
 from fencepost.worker.protocol import PERMANENT
 
-Item: TypeAlias = Rerun | RetryNow | CancelOp | CancelJob | Resolve
+Item: TypeAlias = Rerun | RetryNow | CancelOp | CancelJob | Resolve | AttestOp
 
 _NOT_IDEMPOTENT: Final = "not_idempotent"
+_NOT_RESTORED: Final = RefusalForm("not_restored", "the attempt does not predate a restore; attest it by its ID")
+_MAY_BE_RUNNING: Final = RefusalForm("still_alive", "the job may still be running; check it with `fencepost show`")
 
 
 class Includes(NamedTuple):
@@ -86,6 +89,8 @@ def _subject(op: Item) -> str:
 
 
 def _action(op: Item) -> str:
+    if isinstance(op, AttestOp):
+        return f"attest {op.attempt} {op.row_revision}"
     if isinstance(op, Resolve):
         return f"resolve {op.outcome}"
     if isinstance(op, RetryNow):
@@ -110,11 +115,21 @@ def predict_refusal(
         return refusal
     if run is None:
         return None
+    if isinstance(op, AttestOp):
+        return _check_restored(commit, op)
     return (
         retry_now.foresee_refusal(commit, run)
         if isinstance(op, RetryNow)
         else _refusal_for_run(commit, op, run, includes)
     )
+
+
+def _check_restored(commit: Commit, op: AttestOp) -> OpResult | None:
+    """Refuse an attempt of this generation. The statement does not cover it, and its attestation could start a retry."""
+    attempt = find_attempt(commit.cache.attempts(op.run_id), op.attempt)
+    if attempt is None or attempt.generation == commit.head.generation:
+        return OpResult("refused", _NOT_RESTORED.code)
+    return None
 
 
 def _refusal_for_run(
@@ -140,6 +155,8 @@ def refusal_form(result: OpResult | None) -> RefusalForm | None:
     code = result.reason or result.kind
     if code == _NOT_IDEMPOTENT:
         return NOT_IDEMPOTENT
+    if code == _NOT_RESTORED.code:
+        return _NOT_RESTORED
     if code == "still_alive":  # only a single rerun has the override
         return RefusalForm(code, "the job may still be running; check it with `fencepost show`, and rerun it by its ID")
     detail = {"change": result.detail["change"]} if code == OUTDATED else {}
@@ -209,8 +226,12 @@ def _preview(
         else predict_refusal(commit, op, principal, includes)
         for op in ops
     ]
-    diagnose = voter.owner.fleet(queries.drained_workers(db)).diagnose
-    return refusals, [_warnings(commit, op, diagnose) for op in ops]
+    fleet = voter.owner.fleet(queries.drained_workers(db))
+    accepted = (op for op, refusal in zip(ops, refusals, strict=True) if refusal is None)
+    attestations = (op for op in accepted if isinstance(op, AttestOp))
+    new_ids = (op.run_id for op in attestations if queries.stored_result(db, op.operation.key) is None)
+    restore_wait.require_none_deferred(db, new_ids, fleet)
+    return refusals, [_warnings(commit, op, fleet.diagnose) for op in ops]
 
 
 def _warnings(commit: Commit, op: Item, diagnose: DiagnoseTarget) -> RerunWarnings:
@@ -232,6 +253,8 @@ async def submit_all(voter: Voter, ops: Sequence[Item | SubmitJob]) -> Sequence[
 
 def _item_result(op: Item, result: OpResult, warnings: RerunWarnings, backfills: list[ActionForm]) -> ItemResult:
     refusal = refusal_form(result)
+    if isinstance(op, AttestOp) and result.reason == _MAY_BE_RUNNING.code:
+        refusal = _MAY_BE_RUNNING  # the usual text advises a rerun
     return ItemResult(
         run_id=result.detail.get("run_id") if isinstance(op, CancelJob) else op.run_id,
         job=f"{op.namespace}/{job_id(op.name)}" if isinstance(op, CancelJob) else None,

@@ -48,6 +48,7 @@ FIRST_BACKFILLED: Final = 100
 """How many occurrences the printed backfill covers, if the range is too long for one."""
 
 _RESOLVE: Final = "--done --because TEXT"
+_RESOLVES_RANGE: Final = "Resolving this range covers all {:,} occurrences; narrow its times to those that you checked."
 _OVERRIDES: Final = "If it was not done, `fencepost docs reference/overrides` explains how to run it."
 _ASK_OWNER: Final = (
     "Only the owner knows whether it is still running: run `fencepost show {}` when the owner is reachable."
@@ -182,7 +183,7 @@ def _advise(
         note = "It may have run, and may still be running. Attest it first: `fencepost unknown` prints the command."
         return _Advice(note, may_have_run=True)
     if record.state not in TERMINAL:
-        return _Advice("Its rerun or backfill has not finished.")
+        return _Advice(f"Its {'redelivery' if record.is_delivery else 'rerun'} or backfill has not finished.")
     if record.is_delivery:
         return _advise_redelivery(db, record, version)
     return _advise_rerun(db, record, is_running, version)
@@ -231,7 +232,8 @@ def _advise_backfill(
         return _Advice("The schedule's times have changed since, so those of these occurrences are unknown.")
     if verdict.launch is Launch.POSSIBLE:
         when = " after the backup from which the cluster was restored" if verdict.reason == RESTORED else ""
-        return _Advice(f"It may have run{when}: check its effects. {_OVERRIDES}", may_have_run=True)
+        scope = _RESOLVES_RANGE.format(skip.count) if skip.count > 1 else None
+        return _Advice(_sentences(f"It may have run{when}: check its effects.", scope, _OVERRIDES), may_have_run=True)
     obstacles = {
         _DELETED: schedule.deleted_ms is not None,
         "A clock rewind left it in the future. It can be run or resolved after its time.": skip.last_ms > head.now_ms,

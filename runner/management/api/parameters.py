@@ -12,6 +12,7 @@ from fencepost.cluster.http.problem import Problem
 from fencepost.models.common import NAME_CONSTRAINT, NAME_FORM, ScheduleName
 from fencepost.models.queries import TIME, NoQuery
 from fencepost.models.recovery import AttestBody, AttestHostBody, AttestIncarnationBody
+from fencepost.models.restored import AttestRestoredBody
 from fencepost.models.runs import RerunBody
 from fencepost.runner.calendar.timestamps import parse_relative_ms, parse_utc_ms
 from fencepost.runner.checkpoint.tables.cursors import InvalidCursor
@@ -164,7 +165,7 @@ def namespaced_body(request: Request, model: type[N]) -> N:
     return body
 
 
-def check_statement(body: AttestBody | AttestIncarnationBody | AttestHostBody | RerunBody) -> None:
+def check_statement(body: AttestBody | AttestIncarnationBody | AttestHostBody | AttestRestoredBody | RerunBody) -> None:
     """Raise a 400 unless each text field of an attestation or rerun is one plain, non-blank line."""
     for key in ("attester", "statement", "evidence", "despite_evidence"):
         text = getattr(body, key, None)

@@ -41,8 +41,12 @@ def require_reported(
     """Raise a temporary refusal if a new request has to wait."""
     if op.despite is not None or queries.stored_result(db, op.operation.key) is not None:
         return
-    fleet = voter.owner.fleet()
-    run = first_deferred_run(db, liveness.attested_run_ids(op), fleet)
+    require_none_deferred(db, liveness.attested_run_ids(op), voter.owner.fleet())
+
+
+def require_none_deferred(db: sqlite3.Connection, run_ids: Iterable[str], fleet: Fleet) -> None:
+    """Raise a temporary refusal if a worker may still report on one of these runs."""
+    run = first_deferred_run(db, run_ids, fleet)
     if run is None:
         return
     detail = {

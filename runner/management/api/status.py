@@ -38,7 +38,7 @@ from fencepost.runner.checkpoint.tables import alerts, attestable, queries
 from fencepost.runner.checkpoint.tables.failures import Failures
 from fencepost.runner.checkpoint.tables.notifications import uncovered_namespaces
 from fencepost.runner.ids import format_timestamp
-from fencepost.runner.management.api import measurements
+from fencepost.runner.management.api import measurements, restored_work
 from fencepost.runner.management.api.permissions import may_access, may_read_output
 from fencepost.runner.management.api.ports import Owner
 from fencepost.runner.management.api.resources.webhooks import undelivered_notifications
@@ -347,6 +347,8 @@ def with_conditions(
         notifies_conditions=alerts.has_global_subscriber(db) if can_subscribe else None,
         checked_at=format_timestamp(now_ms),
     )
+    if form.generation > 1:
+        form = replace(form, restored=restored_work.summarize(db, principal, now_ms, form.cluster_version))
     return replace(form, conditions=[each.form() for each in find_conditions(form)])
 
 

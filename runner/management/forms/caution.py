@@ -179,6 +179,8 @@ def _edit_cautions(evidence: Evidence) -> Iterator[str]:
 def _describe_result(run: Run) -> str:
     if run.state not in TERMINAL or run.ended_ms is None:
         return f"is {run.state.value}"
+    if run.state is RunState.QUIESCED:  # an attestation or proof can come long after the work stopped
+        return f"ended as Quiesced, as recorded at {_format_time(run.ended_ms)}"
     ended = "succeeded" if run.state is RunState.SUCCEEDED else f"ended as {run.state.value}"
     return f"{ended} at {_format_time(run.ended_ms)}"
 

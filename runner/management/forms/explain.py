@@ -62,7 +62,9 @@ def explain_uncertainty(run: Run, attempts: Sequence[Attempt], *, will_retry: bo
             if attempt.state is AttemptState.QUIESCED
             for text in _describe_quiesced(run, attempt, is_followed=_is_followed(run, attempt, attempts))
         ] + _describe_exhaustion(run, attempts)
-    if all(attempt.released for attempt in uncertain):
+    if all(attempt.released and attempt.reason == RESTORED for attempt in uncertain):
+        impact = "It may never have run. It holds no slot and will not be retried: attest it, then rerun or resolve it."
+    elif all(attempt.released for attempt in uncertain):
         source = "job" if run.is_job else "schedule"
         action = "" if is_outstanding(run) or run.idempotent is False else " and needs no action"
         impact = f"Its {source} releases Unknown runs, so it holds no slot{action}. It will not be retried."

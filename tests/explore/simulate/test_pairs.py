@@ -90,6 +90,16 @@ TAKES_EFFECT_AFTER = {
     "cancel": ("running",),
     "cancel --schedule": ("running",),
     "rerun": ("failed",),
+    "attest --restored": ("restored without its success",),
+    "rerun --restored": (
+        "scheduled",
+        Action(0, "declare", (True,)),
+        "drain",
+        "trigger",
+        Action(0, "backup", ("recent",)),
+        "restore",
+        "attest --restored",
+    ),
     "rerun all": ("failed",),
     "rerun --succeeded": ("succeeded",),
     "rerun --state Pending": ("awaiting a retry",),
@@ -316,3 +326,13 @@ def test_the_search_of_all_pairs_saves_each_failing_plan(tmp_path, monkeypatch):
 @pytest.mark.parametrize("part", range(PARTS))
 def test_every_pair(part, pytestconfig):
     assert every_pair.main([str(part), str(PARTS), "--jobs=1", f"--save={pytestconfig.rootpath / FAILURES}"]) == 0
+
+
+@pytest.mark.parametrize("idempotent", [True, False])
+def test_the_commands_after_a_restore_repeat_only_idempotent_work(idempotent):
+    steps = ("attest --restored", "rerun --restored", "rerun --restored")
+    plan = pair_plan("pending", Action(0, "backup", ("recent",)), "restore", *steps, idempotent=idempotent)
+    result = run(plan)
+    transcript = "\n".join(result.transcript)
+    assert not result.violations, transcript
+    assert transcript.count("$ fencepost rerun --restored --as-of") == idempotent, transcript

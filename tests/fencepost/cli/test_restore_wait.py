@@ -18,10 +18,11 @@ from tests.support.runner import FakeWorker
 NAME = {"namespace": "demo", "name": "pay"}
 STATEMENT = "--attester Rita --statement stopped --evidence OPS-7"
 ATTEST_RUN = "attest {run} 1 " + STATEMENT
+ATTEST_RESTORED = "attest --restored " + STATEMENT
 ATTEST_WORKER = "attest --worker {worker} --incarnation {incarnation} " + STATEMENT
 
 
-def run_after_restore(state, line, *, is_retried_elsewhere=False):
+def run_after_restore(state, line, *, is_retried_elsewhere=False, **timing):
     """Restore a backup that has a run in this state, and run a command. Return its success, and what it printed."""
     printed, outcomes = [], []
 
@@ -33,7 +34,7 @@ def run_after_restore(state, line, *, is_retried_elsewhere=False):
 
     async def run():
         async with asyncio.TaskGroup() as tasks:
-            cluster = Cluster(Plan(0), tasks, Timing(claim_s=60))
+            cluster = Cluster(Plan(0), tasks, Timing(claim_s=60, **timing))
             await cluster.start()
             at = timestamp(int(cluster.now_s()) + 3)
             await cluster.post("/v1/apply", {"schedules": [NAME | {"at": [at], "command": {"argv": ["true"]}}]})
@@ -63,6 +64,7 @@ def run_after_restore(state, line, *, is_retried_elsewhere=False):
     [
         ("running", ATTEST_RUN, "Quiesced"),
         ("running", ATTEST_WORKER, "Quiesced"),
+        ("running", ATTEST_RESTORED, "attested 1 restored run"),
         ("failed", "rerun {run} --force", "Pending"),
         ("failed", "rerun {run} --force --key {key}", "Pending"),
         ("failed", "rerun --schedule demo/pay --force", "queued 1 rerun"),
@@ -82,3 +84,15 @@ def test_work_that_is_reported_during_the_wait_refuses_the_attestation(line):
     succeeded, printed = run_after_restore("running", line, is_retried_elsewhere=True)
     assert not succeeded
     assert "lists attempt 2" in printed
+
+
+def test_an_attestation_of_all_restored_runs_leaves_work_that_is_reported_during_the_wait():
+    succeeded, printed = run_after_restore("running", ATTEST_RESTORED, is_retried_elsewhere=True)
+    assert not succeeded
+    assert "1 run reported as still running" in printed
+    assert "attested 0 restored runs" in printed
+
+
+def test_the_wait_outlasts_a_long_pulse():
+    succeeded, printed = run_after_restore("running", ATTEST_RUN, pulse_s=29, stalled_s=3_000)
+    assert succeeded, printed

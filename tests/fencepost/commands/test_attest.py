@@ -247,7 +247,8 @@ def selectors(rows, status=None):
 def test_one_command_covers_exactly_the_proved_attempts_of_a_host(doubt):
     proved = {"host": "h1", "reason": "cannot_tell", "reports": [{"code": "quiet"}]}
     rows = [row("r1", 11, **proved), row("r2", 12, **proved | doubt), row("r3", 13, **proved, worker="w2")]
-    assert selectors(rows) == ["--host h1 --row r1:1:11 --row r3:1:13", "r2 1 --row-revision 12"]
+    of_host = "--host h1 --row r1:1:11 --row r3:1:13"
+    assert selectors(rows) == (["--restored", of_host] if "restored" in doubt else [of_host, "r2 1 --row-revision 12"])
 
 
 @pytest.mark.parametrize(("polling", "commands"), [("a4", 2), ("b5", 1)])

@@ -410,7 +410,7 @@ async def test_offline_commands_are_shell_only(line: str) -> None:
 def test_local_stdin_permissions_match_the_design() -> None:
     not_open = {path for (_, path), access in MANAGEMENT.items() if not access.stdin}
     handing_out = {f"/v1/credentials/{what}" for what in ("add", "rotate", "revoke", "pools")}
-    attesting = {"/v1/attest", "/v1/attest/incarnation", "/v1/attest/host"}
+    attesting = {"/v1/attest", "/v1/attest/incarnation", "/v1/attest/host", "/v1/attest/restored/batch"}
     assert not_open == {*attesting, "/v1/backup", "/v1/voters/replace", "/v1/join", *handing_out}
 
 

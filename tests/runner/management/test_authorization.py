@@ -13,7 +13,12 @@ def test_the_authorization_table_matches_the_purpose_of_each_role() -> None:
     """`tests/fencepost/process/test_authorization.py` holds the listeners to the table, and this the table to the roles."""
     may = {role: {path for path, who in MANAGEMENT.items() if role in who.roles} for role in ROLES}
     changes = {(method, path) for method, path in MANAGEMENT if method == "POST"}
-    attesting = {("POST", "/v1/attest"), ("POST", "/v1/attest/incarnation"), ("POST", "/v1/attest/host")}
+    attesting = {
+        ("POST", "/v1/attest"),
+        ("POST", "/v1/attest/incarnation"),
+        ("POST", "/v1/attest/host"),
+        ("POST", "/v1/attest/restored/batch"),
+    }
     handing_out = {("POST", f"/v1/credentials/{what}") for what in ("add", "rotate", "revoke", "pools")}
     resolving = {("POST", "/v1/resolve"), ("POST", "/v1/resolve/batch")}
     assert may["recovery"] & changes == attesting | handing_out | resolving

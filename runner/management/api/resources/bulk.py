@@ -41,7 +41,7 @@ from fencepost.runner.checkpoint.tables.schedule_zones import timezones
 from fencepost.runner.checkpoint.tables.selection import Selection, page_of_jobs, page_of_oldest_runs, page_of_runs
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import job_name
-from fencepost.runner.management.api import restore_wait
+from fencepost.runner.management.api import restore_wait, restored_work
 from fencepost.runner.management.api.batches import Includes, Item, predict_refusal, refusal_form, submit_batch
 from fencepost.runner.management.api.dry_run import UNSENT
 from fencepost.runner.management.api.filters import selection_of
@@ -72,6 +72,10 @@ def get_matches(request: Request, query: MatchesQuery) -> ParsedRequest:
     default = DEFAULT_STATES[query.action] + COUNTED_STATES[query.action]
     if query.outstanding and query.action in {"rerun", "resolve"}:
         default += (RunState.SKIPPED.value,)  # an expired run is as outstanding as a failed one
+    if query.restored:
+        if query.action != "rerun" or query.state not in {None, RunState.QUIESCED.value}:
+            raise bad_request("restored selects Quiesced runs to rerun; leave out any other state or action.")
+        default = (RunState.QUIESCED.value,)
     states = default if query.state is None else tuple(dict.fromkeys(query.state.split(",")))
     if other := [state for state in states if state not in STATES[query.action]]:
         raise bad_request(f"state is {other[0]!r}; to {query.action}, write any of: {', '.join(STATES[query.action])}.")
@@ -82,7 +86,7 @@ def get_matches(request: Request, query: MatchesQuery) -> ParsedRequest:
         require_access(request.principal, query.namespace)
     selection = replace(selection_of(query, request.principal), states=states, worker=query.worker)
     selection = replace(selection, prefix=query.prefix or "") if query.one_off else selection
-    selection = replace(selection, backfilled=query.backfilled or None)
+    selection = replace(selection, backfilled=query.backfilled or None, restored=query.restored or None)
     find = partial(list_matches, query=query, selection=selection, principal=request.principal)
     if query.action == "rerun":
         return Read(partial(_with_restore_wait, find=find), needs_commit=True, needs_fleet=True)
@@ -177,6 +181,8 @@ def list_matches(
                 page = structs.replace(page, mark=str(Mark(head.generation, head.revision)))
             if query.action == "retry_now":
                 return _without_refused(page)
+            if query.restored:
+                return restored_work.without_undecided(db, page)
             return page if query.state else without_unselected(page, query.action)
         index, position = index + 1, ""
 

@@ -9,8 +9,9 @@ from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
 from fencepost.cluster.http.auth import Principal
-from fencepost.cluster.http.listener import Request
-from fencepost.models.queries import LIST_UNKNOWN, UnknownQuery
+from fencepost.cluster.http.listener import Reply, Request
+from fencepost.models.marks import OUTDATED
+from fencepost.models.queries import GET_RESTORED, LIST_UNKNOWN, NoQuery, UnknownQuery
 from fencepost.models.recovery import (
     ATTEST,
     ATTEST_HOST,
@@ -19,6 +20,7 @@ from fencepost.models.recovery import (
     AttestHostBody,
     AttestIncarnationBody,
 )
+from fencepost.models.restored import ATTEST_RESTORED, AttestRestoredBody
 from fencepost.models.runs import UnknownForm
 from fencepost.runner.checkpoint.apply.attestation import is_retried_once_attested
 from fencepost.runner.checkpoint.apply.overlap import queued_behind
@@ -36,6 +38,9 @@ from fencepost.runner.checkpoint.tables import attestable, queries
 from fencepost.runner.checkpoint.tables.attestable import FIRST_CURSOR, Cursor
 from fencepost.runner.checkpoint.tables.schedule_zones import timezones
 from fencepost.runner.checkpoint.tables.transaction import Commit
+from fencepost.runner.management.api import restored_work
+from fencepost.runner.management.api.batches import submit_batch
+from fencepost.runner.management.api.dry_run import UNSENT
 from fencepost.runner.management.api.parameters import (
     bad_request,
     body_without_query,
@@ -43,7 +48,9 @@ from fencepost.runner.management.api.parameters import (
 )
 from fencepost.runner.management.api.permissions import may_access, redact_output, require_visible_runs
 from fencepost.runner.management.api.pool_queues import pool_queues
-from fencepost.runner.management.api.request_kinds import Change, Page, ParsedRequest, Read
+from fencepost.runner.management.api.ports import Voter
+from fencepost.runner.management.api.replies import refusal_problem
+from fencepost.runner.management.api.request_kinds import Change, OwnerRequest, Page, ParsedRequest, Read
 from fencepost.runner.management.api.restore_wait import require_visible_and_reported
 from fencepost.runner.management.api.router import Router
 from fencepost.runner.management.forms.lost_work import is_reported_unlaunched, never_launched
@@ -95,6 +102,30 @@ def post_attest_host(request: Request) -> ParsedRequest:
     body = body_without_query(request, AttestHostBody)
     check_statement(body)
     return Change(lambda operation, _: attest_host_op(body, operation, request.principal), ATTESTING)
+
+
+@router.get(GET_RESTORED)
+def get_restored(request: Request, _: NoQuery) -> ParsedRequest:
+    return Read(partial(restored_work.details, principal=request.principal), needs_commit=True, needs_fleet=True)
+
+
+@router.post(ATTEST_RESTORED)
+def post_attest_restored(request: Request) -> ParsedRequest:
+    body = body_without_query(request, AttestRestoredBody)
+    check_statement(body)
+    return OwnerRequest(partial(_attest_restored, request=request, body=body), is_change=True)
+
+
+async def _attest_restored(voter: Voter, *, request: Request, body: AttestRestoredBody) -> Reply:
+    """Submit a single attestation for each attempt. Each has the usual checks, and none retires a worker."""
+    head = await voter.node.read(queries.head)
+    if body.generation != head.generation:  # two restores of one backup have the same row revisions
+        raise refusal_problem(OUTDATED, {"change": "restore" if body.generation < head.generation else "unknown_mark"})
+    ops = [
+        AttestOp(UNSENT, row.run_id, row.attempt, body.attester, body.statement, body.evidence, row.row_revision)
+        for row in body.attempts
+    ]
+    return await submit_batch(voter, request, ops, schedule=None)
 
 
 def list_attestable(

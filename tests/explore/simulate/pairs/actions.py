@@ -1,6 +1,7 @@
 """The table of operator actions. Each uses the CLI or the Python client as the manual does, and informs the oracle."""
 
 import asyncio
+import re
 from copy import copy
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
@@ -504,6 +505,25 @@ class Operator:
                 for run_id in run_ids:
                     self._oracle.attested(run_id)
 
+    async def attest_restored(self):
+        """Attest all restored runs, whether or not they have stopped. The oracle expects no launch from that."""
+        before = {row["run_id"] for row in (await self._cluster.get("/v1/unknown"))[1]}
+        await self._command("attest --restored", *_STATEMENT)
+        for row in await list_runs(self._cluster):
+            if row["run_id"] in before and row["state"] == "Quiesced":
+                self._oracle.attested(row["run_id"])
+
+    async def rerun_restored(self):
+        """Paste the rerun that `status` offers. It consents to repeating only work that was declared idempotent."""
+        printed = "\n".join((await self._command("status")).output)
+        for line in re.findall(r"fencepost (rerun --restored(?: --as-of \w+)?)`", printed):
+            works = {row["run_id"]: work_of(row) for row in await list_runs(self._cluster)}
+            for result in (await self._command(line)).value or ():
+                work = works[result["run_id"]]
+                declared = [each.execution.declared for each in self._oracle.launches() if each.work == work]
+                self._oracle.require(all(declared[-1:]), f"rule 1: rerun --restored selected harmful work: {work}")
+                self._oracle.requested("rerun --restored", work, {UNKNOWN, RESTORED})
+
     async def drain(self):
         if (await self._command("drain w1")).succeeded:
             active = [each for each in await list_runs(self._cluster) if each["state"] == "Active"]
@@ -541,6 +561,8 @@ class Operator:
             )
 
 
+AFTER_RESTORE = {"attest --restored": Operator.attest_restored, "rerun --restored": Operator.rerun_restored}
+"""These do nothing in most plans, so they are not drawn; they end each plan of the bank that has a restore."""
 ACTIONS = {
     "apply": Operator.apply,
     "edit": Operator.edit,
@@ -602,6 +624,7 @@ ACTIONS = {
     "unfreeze": partial(Operator.freeze, command="unfreeze"),
     "restore": partial(Operator.restore, backup="recent"),
     "restore an old backup": partial(Operator.restore, backup="old"),
+    **AFTER_RESTORE,
     "clock accept": Operator.accept_clock,
     "clock rewind": Operator.rewind_clock,
 }

@@ -1,0 +1,36 @@
+"""Output for the attested runs of a restore."""
+
+from collections.abc import Sequence
+
+from fencepost.cli.output import Part, ShellCommand, Table
+from fencepost.client.formatting import cell, plural
+from fencepost.client.records import printed_name
+from fencepost.models.restored import LIST_COMMAND, RestoredDetails, UndecidedRun
+from fencepost.models.runs import RunForm
+
+
+def next_steps(details: RestoredDetails) -> list[Part]:
+    """Format the rerun of idempotent work under its caution, and the work that is left to a person."""
+    summary = details.summary
+    page: list[Part] = []
+    if summary.command is not None:
+        runs = plural(summary.rerunnable, "idempotent run")
+        page += ["", f"{runs} may never have run. {cell(summary.caution)} If so, as an operator:"]
+        page.append(ShellCommand(f"  {cell(summary.command)}"))
+    page += undecided(details.undecided)
+    if omitted := summary.undecided - len(details.undecided):
+        page.append(f"{plural(omitted, 'more run')} omitted; `{LIST_COMMAND}` lists all.")
+    return [*page, "", "For required occurrences that were skipped, see `fencepost runs --outstanding`."]
+
+
+def undecided(runs: Sequence[UndecidedRun | RunForm]) -> list[Part]:
+    """List the runs that `rerun --restored` leaves, with the ways to decide one."""
+    if not runs:
+        return []
+    run_id = cell(runs[0].run_id) if len(runs) == 1 else "RUN"
+    return [
+        "",
+        Table(("NEEDS A DECISION", "RUN"), [(printed_name(run), run.run_id) for run in runs]),
+        "Check each run's effects. Only `fencepost rerun --force` with its ID repeats it. If its work was done:",
+        ShellCommand(f"  fencepost resolve {run_id} --done --because TEXT"),
+    ]

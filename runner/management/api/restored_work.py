@@ -1,0 +1,71 @@
+"""Counts the runs that a restore left without a result, and offers the rerun of the idempotent ones."""
+
+import sqlite3
+from itertools import islice
+from typing import Final
+
+from msgspec.structs import replace
+
+from fencepost.cluster.http.auth import Principal
+from fencepost.models.bulk import MatchesForm, MatchForm
+from fencepost.models.marks import Mark, with_mark
+from fencepost.models.restored import NEEDS_DECISION, RestoredDetails, RestoredForm, UndecidedRun
+from fencepost.models.wording import format_duration
+from fencepost.runner.checkpoint.ops.features import Feature
+from fencepost.runner.checkpoint.tables import queries, restored
+from fencepost.runner.checkpoint.tables.transaction import Commit
+from fencepost.runner.management.api import restore_wait
+from fencepost.runner.management.api.parameters import parse_timestamp
+from fencepost.runner.workers.fleet import Fleet
+
+MAX_UNDECIDED: Final = 100
+
+
+def summarize(db: sqlite3.Connection, principal: Principal, now_ms: int, version: int) -> RestoredForm:
+    head = queries.head(db)
+    attested = list(restored.attested(db, principal.namespaces))
+    rerunnable = sum(run.is_rerunnable for run in attested)
+    mark = Mark(head.generation, head.revision) if Feature.MARKS.is_in(version) else None
+    return RestoredForm(
+        unattested=restored.count_unattested(db, principal.namespaces),
+        rerunnable=rerunnable,
+        undecided=len(attested) - rerunnable,
+        caution=_caution(restored.backup_time(db), now_ms),
+        command=with_mark("fencepost rerun --restored", mark) if rerunnable else None,
+    )
+
+
+def details(db: sqlite3.Connection, *, principal: Principal, commit: Commit, fleet: Fleet) -> RestoredDetails:
+    summary = summarize(db, principal, commit.now_ms, commit.version)
+    undecided = (run for run in restored.attested(db, principal.namespaces) if not run.is_rerunnable)
+    must_wait = summary.unattested > 0 and fleet.polls_due_in_s > 0
+    head = queries.head(db)
+    return RestoredDetails(
+        summary=summary,
+        generation=head.generation,
+        revision=head.revision,
+        running=restored.running(db, principal.namespaces, fleet.running_run_ids()),
+        undecided=[UndecidedRun(run.run_id, run.namespace, run.schedule) for run in islice(undecided, MAX_UNDECIDED)],
+        retry_after_s=restore_wait.retry_after_s(fleet) if must_wait else None,
+    )
+
+
+def without_undecided(db: sqlite3.Connection, page: MatchesForm) -> MatchesForm:
+    """Move the restored runs that need a person's decision to `unselected`."""
+    by_id = {match.run.run_id: match for match in page.matches if match.run is not None}
+    rerunnable = restored.rerunnable_among(db, list(by_id))
+    matches = [match for run_id, match in by_id.items() if run_id in rerunnable]
+    others = [match.run for run_id, match in by_id.items() if run_id not in rerunnable]
+    return replace(page, matches=matches, unselected=[MatchForm(run=run, refusal=NEEDS_DECISION) for run in others])
+
+
+def _caution(backup_at: str | None, now_ms: int) -> str:
+    if backup_at is None:
+        age = "The backup's age is not recorded; the restore printed its time."
+    else:
+        age_s = max(0, now_ms - parse_timestamp(backup_at, "backup_at")) // 1_000
+        age = f"The backup of {backup_at} is {format_duration(age_s)} old."
+    return (
+        f"{age} This work may have run or been cancelled since, and a provider may have forgotten its idempotency keys."
+        " Check that a repeat is still wanted and harmless."
+    )

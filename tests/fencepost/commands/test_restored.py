@@ -1,0 +1,262 @@
+"""After a restore, one attestation covers every run, and one rerun repeats only the harmless ones."""
+
+import re
+from functools import partial
+from unittest.mock import Mock, patch
+
+import pytest
+
+from fencepost.cli.run_text import MAX_COMMANDS
+from fencepost.cli.shell import Shell
+from fencepost.cluster.http.auth import Principal
+from fencepost.commands import attest_restored
+from fencepost.errors import Exit, InputError, Uncertain
+from fencepost.runner.checkpoint.apply.restore import Restore, restore
+from fencepost.runner.checkpoint.ops.attempt_ops import LoseOp
+from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.workers.fleet import Fleet
+from fencepost.worker.protocol import Accept
+from tests.support import incident
+from tests.support.management import RECOVERY, TOKENS, decoded
+from tests.support.required import DAY_MS, schedule, site_with
+
+STATEMENT = {"attester": "Rita", "statement": "stopped", "evidence": "OPS-7"}
+ATTEST = "attest --restored --attester Rita --statement stopped --evidence OPS-7"
+ROUTE = "/v1/attest/restored/batch"
+HOUR_MS = 3_600_000
+
+
+async def submit(site, job_id, **settings):
+    job = {"namespace": "demo", "id": job_id, "call": {"task": "pay"}, "idempotent": True} | settings
+    return (await site.post("/v1/jobs", {key: value for key, value in job.items() if value is not None}))["run_id"]
+
+
+def lose_and_restore(site, generation=2):
+    backup_ms = site.clock.now_ms
+    site.clock.now_ms += 2 * HOUR_MS
+    restore(site.db, Restore(generation, site.clock.now_ms, "Rita", "all gone", backup_ms=backup_ms))
+    site.live.machine.clear_caches()
+    site.clock.now_ms += HOUR_MS
+
+
+async def restored_jobs(count):
+    site = await site_with()
+    run_ids = [await submit(site, f"j{n}") for n in range(count)]
+    lose_and_restore(site)
+    return site, run_ids
+
+
+async def as_recovery(site, line):
+    with patch.object(incident, "OPERATOR", RECOVERY):
+        return await site.cli(line)
+
+
+async def previewed(site):
+    """Return the command with the token of a new preview."""
+    with pytest.raises(InputError, match="nothing was attested") as asked:
+        await as_recovery(site, ATTEST)
+    return f"{ATTEST} {str(asked.value).partition(', add ')[2]}"
+
+
+async def attest_all(site):
+    result = await as_recovery(site, await previewed(site))
+    assert result.code is Exit.DONE, result
+    return result.out
+
+
+def rerun_in(text):
+    (command,) = re.findall(r"fencepost rerun --restored --as-of g\d+r\d+", text)
+    return command
+
+
+def runs_in(site, state):
+    return {each for (each,) in site.db.execute("SELECT run_id FROM runs WHERE state = ?", (state,))}
+
+
+async def counted(site):
+    conditions = (await site.get("/v1/status"))["conditions"]
+    return {each["subject"]: each["count"] for each in conditions if each["name"] == "restored_runs"}
+
+
+def lose(site, run_id):
+    site.report(site.launch(run_id), Accept, execution_id="x", started_ms=site.clock.now_ms)
+    site.live.commit(LoseOp(run_id, queries.attempts(site.db, run_id)[-1].n, "cannot_tell"))
+    return run_id
+
+
+async def post_batch(site, generation=2, principal=RECOVERY):
+    rows = [{key: row[key] for key in ("run_id", "attempt", "row_revision")} for row in await site.get("/v1/unknown")]
+    return decoded(
+        await site.send(ROUTE, STATEMENT | {"generation": generation, "attempts": rows}, principal=principal)
+    )
+
+
+async def test_the_printed_commands_repeat_only_idempotent_work_that_is_still_wanted():
+    site = await site_with(*(schedule(name, idempotent=True) for name in ("report", "edited", "finished")))
+    harmless = {site.launch(site.due(1, "report")), await submit(site, "mail")}
+    finished, edited = site.launch(site.due(1, "finished")), site.due(1, "edited")
+    cancelled, resolved = await submit(site, "cancelled"), await submit(site, "resolved")
+    payments = {await submit(site, "pay/1", idempotent=False), await submit(site, "unset", idempotent=None)}
+    lose_and_restore(site)
+    site.finish(finished, succeeded=True)
+    await site.post("/v1/cancel", {"run_id": cancelled})
+    assert await counted(site) == {"unattested": 8}
+    for line in ("status", "unknown"):
+        assert "fencepost attest --restored --config" in (await site.cli(line)).out
+
+    printed = await attest_all(site)
+    assert (len(runs_in(site, "Quiesced")), runs_in(site, "Pending")) == (8, set())
+    assert not site.db.execute("SELECT * FROM retired").fetchall()
+    assert printed.count("is 3 h 0 m old") == 1, printed
+    assert all(each in printed for each in (*payments, cancelled, finished, "demo/job:pay/1"))
+    assert {each["run_command"] for each in await site.items()} == {None}
+
+    await site.post("/v1/resolve", {"run_id": resolved, "outcome": "done"})
+    await site.apply(schedule("edited", idempotent=False))
+    assert await counted(site) == {"rerunnable": 2, "undecided": 5}
+    assert edited in (await site.cli("rerun --restored --dry-run")).out.partition("NEEDS A DECISION")[2]
+    assert (await site.cli(rerun_in(printed))).code is Exit.DONE
+    assert runs_in(site, "Pending") == harmless
+
+    for run_id in harmless:
+        site.fail(run_id)
+    for run_id in (*payments, cancelled, finished, edited):
+        await site.post("/v1/resolve", {"run_id": run_id, "outcome": "done"})
+    assert "queued 0 reruns" in (await site.cli(rerun_in(printed))).out
+    assert await counted(site) == {}
+
+
+async def test_the_rerun_starts_no_dependant_that_may_have_run_after_the_backup():
+    site = await site_with(schedule("load", idempotent=True), schedule(after="load", idempotent=False))
+    site.due(1, "load")
+    lose_and_restore(site)
+    await site.cli(rerun_in(await attest_all(site)))
+    assert site.work() == [("load", 1)]
+
+
+async def test_the_preview_names_absent_workers_and_a_no_attests_nothing():
+    site = await site_with()
+    run_id = site.launch(site.due(1))
+    lose_and_restore(site)
+    site.voter.management.owner.workers = list
+    confirm = Mock(return_value=False)
+    with patch("tests.support.required.Shell", partial(Shell, confirm=confirm)):
+        result = await as_recovery(site, ATTEST)
+    assert re.search(r"have not reconnected.*\bw1\b", confirm.call_args.args[0])
+    assert (result.code, runs_in(site, "Unknown")) == (Exit.REFUSED, {run_id})
+
+
+async def test_the_resolution_of_a_restored_range_says_how_much_it_covers():
+    site = await site_with()
+    lose_and_restore(site)
+    site.skip(1, 3, "restored")
+    assert "covers all 3 occurrences" in (await site.cli("runs --outstanding")).out
+
+
+async def test_a_cancelled_rerun_is_not_selected_again():
+    site, (run_id,) = await restored_jobs(1)
+    await site.cli(rerun_in(await attest_all(site)))
+    await site.post("/v1/cancel", {"run_id": run_id})
+    await site.cli("rerun --restored")
+    assert not runs_in(site, "Pending")
+
+
+async def test_status_offers_the_rerun_until_the_runs_are_pruned():
+    site, _ = await restored_jobs(2)
+    await attest_all(site)
+    site.prune(2 * DAY_MS)
+    assert "would rerun 2 runs" in (await site.cli(f"{rerun_in((await site.cli('status')).out)} --dry-run")).out
+    site.prune(400 * DAY_MS)
+    assert await counted(site) == {}
+
+
+async def test_another_restore_outdates_the_token_and_the_rerun():
+    site, run_ids = await restored_jobs(1)
+    command = await previewed(site)
+    lose_and_restore(site, 3)
+    assert "not from this restore" in (await as_recovery(site, command)).err
+    assert (await post_batch(site, generation=2))["code"] == "outdated"
+    assert runs_in(site, "Unknown") == set(run_ids)
+    rerun = rerun_in(await attest_all(site))
+    lose_and_restore(site, 4)
+    assert ((await site.cli(rerun)).code, runs_in(site, "Pending")) == (Exit.REFUSED, set())
+
+
+async def test_a_token_leaves_an_attempt_that_changed_after_its_preview():
+    site, (reported, other) = await restored_jobs(2)
+    command = await previewed(site)
+    site.finish(reported, succeeded=False)
+    assert ((await as_recovery(site, command)).code, runs_in(site, "Quiesced")) == (Exit.REFUSED, {other})
+
+
+async def test_a_token_never_covers_work_that_was_running_at_its_preview():
+    site, (running, other) = await restored_jobs(2)
+    with patch.object(Fleet, "running_run_ids", return_value={running}):
+        command = await previewed(site)
+        result = await as_recovery(site, command)
+    assert (result.code, f"still running: {running}" in result.err) == (Exit.REFUSED, True)
+    assert "out of date" in (await as_recovery(site, command)).err  # its worker has fallen silent
+    assert runs_in(site, "Quiesced") == {other}
+
+
+async def test_the_same_token_resumes_an_interrupted_attestation(monkeypatch):
+    site, run_ids = await restored_jobs(5)
+    command, change = await previewed(site), incident.Client.change
+
+    def interrupt_second_batch(*args):
+        if runs_in(site, "Quiesced"):
+            raise KeyboardInterrupt
+        return change(*args)
+
+    monkeypatch.setattr(attest_restored, "MAX_BATCH", 2)
+    monkeypatch.setattr(attest_restored, "PROGRESS_INTERVAL_MS", 0)
+    with patch.object(incident.Client, "change", interrupt_second_batch), pytest.raises(Uncertain) as stopped:
+        await as_recovery(site, command)
+    resumed = await as_recovery(site, f"{ATTEST} {stopped.value.retry_flags()}")
+    assert (resumed.code, runs_in(site, "Quiesced")) == (Exit.DONE, set(run_ids))
+    assert "2 of 3 runs done" in resumed.err
+
+
+async def test_an_attempt_that_was_lost_after_the_restore_is_not_covered():
+    site, _ = await restored_jobs(1)
+    later = lose(site, (await site.named("/v1/trigger"))["run_id"])
+    await attest_all(site)
+    (result,) = (await post_batch(site))["results"]
+    assert (result["refusal"]["code"], runs_in(site, "Unknown")) == ("not_restored", {later})
+
+
+async def test_a_batch_needs_the_recovery_role_of_its_namespace_and_waits_for_workers(monkeypatch):
+    site, run_ids = await restored_jobs(1)
+    assert "recovery credential" in (await site.cli(await previewed(site))).err
+    tenant = Principal("tenant", "recovery", namespaces=frozenset({"other"}))
+    monkeypatch.setitem(TOKENS, tenant, b"tenant")
+    assert (await post_batch(site, principal=tenant))["results"][0]["refusal"]["code"] == "no_such_run"
+    assert (await site.get("/v1/restored", principal=tenant))["summary"]["unattested"] == 0
+    site.voter.management.owner.fleet = Mock(return_value=Fleet((), complete=False, polls_due_in_s=12.5))
+    assert (await post_batch(site))["retry_after_s"] == 13
+    assert runs_in(site, "Unknown") == set(run_ids)
+
+
+@pytest.mark.parametrize("options", ["r1 1", "--host web-1", "--despite-evidence sure", "--as-of yesterday"])
+async def test_other_selections_and_malformed_tokens_are_rejected(options):
+    site, _ = await restored_jobs(1)
+    with pytest.raises(InputError, match=r"takes no other selection|is not a token"):
+        await as_recovery(site, f"{ATTEST} {options}")
+
+
+async def test_no_restored_job_needs_no_action():
+    site, (run_id,) = await restored_jobs(1)
+    shown = (await site.cli(f"show {run_id}")).out
+    assert ("may never have run" in shown, "needs no action" in shown) == (True, False)
+
+
+async def test_unknown_lists_blocking_runs_first_and_counts_omitted_commands():
+    site = await site_with(schedule(), schedule("poll", on_unknown="release", required=False))
+    for minute in range(1, MAX_COMMANDS + 3):
+        lose(site, site.due(minute, "poll"))
+    blocking = lose(site, (await site.named("/v1/trigger"))["run_id"])
+    with patch("fencepost.cli.run_text.has_exited", return_value=False):  # or one command would cover the worker
+        listing = (await site.cli("unknown")).out
+    assert blocking in listing.splitlines()[1]
+    assert f"fencepost attest {blocking}" in listing
+    assert "3 more commands omitted" in listing
