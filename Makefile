@@ -6,7 +6,7 @@ READY := $(VENV)/.ready
 JOBS ?= $(if $(filter test-integration,$@),4,3)
 # A release needs the repeatable parts. The others look for new faults, in .github/workflows/search.yml.
 RELEASE_PARTS := host exhaustive exclusive vm python lowest model mutants
-PARTS := $(RELEASE_PARTS) storms seeds pairs newest
+PARTS := $(RELEASE_PARTS) storms seeds pairs soak newest
 PART ?= $(PARTS)
 NEWEST_PYTHON ?= /opt/newest-python/bin/python
 # Without bytecode on disk, every process that a test starts would compile the whole program again.
@@ -76,7 +76,7 @@ test-integration: $(VENV)/host
 
 test-extended: $(addprefix extended-,$(PART))
 
-$(addprefix extended-,host exhaustive vm storms seeds model mutants pairs): extended-%: $(VENV)/host
+$(addprefix extended-,host exhaustive vm storms seeds model mutants pairs soak): extended-%: $(VENV)/host
 	$(HOST_PYTEST) --tier $*
 
 extended-exclusive: $(VENV)/host

@@ -14,7 +14,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        part: [storms, seeds, pairs, newest]
+        part: [storms, seeds, pairs, soak, newest]
     runs-on: ubuntu-24.04
     timeout-minutes: 360
     # The tests need root on Debian 12, and create namespaces and mounts.

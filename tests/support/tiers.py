@@ -7,11 +7,12 @@ from pathlib import Path
 DURATIONS = Path(__file__).parents[1] / "durations.txt"
 GATE = ("quick", "integration")
 """The tiers that `.ci/run` runs."""
-EXTENDED = ("host", "exhaustive", "exclusive", "vm", "model", "mutants", "storms", "seeds", "pairs")
+EXTENDED = ("host", "exhaustive", "exclusive", "vm", "model", "mutants", "storms", "seeds", "pairs", "soak")
 """The tiers that `make test-extended` runs, each as a part of the same name."""
 
 TIERS_BY_PATH = {
     "tests/explore/simulate/test_pairs.py::test_every_pair": "pairs",
+    "tests/explore/soak/": "soak",
     "tests/explore/mutants/": "mutants",
     "tests/explore/storms/test_storms.py": "storms",
     "tests/explore/search/test_full_walks.py": "model",
