@@ -133,6 +133,10 @@ def _cached_effects(commit: Commit, run: Run, attempts: Sequence[Attempt]) -> li
     return _effects(commit.cache.db, commit.head, commit.cache.schedule_of(run), run, attempts)
 
 
+def _stored_effects(db: sqlite3.Connection, run: Run) -> list[Attempt]:
+    return _effects(db, queries.head(db), _schedule(db, run.schedule_id), run, queries.attempts(db, run.run_id))
+
+
 def _effects(
     db: sqlite3.Connection, head: Head, schedule: Schedule, run: Run, attempts: Sequence[Attempt]
 ) -> list[Attempt]:
@@ -259,7 +263,7 @@ def _first_rival(db: sqlite3.Connection, kind: caution.RivalKind, run_ids: Seque
 def _may_do_work(db: sqlite3.Connection, run: Run) -> bool:
     if run.state not in TERMINAL or is_done(run):
         return True
-    return bool(_effects(queries.head(db), run, queries.attempts(db, run.run_id)))
+    return bool(_stored_effects(db, run))
 
 
 def _find_blocker(db: sqlite3.Connection, schedule: Schedule, due_ms: Span) -> Rival | None:
@@ -276,7 +280,7 @@ def _find_overlap(db: sqlite3.Connection, schedule_id: str, due_ms: Span, spans:
     """Return a neighbouring occurrence's run that was executing during one of these spans."""
     open_ms = (min(first_ms for first_ms, _ in spans), max(last_ms for _, last_ms in spans))
     for run in _runs(db, nearby_runs.around(db, schedule_id, due_ms, open_ms)):
-        for start_ms, end_ms in map(_attempt_span, _effects(queries.head(db), run, queries.attempts(db, run.run_id))):
+        for start_ms, end_ms in map(_attempt_span, _stored_effects(db, run)):
             if any(start_ms < last_ms and first_ms < end_ms for first_ms, last_ms in spans):
                 return Rival("overlapping", run)
     return None
