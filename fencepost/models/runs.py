@@ -452,7 +452,7 @@ class RetryNowBody(Struct, frozen=True, forbid_unknown_fields=True):
 
 DEFINITION_CHANGED: Final = (
     "the schedule has been edited, but a rerun keeps the run's earlier definition; "
-    "to run the current one, cancel the rerun or let it finish, and rerun with --current"
+    "to run the current one, cancel the rerun with --pending, and only if that succeeds, rerun with --current"
 )
 
 

@@ -203,9 +203,9 @@ def _advise_rerun(db: sqlite3.Connection, run: Run, is_running: IsStillRunning, 
         obstacle = _ASK_OWNER.format(run.run_id) if refusal is None else _DELETED
         caution, may_have_run = doubt_of_run(db, run)
         return _Advice(_sentences(caution, obstacle), None, may_have_run)
-    action, may_have_run, needs_choice = rerun_action(db, run, version)
-    if needs_choice:
-        return _Advice(f"{action.advise('To run the old definition')}.", None, may_have_run, needs_choice=True)
+    action, may_have_run, choice = rerun_action(db, run, version)
+    if choice is not None:
+        return _Advice(choice, None, may_have_run, needs_choice=True)
     return _Advice(EDITED if action.current else "", action, may_have_run)
 
 

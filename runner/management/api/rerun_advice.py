@@ -28,13 +28,13 @@ class RerunAdvice(NamedTuple):
 
     Attributes:
         may_have_run: see `forms.caution.Doubt`.
-        needs_choice: an edit changed the work, so no script may be given `action`. That runs the old definition, and
-            its caution has the command for the new one.
+        choice: a note with the command for each definition, if an edit changed the work. No script may then be given
+            `action`. That runs the old definition, and its caution has the command for the new one.
     """
 
     action: ActionForm
     may_have_run: bool
-    needs_choice: bool = False
+    choice: str | None = None
 
 
 def rerun_action(db: sqlite3.Connection, run: Run, version: int) -> RerunAdvice:
@@ -51,10 +51,14 @@ def rerun_action(db: sqlite3.Connection, run: Run, version: int) -> RerunAdvice:
     edit = f"{EDITED_SINCE} ({', '.join(keys)})"
     refusal = check_rerun(commit, Rerun(UNSENT, run.run_id, succeeded=False, despite=None, current=True))
     if refusal is not None and refusal.reason == "incompatible_definition":
-        choice = f"{edit}, but this run can only repeat the old definition."
+        edit += ", but this run can only repeat the old definition."
     else:
-        choice = f"{edit}; check which definition is right for this work. To run the new one: `{with_current.command}`."
-    return RerunAdvice(replace(action, caution=f"{caution or ''} {choice}".lstrip()), may_have_run, needs_choice=True)
+        edit += f"; check which definition is right for this work. To run the new one: `{with_current.command}`."
+    action = replace(action, caution=f"{caution or ''} {edit}".lstrip())
+    choice = f"{action.advise('To run the old definition')}."
+    # Clients introduce an action with "if it was not done", which does not say which definition it runs.
+    labelled = replace(action, caution=f"{action.caution} The next command runs the old one.")
+    return RerunAdvice(labelled, may_have_run, choice)
 
 
 def _edited_keys(db: sqlite3.Connection, run: Run, schedule: Schedule) -> list[str]:

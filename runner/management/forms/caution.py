@@ -15,7 +15,7 @@ from typing import Final, Literal, NamedTuple, TypeAlias
 
 from msgspec import Struct
 
-from fencepost.models.wording import format_duration
+from fencepost.models.wording import abbreviate, format_duration
 from fencepost.runner.checkpoint.records import Attempt, AttemptState, Run, RunState
 from fencepost.runner.checkpoint.states.attempt_commands import EXIT
 from fencepost.runner.checkpoint.states.repeats import asked_by_undeclared_list, gave_up
@@ -105,25 +105,38 @@ class Doubt(NamedTuple):
 
 
 def decide(evidence: Evidence) -> Doubt:
-    """Return the most serious reason to check the work's effects before running it, and any to check its definition."""
+    """Return a sentence for each thing to check, because a person who rules out one will run the command."""
     own = _decide_own_work(evidence)
     of_dependant = next(_dependant_cautions(evidence), None)
-    # A person who finds that the work was not done must still learn of an edit.
-    cautions = (own.caution or of_dependant, next(_edit_cautions(evidence), None))
-    return Doubt(" ".join(filter(None, cautions)) or None, own.may_have_run or of_dependant is not None)
+    cautions = (own.caution, of_dependant, _describe_edits(evidence))
+    return Doubt(_join(*cautions), own.may_have_run or of_dependant is not None)
 
 
 def _decide_own_work(evidence: Evidence) -> Doubt:
-    if (other_run := next(_other_run_cautions(evidence), None)) is not None:
-        return Doubt(other_run, may_have_run=True)
+    attempts = _decide_attempts(evidence)
+    if (other_runs := _describe_other_runs(evidence)) is not None:
+        return Doubt(_join(other_runs, attempts.caution), may_have_run=True)
+    if evidence.may_stand_in:
+        return Doubt(attempts.caution or _STANDS_IN, attempts.may_have_run)
+    return attempts
+
+
+def _decide_attempts(evidence: Evidence) -> Doubt:
     if evidence.may_be_delivered:
         return Doubt("It may have been delivered; a redelivery has the same idempotency key.", may_have_run=True)
     cut_off = [attempt for attempt in evidence.effects if _was_cut_off(attempt) or _asked_in_doubt(attempt)]
     if evidence.effects and not evidence.is_idempotent:
         return Doubt(_describe_attempt((cut_off or evidence.effects)[-1]), may_have_run=bool(cut_off))
-    if evidence.may_stand_in:
-        return Doubt(_STANDS_IN, may_have_run=bool(cut_off))
     return Doubt(None, may_have_run=bool(cut_off))
+
+
+def _describe_other_runs(evidence: Evidence) -> str | None:
+    caution = next(_other_run_cautions(evidence), None)
+    # The effects so far cannot rule this one out, because the run that takes its place may be still to come.
+    if evidence.max_runs is not None:
+        limit = f"The schedule has max_runs = {evidence.max_runs}; another run may take the place of this work."
+        return _join(caution, limit)
+    return caution
 
 
 def _other_run_cautions(evidence: Evidence) -> Iterator[str]:
@@ -141,8 +154,6 @@ def _other_run_cautions(evidence: Evidence) -> Iterator[str]:
     if evidence.removed_ms is not None:
         removal = f"The schedule was removed at {_format_time(evidence.removed_ms)}"
         yield f"{removal}; another schedule may have done this work before it was applied again."
-    if evidence.max_runs is not None:
-        yield f"The schedule has max_runs = {evidence.max_runs}; another run may take the place of this work."
     if evidence.is_pruned:
         yield "The schedule's history of that time has been pruned; a manual run may have done this work."
 
@@ -155,25 +166,39 @@ def _describe_rival(rival: Rival) -> str:
 
 
 def _dependant_cautions(evidence: Evidence) -> Iterator[str]:
-    for name, dependant in evidence.dependants.items():
-        rival = dependant.rival
+    if in_doubt := [name for name, each in evidence.dependants.items() if _describe_other_runs(each)]:
+        name, *others = in_doubt
+        rival = evidence.dependants[name].rival
         if rival is not None and rival.run is not None:
-            yield f"Its success starts {name}, whose {rival.kind} run {_describe_result(rival.run)}."
-        elif any(_other_run_cautions(dependant)):
-            yield f"Its success starts {name}, whose work another run may have done."
+            first = f"Its success starts {name}, whose {rival.kind} run {_describe_result(rival.run)}."
+        else:
+            first = f"Its success starts {name}, whose work another run may have done."
+        yield f"{first} Other runs may also have done the work of {abbreviate(others)}." if others else first
     if evidence.has_more_dependants:
         yield "Its success starts its dependants, whose work a manual run may have done."
 
 
-def _edit_cautions(evidence: Evidence) -> Iterator[str]:
-    subjects = {"The schedule": evidence}
-    subjects |= {f"Its dependant {name}": dependant for name, dependant in evidence.dependants.items()}
+def _describe_edits(evidence: Evidence) -> str | None:
+    cautions = [_describe_edit("The schedule", evidence)]
+    if edited := [name for name, each in evidence.dependants.items() if _describe_edit(name, each)]:
+        name, *others = edited
+        cautions.append(_describe_edit(f"Its dependant {name}", evidence.dependants[name]))
+        if others:
+            cautions.append(f"Also check the definition of {abbreviate(others)}.")
+    return _join(*cautions)
+
+
+def _describe_edit(subject: str, work: Evidence) -> str | None:
     check = "check that its current definition is right for this work"
-    for subject, each in subjects.items():
-        if each.edits.keys:
-            yield f"{subject} has been edited since ({', '.join(each.edits.keys)}); {check}."
-        elif each.edits.is_incomplete:
-            yield f"{subject} may have been edited since; {check}."
+    if work.edits.keys:
+        return f"{subject} has been edited since ({', '.join(work.edits.keys)}); {check}."
+    if work.edits.is_incomplete:
+        return f"{subject} may have been edited since; {check}."
+    return None
+
+
+def _join(*sentences: str | None) -> str | None:
+    return " ".join(filter(None, sentences)) or None
 
 
 def _describe_result(run: Run) -> str:

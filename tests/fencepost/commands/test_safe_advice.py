@@ -213,7 +213,8 @@ async def test_a_trigger_that_makes_up_for_the_day(settings, is_missed):
     site.skip(six(0), six(0)) if is_missed else site.fail(site.due(six(0)))
     assert "outstanding work (1 in all), which a manual run does not settle" in (await bank.trigger()).out
     found = await advice(site)
-    assert found.caution == "A manual run succeeded at 2026-01-01T07:00:00Z; it may have done this work."
+    own = "" if is_missed or settings else " It ran and failed; it may have had effects before that."
+    assert found.caution == f"A manual run succeeded at 2026-01-01T07:00:00Z; it may have done this work.{own}"
     assert found.may_have_run
     if is_missed:
         assert "a manual run succeeded" in (await site.cli("why demo/payout")).out
