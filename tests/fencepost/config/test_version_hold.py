@@ -1,9 +1,13 @@
 """The values of FENCEPOST_HOLD_CLUSTER_VERSION."""
 
+import re
+import subprocess
+
 import pytest
 
 from fencepost.config.version_hold import read_held_version
 from fencepost.errors import InputError
+from tests.support.processes import ROOT
 
 VARIABLE = "FENCEPOST_HOLD_CLUSTER_VERSION"
 
@@ -19,3 +23,13 @@ def test_a_supported_version_holds_and_an_empty_value_does_not(text, held):
 def test_any_other_value_is_refused_with_the_fix(text):
     with pytest.raises(InputError, match=f"{VARIABLE}=.* from 1 to 8: use the one that `fencepost status` shows"):
         read_held_version({VARIABLE: text}, 8)
+
+
+@pytest.mark.parametrize("name", [VARIABLE, f"export {VARIABLE}", f"#{VARIABLE}", "FENCEPOST_HOLD_VERSION"])
+def test_the_guide_finds_a_mistyped_hold_before_the_installation(name):
+    before_installation = (ROOT / "docs/operate/upgrade.md").read_text().partition("apt-get install")[0]
+    line = re.search(r"# echo (.*) >> /etc/default/fencepost", before_installation)[1]
+    check = re.search(r"\$ (grep .*) /etc/default/fencepost", before_installation)[1]
+    written = line.replace(VARIABLE, name)
+    done = subprocess.run(check.split(), input=written, capture_output=True, text=True, check=False)
+    assert done.stdout.splitlines() == ([line] if name == VARIABLE else [])
