@@ -17,6 +17,8 @@ from fencepost.models.wording import abbreviate
 from fencepost.worker.protocol.kinds import TARGET_KINDS
 from fencepost.worker.protocol.worker_pod import WorkerPod
 
+UNKNOWN_PAGE: Final = 200
+"""A restore can leave thousands of attempts, and the owner does nothing else while it builds a page of them."""
 _RUN_ELSEWHERE: Final = frozenset(kind for kind, row in TARGET_KINDS.items() if row.runs_elsewhere)
 
 

@@ -14,11 +14,11 @@ from typing import Final
 from fencepost.cli import restored_text
 from fencepost.cli.restore_wait import send_after_reports
 from fencepost.cli.selection import PROGRESS_INTERVAL_MS, warn_of_refusals
-from fencepost.cli.shell import PAGE, Shell
+from fencepost.cli.shell import Shell
 from fencepost.client import api
 from fencepost.client.bulk import BulkResult
 from fencepost.client.formatting import cell, plural
-from fencepost.client.lost_hosts import attested_rows
+from fencepost.client.lost_hosts import UNKNOWN_PAGE, attested_rows
 from fencepost.client.queued_runs import preview_queues
 from fencepost.client.records import printed_name
 from fencepost.conditions import health
@@ -46,7 +46,7 @@ def attest_restored(arguments: Namespace, shell: Shell) -> Exit:
         raise Failure("this cluster has not been restored from a backup; see `fencepost unknown`")
     token = arguments.as_of or _token(details)
     mark = _check_token(token, details)
-    restored = [row for row in shell.client.read_all(api.unknown(limit=PAGE)).value if row.restored]
+    restored = [row for row in shell.client.read_all(api.unknown(limit=UNKNOWN_PAGE)).value if row.restored]
     running = set(details.running)
     stopped = [row for row in restored if row.run_id not in running]
     covered = [row for row in stopped if row.row_revision <= mark.revision]

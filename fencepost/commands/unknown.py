@@ -6,8 +6,9 @@ from functools import partial
 
 from fencepost.cli import run_text
 from fencepost.cli.parser import Commands, text_argument
-from fencepost.cli.shell import PAGE, Shell, add_read
+from fencepost.cli.shell import Shell, add_read
 from fencepost.client import api
+from fencepost.client.lost_hosts import UNKNOWN_PAGE
 from fencepost.conditions.health import RESTORE_WARNING
 from fencepost.errors import Exit, Failure
 
@@ -26,7 +27,9 @@ def register(commands: Commands) -> None:
 
 def _list_unknown(arguments: Namespace, shell: Shell) -> Exit:
     """Print all unresolved attempts; if there are none but the cluster was restored, print a warning."""
-    call = api.unknown(worker=arguments.worker, incarnation=arguments.incarnation, host=arguments.host, limit=PAGE)
+    call = api.unknown(
+        worker=arguments.worker, incarnation=arguments.incarnation, host=arguments.host, limit=UNKNOWN_PAGE
+    )
     result = shell.client.read_all(call)
     status = None
     if not arguments.json and sum(row.reason == "cannot_tell" for row in result.value) > 1:

@@ -26,8 +26,12 @@ _IS_REPEATABLE: Final = (
     "runs.idempotent IS 1 AND NOT runs.cancelled"
     f" AND (SELECT deleted_ms IS NULL AND NOT ({SPEC_NOT_IDEMPOTENT}) FROM schedules WHERE schedule_id = runs.schedule_id)"
 )
-# Most restored runs have only a placeholder that no worker has reported on, so their attempts need not be loaded.
-_MAY_HAVE_RESULT: Final = f"lost_result IS NOT NULL OR EXISTS ({_HAS_ATTEMPT} AND (worker != '' OR evidence != ''))"
+# Most restored runs have only failures and a placeholder whose one line of evidence is its attestation. Loading their
+# attempts would make every status ten times slower.
+_MAY_HAVE_RESULT: Final = (
+    f"lost_result IS NOT NULL OR EXISTS ({_HAS_ATTEMPT} AND attempts.state != 'Failed'"
+    " AND (worker != '' OR result IS NOT NULL OR instr(evidence, char(10))))"
+)
 _ATTESTED: Final = f"SELECT run_id, namespace, schedule, {_IS_REPEATABLE}, {_MAY_HAVE_RESULT}"
 _LISTED: Final = "(SELECT value FROM json_each(:listed))"
 _ALL_ATTESTED: Final = (

@@ -38,6 +38,7 @@ def summarize(db: sqlite3.Connection, principal: Principal, now_ms: int, version
 def details(db: sqlite3.Connection, *, principal: Principal, commit: Commit, fleet: Fleet) -> RestoredDetails:
     summary = summarize(db, principal, commit.now_ms, commit.version)
     undecided = (run for run in restored.attested(db, principal.namespaces) if not run.is_rerunnable)
+    listed = min(summary.undecided, MAX_UNDECIDED)
     must_wait = summary.unattested > 0 and fleet.polls_due_in_s > 0
     head = queries.head(db)
     return RestoredDetails(
@@ -45,7 +46,7 @@ def details(db: sqlite3.Connection, *, principal: Principal, commit: Commit, fle
         generation=head.generation,
         revision=head.revision,
         running=restored.running(db, principal.namespaces, fleet.running_run_ids()),
-        undecided=[UndecidedRun(run.run_id, run.namespace, run.schedule) for run in islice(undecided, MAX_UNDECIDED)],
+        undecided=[UndecidedRun(run.run_id, run.namespace, run.schedule) for run in islice(undecided, listed)],
         retry_after_s=restore_wait.retry_after_s(fleet) if must_wait else None,
     )
 

@@ -266,7 +266,7 @@ def test_unknown_lists_the_worker_time_and_reason(tmp_path: Path, capsys: pytest
         assert "its worker was out of contact" in out
         assert main(["unknown", "--json", "--config", config]) == 0
         assert json.loads(capsys.readouterr().out) == LISTED
-    assert voter.requests[0].line == "GET /v1/unknown?worker=w1&limit=1000 HTTP/1.1"
+    assert voter.requests[0].line == "GET /v1/unknown?worker=w1&limit=200 HTTP/1.1"
 
 
 @pytest.mark.parametrize(

@@ -153,6 +153,13 @@ async def test_the_resolution_of_a_restored_range_says_how_much_it_covers():
     assert "covers all 3 occurrences" in (await site.cli("runs --outstanding")).out
 
 
+async def test_a_success_that_is_reported_for_a_placeholder_needs_a_decision():
+    site, (reported, _) = await restored_jobs(2)
+    site.finish(reported, succeeded=True)
+    await attest_all(site)
+    assert await counted(site) == {"rerunnable": 1, "undecided": 1}
+
+
 async def test_a_cancelled_rerun_is_not_selected_again():
     site, (run_id,) = await restored_jobs(1)
     await site.cli(rerun_in(await attest_all(site)))

@@ -115,6 +115,8 @@ def with_charges(plan):
     for action in (Action(0, "read_advice"), Action(0, "paste_kept", (1,))):
         actions.insert(random.randint(last_of_state + 1, len(actions)), action)
     ending = Action(0, "paste_kept", (2,)), Action(0, _PASTE[0], _PASTE[1:])
+    if Action(0, "operator", ("restore",)) in actions:
+        ending += tuple(Action(0, "operator", (name,)) for name in ("attest --restored", "rerun --restored"))
     return replace(plan, bank=True, actions=(*actions, *ending))
 
 
