@@ -2,7 +2,12 @@
 
 from collections.abc import Callable
 
-from fencepost.runner.checkpoint.states.attempt_commands import NOT_CONSUMED, NOT_STARTED, PROVED_STOPPED
+from fencepost.runner.checkpoint.states.attempt_commands import (
+    NOT_CONSUMED,
+    NOT_STARTED,
+    PROCESS_EXITED,
+    PROVED_STOPPED,
+)
 from fencepost.runner.checkpoint.states.new_attempt import RESTORED
 from tests.explore.search.bounds import Bounds
 
@@ -14,6 +19,7 @@ KEPT |= {"backoff_ms", "max_backoff_ms"}
 CLOCK = {*CLOSING, "now_ms", "not_before_ms", "from_ms", "to_ms"}
 TOKENS = {"token", "token_counter"}
 SIGNIFICANT_REASONS = {
+    PROCESS_EXITED,
     PROVED_STOPPED,
     NOT_CONSUMED,
     NOT_STARTED,
