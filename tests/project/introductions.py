@@ -1,4 +1,4 @@
-"""The written text at the top of each generated page, by path in docs/. It counts toward the manual's word limit."""
+"""The written text at the top of each generated page, by path in docs/."""
 
 INTRODUCTIONS = {
     "internals/state-machines.md": """\

@@ -1,0 +1,163 @@
+"""A Django project under gunicorn, on a Debian host that is set up by "Run an application on one server"."""
+
+import io
+import re
+import tarfile
+from importlib.util import find_spec
+from pathlib import Path
+
+from tests.support import production
+from tests.support.production import commands, example
+from tests.support.shop_service import EFFECTS, UNIT, wait_until
+
+PAGE = "jobs/one-server.md"
+
+MANAGE = """
+import sys
+from django.core.management import execute_from_command_line
+
+execute_from_command_line(sys.argv)
+"""
+SETTINGS = """
+SECRET_KEY = "test"
+ALLOWED_HOSTS = ["*"]
+ROOT_URLCONF = "shop.web"
+INSTALLED_APPS = ["shop", "fencepost.django"]
+DATABASES = {"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": ":memory:"}}
+"""
+MAIL = f"""
+import logging, os, time
+
+RELEASE = "old"
+
+def mail_receipt(order_id):
+    with open("{EFFECTS}/mailed", "a") as file:
+        file.write(f"{{order_id}}\\n")
+    logging.getLogger("shop").warning("the %s release mailed %d.", RELEASE, order_id)
+    while os.path.exists(f"{EFFECTS}/hold-{{order_id}}"):
+        time.sleep(0.1)
+"""
+WEB = """
+from django.core.wsgi import get_wsgi_application
+from django.db import transaction
+from django.http import HttpResponse
+from django.urls import path
+
+import fencepost
+from shop.jobs import enqueue, get_client
+from shop.tasks import send_receipt
+
+def order(request, number):
+    try:
+        with transaction.atomic():
+            enqueue(fencepost.call(send_receipt, number), id=request.GET.get("id"))
+            transaction.set_rollback("rollback" in request.GET)
+    except (fencepost.NotDone, fencepost.OutcomeUnknown) as error:
+        return HttpResponse(type(error).__name__)
+    return HttpResponse("ok")
+
+def states(request):
+    return HttpResponse(" ".join(sorted({job.state for job in get_client().jobs(namespace="shop")})))
+
+def state(request, job_id):
+    return HttpResponse(get_client().job(job_id, namespace="shop").status().state)
+
+urlpatterns = [path("order/<int:number>", order), path("states", states), path("state/<job_id>", state)]
+application = get_wsgi_application()
+states(None)  # with --preload, each gunicorn worker inherits this client and its open connection
+"""
+# The socket holds new connections while gunicorn restarts.
+WEB_SOCKET = "[Socket]\nListenStream=127.0.0.1:8000\n"
+WEB_SERVICE = """
+[Service]
+Type=notify
+User=shop
+WorkingDirectory=/srv/shop
+EnvironmentFile=/etc/shop.env
+ExecStart=/srv/shop/venv/bin/python -m gunicorn --preload --workers 2 shop.web
+KillMode=mixed
+"""
+CHAT = """
+from http.server import BaseHTTPRequestHandler
+from socketserver import TCPServer
+
+class Handler(BaseHTTPRequestHandler):
+    def do_POST(self):
+        with open("/root/chat", "ab") as file:
+            file.write(self.rfile.read(int(self.headers["Content-Length"])))
+        self.send_response(200)
+        self.end_headers()
+
+TCPServer(("127.0.0.1", 8001), Handler).serve_forever()
+"""
+# The host reaches no package index, so its virtual environment borrows the package's libraries.
+CREATE_APPLICATION = f"""
+set -e
+adduser --system --group --home /srv/shop shop
+install -d -m 1777 {EFFECTS}
+printf DJANGO_SETTINGS_MODULE=shop.settings | install -m 600 /dev/stdin /etc/shop.env
+python3 -m venv --without-pip /srv/shop/venv
+cd /srv/shop/venv
+libraries=$(echo lib/python3*/site-packages)
+tar --extract --file /root/libraries.tar --directory $libraries
+echo /usr/lib/fencepost/$libraries > $libraries/fencepost.pth
+chown -R shop /srv/shop
+systemctl start shop-web.socket
+systemd-run python3 /root/chat.py
+"""
+ALLOW_CHAT = """
+sed -i '1i networks = ["127.0.0.1/32"]' /etc/fencepost-worker/worker.toml && systemctl restart fencepost-worker
+"""
+
+
+def worker_unit():
+    unit = example(production.PAGE, UNIT)
+    for line in example(PAGE, UNIT).splitlines()[1:]:
+        unit, count = re.subn(rf"(?m)^{line.partition('=')[0]}=.*$", line, unit)
+        assert count == 1, line
+    return unit
+
+
+def libraries():
+    archive = io.BytesIO()
+    with tarfile.open(fileobj=archive, mode="w") as tar:
+        for name in ("django", "asgiref", "sqlparse", "gunicorn", "packaging"):
+            tar.add(Path(find_spec(name).origin).parent, name)
+    return archive.getvalue()
+
+
+def prepare_files(host, package):
+    """Create what the guide assumes, and the files of its first two steps."""
+    project = {"manage.py": MANAGE, "shop/settings.py": SETTINGS, "shop/mail.py": MAIL, "shop/web.py": WEB}
+    project |= {name: example(PAGE, name) for name in ("shop/tasks.py", "shop/jobs.py")}
+    units = {UNIT: worker_unit(), "shop-web.socket": WEB_SOCKET, "shop-web.service": WEB_SERVICE}
+    units |= {name: example(PAGE, name) for name in ("shop-backup.service", "shop-backup.timer")}
+    alerts = example(production.HOSTS, "alerts.toml")
+    home = {"alerts.toml": alerts, "slack-url": "http://127.0.0.1:8001/hook\n", "chat.py": CHAT}
+    for folder, files in {"/srv/shop": project, "/etc/systemd/system": units, "/root": home}.items():
+        for name, text in files.items():
+            host.put("upload", text.encode())
+            host.run(f"install -D -m 644 upload {folder}/{name}")
+    host.put(package.name, package.read_bytes())
+    host.put("libraries.tar", libraries())
+    host.run(CREATE_APPLICATION)
+
+
+def follow(host, heading):
+    for line in commands(PAGE, heading):
+        if "notify test" in line:  # unlike Slack, the test's chat server has a private address
+            host.run(ALLOW_CHAT)
+        host.run(f"set -o pipefail; {line}")
+
+
+def request(host, path):
+    """Return the body of the application's response."""
+    script = rf"exec 3<>/dev/tcp/127.0.0.1/8000; printf 'GET /{path} HTTP/1.0\r\n\r\n' >&3; cat <&3"
+    return host.run(script).stdout.partition("\n\n")[2]
+
+
+def start_held_order(host, number):
+    """Submit the job `held-NUMBER`, and wait until it runs. It finishes once its file `hold-NUMBER` is removed."""
+    host.run(f"touch {EFFECTS}/hold-{number}")
+    assert request(host, f"order/{number}?id=held-{number}") == "ok"
+    wait_until(host, f"grep -qsx {number} {EFFECTS}/mailed")
