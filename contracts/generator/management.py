@@ -128,6 +128,9 @@ REFUSED: Final = {
     "after": {"description": "Earliest time of an attestation.", "type": "string"},
     "heard": {"description": "The last report that the work is running.", "type": "string"},
     "change": {"description": "What made a command `outdated`, such as `restore`.", "type": "string"},
+    "changed_schedule": {"description": "The schedule in which that change happened.", "type": "string"},
+    "from": {"description": "The start of an `outdated` backfill's range.", "type": "string"},
+    "to": {"description": "The end of that range.", "type": "string"},
     "retry_at": {
         "description": "When the retry is due for which a run waits, if a rerun is refused.",
         "type": "string",

@@ -556,6 +556,32 @@ async def attested_charges() -> Rig:
     return at
 
 
+async def recovering_schedule() -> Rig:
+    """List a schedule whose lost run awaits its retry."""
+    site = await site_with(schedule(idempotent=True, retry={"attempts": 2}))
+    run_id = site.launch(site.due(1))
+    site.live.commit(LoseOp(run_id, 1, "worker_out_of_contact"))
+    site.clock.now_ms += 120_000
+    row = {"run_id": run_id, "attempt": 1, "row_revision": queries.attempts(site.db, run_id)[0].revision}
+    async with serving(site.voter) as at:
+        await at.ask(200, "POST /v1/attest", STATEMENT | row, key=site.key())
+        await at.ask(200, "GET /v1/schedules")
+    return at
+
+
+async def resolved_instalment() -> Rig:
+    """Resolve a skip that `max_runs` does not count, which outdates the backfill that was offered for it."""
+    site = await site_with(schedule(max_runs=3))
+    site.skip(1, 1)
+    span = {"namespace": "demo", "name": schedule()["name"], "from": site.at(1), "to": site.at(1)}
+    backfill = span | {"include_skipped": True}
+    async with serving(site.voter) as at:
+        offer = await at.ask(200, "POST /v1/backfill", backfill | {"dry_run": True}, key=site.key())
+        await at.ask(200, "POST /v1/resolve/range?because=paid", span | {"outcome": "done"}, key=site.key())
+        await at.ask(409, "POST /v1/backfill", backfill | {"mark": offer["mark"]}, key=site.key())
+    return at
+
+
 async def resolved_webhooks(site: ScheduleDriver) -> None:
     """Miss the webhooks of hours 4 and 5, and resolve the first."""
     name = {"namespace": "demo", "name": "hook"}
@@ -612,6 +638,7 @@ async def test_every_status_of_every_path_matches_the_document(monkeypatch: pyte
     at.members |= (await cautions()).members | (await outdated_rerun()).members
     at.members |= (await wait_after_restore()).members | (await attested_charges()).members
     at.members |= (await stopped_payouts()).members
+    at.members |= (await recovering_schedule()).members | (await resolved_instalment()).members
     at.members |= (await required_work()).members | (await refused_reruns()).members
     for rig in (await resolutions(), await waiting_retry()):
         at.members, seen = at.members | rig.members, seen | rig.seen
