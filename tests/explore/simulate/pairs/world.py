@@ -140,9 +140,18 @@ async def list_runs(cluster):
 
 
 async def read_history(cluster, *, is_clock_wrong):
-    rows = [*await _list_history(cluster), *await _list_history(cluster, WEBHOOK_NAMESPACE)]
-    outstanding = await cluster.list_runs(outstanding="true", limit="1000")
-    return History(rows, await _get(cluster, "/v1/jobs"), outstanding, is_clock_wrong=is_clock_wrong)
+    """Read lists that show one state. A commit between two of them could replace a skip with a run in only one."""
+    while True:
+        revision = _revision(cluster)
+        rows = [*await _list_history(cluster), *await _list_history(cluster, WEBHOOK_NAMESPACE)]
+        outstanding = await cluster.list_runs(outstanding="true", limit="1000")
+        jobs = await _get(cluster, "/v1/jobs")
+        if _revision(cluster) == revision:
+            return History(rows, jobs, outstanding, is_clock_wrong=is_clock_wrong)
+
+
+def _revision(cluster):
+    return cluster.log.db.execute("SELECT revision FROM head").fetchone()[0]
 
 
 async def list_schedules(cluster):
