@@ -7,9 +7,10 @@ An attested attempt leaves that set and no other joins it, so the same token res
 import hashlib
 from argparse import Namespace
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from contextlib import suppress
 from functools import partial
-from typing import Final
+from typing import Final, TypeVar
 
 from fencepost.cli import restored_text
 from fencepost.cli.restore_wait import send_after_reports
@@ -30,6 +31,8 @@ from fencepost.models.marks import OUTDATED, Mark, is_mark
 from fencepost.models.restored import ATTEST_RESTORED, AttestRestoredBody, RestoredDetails
 from fencepost.models.runs import UnknownForm
 from fencepost.models.wording import abbreviate
+
+T = TypeVar("T")
 
 MAX_GROUPS: Final = 20
 _SCOPE: Final = "on every worker host, and in every pod and remote job"
@@ -141,7 +144,7 @@ def _send_batches(
         body = AttestRestoredBody(mark.generation, arguments.attester, arguments.statement, arguments.evidence, batch)
         send = partial(shell.client.change, ATTEST_RESTORED.call(body), result.key, arguments.because)
         try:
-            result.add(send_after_reports(shell, send).value.results)  # a new owner waits for its workers again
+            result.add(_send_across_failover(shell, send).value.results)
         except (Uncertain, KeyboardInterrupt) as error:
             reason = f"stopped after {progress}, and the next batch is unconfirmed: {str(error) or 'interrupted'}"
             is_final = isinstance(error, Uncertain) and error.is_final
@@ -152,6 +155,16 @@ def _send_batches(
             shell.warn(f"stopped after {progress}: {error}")
             break
     return result
+
+
+def _send_across_failover(shell: Shell, send: Callable[[], T]) -> T:
+    """Send a batch, and once more if it is unconfirmed. A new owner cannot settle it until it has waited for its workers."""
+    try:
+        return send_after_reports(shell, send)
+    except Uncertain:
+        with suppress(Failure):  # a later refusal does not show that the first try had no effect
+            return send_after_reports(shell, send)
+        raise
 
 
 def _print_result(result: BulkResult, left: int, shell: Shell) -> None:

@@ -224,6 +224,20 @@ async def test_the_same_token_resumes_an_interrupted_attestation(monkeypatch):
     assert "2 of 3 runs done" in resumed.err
 
 
+async def test_a_batch_whose_reply_is_lost_is_sent_again():
+    site, _ = await restored_jobs(2)
+    change = incident.Client.change
+
+    def lose_first_reply(*args):
+        result = change(*args)
+        if not result.value.results[0].again:
+            raise Uncertain(site.key(), "the owner changed")
+        return result
+
+    with patch.object(incident.Client, "change", lose_first_reply):
+        assert "attested 2 restored runs" in await attest_all(site)
+
+
 async def test_an_attempt_that_was_lost_after_the_restore_is_not_covered():
     site, _ = await restored_jobs(1)
     later = lose(site, (await site.named("/v1/trigger"))["run_id"])
