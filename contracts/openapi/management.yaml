@@ -9216,6 +9216,7 @@ components:
       - revision
       - running
       - undecided
+      - mark
       - retry_after_s
       properties:
         summary:
@@ -9235,6 +9236,11 @@ components:
           type: array
           items:
             $ref: '#/components/schemas/UndecidedRun'
+        mark:
+          description: for the rerun of one of those; null before cluster version 9.
+          type:
+          - string
+          - 'null'
         retry_after_s:
           description: workers may still report, so attestations are refused for this long; otherwise null.
           type:

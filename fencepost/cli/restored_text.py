@@ -5,6 +5,7 @@ from collections.abc import Sequence
 from fencepost.cli.output import Part, ShellCommand, Table
 from fencepost.client.formatting import cell, plural
 from fencepost.client.records import printed_name
+from fencepost.models.marks import with_mark
 from fencepost.models.restored import LIST_COMMAND, RestoredDetails, UndecidedRun
 from fencepost.models.runs import RunForm
 
@@ -17,20 +18,21 @@ def next_steps(details: RestoredDetails) -> list[Part]:
         runs = plural(summary.rerunnable, "idempotent run")
         page += ["", f"{runs} may never have run. {cell(summary.caution)} If so, as an operator:"]
         page.append(ShellCommand(f"  {cell(summary.command)}"))
-    page += undecided(details.undecided)
+    page += undecided(details.undecided, details.mark)
     if omitted := summary.undecided - len(details.undecided):
         page.append(f"{plural(omitted, 'more run')} omitted; `{LIST_COMMAND}` lists all.")
     return [*page, "", "For required occurrences that were skipped, see `fencepost runs --outstanding`."]
 
 
-def undecided(runs: Sequence[UndecidedRun | RunForm]) -> list[Part]:
+def undecided(runs: Sequence[UndecidedRun | RunForm], mark: str | None) -> list[Part]:
     """List the runs that `rerun --restored` leaves, with the ways to decide one."""
     if not runs:
         return []
     run_id = cell(runs[0].run_id) if len(runs) == 1 else "RUN"
+    rerun = with_mark("fencepost rerun --force", mark)
     return [
         "",
         Table(("NEEDS A DECISION", "RUN"), [(printed_name(run), run.run_id) for run in runs]),
-        "Check each run's effects. Only `fencepost rerun --force` with its ID repeats it. If its work was done:",
+        f"Check each run's effects. To repeat one, add its ID to `{cell(rerun)}`. If its work was done:",
         ShellCommand(f"  fencepost resolve {run_id} --done --because TEXT"),
     ]

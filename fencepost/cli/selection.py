@@ -155,7 +155,7 @@ def run_bulk_action(
         starts = rerun_dependants.describe_starts(result.dependants)
         page = [*_tables(accepted), *starts, f"would {verb} {plural(len(accepted), 'run')}"]
         if options.get("restored"):
-            page += restored_text.undecided([each.run for each in found.unselected if each.run])
+            page += restored_text.undecided([each.run for each in found.unselected if each.run], found.mark or None)
         return shell.show_local(arguments, [each.run or each.job for each in accepted], page)
     batches = bulk.batches(selection, found.matches, timeout_ms, decision)
     is_complete = _send_batches(batches, found, result, arguments, shell)

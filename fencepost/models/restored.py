@@ -55,6 +55,7 @@ class RestoredDetails(Struct, frozen=True, kw_only=True):
         generation: with `revision`, the state that this response describes.
         running: the IDs of the unattested runs that a worker lists, or last reported, as running.
         undecided: the first 100 of those that `summary` counts.
+        mark: for the rerun of one of those; null before cluster version 9.
         retry_after_s: workers may still report, so attestations are refused for this long; otherwise null.
     """
 
@@ -63,6 +64,7 @@ class RestoredDetails(Struct, frozen=True, kw_only=True):
     revision: int
     running: list[str]
     undecided: list[UndecidedRun]
+    mark: str | None
     retry_after_s: int | None
 
 

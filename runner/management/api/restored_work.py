@@ -22,10 +22,9 @@ MAX_UNDECIDED: Final = 100
 
 
 def summarize(db: sqlite3.Connection, principal: Principal, now_ms: int, version: int) -> RestoredForm:
-    head = queries.head(db)
     attested = list(restored.attested(db, principal.namespaces))
     rerunnable = sum(run.is_rerunnable for run in attested)
-    mark = Mark(head.generation, head.revision) if Feature.MARKS.is_in(version) else None
+    mark = _current_mark(db, version)
     return RestoredForm(
         unattested=restored.count_unattested(db, principal.namespaces),
         rerunnable=rerunnable,
@@ -47,6 +46,7 @@ def details(db: sqlite3.Connection, *, principal: Principal, commit: Commit, fle
         revision=head.revision,
         running=restored.running(db, principal.namespaces, fleet.running_run_ids()),
         undecided=[UndecidedRun(run.run_id, run.namespace, run.schedule) for run in islice(undecided, listed)],
+        mark=_current_mark(db, commit.version),
         retry_after_s=restore_wait.retry_after_s(fleet) if must_wait else None,
     )
 
@@ -60,6 +60,11 @@ def without_undecided(db: sqlite3.Connection, page: MatchesForm) -> MatchesForm:
     return replace(page, matches=matches, unselected=[MatchForm(run=run, refusal=NEEDS_DECISION) for run in others])
 
 
+def _current_mark(db: sqlite3.Connection, version: int) -> str | None:
+    head = queries.head(db)
+    return str(Mark(head.generation, head.revision)) if Feature.MARKS.is_in(version) else None
+
+
 def _caution(backup_at: str | None, now_ms: int) -> str:
     if backup_at is None:
         age = "The backup's age is not recorded; the restore printed its time."
@@ -68,5 +73,5 @@ def _caution(backup_at: str | None, now_ms: int) -> str:
         age = f"The backup of {backup_at} is {format_duration(age_s)} old."
     return (
         f"{age} This work may have run or been cancelled since, and a provider may have forgotten its idempotency keys."
-        " Check that a repeat is still wanted and harmless."
+        " Resolve the runs that were cancelled, and check that a repeat of the others is still wanted and harmless."
     )

@@ -310,6 +310,9 @@ def explain_refusal(reason: str, detail: Mapping[str, Any]) -> Advice:
         if "retry_at" in detail:
             command = f"fencepost rerun {detail['run_id']} --state Pending"
             advice = Advice(f"the run waits for a retry at {detail['retry_at']}", "to retry it now, run {}", command)
+        if reason == "terminal" and detail.get("state") == "Quiesced":  # `rerun --restored` could still launch it
+            command = f"fencepost resolve {detail['run_id']} --not-needed --because TEXT"
+            advice = Advice(advice.summary, "if it is unresolved, keep it out of bulk reruns with {}", command)
         subjects = ", ".join(f"{key} {detail[key]}" for key in _SUBJECTS if key in detail)
     notes = [note.format(detail[key]) for key, note in _NOTES.items() if detail.get(key)]
     if detail.get("violation") in _VIOLATIONS:

@@ -17,6 +17,7 @@ from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.workers.fleet import Fleet
 from fencepost.worker.protocol import Accept
 from tests.support import incident
+from tests.support.billing import guide_command
 from tests.support.management import RECOVERY, TOKENS, decoded
 from tests.support.required import DAY_MS, schedule, site_with
 
@@ -166,6 +167,43 @@ async def test_a_cancelled_rerun_is_not_selected_again():
     await site.post("/v1/cancel", {"run_id": run_id})
     await site.cli("rerun --restored")
     assert not runs_in(site, "Pending")
+
+
+@pytest.mark.parametrize("source", ["attestation", "dry run"])
+async def test_the_advised_rerun_of_a_payment_works_only_once(source):
+    site = await site_with()
+    first, second = [await submit(site, job_id, idempotent=False) for job_id in ("first", "second")]
+    lose_and_restore(site)
+    printed = await attest_all(site)
+    if source == "dry run":
+        printed = (await site.cli("rerun --restored --dry-run")).out
+    (command,) = re.findall(r"`(fencepost rerun --force[^`]*)`", printed)
+    await site.cli(f"{command} {first}")
+    site.fail(first)  # it may have paid, and lost the reply
+    for run_id in (first, second):
+        await site.cli(f"{command} {run_id}")
+    assert runs_in(site, "Pending") == {second}
+
+
+async def test_a_cancellation_after_the_attestation_says_how_to_withdraw_the_run():
+    site, (unwanted, other) = await restored_jobs(2)
+    printed = await attest_all(site)
+    refused = await site.cli(f"cancel {unwanted}")
+    (resolve,) = re.findall(r"`(fencepost resolve [^`]*)`", refused.err)
+    await site.cli(resolve.replace("TEXT", "cancelled"))
+    await site.cli(rerun_in(printed))
+    assert (refused.code, runs_in(site, "Pending")) == (Exit.REFUSED, {other})
+
+
+async def test_the_billing_guide_reruns_no_cancelled_card_payment():
+    site = await site_with()
+    card = {"namespace": "billing", "call": {"task": "billing.pay-by-card"}}
+    wanted, cancelled = [await submit(site, job_id, **card) for job_id in ("wanted", "cancelled")]
+    lose_and_restore(site)
+    await site.post("/v1/cancel", {"run_id": cancelled})
+    await attest_all(site)
+    await site.cli(guide_command("--namespace billing"))
+    assert runs_in(site, "Pending") == {wanted}
 
 
 async def test_status_offers_the_rerun_until_the_runs_are_pruned():
