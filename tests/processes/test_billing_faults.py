@@ -191,6 +191,7 @@ class Business:
 
     def settle(self, job, verb):
         line = re.sub(r"customer-\S+", job["id"], guide_command(f"fencepost {verb} billing/"))
+        line = line.replace("$MARK", self.cluster.json("show", job["run_id"])["mark"])
         done = self.cluster.cli(*shlex.split(line)[1:])
         assert done.returncode == 0, done.stderr
         self.steps[verb] += 1

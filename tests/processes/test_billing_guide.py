@@ -55,6 +55,7 @@ def test_the_walkthrough(tmp_path):
         assert statement() == [("charge", customer) for customer in range(1, 8)]
         assert (project.folder / re.search(r"--config (\S+)", guide_command("attest"))[1]).exists()
 
+        project.env["MARK"] = re.search(r"--as-of\s+(\w+)", run("job show"))[1]
         for step in ("resolve", "rerun billing/", "confirm_unpaid", "/refunds/"):
             run(step)
         declined = "customer-9 declined\ncustomer-10 declined\n"
