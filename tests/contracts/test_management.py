@@ -111,7 +111,8 @@ def test_documented_parameter_limits_are_enforced() -> None:
         for name, each in stated.items():
             for value, is_right in values(each["schema"]).items():
                 looked.add(name)
-                error = refusal(method, path, needed | {name: value})
+                companions = {"action": "rerun"} if name == "restored" else {}  # no other action has that filter
+                error = refusal(method, path, needed | companions | {name: value})
                 assert (error is None) == is_right, (path, name, value, error)
     assert {"limit", "state", "schedule", "explain", "stream", "offset", "n"} <= looked
 

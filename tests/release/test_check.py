@@ -206,7 +206,7 @@ def job_of(workflow):
 def test_each_part_is_in_either_the_release_check_or_the_scheduled_search():
     checked = dry_run("make release-check").partition("tests.release.check")[2].split()
     searched = job_of("search.yml")["strategy"]["matrix"]["part"]
-    assert searched == ["storms", "seeds", "pairs", "newest"]
+    assert searched == ["storms", "seeds", "pairs", "soak", "newest"]
     assert sorted(checked + searched) == sorted([*EXTENDED, "python", "lowest", "newest"])
 
 
