@@ -349,7 +349,7 @@ class CardTests(EitherProvider, BillingTestCase):
 
     def test_the_migration_keeps_the_key_and_restores_the_doubt(self):
         provider.send(self.charge, idempotency_key=self.reference)
-        Payment.objects.update(sent_at=self.cluster.now)
+        Payment.objects.update(sent_at=self.charge.opened_at)  # which is real time, and may be after `cluster.now`
         payments.add_refund(self.charge)
         self.migrate_again()
         self.check(["charge"], ["sent", "waiting"])
