@@ -119,7 +119,18 @@ class AsyncClient(BaseClient[SessionPool]):
         See `Client.submit`.
         """
         options = JobOptions(
-            namespace, id, delay, at, deadline, retry, pool, retention, key, required, idempotent, required_within
+            namespace=namespace,
+            id=id,
+            delay=delay,
+            at=at,
+            deadline=deadline,
+            retry=retry,
+            pool=pool,
+            retention=retention,
+            key=key,
+            required=required,
+            idempotent=idempotent,
+            required_within=required_within,
         )
         steps = self._operations.submit(
             task, options, args=args, run_timeout=run_timeout, retry_on=retry_on, on_unknown=on_unknown
@@ -150,7 +161,18 @@ class AsyncClient(BaseClient[SessionPool]):
         See `Client.submit_many`.
         """
         options = JobOptions(
-            namespace, "", delay, at, deadline, retry, pool, retention, key, required, idempotent, required_within
+            namespace=namespace,
+            id="",
+            delay=delay,
+            at=at,
+            deadline=deadline,
+            retry=retry,
+            pool=pool,
+            retention=retention,
+            key=key,
+            required=required,
+            idempotent=idempotent,
+            required_within=required_within,
         )
         steps = self._operations.submit_many(jobs, options, CallOptions(run_timeout, retry_on, on_unknown))
         return self._all_submitted(await self._run(steps))
@@ -178,7 +200,17 @@ class AsyncClient(BaseClient[SessionPool]):
         See `Client.submit_webhook`.
         """
         options = JobOptions(
-            namespace, id, delay, at, deadline, retry, pool, retention, key, required, None, required_within
+            namespace=namespace,
+            id=id,
+            delay=delay,
+            at=at,
+            deadline=deadline,
+            retry=retry,
+            pool=pool,
+            retention=retention,
+            key=key,
+            required=required,
+            required_within=required_within,
         )
         return self._submitted(
             await self._run(self._operations.submit_webhook(endpoint, options, body=body, method=method))

@@ -152,7 +152,18 @@ class Client(BaseClient[ConnectionPool]):
             job = client.submit(fencepost.call(charge, order=42), namespace="shop", id="customer-7/order-42", delay=60)
         """
         options = JobOptions(
-            namespace, id, delay, at, deadline, retry, pool, retention, key, required, idempotent, required_within
+            namespace=namespace,
+            id=id,
+            delay=delay,
+            at=at,
+            deadline=deadline,
+            retry=retry,
+            pool=pool,
+            retention=retention,
+            key=key,
+            required=required,
+            idempotent=idempotent,
+            required_within=required_within,
         )
         steps = self._operations.submit(
             task, options, args=args, run_timeout=run_timeout, retry_on=retry_on, on_unknown=on_unknown
@@ -194,7 +205,18 @@ class Client(BaseClient[ConnectionPool]):
             client.submit_many({f"customer-7/order-{n}": fencepost.call(charge, order=n) for n in orders}, namespace="shop")
         """
         options = JobOptions(
-            namespace, "", delay, at, deadline, retry, pool, retention, key, required, idempotent, required_within
+            namespace=namespace,
+            id="",
+            delay=delay,
+            at=at,
+            deadline=deadline,
+            retry=retry,
+            pool=pool,
+            retention=retention,
+            key=key,
+            required=required,
+            idempotent=idempotent,
+            required_within=required_within,
         )
         steps = self._operations.submit_many(jobs, options, CallOptions(run_timeout, retry_on, on_unknown))
         return self._all_submitted(self._run(steps))
@@ -225,7 +247,17 @@ class Client(BaseClient[ConnectionPool]):
             deadline: how long after its due time the webhook is retried. The other options are those of `submit`.
         """
         options = JobOptions(
-            namespace, id, delay, at, deadline, retry, pool, retention, key, required, None, required_within
+            namespace=namespace,
+            id=id,
+            delay=delay,
+            at=at,
+            deadline=deadline,
+            retry=retry,
+            pool=pool,
+            retention=retention,
+            key=key,
+            required=required,
+            required_within=required_within,
         )
         return self._submitted(self._run(self._operations.submit_webhook(endpoint, options, body=body, method=method)))
 

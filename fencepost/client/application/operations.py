@@ -9,6 +9,7 @@ from http import HTTPStatus
 from typing import Final, Literal, TypeVar
 
 import msgspec
+from msgspec.structs import replace
 
 from fencepost.client import api
 from fencepost.client.application.arguments import (
@@ -147,9 +148,9 @@ class Operations:
         key = new_key() if shared.key is None else checked_key(shared.key)
         prepared = []
         for job_id, job in checked_jobs(jobs):
-            options = shared._replace(id=job_id, key=key_in_batch(key, shared.namespace, job_id))
+            options = replace(shared, id=job_id, key=key_in_batch(key, shared.namespace, job_id))
             if job.delay is not None or job.at is not None:
-                options = options._replace(delay=job.delay, at=job.at)
+                options = replace(options, delay=job.delay, at=job.at)
             prepared.append(task_job(job.task, options, call_options, job.args))
         run_submission_checks()
         results: dict[str, JobChanged | Exception] = {}

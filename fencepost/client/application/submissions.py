@@ -6,6 +6,8 @@ from datetime import datetime
 from http import HTTPStatus
 from typing import Final, Literal, NamedTuple, TypeVar
 
+from msgspec import Struct
+
 from fencepost.client.application.arguments import (
     Duration,
     RetryOn,
@@ -44,7 +46,7 @@ class NewJob:
     at: datetime | None = None
 
 
-class JobOptions(NamedTuple):
+class JobOptions(Struct, frozen=True, kw_only=True):
     """The arguments that both kinds of submission share; see `Client.submit`."""
 
     namespace: str

@@ -65,8 +65,10 @@ class Script:
             return stop.value
 
     def submit(self, **options):
-        shared = {name: options.pop(name) for name in JobOptions._fields if name in options}
-        return self.run(self.operations.submit("charge", JobOptions("shop", "Order-42", **shared), **options))
+        shared = {name: options.pop(name) for name in JobOptions.__struct_fields__ if name in options}
+        return self.run(
+            self.operations.submit("charge", JobOptions(namespace="shop", id="Order-42", **shared), **options)
+        )
 
     def wait(self, timeout=None):
         return self.run(self.operations.wait_for_job("shop", "Order-42", timeout))
@@ -86,7 +88,7 @@ def test_retries_fail_over_with_the_same_key_and_body():
 def submit_many(script, count, key=None):
     jobs = {f"j{n}": NewJob("charge", {"order": n}) for n in range(count)}
     return script.run(
-        script.operations.submit_many(jobs, JobOptions("shop", "", key=key), CallOptions(None, None, None))
+        script.operations.submit_many(jobs, JobOptions(namespace="shop", id="", key=key), CallOptions(None, None, None))
     )
 
 
@@ -119,7 +121,7 @@ def test_a_batch_is_sent_job_by_job_to_voters_that_lack_the_route():
 
 def test_changes_wait_together_after_a_429_but_reads_do_not():
     script = Script(ok())
-    refused = script.operations.submit("charge", JobOptions("shop", "first"))
+    refused = script.operations.submit("charge", JobOptions(namespace="shop", id="first"))
     next(refused)
     assert refused.send(error(429, headers={"retry-after": "7"})) >= 7
     assert not isinstance(next(script.operations.job_status("shop", "first")), float)
@@ -280,7 +282,7 @@ def test_an_invalid_argument_sends_nothing(options, message):
 
 def test_a_function_in_place_of_a_task_name_is_explained():
     with pytest.raises(TypeError, match="task's name"):
-        Script().operations.submit(print, JobOptions("shop", "1"))
+        Script().operations.submit(print, JobOptions(namespace="shop", id="1"))
 
 
 def test_a_stored_key_may_be_a_uuid_object():
@@ -292,13 +294,13 @@ def test_a_stored_key_may_be_a_uuid_object():
 @pytest.mark.parametrize("body", ['{"a":"é"}', '{"a":"é"}'.encode(), {"a": "é"}])
 def test_a_webhook_body_is_encoded_only_once(body):
     script = Script(ok())
-    script.run(script.operations.submit_webhook("crm", JobOptions("shop", "1"), body=body))
+    script.run(script.operations.submit_webhook("crm", JobOptions(namespace="shop", id="1"), body=body))
     assert json.loads(script.sent[0].body)["webhook"]["body"] == '{"a":"é"}'
 
 
 def test_a_binary_webhook_body_is_rejected():
     with pytest.raises(ValueError, match="Base64"):
-        Script().operations.submit_webhook("crm", JobOptions("shop", "1"), body=b"\xff")
+        Script().operations.submit_webhook("crm", JobOptions(namespace="shop", id="1"), body=b"\xff")
 
 
 @pytest.mark.parametrize(("status", "code"), [(409, "key_before_restore"), (422, "key_too_old")])
@@ -346,7 +348,9 @@ def test_another_or_an_unreadable_job_still_conflicts(found):
 
 def test_durations_in_settings_are_timedeltas_or_seconds():
     operations, minute = Script().operations, timedelta(minutes=1)
-    request = next(operations.submit("t", JobOptions("shop", "1", retry={"backoff": 60, "max": 2 * minute})))
+    request = next(
+        operations.submit("t", JobOptions(namespace="shop", id="1", retry={"backoff": 60, "max": 2 * minute}))
+    )
     retry = decode_any_spelling(request.body, JobBody).retry
     assert (retry.backoff_ms, retry.max_ms) == (60_000, 120_000)
     settings = {"jitter": 0, "catch_up": {"window": 0.5}, "retention": "1h", "timezone": ZoneInfo("Europe/Berlin")}

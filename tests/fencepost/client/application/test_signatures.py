@@ -6,10 +6,12 @@ import typing
 from unittest.mock import AsyncMock, Mock
 
 import pytest
+from msgspec.structs import asdict
 
 import fencepost
 from fencepost import AsyncClient, AsyncJob, Client, Job
 from fencepost.client.application.operations import Operations
+from fencepost.client.application.submissions import JobOptions
 
 
 def methods(kind):
@@ -52,10 +54,12 @@ def test_results_are_instances_of_the_exported_types():
 
 
 def by_name(arguments):
-    """Return the arguments of a call, with those in named tuples and in `**settings` at the top level."""
+    """Return the arguments of a call, with those in option objects and in `**settings` at the top level."""
     found = {}
     for name, value in arguments.items():
         nested = value._asdict() if isinstance(value, tuple) else value
+        if isinstance(value, JobOptions):
+            nested = asdict(value)
         found |= by_name(nested) if isinstance(nested, dict) else {name: value}
     return found
 

@@ -29,7 +29,7 @@ class Site:
     async def submit_many(self, jobs=None, **options):
         steps = Operations(Retrier("a", 30.0, lambda: self.now_s, max)).submit_many(
             jobs or {JOB_ID: NewJob("mail")},
-            JobOptions("demo", "", delay=9, retention=60, key=key(1), **options),
+            JobOptions(namespace="demo", id="", delay=9, retention=60, key=key(1), **options),
             CallOptions(None, None, None),
         )
         response = None

@@ -92,7 +92,7 @@ def charge(monkeypatch):
 
 def test_a_call_sends_the_same_request_as_a_name_and_omits_defaults(charge):
     call, named = fencepost.call(charge, 42), {"task": "charge", "args": {"order": 42}}
-    job, schedule = {"options": JobOptions("shop", "a")}, {"schedule": "shop/fee", "every": 60}
+    job, schedule = {"options": JobOptions(namespace="shop", id="a")}, {"schedule": "shop/fee", "every": 60}
     assert next(OPERATIONS.submit(call, **job)).body == next(OPERATIONS.submit(**named, **job)).body
     body = next(OPERATIONS.put_schedule(task=call, **schedule)).body
     assert json.loads(body)["schedules"][0]["call"] == named
@@ -115,8 +115,11 @@ def test_a_decorator_above_the_task_is_looked_through(charge):
         (lambda _: fencepost.call(print), "print is not a task; decorate it"),
         (lambda _: fencepost.call("charge"), "not str; pass a name to submit"),
         (lambda _: fencepost.call(fencepost.task("all")(lambda _run, *orders: orders)), "use named parameters"),
-        (lambda charge: OPERATIONS.submit(charge, JobOptions("a", "b")), r"fencepost\.call\("),
-        (lambda charge: OPERATIONS.submit(fencepost.call(charge, 1), JobOptions("a", "b"), args={}), "remove args"),
+        (lambda charge: OPERATIONS.submit(charge, JobOptions(namespace="a", id="b")), r"fencepost\.call\("),
+        (
+            lambda charge: OPERATIONS.submit(fencepost.call(charge, 1), JobOptions(namespace="a", id="b"), args={}),
+            "remove args",
+        ),
     ],
 )
 def test_a_wrong_call_raises_before_anything_is_sent(charge, mistake, message):
