@@ -24,6 +24,7 @@ from fencepost.cluster.storage.rollback import Floor, Mark
 from fencepost.cluster.storage.sqlite import open_writer
 from fencepost.cluster.storage.wal_flush import WalFlush
 
+_CACHE_KIB: Final = 2_048  # reads are served from `entries`, so a larger page cache would only hold a second copy
 _SET_STATE: Final = "UPDATE raft_state SET term = ?, voted_for = ?, commit_index = ?, syncs = ?, doubt = ?, sum = ?"
 
 
@@ -52,6 +53,7 @@ class LogStore:
         # lose it in a power loss.
         wal.sync_leftover(path)
         self._db = open_writer(path, "NORMAL", any_thread=True)  # a commit reaches the WAL, `flush` makes it durable
+        self._db.execute(f"PRAGMA cache_size = -{_CACHE_KIB}")
         self.path = path
         self._wal_flush = WalFlush(path)
         self.restart_guard = wal.RestartGuard(path)

@@ -110,7 +110,7 @@ class Cache:
         return self.db
 
     def flush(self) -> None:
-        """Write all changes inside the caller's transaction; evict finished runs, and more if over the limit."""
+        """Write all changes inside the caller's transaction; evict finished work, and more if over the limit."""
         db, cached, changes = self.db, self._cached, self._changes
         if not changes:
             return
@@ -129,10 +129,7 @@ class Cache:
         writing.add_to_run_totals(db, changes.tallies.items())
         self._run_counts.flushed(changes.counts)
         for run_id in changes.ended:
-            if (run := cached.runs.get(run_id)) is not None and run.ended_ms is None:
-                continue  # reopened, and about to be claimed
-            cached.runs.pop(run_id, None)
-            cached.attempts.pop(run_id, None)
+            cached.evict_if_finished(run_id)
         self.evict_if_full()
 
     def evict_if_full(self) -> None:
@@ -393,8 +390,7 @@ class Cache:
         """Flush, then delete and evict a job that has no run, and refund its quota."""
         jobs.delete(self.tables(), schedule_id)
         self._cached.job_usage.clear()
-        self._cached.schedules.pop(schedule_id, None)
-        self._cached.queue_counts.pop(schedule_id, None)
+        self._cached.evict_schedule(schedule_id)
 
     def insert_skip(self, skip: SkipRange) -> None:
         """Insert a skip range immediately."""

@@ -44,6 +44,23 @@ class CachedRows:
         """The number of cached schedules, runs and retirement lookups."""
         return len(self.schedules) + len(self.runs) + len(self.retired)
 
+    def evict_if_finished(self, run_id: str) -> None:
+        """Evict a finished run with its attempts, and its job if it has one. Their changes must have been flushed."""
+        run = self.runs.get(run_id)
+        if run is None:
+            return
+        if run.ended_ms is None:
+            return  # reopened, and about to be claimed
+        del self.runs[run_id]
+        del self.attempts[run_id]
+        # A schedule's row is needed for its next run. A job has no other run.
+        if run.is_job:
+            self.evict_schedule(run.schedule_id)
+
+    def evict_schedule(self, schedule_id: str) -> None:
+        self.schedules.pop(schedule_id, None)
+        self.queue_counts.pop(schedule_id, None)
+
     def trimmed(self, max_runs: int) -> "CachedRows":
         """Return only the rows that commands need soonest: running runs, the oldest Pending ones, and their schedules."""
         unfinished = (run for run in self.runs.values() if run.ended_ms is None)
