@@ -49,6 +49,7 @@ from bench.scenarios import (
     task_starts,
     throughput,
     tls,
+    voter_memory,
     waiting,
     webhooks,
     worker_kills,
@@ -112,6 +113,7 @@ OPTIONAL_SCENARIOS = (
     "listing",
     "cold-start",
     "million-jobs",
+    "voter-memory",
     "worker-start",
     "soak",
     "retained",
@@ -184,12 +186,12 @@ def _add_target_arguments(parser: ArgumentParser) -> None:
         "--against",
         metavar="COMMIT",
         help="compare with this commit in submit-cost, submit-to-*, *-slots, schedule-burst, undelayed, worker-kills,"
-        " apply-stall, busy-host, election, bulk and overload",
+        " apply-stall, busy-host, election, voter-memory, bulk and overload",
     )
     parser.add_argument(
         "--build",
         metavar="COMMIT",
-        help="targets, submit-*, stored-jobs, large-burst, failover, bulk, overload: measure this commit",
+        help="targets, submit-*, stored-jobs, large-burst, failover, voter-memory, bulk, overload: measure this commit",
     )
     outages = [fault for fault in failover.Fault if fault is not failover.Fault.NONE]
     names = ", ".join(fault.value for fault in outages)
@@ -213,6 +215,7 @@ def _add_submission_arguments(parser: ArgumentParser) -> None:
     calls = submit_to_result.CALLS
     parser.add_argument("--jobs", type=int, default=10_000, help="submissions, submit-scaling, stored-jobs: jobs")
     parser.add_argument("--delayed", type=int, default=1_000_000, help="million-jobs: jobs to load")
+    parser.add_argument("--finished", type=int, default=200_000, help="voter-memory: jobs to run")
     parser.add_argument("--calls", nargs="+", choices=calls, default=calls, help="submit-to-result: ways to submit")
     parser.add_argument("--clients", type=int, default=CLIENTS, help="submit-to-result: processes for single, small")
 
@@ -334,7 +337,7 @@ def _measure_targets(options: Namespace, folder: Path) -> None:
 
 
 def _measure_scaling(options: Namespace, folder: Path) -> None:
-    """Run those requested of `SCALING_SCENARIOS`, or all of them for `scaling`; and million-jobs."""
+    """Run those requested of `SCALING_SCENARIOS`, or all of them for `scaling`; million-jobs; and voter-memory."""
     build, rounds = _builds(options)[0], options.rounds
     runs = {
         "filtered-lists": lambda: filtered_lists.run(folder, rounds),
@@ -352,6 +355,9 @@ def _measure_scaling(options: Namespace, folder: Path) -> None:
     if "million-jobs" in options.scenarios:
         print_line("\n## Loading delayed jobs beside a one-second schedule\n")
         stored_jobs.run_large_load(folder, options.delayed)
+    if "voter-memory" in options.scenarios:
+        print_line("\n## Voter memory by the number of finished jobs\n")
+        voter_memory.run(folder, _builds(options), options.finished)
 
 
 def _measure_end_to_end(options: Namespace, folder: Path) -> None:
