@@ -16,6 +16,7 @@ from bench.support.clients import Submission
 from bench.support.delays import THREE_ZONES
 from bench.support.job_queue import LATENCY, RATE, WORKER_CPU, JobQueue
 from bench.support.product import Product
+from bench.support.rig import DEFAULT_SLOTS
 from bench.support.rounds import Comparison, Figures, Target, alternate, at_least, at_most, print_comparisons
 from bench.support.table import print_line, print_progress
 
@@ -26,7 +27,8 @@ SMALL_BATCHES: Final = (3, 20)
 ARRIVALS_PER_S: Final = 200
 ARRIVAL_CLIENTS: Final = 32
 """Enough that a client's previous call has usually returned when its next one is due."""
-MEMORY: Final = "Peak voter memory, MiB"
+TARGET_BATCH: Final = Submission(1_000)
+"""The workload that has a target against Procrastinate, on the default slots."""
 
 Rounds = Sequence[Figures]
 
@@ -73,7 +75,7 @@ def run(folder: Path, rounds: int, systems: Systems, submissions: Sequence[Submi
         results = alternate(rounds, measurements)
     for submission in submissions:
         print_line(f"### {submission.jobs:,} jobs, {submission}, on {systems.slots} slots at {THREE_ZONES}\n")
-        _print_results({title: results[str(submission), title] for title in queues}, submission)
+        _print_results({title: results[str(submission), title] for title in queues}, submission, systems.slots)
     ours = next(iter(queues))
     _print_small_batches({each: _column(results[str(each), ours], RATE) for each in submissions})
 
@@ -91,7 +93,7 @@ def _running(folders: Iterator[Path], build: Build, slots: int) -> Iterator[JobQ
             delays=voters.delays,
             last_result_s=product.last_result_s,
             own_figures=lambda: {
-                MEMORY: voters.peak_rss_mib(),
+                "Peak voter memory, MiB": voters.peak_rss_mib(),
                 "Commits": product.commit_count(),
                 "Median from acceptance to start, ms": median(product.recent_start_delays_ms()),
             },
@@ -115,11 +117,11 @@ def _find_fastest(configurations: Mapping[str, StartQueue], trial: Submission) -
     return max(rates, key=rates.__getitem__)
 
 
-def _print_results(results: Mapping[str, Rounds], submission: Submission) -> None:
+def _print_results(results: Mapping[str, Rounds], submission: Submission, slots: int) -> None:
     """Print the first system's figures beside those of each other system, or alone."""
     ours, *others = results
     for other in others or ["no --against"]:
-        targets = _targets(submission) if other.startswith("Fencepost") else {}
+        targets = targets_against(other, submission, slots)
         theirs = results.get(other, [])
         titles = (theirs or results[ours])[0]
         rows = [
@@ -130,13 +132,15 @@ def _print_results(results: Mapping[str, Rounds], submission: Submission) -> Non
         print_line("")
 
 
-def _targets(submission: Submission) -> dict[str, Target]:
-    """Return the targets against 0.7.0."""
-    if submission.jobs_per_s:
-        return {WORKER_CPU: at_most(0.6), LATENCY: at_most(0.8)}
-    if submission.per_call in SMALL_BATCHES:
-        return {RATE: at_least(4)} if submission.per_call == min(SMALL_BATCHES) else {}
-    return {RATE: at_least(1), MEMORY: at_most(1)}
+def targets_against(other: str, submission: Submission, slots: int) -> dict[str, Target]:
+    """Return the bounds on Fencepost's ratios to the system titled `other`. Those for a build are against 0.8.0."""
+    if other.startswith("Procrastinate") and submission == TARGET_BATCH and slots == DEFAULT_SLOTS:
+        return {RATE: at_least(1.1)}
+    if not other.startswith("Fencepost"):
+        return {}
+    if submission.jobs_per_s:  # the arrivals set the rate
+        return {WORKER_CPU: at_most(1), LATENCY: at_most(1)}
+    return {RATE: at_least(1)}
 
 
 def _print_small_batches(rates: Mapping[Submission, Sequence[float]]) -> None:
