@@ -58,7 +58,8 @@ _DELETED: Final = "Its schedule was deleted, so it cannot run until that is appl
 _EXCLUDED: Final = "The schedule now excludes it, so no backfill runs it. Resolve it, or remove the exclusion."
 _UNKNOWN_TIMES: Final = (
     "A wrong clock skipped this period, and the schedule's times have changed since, so the count is an estimate."
-    " Do the work that its former times had in the period, for example with `fencepost trigger`, and then resolve it."
+    " Run the work that was due in this period under the old schedule, for example with `fencepost trigger`,"
+    " and then resolve the range."
 )
 _REFUSED_RERUNS: Final = {
     HAS_SUCCEEDED: "Its work reported success, so it may have run: check its effects.",
