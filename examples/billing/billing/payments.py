@@ -139,8 +139,10 @@ def _save_answer(payment: Payment, answer: Answer) -> None:
     while True:
         try:
             with _editing(payment.reference) as row:
-                row.state = answer.state
-                row.provider_id = answer.provider_id
+                # A commit that raised may have succeeded, after which `cancel` can close a WAITING row.
+                if row.state == State.SENT or answer.state == State.PAID:
+                    row.state = answer.state
+                    row.provider_id = answer.provider_id
         except (InterfaceError, OperationalError) as error:
             outcome = f"paid as {answer.provider_id}" if answer.state == State.PAID else "not paid"
             problem = f"The provider answered that {payment} was {outcome}, but the database has not recorded it."

@@ -433,6 +433,25 @@ class BankTests(EitherProvider, BillingTestCase):
         self.check_paged("was paid as pay_1")
         self.check(["charge"], ["sent"])
 
+    def test_recording_a_429_again_does_not_undo_a_cancellation(self):
+        save = Payment.save
+
+        def cancel_and_drop_connection():
+            self.assertTrue(payments.cancel(self.reference))
+            outage.stop()
+            raise OperationalError
+
+        def save_and_lose_reply(row):
+            save(row)
+            if row.state == State.WAITING:
+                transaction.on_commit(cancel_and_drop_connection)
+
+        outage = patch.object(Payment, "save", save_and_lose_reply)
+        outage.start()
+        with self.assertLogs("billing"):
+            self.sweep(Fault.BUSY)
+        self.check([], ["cancelled"])
+
     def test_a_slow_confirmation_does_not_overrule_a_rerun(self):
         reopen = payments.reopen
 
@@ -495,6 +514,15 @@ class ApplicationTests(BillingTestCase):
         self.cluster.wait(self.cluster.trigger("billing/nightly").run_id)
         self.sweep()
         self.check(["charge", "charge"], ["paid", "paid"])
+
+    def test_a_database_outage_fails_the_sweep_while_payments_wait(self):
+        self.cluster.load_schedules()
+        tasks.sweep()
+        with patch.object(connection, "cursor", side_effect=OperationalError):
+            run_id = self.cluster.trigger("billing/sweep").run_id
+            self.cluster.advance("5m")
+        self.assertEqual(self.cluster.get_run(run_id).state, "Failed")
+        self.assertEqual(self.job().status().state, "Pending")
 
     def test_a_report_is_polled_and_names_a_customer_without_a_row(self):
         self.sweep()
