@@ -1538,7 +1538,7 @@ components:
           type: string
           maxLength: 64
         shapes:
-          description: accepted types; None for any.
+          description: accepted types; None for any, and empty if no argument can set the parameter.
           anyOf:
           - type: array
             items:

@@ -13,7 +13,7 @@ from fencepost.runner.ids import is_worker_listed
 from fencepost.runner.workers.contact import Contact
 from fencepost.worker.protocol import TaskTarget
 from fencepost.worker.protocol.argument_fit import Fit, fit_arguments, json_type
-from fencepost.worker.protocol.task_form import Parameter, TaskForm
+from fencepost.worker.protocol.task_form import UNSUPPORTED_TYPE, Parameter, TaskForm
 
 _MAX_LISTED: Final = 5
 _NAME: Final = re.compile(r"\w{1,64}", re.ASCII)
@@ -103,7 +103,8 @@ def _argument_errors(call: TaskTarget, task: TaskForm) -> Iterator[str]:
     known = {each.name: each for each in task.parameters}
     for name, value in call.args.items():
         if name not in known:
-            expected = _plain_words(known, _NAME) or "none"
+            settable = [each.name for each in task.parameters if each.is_settable]
+            expected = _plain_words(settable, _NAME) or "none"
             given = repr(name) if _NAME.fullmatch(name) else "by the name of one argument"
             yield f"it has no parameter {given}; it takes {expected}"
         elif (error := _value_error(value, known[name])) is not None:
@@ -122,6 +123,8 @@ def _plain_words(words: Iterable[object], pattern: re.Pattern[str]) -> str:
 
 def _value_error(value: object, parameter: Parameter) -> str | None:
     """Return a message if the value is not among the parameter's choices or JSON types; otherwise None."""
+    if not parameter.is_settable:
+        return UNSUPPORTED_TYPE
     if parameter.choices is not None and value not in parameter.choices:
         return f"must be one of {_plain_words(parameter.choices, _CHOICE)}"
     if parameter.shapes is not None and (shape := json_type(value)) not in parameter.shapes:

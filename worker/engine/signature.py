@@ -18,7 +18,7 @@ from fencepost.worker.engine.task_result import describe_exception
 from fencepost.worker.engine.unset_models import convert_with_unset
 from fencepost.worker.errors import Unfit
 from fencepost.worker.protocol.argument_fit import fit_arguments
-from fencepost.worker.protocol.task_form import TaskForm
+from fencepost.worker.protocol.task_form import UNSUPPORTED_TYPE, Parameter, TaskForm
 from fencepost.worker.protocol.unset_fields import Tree, with_all_fields
 from fencepost.worker.run_parameter import task_parameters, unwrap_function
 from fencepost.worker.task import Function, Run, behind_async_to_sync
@@ -107,6 +107,8 @@ class Signature:
         for each in self.form.parameters:
             if each.required and each.name not in args:
                 raise BadArguments(f"missing argument `{each.name}`")
+            if each.name in args and not each.is_settable:
+                raise BadArguments(f"argument `{each.name}`: {UNSUPPORTED_TYPE}")
         converted = {}
         for name in dict.fromkeys([*args, *self._defaults]):
             if name not in self.decoders:
@@ -151,7 +153,7 @@ def signatures(tasks: Mapping[str, Function]) -> Mapping[str, Signature]:
 def _build_signature(name: str, function: Function) -> Signature:
     """Build a task's parameter descriptions and converters; raise `Unfit` if JSON cannot supply a required one.
 
-    Such a parameter is omitted if it has a default. A synchronous wrapper of an `async def` is made awaitable.
+    With a default, such a parameter accepts no value. A synchronous wrapper of an `async def` is made awaitable.
     """
     declared = behind_async_to_sync(function)
     inner = unwrap_function(declared)
@@ -171,7 +173,8 @@ def _build_signature(name: str, function: Function) -> Signature:
             decoders[each.name] = decoder = build_decoder(kind, declared)
         except Exception as fault:
             if not required and default is None:
-                continue  # schedules cannot set it, and the default applies
+                described.append(Parameter(each.name, shapes=(), required=False))
+                continue
             raise Unfit(
                 f"task {name}: parameter {each.name} has type {inspect.formatannotation(kind)}, which cannot be read"
                 f" from JSON ({describe_exception(fault)}); change the type or give it a default"

@@ -7,6 +7,7 @@ from msgspec import UNSET, Meta, Struct, UnsetType, json
 
 MAX_PARAMETERS: Final = 100
 MAX_TYPES: Final = 1_000
+UNSUPPORTED_TYPE: Final = "the parameter's type cannot be read from JSON (change the type, or omit the argument)"
 
 Name = Annotated[str, Meta(max_length=64)]
 Choice = Annotated[str, Meta(max_length=1024)] | Annotated[int, Meta(ge=-(1 << 53) + 1, lt=1 << 53)]
@@ -61,7 +62,7 @@ class Parameter(Struct, frozen=True):
     """One parameter of a task.
 
     Attributes:
-        shapes: accepted types; None for any.
+        shapes: accepted types; None for any, and empty if no argument can set the parameter.
         choices: accepted values; None for any value of an accepted type.
         required: the parameter has no default.
         types: the parameter's type, followed by those nested in it; empty if unknown or if `shapes` says it all. They
@@ -77,6 +78,10 @@ class Parameter(Struct, frozen=True):
     types: Annotated[tuple[Alternatives, ...], Meta(max_length=MAX_TYPES)] = ()
     coerces: bool = False
     text_bytes: bool | UnsetType = UNSET
+
+    @property
+    def is_settable(self) -> bool:
+        return self.shapes != ()
 
 
 class TaskForm(Struct, frozen=True, cache_hash=True):

@@ -1,6 +1,9 @@
 """Warnings about a task call that no connected worker accepts, at `apply` and afterwards."""
 
+from threading import Event
 from typing import Any
+
+import pytest
 
 from fencepost.runner.checkpoint.ops.attempt_ops import ReportOp
 from fencepost.runner.checkpoint.ops.schedule_ops import Materialise
@@ -8,6 +11,7 @@ from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.workers.contact import Contact
 from fencepost.runner.workers.fleet import Fleet
+from fencepost.worker.engine.signature import BadArguments, signatures
 from fencepost.worker.protocol import Accept, TaskTarget
 from fencepost.worker.protocol.task_form import Parameter, TaskForm
 from tests.support.live_management import LiveOwner, change, live_cluster, trigger_and_admit
@@ -41,6 +45,24 @@ async def test_apply_rejects_arguments_no_worker_accepts_and_warns_without_worke
     (warning,) = preview["warnings"]
     assert warning.startswith("demo/close: no connected worker has the task close")
     assert decoded(await change(owner, "/v1/apply", {"schedules": [CALL]}, 3))["warnings"] == [warning]
+
+
+async def test_a_value_for_a_parameter_of_an_unsupported_type_names_that_cause() -> None:
+    def close(month: str, done: Event | None = None) -> None: ...
+
+    task = signatures({"close": close})["close"]
+    owner, _, live = live_cluster()
+    programs(live, contact("w1", tasks={"close": task.form}))
+
+    async def apply(key, **args):
+        call = {"task": "close", "args": {"month": "last", **args}}
+        return await change(owner, "/v1/apply", {"schedules": [CALL | {"call": call}]}, key)
+
+    assert "args.done: the parameter's type cannot be read from JSON" in decoded(await apply(1, done=1))["detail"]
+    assert "no parameter 'dne'; it takes month, according" in decoded(await apply(2, dne=1))["detail"]
+    assert (await apply(3)).status == 200
+    with pytest.raises(BadArguments, match="argument `done`: the parameter's type cannot be read from JSON"):
+        task.convert_arguments({"month": "last", "done": 1})
 
 
 async def test_apply_accepts_an_unchanged_schedule_whose_arguments_no_longer_fit() -> None:

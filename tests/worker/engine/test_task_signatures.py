@@ -123,7 +123,7 @@ def test_the_attributes_of_an_injected_object_are_not_examined():
 
     def work(run, session: Session | None = None): ...
 
-    assert signatures({"work": work})["work"].form.parameters == ()
+    assert signatures({"work": work})["work"].form.parameters == (Parameter("session", (), required=False),)
 
 
 def test_a_field_supplies_the_default_and_constraints():
@@ -159,7 +159,10 @@ async def test_validate_call_runs_its_validators_once(tmp_path):
 def test_unused_annotations_and_injected_defaults_are_ignored(caplog):
     def work(run: "Absent", folder: Path = Path("x"), done: threading.Event | None = None) -> "Absent": ...  # noqa: F821
 
-    assert signatures({"work": work})["work"].form.parameters == (Parameter("folder", ("string",), required=False),)
+    assert signatures({"work": work})["work"].form.parameters == (
+        Parameter("folder", ("string",), required=False),
+        Parameter("done", (), required=False),
+    )
     assert not caplog.records
 
 
