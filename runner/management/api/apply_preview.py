@@ -3,7 +3,6 @@
 import sqlite3
 from collections import defaultdict
 from collections.abc import Sequence
-from functools import partial
 from typing import Final
 from uuid import UUID
 
@@ -21,7 +20,6 @@ from fencepost.runner.checkpoint.ops.schedule_ops import Apply
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.management.api.dry_run import dry_run
-from fencepost.runner.management.api.offers import offer
 from fencepost.runner.management.api.permissions import protect_global_rules
 from fencepost.runner.management.api.request_kinds import Read
 from fencepost.runner.management.api.stopped_work import notes_on_stop
@@ -66,7 +64,7 @@ def preview(principal: Principal, op: Apply, warnings: Sequence[ApplyWarning], c
             new_pools=[pool.name for pool in plan.pools if pool.name not in limits],
             endpoints=[_full_name(spec) for spec, _ in plan.endpoints],
             new_endpoints=[_full_name(spec) for spec, stored in plan.endpoints if stored is None],
-            warnings=describe_warnings(warnings, cautions, partial(offer, commit)),
+            warnings=describe_warnings(warnings, cautions, offer=None),
             cautions=cautions or UNSET,
             renames={name: _full_name(row.spec) for name, row in renames.items() if row} or UNSET,
             deletes=sorted(map("/".join, plan.deployment.pruned_names)) or UNSET,

@@ -33,5 +33,5 @@ def _mark_of(commit: Commit, action: ActionForm) -> Mark:
         span_ms = (parse_timestamp(action.first, "from"), parse_timestamp(action.last, "to"))
         if schedule is not None:
             return mark_of_span(commit, schedule, span_ms)
-    # The work was pruned meanwhile, or has this name only in a dry run. This mark is older than any work.
+    # The work was pruned or renamed meanwhile. This mark is older than any work.
     return Mark(commit.head.generation, 0)

@@ -32,20 +32,20 @@ class MissedWork(NamedTuple):
     problem: str
     action: ActionForm
 
-    def describe(self, offer: Offer) -> str:
-        return f"{self.problem}; {offer(self.action).advise_in_clause('if that work is still needed')}"
+    def describe(self, offer: Offer | None) -> str:
+        return f"{self.problem}; {_advise(self.action, 'if that work is still needed', offer)}"
 
 
 ApplyWarning: TypeAlias = str | MissedWork
 
 
-def describe_warnings(warnings: Sequence[ApplyWarning], cautions: Sequence[Caution], offer: Offer) -> list[str]:
-    """Return the `warnings` of an apply's response."""
+def describe_warnings(warnings: Sequence[ApplyWarning], cautions: Sequence[Caution], offer: Offer | None) -> list[str]:
+    """Return the `warnings` of an apply's response. A dry run has no `offer`."""
     sentences = [each if isinstance(each, str) else each.describe(offer) for each in warnings]
     return sentences + [describe_caution(each, offer) for each in cautions]
 
 
-def describe_caution(caution: Caution, offer: Offer) -> str:
+def describe_caution(caution: Caution, offer: Offer | None) -> str:
     """Return a caution as a warning, which advises how to repair what a refusal can still prevent."""
     wording = _word_caution(caution, offer)
     return f"{caution.schedule}: {wording.problem}; {wording.after}"
@@ -61,7 +61,7 @@ def explain_strict_refusal(cautions: Sequence[Caution], listed: Container[str] =
 
 
 def _describe_refused(caution: Caution, *, is_listed: bool) -> str:
-    problem, fix, _ = _word_caution(caution, lambda action: action)  # only the unused part has a command
+    problem, fix, _ = _word_caution(caution, offer=None)  # only the unused part has a command
     if is_listed and caution.kind == "repeated_period":
         # `start` would be refused if no later time is listed.
         fix = (
@@ -71,7 +71,7 @@ def _describe_refused(caution: Caution, *, is_listed: bool) -> str:
     return f"{caution.schedule}: {problem}; {fix}"
 
 
-def _word_caution(caution: Caution, offer: Offer) -> _Wording:
+def _word_caution(caution: Caution, offer: Offer | None) -> _Wording:
     new = caution.schedule
     old = caution.other or ""
     state = _RESTRAINTS.get(caution.restraint)
@@ -114,7 +114,7 @@ def _word_caution(caution: Caution, offer: Offer) -> _Wording:
     return wording
 
 
-def _word_occurrences(caution: Caution, offer: Offer) -> _Wording:
+def _word_occurrences(caution: Caution, offer: Offer | None) -> _Wording:
     """Word a caution about occurrences that are repeated or left out."""
     match caution.kind:
         case "repeated_period":
@@ -146,7 +146,7 @@ def _word_repeated_time(caution: Caution) -> _Wording:
     return _Wording(problem, before, "check the job's effects for a repeat")
 
 
-def _word_redefined(caution: Caution, offer: Offer) -> _Wording:
+def _word_redefined(caution: Caution, offer: Offer | None) -> _Wording:
     trigger = ActionForm(verb="trigger", schedule=caution.schedule)
     after = f"{trigger.advise_in_clause('if it is needed')} once {caution.other} has succeeded"
     if caution.kind == "frozen_upstream":
@@ -159,21 +159,31 @@ def _word_redefined(caution: Caution, offer: Offer) -> _Wording:
     times = caution.old_time if is_single else f"{caution.old_time} to {caution.last_missed}"
     problem = f"it no longer waits for {caution.other}, which is unfinished, and skips {times} (redefined)"
     if caution.first_missed is not None:
-        backfill = offer(_backfill(caution, include_skipped=True))
+        backfill = _backfill(caution, include_skipped=True)
         after = (
-            f"{backfill.advise_in_clause('unless the new trigger does that work')} once {caution.other} has succeeded"
+            f"{_advise(backfill, 'unless the new trigger does that work', offer)} once {caution.other} has succeeded"
         )
     return _Wording(problem, f"to keep that work, apply after {caution.other} has finished", after)
 
 
-def _word_gap(caution: Caution, offer: Offer) -> _Wording:
+def _word_gap(caution: Caution, offer: Offer | None) -> _Wording:
     problem = f"a period is left out: it no longer runs at {caution.old_time}, and next runs at {caution.new_time}"
     if caution.first_missed is None:
         action = ActionForm(verb="trigger", schedule=caution.schedule)
     else:
-        action = offer(_backfill(caution, force=bool(caution.needs_force)))
-    after = action.advise_in_clause("to make up for it")
+        action = _backfill(caution, force=bool(caution.needs_force))
+    after = _advise(action, "to make up for it", offer)
     return _Wording(problem, f"to keep that run, apply after {caution.old_time}", after)
+
+
+def _advise(action: ActionForm, purpose: str, offer: Offer | None) -> str:
+    if action.verb == "trigger":  # which has no mark
+        return action.advise_in_clause(purpose)
+    if offer is None:
+        # The apply would outdate a mark from its dry run, and an unmarked command could repeat the work.
+        advice = f"{purpose}, run the backfill that the apply prints"
+        return "; ".join(filter(None, (action.caution_clause, advice)))
+    return offer(action).advise_in_clause(purpose)
 
 
 def _backfill(caution: Caution, *, include_skipped: bool = False, force: bool = False) -> ActionForm:

@@ -305,14 +305,17 @@ async def test_the_backfill_that_an_apply_prints_is_not_outdated_by_that_apply(i
     early, late = (schedule(cron=f"0 {hour} * * *") for hour in (6, 18))
     site = Site()
 
-    async def deploy(definition):
-        return await site.post("/v1/apply", {"schedules": [definition]}, prune="true", source="file")
+    async def deploy(definition, **query):
+        return await site.post("/v1/apply", {"schedules": [definition]}, prune="true", source="file", **query)
 
     await deploy(early if is_revival else late)
     site.succeed(site.due(60 * (6 if is_revival else 18)))
     if is_revival:
         await deploy(schedule("other"))
     site.clock.now_ms = site.at_ms(36 * 60)
+    preview = " ".join((await deploy(early, dry_run="true"))["warnings"])
+    assert re.findall(COMMAND, preview) == []
+    assert "run the backfill that the apply prints" in preview
     (command,) = re.findall(COMMAND, " ".join((await deploy(early))["warnings"]))
     await failed_again(site, command)
     await assert_refused(site, command, "another attempt")

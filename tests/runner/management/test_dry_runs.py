@@ -44,9 +44,12 @@ async def compare(site, path, body, principal=OPERATOR, **query):
     )
     if "code" in reply:
         return reply["code"]
-    # The command in a warning has the mark of the state in which it is printed.
-    previewed, printed = (re.sub(r"--as-of \w+", "MARK", str(each.get("warnings", []))) for each in (preview, reply))
-    assert previewed == printed
+    warnings = reply.get("warnings", [])
+    if path == "apply":  # which would outdate the mark of a command in its dry run
+        warnings = [
+            re.sub(r"`fencepost backfill [^`]*`", "the backfill that the apply prints", each) for each in warnings
+        ]
+    assert preview.get("warnings", []) == warnings
     {"apply": check_apply, "backfill": check_backfill, "redeliver": check_redelivery}[path](site.db, preview, reply)
     return path
 
