@@ -20,8 +20,10 @@ WEIGHT: Final = 0.1  # weight of the latest sync in the moving average
 
 @dataclass(slots=True)
 class _Running:
+    """A flush in the thread. Its future's callback refers to it, so keeping the future would form a reference cycle."""
+
     flush: Callable[[], None]
-    job: futures.Future[float]
+    error: BaseException | None = None
     finished: asyncio.Event = field(default_factory=asyncio.Event)
     is_awaited: bool = False
     context: Context = field(default_factory=copy_context)  # has the voter's name for the log
@@ -61,7 +63,7 @@ class Flusher:
             if not self.off_loop and futures.wait([job], SLOW_S).done:  # cheaper than a turn of the loop
                 self.record_duration(job.result())
                 return
-            self._running = _Running(flush, job)
+            self._running = _Running(flush)
             job.add_done_callback(partial(self._notify_loop, asyncio.get_running_loop(), self._running))
         await self._wait(self._running, patience_s)
 
@@ -74,18 +76,19 @@ class Flusher:
                     await running.finished.wait()
         finally:
             running.is_awaited = False
-        if running.finished.is_set():
-            running.job.result()
+        if running.error is not None:
+            raise running.error
 
-    def _notify_loop(self, loop: asyncio.AbstractEventLoop, running: _Running, _: object) -> None:
+    def _notify_loop(self, loop: asyncio.AbstractEventLoop, running: _Running, job: futures.Future[float]) -> None:
         with suppress(RuntimeError):  # the loop has closed, so nothing waits
-            loop.call_soon_threadsafe(self._finish, running, context=running.context)
+            loop.call_soon_threadsafe(self._finish, running, job, context=running.context)
 
-    def _finish(self, running: _Running) -> None:
+    def _finish(self, running: _Running, job: futures.Future[float]) -> None:
         if self._running is running:
             self._running = None
-        if running.job.exception() is None:
-            self.record_duration(running.job.result())
+        running.error = job.exception()
+        if running.error is None:
+            self.record_duration(job.result())
         running.finished.set()
         if not running.is_awaited:
             self.on_finished()

@@ -56,7 +56,8 @@ class AttemptHistory:
         """
         self._db, self._connected, self._awaits_workers, self._overdue_ms = db, connected, awaits_workers, overdue_ms
         self._wait_ms = now_ms - overdue_ms
-        self.describe_fleet = cache(self._describe_fleet)
+        # A cached bound method would form a reference cycle, and keep each turn's attempts until the next collection.
+        self.describe_fleet = cache(partial(_describe_fleet, db, connected, awaits_workers=awaits_workers))
         self._attempts = cache(partial(queries.attempts, db))
         self.workers_with_suspects = cache(partial(workers_with_suspects, by_worker, self._attempts))
         self._is_excluded = cache(partial(queries.is_drained_or_retired, db))
@@ -106,11 +107,6 @@ class AttemptHistory:
         """Yield the connected workers that may take a run."""
         return (each.worker for each in self._connected if can_run(each, run))
 
-    def _describe_fleet(self, tasks: frozenset[str]) -> Hashable:
-        """Return all about the connected workers that the routing of these tasks' runs depends on."""
-        workers = tuple((*_ROUTING(each), *map(each.tasks.get, sorted(tasks))) for each in self._connected)
-        return workers, tasks, self._awaits_workers, self._db.execute(_EXCLUSIONS).fetchone()
-
     def _may_take(self, contact: Contact, run: Claimable) -> bool:
         """Return whether the worker would take the run once it has a free slot."""
         is_taking = not (contact.leaves or contact.takes_nothing or contact.revoked)
@@ -145,6 +141,14 @@ class AttemptHistory:
     def _has_candidate(self, run: Claimable) -> bool:
         """Return whether a worker could take the run. Busy and drained workers count."""
         return self._awaits_workers or any(can_run(each, run) and not each.leaves for each in self._connected)
+
+
+def _describe_fleet(
+    db: sqlite3.Connection, connected: Collection[Contact], tasks: frozenset[str], *, awaits_workers: bool
+) -> Hashable:
+    """Return all about the connected workers that the routing of these tasks' runs depends on."""
+    workers = tuple((*_ROUTING(each), *map(each.tasks.get, sorted(tasks))) for each in connected)
+    return workers, tasks, awaits_workers, db.execute(_EXCLUSIONS).fetchone()
 
 
 def retried_failures(run: Run, attempts: Iterable[Attempt]) -> list[Attempt]:

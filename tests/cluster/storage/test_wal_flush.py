@@ -7,6 +7,7 @@ import pytest
 from fencepost.cluster.errors import FailStop
 from fencepost.cluster.storage.flusher import FAST_S, SLOW_S, Flusher
 from fencepost.cluster.storage.wal_flush import WalFlush
+from tests.support.cycles import leaving_no_cycles
 from tests.support.raft import ManualClock
 
 
@@ -109,3 +110,11 @@ def test_the_wal_is_opened_lazily_on_the_first_flush(tmp_path: Path) -> None:
     flush()
     flush.close()
     flush.close()
+
+
+async def test_a_flush_in_the_thread_leaves_no_reference_cycle():
+    flusher = Flusher(ManualClock())
+    flusher.off_loop = True
+    with leaving_no_cycles():
+        await flusher.run(lambda: None)
+        await flusher.close()
