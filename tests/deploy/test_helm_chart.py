@@ -80,16 +80,16 @@ def test_an_installation_of_0_3_0_upgrades_to_two_workers(tmp_path, options):
         assert done.returncode == 0, done.stderr
     spec = api.request("GET", f"/apis/apps/v1/namespaces/{namespace}/statefulsets/fencepost-worker")["spec"]
     pod = spec["template"]["spec"]
-    assert (spec["replicas"], pod["terminationGracePeriodSeconds"]) == (2, 40)
+    assert (spec["replicas"], pod["terminationGracePeriodSeconds"]) == (2, 70)
     assert [each["topologyKey"] for each in pod["topologySpreadConstraints"]] == ["kubernetes.io/hostname"]
     (budget,) = api.request("GET", f"/apis/policy/v1/namespaces/{jobs}/poddisruptionbudgets")["items"]
     assert budget["spec"]["minAvailable"] == 1_000_000
 
 
-def test_the_grace_period_reaches_the_pod_and_the_worker():
+def test_the_grace_period_reaches_the_worker_and_its_pod_has_a_margin():
     objects = yaml.safe_load_all(render({"worker": {"terminationGracePeriodSeconds": 600}}).stdout)
     voter, worker = (each["spec"]["template"]["spec"] for each in objects if each["kind"] == "StatefulSet")
-    assert (voter["terminationGracePeriodSeconds"], worker["terminationGracePeriodSeconds"]) == (40, 600)
+    assert (voter["terminationGracePeriodSeconds"], worker["terminationGracePeriodSeconds"]) == (40, 630)
     assert {"name": "GRACE_PERIOD_S", "value": "600"} in worker["initContainers"][0]["env"]
 
 

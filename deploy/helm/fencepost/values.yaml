@@ -43,6 +43,7 @@ worker:
   # Workers are spread evenly over the values of this node label. Empty lets them share a node.
   spreadKey: kubernetes.io/hostname
   # The time in which a stopping worker finishes or stops its commands, tasks and webhooks. Job pods keep running.
+  # Kubernetes waits 30 s longer before it kills the worker, so that one that is short of CPU can still report.
   terminationGracePeriodSeconds: 40
   # Health checks, so that an upgrade stops at a worker that cannot connect. Needs an image of 0.7.0 or newer.
   probes: false

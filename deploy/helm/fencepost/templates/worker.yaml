@@ -30,7 +30,10 @@ spec:
         checksum/config: {{ include (print .Template.BasePath "/worker-config.yaml") . | sha256sum | quote }}
         {{- with .Values.worker.podAnnotations }}{{ toYaml . | nindent 8 }}{{ end }}
     spec:
-      {{- include "fencepost.pod" (list $ .Values.worker) | nindent 6 }}
+      {{- /* A worker that is short of CPU needs a margin to report its stopped tasks, which otherwise become Unknown. */}}
+      {{- $podGrace := add (include "fencepost.grace" .Values.worker) 30 }}
+      {{- $podValues := set (deepCopy .Values.worker) "terminationGracePeriodSeconds" $podGrace }}
+      {{- include "fencepost.pod" (list $ $podValues) | nindent 6 }}
       # Makes the pause container PID 1, so that orphans are reaped and signals work during startup.
       shareProcessNamespace: true
       serviceAccountName: {{ include "fencepost.serviceAccountName" $worker }}
