@@ -137,6 +137,7 @@ _ROW_NUMBERS: Final = ((1, MAX_ATTEMPT), (0, MAX_REVISION))
 
 def _attest(arguments: Namespace, shell: Shell) -> Exit:
     """Build the attestation, asking for confirmation if needed, then submit it and print the result."""
+    _check_placeholders(arguments, shell)
     if arguments.restored:
         return _attest_restored(arguments, shell)
     if arguments.as_of is not None:
@@ -157,6 +158,23 @@ def _attest(arguments: Namespace, shell: Shell) -> Exit:
         # If it was done, the rows have other revisions now, and the same key with another body would be refused.
         lost.retry_options = attestation.repeat_with
         raise
+
+
+def _check_placeholders(arguments: Namespace, shell: Shell) -> None:
+    """Raise InputError if a printed command was pasted unchanged. A script that a release accepted gets a warning."""
+    given = {
+        "--attester": arguments.attester,
+        "--statement": arguments.statement,
+        "--evidence": arguments.evidence,
+        "--despite-evidence": arguments.despite,
+    }
+    unfilled = ", ".join(f"{option} {text}" for option, text in given.items() if text in {"NAME", "TEXT"})
+    if not unfilled:
+        return
+    wanted = "your name, which work has stopped, and how you verified that"
+    if arguments.restored or shell.confirm is not None or shell.deprecated is None:
+        raise InputError(f"nothing was attested, because placeholders remain ({unfilled}); give {wanted}")
+    shell.deprecated(deprecated.warning(f"attesting with placeholders ({unfilled})", wanted))
 
 
 def _attest_restored(arguments: Namespace, shell: Shell) -> Exit:
