@@ -21,7 +21,13 @@ def next_steps(details: RestoredDetails) -> list[Part]:
     page += undecided(details.undecided, details.mark)
     if omitted := summary.undecided - len(details.undecided):
         page.append(f"{plural(omitted, 'more run')} omitted; `{LIST_COMMAND}` lists all.")
-    return [*page, "", "For required occurrences that were skipped, see `fencepost runs --outstanding`."]
+    backfill = with_mark("fencepost backfill --force", details.mark)
+    return [
+        *page,
+        "",
+        "For required occurrences that were skipped, see `fencepost runs --outstanding`, and check the effects of each.",
+        f"To run those that were not done, add their schedule, --from and --to to `{cell(backfill)}`.",
+    ]
 
 
 def undecided(runs: Sequence[UndecidedRun | RunForm], mark: str | None) -> list[Part]:

@@ -6,13 +6,15 @@ from typing import Final
 from msgspec import UNSET
 
 from fencepost.cli import outstanding_text
-from fencepost.cli.output import Bad, Good, Page, Part, Table, Warn
+from fencepost.cli.output import Bad, Good, Page, Part, ShellCommand, Table, Warn
 from fencepost.client.formatting import format_slots, format_worker_scope
 from fencepost.conditions import find_conditions, health, summarize
+from fencepost.conditions.restored import fold_restored
 from fencepost.manual import cite
 from fencepost.manual.kubernetes import BACKUP_GUIDE
 from fencepost.models.cluster import StatusForm, VoterForm
 from fencepost.models.outstanding import UnfinishedForm
+from fencepost.models.restored import attest_restored_command
 from fencepost.models.wording import abbreviate
 
 MAX_INSTANCES: Final = 20
@@ -20,7 +22,7 @@ MAX_INSTANCES: Final = 20
 _SUFFRAGE: Final = {"voter": "yes", "catching_up": "catching up", "not_accepted": "not accepted", "retired": "replaced"}
 
 
-def status(view: StatusForm, unfinished: UnfinishedForm | None = None) -> Page:
+def status(view: StatusForm, unfinished: UnfinishedForm | None = None, recovery_config: str | None = None) -> Page:
     """Format a status response: owner, conditions, voters, workers, run counts and last backup."""
     cap = max(view.runs.values()) if "runs" in view.truncated else None
     runs = ", ".join(
@@ -28,6 +30,7 @@ def status(view: StatusForm, unfinished: UnfinishedForm | None = None) -> Page:
     )
     return [
         *headline(view),
+        *_attestation_section(view, recovery_config),
         *outstanding_text.status_section(view, unfinished),
         "",
         _voters_table(view),
@@ -44,7 +47,8 @@ def headline(view: StatusForm) -> list[Part]:
     """Format the owner and the quorum, then the conditions."""
     quorum = health.quorum(view)
     connected = f"Voters connected to {view.node}: {sum(voter.connected for voter in view.voters)}/{quorum.total}."
-    lines = summarize(each for each in find_conditions(view) if each.name != "no_owner")  # the first line reports it
+    conditions = fold_restored(find_conditions(view))
+    lines = summarize(each for each in conditions if each.name != "no_owner")  # the first line reports it
     problems: list[Part] = [Bad(f"- {message}") for kind, message in lines if kind.severity != "info"]
     notes = [Warn(message) for kind, message in lines if kind.severity == "info"]
     if health.is_seeking_owner(view):
@@ -59,6 +63,12 @@ def headline(view: StatusForm) -> list[Part]:
     elif view.retrying:
         verdict = Warn("Some work is being retried after an error.")
     return [summary, *(problems or [verdict]), *notes]
+
+
+def _attestation_section(view: StatusForm, recovery_config: str | None) -> Iterator[Part]:
+    if view.restored is not None and view.restored.unattested:
+        yield from ("", "Check every worker host, pod and remote job, then preview the restored runs' attestation:")
+        yield ShellCommand(f"  {attest_restored_command(recovery_config)}")
 
 
 def _describe_backup(view: StatusForm) -> str:

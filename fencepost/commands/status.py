@@ -35,4 +35,5 @@ def _show_status(arguments: Namespace, shell: Shell) -> Exit:
             with suppress(Failure):
                 counted = shell.client.read(api.unfinished())
                 result, unfinished = replace(result, json=result.json | {"unfinished": counted.json}), counted.value
-    return shell.show(arguments, result, partial(status_text.status, unfinished=unfinished))
+    page = partial(status_text.status, unfinished=unfinished, recovery_config=shell.recovery_config())
+    return shell.show(arguments, result, page)

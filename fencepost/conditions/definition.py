@@ -84,6 +84,7 @@ class Finding:
         began: when its latest part began. If that is after its page, or `size` has grown, it is announced again.
         upstream: the schedule in its namespace that this required work waits for.
         was_late: if this outstanding work was late before it ended.
+        is_restored: `restored_runs` counts all of its runs too.
     """
 
     cause: str
@@ -105,6 +106,7 @@ class Finding:
     part: str = ""
     upstream: str | None = None
     was_late: LateSpan | None = None
+    is_restored: bool = False
 
 
 Detector = Callable[[StatusForm], Iterable[Finding]]

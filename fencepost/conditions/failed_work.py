@@ -21,6 +21,7 @@ _NEVER_LAUNCHED: Final = "Its worker stopped before the launch, and nothing retr
 _RUNS: Final = {
     "failed": "failed",
     "interrupted": "was stopped before it had a result",
+    "restored": "has no result in the restored backup, and may never have run",
     "unknown": "has an unknown outcome",
     "recovering": "is no longer Unknown, and has yet to finish",
     "missed": "did not start in time",
@@ -29,6 +30,7 @@ _RUNS: Final = {
     "behind": "is late, and later occurrences wait for it",
 }
 """What each problem of a schedule means for the run that it names."""
+_SEE_RESTORED: Final = "Nothing retries such work. `fencepost status` prints the next step."
 _PAUSED: Final = "schedules?only=disabled"
 _ENABLE: Final = Link("with `fencepost enable NS/NAME`", "a paused schedule", _PAUSED)
 _SEE_SCHEDULES: Final = Message(
@@ -112,11 +114,13 @@ def _jobs_interrupted(status: StatusForm) -> Iterator[Finding]:
         if each.outcome == "interrupted":
             others = Message(", and ", _list_jobs(each, "the others")) if each.count > 1 else ""
             advice = _NEVER_LAUNCHED if each.never_launched and each.count == 1 else _CHECK_EFFECTS
+            next_step = Message(f"{advice}. See ", show_run(each.run_id), others, ".")
+            is_restored = each.restored == each.count and not each.has_more
             yield Finding(
-                f"{_count_jobs([each])} {'was' if each.count == 1 else 'were'} interrupted.",
+                _describe_interrupted(each),
                 each.task,
                 each.namespace,
-                next_step=Message(f"{advice}. See ", show_run(each.run_id), others, "."),
+                next_step=_SEE_RESTORED if is_restored else next_step,
                 count=each.count,
                 detail=_describe_latest(each),
                 run_id=each.run_id,
@@ -124,7 +128,17 @@ def _jobs_interrupted(status: StatusForm) -> Iterator[Finding]:
                 explained_by=_outstanding_key([each]),
                 began=each.ended_at,
                 size=each.count,
+                is_restored=is_restored,
             )
+
+
+def _describe_interrupted(jobs: UnsuccessfulJobsForm) -> str:
+    subject = f"{_count_jobs([jobs])} {'was' if jobs.count == 1 else 'were'}"
+    if not jobs.restored:
+        return f"{subject} interrupted."
+    if jobs.restored == jobs.count:
+        return f"{subject} left without a result by a restore, and may never have run."
+    return f"{subject} left without a result: {jobs.restored:,} by a restore, and the rest by an interruption."
 
 
 def _outstanding_key(jobs: list[UnsuccessfulJobsForm]) -> list[ConditionKey]:
@@ -240,7 +254,7 @@ def _unhealthy_schedules(status: StatusForm) -> Iterator[Finding]:
             "Unhealthy schedules: {}.",
             each.task or name,
             namespace,
-            label=f"{each.name} ({each.problem or each.by})",
+            label=f"{each.name} ({_problem_of(each) or each.by})",
             explained_by=[ConditionKey("notification", namespace, name), *causes],
             detail=_describe_schedule(each),
             run_id=each.run_id,
@@ -248,9 +262,14 @@ def _unhealthy_schedules(status: StatusForm) -> Iterator[Finding]:
             schedule_id=each.schedule_id,
             may_heal=each.may_heal,
             names=each.name,
+            is_restored=each.is_restored,
         )
     if "troubled" in status.truncated:
         yield Finding(f"More than these {plural(len(status.troubled), 'schedule')} are unhealthy.", "*")
+
+
+def _problem_of(schedule: TroubledForm) -> str | None:
+    return "restored" if schedule.is_restored and schedule.problem == "interrupted" else schedule.problem
 
 
 def _obstacles(schedule: TroubledForm, namespace: str) -> list[ConditionKey]:
@@ -287,7 +306,7 @@ def _describe_schedule(each: TroubledForm) -> str:
             Link(f"`fencepost why {each.name}`", "Its page", f"schedules/{each.name}"),
             " explains each occurrence.",
         )
-    what = f"A run of {each.name} {_RUNS.get(each.problem or '', 'did not succeed')}{_reason_suffix(each)}."
+    what = f"A run of {each.name} {_RUNS.get(_problem_of(each) or '', 'did not succeed')}{_reason_suffix(each)}."
     advice = f" {_NEVER_LAUNCHED if each.never_launched else _CHECK_EFFECTS}." if each.problem == "interrupted" else ""
     return Message(f"{what} {success}{advice} Start with ", show_run(each.run_id), ".")
 

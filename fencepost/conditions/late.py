@@ -78,6 +78,8 @@ def _hosts_of(worker: str | None, status: StatusForm) -> list[ConditionKey]:
 
 def unknown_work(status: StatusForm) -> Iterator[Finding]:
     """Yield `unresolved` for required work in its namespace, whose rules do not receive the host's condition."""
+    # A group can span hosts, and can include tasks that are past their timeout, which no host counts.
+    are_restored = not status.past_timeout and all(host.restored == host.attempts for host in status.unresolved_hosts)
     for group in status.unknown_required:
         yield Finding(
             "Required work has an unknown outcome: {}.",
@@ -90,6 +92,7 @@ def unknown_work(status: StatusForm) -> Iterator[Finding]:
             run_id=group.run_id,
             began=group.claimed_at,
             size=group.count,
+            is_restored=are_restored,
         )
 
 

@@ -1,21 +1,21 @@
 """The condition of the runs that a restore left without a result."""
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from typing import Final
 
-from fencepost.conditions.definition import Catalog, Finding
+from fencepost.conditions.definition import Catalog, Condition, Finding, Message, unknown_runs
 from fencepost.manual import cite
 from fencepost.models.cluster import StatusForm
-from fencepost.models.restored import LIST_COMMAND, attest_restored_command
-from fencepost.models.wording import plural
+from fencepost.models.restored import LIST_COMMAND
+from fencepost.models.wording import abbreviate, plural
 
-_RECOVERY_CONFIG_IN_POD: Final = "/etc/fencepost/recovery.toml"
+NAME: Final = "restored_runs"
 
 catalog: Final = Catalog()
 
 
 @catalog.define(
-    "restored_runs",
+    NAME,
     "warning",
     subject="`unattested`, `rerunnable` or `undecided`",
     cause="Runs that a restore left without a result have not been rerun or resolved. They may never have run.",
@@ -28,11 +28,12 @@ def _restored_runs(status: StatusForm) -> Iterator[Finding]:
     if restored is None:
         return
     if restored.unattested:
-        command = attest_restored_command(_RECOVERY_CONFIG_IN_POD if status.in_kubernetes else None)
+        schedules = [each.name for each in status.troubled if each.is_restored and each.problem == "unknown"]
+        affected = f" Affected schedules: {abbreviate(schedules)}." if schedules else ""
         yield Finding(
-            f"{plural(restored.unattested, 'restored run')} may never have run, or may still be running.",
+            f"{plural(restored.unattested, 'restored run')} may never have run, or may still be running.{affected}",
             "unattested",
-            next_step=f"Check every worker host, pod and remote job, then preview one attestation: `{command}`.",
+            next_step=Message("One attestation covers them all. See ", unknown_runs(), "."),
             count=restored.unattested,
         )
     if restored.rerunnable:
@@ -49,3 +50,12 @@ def _restored_runs(status: StatusForm) -> Iterator[Finding]:
             next_step=f"Check the effects, then resolve or rerun each. `{LIST_COMMAND}` lists them.",
             count=restored.undecided,
         )
+
+
+def fold_restored(conditions: Sequence[Condition]) -> list[Condition]:
+    """Return the conditions to print, without those that only repeat the runs of `restored_runs`.
+
+    They cannot be its symptoms instead: it pages nobody, and Prometheus's alert rules ignore symptoms.
+    """
+    is_reported = any(each.name == NAME for each in conditions)
+    return [each for each in conditions if not (is_reported and each.finding.is_restored)]

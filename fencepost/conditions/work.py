@@ -146,6 +146,7 @@ def _unresolved(status: StatusForm) -> Iterator[Finding]:
             detail=f"The latest is run {each.run_id}." + (workers and f" Workers: {workers}."),
             names=work and f"{work}{on_place}",
             began=each.claimed_at,
+            is_restored=each.restored == each.attempts,
             size=each.attempts,
         )
     yield from late.unknown_work(status)

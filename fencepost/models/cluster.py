@@ -158,6 +158,7 @@ class TroubledForm(Struct, frozen=True):
         exception: the class that the run's task raised, without its module.
         never_launched: the ledger of its lost worker shows that the run never launched.
         is_outstanding: the occurrence that shows the problem is outstanding.
+        is_restored: the problem is a run that a restore left without a result.
     """
 
     name: str
@@ -180,6 +181,7 @@ class TroubledForm(Struct, frozen=True):
     exception: str | None = None
     never_launched: bool = False
     is_outstanding: bool = False
+    is_restored: bool = False
 
 
 class HeldUpForm(Struct, frozen=True):

@@ -93,6 +93,7 @@ class UnsuccessfulJobsForm(Struct, frozen=True):
         is_under_review: the latest was attested in the last 15 minutes, so notifications wait for the attester.
         is_outstanding: the latest is outstanding.
         needs_single_rerun: the latest is not idempotent and may have had an effect, so a bulk rerun passes over it.
+        restored: how many of `count` a restore left without a result. They may never have started.
     """
 
     namespace: str
@@ -113,6 +114,7 @@ class UnsuccessfulJobsForm(Struct, frozen=True):
     is_under_review: bool = False
     is_outstanding: bool = False
     needs_single_rerun: bool = False
+    restored: int = 0
 
 
 class RetryingForm(Struct, frozen=True, kw_only=True):
@@ -201,6 +203,7 @@ class UnresolvedHostForm(Struct, frozen=True):
         work: the first of their schedules, and of the tasks of one-off jobs, as `NAMESPACE/NAME`.
         more_work: how many others there are.
         worker_pods: the Kubernetes pods of their workers, as `NAMESPACE/NAME`.
+        restored: how many of `attempts` a restore left without a result.
     """
 
     host: str | None
@@ -212,6 +215,7 @@ class UnresolvedHostForm(Struct, frozen=True):
     work: list[str] = []
     more_work: int = 0
     worker_pods: list[str] = []
+    restored: int = 0
 
 
 class PastTimeoutForm(Struct, frozen=True):

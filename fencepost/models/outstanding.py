@@ -9,7 +9,9 @@ from fencepost.models.common import UNCHECKED, ActionForm
 Stage: TypeAlias = Literal["ended", "upstream", "unknown", "rerunning"]
 """What an outstanding occurrence waits for: a person's decision, its upstream, an attestation, or its rerun."""
 EDITED_SINCE: Final = "The schedule has been edited since"
-_CHECK_EACH: Final = "Check each occurrence, and narrow the range to resolve only those that were done."
+_CHECK_EACH: Final = (
+    "Check each occurrence: the range covers all {:,}, so narrow it to resolve only those that were done."
+)
 
 
 class OutstandingForm(Struct, frozen=True, kw_only=True):
@@ -60,7 +62,8 @@ class OutstandingForm(Struct, frozen=True, kw_only=True):
         is_unchecked = self.run_command is not None and not self.action and not self.may_have_run
         # The printed command resolves the whole range, so one effect must not pass for all.
         may_be_mixed = self.until is not None and self.may_have_run and self.resolve_command is not None
-        sentences = (self.note, UNCHECKED if is_unchecked else "", _CHECK_EACH if may_be_mixed else "")
+        scope = _CHECK_EACH.format(self.count) if may_be_mixed else ""
+        sentences = (self.note, UNCHECKED if is_unchecked else "", scope)
         return " ".join(filter(None, sentences))
 
     @property

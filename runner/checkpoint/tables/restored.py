@@ -21,6 +21,9 @@ AWAITS_DECISION: Final = (
     f" AND EXISTS ({_HAS_ATTEMPT} AND n > runs.reopened_after AND attempts.reason = '{RESTORED}')"
 )
 """SQL: the run was unfinished at a restore, is attested, and has been neither rerun nor resolved since."""
+PREDATES_RESTORE: Final = "attempts.generation < (SELECT generation FROM head)"
+IS_RESTORED: Final = f"(({AWAITS_DECISION}) OR EXISTS ({_HAS_ATTEMPT} AND {ATTESTABLE} AND {PREDATES_RESTORE}))"
+"""SQL: the condition `restored_runs` counts the run."""
 
 _IS_REPEATABLE: Final = (
     "runs.idempotent IS 1 AND NOT runs.cancelled"
@@ -42,7 +45,7 @@ _ATTESTED_AMONG: Final = (
     f"{_ATTESTED} FROM json_each(:listed) CROSS JOIN runs ON run_id = value WHERE {AWAITS_DECISION}"
 )
 _UNATTESTED: Final = (
-    f"FROM attempts INDEXED BY attempts_attestable WHERE {ATTESTABLE} AND generation < (SELECT generation FROM head)"
+    f"FROM attempts INDEXED BY attempts_attestable WHERE {ATTESTABLE} AND {PREDATES_RESTORE}"
     f" AND (:listed IS NULL OR {RUN_NAMESPACE} IN {_LISTED})"
 )
 _BACKUP_TIME: Final = (
@@ -62,6 +65,10 @@ class AttestedRun(NamedTuple):
     namespace: str
     schedule: str
     is_rerunnable: bool
+
+
+def is_restored(db: sqlite3.Connection, run_id: str) -> bool:
+    return db.execute(f"SELECT 1 FROM runs WHERE run_id = ? AND {IS_RESTORED}", (run_id,)).fetchone() is not None
 
 
 def count_unattested(db: sqlite3.Connection, namespaces: Namespaces) -> int:

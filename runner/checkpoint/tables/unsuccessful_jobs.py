@@ -7,6 +7,8 @@ from collections.abc import Iterable, Iterator
 from typing import Final, NamedTuple
 
 from fencepost.models.conditions import JobOutcome
+from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables.restored import IS_RESTORED
 from fencepost.runner.checkpoint.tables.schema import ABANDONED_JOB, FAILED_JOB, HAS_EXPIRED, JOB_RUN, JOB_TASK
 
 WINDOW_MS: Final = 86_400_000
@@ -22,6 +24,10 @@ _FROM: Final[dict[JobOutcome, str]] = {
     "expired": f"{_ABANDONED} = 1 AND {JOB_TASK}",
     "interrupted": f"{_ABANDONED} = 0 AND {JOB_TASK}",
 }
+_RESTORED: Final = (
+    f"SELECT SUM(is_restored) FROM (SELECT {IS_RESTORED} AS is_restored {_FROM['interrupted']} = ?"
+    " AND ended_ms BETWEEN ? AND ? LIMIT ?)"
+)
 _LAST_SUCCESS: Final = (
     f"SELECT MAX(ended_ms) FROM runs INDEXED BY runs_of_job_task WHERE {JOB_RUN} AND {JOB_TASK} = ?"
     " AND state = 'Succeeded' AND ended_ms <= ?"
@@ -34,6 +40,7 @@ class UnsuccessfulJobs(NamedTuple):
     Attributes:
         key: NAMESPACE/TASK, or NAMESPACE/endpoint:NAME.
         has_more: counting stopped at `number`.
+        restored: how many of those a restore left without a result.
         run_id: of the latest, which the later fields describe.
     """
 
@@ -41,6 +48,7 @@ class UnsuccessfulJobs(NamedTuple):
     outcome: JobOutcome
     number: int
     has_more: bool
+    restored: int
     last_success_ms: int | None
     run_id: str
     ended_ms: int
@@ -59,10 +67,13 @@ def count_by_task(db: sqlite3.Connection, now_ms: int) -> Iterator[UnsuccessfulJ
                 query = f"SELECT COUNT(*) FROM (SELECT 1 {source} = ? AND ended_ms BETWEEN ? AND ? LIMIT ?)"
                 (number,) = db.execute(query, (key, *span_ms, limit)).fetchone()
                 counted += number
+                restored = 0
+                if outcome == "interrupted" and queries.head(db).generation > 1:
+                    (restored,) = db.execute(_RESTORED, (key, *span_ms, limit)).fetchone()
                 state, reason = db.execute("SELECT state, reason FROM runs WHERE run_id = ?", (run_id,)).fetchone()
                 (success_ms,) = db.execute(_LAST_SUCCESS, (key, now_ms)).fetchone()
                 yield UnsuccessfulJobs(
-                    key, outcome, number, number == limit, success_ms, run_id, ended_ms, state, reason
+                    key, outcome, number, number == limit, restored, success_ms, run_id, ended_ms, state, reason
                 )
 
 

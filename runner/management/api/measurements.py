@@ -31,6 +31,7 @@ from fencepost.runner.checkpoint.tables import jobs, queries, resolved
 from fencepost.runner.checkpoint.tables.attestable import RUN_NAMESPACE
 from fencepost.runner.checkpoint.tables.failures import Failures, find_failures
 from fencepost.runner.checkpoint.tables.open_attempts import AttemptsByWorker, all_attempts
+from fencepost.runner.checkpoint.tables.restored import PREDATES_RESTORE
 from fencepost.runner.checkpoint.tables.schema import ATTESTABLE, JOB_RUN, RUN_TASK
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import format_timestamp
@@ -53,7 +54,8 @@ _WORK: Final = (
 """SQL: an attempt's schedule, or the task of its one-off job, whose ID is a caller's text."""
 _UNRESOLVED: Final = (
     f"SELECT {RUN_NAMESPACE}, host, worker, authority, COUNT(*), group_concat(DISTINCT {_WORK}),"  # noqa: S608 -- the same
-    f" group_concat(DISTINCT worker_pod), MAX(claimed_ms), run_id, {_WORK} FROM attempts INDEXED BY attempts_attestable"
+    f" group_concat(DISTINCT worker_pod), SUM({PREDATES_RESTORE}), MAX(claimed_ms), run_id, {_WORK}"
+    " FROM attempts INDEXED BY attempts_attestable"
     f" WHERE {ATTESTABLE} AND released = 0 AND NOT {_IS_PAST_TIMEOUT} GROUP BY 1, 2, 3, 4"
 )
 _PAST_TIMEOUT: Final = (
@@ -73,6 +75,7 @@ class _UnresolvedRow(NamedTuple):
     attempts: int
     all_work: str
     all_pods: str | None
+    restored: int
     claimed_ms: int
     run_id: str
     work: str
@@ -132,6 +135,7 @@ def unsuccessful_job_forms(
                 is_outstanding=run is not None and is_outstanding(run),
                 needs_single_rerun=run is not None and needs_single_rerun(commit, run),
                 has_more=each.has_more,
+                restored=each.restored,
                 last_success=None if success_ms is None else format_timestamp(success_ms // 1000 * 1000),
             )
 
@@ -171,6 +175,7 @@ def _unresolved_form(rows: list[_UnresolvedRow]) -> UnresolvedHostForm:
         work=work[:MAX_NAMED],
         more_work=len(work[MAX_NAMED:]),
         worker_pods=sorted(pods),
+        restored=sum(row.restored for row in rows),
     )
 
 

@@ -48,7 +48,6 @@ FIRST_BACKFILLED: Final = 100
 """How many occurrences the printed backfill covers, if the range is too long for one."""
 
 _RESOLVE: Final = "--done --because TEXT"
-_RESOLVES_RANGE: Final = "Resolving this range covers all {:,} occurrences; narrow its times to those that you checked."
 _OVERRIDES: Final = "If it was not done, `fencepost docs reference/overrides` explains how to run it."
 _ASK_OWNER: Final = (
     "Only the owner knows whether it is still running: run `fencepost show {}` when the owner is reachable."
@@ -233,8 +232,7 @@ def _advise_backfill(
         return _Advice("The schedule's times have changed since, so those of these occurrences are unknown.")
     if verdict.launch is Launch.POSSIBLE:
         when = " after the backup from which the cluster was restored" if verdict.reason == RESTORED else ""
-        scope = _RESOLVES_RANGE.format(skip.count) if skip.count > 1 else None
-        return _Advice(_sentences(f"It may have run{when}: check its effects.", scope, _OVERRIDES), may_have_run=True)
+        return _Advice(f"It may have run{when}: check its effects. {_OVERRIDES}", may_have_run=True)
     obstacles = {
         _DELETED: schedule.deleted_ms is not None,
         "A clock rewind left it in the future. It can be run or resolved after its time.": skip.last_ms > head.now_ms,

@@ -19,7 +19,7 @@ from fencepost.runner.checkpoint.records import AttemptState, Run, RunState, Sch
 from fencepost.runner.checkpoint.states.evidence import exception_class
 from fencepost.runner.checkpoint.states.outstanding import is_outstanding
 from fencepost.runner.checkpoint.states.run import MISSED_WINDOW
-from fencepost.runner.checkpoint.tables import open_failures, queries, required_chains, schedule_lists, stalls
+from fencepost.runner.checkpoint.tables import open_failures, queries, required_chains, restored, schedule_lists, stalls
 from fencepost.runner.checkpoint.tables.schema import FACT_NAME, PAUSED
 from fencepost.runner.checkpoint.tables.stalls import SLOWER, SOON_MS, Stall
 from fencepost.runner.checkpoint.tables.time_jumps import BEFORE_NOW
@@ -149,6 +149,7 @@ class _Review:
             run = queries.run(db, row.slot_run_id)
         attempts = queries.attempts(db, run.run_id) if run else []
         last = next(reversed(attempts), None)
+        is_lost = bool(runs) and problem in {"unknown", "interrupted"}
         return TroubledForm(
             name="/".join(spec.full_name),
             by=by or "missed",
@@ -156,6 +157,7 @@ class _Review:
             problem=problem,
             may_heal=may_heal or (not is_overdue and is_under_review(attempts, self.now_ms)),
             is_outstanding=_is_reported_as_outstanding(row, problem, run),
+            is_restored=is_lost and all(restored.is_restored(db, each.run_id) for each in runs),
             schedule_id=row.schedule_id,
             run_id=run.run_id if run else None,
             state=run.state.value if run else None,

@@ -151,7 +151,88 @@ async def test_the_resolution_of_a_restored_range_says_how_much_it_covers():
     site = await site_with()
     lose_and_restore(site)
     site.skip(1, 3, "restored")
-    assert "covers all 3 occurrences" in (await site.cli("runs --outstanding")).out
+    listing = (await site.cli("runs --outstanding")).out
+    assert ("covers all 3," in listing, listing.count("narrow")) == (True, 1)
+
+
+async def test_the_advised_backfill_outlasts_the_other_steps_and_works_only_once():
+    site = await site_with(schedule(idempotent=True, retry={"attempts": 1}))
+    site.due(1)
+    lose_and_restore(site)
+    site.skip(2, 3, "restored")
+    site.voter.management.owner.fleet = Mock(return_value=Fleet((), complete=True))
+    printed = await attest_all(site)
+    await site.cli(rerun_in(printed))
+    site.work()
+    await site.cli(f"resolve demo/payout --from {site.at(2)} --to {site.at(2)} --done --because paid")
+    (backfill,) = re.findall(r"`(fencepost backfill [^`]*)`", printed)
+    command = f"{backfill} demo/payout --from {site.at(3)} --to {site.at(3)}"
+    await site.cli(command)
+    (run_id,) = runs_in(site, "Pending")
+    site.fail(run_id)
+    assert ((await site.cli(command)).code, runs_in(site, "Pending")) == (Exit.REFUSED, set())
+
+
+async def printed_problems(site):
+    lines = (await site.cli("status")).out.splitlines()
+    return [line for line in lines if line.startswith("- ") and "Replacement disk" not in line]
+
+
+async def test_status_prints_restored_runs_once_and_keeps_the_conditions_that_page():
+    site = await site_with(schedule(), schedule("report", required=False))
+    site.launch(site.due(1))
+    site.due(1, "report")
+    await submit(site, "mail")
+    lose_and_restore(site)
+    with patch("tests.support.required.Shell", partial(Shell, recovery_config=lambda: "/srv/recovery.toml")):
+        assert "\n  fencepost attest --restored --config /srv/recovery.toml " in (await site.cli("status")).out
+    (line,) = await printed_problems(site)
+    assert re.search("3 restored runs.*demo/payout, demo/report", line)
+    conditions = (await site.get("/v1/status"))["conditions"]
+    assert {"unresolved", "jobs_interrupted"} <= {each["name"] for each in conditions if not each["is_symptom"]}
+
+    await attest_all(site)
+    (other,) = (line for line in await printed_problems(site) if "restored run" not in line)
+    assert "Required work is outstanding" in other
+    conditions += (await site.get("/v1/status"))["conditions"]
+    assert not [each for each in conditions if "interrupted" in each["cause"] or "DIR/" in each["next_step"]]
+
+
+async def test_status_still_prints_work_that_was_lost_after_the_restore():
+    site = await site_with(schedule(), schedule("report"))
+    site.launch(site.due(1, "report"))
+    await submit(site, "restored")
+    lose_and_restore(site)
+    lose(site, (await site.named("/v1/trigger"))["run_id"])
+    lose(site, await submit(site, "later", idempotent=None, on_unknown="release"))
+    problems = " ".join(await printed_problems(site))
+    assert "2 runs with an unknown outcome on w1" in problems
+    assert "Required work has an unknown outcome: demo/payout" in problems
+    assert "Unhealthy schedules: demo/payout (unknown)." in problems
+    assert "1 by a restore, and the rest by an interruption" in problems
+
+
+@pytest.mark.parametrize(("value", "placeholder"), [("Rita", "NAME"), ("stopped", "TEXT"), ("OPS-7", "TEXT")])
+async def test_an_attestation_with_a_placeholder_is_rejected(value, placeholder):
+    site, run_ids = await restored_jobs(1)
+    command = (await previewed(site)).replace(value, placeholder)
+    as_script = patch("tests.support.required.Shell", partial(Shell, deprecated=Mock()))
+    with as_script, pytest.raises(InputError, match="placeholders remain"):
+        await as_recovery(site, command)
+    assert runs_in(site, "Unknown") == set(run_ids)
+
+
+async def test_only_a_script_may_attest_one_run_with_placeholders():
+    site, (run_id,) = await restored_jobs(1)
+    (command,) = re.findall(r"(?m)^  (fencepost attest .*)", (await site.cli(f"show {run_id}")).out)
+    warnings = []
+    script = partial(Shell, deprecated=warnings.append)
+    at_terminal = patch("tests.support.required.Shell", partial(script, confirm=Mock()))
+    with at_terminal, pytest.raises(InputError, match="placeholders remain"):
+        await as_recovery(site, command)
+    with patch("tests.support.required.Shell", script):
+        await as_recovery(site, command)
+    assert (runs_in(site, "Quiesced"), "--attester NAME" in warnings[0]) == ({run_id}, True)
 
 
 async def test_a_success_that_is_reported_for_a_placeholder_needs_a_decision():
