@@ -129,7 +129,8 @@ class Run:
         """Raise `asyncio.CancelledError` if the task should stop. For work that is harmless to repeat.
 
         The attempt is then Cancelled or, after a timeout or shutdown, Failed and subject to `retry`. If work that the
-        task handed off is running and does not fail, the attempt may be complete and is not retried.
+        task handed off is running and does not fail, the attempt may be complete, and is retried only if the work is
+        idempotent.
 
         Every retry starts the function from the top. Under `idempotent=False` this still asks for one, and logs a
         warning if attempts remain. There, write `if run.cancelled: raise RetryLater(after=0)` if the task records and
