@@ -11,7 +11,7 @@ from fencepost.client import api
 from fencepost.client.records import schedule_of
 from fencepost.conditions import find_of_type, needing_action, summarize
 from fencepost.conditions.definition import parts_of
-from fencepost.conditions.retrying import WORK_RETRYING
+from fencepost.conditions.retrying import WORK_RETRYING, describe_unreported_retries
 from fencepost.console import fence
 from fencepost.console.account import Fetched
 from fencepost.console.causes import Cause, count_intentional, group_by_cause, is_followed_by
@@ -79,6 +79,7 @@ async def _load_problems(ctx: PageContext, interrupted: int) -> PageData:
         "cases": cases,
         "problems": [(each, await _waiting_schedules(ctx, each.stalled_pools)) for each in problems],
         "retrying": [parts_of(message) for _, message in summarize(retrying)],
+        "unreported_retries": status and describe_unreported_retries(status),
         "findings": list(findings(status, problems, len(held), interrupted)) if status else [],
     }
 

@@ -109,6 +109,17 @@ def test_a_held_cluster_stores_no_alert_that_the_previous_release_lacks():
     run(scenario, version=8)
 
 
+def test_a_held_cluster_says_that_it_cannot_see_retries():
+    async def scenario(one, worker):
+        await submit(one, 1)
+        await serve(worker, 1, failing(worker))
+        assert "not reported before cluster version 9" in headline(status(one))[1]
+        await serve(worker, 130)
+        assert headline(status(one))[1] == "No action needed."
+
+    run(scenario, version=8)
+
+
 def test_a_success_postpones_the_page():
     async def scenario(one, worker):
         await submit(one, 10)
