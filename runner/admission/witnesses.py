@@ -1,4 +1,13 @@
-"""Compares what workers have witnessed with the cluster's history, and acts on a rollback."""
+"""Detects that the voters were rolled back to old data, such as a VM snapshot, and halts the cluster.
+
+Such voters would permit finished work again, and cannot notice the loss themselves. So the workers are witnesses:
+
+1. The owner's replies carry a mark: its epoch and fencing token, signed with a secret of the voters.
+2. A worker keeps the latest position that it has seen, and presents it with every poll.
+3. A position ahead of the owner's shows a rollback, unless the owner's own view is merely out of date.
+
+`lineage.find_rollback` compares the positions. This module rules out an outdated view, and acts on the result.
+"""
 
 import asyncio
 from collections.abc import Callable, Sequence
@@ -27,7 +36,10 @@ class Witnesses:
 
     def __init__(self, runner: Runner, node: Node, timing: Timing, keys: Callable[[], Sequence[bytes]]) -> None:
         """`keys` returns the current secrets of the voters. The first signs, and any verifies."""
-        self._runner, self._node, self._timing, self._keys = runner, node, timing, keys
+        self._runner = runner
+        self._node = node
+        self._timing = timing
+        self._keys = keys
 
     def sign(self, owned: OwnedEpoch, token: int) -> HistoryMark | None:
         """Return the mark for a token that was committed during or before this epoch; None without a key."""
@@ -41,41 +53,59 @@ class Witnesses:
         Raises:
             NotApplied, OutcomeUnknown: this voter may have been deposed, so its being behind proves nothing.
         """
-        history, seen = owned.history, poll.witnessed or Witnessed(poll.epoch)  # all that a worker before 0.4 knows
+        history = owned.history
         if poll.generation != history.inherited.generation:
+            return None  # a restore drops history on purpose, and starts a new generation
+        seen = poll.witnessed or Witnessed(poll.epoch)  # a worker before 0.4.0 sends only its epoch
+        report = await self._find_confirmed_rollback(owned, principal.name, seen)
+        if report is None:
             return None
-        if self._find(owned, seen) is not None and seen.token > history.token:
-            await self._read_token(owned)
-        if (evidence := self._find(owned, seen)) is None:
-            return None
-        report = history.reports.get(principal.name)
-        if report is None or report.evidence != evidence:
-            await self._confirm_ownership(owned)
-            if (evidence := self._find(owned, seen)) is None:
-                return None
-            if report is None:
-                _log_report(owned, principal.name, seen, evidence)
-            report = RollbackReport(evidence, owned.now_ms)
-        is_trusted = evidence.is_signed or (principal.pools is None and principal.namespaces is None)
+        # A worker could invent unsigned evidence. One that serves only some work must not be able to halt the rest.
+        is_unrestricted = principal.pools is None and principal.namespaces is None
+        is_trusted = report.evidence.is_signed or is_unrestricted
         if is_trusted and not history.is_halted and Feature.ROLLBACK_HALT.is_in(self._node.cluster_version):
-            await self._runner.submit(RecordRollback(principal.name, evidence.kind))
+            await self._runner.submit(RecordRollback(principal.name, report.evidence.kind))
             note_halt(owned)
         return report
 
-    def _find(self, owned: OwnedEpoch, seen: Witnessed) -> RollbackEvidence | None:
+    async def _find_confirmed_rollback(self, owned: OwnedEpoch, worker: str, seen: Witnessed) -> RollbackReport | None:
+        """Compare a worker's position with memory, then with the tables, and then with the tables after a barrier.
+
+        Each step costs more, and is taken only while the worker still seems to be ahead.
+        """
+        evidence = self._find_evidence(owned, seen)
+        if evidence is not None and seen.token > owned.history.token:
+            await self._refresh_token(owned)  # the token in memory can lag behind the tables
+            evidence = self._find_evidence(owned, seen)
+        if evidence is None:
+            return None
+
+        earlier_report = owned.history.reports.get(worker)
+        if earlier_report is not None and earlier_report.evidence == evidence:
+            return earlier_report  # every poll repeats the evidence, and one barrier is enough
+
+        await self._confirm_ownership(owned)  # a deposed owner is behind its workers too
+        evidence = self._find_evidence(owned, seen)
+        if evidence is None:
+            return None
+        if earlier_report is None:
+            _log_report(owned, worker, seen, evidence)
+        return RollbackReport(evidence, owned.now_ms)
+
+    def _find_evidence(self, owned: OwnedEpoch, seen: Witnessed) -> RollbackEvidence | None:
         """Compare a worker's position with the one last known to this owner."""
         return find_rollback(owned.history, seen, lambda mark: is_authentic(self._keys(), owned.history, mark))
 
     async def _confirm_ownership(self, owned: OwnedEpoch) -> None:
-        """Commit a barrier. The tables then contain everything that a worker saw before its poll, unless that is lost."""
+        """Commit a barrier. If the tables then lack something that a worker saw before its poll, it was lost."""
         try:
             async with asyncio.timeout(self._timing.propose_s):
                 await self._node.barrier()
         except TimeoutError:
             raise NotApplied(NotAppliedReason.NOT_LEADER, "this voter cannot confirm that it is the owner") from None
-        await self._read_token(owned)
+        await self._refresh_token(owned)
 
-    async def _read_token(self, owned: OwnedEpoch) -> None:
+    async def _refresh_token(self, owned: OwnedEpoch) -> None:
         """Update the epoch's token from the tables; raise `NotApplied` if they show another epoch."""
         head = await self._node.read(queries.head)
         if head.epoch != owned.epoch:
