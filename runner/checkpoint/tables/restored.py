@@ -48,9 +48,12 @@ _UNATTESTED: Final = (
     f"FROM attempts INDEXED BY attempts_attestable WHERE {ATTESTABLE} AND {PREDATES_RESTORE}"
     f" AND (:listed IS NULL OR {RUN_NAMESPACE} IN {_LISTED})"
 )
-_BACKUP_TIME: Final = (
-    "SELECT json_extract(fact, '$.backup_at') FROM events INDEXED BY events_of_restores"
-    f" WHERE {RESTORES} ORDER BY revision DESC LIMIT 1"
+_BACKUP_TIMES: Final = (
+    "SELECT IFNULL(json_extract(fact, '$.generation'), 0), json_extract(fact, '$.backup_at')"
+    f" FROM events INDEXED BY events_of_restores WHERE {RESTORES} ORDER BY revision"
+)
+_OLDEST_GENERATION: Final = (
+    "SELECT MIN((SELECT MAX(generation) FROM attempts WHERE run_id = value)) FROM json_each(:listed)"
 )
 
 
@@ -92,10 +95,13 @@ def rerunnable_among(db: sqlite3.Connection, run_ids: Sequence[str]) -> set[str]
     return {run.run_id for run in _classify(db, rows) if run.is_rerunnable}
 
 
-def backup_time(db: sqlite3.Connection) -> str | None:
-    """Return when the backup of the latest restore was taken; None if that is not recorded."""
-    row = db.execute(_BACKUP_TIME).fetchone()
-    return None if row is None else row[0]
+def backup_time(db: sqlite3.Connection, run_ids: Sequence[str]) -> str | None:
+    """Return the time of the first backup that restored one of these runs, or else of the last. None if unrecorded."""
+    times: dict[int, str | None] = dict(db.execute(_BACKUP_TIMES))
+    if len(times) > 1 and run_ids:
+        (oldest,) = db.execute(_OLDEST_GENERATION, _listed(run_ids)).fetchone()
+        return next((at for generation, at in times.items() if generation > oldest), None)
+    return times[max(times)] if times else None
 
 
 def _listed(names: Namespaces) -> dict[str, str | None]:

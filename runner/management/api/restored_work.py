@@ -23,13 +23,13 @@ MAX_UNDECIDED: Final = 100
 
 def summarize(db: sqlite3.Connection, principal: Principal, now_ms: int, version: int) -> RestoredForm:
     attested = list(restored.attested(db, principal.namespaces))
-    rerunnable = sum(run.is_rerunnable for run in attested)
+    rerunnable = [run.run_id for run in attested if run.is_rerunnable]
     mark = _current_mark(db, version)
     return RestoredForm(
         unattested=restored.count_unattested(db, principal.namespaces),
-        rerunnable=rerunnable,
-        undecided=len(attested) - rerunnable,
-        caution=_caution(restored.backup_time(db), now_ms),
+        rerunnable=len(rerunnable),
+        undecided=len(attested) - len(rerunnable),
+        caution=_caution(restored.backup_time(db, rerunnable), now_ms),
         command=with_mark("fencepost rerun --restored", mark) if rerunnable else None,
     )
 

@@ -308,6 +308,16 @@ async def test_another_restore_outdates_the_token_and_the_rerun():
     assert ((await site.cli(rerun)).code, runs_in(site, "Pending")) == (Exit.REFUSED, set())
 
 
+async def test_the_caution_has_the_age_of_the_oldest_backup_that_the_rerun_covers():
+    site, (first,) = await restored_jobs(1)
+    site.clock.now_ms += 10 * HOUR_MS
+    await submit(site, "second")
+    lose_and_restore(site, 3)
+    assert "is 16 h 0 m old" in await attest_all(site)
+    await site.post("/v1/resolve", {"run_id": first, "outcome": "done"})
+    assert "is 3 h 0 m old" in (await site.cli("status")).out
+
+
 async def test_a_token_leaves_an_attempt_that_changed_after_its_preview():
     site, (reported, other) = await restored_jobs(2)
     command = await previewed(site)
