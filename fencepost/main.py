@@ -7,7 +7,6 @@ from collections.abc import Mapping, Sequence
 
 from fencepost.cli.parser import Help
 from fencepost.cli.platforms import require_platform
-from fencepost.cli.remote import run_api_command, tune_for_long_lists
 from fencepost.cli.stdio import warn, write_stderr, write_stdout
 from fencepost.cluster.errors import Unfit
 from fencepost.commands import parser
@@ -55,6 +54,8 @@ def _dispatch(words: Sequence[str], environ: Mapping[str, str], *, owns_process:
     if "do" not in arguments:
         exit_code: int = arguments.main(arguments)
         return exit_code
+    from fencepost.cli.remote import run_api_command, tune_for_long_lists  # noqa: PLC0415 - loads the API client
+
     if owns_process:
         tune_for_long_lists()
     return run_api_command(arguments, environ)

@@ -58,6 +58,8 @@ def parser(command: str | None = None) -> Parser:
     )
     root.add_argument("--version", action=_Version, help="print the version")
     commands = root.add_subparsers(dest="command", required=True, metavar="COMMAND", parser_class=Parser)
+    if command == "--version":  # it ends the parsing, so no command is needed
+        return root
     for module in [MODULES[command]] if command in MODULES else dict.fromkeys(MODULES.values()):
         import_module(f"{__name__}.{module}").register(commands)
     for example in EXAMPLES:

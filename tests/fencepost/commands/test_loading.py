@@ -3,7 +3,7 @@
 import pkgutil
 import subprocess
 import sys
-from importlib import import_module
+from importlib import import_module, metadata
 from importlib.util import find_spec
 
 import pytest
@@ -46,3 +46,11 @@ def test_status_loads_no_other_command_and_no_server_code(tmp_path):
     assert all(map(find_spec, SERVER_CODE)), "a module was renamed"
     assert SERVER_CODE & set(loaded) == set()
     assert not {"asyncio", "sqlite3", "importlib.metadata"} & set(loaded)
+
+
+def test_the_version_loads_no_command_and_no_api_client():
+    program = "import sys; from fencepost.main import main; assert main() == 0; print(*sys.modules)"
+    version, modules = subprocess.check_output([sys.executable, "-c", program, "--version"], text=True).splitlines()
+    assert version == f"fencepost {metadata.version('fencepost')}"
+    assert [name for name in modules.split() if name.startswith("fencepost.commands.")] == []
+    assert {*SERVER_CODE, "http.client"} & set(modules.split()) == set()
