@@ -190,6 +190,11 @@ def add_command(commands: Commands, name: str, description: str) -> Parser:
     return commands.add_parser(name, help=summary(description), description=description)
 
 
+def add_tasks_option(command: Parser) -> None:
+    description = "import this module to register its @task functions; repeatable"
+    command.add_argument("--tasks", action="append", default=[], metavar="MODULE", help=description)
+
+
 def summary(description: str) -> str:
     """Return the first sentence, without its period."""
     return description.partition(". ")[0].removesuffix(".")

@@ -4,7 +4,6 @@ from argparse import Namespace
 from pathlib import Path
 
 from fencepost.cli.parser import Commands, add_command
-from fencepost.config.console_file import load_console
 
 
 def register(commands: Commands) -> None:
@@ -17,7 +16,13 @@ def register(commands: Commands) -> None:
 
 
 def _serve(arguments: Namespace) -> int:
+    from fencepost.process.system import raise_gc_threshold  # first, because its package loads structlog without `rich`
+
+    # isort: split
+    from fencepost.config.console_file import load_console
+
     config = load_console(arguments.config)
+    raise_gc_threshold()  # before the imports, whose objects each collection would scan
     from fencepost.console import server
 
     return server.run(config)

@@ -3,9 +3,8 @@
 from argparse import Namespace
 from pathlib import Path
 
-from fencepost.cli.parser import Commands, add_command
+from fencepost.cli.parser import Commands, add_command, add_tasks_option
 from fencepost.cli.stdio import write_stdout
-from fencepost.commands.worker import add_tasks_option
 from fencepost.errors import InputError
 
 

@@ -23,9 +23,14 @@ def register(commands: Commands) -> None:
 def _serve(arguments: Namespace) -> int:
     config = load_node(arguments.config)
     refuse_root_by_hand("runner", config.name, config.data_dir)
-    from fencepost.process import runner_process
-    from fencepost.stdin.standard_input import StandardInput
+    from fencepost.process.system import raise_gc_threshold
 
-    return runner_process.run(
-        config, arguments.config, partial(StandardInput, parser()), trust_clock=arguments.trust_clock
-    )
+    raise_gc_threshold()  # before the imports, whose objects each collection would scan
+    from fencepost.process import runner_process
+
+    def load_input() -> runner_process.OpenInput:
+        from fencepost.stdin.standard_input import StandardInput
+
+        return partial(StandardInput, parser())
+
+    return runner_process.run(config, arguments.config, load_input, trust_clock=arguments.trust_clock)

@@ -6,7 +6,7 @@ from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 
-from fencepost.cli.parser import Commands, Parser, add_command, text_argument
+from fencepost.cli.parser import Commands, Parser, add_command, add_tasks_option, text_argument
 from fencepost.cli.shell import Shell, add_change
 from fencepost.cli.stdio import report_done
 from fencepost.commands.credentials import add_credential, names_argument
@@ -74,11 +74,6 @@ def _add_actions(worker: Parser) -> None:
     allow = add_command(actions, "allow-users", description)
     allow.add_argument("users", metavar="USER,...", type=text_argument, help="OS users to add to the worker's `users`")
     allow.set_defaults(main=_allow_users)
-
-
-def add_tasks_option(command: Parser) -> None:
-    description = "import this module to register its @task functions; repeatable"
-    command.add_argument("--tasks", action="append", default=[], metavar="MODULE", help=description)
 
 
 def _set_pools(arguments: Namespace, shell: Shell) -> Exit:

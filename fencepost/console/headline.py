@@ -10,7 +10,7 @@ from fencepost.console.frame import ASK_ANOTHER_VOTER
 from fencepost.console.members import WorkerRow, worker_rows
 from fencepost.console.problems import Problem
 from fencepost.models.cluster import StatusForm, TroubledForm
-from fencepost.runner.management.api.status import MAX_LISTED
+from fencepost.models.common import MAX_LISTED
 
 OWN_HEADLINE: Final = frozenset({"no_owner", "frozen", "unresolved", "outstanding", "unhealthy_schedules"})
 """Conditions that have a headline of their own."""

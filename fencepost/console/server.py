@@ -25,7 +25,7 @@ from fencepost.console.site import Site
 from fencepost.failover.selector import VoterSelector
 from fencepost.process.host_limits import reserve_connections
 from fencepost.process.shutdown import on_signal
-from fencepost.process.system import SystemClock, log_to_stderr, raise_gc_threshold
+from fencepost.process.system import SystemClock, log_to_stderr
 from fencepost.runner.ids import uuid7
 from fencepost.tls.certificate_files import RELOAD_INTERVAL_S, CertificateFiles
 
@@ -37,13 +37,12 @@ _log = structlog.get_logger("fencepost.console")
 def run(config: ConsoleConfig) -> int:
     """Serve until SIGTERM or SIGINT; returns the exit code.
 
-    Also configures the process's logging, garbage collector and limit on open files.
+    Also configures the process's logging and limit on open files.
 
     Raises:
         Unfit: the address cannot be bound.
     """
     log_to_stderr(console=config.cluster)
-    raise_gc_threshold()
     asyncio.run(_serve(config))
     return 0
 

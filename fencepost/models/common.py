@@ -19,6 +19,8 @@ MAX_ENDPOINTS: Final = 1_000
 MAX_RULES: Final = 100
 MAX_ATTESTED: Final = 1_000
 
+MAX_LISTED: Final = 100
+"""The length at which the status response truncates a list."""
 DEFAULT_RETENTION_S: Final = 30 * 86_400
 ClusterEventType: TypeAlias = Literal["no_worker", "voter_away"]
 """Cluster-wide events that a notification rule can subscribe to."""

@@ -8,7 +8,7 @@ from pathlib import Path
 
 from fencepost.client.formatting import cell
 from fencepost.models.wording import abbreviate
-from fencepost.process.definitions import try_import
+from fencepost.process.loading_process import try_import
 from fencepost.process.source_files import scan_sources
 
 

@@ -20,7 +20,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
 from threading import Event
-from typing import Final
+from typing import TYPE_CHECKING, Final
 from urllib.parse import urlsplit
 
 from fencepost.client.sync import RetryPolicy, http_client
@@ -43,16 +43,18 @@ from fencepost.errors import Exit, Failure, InputError, OutputError
 from fencepost.process.code_reloader import CodeReloader
 from fencepost.process.daemon_thread import DaemonThread
 from fencepost.process.dev_terminal import DevTerminal
-from fencepost.process.forced_stop import WorkerStop
 from fencepost.process.host_shutdown import extend_stop_timeout, is_host_shutting_down, stop_scope
 from fencepost.process.local_address import is_local
 from fencepost.process.log_relay import relay_logs
-from fencepost.process.schedule_follower import ScheduleFollower, load_watched_file
+from fencepost.process.schedule_follower import ScheduleFollower, preload
 from fencepost.process.supervised_process import SupervisedProcess
 from fencepost.provisioning import init
 from fencepost.provisioning.requirements import require_sqlite
 from fencepost.worker.shutdown_plan import Stopping
 from fencepost.worker.timing import Timing
+
+if TYPE_CHECKING:
+    from fencepost.process.forced_stop import WorkerStop
 
 BASE_PORTS: Final = range(20_000, 30_000, 10)
 """Below the ephemeral port range. Chosen at random, because several clusters may start at once."""
@@ -99,14 +101,13 @@ def run(
         Failure: the folder is unusable, or a process keeps crashing.
     """
     require_sqlite()
-    sources: list[str] = []
-    load_watched_file(file, modules=modules, note_folders=sources.extend)
+    preloaded = preload(file, modules)
     folder = _prepare_folder(file, data)
     stop = _StopRequest()
     stopping = stop.stopping
     terminal = DevTerminal(folder / "worker.log", write, stopping)
     write = terminal.write
-    reloader = CodeReloader(modules, sources if live else (), write)
+    reloader = CodeReloader(modules, preloaded.loaded.folders if live else (), write)
     logs = [folder / f"{name}.log" for name in (*_local_voter_names(folder), "worker", "console")]
     with (
         _stop_on_signal(stop, is_dev=live),
@@ -125,12 +126,14 @@ def run(
         write(f"data in {folder}; for other commands: export FENCEPOST_CONFIG={folder / 'operator.toml'}")
         if platform.system() != "Linux":
             write(_OFF_LINUX)
-        deadline_s = time.monotonic() + READY_S
+        deadline_s = late_s = time.monotonic() + READY_S
         while not stopping.wait(POLL_S) and not supervise_during(follower.has_owner):
             if time.monotonic() > deadline_s:
                 write(_quorum_wait_message(folder))
                 deadline_s = math.inf
-        supervise_during(follower.apply_if_changed)
+        # The code may have changed since `preload`: by an edit under `dev`, or by a deployment during a long wait.
+        may_be_stale = live or time.monotonic() > late_s
+        supervise_during(partial(follower.apply_if_changed, None if may_be_stale else preloaded))
         console = f"{load_console(folder / 'console.toml').local_url}/"
         has_link = live and console.startswith("http:")  # the token is sent only over loopback
         link = supervise_during(partial(_fetch_sign_in_link, console, operator, sleep)) if has_link else None
@@ -291,6 +294,8 @@ def _supervise_processes(
 
     Raises Unfit if a data folder is missing.
     """
+    if is_dev:  # now, because an upgrade may replace the code before the stop
+        from fencepost.process.forced_stop import WorkerStop  # noqa: PLC0415 - loads aiohttp, which `up` does not need
     started: dict[str, SupervisedProcess] = {}
     voters = _local_voter_names(folder)
     for name in voters:  # check first, or the worker might report the missing folder misleadingly
@@ -325,18 +330,24 @@ def _supervise_processes(
         raise
     finally:
         if is_dev and "worker" in started:
-            _stop_dev(folder, started, terminal, stop)
+            worker_stop = WorkerStop(started["worker"], folder / "worker.toml", terminal)
+            _stop_dev(folder, started, worker_stop, terminal, stop)
         else:
             timeout_s = _host_shutdown_timeout_s(folder)
             for each in reversed(started.values()):  # the worker first: the voter must receive its final reports
                 each.stop(timeout_s)
 
 
-def _stop_dev(folder: Path, started: dict[str, SupervisedProcess], terminal: DevTerminal, stop: _StopRequest) -> None:
+def _stop_dev(
+    folder: Path,
+    started: dict[str, SupervisedProcess],
+    worker_stop: "WorkerStop",
+    terminal: DevTerminal,
+    stop: _StopRequest,
+) -> None:
     """Stop the worker, and then the others. A forced stop also stops the commands, which otherwise keep running."""
     stop.stopping.set()  # also after an error, so that no debugger waits for input
     timeout_s = _host_shutdown_timeout_s(folder)
-    worker_stop = WorkerStop(started["worker"], folder / "worker.toml", terminal)
     messages = worker_stop.drain(timeout_s, lambda: stop.is_forced)
     for each in reversed(started.values()):
         each.stop(timeout_s, lambda: stop.is_forced)

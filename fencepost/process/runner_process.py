@@ -44,7 +44,7 @@ from fencepost.process.file_credentials import FileCredentials
 from fencepost.process.host_limits import reserve_connection_pool
 from fencepost.process.shutdown import exit_on, log_failures, on_signal, run_forever
 from fencepost.process.standard_streams import Streams, open_standard_streams
-from fencepost.process.system import SystemClock, dropped_log_lines, log_to_stderr, raise_gc_threshold
+from fencepost.process.system import SystemClock, dropped_log_lines, log_to_stderr
 from fencepost.process.voter_invitations import VoterInvitations
 from fencepost.process.worker_api import WorkerApi, build_worker_api
 from fencepost.provisioning.requirements import require_sqlite
@@ -106,11 +106,16 @@ _Served: TypeAlias = dict[str, tuple[Authenticator, list[Route | SocketRoute], i
 """Each listener's credentials, routes and body size limit."""
 
 
-def run(config: NodeConfig, config_file: Path, open_input: OpenInput, *, trust_clock: bool = False) -> int:
+def run(
+    config: NodeConfig, config_file: Path, load_input: Callable[[], OpenInput], *, trust_clock: bool = False
+) -> int:
     """Serve until SIGTERM or SIGINT; returns the exit code. SIGHUP reloads credentials from `config_file`.
 
-    Also configures the process's logging, thread switch interval and garbage collector. `trust_clock` takes any clock
-    at startup for the right one.
+    Also configures the process's logging, thread switch interval and garbage collector.
+
+    Args:
+        load_input: imports the commands. It is called at startup, and only if the process has a standard input.
+        trust_clock: take any clock at startup for the right one.
 
     Raises:
         Unfit: a data folder or an address cannot be used; nothing on disk was changed.
@@ -119,15 +124,11 @@ def run(config: NodeConfig, config_file: Path, open_input: OpenInput, *, trust_c
     require_sqlite()
     log_to_stderr(node=config.name)
     sys.setswitchinterval(GIL_SWITCH_INTERVAL_S)
-    raise_gc_threshold()
-    gc.freeze()  # keeps imported objects out of collections, which stop the loop
     streams = open_standard_streams()
+    open_input = None if streams is None else partial(load_input(), streams)
+    gc.freeze()  # keeps imported objects out of collections, which stop the loop
     try:
-        asyncio.run(
-            _serve(
-                config, config_file, None if streams is None else partial(open_input, streams), trust_clock=trust_clock
-            )
-        )
+        asyncio.run(_serve(config, config_file, open_input, trust_clock=trust_clock))
     except BaseExceptionGroup as errors:
         log_failures(errors)
         return 1

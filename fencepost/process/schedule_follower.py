@@ -7,7 +7,7 @@ from datetime import datetime
 from itertools import islice
 from pathlib import Path
 from secrets import SystemRandom
-from typing import Final, TypeVar
+from typing import Final, NamedTuple, TypeAlias, TypeVar
 
 from msgspec import UNSET
 from msgspec.structs import replace
@@ -31,7 +31,7 @@ from fencepost.models.definitions import Applied, ApplyBody
 from fencepost.models.runs import EventForm, RangeForm, RunForm
 from fencepost.models.schedules import DISABLE_SCHEDULE, ENABLE_SCHEDULE, DisableBody, EnableBody
 from fencepost.models.wording import abbreviate
-from fencepost.process.definitions import load_in_new_process
+from fencepost.process.loading_process import Loaded, load_in_new_process
 from fencepost.runner.ids import format_timestamp, uuid7
 from fencepost.schedules.calendar_files import referenced_files
 from fencepost.schedules.idempotent_notes import undeclared_notes
@@ -50,18 +50,23 @@ _TASK_AT_STOP: Final = "is a task: if it runs in this worker's process, it is ca
 _WAY_OUT: Final = "if one hangs, press Ctrl-C twice to kill it, and start `fencepost dev` again"
 
 T = TypeVar("T")
+_Versions: TypeAlias = dict[Path, tuple[int, ...] | None]
 
 
-def load_watched_file(
-    file: Path | None,
-    *,
-    modules: Sequence[str] = (),
-    allow_empty: bool = True,
-    note_folders: Callable[[list[str]], object] = lambda _: None,
-    note_declared: Callable[[int], object] = lambda _: None,
-    note_undeclared_tasks: Callable[[list[str]], object] = lambda _: None,
-    note_invalid_settings: Callable[[list[str]], object] = lambda _: None,
-) -> ApplyBody:
+class Preloaded(NamedTuple):
+    """Definitions, and the versions that their files had just before they were read."""
+
+    versions: _Versions
+    loaded: Loaded
+
+
+def preload(file: Path | None, modules: Sequence[str]) -> Preloaded:
+    """Load the definitions before the cluster starts. Raises InputError if they cannot be followed."""
+    versions = _watched_versions(file)
+    return Preloaded(versions, _load_watched_file(file, modules, allow_empty=True))
+
+
+def _load_watched_file(file: Path | None, modules: Sequence[str], *, allow_empty: bool) -> Loaded:
     """Load the watched schedule file, and the schedules that the modules declare, as `load_in_new_process` does.
 
     Raises InputError if they are invalid, or the file cannot be reread, like a pipe.
@@ -70,16 +75,15 @@ def load_watched_file(
         raise InputError(f"{file}: not a regular file, so it cannot be watched; save its contents to a file")
     if file is None or modules:
         files = [] if file is None else [file]
-        return load_in_new_process(
-            files,
-            modules,
-            allow_empty=allow_empty or not files,
-            note_folders=note_folders,
-            note_declared=note_declared,
-            note_undeclared_tasks=note_undeclared_tasks,
-            note_invalid_settings=note_invalid_settings,
-        )
-    return load_schedules(file, allow_empty=allow_empty)
+        return load_in_new_process(files, modules, allow_empty=allow_empty or not files)
+    return Loaded(load_schedules(file, allow_empty=allow_empty))
+
+
+def _watched_versions(file: Path | None) -> _Versions:
+    """Return the versions of the schedule file and of its calendar files."""
+    if file is None:
+        return {}
+    return {file: _file_version(file)} | {path: _file_version(path) for path in referenced_files(file)}
 
 
 def _file_version(file: Path) -> tuple[int, ...] | None:
@@ -112,7 +116,7 @@ class ScheduleFollower:
         """
         self._file, self._state_file, self._client, self._write, self._now_ms = file, state_file, client, write, now_ms
         self._modules, self._label = modules, str(file or ", ".join(modules))
-        self._file_versions: dict[Path, tuple[int, ...] | None] | None = None
+        self._file_versions: _Versions | None = None
         self._last_error = ""
         self._replaced_workers: set[str] | None = None
         self._since = format_timestamp(now_ms())
@@ -163,10 +167,13 @@ class ScheduleFollower:
             return {each.incarnation for each in self._client.read(api.status()).value.workers or ()}
         return set()
 
-    def apply_if_changed(self) -> None:
+    def apply_if_changed(self, preloaded: Preloaded | None = None) -> None:
         """Apply the file if it or a calendar file changed, and print the result. An invalid file changes nothing.
 
         Disables definitions removed from the file and enables those added back. The next call retries a cluster error.
+
+        Args:
+            preloaded: for the first call. It saves an import of the modules, unless a file has changed since.
         """
         if self._replaced_workers is not None and self._fetch_incarnations() - self._replaced_workers:
             self._replaced_workers = self._file_versions = None
@@ -174,28 +181,23 @@ class ScheduleFollower:
             _file_version(path) == stamp for path, stamp in self._file_versions.items()
         ):
             return
-        files = [] if self._file is None else [self._file]
-        versions = {path: _file_version(path) for path in files}  # before reading, so that no concurrent save is missed
-        versions |= {path: _file_version(path) for each in files for path in referenced_files(each)}
+        versions = _watched_versions(self._file)  # before reading, so that no concurrent save is missed
         try:
             # An editor may empty the file while saving it, which must not disable its schedules.
             is_first_with_modules = bool(self._modules) and self._file_versions is None  # they may hold every name
             has_names = any(self._load_names())
-            allow_empty, declared = is_first_with_modules or not has_names, list[int]()
-            undeclared, invalid_settings = list[str](), list[str]()
-            body = load_watched_file(
-                self._file,
-                modules=self._modules,
-                allow_empty=allow_empty,
-                note_declared=declared.append,
-                note_undeclared_tasks=undeclared.extend,
-                note_invalid_settings=invalid_settings.extend,
-            )
+            if is_first_with_modules and preloaded is not None and preloaded.versions == versions:
+                loaded = preloaded.loaded
+            else:
+                allow_empty = is_first_with_modules or not has_names
+                loaded = _load_watched_file(self._file, self._modules, allow_empty=allow_empty)
+            body = loaded.body
             if body != ApplyBody(calendars=body.calendars) or has_names:
-                self._apply(body, api.source_query(next(iter(declared), None), has_files=bool(files)))
+                declared = loaded.declared if self._modules else None
+                self._apply(body, api.source_query(declared, has_files=self._file is not None))
             else:
                 self._write(f"{self._label}: no schedules; submitted jobs will run")
-            self._print_new_notes([*invalid_settings, *undeclared_notes(body, undeclared)])
+            self._print_new_notes([*loaded.invalid_settings, *undeclared_notes(body, loaded.undeclared_tasks)])
         except (InputError, Unprocessable) as error:
             lines = error.lines if isinstance(error, InputError) else (str(error),)
             self._write("\n".join([*lines, "the schedules are unchanged"]))

@@ -10,6 +10,7 @@ from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.listener import Reply, Request
 from fencepost.failover.probe import OwnerView
 from fencepost.models.cluster import Healthy, NotReady, Ready, StatusForm, TroubledForm
+from fencepost.models.common import MAX_LISTED
 from fencepost.models.queries import MetricsQuery, NoQuery
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.job_ops import FIXED_QUOTA
@@ -33,7 +34,6 @@ from fencepost.runner.management.api.schedule_problems import find_suspects, tro
 from fencepost.runner.management.api.service import UNAVAILABLE, Management
 from fencepost.runner.management.api.status import (
     DAY_MS,
-    MAX_LISTED,
     clock_offsets_s,
     status_form,
     with_conditions,

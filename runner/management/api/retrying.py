@@ -7,11 +7,11 @@ from msgspec.structs import replace
 
 from fencepost.cluster.http.auth import Principal
 from fencepost.models.cluster import StatusForm
+from fencepost.models.common import MAX_LISTED
 from fencepost.models.conditions import RetryingForm, plain_reason
 from fencepost.runner.checkpoint.states.evidence import exception_class
 from fencepost.runner.checkpoint.tables import queries, retrying
 from fencepost.runner.management.api.permissions import visible_error_of
-from fencepost.runner.management.api.status import MAX_LISTED
 
 
 def with_retrying(db: sqlite3.Connection, form: StatusForm, principal: Principal, wall_ms: int) -> StatusForm:

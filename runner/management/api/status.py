@@ -28,6 +28,7 @@ from fencepost.models.cluster import (
     WorkerForm,
     WorkersForm,
 )
+from fencepost.models.common import MAX_LISTED
 from fencepost.models.conditions import UntrackedPodForm
 from fencepost.runner.calendar import zones
 from fencepost.runner.checkpoint.apply import backups
@@ -52,7 +53,6 @@ from fencepost.worker.protocol.slots import Places, Taken
 
 T = TypeVar("T")
 
-MAX_LISTED: Final = 100
 DAY_MS: Final = 86_400_000
 MAX_CLOCK_AGE_S: Final = 10.0
 _LACKS_WORKER: Final = frozenset({"pool", "task", "kind", "user"})

@@ -19,7 +19,7 @@ from fencepost.models.runs import EventForm, RunForm, ShowForm
 from fencepost.models.schedules import ScheduleForm
 from fencepost.process import schedule_follower
 from fencepost.process.dev_terminal import DevTerminal
-from fencepost.process.schedule_follower import ScheduleFollower, format_run, plan_toggles
+from fencepost.process.schedule_follower import ScheduleFollower, format_run, plan_toggles, preload
 from tests.support.clients import client_of
 from tests.support.required import Site, schedule
 from tests.support.responses import build, complete
@@ -319,3 +319,22 @@ def test_an_empty_file_is_accepted_but_disables_nothing(tmp_path, applied, messa
     printed = []
     ScheduleFollower(tmp_path / "s.toml", tmp_path / "followed", None, printed.append, lambda: 0).apply_if_changed()
     assert message in printed[0]
+
+
+@pytest.mark.processes
+@pytest.mark.parametrize("edited", ["schedules.toml", "dates.toml"])
+def test_a_file_that_is_saved_after_the_preload_is_read_again(tmp_path, monkeypatch, edited):
+    monkeypatch.chdir(tmp_path)
+    Path("jobs.py").touch()
+    Path("dates.toml").write_text('dates = ["2026-12-25"]\n')
+    file = Path("schedules.toml")
+    file.write_text('[[calendar]]\nname = "closed"\nfile = "dates.toml"\n')
+    preloaded = preload(file, ["jobs"])
+    Path(edited).write_text("not TOML")
+    lines = []
+    ScheduleFollower(file, Path("followed"), None, lines.append, lambda: 0, modules=["jobs"]).apply_if_changed(
+        preloaded
+    )
+    (message,) = lines
+    assert edited in message
+    assert message.endswith("the schedules are unchanged")

@@ -9,7 +9,8 @@ import pytest
 import fencepost
 from fencepost.errors import InputError
 from fencepost.main import main
-from fencepost.process.definitions import load_definitions, load_in_new_process
+from fencepost.process.definitions import load_definitions
+from fencepost.process.loading_process import load_in_new_process
 
 FRIDAY = datetime(2026, 1, 2, tzinfo=UTC)
 BILLING = """
@@ -76,7 +77,7 @@ def test_a_name_in_both_forms_is_refused(project):
 
 @pytest.mark.processes
 def test_a_supervisor_loads_declarations_without_importing_them(project):
-    (schedule,) = load_in_new_process([], ["billing"], allow_empty=False).schedules
+    (schedule,) = load_in_new_process([], ["billing"], allow_empty=False).body.schedules
     assert (schedule.name, schedule.retry.attempts, "billing" in sys.modules) == ("payout", 5, False)
     (project / "billing.py").write_text(BILLING.replace("0 6 *", "0 66 *"))
     with pytest.raises(InputError, match=r"billing\.py:16: schedule billing/payout: cron"):
