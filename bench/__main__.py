@@ -23,6 +23,7 @@ from bench.scenarios import (
     election,
     failover,
     filtered_lists,
+    footprint,
     idle,
     idle_workers,
     late,
@@ -108,6 +109,7 @@ OPTIONAL_SCENARIOS = (
     "commands",
     "webhooks",
     "idle",
+    "footprint",
     "each-second",
     "schedules",
     "listing",
@@ -186,12 +188,12 @@ def _add_target_arguments(parser: ArgumentParser) -> None:
         "--against",
         metavar="COMMIT",
         help="compare with this commit in submit-cost, submit-to-*, *-slots, schedule-burst, undelayed, worker-kills,"
-        " apply-stall, busy-host, election, voter-memory, bulk and overload",
+        " apply-stall, busy-host, footprint, election, voter-memory, bulk and overload",
     )
     parser.add_argument(
         "--build",
         metavar="COMMIT",
-        help="targets, submit-*, stored-jobs, large-burst, failover, voter-memory, bulk, overload: measure this commit",
+        help="targets, submit-*, stored-jobs, large-burst, footprint, failover, voter-memory, bulk, overload: measure this commit",
     )
     outages = [fault for fault in failover.Fault if fault is not failover.Fault.NONE]
     names = ", ".join(fault.value for fault in outages)
@@ -361,7 +363,7 @@ def _measure_scaling(options: Namespace, folder: Path) -> None:
 
 
 def _measure_end_to_end(options: Namespace, folder: Path) -> None:
-    """Run those requested of path, overload, listing, cold-start, tls, run-cost, pods and consoles."""
+    """Run those requested of path, overload, listing, cold-start, footprint, tls, run-cost, pods and consoles."""
     scenarios = options.scenarios
     if "path" in scenarios:
         print_line("\n## End to end: median (min-max) of alternating rounds")
@@ -379,6 +381,9 @@ def _measure_end_to_end(options: Namespace, folder: Path) -> None:
     if "cold-start" in scenarios:
         print_line("\n## Cold start and voter replacement\n")
         cold_start.run(folder, options.runs)
+    if "footprint" in scenarios:
+        print_line(f"\n## Footprint of one server: median (min-max) of {options.rounds} rounds\n")
+        footprint.run(folder, options.rounds, _builds(options))
     if "tls" in scenarios:
         print_line("\n## TLS overhead: median (min-max) of alternating rounds")
         workload = Workload(

@@ -86,6 +86,10 @@ class Processes:
         status = Path(f"/proc/{self._running[name].pid}/status").read_text(encoding="ascii")
         return int(status.partition("VmHWM:" if peak else "VmRSS:")[2].split()[0]) / 1024
 
+    def pss_mib(self, name: str) -> float:
+        """Return the memory of a process and its descendants, with each shared page divided among its users."""
+        return _pss_mib(self._running[name].pid)
+
     def cpu_s(self, name: str) -> float:
         """Return the cumulative CPU time of a process and its descendants."""
         return _cpu_s(self._running[name].pid)
@@ -116,12 +120,30 @@ class Processes:
         return (self.folder / f"{name}.log").read_text(errors="replace")[-800:]
 
 
+def _children(pid: int) -> list[int]:
+    """Return the processes that any thread of a process has started."""
+    children: list[int] = []
+    for thread in Path(f"/proc/{pid}/task").iterdir():
+        with suppress(OSError):  # the thread has exited
+            children += map(int, (thread / "children").read_text(encoding="ascii").split())
+    return children
+
+
+def _pss_mib(pid: int) -> float:
+    rollup = Path(f"/proc/{pid}/smaps_rollup").read_text(encoding="ascii")
+    total_mib = int(rollup.partition("Pss:")[2].split()[0]) / 1024
+    for child in _children(pid):
+        with suppress(OSError):  # it has exited
+            total_mib += _pss_mib(child)
+    return total_mib
+
+
 def _cpu_s(pid: int) -> float:
     """Return the CPU time of a process and its live and reaped descendants."""
     descendants_s = 0.0
-    for child in Path(f"/proc/{pid}/task/{pid}/children").read_text(encoding="ascii").split():
+    for child in _children(pid):
         with suppress(OSError):  # it has exited, so its parent accounts for it
-            descendants_s += _cpu_s(int(child))
+            descendants_s += _cpu_s(child)
     fields = Path(f"/proc/{pid}/stat").read_text(encoding="utf-8").rpartition(")")[2].split()
     return descendants_s + sum(map(int, fields[11:15])) / os.sysconf("SC_CLK_TCK")
 
