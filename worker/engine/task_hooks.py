@@ -1,6 +1,17 @@
-"""Calls a task inside its hooks, in the worker or in an isolated process. No exception escapes.
+"""Calls a task's function inside its hooks, and passes stop requests to it, in the worker or an isolated process.
+
+A hook is a function registered with `around_task`, which returns a context manager. `call_blocking` and `call_async`
+take the same steps, and let no exception escape:
+
+1. Enter the hooks in order. If one raises, the function is not called.
+2. Call the function, and turn its return or exception into a `Result`.
+3. Exit the entered hooks in reverse order. A failure there only adds a note to the result.
 
 Hooks are exited by hand, because `ExitStack` would let a hook suppress or replace the task's exception.
+
+A function can hand work to a thread or subprocess, which its `Tracker` follows. Work that is running when a stop
+request reaches the function is marked as *in flight*. It may complete although the function raises, so the attempt
+then counts as possibly complete, and not as an ordinary failure.
 """
 
 import os
@@ -22,44 +33,52 @@ if TYPE_CHECKING:
 
 ExcInfo = tuple[type[BaseException], BaseException, TracebackType | None] | tuple[None, None, None]
 
+_NO_EXCEPTION: Final = (None, None, None)
 _DELIVERY_TURNS: Final = 24
-"""A result takes up to three turns of the loop to pass each `gather`, `shield` or task group on its way to the task."""
+"""The iterations of the event loop for which a cancellation waits, so that finished work can deliver its result.
+
+A result takes up to three to pass each `gather`, `shield` or task group on its way to the function.
+"""
 
 
 def call_blocking(function: Callable[[], object], run: Run, hooks: Iterable[Hook]) -> Result:
     """Call a blocking task inside its hooks in this thread. Exceptions become the result; a forked child exits."""
-    pid, entered, called = os.getpid(), [], False
-    raised: ExcInfo = (None, None, None)
-    outer_run = CURRENT_RUN.set(run)
+    original_pid = os.getpid()
+    entered = []
+    called = False
+    exc_info: ExcInfo = _NO_EXCEPTION
+    reset_token = CURRENT_RUN.set(run)
     try:
         for hook in (separate_context, *hooks):
             manager = hook(run)
-            if hasattr(manager, "__enter__") or not hasattr(manager, "__aenter__"):
+            is_async_only = hasattr(manager, "__aenter__") and not hasattr(manager, "__enter__")
+            if not is_async_only:
                 manager.__enter__()
                 entered.append(manager)
-        WITHHELD.withhold_again()
-        stop_request(run).caller = current_caller()
+        _begin_call(run)
         called = True
         result = task_result.from_value(function())
     except BaseException as fault:  # noqa: BLE001 - even SystemExit stops only the task
-        result, raised = _handle_exception(fault, run, pid, called=called)
-    _exit_if_forked(pid, 0)
+        result, exc_info = _handle_exception(fault, run, original_pid, called=called)
+    _exit_if_forked(original_pid, 0)
     _begin_hook_exit(run)
     while entered:
         try:
-            entered.pop().__exit__(*raised)
+            entered.pop().__exit__(*exc_info)
         except BaseException as fault:  # noqa: BLE001 - failed cleanup must not cause finished work to be retried
-            result = _note_hook_failure(result, fault, raised, run)
+            result = _note_hook_failure(result, fault, exc_info, run)
     EXITING_HOOKS.set(None)
-    CURRENT_RUN.reset(outer_run)
-    del raised  # its traceback refers to this frame, and would keep the task's locals alive
+    CURRENT_RUN.reset(reset_token)
+    del exc_info  # its traceback refers to this frame, and would keep the task's locals alive
     return result
 
 
 async def call_async(function: Callable[[], Any], run: Run, hooks: Iterable[Hook]) -> Result:
     """Await a task inside its hooks in this asyncio task. Exceptions become the result; a forked child exits."""
-    pid, entered, called = os.getpid(), [], False
-    raised: ExcInfo = (None, None, None)
+    original_pid = os.getpid()
+    entered = []
+    called = False
+    exc_info: ExcInfo = _NO_EXCEPTION
     CURRENT_RUN.set(run)
     try:
         for hook in (separate_context, *hooks):
@@ -69,29 +88,28 @@ async def call_async(function: Callable[[], Any], run: Run, hooks: Iterable[Hook
             else:
                 manager.__enter__()
             entered.append(manager)
-        WITHHELD.withhold_again()
-        stop_request(run).caller = current_caller()
+        _begin_call(run)
         called = True
         result = task_result.from_value(await function())
     except BaseException as fault:  # noqa: BLE001 - cancellation is a result too
-        result, raised = _handle_exception(fault, run, pid, called=called)
-    _exit_if_forked(pid, 0)
+        result, exc_info = _handle_exception(fault, run, original_pid, called=called)
+    _exit_if_forked(original_pid, 0)
     _begin_hook_exit(run)
     while entered:
         manager = entered.pop()
         try:
             if hasattr(manager, "__aenter__"):
-                await manager.__aexit__(*raised)
+                await manager.__aexit__(*exc_info)
             else:
-                manager.__exit__(*raised)
+                manager.__exit__(*exc_info)
         except BaseException as fault:  # noqa: BLE001 - as in `call_blocking`
-            result = _note_hook_failure(result, fault, raised, run)
-    del raised
+            result = _note_hook_failure(result, fault, exc_info, run)
+    del exc_info  # as in `call_blocking`
     return result
 
 
 def cancel_blocking(run: Run, tracker: "Tracker") -> None:
-    """Set `run.cancelled`. The request reaches the task when it reads that."""
+    """Set `run.cancelled`. A thread cannot be interrupted, so the request reaches the task when it reads the flag."""
     if not stop_request(run).is_set:
         stop_request(run).on_first_read = tracker.mark_in_flight
         run.cancel()
@@ -105,19 +123,30 @@ def cancel_async(body: "asyncio.Task[Any]", run: Run, tracker: "Tracker") -> Non
     """
     request = stop_request(run)
 
-    def cancel_after(turns: int) -> None:
-        if turns:
-            body.get_loop().call_soon(cancel_after, turns - 1)
-            return
+    def cancel_now() -> None:
         request.on_first_read = None
         run.cancel()
-        if body.cancel() and not request.has_returned:
+        was_running = body.cancel()
+        if was_running and not request.has_returned:
             request.was_seen = True
-            tracker.mark_in_flight(and_new_work=False)
+            tracker.mark_in_flight(and_new_work=False)  # the function starts any later work knowing of the request
+
+    def cancel_after(turns: int) -> None:
+        if turns == 0:
+            cancel_now()
+        else:
+            body.get_loop().call_soon(cancel_after, turns - 1)
 
     if not request.has_returned:
-        tracker.mark_in_flight(and_new_work=True)
-    cancel_after(_DELIVERY_TURNS if tracker.has_had_work and not request.has_returned else 0)
+        tracker.mark_in_flight(and_new_work=True)  # the function may hand off more work during the delay
+    may_await_result = tracker.has_had_work and not request.has_returned
+    cancel_after(_DELIVERY_TURNS if may_await_result else 0)
+
+
+def _begin_call(run: Run) -> None:
+    """Prepare to call the function, once all of its hooks are entered."""
+    WITHHELD.withhold_again()  # a hook may have put the worker's secrets back into the environment
+    stop_request(run).caller = current_caller()  # lets `raise_if_cancelled` tell the function from its helper threads
 
 
 def _begin_hook_exit(run: Run) -> None:
@@ -126,13 +155,15 @@ def _begin_hook_exit(run: Run) -> None:
     EXITING_HOOKS.set(stop_request(run))
 
 
-def _handle_exception(fault: BaseException, run: Run, pid: int, *, called: bool) -> tuple[Result, ExcInfo]:
+def _handle_exception(fault: BaseException, run: Run, original_pid: int, *, called: bool) -> tuple[Result, ExcInfo]:
     """Return an exception's result and the info for the hooks, logging a failure. A forked child exits instead."""
-    _exit_if_forked(pid, task_result.exit_status(fault))
+    _exit_if_forked(original_pid, task_result.exit_status(fault))
     fault = hide_arguments(fault)
-    request, tracker = stop_request(run), CURRENT_TRACKER.get()
+    request = stop_request(run)
+    tracker = CURRENT_TRACKER.get()
     gave_up = called and request.is_set and tracker is not None
     if gave_up:
+        # The function raised after a stop request, but the work that it handed off continues without it.
         tracker.mark_in_flight(and_new_work=True)
         if tracker.possibly_completed():
             request.fails_for = ""  # the outcome is still open, so the engine logs any failure later
@@ -140,19 +171,22 @@ def _handle_exception(fault: BaseException, run: Run, pid: int, *, called: bool)
     result = result._replace(gave_up=gave_up and not result.succeeded)
     if not called:
         result = result.with_note("a hook raised this before the task was called")._replace(called=False)
-    return result, (None, None, None) if result.succeeded else (type(fault), fault, fault.__traceback__)
+    if result.succeeded:  # the function called `sys.exit(0)`
+        return result, _NO_EXCEPTION
+    return result, (type(fault), fault, fault.__traceback__)
 
 
-def _note_hook_failure(result: Result, fault: BaseException, raised: ExcInfo, run: Run) -> Result:
+def _note_hook_failure(result: Result, fault: BaseException, exc_info: ExcInfo, run: Run) -> Result:
     """Log a hook's exception and note it in the result, unless the hook only re-raised the task's own."""
-    if fault is raised[1]:
+    _, task_exception, _ = exc_info
+    if fault is task_exception:
         return result
     note = f"a hook failed after the task: {task_result.describe_exception(fault)}"
     task_log.log(run, note, fault=fault)
     return result.with_note(note)
 
 
-def _exit_if_forked(pid: int, status: int) -> None:
+def _exit_if_forked(original_pid: int, status: int) -> None:
     """Exit a child of `os.fork()` that leaves the task function: it would otherwise continue as a second worker."""
-    if os.getpid() != pid:
+    if os.getpid() != original_pid:
         os._exit(status)
