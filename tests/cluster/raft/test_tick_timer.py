@@ -1,3 +1,5 @@
+"""A replica sleeps until its next deadline, and only an event that needs a response wakes it earlier."""
+
 from collections.abc import Callable
 from pathlib import Path
 
@@ -8,28 +10,40 @@ from fencepost.cluster.raft.tick_timer import TickTimer
 from tests.support.raft import TIMING, ReplicaHarness, acknowledge_all, elect
 
 NEVER = float("inf")
+MAX_INTERVAL_S = 0.15
+"""Half of the minimum election timeout in `TIMING`."""
+
+
+def is_tick_due(harness: ReplicaHarness) -> bool:
+    return harness.replica.due_mono_s < harness.clock.mono
+
+
+def is_sleeping(harness: ReplicaHarness) -> bool:
+    return harness.replica.due_mono_s > harness.clock.mono
 
 
 @pytest.mark.parametrize(
-    ("instants", "length_s"),
+    ("deadlines", "interval_s"),
     [
-        ((100.05, 100.02, NEVER), 0.02),
-        ((100.5, NEVER), 0.15),  # not longer than half of the shortest timeout, whatever is named
-        ((), 0.15),
-        ((99.9, 100.1), 0.1),  # the last tick has seen to what was due before it
-        ((99.9, NEVER), 0.15),
-        ((100.0, 100.1), 0.001),  # a timer may have come a hair early, and the tick found nothing due
+        pytest.param((100.05, 100.02, NEVER), 0.02, id="earliest-deadline"),
+        pytest.param((100.5, NEVER), MAX_INTERVAL_S, id="distant-deadline"),
+        pytest.param((), MAX_INTERVAL_S, id="no-deadline"),
+        # The tick at 100.0 has handled every deadline before it.
+        pytest.param((99.9, 100.1), 0.1, id="past-and-future-deadlines"),
+        pytest.param((99.9, NEVER), MAX_INTERVAL_S, id="only-a-past-deadline"),
+        # A timer can fire slightly early, so the tick may have missed this deadline.
+        pytest.param((100.0, 100.1), 0.001, id="deadline-at-the-tick"),
     ],
 )
-def test_the_timer_sleeps_until_the_earliest_deadline(instants: tuple[float, ...], length_s: float) -> None:
-    rest = TickTimer(TIMING, 0.0)
-    rest.schedule(100.0, instants)
-    assert (rest.until_mono_s, rest.interval_s) == pytest.approx((100.0 + length_s, length_s))
+def test_the_timer_sleeps_until_the_earliest_deadline(deadlines: tuple[float, ...], interval_s: float) -> None:
+    timer = TickTimer(TIMING, 0.0)
+    timer.schedule(100.0, deadlines)
+    assert (timer.until_mono_s, timer.interval_s) == pytest.approx((100.0 + interval_s, interval_s))
 
 
 @pytest.fixture
 def leader(tmp_path: Path) -> ReplicaHarness:
-    """A leader of term 1 whose peers hold all of its log, as it knows."""
+    """An idle leader of term 1. Its log ends at index 2, which both followers have acknowledged."""
     harness = ReplicaHarness(tmp_path)
     for peer in ("node2", "node3"):
         harness.link(peer)
@@ -41,49 +55,51 @@ def leader(tmp_path: Path) -> ReplicaHarness:
 
 
 @pytest.mark.parametrize(
-    ("term", "message", "presses"),
+    ("term", "message", "wakes"),
     [
-        (1, Matched(2), False),  # what a heartbeat is answered with
-        (1, Matched(1), True),
-        (2, Matched(2), True),
-        (2, Alive(), True),
-        (1, Conflict(2), True),
-        (1, PreVote(2, 1), True),
-        (1, VoterStatus(2), True),
+        pytest.param(1, Matched(2), False, id="heartbeat-reply"),
+        pytest.param(1, Matched(1), True, id="follower-behind"),
+        pytest.param(2, Matched(2), True, id="reply-from-a-later-term"),
+        pytest.param(2, Alive(), True, id="alive-in-a-later-term"),
+        pytest.param(1, Conflict(2), True, id="log-conflict"),
+        pytest.param(1, PreVote(2, 1), True, id="pre-vote"),
+        pytest.param(1, VoterStatus(2), True, id="voter-status"),
     ],
 )
 def test_a_redundant_acknowledgement_does_not_wake_the_leader(
-    leader: ReplicaHarness, term: int, message: Message, *, presses: bool
+    leader: ReplicaHarness, term: int, message: Message, *, wakes: bool
 ) -> None:
     assert leader.log.last_index == 2
-    assert leader.replica.due_mono_s > leader.clock.mono
+    assert is_sleeping(leader)
     leader.receive("node2", term, message, tick=False)
-    assert (leader.replica.due_mono_s < leader.clock.mono) is presses
+    assert is_tick_due(leader) is wakes
 
 
 @pytest.mark.parametrize("is_transferring", [False, True])
 def test_an_acknowledgement_of_committed_entries_wakes_only_a_transferring_leader(leader, is_transferring):
     leader.replica.propose(b"work", lambda _: None)
     leader.replica.tick()
-    leader.receive("node2", 1, Matched(3), tick=False)
-    assert leader.replica.due_mono_s < leader.clock.mono
+    leader.receive("node2", 1, Matched(3), tick=False)  # completes the majority
+    assert is_tick_due(leader)
     if is_transferring:
         leader.replica.transfer_leadership()
     leader.replica.tick()
-    assert (leader.log.commit_index, leader.replica.due_mono_s > leader.clock.mono) == (3, True)
-    leader.receive("node3", 1, Matched(3), tick=False)
-    assert (leader.replica.due_mono_s < leader.clock.mono) is is_transferring
+    assert leader.log.commit_index == 3
+    assert is_sleeping(leader)
+
+    leader.receive("node3", 1, Matched(3), tick=False)  # commits nothing more
+    assert is_tick_due(leader) is is_transferring
 
 
 def test_the_first_acknowledgement_on_a_new_link_wakes_the_leader(leader: ReplicaHarness) -> None:
     leader.link("node2", "s2")
     leader.replica.tick()
     leader.receive("node2", 1, Matched(2), tick=False)
-    assert leader.replica.due_mono_s < leader.clock.mono
+    assert is_tick_due(leader)
 
 
 def test_deferred_acknowledgements_keep_an_idle_leader_in_office(leader: ReplicaHarness) -> None:
-    """Nothing else keeps a leader in office that has nothing to do."""
+    """Heartbeat replies do not wake the leader, but its next tick must count them, or it would step down."""
     while leader.clock.mono < 110.0:
         leader.clock.mono = max(leader.clock.mono, leader.replica.due_mono_s)
         leader.receive("node2", 1, Matched(2), tick=False)
@@ -92,7 +108,7 @@ def test_deferred_acknowledgements_keep_an_idle_leader_in_office(leader: Replica
 
 
 @pytest.mark.parametrize(
-    "ask",
+    "event",
     [
         lambda harness: harness.replica.propose(b"work", lambda _: None),
         lambda harness: harness.replica.barrier(lambda _: None),
@@ -104,10 +120,10 @@ def test_deferred_acknowledgements_keep_an_idle_leader_in_office(leader: Replica
     ],
 )
 def test_other_external_events_wake_the_leader_at_once(
-    leader: ReplicaHarness, ask: Callable[[ReplicaHarness], object]
+    leader: ReplicaHarness, event: Callable[[ReplicaHarness], object]
 ) -> None:
-    ask(leader)
-    assert leader.replica.due_mono_s < leader.clock.mono
+    event(leader)
+    assert is_tick_due(leader)
     leader.replica.tick()
     leader.replica.tick()
-    assert leader.replica.due_mono_s > leader.clock.mono, "what was asked for keeps nobody awake"
+    assert is_sleeping(leader), "the leader must sleep again once it has handled the event"

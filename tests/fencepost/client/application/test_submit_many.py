@@ -16,45 +16,61 @@ from tests.support.live_management import change, key, live_cluster
 from tests.support.management import OPERATOR, TOKENS, decoded
 
 JOB_ID = "Order 1/ü"
+BATCH_KEY = key(1)
+TIMEOUT_S = 30.0
+MAX_BODY_BYTES = 1 << 20
+NOT_DONE = b'{"certainty": "not_done"}'
 
 
-class Site:
-    """A client and its voter, on one fake clock."""
+class Harness:
+    """Connects the client's `submit_many` to a voter in memory, on one fake clock.
+
+    Attributes:
+        has_batch_route: False imitates an older voter, to which the client must send each job on its own.
+        drops_requests: requests to the voter's routes get no response.
+    """
 
     def __init__(self, principal=OPERATOR):
         self.voter, _, self.live = live_cluster()
-        self.principal, self.now_s, self.has_batches, self.is_down = principal, 0.0, True, False
+        self.principal = principal
+        self.has_batch_route = True
+        self.drops_requests = False
+        self.now_s = 0.0
         self.voter.clock.mono_s = lambda: self.now_s
 
     async def submit_many(self, jobs=None, **options):
-        steps = Operations(Retrier("a", 30.0, lambda: self.now_s, max)).submit_many(
+        """Return each job's result or error by ID. Every call has the same key, so a second call is a repeat."""
+        retrier = Retrier("a", TIMEOUT_S, lambda: self.now_s, max)
+        steps = Operations(retrier).submit_many(
             jobs or {JOB_ID: NewJob("mail")},
-            JobOptions(namespace="demo", id="", delay=9, retention=60, key=key(1), **options),
-            CallOptions(None, None, None),
+            JobOptions(namespace="demo", id="", delay=9, retention=60, key=BATCH_KEY, **options),
+            CallOptions(run_timeout=None, retry_on=None, on_unknown=None),
         )
         response = None
         try:
             while True:
-                response = await self._answer(steps.send(response))
+                response = await self._perform(steps.send(response))
         except StopIteration as stop:
             return stop.value
 
-    async def _answer(self, step):
+    async def _perform(self, step):
+        """Do the I/O that the client yields: a wait in seconds, or an HTTP request."""
         if isinstance(step, float):
             self.now_s += step
             return None
         path, _, query = step.target.partition("?")
-        if path.endswith("/batch") and not self.has_batches:
-            return Response(404, {}, b'{"certainty": "not_done"}')
-        if self.is_down:
+        if path.endswith("/batch") and not self.has_batch_route:
+            return Response(404, {}, NOT_DONE)
+        if self.drops_requests:
             return None
-        if len(step.body or b"") > 1 << 20:  # as the listener does
-            return Response(413, {}, b'{"certainty": "not_done"}')
+        if len(step.body or b"") > MAX_BODY_BYTES:  # the HTTP listener, which is absent here, would refuse it
+            return Response(413, {}, NOT_DONE)
         sent = {"key": step.headers.get("Idempotency-Key"), "raw": step.body, "principal": self.principal}
         reply = await self.voter.ask(step.method, path, **sent, **dict(parse_qsl(query)))
         return Response(reply.status, {name.lower(): value for name, value in reply.headers.items()}, reply.body)
 
-    async def remove_job(self):
+    async def cancel_and_prune_job(self):
+        """Remove the job, so that only the stored result of the key can identify a repeat."""
         await change(self.voter, "/v1/jobs/cancel", {"namespace": "demo", "id": JOB_ID}, 2)
         self.voter.clock.now_ms += 3_600_000
         assert self.live.commit(PruneJobs(self.voter.clock.now_ms, 9)).detail == {"jobs": 1}
@@ -63,45 +79,61 @@ class Site:
         return len(decoded(await self.voter.ask("GET", "/v1/jobs", limit="1000")))
 
 
-@pytest.mark.parametrize("is_removed", [False, True])
-@pytest.mark.parametrize("retry", [None, {"attempts": 3}])
-@pytest.mark.parametrize("batches", [(False, True), (True, False), (True, True), (False, False)])
-async def test_a_repeat_creates_nothing_whichever_route_and_settings_it_uses(batches, retry, is_removed):
-    site = Site()
-    site.has_batches = batches[0]
-    assert (await site.submit_many())[JOB_ID].created
-    if is_removed:
-        await site.remove_job()
-    site.has_batches = batches[1]
-    result = (await site.submit_many(retry=retry))[JOB_ID]
-    assert await site.count_jobs() == (0 if is_removed else 1)
-    if is_removed and retry and not site.has_batches:
-        assert "check the job's effects" in str(result)
+@pytest.mark.parametrize("is_pruned", [False, True], ids=["kept", "pruned"])
+@pytest.mark.parametrize("new_retry", [None, {"attempts": 3}], ids=["same-settings", "new-settings"])
+@pytest.mark.parametrize("repeat_route", ["single", "batch"])
+@pytest.mark.parametrize("first_route", ["single", "batch"])
+async def test_a_repeat_creates_nothing_whichever_route_and_settings_it_uses(
+    first_route, repeat_route, new_retry, is_pruned
+):
+    """Before a call is repeated, an upgrade can change its route, and a deployment its task's settings."""
+    harness = Harness()
+    harness.has_batch_route = first_route == "batch"
+    first = await harness.submit_many()
+    assert first[JOB_ID].created
+    if is_pruned:
+        await harness.cancel_and_prune_job()
+
+    harness.has_batch_route = repeat_route == "batch"
+    repeat = (await harness.submit_many(retry=new_retry))[JOB_ID]
+
+    assert await harness.count_jobs() == (0 if is_pruned else 1)
+    if is_pruned and new_retry and repeat_route == "single":
+        # The voter refuses the key with another body, and no job is left for the client to compare.
+        assert "check the job's effects" in str(repeat)
     else:
-        assert result.again or not result.created
+        assert repeat.again or not repeat.created  # the first call's stored result, or the existing job
 
 
 async def test_an_interruption_names_only_the_key_of_the_whole_call():
-    site = Site()
-    site.has_batches, site.is_down = False, True
+    """Jobs that are sent on their own have derived keys, which would not repeat the call."""
+    harness = Harness()
+    harness.has_batch_route = False
+    harness.drops_requests = True
     with pytest.raises(OutcomeUnknown) as raised:
-        await site.submit_many()
-    assert re.findall("key='(.*?)'", str(raised.value)) == [key(1)]
+        await harness.submit_many()
+    assert re.findall("key='(.*?)'", str(raised.value)) == [BATCH_KEY]
 
 
 async def test_a_low_rate_limit_slows_a_batch_beyond_the_timeout_without_failing_it(monkeypatch):
     slow = Principal("slow", "operator", rate_limit=1)
     monkeypatch.setitem(TOKENS, slow, b"slow-token-0000000009")
-    site = Site(slow)
-    site.voter.management.changes.take(slow.account, 1, 0.0, 495)
-    results = await site.submit_many({f"j{n}": NewJob("mail") for n in range(45)})
+    harness = Harness(slow)
+    # Leave 5 of the burst of 500, so that 40 of the 45 jobs wait a second each.
+    harness.voter.management.changes.take(slow.account, per_s=1, mono_s=0.0, count=495)
+    results = await harness.submit_many({f"j{n}": NewJob("mail") for n in range(45)})
     assert [(each.created, each.again) for each in results.values()] == [(True, False)] * 45
-    assert 40 <= site.now_s < 43
+    assert 40 <= harness.now_s < 43
 
 
-@pytest.mark.parametrize("size", [70_000, 1_000_000, 1 << 20])
+@pytest.mark.parametrize("size", [70_000, 1_000_000, MAX_BODY_BYTES])
 async def test_an_oversized_job_is_only_its_own_error(size):
-    site = Site()
-    results = await site.submit_many({"a": NewJob("mail"), "b": NewJob("mail", {"x": "x" * size}), "c": NewJob("mail")})
+    """The sizes exceed the limits of a job's arguments, of a batch and of a request."""
+    harness = Harness()
+    results = await harness.submit_many(
+        {"a": NewJob("mail"), "b": NewJob("mail", {"x": "x" * size}), "c": NewJob("mail")}
+    )
     assert isinstance(results["b"], Refused)
-    assert (results["a"].created, results["c"].created, await site.count_jobs()) == (True, True, 2)
+    assert results["a"].created
+    assert results["c"].created
+    assert await harness.count_jobs() == 2
