@@ -114,7 +114,8 @@ def test_the_wal_is_opened_lazily_on_the_first_flush(tmp_path: Path) -> None:
 
 async def test_a_flush_in_the_thread_leaves_no_reference_cycle():
     flusher = Flusher(ManualClock())
-    flusher.off_loop = True
+    flusher.record_duration(60.0)
     with leaving_no_cycles():
-        await flusher.run(lambda: None)
+        for _ in range(5):
+            await flusher.run(lambda: None)
         await flusher.close()

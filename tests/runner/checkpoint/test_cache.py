@@ -1,6 +1,7 @@
 """The checkpoint's cache changes no result."""
 
 import sqlite3
+from collections.abc import Callable
 from contextlib import closing
 from pathlib import Path
 
@@ -8,13 +9,19 @@ import pytest
 
 from fencepost.cluster.storage.sqlite import open_reader, open_writer
 from fencepost.runner.checkpoint.apply.machine import Checkpoint
+from fencepost.runner.checkpoint.ops.management_ops import Rerun
 from fencepost.runner.checkpoint.tables import cache
 from tests.explore.simulate.twins import find_divergence
 from tests.support.checkpoint import CLUSTER, SCHEDULE, CheckpointDriver, owned_checkpoint, spec
+from tests.support.jobs import submit
 from tests.support.scenarios import SCENARIO_FILES, run_scenario
 
 
 def commands_of(path: Path, monkeypatch: pytest.MonkeyPatch) -> list[bytes]:
+    return record_commands(lambda: run_scenario(path.read_text()), monkeypatch)
+
+
+def record_commands(scenario: Callable[[], object], monkeypatch: pytest.MonkeyPatch) -> list[bytes]:
     commands: list[bytes] = []
     apply = Checkpoint.apply
 
@@ -24,7 +31,7 @@ def commands_of(path: Path, monkeypatch: pytest.MonkeyPatch) -> list[bytes]:
 
     with monkeypatch.context() as patch:
         patch.setattr(Checkpoint, "apply", noted)
-        run_scenario(path.read_text())
+        scenario()
     assert len(commands) > 2
     return commands
 
@@ -114,3 +121,34 @@ def test_overlap_limits_hold_after_the_cache_is_trimmed(monkeypatch):
     driver.claim(run_ids[8])
     driver.now_ms = 2_000
     assert [driver.materialise(2_000, name=f"s{n}").detail["runs"] for n in (8, 0, 4)] == [[], [], []]
+
+
+def run_attempt(driver, run_id, n=1, *, succeeded=True):
+    driver.claim(run_id, n)
+    driver.admit(run_id, n, reservation=f"x{n}")
+    driver.finish(run_id, n, succeeded=succeeded)
+
+
+def test_a_finished_job_is_evicted_unlike_a_waiting_job_or_a_schedule():
+    driver = owned_checkpoint()
+    driver.finish(driver.admitted())
+    waiting, succeeded, failed, cancelled = (submit(driver, name).detail["run_id"] for name in "abcd")
+    driver.cancel(cancelled)
+    run_attempt(driver, succeeded)
+    run_attempt(driver, failed, succeeded=False)
+    cached = driver.machine._cache._cached
+    assert set(cached.runs) == set(cached.attempts) == {waiting}
+    assert set(cached.schedules) == set(cached.queue_counts) == {SCHEDULE, driver.run(waiting).schedule_id}
+
+
+def test_evicting_a_job_changes_no_later_result(monkeypatch):
+    def resubmit_and_rerun():
+        driver = owned_checkpoint()
+        run_id = submit(driver).detail["run_id"]
+        run_attempt(driver, run_id, succeeded=False)
+        assert not submit(driver).detail["created"]
+        driver.do(Rerun(driver.operation(), run_id))
+        run_attempt(driver, run_id, 2)
+        assert driver.states(run_id) == ("Succeeded", "Failed", "Succeeded")
+
+    assert find_divergence(CLUSTER, record_commands(resubmit_and_rerun, monkeypatch)) is None
