@@ -114,6 +114,7 @@ MANAGEMENT: Final[RoutePermissions] = MappingProxyType(
         # A command's output and arguments may contain secrets.
         ("GET", "/v1/runs/{id}/output"): Access(_READERS - {VIEWER}, NamespaceScope.OWN, stdin=True, remote=True),
         ("GET", "/v1/schedules/{namespace}/{name}"): _CHANGE_FOUND,
+        ("GET", "/v1/definitions"): _CHANGE_FOUND,
         ("POST", "/v1/apply"): _CHANGE_NAMED,
         ("POST", "/v1/delete"): _CHANGE_NAMED,
         ("POST", "/v1/enable"): _CHANGE_NAMED,

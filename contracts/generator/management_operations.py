@@ -104,6 +104,12 @@ OPERATIONS: Final = {
         description="Includes the referenced endpoint and calendars.",
         refusals=(404, 409),
     ),
+    ("GET", "/v1/definitions"): _read(
+        "list_definitions",
+        "List the definitions with the given names",
+        description="Omits names that are unknown, deleted or outside the credential's scope. A page can be short or "
+        "empty and yet have a successor.",
+    ),
     ("GET", "/v1/endpoints"): _read(
         "list_endpoints",
         "List endpoints by namespace and name",

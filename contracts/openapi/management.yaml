@@ -484,6 +484,75 @@ paths:
           $ref: '#/components/responses/Failed'
         '503':
           $ref: '#/components/responses/Unavailable'
+  /v1/definitions:
+    get:
+      operationId: list_definitions
+      summary: List the definitions with the given names
+      description: Omits names that are unknown, deleted or outside the credential's scope. A page can be short
+        or empty and yet have a successor.
+      security:
+      - bearer:
+        - operator
+      parameters:
+      - name: names
+        in: query
+        required: true
+        description: NAMESPACE/NAME of each, separated by commas.
+        schema:
+          type: string
+          minLength: 1
+      - name: after
+        in: query
+        required: false
+        description: Pagination cursor from the previous page's `Fencepost-Next` header.
+        schema:
+          type: string
+          pattern: ^[^/]+/[^/]+$
+      - name: limit
+        in: query
+        required: false
+        description: Maximum number of rows per page.
+        schema:
+          type: integer
+          minimum: 1
+          maximum: 1000
+          default: 50
+      responses:
+        '200':
+          description: Success.
+          headers:
+            Fencepost-Stale:
+              $ref: '#/components/headers/Fencepost-Stale'
+            Fencepost-Next:
+              $ref: '#/components/headers/Fencepost-Next'
+            Fencepost-Relayed:
+              $ref: '#/components/headers/Fencepost-Relayed'
+          content:
+            application/json:
+              schema:
+                type: array
+                items:
+                  $ref: '#/components/schemas/DefinitionForm'
+        '400':
+          $ref: '#/components/responses/BadRequest'
+        '401':
+          $ref: '#/components/responses/Unauthorized'
+        '403':
+          $ref: '#/components/responses/Forbidden'
+        '408':
+          $ref: '#/components/responses/Timeout'
+        '413':
+          $ref: '#/components/responses/TooLarge'
+        '421':
+          $ref: '#/components/responses/Misdirected'
+        '429':
+          $ref: '#/components/responses/TooManyRequests'
+        '431':
+          $ref: '#/components/responses/HeadersTooLarge'
+        '500':
+          $ref: '#/components/responses/Failed'
+        '503':
+          $ref: '#/components/responses/Unavailable'
   /v1/endpoints:
     get:
       operationId: list_endpoints
@@ -6159,6 +6228,21 @@ components:
         again:
           description: this is the stored response to an earlier request with the same Idempotency-Key.
           type: boolean
+    DefinitionForm:
+      description: A stored schedule, notification rule or endpoint.
+      type: object
+      required:
+      - namespace
+      - name
+      - definition
+      properties:
+        namespace:
+          type: string
+        name:
+          type: string
+        definition:
+          description: as an apply body, with the referenced endpoint and calendars.
+          $ref: '#/components/schemas/ApplyBody'
     DeliveryForm:
       description: A webhook delivery.
       type: object
@@ -11221,6 +11305,7 @@ components:
       - exception
       - never_launched
       - is_outstanding
+      - is_restored
       properties:
         name:
           type: string
@@ -11296,6 +11381,9 @@ components:
           type: boolean
         is_outstanding:
           description: the occurrence that shows the problem is outstanding.
+          type: boolean
+        is_restored:
+          description: the problem is a run that a restore left without a result.
           type: boolean
     UncalledForm:
       description: An enabled schedule or Pending job (`NAMESPACE/NAME`) whose task no worker can currently run,
@@ -11524,6 +11612,7 @@ components:
       - work
       - more_work
       - worker_pods
+      - restored
       properties:
         host:
           type:
@@ -11563,6 +11652,9 @@ components:
           type: array
           items:
             type: string
+        restored:
+          description: how many of `attempts` a restore left without a result.
+          type: integer
     UnsuccessfulJobsForm:
       description: The one-off jobs of a task that had one outcome in the last 24 hours, and were not rerun.
       type: object
@@ -11585,6 +11677,7 @@ components:
       - is_under_review
       - is_outstanding
       - needs_single_rerun
+      - restored
       properties:
         namespace:
           type: string
@@ -11646,6 +11739,9 @@ components:
         needs_single_rerun:
           description: the latest is not idempotent and may have had an effect, so a bulk rerun passes over it.
           type: boolean
+        restored:
+          description: how many of `count` a restore left without a result. They may never have started.
+          type: integer
     UntrackedPodForm:
       description: A job's pod whose attempt the cluster has no record of.
       type: object

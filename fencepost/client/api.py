@@ -32,6 +32,7 @@ workers: Final = queries.LIST_WORKERS.call
 credentials: Final = queries.LIST_CREDENTIALS.call
 schedules: Final = queries.LIST_SCHEDULES.call
 schedule_counts: Final = queries.COUNT_SCHEDULES.call
+definitions: Final = queries.LIST_DEFINITIONS.call
 endpoints: Final = queries.LIST_ENDPOINTS.call
 notification_rules: Final = queries.LIST_RULES.call
 deliveries: Final = queries.LIST_DELIVERIES.call

@@ -18,6 +18,7 @@ from fencepost.client import api
 from fencepost.client.application.declared_schedules import declared_entries
 from fencepost.client.formatting import cell
 from fencepost.client.results import Result
+from fencepost.client.stored_definitions import fetch_definitions
 from fencepost.client.sync import Client
 from fencepost.commands.validate import add_declarations_option, load_sources
 from fencepost.config.nearest import quoted
@@ -213,21 +214,26 @@ def differences(preview: PreviewForm, applied: ApplyBody, client: Client) -> Ite
     calendars = Calendars.of(applied.calendars)
     changed = {*preview.changes, *preview.endpoints} - {*preview.new_endpoints}
     parts: list[ScheduleBody | EndpointBody] = [*applied.schedules, *applied.endpoints]
+    renames = preview.renames or {}
+    stored_names = {name: renames.get(name, name) for name in map(_full_name, parts) if name in changed}
+    definitions = fetch_definitions(client, set(stored_names.values()))
     for new in parts:
-        name = f"{new.namespace}/{new.name}"
-        if name in changed:
-            with suppress(Failure):
-                stored = client.read(api.definition((preview.renames or {}).get(name, name))).value
-                if isinstance(new, ScheduleBody):  # fill in the defaults, as the server does
-                    before, after = (
-                        _definition_lines(schedules=stored.schedules),
-                        _definition_lines(schedules=(_as_stored(new, calendars),)),
-                    )
-                else:
-                    same = tuple(each for each in stored.endpoints if each.name == new.name)
-                    before, after = _definition_lines(endpoints=same), _definition_lines(endpoints=(new,))
-                yield f"{cell(name)}:"
-                yield from (_SIGNS[line[0]](f"  {cell(line)}") for line in ndiff(before, after) if line[0] in _SIGNS)
+        name = _full_name(new)
+        stored = definitions.get(stored_names[name]) if name in changed else None
+        if stored is None:
+            continue
+        if isinstance(new, ScheduleBody):
+            before = _definition_lines(schedules=stored.schedules)
+            after = _definition_lines(schedules=(_as_stored(new, calendars),))
+        else:
+            before = _definition_lines(endpoints=tuple(each for each in stored.endpoints if each.name == new.name))
+            after = _definition_lines(endpoints=(new,))
+        yield f"{cell(name)}:"
+        yield from (_SIGNS[line[0]](f"  {cell(line)}") for line in ndiff(before, after) if line[0] in _SIGNS)
+
+
+def _full_name(definition: ScheduleBody | EndpointBody) -> str:
+    return f"{definition.namespace}/{definition.name}"
 
 
 def _as_stored(schedule: ScheduleBody, calendars: Calendars) -> ScheduleBody:

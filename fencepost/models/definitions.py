@@ -264,6 +264,18 @@ class ApplyBody(Struct, frozen=True, forbid_unknown_fields=True):
     withdrawn: Annotated[tuple[QualifiedName, ...], Meta(max_length=MAX_SCHEDULES + MAX_RULES)] | UnsetType = UNSET
 
 
+class DefinitionForm(Struct, frozen=True):
+    """A stored schedule, notification rule or endpoint.
+
+    Attributes:
+        definition: as an apply body, with the referenced endpoint and calendars.
+    """
+
+    namespace: str
+    name: str
+    definition: ApplyBody
+
+
 class Caution(Struct, frozen=True, omit_defaults=True):
     """A guess that an apply makes, or work that it may repeat or drop. Each is also a warning, and `strict` refuses it.
 

@@ -12,7 +12,7 @@ from fencepost.models.calls import ReadRoute
 from fencepost.models.cluster import WorkersForm
 from fencepost.models.common import MAX_ATTEMPT, MAX_SCHEDULES, RUN_STATES, Source
 from fencepost.models.credentials import CredentialForm
-from fencepost.models.definitions import ApplyBody
+from fencepost.models.definitions import ApplyBody, DefinitionForm
 from fencepost.models.deliveries import DeliveryForm, EndpointForm, MissedRangeForm, NotifyForm
 from fencepost.models.jobs import SCHEDULED, JobForm, JobOrder
 from fencepost.models.outstanding import UnfinishedForm
@@ -26,6 +26,8 @@ MAX_ROWS: Final = 1_000
 DEFAULT_ROWS: Final = 50
 DEFAULT_SCHEDULE_LIMIT: Final = 1_000
 MAX_SCHEDULE_LIMIT: Final = 10_000
+NAMES_PER_PAGE: Final = 50
+"""The names that a page of definitions examines. This many of the longest fit in a request line."""
 TIME: Final = "x-time"
 """Marks the schema of a time. Its value is `past` where a bare duration means that long ago, and otherwise `any`."""
 
@@ -80,6 +82,18 @@ class NamesQuery(Struct, kw_only=True):
 
     after: NameCursor | None = None
     limit: Limit = MAX_ROWS
+
+
+class DefinitionsQuery(Struct, kw_only=True):
+    """Selects a page of definitions.
+
+    Attributes:
+        names: NAMESPACE/NAME of each, separated by commas.
+    """
+
+    names: Text
+    after: NameCursor | None = None
+    limit: Limit = NAMES_PER_PAGE
 
 
 class DeliveriesQuery(Struct, kw_only=True):
@@ -391,6 +405,7 @@ LIST_CREDENTIALS: Final = ReadRoute("/v1/credentials", NoQuery, list[CredentialF
 LIST_SCHEDULES: Final = ReadRoute("/v1/schedules", SchedulesQuery, list[ScheduleForm])
 COUNT_SCHEDULES: Final = ReadRoute("/v1/schedules/count", CountQuery, CountForm)
 GET_DEFINITION: Final = ReadRoute("/v1/schedules/{namespace}/{name}", NoQuery, ApplyBody)
+LIST_DEFINITIONS: Final = ReadRoute("/v1/definitions", DefinitionsQuery, list[DefinitionForm])
 LIST_ENDPOINTS: Final = ReadRoute("/v1/endpoints", NamesQuery, list[EndpointForm])
 LIST_RULES: Final = ReadRoute("/v1/notify", NamesQuery, list[NotifyForm])
 LIST_DELIVERIES: Final = ReadRoute("/v1/deliveries", DeliveriesQuery, list[DeliveryOrRange])

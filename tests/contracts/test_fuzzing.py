@@ -68,6 +68,7 @@ def setting(cluster: Cluster, run_id: str) -> dict[str, Any]:
             "namespace": "ops",
             "name": "ping",
             "schedule": "ops/ping",
+            "names": "ops/ping,media/cdn",
             "id": run_id,
             "run_id": run_id,
             "limit": 2,

@@ -99,7 +99,7 @@ def test_documented_parameter_limits_are_enforced() -> None:
     for method, path, operation in operations():
         stated = parameters(operation, "query")
         needed = {
-            name: each["schema"].get("enum", ["2026-12-01T00:00:00Z"])[0]
+            name: "a/b" if name == "names" else each["schema"].get("enum", ["2026-12-01T00:00:00Z"])[0]
             for name, each in stated.items()
             if each["required"]
         }

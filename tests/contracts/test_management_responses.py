@@ -106,6 +106,7 @@ async def changes(at: Rig, incident: IncidentDriver) -> None:
         await at.ask(200, deploy + query, {"schedules": [kept | {"name": "renamed", "renamed_from": "deployed"}]})
     await at.ask(200, "GET /v1/schedules?recent=5")
     await at.ask(200, "GET /v1/schedules/count")
+    await at.ask(200, "GET /v1/definitions?names=ops/ping,ops/newest&limit=1")
     await at.ask(422, "POST /v1/apply", {"schedules": [BODIES["/v1/apply"]["schedules"][0] | {"pool": "none"}]})
     for _ in range(3):  # the first one is stopped for the second, which makes way for the third
         run_id = (await at.ask(200, "POST /v1/trigger", PING | {"name": "newest"}))["run_id"]

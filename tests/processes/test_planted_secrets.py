@@ -145,9 +145,11 @@ def answers(cluster: Cluster) -> Iterator[str]:
     paths = [
         path
         for method, path in MANAGEMENT
-        if method == "GET" and "{" not in path and path not in {"/v1/next", "/v1/why", "/v1/job", "/v1/matches"}
+        if method == "GET"
+        and "{" not in path
+        and path not in {"/v1/next", "/v1/why", "/v1/job", "/v1/matches", "/v1/definitions"}
     ]
-    paths.append("/v1/matches?action=rerun")
+    paths += ["/v1/matches?action=rerun", "/v1/definitions?names=ops/refuses"]
     for path in [*paths, *(f"/v1/runs/{run['run_id']}" for run in cluster.runs()), "/v1/schedules/ops/refuses"]:
         request = Request(f"http://127.0.0.1:{cluster.base + 201}{path}", headers={"Authorization": f"Bearer {token}"})
         with urlopen(request) as answer:

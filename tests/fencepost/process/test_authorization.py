@@ -122,6 +122,7 @@ class Server:
         path += f"?namespace={namespace}&name=tick" if path in {"/v1/next", "/v1/why"} else ""
         path += "&to=2026-12-01T00:00:00Z" if path.startswith("/v1/why") else ""
         path += f"?namespace={namespace}&id=Order-42" if path == "/v1/job" else ""
+        path += f"?names={namespace}/tick" if path == "/v1/definitions" else ""
         path += "?action=cancel" if path == "/v1/matches" else ""
         path += "?because=checked" if path.startswith("/v1/resolve") else ""
         body = None
@@ -373,7 +374,7 @@ async def test_c84_only_definitions_and_backups_expose_schedule_content(house: S
             status, text = await house.cell(listener, method, path, holder, MINE, keyed=False)
             assert (status == 200) is (path != "/v1/runs/{id}/output"), "nothing was launched"
             showing |= {path} if "secret-of" in text else set()
-    assert showing == {"/v1/schedules/{namespace}/{name}", "/v1/backup"}
+    assert showing == {"/v1/schedules/{namespace}/{name}", "/v1/definitions", "/v1/backup"}
 
 
 async def test_a_worker_gets_work_only_from_its_namespaces_and_pools(house: Server) -> None:

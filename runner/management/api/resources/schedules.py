@@ -6,19 +6,22 @@ from functools import partial
 from itertools import islice
 from typing import Final
 
-from msgspec import UNSET, UnsetType
+from msgspec import UNSET, UnsetType, json
 from msgspec.structs import replace
 
 from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.listener import Request
 from fencepost.cluster.http.problem import Problem
-from fencepost.models.definitions import APPLY, ApplyBody, CalendarBody, PreviewForm
+from fencepost.models.definitions import APPLY, ApplyBody, CalendarBody, DefinitionForm, PreviewForm
 from fencepost.models.queries import (
     COUNT_SCHEDULES,
     GET_DEFINITION,
+    LIST_DEFINITIONS,
     LIST_SCHEDULES,
+    NAMES_PER_PAGE,
     ApplyQuery,
     CountQuery,
+    DefinitionsQuery,
     NoQuery,
     SchedulesQuery,
 )
@@ -34,12 +37,13 @@ from fencepost.runner.checkpoint.apply.target_scope import OUT_OF_SCOPE, allows_
 from fencepost.runner.checkpoint.ops.schedule_ops import SetEnabled, Trigger
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.tables import events, queries, schedule_lists, stalls
-from fencepost.runner.ids import format_timestamp
+from fencepost.runner.ids import NAME, format_timestamp
 from fencepost.runner.management.api import parameters
 from fencepost.runner.management.api.apply import check_request, prepare, prepare_retry
 from fencepost.runner.management.api.apply_sources import check_options
 from fencepost.runner.management.api.dependency_chains import DependencyChains
 from fencepost.runner.management.api.parameters import (
+    bad_request,
     decode_query,
     name_parts,
     namespaced_body,
@@ -62,6 +66,8 @@ from fencepost.runner.management.forms.notify import notify_body
 from fencepost.runner.management.forms.schedules import body_of, schedule_form
 
 STALLS_PER_READ: Final = 200
+FULL_PAGE_BYTES: Final = 1 << 20
+"""A page of definitions ends once it has this size, so that another voter can relay it."""
 
 router: Final = Router()
 
@@ -83,6 +89,23 @@ def get_count(request: Request, query: CountQuery) -> ParsedRequest:
 def get_definition(request: Request, _: NoQuery) -> ParsedRequest:
     name = request.params["namespace"], request.params["name"]
     return Read(partial(export_definition, principal=request.principal, full_name=name))
+
+
+@router.get(LIST_DEFINITIONS)
+def get_definitions(request: Request, query: DefinitionsQuery) -> ParsedRequest:
+    wanted = {_parse_listed_name(each) for each in query.names.split(",")}
+    after = name_parts(query.after) or ("", "")
+    names = sorted(each for each in wanted if each > after)
+    limit = min(query.limit, NAMES_PER_PAGE)
+    return Read(partial(list_definitions, principal=request.principal, names=names, limit=limit))
+
+
+def _parse_listed_name(text: str) -> tuple[str, str]:
+    """Validate an item of `names` strictly, because it may be returned in a header, as the cursor."""
+    namespace, _, name = text.partition("/")
+    if not (NAME.fullmatch(namespace) and NAME.fullmatch(name)):
+        raise bad_request(f"names contains {text!r}; write NAMESPACE/NAME for each, separated by commas.")
+    return namespace, name
 
 
 @router.post(APPLY, query=ApplyQuery, preview=PreviewForm, precondition=protect_global_rules)
@@ -214,6 +237,22 @@ def _count_stalls(db: sqlite3.Connection, counts: CountForm, suspects: list[str]
     counts = replace(counts, troubled=counts.troubled + len(stalls.kinds_among(db, rows, now_ms)))
     rest = suspects[STALLS_PER_READ:]
     return Read(partial(_count_stalls, counts=counts, suspects=rest, now_ms=now_ms)) if rest else counts
+
+
+def list_definitions(db: sqlite3.Connection, principal: Principal, names: list[tuple[str, str]], limit: int) -> Page:
+    """Export the first `limit` of the sorted names, omitting those that `export_definition` refuses."""
+    rows: list[DefinitionForm] = []
+    size_bytes = 0
+    for examined, full_name in enumerate(names):
+        if examined == limit or size_bytes >= FULL_PAGE_BYTES:
+            return Page(rows, "/".join(names[examined - 1]))
+        try:
+            definition = export_definition(db, principal, full_name)
+        except Problem:
+            continue
+        rows.append(DefinitionForm(*full_name, definition))
+        size_bytes += len(json.encode(definition))
+    return Page(rows, None)
 
 
 def export_definition(db: sqlite3.Connection, principal: Principal, full_name: tuple[str, str]) -> ApplyBody:

@@ -1,0 +1,36 @@
+"""Fetches many definitions. Each read commits a barrier, so they share requests."""
+
+from collections.abc import Collection, Sequence
+from contextlib import suppress
+
+from fencepost.client import api
+from fencepost.client.sync import Client
+from fencepost.errors import Failure
+from fencepost.models.definitions import ApplyBody
+from fencepost.models.queries import NAMES_PER_PAGE
+
+
+def fetch_definitions(client: Client, names: Collection[str]) -> dict[str, ApplyBody]:
+    """Return the stored definition of each NAMESPACE/NAME, omitting those that cannot be read."""
+    ordered = sorted(names)
+    found: dict[str, ApplyBody] = {}
+    for first in range(0, len(ordered), NAMES_PER_PAGE):
+        batch = ordered[first : first + NAMES_PER_PAGE]
+        try:
+            found |= _fetch_together(client, batch)
+        except Failure:  # voters and consoles before 0.9.0 lack the list
+            found |= _fetch_each(client, batch)
+    return found
+
+
+def _fetch_together(client: Client, names: Sequence[str]) -> dict[str, ApplyBody]:
+    rows = client.read_all(api.definitions(names=",".join(names))).value
+    return {f"{row.namespace}/{row.name}": row.definition for row in rows}
+
+
+def _fetch_each(client: Client, names: Sequence[str]) -> dict[str, ApplyBody]:
+    found = {}
+    for name in names:
+        with suppress(Failure):
+            found[name] = client.read(api.definition(name)).value
+    return found
