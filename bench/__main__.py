@@ -19,6 +19,7 @@ from bench.scenarios import (
     commands,
     consoles,
     disk_stall,
+    dry_run,
     each_second,
     election,
     failover,
@@ -113,6 +114,7 @@ OPTIONAL_SCENARIOS = (
     "each-second",
     "schedules",
     "listing",
+    "dry-run",
     "cold-start",
     "million-jobs",
     "voter-memory",
@@ -188,12 +190,13 @@ def _add_target_arguments(parser: ArgumentParser) -> None:
         "--against",
         metavar="COMMIT",
         help="compare with this commit in submit-cost, submit-to-*, *-slots, schedule-burst, undelayed, worker-kills,"
-        " apply-stall, busy-host, footprint, election, voter-memory, bulk and overload",
+        " apply-stall, busy-host, footprint, election, voter-memory, dry-run, bulk and overload",
     )
     parser.add_argument(
         "--build",
         metavar="COMMIT",
-        help="targets, submit-*, stored-jobs, large-burst, footprint, failover, voter-memory, bulk, overload: measure this commit",
+        help="targets, submit-*, stored-jobs, large-burst, footprint, failover, voter-memory, dry-run, bulk,"
+        " overload: measure this commit",
     )
     outages = [fault for fault in failover.Fault if fault is not failover.Fault.NONE]
     names = ", ".join(fault.value for fault in outages)
@@ -235,6 +238,9 @@ def _measure_bulk_commands(options: Namespace, folder: Path, scenarios: Collecti
     if "restore" in scenarios:
         print_line("\n## Attestation and rerun after a restore\n")
         restore.run(folder, options.matches)
+    if "dry-run" in scenarios:
+        print_line(f"\n## Dry run of {dry_run.SCHEDULES:,} changes: median (min-max) of {options.rounds} rounds\n")
+        dry_run.run(folder, options.rounds, _builds(options))
 
 
 def measure(options: Namespace, folder: Path) -> None:
