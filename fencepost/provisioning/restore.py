@@ -56,7 +56,7 @@ _RECONNECT_WORKERS: Final = (
 )
 _RESOLVE_ALERTS: Final = (
     "  first resolve this cluster's open alerts in PagerDuty:"
-    " one that opened after the backup would suppress the next page with its key"
+    " the restored cluster cannot close those that opened after the backup"
 )
 
 
@@ -288,7 +288,7 @@ def _load_backup(
             (jobs,) = db.execute("SELECT COUNT(*) FROM schedules WHERE job_due_ms IS NOT NULL").fetchone()
             paused = sorted({name for names in stopped_work(db).values() for name in names})
             frozen = queries.head(db).frozen
-            uses_pagerduty = notifications.has_pagerduty_rule(db)
+            uses_pagerduty = bool(notifications.pagerduty_rule_ids(db))
             loaded = LoadedBackup(origin, operation, changed_ms, schedules, runs, jobs, frozen, paused, uses_pagerduty)
             db.execute("COMMIT")
     except InvalidCopy as error:

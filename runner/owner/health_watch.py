@@ -114,7 +114,11 @@ class HealthWatch:
         )
         self._paged_s = {rule: self._paged_s.get(rule, {}) for rule in (*recorded.subscribers, LOG)}
         for rule, paged_s in self._paged_s.items():
-            alerts = RuleAlerts(check, rule, recorded.subscribers.get(rule), recorded.conditions.get(rule, {}), paged_s)
+            # An alert that opened after the backup may still hold its key, and a restored cluster has no record of it.
+            needs_new_keys = status.generation > 1 and rule in recorded.pagerduty and check.tracks_members
+            suffix = f"#g{status.generation}" if needs_new_keys else ""
+            open_alerts = recorded.conditions.get(rule, {})
+            alerts = RuleAlerts(check, rule, recorded.subscribers.get(rule), open_alerts, paged_s, suffix)
             changed = 0
             for change in alerts.changes():
                 yield change

@@ -71,6 +71,7 @@ class RuleAlerts:
     Attributes:
         namespace: the one that the rule watches; None for all.
         paged_s: by condition, `watched_s` of the rule's last page. It is updated.
+        suffix: follows the subject in the key of each new alert.
     """
 
     check: Check
@@ -78,6 +79,7 @@ class RuleAlerts:
     namespace: str | None
     alerts: Mapping[ConditionKey, OpenAlert]
     paged_s: dict[str, float]
+    suffix: str
     _announced: dict[str, list[AlertMember]] = field(default_factory=dict)
 
     def changes(self) -> Iterator[Change]:
@@ -142,7 +144,8 @@ class RuleAlerts:
         if len(by_key) > limit:
             by_key = {self._group_key(condition): list(waits_s)}
         for key, names in by_key.items():
-            keys = (key._replace(subject=f"{key.subject}#{n}") if n > 1 else key for n in count(1))
+            subject = key.subject + self.suffix
+            keys = (key._replace(subject=f"{subject}#{n}" if n > 1 else subject) for n in count(1))
             unused = next(each for each in keys if each not in self.alerts)
             members = []
             for name in names:

@@ -9,7 +9,7 @@ from fencepost.models.conditions import ConditionKey
 from fencepost.runner.checkpoint.ops.results import NotificationEvent
 from fencepost.runner.checkpoint.ops.schedule_ops import AlertMember
 from fencepost.runner.checkpoint.tables import event_queue, queries, time_jumps
-from fencepost.runner.checkpoint.tables.notifications import is_alert
+from fencepost.runner.checkpoint.tables.notifications import is_alert, pagerduty_rule_ids
 from fencepost.runner.checkpoint.tables.schema import IS_GLOBAL_RULE, IS_RULE, TARGET_ENDPOINT
 from fencepost.runner.schedule_spec import CONDITION
 
@@ -62,12 +62,14 @@ class OpenAlerts(NamedTuple):
         conditions: by rule ID.
         subscribers: the namespace that each enabled rule watches; None for all.
         disabled: rules whose alerts stay open until they are enabled again.
+        pagerduty: rules whose receiver ignores a page while its key is open.
     """
 
     events: Collection[tuple[str, str]]
     conditions: Mapping[str, Mapping[ConditionKey, OpenAlert]]
     subscribers: Mapping[str, str | None]
     disabled: Collection[str]
+    pagerduty: Collection[str]
 
 
 def stored_key(rule: str, key: ConditionKey) -> tuple[str, str]:
@@ -97,7 +99,8 @@ def open_alerts(db: sqlite3.Connection, members: Members) -> OpenAlerts:
         else:
             events.add((kind, of))
     subscribers = {rule: namespace for rule, namespace, enabled in rules if enabled}
-    return OpenAlerts(events, conditions, subscribers, {rule for rule, _, enabled in rules if not enabled})
+    disabled = {rule for rule, _, enabled in rules if not enabled}
+    return OpenAlerts(events, conditions, subscribers, disabled, pagerduty_rule_ids(db))
 
 
 def _last_lost_ms(db: sqlite3.Connection, rule: str) -> int:

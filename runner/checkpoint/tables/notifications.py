@@ -42,9 +42,9 @@ _IN_USE: Final = (
     "SELECT namespace FROM stored WHERE jobs > 0 OR EXISTS (SELECT 1 FROM schedules"
     f" WHERE namespace = stored.namespace AND {IS_SCHEDULE} AND deleted_ms IS NULL) ORDER BY namespace"
 )
-_PAGERDUTY_RULE: Final = (
-    f"SELECT 1 FROM schedules WHERE {IS_RULE} AND deleted_ms IS NULL"
-    " AND json_extract(CAST(spec AS TEXT), '$.trigger.service') = 'pagerduty' LIMIT 1"
+_PAGERDUTY_RULES: Final = (
+    f"SELECT schedule_id FROM schedules INDEXED BY schedules_listening WHERE {IS_RULE} AND deleted_ms IS NULL"
+    " AND json_extract(CAST(spec AS TEXT), '$.trigger.service') = 'pagerduty'"
 )
 _BATCH: Final = "SELECT run_id, count, news, quiet_until_ms FROM notices WHERE schedule_id = ?"
 _AMONG: Final = "SELECT run_id FROM runs WHERE run_id IN (SELECT value FROM json_each(?)) AND instr(occurrence, ?) = 1"
@@ -89,8 +89,8 @@ def _alert_prefix(event: NotificationEvent) -> str:
     return _ALERT + hashlib.sha256(subject_key(event).encode()).hexdigest()[:_SUBJECT_CHARS]
 
 
-def has_pagerduty_rule(db: sqlite3.Connection) -> bool:
-    return db.execute(_PAGERDUTY_RULE).fetchone() is not None
+def pagerduty_rule_ids(db: sqlite3.Connection) -> set[str]:
+    return {rule for (rule,) in db.execute(_PAGERDUTY_RULES)}
 
 
 def has_alerted(db: sqlite3.Connection, rule_id: str, event: NotificationEvent) -> bool:

@@ -19,7 +19,6 @@ PLANS = {
     Precaution.MOVE_AN_EDITED_LIST_STRICTLY: "edited_list_moved_to_another_namespace",
     Precaution.STATE_AN_EDITED_RENAME: "idempotent_changed_after_a_restore_lost_a_rename",
     Precaution.KEEP_MANUAL_RUNS_FROM_THE_SCRIPT: "script_finds_a_failed_day_and_its_failed_trigger",
-    Precaution.RESOLVE_ALERTS_BEFORE_A_RESTORE: "alert_opened_after_the_backup",
 }
 """Like every saved plan, these are also replayed with all precautions, and then violate nothing."""
 
@@ -71,10 +70,3 @@ def test_a_script_that_ignores_cautions_reruns_both_a_day_and_the_trigger_for_it
     result = run_without(Precaution.KEEP_MANUAL_RUNS_FROM_THE_SCRIPT)
     assert payments_per_occurrence(result) == [1, 1]
     assert result.violations[0].startswith("invariant 34")
-
-
-def test_an_alert_that_opened_after_the_backup_suppresses_a_later_page(run_without):
-    result = run_without(Precaution.RESOLVE_ALERTS_BEFORE_A_RESTORE)
-    (violation,) = result.violations
-    assert violation.startswith("invariant 29: required work has not paged")
-    assert any(page.is_about("outstanding", SCHEDULE) for page in result.pager.open.values())

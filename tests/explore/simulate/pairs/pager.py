@@ -57,13 +57,24 @@ class Pager:
     def __init__(self, mono_s):
         self._mono_s, self.open, self.pages = mono_s, {}, []
         self.accepts_warnings = False
+        self._abandoned = set()
+
+    def restored(self):
+        """Leave the open alerts unresolved. Each holds its key, but covers no work unless the cluster renews it."""
+        self._abandoned.update(self.open)
+        self.open.clear()
 
     def received(self, body):
         key = body["dedup_key"]
         if body["event_action"] == "resolve":
             self.open.pop(key, None)
-        elif key not in self.open:
-            self.open[key] = Page(key, body["payload"]["custom_details"]["text"], self._mono_s())
+            self._abandoned.discard(key)
+            return
+        text = body["payload"]["custom_details"]["text"]
+        if "Still open" in text:
+            self._abandoned.discard(key)
+        if key not in self.open and key not in self._abandoned:
+            self.open[key] = Page(key, text, self._mono_s())
             self.pages.append(self.open[key])
 
     def covers(self, row, since_s):

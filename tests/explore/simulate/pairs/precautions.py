@@ -16,5 +16,3 @@ class Precaution(Enum):
     """Add `renamed_from` when a deployment changes both the name and an argument."""
     KEEP_MANUAL_RUNS_FROM_THE_SCRIPT = auto()
     """Let a script that ignores cautions rerun no manual run, which may stand in for a listed occurrence."""
-    RESOLVE_ALERTS_BEFORE_A_RESTORE = auto()
-    """Resolve the pager's open alerts, because the backup lacks those that opened after it."""

@@ -280,8 +280,7 @@ class PairScenario(Deployment):
     async def restore(self, name):
         """Replace the voters. Workers and their work carry on."""
         image, snapshot, resolved, required = self._backups.get(name) or self._backups["old"]
-        if Precaution.RESOLVE_ALERTS_BEFORE_A_RESTORE in self.precautions:
-            self.pager.open.clear()
+        self.pager.restored()
         self.cluster.restore(image)
         self.oracle.restored(snapshot)
         self.resolved.restored(resolved)
