@@ -4,11 +4,15 @@ VENV := .venv
 READY := $(VENV)/.ready
 # Integration tests often wait for the processes that they start.
 JOBS ?= $(if $(filter test-integration,$@),4,3)
+# The supported versions between the gate's and the newest. Each is a part, because a journal records a test only once.
+OTHER_PYTHONS := python3.12 python3.13 python3.14
 # A release needs the repeatable parts. The others look for new faults, in .github/workflows/search.yml.
-RELEASE_PARTS := host exhaustive exclusive vm python lowest model mutants
+RELEASE_PARTS := host exhaustive exclusive vm $(OTHER_PYTHONS) python lowest model mutants
 PARTS := $(RELEASE_PARTS) storms seeds pairs soak newest
 PART ?= $(PARTS)
 NEWEST_PYTHON ?= /opt/newest-python/bin/python
+HELM ?= $(or $(wildcard /opt/kubernetes/bin/helm),helm)
+VERSION = $(shell sed -n 's/^version = "\(.*\)"/\1/p' pyproject.toml)
 # Without bytecode on disk, every process that a test starts would compile the whole program again.
 TEST_ENV := PYTHONHASHSEED=0 PYTHONDONTWRITEBYTECODE=
 # No test uses these plugins, which every pytest process would import.
@@ -18,7 +22,7 @@ HOST_PYTEST = $(TEST_ENV) PYTHONPATH=$(VENV)/host $(PYTEST) --dist loadgroup
 HOST_PACKAGES := --no-deps -r tests/host.txt
 LOCK_FLAGS := --quiet --allow-unsafe --generate-hashes --strip-extras --no-emit-index-url --no-emit-find-links --no-emit-options --no-emit-trusted-host
 
-.PHONY: help demo test test-dependencies test-integration test-python-only test-eager-tasks test-with-frameworks test-extended durations release-check check generate docs wheel deb image search simulate simulate-calendar simulate-cluster simulate-crashes sweep mutants mutants-cluster storm bench lock clean
+.PHONY: help demo test test-dependencies test-integration test-python-only test-engines test-dist test-with-frameworks test-extended durations release-check check generate docs wheel deb dist image search simulate simulate-calendar simulate-cluster simulate-crashes sweep mutants mutants-cluster storm bench lock clean
 
 help:
 	@echo "make demo               Run three voters and a worker, kill the owner and check every run (30 s; DEMO_SECONDS=0 runs until Ctrl-C)"
@@ -30,8 +34,10 @@ help:
 	@echo "make check              Run ruff, mypy and import-linter"
 	@echo "make generate           Rewrite the generated files: references, tables, OpenAPI contracts and expected CLI output"
 	@echo "make docs               Build the manual as a site in build/site, which works offline"
-	@echo "make wheel              Build a wheel in dist/"
+	@echo "make wheel              Build the sdist, and a wheel from it, in dist/"
 	@echo "make deb                Build a Debian package in dist/"
+	@echo "make dist               Build a release in dist/: sdist, wheel, Debian package, chart, manual and checksums (debhelper, helm)"
+	@echo "make test-dist          Install the wheel in dist/ outside the checkout, and run the README's examples"
 	@echo "make image              Build and test the container image without a registry (root, buildah, mmdebstrap; BUILD_FLAGS=...)"
 	@echo "make search             Check every interleaving within small bounds (WALK=name, or WALK=--large for hours)"
 	@echo "make simulate           Simulate the whole product under faults (SEEDS=1000 FIRST=0)"
@@ -84,7 +90,11 @@ extended-exclusive: $(VENV)/host
 
 extended-python:
 	@test -x $(NEWEST_PYTHON) || { echo "$(NEWEST_PYTHON) is missing: run .ci/install --extended, or set NEWEST_PYTHON" >&2; exit 1; }
-	$(MAKE) test-python-only test-eager-tasks PYTHON=$(NEWEST_PYTHON) VENV=$(VENV)/newest
+	$(MAKE) test-python-only test-engines PYTHON=$(NEWEST_PYTHON) VENV=$(VENV)/newest
+
+$(addprefix extended-,$(OTHER_PYTHONS)): extended-%:
+	@test -x /opt/$*/bin/python || { echo "/opt/$*/bin/python is missing: run .ci/install --extended" >&2; exit 1; }
+	$(MAKE) --keep-going test test-engines PYTHON=/opt/$*/bin/python VENV=$(VENV)/$*
 
 # The lowest version that pyproject.toml allows of each dependency, in an environment of its own.
 extended-lowest:
@@ -115,9 +125,9 @@ test-with-frameworks: $(VENV)/host
 test-python-only: $(READY)
 	$(TEST_ENV) $(PYTEST) --dist loadgroup --tier quick --tier integration -m "not host"
 
-# These host tests are skipped before Python 3.12.
-test-eager-tasks: $(VENV)/host
-	$(HOST_PYTEST) --tier host tests/worker/engine/test_task_coexistence.py
+# The engines' tests that `make test` leaves out. The task engine patches the standard library, so each Python runs them.
+test-engines: $(VENV)/host
+	$(HOST_PYTEST) --tier integration --tier host tests/worker/engine
 
 extended-%:
 	@echo "make test-extended has no part '$*'; choose from: $(PARTS)" >&2; exit 2
@@ -166,10 +176,11 @@ docs: $(VENV)/docs/.ready
 	@$(VENV)/docs/bin/sphinx-build --quiet --jobs auto --fail-on-warning --nitpicky --conf-dir deploy/manual --doctree-dir build/doctrees build/manual build/site
 	@ls build/site/index.html
 
-# Clean first: files left by an earlier build would go into the wheel, and an older wheel into the package.
+# Clean first: an older wheel would go into the package. pip's cache would return the wheel of an earlier sdist.
 wheel: $(READY)
-	@rm -rf build/lib build/bdist.* dist/fencepost-*.whl
-	@$(VENV)/bin/python -m pip wheel --quiet --disable-pip-version-check --no-deps --no-build-isolation --wheel-dir dist .
+	@rm -f dist/fencepost-*.whl dist/SHA256SUMS
+	@$(VENV)/bin/python -c 'from setuptools.build_meta import build_sdist; build_sdist("dist")' >/dev/null
+	@$(VENV)/bin/python -m pip wheel --quiet --disable-pip-version-check --no-cache-dir --no-deps --no-build-isolation --wheel-dir dist dist/fencepost-$(VERSION).tar.gz
 	@ls dist/*.whl
 
 # Uses a recent pip: older ones cannot check a wheel's dependencies against the hashes in the lock.
@@ -183,6 +194,24 @@ deb: wheel
 	@cd build/deb/fencepost && PIP="$(CURDIR)/$(VENV)/bin/python $(CURDIR)/build/deb/pip/pip" dpkg-buildpackage --build=binary --no-sign --no-check-builddeps
 	@mv build/deb/*.deb dist
 	@ls dist/*.deb
+
+# Starts from an empty directory, because .github/workflows/release.yml publishes every file in it.
+dist:
+	@command -v $(HELM) >/dev/null || { echo "$(HELM) is missing: run .ci/install, or set HELM" >&2; exit 1; }
+	@command -v dh >/dev/null || { echo "debhelper is missing: on Debian, apt-get install debhelper" >&2; exit 1; }
+	@rm -rf dist
+	@$(MAKE) --no-print-directory deb docs
+	@$(HELM) package deploy/helm/fencepost --destination dist >/dev/null
+	@mv dist/fencepost-$(VERSION).tgz dist/fencepost-chart-$(VERSION).tgz
+	@tar --create --gzip --file dist/fencepost-manual-$(VERSION).tar.gz --owner=0 --group=0 --transform 's/^site/fencepost-manual-$(VERSION)/' --directory build site
+	@cd dist && sha256sum fencepost* > SHA256SUMS
+	@cat dist/SHA256SUMS
+
+# Builds nothing, so that the wheel that was tested is the one that is published.
+test-dist: $(READY)
+	@test -f dist/SHA256SUMS || { echo "dist/ has no release: run make dist" >&2; exit 1; }
+	$(TEST_ENV) TEST_BUILT_WHEEL=1 $(PYTEST) -n 0 --tier host tests/deploy/test_wheel.py -k test_the_wheel
+	cd dist && sha256sum --check --strict SHA256SUMS
 
 image: wheel
 	deploy/container/build-local.sh $(BUILD_FLAGS)

@@ -1,4 +1,4 @@
-"""Package layout; all other metadata is in pyproject.toml.
+"""Package layout and description; all other metadata is in pyproject.toml.
 
 `cluster/`, `runner/` and `worker/` are top-level directories that install inside the `fencepost` package. The symbolic
 links under `fencepost/` serve type checkers and linters. The build must not use them, because zip archives and some
@@ -7,6 +7,7 @@ checkouts turn them into plain files.
 
 import runpy
 import shutil
+import tomllib
 from pathlib import Path
 
 from setuptools import setup
@@ -43,12 +44,21 @@ class SourceWithManual(sdist):
         super().make_release_tree(base_dir, sorted({*files, *MANUAL["collect"]()}))
 
 
+def read_description() -> str:
+    project = tomllib.loads(Path("pyproject.toml").read_text(encoding="utf-8"))["project"]
+    repository = project.get("urls", {}).get("Repository")
+    describe = runpy.run_path("deploy/release/description.py")["describe"]
+    return describe(Path("README.md").read_text(encoding="utf-8"), project["version"], repository)
+
+
 packages = {
     ".".join((package, *init.parent.relative_to(directory).parts))
     for package, directory in PACKAGE_DIRS.items()
     for init in Path(directory).rglob("__init__.py")
 }
 setup(
+    long_description=read_description(),
+    long_description_content_type="text/markdown",
     packages=sorted(packages),
     package_dir=PACKAGE_DIRS,
     include_package_data=False,  # pyproject.toml lists the data files; the default warns about their folders

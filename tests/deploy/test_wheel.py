@@ -1,7 +1,9 @@
 """Each supported way of installing gives a package that runs a schedule outside the checkout."""
 
+import email
 import os
 import re
+import shlex
 import signal
 import subprocess
 import sys
@@ -12,6 +14,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
+from markdown_it import MarkdownIt
 
 from tests.support.manual import broken_links
 from tests.support.processes import HANG_S, wait_for
@@ -20,12 +23,16 @@ pytestmark = [pytest.mark.host, pytest.mark.processes, pytest.mark.timeout(600)]
 
 ROOT = Path(__file__).parents[2]
 README = (ROOT / "README.md").read_text()
+FILES = dict(re.findall(r"^```\w+\n# (\w+\.\w+)\n(.*?)^```$", README, re.MULTILINE | re.DOTALL))
+"""The files that the README tells its reader to save, by name."""
 PINS = re.findall(r"^[a-z][\w-]*==\S+", (ROOT / "requirements.lock").read_text(), re.MULTILINE)
 
 
 @pytest.fixture(scope="module")
 def wheel() -> Path:
-    subprocess.run(["make", "wheel"], cwd=ROOT, check=True, capture_output=True)
+    """Build the wheel from the sdist. `make test-dist` uses the one that is about to be published."""
+    if not os.environ.get("TEST_BUILT_WHEEL"):
+        run("make", "wheel", cwd=ROOT)
     (made,) = (ROOT / "dist").glob("fencepost-*.whl")
     return made
 
@@ -38,10 +45,9 @@ def installed(tmp_path_factory: pytest.TempPathFactory) -> Mapping[str, str]:
     known = {name: value for name, value in os.environ.items() if name.startswith(("PIP_", "SSL_", "REQUESTS_"))}
     env = {**known, "HOME": str(home), "PATH": f"{home}/.local/bin:/usr/bin:/bin"}
     pipx_path = os.environ.get("PYTHONPATH", "").split(os.pathsep)  # relative to this checkout
-    (command,) = re.findall(r"^\$ (pipx .*)", README, re.MULTILINE)
     run("git", "clone", ROOT, home / "source")
     subprocess.run(
-        [sys.executable, "-m", *command.split(), "--pip-args", f"--constraint {home}/pins.txt"],
+        [sys.executable, "-m", *readme_command("pipx"), "--pip-args", f"--constraint {home}/pins.txt"],
         cwd=home / "source",
         env={**env, "PYTHONPATH": os.pathsep.join(str(Path(each).resolve()) for each in pipx_path)},
         check=True,
@@ -49,12 +55,17 @@ def installed(tmp_path_factory: pytest.TempPathFactory) -> Mapping[str, str]:
     return env
 
 
+def readme_command(start: str) -> list[str]:
+    (line,) = re.findall(rf"^\$ ({re.escape(start)}.*)", README, re.MULTILINE)
+    return shlex.split(line, comments=True)
+
+
 @contextmanager
-def dev(folder: Path, env: Mapping[str, str]) -> Iterator[Path]:
-    """Run `fencepost dev` and yield the file that receives its output."""
+def dev(command: list[str], folder: Path, env: Mapping[str, str]) -> Iterator[Path]:
+    """Run a `fencepost dev` command, and yield the file that receives its output."""
     output = folder / "output"
     with output.open("wb") as out:
-        process = subprocess.Popen(["fencepost", "dev", "schedules.toml"], cwd=folder, env=env, stdout=out, stderr=out)
+        process = subprocess.Popen(command, cwd=folder, env=env, stdout=out, stderr=out)
     try:
         yield output
         process.send_signal(signal.SIGINT)
@@ -74,10 +85,19 @@ def test_the_wheel_holds_each_module_and_the_licence(wheel: Path) -> None:
     assert [name for name in held if name.endswith("/LICENSE")]
 
 
+def test_the_wheel_has_the_readme_as_its_description_without_relative_links(wheel):
+    with zipfile.ZipFile(wheel) as archive:
+        (name,) = (each for each in archive.namelist() if each.endswith(".dist-info/METADATA"))
+        metadata = email.message_from_string(archive.read(name).decode())
+    assert metadata["Description-Content-Type"] == "text/markdown"
+    assert FILES["jobs.py"] in metadata.get_payload()
+    page = MarkdownIt().enable("table").render(metadata.get_payload())
+    assert re.findall(r'(?:href|src)="(?!https://|#)[^"]*', page) == []
+
+
 def assert_runs_the_readme_schedule(installed: Mapping[str, str], tmp_path: Path) -> None:
-    first = re.findall(r"^```toml\n(.*?)^```$", README, re.MULTILINE | re.DOTALL)[0]
-    (tmp_path / "schedules.toml").write_text(re.sub(r'every = ".*"', 'every = "1s"', first))
-    with dev(tmp_path, installed) as output:
+    (tmp_path / "schedules.toml").write_text(re.sub(r'every = ".*"', 'every = "1s"', FILES["schedules.toml"]))
+    with dev(readme_command("fencepost dev schedules.toml"), tmp_path, installed) as output:
         wait_for("the first run", lambda: "demo/hello Succeeded" in output.read_text())
         assert "hello at 20" in output.read_text()
 
@@ -102,16 +122,41 @@ def pip(venv, *arguments):
     run(sys.executable, "-m", "pip", "--python", venv / "bin/python", *arguments, env=env, cwd=venv)
 
 
-def create_venv(venv, pins, requirement):
-    """Install `requirement`, constrained by `pins`, into a new virtual environment."""
+def create_venv(venv, pins, *requirements):
+    """Install `requirements`, constrained by `pins`, into a new virtual environment."""
     run(sys.executable, "-m", "venv", "--without-pip", venv)
     (venv / "pins.txt").write_text("\n".join(pins))
-    pip(venv, "install", "--no-compile", "--constraint", "pins.txt", requirement)
+    pip(venv, "install", "--no-compile", "--constraint", "pins.txt", *requirements)
     return venv
 
 
 def user_environment(venv):
     return {"HOME": str(venv), "PATH": f"{venv}/bin:/usr/bin:/bin"}
+
+
+def assert_has_the_manual_and_the_console(venv):
+    (package,) = venv.glob("lib/*/site-packages/fencepost")
+    assert broken_links(package / "manual/files") == []
+    assert "Unknown" in run("fencepost", "docs", "recovery", env=user_environment(venv))
+    assert any(package.glob("console/templates/*/attest.html"))
+
+
+def test_the_wheel_runs_the_readme_examples(wheel, tmp_path_factory):
+    venv = create_venv(tmp_path_factory.mktemp("venv"), PINS, wheel, "pytest")
+    env = user_environment(venv)
+    project = tmp_path_factory.mktemp("project")
+    # The schedule must not be due during the test.
+    (project / "jobs.py").write_text(re.sub(r'cron=".*?"', 'every="365d"', FILES["jobs.py"]))
+    (project / "test_jobs.py").write_text(FILES["test_jobs.py"])
+
+    with dev(readme_command("fencepost dev --tasks"), project, env) as output:
+        wait_for("the schedule", lambda: "billing/payout" in output.read_text())
+        run(*readme_command("fencepost trigger"), cwd=project, env=env)
+        wait_for("the result", lambda: "billing/payout Succeeded" in output.read_text())
+    assert output.read_text().count("paying out eu") == 1
+    assert "1 passed" in run("pytest", cwd=project, env=env)
+    assert_runs_the_readme_schedule(env, tmp_path_factory.mktemp("commands"))
+    assert_has_the_manual_and_the_console(venv)
 
 
 @pytest.fixture(scope="module")
@@ -144,10 +189,7 @@ def sdist(folder):
 @pytest.mark.parametrize("source", [git_url, zip_archive, checkout_without_symlinks, sdist])
 def test_a_source_install_runs_a_schedule(source, shared_venv, tmp_path):
     pip(shared_venv, "install", "--no-compile", "--no-deps", "--force-reinstall", source(tmp_path))
-    (package,) = shared_venv.glob("lib/*/site-packages/fencepost")
-    assert broken_links(package / "manual/files") == []
-    assert "Unknown" in run("fencepost", "docs", "recovery", env=user_environment(shared_venv))
-    assert any(package.glob("console/templates/*/attest.html"))
+    assert_has_the_manual_and_the_console(shared_venv)
     assert_runs_the_readme_schedule(user_environment(shared_venv), tmp_path)
 
 

@@ -1,6 +1,7 @@
 """The release check resumes where it stopped, and passes only if every test of every part has passed."""
 
 import os
+import re
 import shlex
 import subprocess
 import sys
@@ -203,11 +204,20 @@ def job_of(workflow):
     return job
 
 
+def supported_pythons():
+    return re.findall(r"Programming Language :: Python :: (3\.\d+)", (ROOT / "pyproject.toml").read_text())
+
+
 def test_each_part_is_in_either_the_release_check_or_the_scheduled_search():
     checked = dry_run("make release-check").partition("tests.release.check")[2].split()
     searched = job_of("search.yml")["strategy"]["matrix"]["part"]
     assert searched == ["storms", "seeds", "pairs", "soak", "newest"]
-    assert sorted(checked + searched) == sorted([*EXTENDED, "python", "lowest", "newest"])
+    pythons = [f"python{version}" for version in supported_pythons()[1:-1]]  # the gate has the oldest
+    assert sorted(checked + searched) == sorted([*EXTENDED, *pythons, "python", "lowest", "newest"])
+
+
+def test_each_supported_python_has_a_job():
+    assert job_of("python.yml")["strategy"]["matrix"]["python"] == supported_pythons()
 
 
 @pytest.mark.parametrize("workflow", ["ci.yml", "search.yml"])

@@ -1,0 +1,119 @@
+# Publishes a tag. "Releasing" in CONTRIBUTING.md lists what the repository's owner must set up first.
+# The two jobs that can publish run no code from the repository or its dependencies.
+name: Release
+
+on:
+  push:
+    tags: ["v*"]
+
+permissions: {}
+
+defaults:
+  run:
+    shell: bash # for pipefail
+
+jobs:
+  python:
+    permissions:
+      contents: read
+    uses: ./.github/workflows/python.yml
+
+  build:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 45
+    permissions:
+      contents: read
+    container: debian:12 # the Debian package works only with the Python that built it
+    steps:
+      - name: Install the build tools
+        run: |
+          apt-get update -qq
+          apt-get install -y -qq --no-install-recommends bzip2 ca-certificates debhelper git make python3-venv
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - name: Check that the tag matches the version
+        run: python3 deploy/release/check_tag.py "$GITHUB_REF_NAME"
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
+      - name: Install Helm
+        run: micromamba create --yes --quiet --prefix /opt/helm --override-channels --channel conda-forge kubernetes-helm=4
+      - run: make dist HELM=/opt/helm/bin/helm
+      - run: make test-dist
+      - uses: actions/upload-artifact@v4
+        with:
+          name: dist
+          path: dist
+          if-no-files-found: error
+
+  image:
+    needs: build
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    permissions:
+      contents: read
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - uses: actions/download-artifact@v4
+        with:
+          name: dist
+          path: dist
+      - name: Build the image from the release's wheel
+        run: |
+          version=${GITHUB_REF_NAME#v}
+          docker build --tag "fencepost:$version" --file deploy/container/Containerfile .
+          test "$(docker run --rm "fencepost:$version" --version)" = "fencepost $version"
+          docker save "fencepost:$version" | gzip > "fencepost-image-$version.tar.gz"
+      - uses: actions/upload-artifact@v4
+        with:
+          name: image
+          path: fencepost-image-*.tar.gz
+          if-no-files-found: error
+
+  # PyPI never accepts a file name twice, so this waits for every build and test.
+  pypi:
+    needs: [python, build, image]
+    runs-on: ubuntu-24.04
+    timeout-minutes: 15
+    environment: pypi
+    permissions:
+      id-token: write # trusted publishing
+    steps:
+      - uses: actions/download-artifact@v4
+        with:
+          name: dist
+          path: dist
+      - name: Select the sdist and the wheel
+        run: |
+          (cd dist && sha256sum --check --strict SHA256SUMS)
+          mkdir packages
+          cp "dist/fencepost-${GITHUB_REF_NAME#v}.tar.gz" dist/*.whl packages
+      - uses: pypa/gh-action-pypi-publish@release/v1
+        with:
+          packages-dir: packages
+
+  github:
+    needs: pypi
+    runs-on: ubuntu-24.04
+    timeout-minutes: 15
+    permissions:
+      contents: write # creates the release
+    steps:
+      - uses: actions/download-artifact@v4
+        with:
+          name: dist
+      - uses: actions/download-artifact@v4
+        with:
+          name: image
+      - name: Create the release
+        env:
+          GH_TOKEN: ${{ github.token }}
+        run: |
+          sha256sum --check --strict SHA256SUMS
+          sha256sum fencepost-image-*.tar.gz >> SHA256SUMS
+          gh release create "$GITHUB_REF_NAME" fencepost* SHA256SUMS --repo "$GITHUB_REPOSITORY" --verify-tag \
+            --title "Fencepost ${GITHUB_REF_NAME#v}" \
+            --notes "See the [changelog]($GITHUB_SERVER_URL/$GITHUB_REPOSITORY/blob/$GITHUB_REF_NAME/CHANGELOG.md)."
