@@ -14,7 +14,7 @@ from fencepost.cluster.errors import Applied, NotApplied, NotAppliedReason
 from fencepost.log import get_logger
 from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.ops import Op
-from fencepost.runner.checkpoint.ops.attempt_ops import ClaimOp
+from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp, ClaimOp
 from fencepost.runner.checkpoint.ops.results import OpResult, result_of
 from fencepost.runner.checkpoint.ops.schedule_ops import Materialise
 from fencepost.runner.checkpoint.ops.versions import downgrade, required_version
@@ -119,14 +119,14 @@ class Proposer:
             answer_all(_caller_entries(items), _overtaken_error())
             raise Overtaken(f"{result.verdict}: the checkpoint is at epoch {result.epoch}, revision {result.revision}")
         owned.revision, owned.now_ms = result.revision, result.now_ms
-        for item in items:  # before the callers' replies, for which no launch waits
-            if type(item.op) is ClaimOp:
-                owned.workers.polls.wake(item.op.worker)
+        done = [(item.op, op_result) for item, op_result in zip(items, result.results, strict=True)]
+        for worker in _workers_awaiting_claims(done):  # first, because their launches need another round trip
+            owned.workers.polls.wake(worker)
         for item, op_result in zip(items, result.results, strict=True):
             owned.invalidate_reads(item.op, op_result)  # here, because a later command of the turn may fail
             if item.entry is not None:
                 item.entry.answer(op_result)
-        return [(item.op, op_result) for item, op_result in zip(items, result.results, strict=True)]
+        return done
 
     async def _replicate(self, command: ops.Command, items: Sequence[BatchItem]) -> Applied:
         """Propose a command, and announce it first if it takes long to apply."""
@@ -137,6 +137,13 @@ class Proposer:
             applied = await propose()
             work.entry_index = applied.index
         return applied
+
+
+def _workers_awaiting_claims(done: Sequence[tuple[Op, OpResult]]) -> list[str]:
+    """Return the worker of each claim that a poll must deliver. One that has its permit already came as an offer."""
+    permits = (op.binding for op, result in done if type(op) is AdmitOp and result.kind == "granted")
+    permitted = {(binding.run_id, binding.attempt) for binding in permits}
+    return [op.worker for op, _ in done if type(op) is ClaimOp and (op.run_id, op.attempt) not in permitted]
 
 
 def _commands(items: list[BatchItem]) -> list[list[BatchItem]]:

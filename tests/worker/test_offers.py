@@ -1,10 +1,12 @@
 """A worker reserves its likely next claims, so that a freed slot waits for one commit. Nothing else may change."""
 
 import asyncio
+from unittest.mock import patch
 
 import pytest
 from msgspec.structs import replace
 
+from fencepost.runner.admission import service
 from fencepost.runner.checkpoint.ops.management_ops import SetDrained, SetFrozen
 from fencepost.runner.schedule_spec import PoolSpec
 from fencepost.worker.admission.client import ReplyLost, Unreachable
@@ -58,6 +60,17 @@ def test_each_round_of_slots_takes_one_request_and_one_commit(play, state):
         assert set(states(site).values()) == {state}
 
     play(scenario, runs=24, slots=4)
+
+
+def test_a_granted_offer_does_not_wake_the_held_poll(play):
+    async def scenario(site, host):
+        await until(lambda: len(host.submitted) >= 8)  # the first rounds get their claims by poll
+        with patch.object(service, "read_listing", wraps=service.read_listing) as read_listing:
+            await until(lambda: len(host.submitted) == RUNS)
+        assert read_listing.call_count == 0
+        await site.finish()
+
+    play(scenario)
 
 
 def test_an_offered_run_is_pending_and_a_free_worker_starts_it(play):
