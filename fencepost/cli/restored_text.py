@@ -21,7 +21,8 @@ def next_steps(details: RestoredDetails) -> list[Part]:
     page += undecided(details.undecided, details.mark)
     if omitted := summary.undecided - len(details.undecided):
         page.append(f"{plural(omitted, 'more run')} omitted; `{LIST_COMMAND}` lists all.")
-    backfill = with_mark("fencepost backfill --force", details.mark)
+    # Until their attestation, restored runs make their schedules skip later occurrences too.
+    backfill = with_mark("fencepost backfill --force --include-skipped", details.mark)
     return [
         *page,
         "",

@@ -160,16 +160,18 @@ async def test_the_advised_backfill_outlasts_the_other_steps_and_works_only_once
     site.due(1)
     lose_and_restore(site)
     site.skip(2, 3, "restored")
+    assert site.due(4) is None
     site.voter.management.owner.fleet = Mock(return_value=Fleet((), complete=True))
     printed = await attest_all(site)
     await site.cli(rerun_in(printed))
     site.work()
     await site.cli(f"resolve demo/payout --from {site.at(2)} --to {site.at(2)} --done --because paid")
     (backfill,) = re.findall(r"`(fencepost backfill [^`]*)`", printed)
-    command = f"{backfill} demo/payout --from {site.at(3)} --to {site.at(3)}"
+    command = f"{backfill} demo/payout --from {site.at(3)} --to {site.at(4)}"
     await site.cli(command)
-    (run_id,) = runs_in(site, "Pending")
-    site.fail(run_id)
+    missed, blocked = sorted(runs_in(site, "Pending"))
+    site.fail(missed)
+    site.fail(blocked)
     assert ((await site.cli(command)).code, runs_in(site, "Pending")) == (Exit.REFUSED, set())
 
 
