@@ -11,6 +11,7 @@ from collections import Counter
 import pytest
 import yaml
 
+from tests.support import restore_trial
 from tests.support.node_release import (
     LONG_S,
     Release,
@@ -78,7 +79,7 @@ def images(tmp_path_factory):
     folder = tmp_path_factory.mktemp("images")
     archives = build_chart_image(folder, 1)
     # The documented time of day must not arrive during the test.
-    jobs = example(PAGE, "jobs.py").replace('cron="0 6 * * *"', "manual=True") + MORE_JOBS
+    jobs = example(PAGE, "jobs.py").replace('cron="0 6 * * *"', "manual=True") + MORE_JOBS + restore_trial.TASKS
     source = folder / "source"
     (source / "shop").mkdir(parents=True)
     (source / "shop/invoices.py").write_text(INVOICES)
@@ -364,8 +365,7 @@ def upload_a_backup(shop):
 
 
 def lose_the_namespace(shop):
-    """Leave only the uploaded backup, the values and the Secrets' files."""
-    shop.wait_for_ticks()  # effects that no backup records
+    """Leave only the backup, the values and the Secrets' files."""
     shop.run("kubectl delete namespace fencepost; kubectl delete pv volume{0..4}; rm -r volume{0..4}")
     shop.run("mv cluster/credentials .; rm -r cluster")
     for n in range(5):
@@ -380,12 +380,35 @@ def test_a_first_installation_pages_and_outlives_its_namespace(images, tmp_path)
         reach_the_first_page(shop)
         repeat_the_commands_that_store_secrets(shop)
         upload_a_backup(shop)
+        shop.wait_for_ticks()  # effects that no backup records
         lose_the_namespace(shop)
         shop.run_documented("--cluster-id", "install -m", before=f"CLUSTER_ID={shop.values['clusterId']}")
         shop.run_section("Restore from a backup")
         check_the_restored_runs(shop)
         shop.run_documented("notify test")
     assert max(Counter(shop.effects()).values()) == 1
+
+
+def test_a_restore_of_22_runs_takes_eight_commands_in_a_voters_pod(images, tmp_path):
+    with running_node() as node:
+        for archive in images:
+            node.control("import", archive)
+        shop = Shop(node, tmp_path)
+        shop.install()
+        write_the_manifests(shop)
+        shop.run_documented("worker add shop", "credential issue shop-app")
+        shop.run_deploy_step("apply -f deployment.yaml")
+        shop.run_deploy_step("rollout status")
+        restore_trial.back_up_unfinished_work(shop)
+        lose_the_namespace(shop)
+        restore_trial.wait_for_a_missed_minute()
+        shop.run_documented("--cluster-id", "install -m", before=f"CLUSTER_ID={shop.values['clusterId']}")
+        shop.run_documented("BACKUP=", "fencepost restore")
+        shop.run_documented("helm install", "generic fencepost-credentials", "generic ops-secrets")
+        shop.load_voters()
+        restore_trial.wait_for_a_blocked_occurrence(shop)
+        assert len(restore_trial.follow_the_printed_commands(shop)) <= 8
+    restore_trial.check_the_effects(shop)
 
 
 def test_no_incident_repeats_an_effect(images, tmp_path):

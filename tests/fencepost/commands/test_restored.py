@@ -159,15 +159,15 @@ async def test_the_advised_backfill_outlasts_the_other_steps_and_works_only_once
     site = await site_with(schedule(idempotent=True, retry={"attempts": 1}))
     site.due(1)
     lose_and_restore(site)
-    site.skip(2, 3, "restored")
-    assert site.due(4) is None
+    site.skip(2, 121, "restored")
+    assert site.due(122) is None  # the restored run blocks it
     site.voter.management.owner.fleet = Mock(return_value=Fleet((), complete=True))
     printed = await attest_all(site)
     await site.cli(rerun_in(printed))
     site.work()
-    await site.cli(f"resolve demo/payout --from {site.at(2)} --to {site.at(2)} --done --because paid")
+    await site.cli(f"resolve demo/payout --from {site.at(2)} --to {site.at(120)} --done --because paid")
     (backfill,) = re.findall(r"`(fencepost backfill [^`]*)`", printed)
-    command = f"{backfill} demo/payout --from {site.at(3)} --to {site.at(4)}"
+    command = f"{backfill} demo/payout --from {site.at(121)} --to {site.at(122)}"
     await site.cli(command)
     missed, blocked = sorted(runs_in(site, "Pending"))
     site.fail(missed)
