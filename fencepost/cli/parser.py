@@ -86,15 +86,18 @@ class Parser(argparse.ArgumentParser):
         """Parse arguments, suggesting the nearest option for an unknown one."""
         parsed, unknown = self.parse_known_args(args, namespace)
         if unknown:
-            self._reject_unknown_argument(unknown[0], parsed.command)
+            command = self.command(parsed.command) or self
+            action = command.command(getattr(parsed, "action", ""))
+            (action or command).reject_unknown_argument(unknown[0])
         return parsed
 
-    def _reject_unknown_argument(self, word: str, command: str) -> NoReturn:
+    def reject_unknown_argument(self, word: str) -> NoReturn:
         """Raise a usage error for an unexpected argument, or for an unknown option with a suggestion."""
         if not word.startswith("-"):
             self.error(f"unexpected argument {quoted(word)}")
-        known = (self.command(command) or self).options
-        self.error(f"unknown option {quoted(word)} for {command}; {suggestion(word.partition('=')[0], known)}")
+        command = self.prog.partition(" ")[2]
+        hint = suggestion(word.partition("=")[0], self.options)
+        self.error(f"unknown option {quoted(word)} for {command}; {hint}")
 
     @property
     def options(self) -> list[str]:

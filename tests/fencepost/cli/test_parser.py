@@ -165,12 +165,22 @@ def test_unusual_values_parse_the_same_in_both_forms(value: str) -> None:
         ("rusn", 'invalid command "rusn"; did you mean "runs"?'),
         ("clock acept", 'invalid command "acept"; did you mean "accept"?'),
         ("runs --sicne=18h", 'unknown option "--sicne=18h" for runs; did you mean "--since"?'),
+        ("notify test a/b --wiat", 'unknown option "--wiat" for notify test; did you mean "--wait"?'),
+        ("worker --taks=jobs", 'unknown option "--taks=jobs" for worker; did you mean "--tasks"?'),
         ("runs --state Failde", 'invalid state "Failde"; did you mean "Failed"?'),
         ("cancel r1 r2", 'unexpected argument "r2"'),
     ],
 )
 def test_a_typo_gets_a_suggestion(line: str, expected: str) -> None:
     assert refused(line.encode()).startswith(expected)
+
+
+@pytest.mark.parametrize(
+    ("line", "command"),
+    [("runs shop/pay", "runs"), ("runs --sicne=18h", "runs"), ("worker add shop extra", "worker add")],
+)
+def test_an_unknown_argument_refers_to_the_help_of_its_command(line: str, command: str) -> None:
+    assert refused(line.encode()).endswith(f"(see `fencepost {command} --help`)")
 
 
 def test_version_does_not_exit_the_process() -> None:
