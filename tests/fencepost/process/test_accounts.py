@@ -1,6 +1,7 @@
 """Which accounts a worker accepts, when it warns about root, and how `allow-users` edits its file."""
 
 import os
+import pwd
 import shutil
 import tomllib
 from dataclasses import replace
@@ -15,6 +16,7 @@ from fencepost.process.accounts import check_accounts, root_warnings, user_to_sw
 from fencepost.provisioning.allow_users import with_accounts
 
 NOBODY = 65534
+OTHER_USER = pwd.getpwnam("daemon" if os.geteuid() == NOBODY else "nobody")  # does not own the test's files
 TEXT = """\
 # A comment.
 name = "w"
@@ -52,9 +54,9 @@ def test_unusable_accounts_are_rejected(config, settings, uid, error):
         check_accounts(replace(config, **settings), uid)
 
 
-@pytest.mark.parametrize(("uid", "expected"), [(0, "nobody"), (NOBODY, None)])
+@pytest.mark.parametrize(("uid", "expected"), [(0, OTHER_USER.pw_name), (OTHER_USER.pw_uid, None)])
 def test_a_worker_that_is_its_own_default_user_does_not_switch(config, uid, expected):
-    config = replace(config, default_user="nobody")
+    config = replace(config, default_user=OTHER_USER.pw_name)
     check_accounts(config, uid)
     assert user_to_switch_to(config, uid) == expected
 
