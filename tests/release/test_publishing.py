@@ -70,12 +70,12 @@ def test_a_tag_is_refused_if_one_file_disagrees(release, name, pattern, text, pr
         (None, "`a` "),
         (
             "https://example.org/r.git",
-            "[`a`](https://example.org/r/blob/v1.2.3/docs/a.md#b) ![c](https://example.org/r/raw/v1.2.3/c.png)",
+            "[`a`](https://example.org/r/blob/v1.2.3/a/b.txt#b) ![c](https://example.org/r/raw/v1.2.3/c.png)",
         ),
     ],
 )
 def test_relative_links_go_to_the_tag_or_become_text(repository, expected):
-    assert describe("[`a`](docs/a.md#b) ![c](c.png)", "1.2.3", repository).splitlines()[0] == expected
+    assert describe("[`a`](a/b.txt#b) ![c](c.png)", "1.2.3", repository).splitlines()[0] == expected
 
 
 def test_the_description_keeps_code_and_other_links():
