@@ -6,8 +6,9 @@ from contextlib import contextmanager
 
 @contextmanager
 def leaving_no_cycles():
-    """Fail if the block leaves objects of Fencepost that only the cycle collector can free."""
-    gc.collect()
+    """Fail if the block creates objects of Fencepost that only the cycle collector can free."""
+    # Keep these alive, or the garbage of an earlier test could be blamed on the block.
+    earlier_objects = gc.get_objects()
     gc.set_debug(gc.DEBUG_SAVEALL)
     try:
         yield
@@ -16,5 +17,6 @@ def leaving_no_cycles():
     finally:
         gc.set_debug(0)
         gc.garbage.clear()
+        earlier_objects.clear()
     ours = sorted(name for name in classes if name.startswith("fencepost."))
     assert not ours, f"in reference cycles: {ours}"
