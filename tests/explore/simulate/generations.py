@@ -17,6 +17,7 @@ from fencepost.cluster.storage.sqlite import open_reader
 from fencepost.runner.checkpoint.apply.restore import Restore, restore
 from fencepost.runner.ids import uuid7_ms
 from tests.explore.simulate.rows import Rows
+from tests.explore.simulate.schedule_files import DELIVERY
 
 if TYPE_CHECKING:
     from tests.explore.simulate.backups import Backup
@@ -24,6 +25,7 @@ if TYPE_CHECKING:
 
 REPEATED = 4
 """The number of mutations that are retried with their original keys after a restore."""
+MAX_BACKLOG_MS = 86_400_000
 
 
 class CheckerSnapshot(NamedTuple):
@@ -31,6 +33,15 @@ class CheckerSnapshot(NamedTuple):
 
     rows: Rows
     vouched: dict[tuple[str, int], str]
+
+
+def _has_endless_backlog(backup: Rows, now_ms: int) -> bool:
+    """Return whether restoring this backup would create more webhook deliveries than a simulation can finish.
+
+    A restored cluster sends every occurrence since the backup. During a clock leap of weeks, there are millions.
+    """
+    webhooks = (row for row in backup.schedules.values() if row["name"] == DELIVERY)
+    return any(now_ms - row["watermark_ms"] > MAX_BACKLOG_MS for row in webhooks)
 
 
 class Generations:
@@ -84,13 +95,16 @@ class Generations:
         if not self._kept:
             return []
         content, known = self._random.choice(self._kept)
-        for name in list(world.live_voters):
-            world.kill_voter(name, power=False)
-        self.generation += 1
         minted_ms = [uuid7_ms(each.key) or 0 for each in world.checker.answers.changes]
         shown_ms = (clock.wall_ms() for clock in world.clocks.values())
         # The restoring host's clock is assumed to be later than every earlier event.
         now_ms = max(world.checker.rows.head["now_ms"], *shown_ms, *minted_ms) + 1
+        if _has_endless_backlog(known.rows, now_ms):
+            world.note("restore left out")
+            return []
+        for name in list(world.live_voters):
+            world.kill_voter(name, power=False)
+        self.generation += 1
         world.note("restore", generation=self.generation, revision=known.rows.head["revision"])
         with closing(sqlite3.connect(world.home / f"tables-{self.generation}.db", isolation_level=None)) as db:
             db.execute("BEGIN")
