@@ -104,6 +104,8 @@ def test_a_strict_pipeline_finds_nothing_to_change_after_the_upgrade(cluster, te
 def test_a_strict_pipeline_renames_and_prunes_required_work(cluster, terminal, release):
     (payout,) = Shipped(release, "docs/reference/required-work.md").toml
     other, renamed = Shipped(release, "docs/reference/schedule-file.md").toml
+    # The two pages use different hours. Between them, every release's --strict refuses to drop that day's payout.
+    payout = payout.replace("0 12 * * *", "0 6 * * *")
     for text in (other + payout, other, other + payout, other + renamed):
         terminal.run(f"fencepost apply -f - {STRICT}", stdin=text)
         assert {("billing", each["name"]) for each in cluster.json("schedules")} == defined_names(text)
