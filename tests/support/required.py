@@ -102,6 +102,10 @@ class Site:
         self._plan(name, last, missed=(Missed(self.at_ms(first), self.at_ms(last), count, reason),))
 
     def launch(self, run_id, host=None):
+        assert self.request_permit(run_id, host) == "granted"
+        return run_id
+
+    def request_permit(self, run_id, host=None, **declared):
         head, run = queries.head(self.db), queries.run(self.db, run_id)
         n = next_attempt_number(head, run, queries.attempts(self.db, run_id))
         assert (
@@ -109,8 +113,7 @@ class Site:
             == "claimed"
         )
         binding = binding_of(head, run, queries.attempts(self.db, run_id)[-1])
-        assert self.live.commit(AdmitOp("w1", binding, f"{run_id}.{n}")).kind == "granted"
-        return run_id
+        return self.live.commit(AdmitOp("w1", binding, f"{run_id}.{n}", **declared)).kind
 
     def report(self, run_id, kind=Finish, **fields):
         n = queries.attempts(self.db, run_id)[-1].n

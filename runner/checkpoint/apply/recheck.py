@@ -14,6 +14,7 @@ from fencepost.runner.checkpoint.states import run as run_states
 from fencepost.runner.checkpoint.states.attempt import was_attested
 from fencepost.runner.checkpoint.states.completion import STILL_ALIVE, objections
 from fencepost.runner.checkpoint.states.repeats import (
+    ASSUMED_IDEMPOTENT,
     NOT_IDEMPOTENT,
     OUTDATED,
     has_outdated_request,
@@ -81,6 +82,8 @@ def objection_to_rerun(
 def withdraw_if_not_idempotent(commit: Commit, run_id: str, *, declared: bool | None = None) -> None:
     """Withdraw a retry that has no permit yet, if the run is under `false` and an attempt made no request that counts.
 
+    A rerun that assumed restored work to be idempotent is withdrawn too.
+
     Args:
         declared: the setting in the code of the worker that requests the permit.
     """
@@ -93,6 +96,8 @@ def withdraw_if_not_idempotent(commit: Commit, run_id: str, *, declared: bool | 
     # `history` keeps the setting under which the run came to wait. Under `false`, it would derive a finished run.
     if not _is_retry_requested(commit, run, history, declared=declared):
         _withdraw(commit, replace(run, idempotent=False), history, Fact(RETRY_WITHDRAWN, NOT_IDEMPOTENT))
+    elif ASSUMED_IDEMPOTENT in (run.overrides or "").split(","):
+        _withdraw(commit, replace(run, idempotent=False), history, Fact(WITHDRAWN, NOT_IDEMPOTENT))
 
 
 def _is_retry_requested(commit: Commit, run: Run, history: RunHistory, *, declared: bool | None) -> bool:

@@ -13,7 +13,7 @@ from fencepost.runner.checkpoint.apply import marks
 from fencepost.runner.checkpoint.apply.follow_edit import adopt_definition, current_target, has_earlier_definition
 from fencepost.runner.checkpoint.apply.notification_runs import has_lost_its_events
 from fencepost.runner.checkpoint.apply.overlap import delay_live_runs
-from fencepost.runner.checkpoint.apply.write_run import run_with_history, write_transition
+from fencepost.runner.checkpoint.apply.write_run import effective_idempotent, run_with_history, write_transition
 from fencepost.runner.checkpoint.ops import VERSION
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.management_ops import Rerun
@@ -24,6 +24,7 @@ from fencepost.runner.checkpoint.states.attempt_numbers import PER_GENERATION
 from fencepost.runner.checkpoint.states.completion import HAS_SUCCEEDED, STILL_ALIVE, may_be_complete
 from fencepost.runner.checkpoint.states.evidence import ALIVE, SUCCEEDED, liveness_detail, reason_if_cancelled
 from fencepost.runner.checkpoint.states.occurrence import RESTORED, predates_restore
+from fencepost.runner.checkpoint.states.repeats import ASSUMED_IDEMPOTENT
 from fencepost.runner.checkpoint.states.resolution import is_done, is_resolved, result_outside_attempts
 from fencepost.runner.checkpoint.tables import coverage
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit, Handlers
@@ -58,6 +59,7 @@ def rerun(commit: Commit, op: Rerun) -> OpResult:
         reopen = replace(reopen, after=(commit.head.generation - 1) * PER_GENERATION)
     if commit.has(Feature.RERUN_RECHECKS):
         overrides = {HAS_SUCCEEDED: op.succeeded, STILL_ALIVE: op.despite is not None, RESTORED: is_stale}
+        overrides[ASSUMED_IDEMPOTENT] = is_stale and _assumes_idempotent(commit, op, run, schedule)
         run = replace(run, overrides=",".join(name for name, applies in overrides.items() if applies))
     if op.timeout_ms is not UNSET:
         run = replace(run, timeout_ms=op.timeout_ms)
@@ -70,6 +72,18 @@ def rerun(commit: Commit, op: Rerun) -> OpResult:
         assert target is not None, "it was checked a moment ago"
         adopt_definition(commit, run, schedule, target, op.operation.principal)
     return result
+
+
+def _assumes_idempotent(commit: Commit, op: Rerun, run: Run, schedule: Schedule) -> bool:
+    """Return whether a restored run may have been selected only because the backup calls it idempotent.
+
+    Its task may have declared `false` since, which the cluster learns only from the next request for a permit.
+    """
+    if not commit.has(Feature.RESTORED_RECHECKS):
+        return False
+    if op.succeeded:
+        return False  # the operator accepts a second effect
+    return run.state is RunState.QUIESCED and effective_idempotent(run, schedule.spec) is True
 
 
 def _is_from_backup(commit: Commit, run: Run) -> bool:

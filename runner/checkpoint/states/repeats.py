@@ -35,7 +35,9 @@ from fencepost.runner.checkpoint.states.new_attempt import RESTORED
 from fencepost.worker.protocol import AFTER_STOP, CUT_OFF, EXPLICIT, PERMANENT, RETRY_REQUESTED, Finish
 
 NOT_IDEMPOTENT: Final = "not_idempotent"
-"""Why a retry was withdrawn: the work turned out to be under `false`, and an earlier attempt may have had an effect."""
+"""Why a retry or rerun was withdrawn: the work turned out to be under `false`, and may already have had an effect."""
+ASSUMED_IDEMPOTENT: Final = "assumed_idempotent"
+"""In `Run.overrides`: restored work without a result was rerun while it counted as idempotent."""
 OUTDATED: Final = "outdated"
 """An `Attempt.retry_list` that the run's schedule did not have together with `false`."""
 UNDECLARED: Final = "undeclared"

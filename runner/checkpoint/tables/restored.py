@@ -16,17 +16,25 @@ from fencepost.runner.checkpoint.tables.attestable import RUN_NAMESPACE, Namespa
 from fencepost.runner.checkpoint.tables.schema import ATTESTABLE, RESTORES, SPEC_NOT_IDEMPOTENT
 
 _HAS_ATTEMPT: Final = "SELECT 1 FROM attempts WHERE attempts.run_id = runs.run_id"
+_RERUN_WAS_GIVEN_UP: Final = (
+    "runs.closed AND NOT EXISTS (SELECT 1 FROM attempts AS later"
+    " WHERE later.run_id = runs.run_id AND later.n > attempts.n AND later.state != 'NotLaunched')"
+)
 AWAITS_DECISION: Final = (
     "runs.state = 'Quiesced' AND runs.resolution IS NULL"
-    f" AND EXISTS ({_HAS_ATTEMPT} AND n > runs.reopened_after AND attempts.reason = '{RESTORED}')"
+    f" AND EXISTS ({_HAS_ATTEMPT} AND attempts.reason = '{RESTORED}'"
+    f" AND (n > runs.reopened_after OR ({_RERUN_WAS_GIVEN_UP})))"
 )
-"""SQL: the run was unfinished at a restore, is attested, and has been neither rerun nor resolved since."""
+"""SQL: the run was unfinished at a restore, is attested, and has been neither rerun nor resolved since.
+
+A rerun that was withdrawn or superseded before it launched does not count.
+"""
 PREDATES_RESTORE: Final = "attempts.generation < (SELECT generation FROM head)"
 IS_RESTORED: Final = f"(({AWAITS_DECISION}) OR EXISTS ({_HAS_ATTEMPT} AND {ATTESTABLE} AND {PREDATES_RESTORE}))"
 """SQL: the condition `restored_runs` counts the run."""
 
 _IS_REPEATABLE: Final = (
-    "runs.idempotent IS 1 AND NOT runs.cancelled"
+    "runs.idempotent IS 1 AND NOT runs.cancelled AND NOT runs.closed"
     f" AND (SELECT deleted_ms IS NULL AND NOT ({SPEC_NOT_IDEMPOTENT}) FROM schedules WHERE schedule_id = runs.schedule_id)"
 )
 # Most restored runs have only failures and a placeholder whose one line of evidence is its attestation. Loading their
@@ -61,7 +69,7 @@ class AttestedRun(NamedTuple):
     """A run that `AWAITS_DECISION`.
 
     Attributes:
-        is_rerunnable: it is idempotent, was not cancelled or deleted, and has reported no success.
+        is_rerunnable: it is idempotent, was not cancelled, withdrawn or deleted, and has reported no success.
     """
 
     run_id: str

@@ -336,3 +336,11 @@ def test_the_commands_after_a_restore_repeat_only_idempotent_work(idempotent):
     transcript = "\n".join(result.transcript)
     assert not result.violations, transcript
     assert transcript.count("$ fencepost rerun --restored --as-of") == idempotent, transcript
+
+
+def test_a_restored_run_is_not_repeated_once_its_schedule_declares_false():
+    steps = ("attest --restored", "freeze", "rerun --restored", Action(0, "declare", (False,)), "unfreeze")
+    result = run(pair_plan("pending", Action(0, "backup", ("recent",)), "restore", *steps, idempotent=True))
+    transcript = "\n".join(result.transcript)
+    assert "$ fencepost rerun --restored --as-of" in transcript
+    assert not result.violations, transcript

@@ -127,6 +127,53 @@ async def test_the_printed_commands_repeat_only_idempotent_work_that_is_still_wa
     assert await counted(site) == {}
 
 
+@pytest.mark.parametrize("was_running", [False, True])
+@pytest.mark.parametrize("declared_by", ["task", "schedule"])
+async def test_restored_work_that_turns_out_not_to_be_idempotent_waits_for_a_person(declared_by, was_running):
+    site = await site_with(schedule(idempotent=True, required=False))
+    run_id = await submit(site, "charge") if declared_by == "task" else site.due(1)
+    declared = {"idempotent": False} if declared_by == "task" else {}
+    if was_running:
+        site.launch(run_id)
+    lose_and_restore(site)
+    await site.cli(rerun_in(await attest_all(site)))
+    if declared_by == "schedule":
+        await site.apply(schedule(idempotent=False, required=False))
+
+    assert site.request_permit(run_id, **declared) == "denied"
+    assert await counted(site) == {"undecided": 1}
+    assert "Its rerun was withdrawn: the work is not idempotent" in (await site.cli(f"show {run_id}")).out
+    assert run_id in (await site.cli("rerun --restored --dry-run")).out.partition("NEEDS A DECISION")[2]
+    await site.cli("rerun --restored")
+    assert runs_in(site, "Quiesced") == {run_id}
+
+    await site.cli(f"rerun {run_id} --force")
+    assert site.request_permit(run_id, **declared) == "granted"
+    assert await counted(site) == {}
+
+
+@pytest.mark.parametrize(("idempotent", "override"), [(False, "--force"), (True, "--succeeded")])
+async def test_a_rerun_that_does_not_rely_on_idempotence_is_permitted_under_false(idempotent, override):
+    site = await site_with(schedule(idempotent=True))
+    run_id = site.due(1)
+    lose_and_restore(site)
+    await attest_all(site)
+    await site.apply(schedule(idempotent=idempotent))
+    await site.cli(f"rerun {run_id} {override}")
+    assert site.request_permit(run_id, idempotent=False) == "granted"
+
+
+async def test_a_rerun_that_a_late_success_withdraws_needs_a_decision_again():
+    site = await site_with()
+    run_id = site.launch(await submit(site, "mail"))
+    lose_and_restore(site)
+    await site.cli(rerun_in(await attest_all(site)))
+    site.finish(run_id, succeeded=True)
+    assert await counted(site) == {"undecided": 1}
+    await site.post("/v1/resolve", {"run_id": run_id, "outcome": "done"})
+    assert await counted(site) == {}
+
+
 async def test_the_rerun_starts_no_dependant_that_may_have_run_after_the_backup():
     site = await site_with(schedule("load", idempotent=True), schedule(after="load", idempotent=False))
     site.due(1, "load")

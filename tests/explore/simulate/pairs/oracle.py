@@ -166,7 +166,9 @@ class Oracle:
         self._known_at_permit, self._repeats = {}, []
         self._restored_s = 0
         self._rerun_together = set()
+        self._rerun_as_idempotent = set()
         self._promised_versions = {}
+        self._commands = {}
         self.has_had_doubt = self.was_warned_of_redefinition = self._has_declared_false = False
         self._predecessor_until_s = 0
         self.resolved = self.required = self.periods = None
@@ -184,6 +186,9 @@ class Oracle:
             self._predecessor_until_s = max(self._predecessor_until_s, self._clock.wall_ms() / 1000)
         before, self.intent = self.intent, replace(self.intent, **changes)
         self._has_declared_false |= self.intent.idempotent is False
+        if self.intent.idempotent is False:
+            for work in self._rerun_as_idempotent:
+                self.owed.pop(work, None)
         self.required.asked(before, self.intent)
 
     # Messages from workers, as they reach the owner.
@@ -237,6 +242,11 @@ class Oracle:
             return  # rules 1 to 3 are about work that is launched at most once
         self.bank.requested(work)
         self.owed[work], self._overrides[work] = command, set(overrides)
+        self._commands[work] = command
+        self._rerun_as_idempotent.discard(work)
+        is_forced = work.startswith(SCHEDULE) and RESTORED in overrides and SUCCEEDED not in overrides
+        if command.startswith("rerun") and is_forced and self.intent.idempotent is True:
+            self._rerun_as_idempotent.add(work)
         self.ask(cancelled=self.intent.cancelled - {work})
         self._rerun_together.discard(work)
         self._promised_versions.pop(work, None)
@@ -319,6 +329,8 @@ class Oracle:
         self.owed.pop(work, None)
         self._launches.append(launch)
         is_forbidden = work.startswith(SCHEDULE) and self.intent.idempotent is False
+        if launch.is_requested and self._commands[work] == "rerun --restored":
+            self.require(not is_forbidden, f"rule 1: rerun --restored launched work under false: {work}")
         launch.payment = self.bank.submitted(work, False if is_forbidden else launch.execution.declared)
         self.bank.started(launch.payment)
 
