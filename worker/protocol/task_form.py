@@ -88,8 +88,8 @@ class TaskForm(Struct, frozen=True, cache_hash=True):
     """A registered task: its name and parameters, excluding the run context.
 
     Attributes:
-        defaults: which of `retry`, `timeout`, `required` and `idempotent` it declares, so that the owner can warn of
-            calls without them. `idempotent` is listed only if it is true, because the permit records a false.
+        defaults: the names in `TaskPolicy.defaults`, such as `retry`, so that the owner can warn of calls without
+            them. `idempotent` is listed only if it is true, because the permit records a false.
     """
 
     name: Name
