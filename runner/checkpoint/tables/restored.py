@@ -17,7 +17,7 @@ from fencepost.runner.checkpoint.tables.schema import ATTESTABLE, RESTORES, SPEC
 
 _HAS_ATTEMPT: Final = "SELECT 1 FROM attempts WHERE attempts.run_id = runs.run_id"
 _RERUN_WAS_GIVEN_UP: Final = (
-    "runs.closed AND NOT EXISTS (SELECT 1 FROM attempts AS later"
+    "(runs.closed OR runs.cancelled) AND NOT EXISTS (SELECT 1 FROM attempts AS later"
     " WHERE later.run_id = runs.run_id AND later.n > attempts.n AND later.state != 'NotLaunched')"
 )
 AWAITS_DECISION: Final = (
@@ -27,7 +27,7 @@ AWAITS_DECISION: Final = (
 )
 """SQL: the run was unfinished at a restore, is attested, and has been neither rerun nor resolved since.
 
-A rerun that was withdrawn or superseded before it launched does not count.
+A rerun that was withdrawn, cancelled or superseded before it launched does not count.
 """
 PREDATES_RESTORE: Final = "attempts.generation < (SELECT generation FROM head)"
 IS_RESTORED: Final = f"(({AWAITS_DECISION}) OR EXISTS ({_HAS_ATTEMPT} AND {ATTESTABLE} AND {PREDATES_RESTORE}))"

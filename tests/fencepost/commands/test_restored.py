@@ -19,7 +19,7 @@ from fencepost.worker.protocol import Accept
 from tests.support import incident
 from tests.support.billing import guide_command
 from tests.support.management import RECOVERY, TOKENS, decoded
-from tests.support.required import DAY_MS, schedule, site_with
+from tests.support.required import DAY_MS, Site, schedule, site_with
 
 STATEMENT = {"attester": "Rita", "statement": "stopped", "evidence": "OPS-7"}
 ATTEST = "attest --restored --attester Rita --statement stopped --evidence OPS-7"
@@ -163,12 +163,28 @@ async def test_a_rerun_that_does_not_rely_on_idempotence_is_permitted_under_fals
     assert site.request_permit(run_id, idempotent=False) == "granted"
 
 
-async def test_a_rerun_that_a_late_success_withdraws_needs_a_decision_again():
+@pytest.mark.parametrize(("version", "permit"), [(8, "granted"), (9, "denied")])
+async def test_the_caution_says_when_a_later_false_cannot_stop_the_rerun(version, permit):
+    site = Site()
+    site.live.version = version
+    run_id = await submit(site, "charge")
+    lose_and_restore(site)
+    printed = await attest_all(site)
+    await site.cli("rerun --restored")
+    assert site.request_permit(run_id, idempotent=False) == permit
+    assert ("idempotent=False" in printed) == (permit == "granted")
+
+
+@pytest.mark.parametrize("ended_by", ["late success", "cancel"])
+async def test_a_run_whose_rerun_never_launches_needs_a_decision_again(ended_by):
     site = await site_with()
     run_id = site.launch(await submit(site, "mail"))
     lose_and_restore(site)
     await site.cli(rerun_in(await attest_all(site)))
-    site.finish(run_id, succeeded=True)
+    if ended_by == "cancel":
+        await site.post("/v1/cancel", {"run_id": run_id})
+    else:
+        site.finish(run_id, succeeded=True)
     assert await counted(site) == {"undecided": 1}
     await site.post("/v1/resolve", {"run_id": run_id, "outcome": "done"})
     assert await counted(site) == {}
