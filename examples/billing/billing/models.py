@@ -51,7 +51,7 @@ class Payment(models.Model):
     opened_at = models.DateTimeField(default=timezone.now)
     sent_at = models.DateTimeField(null=True)
     sent_by_run = models.TextField(default="")
-    key_number = models.PositiveIntegerField(default=1)  # only `confirm_unpaid` raises it
+    key_number = models.PositiveIntegerField(default=1)  # rises only when a person finds the payment unpaid
     provider_id = models.TextField(default="")  # a refund names its charge by this
     decision = models.TextField(default="")  # who closed it and why, if a person did
     updated_at = models.DateTimeField(auto_now=True)
@@ -61,7 +61,7 @@ class Payment(models.Model):
 
     @property
     def key(self) -> str:
-        """The idempotency key. A bank payment has one too, which lets `confirm_unpaid` refuse a second call."""
+        """The idempotency key. A bank payment has one too, which lets `confirm_unpaid` refuse an outdated call."""
         return str(self.reference) if self.key_number == 1 else f"{self.reference}@{self.key_number}"
 
 

@@ -79,6 +79,9 @@ def claim(reference: str, run: fencepost.Run, charge_id: str = "") -> Payment:
                 payment.state = State.SENT
                 payment.sent_at = timezone.now()
                 payment.sent_by_run = run.id
+            elif payment.state == State.SENT and payment.method == Method.BANK:
+                # A person has rerun it, which outdates a colleague's finding that it is unpaid.
+                payment.key_number += 1
             charge = payment.refund_of
             if payment.state == State.SENT and charge and not charge.provider_id:
                 if not charge_id:
@@ -179,10 +182,10 @@ def reopen(seen: Payment, key: str) -> None:
     Raises ValueError if the row must stay closed, has another key, or has changed since it was read as `seen`.
     """
     with _editing(seen.reference) as payment:
-        if key != payment.key:
-            raise ValueError(f"{key} is not the current key; someone may have sent the payment again, so check its job")
         if payment.updated_at != seen.updated_at:
             raise ValueError(f"{payment} has just changed; check its job and the statement again")
+        if key != payment.key:
+            raise ValueError(f"{key} is not the current key; someone may have sent the payment again, so check its job")
         is_final = payment.state not in OPEN and not payment.decision
         if is_final or payment.provider_id:
             raise ValueError(f"{payment} is already {payment.state}; resolve its job instead")

@@ -41,7 +41,7 @@ def pay_by_bank(run: fencepost.Run, reference: str) -> str:
         payments.record(payment, provider.Answer(State.WAITING))
         raise fencepost.RetryLater(after=busy.retry_after_s) from busy
     except Exception as error:
-        raise fencepost.PermanentError(f"{payment} may have been paid; check the statement ({error})") from error
+        raise fencepost.PermanentError(f"{payment.key} may have been paid; check the statement ({error})") from error
     return payments.record(payment, answer)
 
 

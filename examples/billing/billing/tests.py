@@ -395,6 +395,13 @@ class BankTests(EitherProvider, BillingTestCase):
     method = Method.BANK
     state_when_busy = "waiting"
 
+    def test_a_finding_from_before_a_rerun_is_refused(self):
+        self.sweep(Fault.LOST_REQUEST, Fault.LOST_REPLY)
+        self.rerun()
+        self.assertRaisesMessage(CommandError, "not the current key", self.confirm_unpaid)
+        self.assertIn(Payment.objects.get().key, self.job().status().error)
+        self.check(["charge"], ["sent"])
+
     def test_done_reaches_the_row_and_outlasts_retention(self):
         self.request_refund()
         self.sweep(Fault.LOST_REPLY)
