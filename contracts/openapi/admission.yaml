@@ -2423,7 +2423,7 @@ components:
           maxItems: 100
           default: []
         defaults:
-          description: which of `retry`, `timeout`, `required` and `idempotent` it declares, so that the owner can
+          description: the settings that it declares, such as `retry` or `required_within`, so that the owner can
             warn of calls without them. `idempotent` is listed only if it is true, because the permit records a
             false.
           type: array

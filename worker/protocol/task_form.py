@@ -88,8 +88,8 @@ class TaskForm(Struct, frozen=True, cache_hash=True):
     """A registered task: its name and parameters, excluding the run context.
 
     Attributes:
-        defaults: the names in `TaskPolicy.defaults`, such as `retry`, so that the owner can warn of calls without
-            them. `idempotent` is listed only if it is true, because the permit records a false.
+        defaults: the settings that it declares, such as `retry` or `required_within`, so that the owner can warn of
+            calls without them. `idempotent` is listed only if it is true, because the permit records a false.
     """
 
     name: Name
