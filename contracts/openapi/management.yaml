@@ -7501,7 +7501,8 @@ components:
           description: present while the job is outstanding.
           $ref: '#/components/schemas/OutstandingForm'
         idempotent:
-          description: present if the submission declared it.
+          description: present if the submission declared it. False once its task's own declaration has overruled
+            that.
           type: boolean
         required_within_s:
           description: likewise.

@@ -126,7 +126,7 @@ class JobForm(Struct, frozen=True, kw_only=True):
         resolution: present if a person has resolved it.
         required: present if the job is required.
         outstanding: present while the job is outstanding.
-        idempotent: present if the submission declared it.
+        idempotent: present if the submission declared it. False once its task's own declaration has overruled that.
         required_within_s: likewise.
     """
 

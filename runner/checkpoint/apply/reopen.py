@@ -81,6 +81,8 @@ def _assumes_idempotent(commit: Commit, op: Rerun, run: Run, schedule: Schedule)
     """
     if not commit.has(Feature.RESTORED_RECHECKS):
         return False
+    if not op.unless_resolved:
+        return False  # the operator named this run, and its override states that they checked its effects
     if op.succeeded:
         return False  # the operator accepts a second effect
     return run.state is RunState.QUIESCED and effective_idempotent(run, schedule.spec) is True

@@ -238,6 +238,6 @@ class Feature(Enum):
     DECLARED_RETRIES = 9
     """Under `idempotent = false`, a request for a retry or a list of failures from before that declaration does not count."""
     RESTORED_RECHECKS = 9
-    """The rerun of restored, idempotent work is withdrawn if the work turns out to be under `false` before its permit."""
+    """A bulk rerun of restored, idempotent work is withdrawn if the work turns out to be under `false` before its permit."""
     RETRYING_WORK = 9
     """Work that is being retried after an error appears in `status`, and a task whose retries keep failing pages."""

@@ -37,7 +37,7 @@ from fencepost.worker.protocol import AFTER_STOP, CUT_OFF, EXPLICIT, PERMANENT, 
 NOT_IDEMPOTENT: Final = "not_idempotent"
 """Why a retry or rerun was withdrawn: the work turned out to be under `false`, and may already have had an effect."""
 ASSUMED_IDEMPOTENT: Final = "assumed_idempotent"
-"""In `Run.overrides`: restored work without a result was rerun while it counted as idempotent."""
+"""In `Run.overrides`: restored work without a result was rerun in bulk while it counted as idempotent."""
 OUTDATED: Final = "outdated"
 """An `Attempt.retry_list` that the run's schedule did not have together with `false`."""
 UNDECLARED: Final = "undeclared"

@@ -19,6 +19,7 @@ from fencepost.runner.management.api.parameters import parse_timestamp
 from fencepost.runner.workers.fleet import Fleet
 
 MAX_UNDECIDED: Final = 100
+_RECHECK: Final = "If a task now declares idempotent=False, its reruns are withdrawn before they start."
 _NO_RECHECK: Final = "Before cluster version 9, the rerun also repeats work whose task now declares idempotent=False."
 
 
@@ -27,13 +28,12 @@ def summarize(db: sqlite3.Connection, principal: Principal, now_ms: int, version
     rerunnable = [run.run_id for run in attested if run.is_rerunnable]
     mark = _current_mark(db, version)
     caution = _caution(restored.backup_time(db, rerunnable), now_ms)
-    if not Feature.RESTORED_RECHECKS.is_in(version):
-        caution = f"{caution} {_NO_RECHECK}"
+    recheck = _RECHECK if Feature.RESTORED_RECHECKS.is_in(version) else _NO_RECHECK
     return RestoredForm(
         unattested=restored.count_unattested(db, principal.namespaces),
         rerunnable=len(rerunnable),
         undecided=len(attested) - len(rerunnable),
-        caution=caution,
+        caution=f"{caution} {recheck}",
         command=with_mark("fencepost rerun --restored", mark) if rerunnable else None,
     )
 

@@ -342,6 +342,8 @@ def _with_full_stop(text: str) -> str:
 def _describe_permit(attempt: Attempt) -> str:
     """Return a sentence with the permit's commit time and token, or stating that none was recorded."""
     if attempt.token is None or attempt.admitted_ms is None:
+        if attempt.reason == RESTORED:
+            return "Known: the backup has no permit for it, but it may have run after the backup."
         return "Known: no permit was recorded."
     return f"Known: its permit was committed at {format_timestamp(attempt.admitted_ms)} (token {attempt.token})."
 

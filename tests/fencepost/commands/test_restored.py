@@ -142,7 +142,11 @@ async def test_restored_work_that_turns_out_not_to_be_idempotent_waits_for_a_per
 
     assert site.request_permit(run_id, **declared) == "denied"
     assert await counted(site) == {"undecided": 1}
-    assert "Its rerun was withdrawn: the work is not idempotent" in (await site.cli(f"show {run_id}")).out
+    shown = (await site.cli(f"show {run_id}")).out
+    assert "Its rerun was withdrawn: the work is not idempotent" in shown
+    assert "no permit was recorded" not in shown
+    if declared_by == "task":
+        assert re.search(r"idempotent +no:", (await site.cli("why demo/charge")).out)
     assert run_id in (await site.cli("rerun --restored --dry-run")).out.partition("NEEDS A DECISION")[2]
     await site.cli("rerun --restored")
     assert runs_in(site, "Quiesced") == {run_id}
@@ -152,14 +156,21 @@ async def test_restored_work_that_turns_out_not_to_be_idempotent_waits_for_a_per
     assert await counted(site) == {}
 
 
-@pytest.mark.parametrize(("idempotent", "override"), [(False, "--force"), (True, "--succeeded")])
-async def test_a_rerun_that_does_not_rely_on_idempotence_is_permitted_under_false(idempotent, override):
+@pytest.mark.parametrize(
+    ("idempotent", "words"),
+    [
+        (True, "{} --force"),
+        (True, "--namespace demo --state Quiesced --succeeded"),
+        (False, "--namespace demo --state Quiesced --force --may-have-run"),
+    ],
+)
+async def test_a_rerun_that_does_not_rely_on_idempotence_is_permitted_under_false(idempotent, words):
     site = await site_with(schedule(idempotent=True))
     run_id = site.due(1)
     lose_and_restore(site)
     await attest_all(site)
     await site.apply(schedule(idempotent=idempotent))
-    await site.cli(f"rerun {run_id} {override}")
+    await site.cli(f"rerun {words.format(run_id)}")
     assert site.request_permit(run_id, idempotent=False) == "granted"
 
 
@@ -172,7 +183,7 @@ async def test_the_caution_says_when_a_later_false_cannot_stop_the_rerun(version
     printed = await attest_all(site)
     await site.cli("rerun --restored")
     assert site.request_permit(run_id, idempotent=False) == permit
-    assert ("idempotent=False" in printed) == (permit == "granted")
+    assert ("also repeats" in printed) == (permit == "granted")
 
 
 @pytest.mark.parametrize("ended_by", ["late success", "cancel"])

@@ -222,6 +222,7 @@ def job_form(
     """Describe a job. Its error needs a `reader` who may see it, and the mark of its rerun the cluster's `version`."""
     spec, run = job.spec, None if job.is_scheduled else queries.run(db, job.run_id(cluster_id))
     ended_ms = run.ended_ms if run is not None and run.state in TERMINAL else job.cancelled_ms
+    is_overruled = spec.idempotent is True and run is not None and run.idempotent is False
     form = JobForm(
         namespace=spec.namespace,
         id=job_id(spec.name),
@@ -242,7 +243,7 @@ def job_form(
         started=False if job.cancelled_ms is not None else None,
         resolution=resolution_form(run, with_reason=reader is not None and may_read_output(reader, run)),
         required=spec.required,
-        idempotent=spec.idempotent,
+        idempotent=False if is_overruled else spec.idempotent,
         required_within_s=spec.required_within_s,
         outstanding=UNSET if run is None else describe_if_outstanding(db, run, is_running, version),
     )

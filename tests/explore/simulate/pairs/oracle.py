@@ -168,7 +168,6 @@ class Oracle:
         self._rerun_together = set()
         self._rerun_as_idempotent = set()
         self._promised_versions = {}
-        self._commands = {}
         self.has_had_doubt = self.was_warned_of_redefinition = self._has_declared_false = False
         self._predecessor_until_s = 0
         self.resolved = self.required = self.periods = None
@@ -242,10 +241,8 @@ class Oracle:
             return  # rules 1 to 3 are about work that is launched at most once
         self.bank.requested(work)
         self.owed[work], self._overrides[work] = command, set(overrides)
-        self._commands[work] = command
         self._rerun_as_idempotent.discard(work)
-        is_forced = work.startswith(SCHEDULE) and RESTORED in overrides and SUCCEEDED not in overrides
-        if command.startswith("rerun") and is_forced and self.intent.idempotent is True:
+        if command == "rerun --restored" and work.startswith(SCHEDULE):
             self._rerun_as_idempotent.add(work)
         self.ask(cancelled=self.intent.cancelled - {work})
         self._rerun_together.discard(work)
@@ -329,7 +326,7 @@ class Oracle:
         self.owed.pop(work, None)
         self._launches.append(launch)
         is_forbidden = work.startswith(SCHEDULE) and self.intent.idempotent is False
-        if launch.is_requested and self._commands[work] == "rerun --restored":
+        if launch.is_requested and work in self._rerun_as_idempotent:
             self.require(not is_forbidden, f"rule 1: rerun --restored launched work under false: {work}")
         launch.payment = self.bank.submitted(work, False if is_forbidden else launch.execution.declared)
         self.bank.started(launch.payment)
