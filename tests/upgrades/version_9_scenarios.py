@@ -6,6 +6,7 @@ Release 0.8.0 runs them too, so they use only what it had.
 from itertools import product
 
 from fencepost.runner.checkpoint.ops.attempt_ops import LoseOp
+from fencepost.runner.checkpoint.ops.management_ops import Rerun
 from fencepost.runner.checkpoint.ops.resolution_ops import Resolve, ResolveRange
 from fencepost.runner.checkpoint.ops.schedule_ops import Backfill, Prune
 from fencepost.runner.checkpoint.tables import queries
@@ -77,7 +78,19 @@ def change_that_outdates_a_mark(change):
         driver.do(Prune(row.schedule_id, driver.now_ms, 100))
 
 
+def rerun_of_restored_work_before_an_edit_to_false(is_bulk):
+    driver = webhook_checkpoint(spec(idempotent=True))
+    run_id = driver.admitted()
+    driver.restore()
+    driver.acquire()
+    driver.attest(run_id)
+    driver.do(Rerun(driver.operation(), run_id, force=True, unless_resolved=is_bulk))
+    driver.apply(spec(idempotent=False))
+    launch(driver, run_id)
+
+
 SCENARIOS = {
+    rerun_of_restored_work_before_an_edit_to_false: product((False, True)),
     change_that_outdates_a_mark: product(("resolve", "resolve_range", "prune")),
     listed_exit_around_an_edit_to_false: product(("queued", "running", "waiting")),
     exit_of_a_main_process: product(("command", "task"), (False, True)),
