@@ -36,6 +36,7 @@ from tests.support.raw_http import request_bytes
 pytestmark = [pytest.mark.processes, pytest.mark.exhaustive, pytest.mark.timeout(1_200)]
 
 INSTANCES, DEFAULT_SLOTS = 300, 8
+INSTANCES_PER_APPLICATION = 30
 HELD_PER_CREDENTIAL, MAX_SLOTS = 20_000, 10_000
 LISTENER_CONNECTIONS, HANDSHAKES, REQUESTS, WORKER_REQUESTS = 4_096, 256, 128, 1_200
 CONSOLE_CONNECTIONS, CONSOLE_OPEN_FILES = 1_024, 3_328
@@ -112,6 +113,12 @@ def start_instances(cluster, name, config, count):
         cluster.processes[name] = subprocess.Popen(argv, stdout=log, stderr=log, cwd=cluster.folder, env=ENVIRON)
 
 
+def start_fleet(cluster, count):
+    """Spread instances over applications: one event loop cannot finish all their handshakes within the connect timeout."""
+    for first in range(0, count, INSTANCES_PER_APPLICATION):
+        start_instances(cluster, f"application{first}", "worker.toml", min(INSTANCES_PER_APPLICATION, count - first))
+
+
 def submit(cluster, ids):
     async def submit_some(client):
         for each in remaining:
@@ -167,8 +174,7 @@ def finish(cluster, running):
 @pytest.mark.parametrize("open_files", [UNIT_OPEN_FILES, CONTAINER_OPEN_FILES])
 def test_300_busy_instances_of_one_credential_survive_a_failover(tmp_path, open_files):
     with tls_cluster(tmp_path, open_files=open_files) as cluster:
-        for n in range(10):  # one event loop cannot finish every instance's handshakes within the connect timeout
-            start_instances(cluster, f"application{n}", "worker.toml", INSTANCES // 10)
+        start_fleet(cluster, INSTANCES)
         wait_for_fleet(cluster, INSTANCES, 0)
         submit(cluster, range(INSTANCES * DEFAULT_SLOTS))
         fail_over_and_finish(cluster, INSTANCES, INSTANCES * DEFAULT_SLOTS)
@@ -191,7 +197,7 @@ def test_a_fleet_that_outnumbers_the_connections_survives_a_failover(tmp_path):
 )
 def test_status_reports_instances_beyond_a_limit(tmp_path, instances, open_files, reason):
     with tls_cluster(tmp_path, open_files=open_files) as cluster:
-        start_instances(cluster, "application", "worker.toml", instances)
+        start_fleet(cluster, instances)
         wait_for_status(cluster, "a refusal", lambda status: status["refused"])
         text = " ".join(cluster.cli("status").stdout.split())
     assert "worker1 is refused" in text
