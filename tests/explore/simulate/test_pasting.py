@@ -69,6 +69,12 @@ def test_advice_that_could_pay_again_has_a_caution(name):
     assert run(name).oracle.counts["pastes: commands with a caution"]
 
 
+def test_after_an_edit_to_false_the_caution_names_the_possible_effect():
+    # The plan's edit also changes an argument. The caution for that stops the paster, but says nothing of a repeat.
+    pages = [line for line in run("edited_to_false").transcript if f"outstanding/{SCHEDULE}" in line]
+    assert "it may have had effects" in pages[0]
+
+
 def test_a_caution_counts_only_before_its_own_command():
     text = """It may have finished.
       fencepost rerun a/1
