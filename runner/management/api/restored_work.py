@@ -19,7 +19,7 @@ from fencepost.runner.management.api.parameters import parse_timestamp
 from fencepost.runner.workers.fleet import Fleet
 
 MAX_UNDECIDED: Final = 100
-_RECHECK: Final = "If a task now declares idempotent=False, its reruns are withdrawn before they start."
+_RECHECK: Final = "If a task now declares idempotent=False on every worker, its reruns are withdrawn before they start."
 _NO_RECHECK: Final = "Before cluster version 9, the rerun also repeats work whose task now declares idempotent=False."
 
 
