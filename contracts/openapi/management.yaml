@@ -7505,7 +7505,7 @@ components:
             that.
           type: boolean
         required_within_s:
-          description: likewise.
+          description: present if the submission set it.
           type: integer
     JobName:
       description: Identifies a job. Body of POST /v1/jobs/cancel.

@@ -127,7 +127,7 @@ class JobForm(Struct, frozen=True, kw_only=True):
         required: present if the job is required.
         outstanding: present while the job is outstanding.
         idempotent: present if the submission declared it. False once its task's own declaration has overruled that.
-        required_within_s: likewise.
+        required_within_s: present if the submission set it.
     """
 
     namespace: str
