@@ -133,11 +133,12 @@ extended-%:
 	@echo "make test-extended has no part '$*'; choose from: $(PARTS)" >&2; exit 2
 
 # Runs only the tests that the journal lacks. Without TEST_JOURNAL, the journal is new.
-durations: TEST_JOURNAL ?= build/durations.jsonl
+# Do not give TEST_JOURNAL itself a default here: GNU Make 4.3 would then hide it from every sub-make.
+durations: JOURNAL := $(or $(TEST_JOURNAL),build/durations.jsonl)
 durations: $(READY)
 	@mkdir -p build && rm -f build/durations.jsonl
-	$(TEST_ENV) $(PYTEST) --dist load --tier quick --tier integration -m "not host and not processes"
-	$(VENV)/bin/python -m tests.project.durations $(TEST_JOURNAL)
+	$(TEST_ENV) $(PYTEST) --journal=$(JOURNAL) --dist load --tier quick --tier integration -m "not host and not processes"
+	$(VENV)/bin/python -m tests.project.durations $(JOURNAL)
 
 # A flag with a variable's value, if that was set on the command line: the environment must not narrow the check.
 option = $(if $(filter command line,$(origin $2)),$1 $($2))

@@ -208,6 +208,14 @@ def supported_pythons():
     return re.findall(r"Programming Language :: Python :: (3\.\d+)", (ROOT / "pyproject.toml").read_text())
 
 
+def test_every_test_run_of_every_part_writes_the_journal():
+    parts = dry_run("make release-check").partition("tests.release.check")[2].split()
+    assert "lowest" in parts  # it runs its tests in a sub-make
+    for part in parts:
+        lines = dry_run(f"make extended-{part}", TEST_JOURNAL="part.jsonl").splitlines()
+        assert {"--journal=part.jsonl" in line for line in lines if " -m pytest " in line} == {True}, part
+
+
 def test_each_part_is_in_either_the_release_check_or_the_scheduled_search():
     checked = dry_run("make release-check").partition("tests.release.check")[2].split()
     searched = job_of("search.yml")["strategy"]["matrix"]["part"]
