@@ -12,7 +12,7 @@ CAN_CREATE_CGROUPS = bool(MOUNTS) and os.access(MOUNTS[0], os.W_OK) and os.geteu
 @contextmanager
 def delegated_cgroup(name: str) -> Iterator[Path]:
     """Create a cgroup; on exit, kill its processes and remove it."""
-    cgroup = Path(MOUNTS[0], f"fencepost-test-{name}")
+    cgroup = Path(MOUNTS[0], f"fencepost-test-{os.getpid()}-{name}")  # test runs share the tree
     cgroup.mkdir()
     try:
         yield cgroup
