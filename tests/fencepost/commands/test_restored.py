@@ -184,6 +184,7 @@ async def test_the_caution_says_when_a_later_false_cannot_stop_the_rerun(version
     await site.cli("rerun --restored")
     assert site.request_permit(run_id, idempotent=False) == permit
     assert ("also repeats" in printed) == (permit == "granted")
+    assert ("on every worker, its reruns are withdrawn" in " ".join(printed.split())) == (permit == "denied")
 
 
 @pytest.mark.parametrize("ended_by", ["late success", "cancel"])
