@@ -367,9 +367,9 @@ class Worker:
         """Tell the cluster that a task's function has finished, and what its attempt still waits for."""
         self._reporter.report_leftovers(key, evidence)
 
-    def explain_lost_contact(self, cause: str | None) -> None:
-        """Name a problem of this process as the cause of failed polls, or with None withdraw it."""
-        self._poller.local_problem = cause
+    def explain_lost_contact(self, find_cause: Callable[[], str | None]) -> None:
+        """When contact is lost, ask `find_cause` for a problem of this process to log as the cause."""
+        self._poller.find_local_problem = find_cause
 
     def heartbeat(self) -> Poll:
         """Return a poll for the caller to send, while it blocks the event loop on purpose (see `Poller.heartbeat`)."""

@@ -37,9 +37,10 @@ class Starvation:
         self._delays_s = deque[float](maxlen=_SAMPLES)
 
     def observe(self, elapsed_s: float, task_cpu_s: float) -> bool:
-        """Record how long a sleep of `INTERVAL_S` took; return whether the loop is starved."""
+        """Record how long a sleep of up to `INTERVAL_S` took; return whether the loop is starved."""
         is_busy = task_cpu_s >= _BUSY_SHARE * elapsed_s  # otherwise the whole process was paused
-        self._delays_s.append(elapsed_s - INTERVAL_S if is_busy else 0.0)
+        delay_s = max(0.0, elapsed_s - INTERVAL_S)
+        self._delays_s.append(delay_s if is_busy else 0.0)
         return sum(self._delays_s) >= _STARVED_S
 
 
@@ -56,11 +57,15 @@ class HealthMonitor:
         self._calls = calls
         self._oom_kills = oom_kills
         self._starvation = Starvation()
+        self._sample_began_s = 0.0
+        self._cpu_before_s = 0.0
         self._throttle = LogThrottle(_LOG_EVERY_S)
         self._may_have_file = True  # from an earlier incarnation
 
     async def run(self, restart: Callable[[Worker, str], None] | None) -> None:
         """Check until cancelled. Call `restart` with the reason if the worker exceeds one of its limits."""
+        # The stall that times out a poll also delays this loop, so its latest verdict would be out of date.
+        self._worker.explain_lost_contact(self._check_starvation)
         try:
             while True:
                 for each in self._calls:
@@ -73,8 +78,11 @@ class HealthMonitor:
                     memory_mib = 0 if limits.max_memory_mib is None else resident_mib()
                     if why := limits.exceeded(blocked_pools=blocked_pools, memory_mib=memory_mib):
                         restart(self._worker, why)
-                await self._sleep_and_check_starvation()
+                self._start_sample()
+                await asyncio.sleep(INTERVAL_S)
+                self._check_starvation()
         finally:
+            self._worker.explain_lost_contact(lambda: None)  # without the sleeps, a long sample is not a stall
             if self._oom_kills is not None:
                 self._oom_kills.clear()
             write_stuck_slots(self._folder, None)
@@ -93,19 +101,24 @@ class HealthMonitor:
         self._may_have_file = bool(stuck)
         return blocked_pools
 
-    async def _sleep_and_check_starvation(self) -> None:
-        now_s = asyncio.get_running_loop().time
-        running_before = {each.label for each in self._calls}
-        began_s, cpu_before_s = now_s(), _other_threads_cpu_s()
-        await asyncio.sleep(INTERVAL_S)
+    def _start_sample(self) -> None:
+        self._sample_began_s = asyncio.get_running_loop().time()
+        self._cpu_before_s = _other_threads_cpu_s()
+
+    def _check_starvation(self) -> str | None:
+        """End the current sample. If tasks starve the event loop, log them and return the explanation."""
+        now_s = asyncio.get_running_loop().time()
         # A flood of short tasks also delays the loop, but isolation would not help those.
-        suspects = sorted(running_before & {each.label for each in self._calls})
-        task_cpu_s = _other_threads_cpu_s() - cpu_before_s if suspects else 0.0
-        is_starved = self._starvation.observe(now_s() - began_s, task_cpu_s)
-        self._worker.explain_lost_contact(_STARVED if is_starved else None)
-        if is_starved and self._throttle.allows(now_s()):
+        suspects = sorted(each.label for each in self._calls if now_s - each.created_at_s >= INTERVAL_S)
+        task_cpu_s = _other_threads_cpu_s() - self._cpu_before_s if suspects else 0.0
+        is_starved = self._starvation.observe(now_s - self._sample_began_s, task_cpu_s)
+        self._start_sample()
+        if not is_starved:
+            return None
+        if self._throttle.allows(now_s):
             fix = 'set isolation="process" on those tasks, or use fewer slots'
             _log.warning("worker_starved", why=_STARVED, running=suspects[:_MAX_LISTED], fix=fix)
+        return _STARVED
 
 
 def _other_threads_cpu_s() -> float:

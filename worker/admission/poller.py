@@ -1,7 +1,7 @@
 """Polls the owner: reports held attempts and free slots, and receives claims and stop requests."""
 
 import asyncio
-from collections.abc import AsyncIterator, Collection, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Collection, Mapping, Sequence
 from contextlib import asynccontextmanager, suppress
 from typing import Final, NamedTuple, Protocol
 
@@ -181,7 +181,7 @@ class Poller:
         self._closing, self._is_adopting = asyncio.Event(), False
         self._in_contact = True
         self.is_accepted = False
-        self.local_problem: str | None = None
+        self.find_local_problem: Callable[[], str | None] = lambda: None
         self._poll_timeout: asyncio.Timeout | None = None
         self._stated: Capacity | None = None  # the newest that the owner has, or is about to receive in a poll
         self._owner_reads_updates = False
@@ -519,7 +519,7 @@ class Poller:
             self._in_contact = answered
             if answered:
                 _log.warning("in contact with the cluster again")
-            elif self.local_problem is not None:
-                _log.warning("no contact with the cluster", why=self.local_problem, error=why)
+            elif problem := self.find_local_problem():
+                _log.warning("no contact with the cluster", why=problem, error=why)
             else:
                 _log.warning("no contact with the cluster", why=why)

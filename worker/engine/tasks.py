@@ -197,6 +197,7 @@ class Call:
 
     Attributes:
         result: set if the function has finished, and the call has had to wait for tracked work.
+        created_at_s: on the event loop's clock.
     """
 
     def __init__(
@@ -238,6 +239,7 @@ class Call:
         self._timeout_s = timeout_s
         self._expires_at_s = expires_at_s
         self._loop = asyncio.get_running_loop()
+        self.created_at_s = self._loop.time()
         self._body: asyncio.Task[None] | None = None
         self._cause: StopCause | None = None
         self._grace_until_s = float("inf")
