@@ -126,8 +126,16 @@ def _decide_attempts(evidence: Evidence) -> Doubt:
         return Doubt("It may have been delivered; a redelivery has the same idempotency key.", may_have_run=True)
     cut_off = [attempt for attempt in evidence.effects if _was_cut_off(attempt) or _asked_in_doubt(attempt)]
     if evidence.effects and not evidence.is_idempotent:
-        return Doubt(_describe_attempt((cut_off or evidence.effects)[-1]), may_have_run=bool(cut_off))
+        likeliest = _describe_attempt((cut_off or evidence.effects)[-1])
+        return Doubt(_join(likeliest, _describe_count(evidence.effects)), may_have_run=bool(cut_off))
     return Doubt(None, may_have_run=bool(cut_off))
+
+
+def _describe_count(effects: Sequence[Attempt]) -> str | None:
+    """Change the caution with each attempt, or a person who has checked an earlier one would not check again."""
+    if len(effects) == 1:
+        return None
+    return f"Each of {len(effects)} attempts may have had an effect, most recently attempt {effects[-1].n}."
 
 
 def _describe_other_runs(evidence: Evidence) -> str | None:

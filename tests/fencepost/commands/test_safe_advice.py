@@ -143,6 +143,18 @@ async def test_a_payout_that_pays_and_then_fails(result, caution):
     assert await bank.paste(found.command) == {0: 2}
 
 
+@pytest.mark.parametrize("exit_code", [1, -9])
+async def test_the_caution_names_a_rerun_that_followed_the_checked_attempt(exit_code):
+    site, _ = await bank_with()
+    run_id = site.due(six(0))
+    cut_off(site, run_id, reason="exit", exit_code=-9)
+    checked = await advice(site)
+    await site.cli(checked.command)
+    cut_off(site, run_id, reason="exit", exit_code=exit_code)
+    added = "Each of 2 attempts may have had an effect, most recently attempt 2."
+    assert (await advice(site)).caution == f"{checked.caution} {added}"
+
+
 async def test_the_caution_of_a_timeout_is_specific_also_if_the_work_is_not_idempotent():
     site, _ = await bank_with(daily(idempotent=False))
     cut_off(site, site.due(six(0)), reason="timeout", exit_code=-15, failure_kind="cut_off")
