@@ -36,7 +36,7 @@ from fencepost.cluster.storage.sqlite import open_unmodified
 from fencepost.errors import Exit, Failure, InputError, OutputError, Uncertain
 from fencepost.models.calls import Read
 from fencepost.models.cluster import RECORD_BACKUP, BackupBody
-from fencepost.runner.ids import format_timestamp
+from fencepost.runner.ids import format_timestamp, is_job
 
 MAX_KEPT: Final = 10_000
 _SYNC_REFUSALS: Final = frozenset({errno.EINVAL, errno.ENOTSUP, errno.ENOSYS, errno.EBADF, errno.EACCES, errno.EPERM})
@@ -379,9 +379,10 @@ def summarize(backup: IO[bytes]) -> dict[str, Any]:
 def _summary_page(result: Mapping[str, Any]) -> Sequence[Part]:
     """Describe a verified backup: its origin, schedules per namespace and rows per table."""
     by_namespace: dict[str, int] = {}
-    for name in result["schedules"]:
-        namespace = name.partition("/")[0]
-        by_namespace[namespace] = by_namespace.get(namespace, 0) + 1
+    for full_name in result["schedules"]:
+        namespace, _, name = full_name.partition("/")
+        if not is_job(name):
+            by_namespace[namespace] = by_namespace.get(namespace, 0) + 1
     return [
         Good(f"{result['file']} is intact."),
         f"Taken from {result['voter']} at {result['taken']}; last change at {result['now']}.",

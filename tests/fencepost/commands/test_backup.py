@@ -102,6 +102,18 @@ def test_a_backup_is_written_verified_recorded_and_listed_without_secrets(
     assert "demo" in out
 
 
+def test_verify_does_not_count_a_job_as_a_schedule(tmp_path, capsys):
+    with_job = tables("UPDATE schedules SET namespace = 'demo', name = 'job:7', listens = -1 WHERE name = 'close'")
+    with ScriptedVoter(gives(with_job), responds_json(200, {"again": False})) as voter:
+        config = write_operator_config(tmp_path, voter.url)
+        run_cli("backup", "--into", str(tmp_path / "new"), "--config", config, capsys=capsys)
+    (path,) = taken(tmp_path / "new")
+    _, out, _ = run_cli("backup", "verify", str(path), capsys=capsys)
+    assert ["demo", "1"] in map(str.split, out.splitlines())
+    _, out, _ = run_cli("backup", "verify", str(path), "--json", capsys=capsys)
+    assert json.loads(out)[0]["schedules"] == ["demo/job:7", "demo/tick"]
+
+
 def test_a_backup_contains_all_of_the_voters_data(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     with ScriptedVoter(gives(tables()), responds_json(200, {"again": False})) as voter:
         run_cli(
