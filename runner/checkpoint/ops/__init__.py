@@ -19,9 +19,9 @@ from fencepost.runner.checkpoint.ops import (
     schedule_ops,
 )
 
-VERSION: Final = 9
+VERSION: Final = 10
 """The highest cluster version that this release can apply."""
-RELEASED_VERSION: Final = 8
+RELEASED_VERSION: Final = 9
 """The highest cluster version of any release. Its behavior is fixed: a new `Feature` needs a higher version."""
 
 
