@@ -25,7 +25,7 @@ from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Materialise
 from fencepost.runner.checkpoint.tables import jobs, outstanding, queries
 from fencepost.runner.checkpoint.tables.run_lists import page_of_outstanding
 from fencepost.runner.checkpoint.tables.selection import Selection
-from fencepost.runner.management.api.outstanding import MAX_ITEMS, describe, group_forms, without_polls
+from fencepost.runner.management.advice.outstanding import MAX_ITEMS, describe, group_forms, without_polls
 from fencepost.runner.management.definitions.job import job_spec
 from fencepost.runner.management.definitions.schedule import spec_of
 from fencepost.runner.management.definitions.triggers import Calendars

@@ -30,6 +30,8 @@ from fencepost.runner.checkpoint.records import Head, Run, Schedule
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import format_timestamp
+from fencepost.runner.management.advice.offers import offer
+from fencepost.runner.management.advice.ports import UNSENT, DiagnoseTarget
 from fencepost.runner.management.api import held_back
 from fencepost.runner.management.api.apply_past_times import find_repeated_times
 from fencepost.runner.management.api.apply_preview import preview
@@ -42,12 +44,10 @@ from fencepost.runner.management.api.apply_sources import (
     with_source,
 )
 from fencepost.runner.management.api.apply_upstreams import check_frozen_upstreams, check_skip_limit, upstreams_to_plan
-from fencepost.runner.management.api.dry_run import UNSENT
 from fencepost.runner.management.api.ended_schedules import stays_ended
-from fencepost.runner.management.api.offers import offer
 from fencepost.runner.management.api.permissions import require_access
 from fencepost.runner.management.api.replies import TITLES, refusal_problem
-from fencepost.runner.management.api.request_kinds import Change, DiagnoseTarget, NewId, Read, Steps
+from fencepost.runner.management.api.request_kinds import Change, NewId, Read, Steps
 from fencepost.runner.management.definitions.endpoint import endpoint_spec
 from fencepost.runner.management.definitions.notify import rule_spec
 from fencepost.runner.management.definitions.policies import MAX_INTEGER, InvalidDefinition

@@ -19,10 +19,10 @@ from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.transaction import Commit
+from fencepost.runner.management.advice.stopped_work import notes_on_stop
 from fencepost.runner.management.api.dry_run import dry_run
 from fencepost.runner.management.api.permissions import protect_global_rules
 from fencepost.runner.management.api.request_kinds import Read
-from fencepost.runner.management.api.stopped_work import notes_on_stop
 from fencepost.runner.management.forms.deployment_text import (
     ApplyWarning,
     describe_warnings,

@@ -37,12 +37,13 @@ from fencepost.runner.checkpoint.states.resolution import is_done
 from fencepost.runner.checkpoint.tables import coverage, queries, resolved
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import format_timestamp
+from fencepost.runner.management.advice.offers import requested_mark
+from fencepost.runner.management.advice.ports import UNSENT
+from fencepost.runner.management.advice.repeat_evidence import backfill_action
 from fencepost.runner.management.api import calendar_evidence, held_back
 from fencepost.runner.management.api.calendar_evidence import STEP
-from fencepost.runner.management.api.dry_run import UNSENT, dry_run
-from fencepost.runner.management.api.offers import requested_mark
+from fencepost.runner.management.api.dry_run import dry_run
 from fencepost.runner.management.api.parameters import bad_request, parse_timestamp
-from fencepost.runner.management.api.repeat_evidence import backfill_action
 from fencepost.runner.management.api.replies import refusal_problem
 from fencepost.runner.management.api.request_kinds import (
     Change,

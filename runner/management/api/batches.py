@@ -33,14 +33,17 @@ from fencepost.runner.checkpoint.states.completion import is_declared_permanent
 from fencepost.runner.checkpoint.tables import jobs, queries
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import job_id
-from fencepost.runner.management.api import restore_wait, retry_now
+from fencepost.runner.management.advice import retry_now
+from fencepost.runner.management.advice.dependant_backfills import backfills_after_run
+from fencepost.runner.management.advice.ports import DiagnoseTarget
+from fencepost.runner.management.advice.repeat_evidence import needs_single_rerun
+from fencepost.runner.management.advice.rerun_warning import RerunWarnings, rerun_warnings
+from fencepost.runner.management.api import restore_wait
 from fencepost.runner.management.api.batch_budget import cost_of
 from fencepost.runner.management.api.bulk_start import record_start, require_schedule
-from fencepost.runner.management.api.dependant_backfills import backfills_after_run
 from fencepost.runner.management.api.idempotency_key import operation_of, reject_lost_key
 from fencepost.runner.management.api.permissions import may_access
 from fencepost.runner.management.api.ports import Voter
-from fencepost.runner.management.api.repeat_evidence import needs_single_rerun
 from fencepost.runner.management.api.replies import (
     json_reply,
     not_applied,
@@ -48,8 +51,6 @@ from fencepost.runner.management.api.replies import (
     refusal_problem,
     unavailable,
 )
-from fencepost.runner.management.api.request_kinds import DiagnoseTarget
-from fencepost.runner.management.api.rerun_warning import RerunWarnings, rerun_warnings
 from fencepost.runner.management.forms.refusal_text import explain_refusal
 from fencepost.worker.protocol import PERMANENT
 

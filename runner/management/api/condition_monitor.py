@@ -25,9 +25,9 @@ from fencepost.runner.checkpoint.ops.schedule_ops import AlertMember, Ending
 from fencepost.runner.checkpoint.tables import job_deadlines, outstanding, queries
 from fencepost.runner.checkpoint.tables.alert_endings import find_ending
 from fencepost.runner.checkpoint.tables.alerts import Members, open_alerts, read_members
+from fencepost.runner.management.advice.outstanding import group_forms
 from fencepost.runner.management.api import late as late_work
 from fencepost.runner.management.api import late_search
-from fencepost.runner.management.api.outstanding import group_forms
 from fencepost.runner.management.api.probes import status_query
 from fencepost.runner.management.api.schedule_problems import find_suspects, paused_forms, troubled_forms
 from fencepost.runner.management.api.service import Management

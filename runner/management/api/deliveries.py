@@ -28,7 +28,8 @@ from fencepost.runner.checkpoint.tables.coverage import held_schedule_ids
 from fencepost.runner.checkpoint.tables.cursors import RunCursor
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import format_timestamp
-from fencepost.runner.management.api.dry_run import UNSENT, dry_run
+from fencepost.runner.management.advice.ports import UNSENT
+from fencepost.runner.management.api.dry_run import dry_run
 from fencepost.runner.management.api.permissions import may_access, require_visible_runs
 from fencepost.runner.management.api.ports import Voter
 from fencepost.runner.management.api.replies import refusal_problem

@@ -13,9 +13,7 @@ from fencepost.runner.checkpoint.apply.freeze import current_freeze
 from fencepost.runner.checkpoint.apply.overlap import concurrency_limit
 from fencepost.runner.checkpoint.records import RunState, Schedule
 from fencepost.runner.checkpoint.tables import queries, slot_queue
-from fencepost.runner.management.api.request_kinds import (
-    DiagnoseTarget,
-)
+from fencepost.runner.management.advice.ports import DiagnoseTarget
 from fencepost.runner.management.forms.blocked import blocked_form, describe_blocker
 from fencepost.runner.management.forms.leftover_work import leftovers_of_run
 from fencepost.runner.management.forms.occurrence_lists import schedule_name

@@ -1,21 +1,17 @@
 """Puts an operation through the checks of the owner and the state machine, without applying it."""
 
 from collections.abc import Callable
-from typing import Final, TypeVar
+from typing import TypeVar
 
 from fencepost.cluster.errors import NotApplied
 from fencepost.cluster.http.auth import Principal
 from fencepost.runner.checkpoint.apply.target_scope import ScopeCheck
 from fencepost.runner.checkpoint.ops import Op
-from fencepost.runner.checkpoint.ops.management_ops import Operation
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.management.api.replies import not_applied, refusal_problem
 from fencepost.runner.owner.op_queue import checked_size
 from fencepost.runner.owner.proposer import version_error
-
-UNSENT: Final = Operation("", "", "")
-"""Stands in for the caller of an operation that is not submitted."""
 
 T = TypeVar("T")
 Change = TypeVar("Change", bound=Op)

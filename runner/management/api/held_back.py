@@ -18,8 +18,8 @@ from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.states.dependency import Upstream
 from fencepost.runner.checkpoint.tables import predecessors
 from fencepost.runner.checkpoint.tables.transaction import Commit
+from fencepost.runner.management.advice.rerun_dependants import follow_success
 from fencepost.runner.management.api.request_kinds import Read, after_yield
-from fencepost.runner.management.api.rerun_dependants import follow_success
 from fencepost.runner.schedule_spec import After, FullName, ScheduleSpec, changed_keys
 
 _SLICE: Final = 10

@@ -19,8 +19,8 @@ from fencepost.runner.checkpoint.tables import alerts, queries, required_chains
 from fencepost.runner.checkpoint.tables.outstanding import TASK_PREFIX
 from fencepost.runner.checkpoint.tables.schema import ATTESTABLE, IS_JOB, IS_REQUIRED, NOT_DELIVERY
 from fencepost.runner.ids import format_timestamp
+from fencepost.runner.management.advice.ports import DiagnoseTarget
 from fencepost.runner.management.api import late_search
-from fencepost.runner.management.api.request_kinds import DiagnoseTarget
 from fencepost.runner.management.api.resources.runs import read_waiting_reason
 from fencepost.runner.management.forms.explain import frozen_waiting_reason, waiting_text
 

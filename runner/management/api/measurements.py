@@ -35,8 +35,8 @@ from fencepost.runner.checkpoint.tables.restored import PREDATES_RESTORE
 from fencepost.runner.checkpoint.tables.schema import ATTESTABLE, JOB_RUN, RUN_TASK
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import format_timestamp
+from fencepost.runner.management.advice.repeat_evidence import needs_single_rerun
 from fencepost.runner.management.api.permissions import may_access, may_read_output, visible_error
-from fencepost.runner.management.api.repeat_evidence import needs_single_rerun
 from fencepost.runner.management.forms.leftover_work import describe_leftovers
 from fencepost.runner.management.forms.lost_work import is_under_review, never_launched
 from fencepost.runner.management.forms.resolutions import resolution_form

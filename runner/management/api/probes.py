@@ -15,6 +15,7 @@ from fencepost.models.queries import MetricsQuery, NoQuery
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.job_ops import FIXED_QUOTA
 from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.management.advice.outstanding import with_outstanding
 from fencepost.runner.management.api.late import with_late, with_required_work
 from fencepost.runner.management.api.measurements import leftover_work_forms
 from fencepost.runner.management.api.metrics import (
@@ -24,7 +25,6 @@ from fencepost.runner.management.api.metrics import (
     load_series,
     schedule_series,
 )
-from fencepost.runner.management.api.outstanding import with_outstanding
 from fencepost.runner.management.api.parameters import decode_query
 from fencepost.runner.management.api.pool_load import read_pool_load
 from fencepost.runner.management.api.replies import DISKS_LOW, json_reply

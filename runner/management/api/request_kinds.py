@@ -1,20 +1,17 @@
 """The kinds of parsed request: reads, changes and owner-only requests."""
 
 import sqlite3
-from collections.abc import Awaitable, Callable, Generator, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Generator, Iterable, Mapping
 from dataclasses import dataclass, field
-from typing import Any, Final, Protocol, TypeAlias, TypeVar
+from typing import Any, Final, TypeAlias, TypeVar
 
 from fencepost.cluster.http.listener import Reply
 from fencepost.runner.checkpoint.ops import Op
 from fencepost.runner.checkpoint.ops.management_ops import Operation
 from fencepost.runner.checkpoint.ops.results import OpResult
-from fencepost.runner.checkpoint.records import Attempt, Head
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.management.api.ports import JoinConfig, Voter
 from fencepost.runner.workers.fleet import Fleet
-from fencepost.runner.workers.task_fit import TargetProblem
-from fencepost.worker.protocol import Target
 
 CHEAP_ROWS_PER_STEP: Final = 200
 """Runs or events converted between yields to the event loop; each takes microseconds."""
@@ -38,18 +35,6 @@ class Page:
     rows: Iterable[object]
     next: str | None
     rows_per_step: int = 20  # a row may cost some milliseconds (a rare date)
-
-
-class DiagnoseTarget(Protocol):
-    """Returns why workers cannot run a target (or, for None, anything) in a pool and namespace."""
-
-    def __call__(
-        self, target: Target | None, pool: str, namespace: str, /, *, not_idempotent: bool = False
-    ) -> TargetProblem | None: ...
-
-
-IsStillRunning: TypeAlias = Callable[[Head, str, Sequence[Attempt]], bool | None]
-"""`Owner.is_still_running`. Polls are not stored, so the checkpoint alone cannot tell."""
 
 
 @dataclass(frozen=True, slots=True)

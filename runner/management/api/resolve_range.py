@@ -19,12 +19,13 @@ from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.records import RunState, Schedule, SkipRange
 from fencepost.runner.checkpoint.tables import coverage, queries
 from fencepost.runner.checkpoint.tables.transaction import Commit
+from fencepost.runner.management.advice.dependant_backfills import backfills_after, response_fields
+from fencepost.runner.management.advice.max_runs_warning import uncounted_work_warnings
+from fencepost.runner.management.advice.ports import UNSENT
 from fencepost.runner.management.api import calendar_evidence
 from fencepost.runner.management.api.backfill import ScheduleRange, parse_range, too_many_occurrences, unprocessable
 from fencepost.runner.management.api.calendar_evidence import STEP
-from fencepost.runner.management.api.dependant_backfills import backfills_after, response_fields
-from fencepost.runner.management.api.dry_run import UNSENT, dry_run
-from fencepost.runner.management.api.max_runs_warning import uncounted_work_warnings
+from fencepost.runner.management.api.dry_run import dry_run
 from fencepost.runner.management.api.replies import refusal_problem
 from fencepost.runner.management.api.request_kinds import (
     Change,

@@ -4,7 +4,6 @@ The state machine would refuse them too, but it stores a refusal under the reque
 so the caller can wait and repeat the same request.
 """
 
-import math
 import sqlite3
 from collections.abc import Iterable
 
@@ -13,15 +12,12 @@ from fencepost.runner.checkpoint.ops.management_ops import AttestIncarnationOp, 
 from fencepost.runner.checkpoint.records import Run
 from fencepost.runner.checkpoint.states.completion import STILL_ALIVE
 from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.management.advice.restored_work import retry_after_s
 from fencepost.runner.management.api.permissions import require_visible_runs
 from fencepost.runner.management.api.ports import Voter
 from fencepost.runner.management.api.replies import refusal_problem
 from fencepost.runner.workers import liveness
 from fencepost.runner.workers.fleet import Fleet
-
-
-def retry_after_s(fleet: Fleet) -> int:
-    return max(1, math.ceil(fleet.polls_due_in_s))
 
 
 def first_deferred_run(db: sqlite3.Connection, run_ids: Iterable[str], fleet: Fleet) -> Run | None:

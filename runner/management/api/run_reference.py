@@ -14,8 +14,9 @@ from fencepost.runner.checkpoint.states.run import TERMINAL
 from fencepost.runner.checkpoint.tables import jobs, queries
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import SCHEDULE_PREFIX, format_timestamp, is_job, job_id, job_ids_meant_by, job_name
+from fencepost.runner.management.advice.ports import DiagnoseTarget
 from fencepost.runner.management.api.permissions import may_access
-from fencepost.runner.management.api.request_kinds import DiagnoseTarget, Read, Steps
+from fencepost.runner.management.api.request_kinds import Read, Steps
 
 ID_SUFFIX: Final = re.compile(r"[0-9a-f-]{8,35}")
 BATCH_SIZE: Final = 5_000  # ids per step; about 2 ms

@@ -34,6 +34,8 @@ from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import uuid7
 from fencepost.runner.job_quotas import JobQuotas
+from fencepost.runner.management.advice.result_advice import ADVISERS
+from fencepost.runner.management.advice.stopped_work import NOTED_OPS, notes_on
 from fencepost.runner.management.api.batch_budget import BatchBudget
 from fencepost.runner.management.api.idempotency_key import (
     is_future_key,
@@ -57,9 +59,7 @@ from fencepost.runner.management.api.replies import (
     unavailable,
 )
 from fencepost.runner.management.api.request_kinds import Change, DeferredChange, OwnerRequest, ParsedRequest, Read
-from fencepost.runner.management.api.result_advice import ADVISERS
 from fencepost.runner.management.api.router import Endpoint
-from fencepost.runner.management.api.stopped_work import NOTED_OPS, notes_on
 from fencepost.runner.management.api.stored_refusals import store_refusal
 from fencepost.runner.management.api.version_hold import naming_hold
 from fencepost.runner.management.forms.explain import FIRST_ELECTION

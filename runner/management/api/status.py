@@ -39,7 +39,8 @@ from fencepost.runner.checkpoint.tables import alerts, attestable, queries
 from fencepost.runner.checkpoint.tables.failures import Failures
 from fencepost.runner.checkpoint.tables.notifications import uncovered_namespaces
 from fencepost.runner.ids import format_timestamp
-from fencepost.runner.management.api import measurements, restored_work
+from fencepost.runner.management.advice import restored_work
+from fencepost.runner.management.api import measurements
 from fencepost.runner.management.api.permissions import may_access, may_read_output
 from fencepost.runner.management.api.ports import Owner
 from fencepost.runner.management.api.resources.webhooks import undelivered_notifications

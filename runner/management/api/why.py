@@ -20,16 +20,17 @@ from fencepost.runner.checkpoint.tables import coverage, queries
 from fencepost.runner.checkpoint.tables.coverage import recorded_times
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import format_timestamp
+from fencepost.runner.management.advice.offers import offer
+from fencepost.runner.management.advice.ports import DiagnoseTarget
+from fencepost.runner.management.advice.repeat_evidence import doubt_of_occurrences
 from fencepost.runner.management.api import calendar_evidence
 from fencepost.runner.management.api.backfill import ScheduleRange, parse_range, too_many_occurrences, unprocessable
 from fencepost.runner.management.api.calendar_evidence import STEP
 from fencepost.runner.management.api.dependency_chains import Chain, DependencyChains, describe_slot_holder
-from fencepost.runner.management.api.offers import offer
 from fencepost.runner.management.api.parameters import parse_timestamp
 from fencepost.runner.management.api.permissions import may_read_output, visible_schedule
-from fencepost.runner.management.api.repeat_evidence import doubt_of_occurrences
 from fencepost.runner.management.api.replies import refusal_problem
-from fencepost.runner.management.api.request_kinds import DiagnoseTarget, Read, Steps
+from fencepost.runner.management.api.request_kinds import Read, Steps
 from fencepost.runner.management.forms.leftover_work import leftovers_of_run
 from fencepost.runner.management.forms.occurrence_lists import occurrence_forms, planned_until_ms, with_upstream_note
 from fencepost.runner.management.forms.why import (

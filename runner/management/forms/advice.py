@@ -6,7 +6,7 @@ from typing import NamedTuple, TypeAlias
 from fencepost.models.common import ActionForm
 
 Offer: TypeAlias = Callable[[ActionForm], ActionForm]
-"""Gives an action its mark; see `api.offers`."""
+"""Gives an action its mark; see `advice.offers`."""
 
 
 class Advice(NamedTuple):

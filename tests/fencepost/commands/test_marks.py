@@ -18,7 +18,7 @@ from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.management_ops import Operation, Rerun, RewindClock
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.transaction import Commit
-from fencepost.runner.management.api.outstanding import describe_if_outstanding
+from fencepost.runner.management.advice.outstanding import describe_if_outstanding
 from tests.support.costs import counting
 from tests.support.management import decoded
 from tests.support.required import BANK, DAY_MS, JOB, Site, schedule, site_with

@@ -13,7 +13,7 @@ from fencepost.main import main
 from fencepost.models.cluster import StatusForm
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.events import RETENTION_MS
-from fencepost.runner.management.api.edit_history import MAX_EDITS
+from fencepost.runner.management.advice.edit_history import MAX_EDITS
 from tests.support.required import schedule, site_with
 from tests.support.scripted_voter import ScriptedVoter, responds_json, write_operator_config
 

@@ -7,7 +7,7 @@ import pytest
 from fencepost.runner.checkpoint.ops.management_ops import RewindClock
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.nearby_runs import MAX_NEARBY
-from fencepost.runner.management.api.repeat_evidence import doubt_of_occurrences
+from fencepost.runner.management.advice.repeat_evidence import doubt_of_occurrences
 from fencepost.runner.schedule_spec import After, Every, Missed
 from tests.support.checkpoint import HOUR_MS, owned_checkpoint, spec
 

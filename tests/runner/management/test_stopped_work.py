@@ -4,7 +4,7 @@ import pytest
 
 from fencepost.errors import Exit
 from fencepost.runner.checkpoint.ops.management_ops import Operation, RewindClock
-from fencepost.runner.management.api.stopped_work import notes_on
+from fencepost.runner.management.advice.stopped_work import notes_on
 from tests.support.required import MINUTE_MS, chain, schedule, site_with
 
 

@@ -41,17 +41,18 @@ from fencepost.runner.checkpoint.tables.schedule_zones import timezones
 from fencepost.runner.checkpoint.tables.selection import Selection, page_of_jobs, page_of_oldest_runs, page_of_runs
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import job_name
-from fencepost.runner.management.api import restore_wait, restored_work
+from fencepost.runner.management.advice import restored_work
+from fencepost.runner.management.advice.offers import requested_mark
+from fencepost.runner.management.advice.ports import UNSENT
+from fencepost.runner.management.advice.repeat_evidence import is_in_doubt
+from fencepost.runner.management.advice.rerun_advice import rerun_action
+from fencepost.runner.management.advice.rerun_dependants import dependants_of_rerun
+from fencepost.runner.management.api import restore_wait
 from fencepost.runner.management.api.batches import Includes, Item, predict_refusal, refusal_form, submit_batch
-from fencepost.runner.management.api.dry_run import UNSENT
 from fencepost.runner.management.api.filters import selection_of
-from fencepost.runner.management.api.offers import requested_mark
 from fencepost.runner.management.api.parameters import bad_request, body_without_query, name_parts
 from fencepost.runner.management.api.permissions import require_access, visible_schedule
-from fencepost.runner.management.api.repeat_evidence import is_in_doubt
 from fencepost.runner.management.api.request_kinds import OwnerRequest, ParsedRequest, Read
-from fencepost.runner.management.api.rerun_advice import rerun_action
-from fencepost.runner.management.api.rerun_dependants import dependants_of_rerun
 from fencepost.runner.management.api.resources.jobs import job_form
 from fencepost.runner.management.api.resources.resolutions import resolve_op
 from fencepost.runner.management.api.router import Router
@@ -112,7 +113,7 @@ def _with_restore_wait(
     run_ids = [each.run.run_id for each in page.matches if each.run is not None and each.refusal is None]
     if restore_wait.first_deferred_run(db, run_ids, fleet) is None:
         return page
-    return structs.replace(page, retry_after_s=restore_wait.retry_after_s(fleet))
+    return structs.replace(page, retry_after_s=restored_work.retry_after_s(fleet))
 
 
 @router.post(RERUN_BATCH)

@@ -32,11 +32,13 @@ from fencepost.runner.checkpoint.tables.cursors import DueCursor
 from fencepost.runner.checkpoint.tables.selection import page_of_jobs, page_of_newest_jobs
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import format_timestamp, job_id, job_name
+from fencepost.runner.management.advice.cancelled_work import with_cancelled_work
+from fencepost.runner.management.advice.outstanding import describe_if_outstanding, without_polls
+from fencepost.runner.management.advice.ports import DiagnoseTarget, IsStillRunning
 from fencepost.runner.management.api import parameters
 from fencepost.runner.management.api.apply import check_base64
 from fencepost.runner.management.api.filters import selection_of
 from fencepost.runner.management.api.full_pages import PageSearch
-from fencepost.runner.management.api.outstanding import describe_if_outstanding, without_polls
 from fencepost.runner.management.api.parameters import decode_query
 from fencepost.runner.management.api.permissions import (
     may_access,
@@ -46,21 +48,13 @@ from fencepost.runner.management.api.permissions import (
     visible_error,
 )
 from fencepost.runner.management.api.replies import TITLES, not_found
-from fencepost.runner.management.api.request_kinds import (
-    Change,
-    DeferredChange,
-    DiagnoseTarget,
-    IsStillRunning,
-    ParsedRequest,
-    Read,
-)
+from fencepost.runner.management.api.request_kinds import Change, DeferredChange, ParsedRequest, Read
 from fencepost.runner.management.api.router import Router
 from fencepost.runner.management.api.same_job import find_same_job
 from fencepost.runner.management.definitions.job import NO_DEADLINE_S, check_reschedule, job_spec
 from fencepost.runner.management.definitions.policies import InvalidDefinition
 from fencepost.runner.management.definitions.schedule import retry_on_warning
 from fencepost.runner.management.definitions.spelling import decode_any_spelling
-from fencepost.runner.management.forms.cancelled_work import with_cancelled_work
 from fencepost.runner.management.forms.resolutions import resolution_form
 from fencepost.runner.schedule_spec import ScheduleSpec
 from fencepost.runner.workers.fleet import Fleet

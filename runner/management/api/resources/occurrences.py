@@ -26,6 +26,7 @@ from fencepost.runner.calendar import BadExpression
 from fencepost.runner.checkpoint.records import Head, Schedule
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.ids import MAX_TIMESTAMP_MS
+from fencepost.runner.management.advice.ports import DiagnoseTarget
 from fencepost.runner.management.api import backfill, why
 from fencepost.runner.management.api.dependency_chains import DependencyChains, describe_slot_holder
 from fencepost.runner.management.api.parameters import (
@@ -34,7 +35,7 @@ from fencepost.runner.management.api.parameters import (
 )
 from fencepost.runner.management.api.permissions import live_schedule, may_access
 from fencepost.runner.management.api.ports import Voter
-from fencepost.runner.management.api.request_kinds import DiagnoseTarget, OwnerRequest, Page, ParsedRequest, Read
+from fencepost.runner.management.api.request_kinds import OwnerRequest, Page, ParsedRequest, Read
 from fencepost.runner.management.api.router import Router
 from fencepost.runner.management.forms.blocked import waiting_for_upstream_form
 from fencepost.runner.management.forms.occurrence_lists import (

@@ -38,9 +38,9 @@ from fencepost.runner.checkpoint.tables import attestable, queries
 from fencepost.runner.checkpoint.tables.attestable import FIRST_CURSOR, Cursor
 from fencepost.runner.checkpoint.tables.schedule_zones import timezones
 from fencepost.runner.checkpoint.tables.transaction import Commit
-from fencepost.runner.management.api import restored_work
+from fencepost.runner.management.advice import restored_work
+from fencepost.runner.management.advice.ports import UNSENT
 from fencepost.runner.management.api.batches import submit_batch
-from fencepost.runner.management.api.dry_run import UNSENT
 from fencepost.runner.management.api.parameters import (
     bad_request,
     body_without_query,

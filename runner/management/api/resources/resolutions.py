@@ -12,10 +12,10 @@ from fencepost.models.bulk import RESOLVE_BATCH, ResolveBatchBody
 from fencepost.models.resolutions import RESOLVE, RESOLVE_RANGE, Decision, RangePreview, ResolveBody, ResolveRangeBody
 from fencepost.runner.checkpoint.ops.resolution_ops import Resolve
 from fencepost.runner.checkpoint.tables.transaction import Commit
+from fencepost.runner.management.advice.dependant_backfills import backfills_after_run, response_fields
+from fencepost.runner.management.advice.ports import UNSENT
 from fencepost.runner.management.api import resolve_range
 from fencepost.runner.management.api.batches import submit_batch
-from fencepost.runner.management.api.dependant_backfills import backfills_after_run, response_fields
-from fencepost.runner.management.api.dry_run import UNSENT
 from fencepost.runner.management.api.parameters import BECAUSE, bad_request, body_without_query, namespaced_body
 from fencepost.runner.management.api.permissions import require_visible_runs
 from fencepost.runner.management.api.request_kinds import (

@@ -57,13 +57,18 @@ from fencepost.runner.checkpoint.tables.selection import Selection
 from fencepost.runner.checkpoint.tables.time_jumps import present_ms
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import format_timestamp
+from fencepost.runner.management.advice.cancelled_work import with_cancelled_work
+from fencepost.runner.management.advice.offers import requested_mark
+from fencepost.runner.management.advice.outstanding import describe_if_outstanding, without_polls
+from fencepost.runner.management.advice.outstanding_lists import OutstandingPage
+from fencepost.runner.management.advice.ports import UNSENT, DiagnoseTarget, IsStillRunning
+from fencepost.runner.management.advice.repeat_evidence import doubt_of_run
+from fencepost.runner.management.advice.rerun_dependants import dependants_of_rerun
+from fencepost.runner.management.advice.rerun_warning import rerun_warnings, unmarked_rerun_warnings
+from fencepost.runner.management.advice.retry_now import waiting_retry_time, with_retry_time
 from fencepost.runner.management.api import parameters, run_output
-from fencepost.runner.management.api.dry_run import UNSENT
 from fencepost.runner.management.api.filters import selection_of
 from fencepost.runner.management.api.full_pages import PageSearch
-from fencepost.runner.management.api.offers import requested_mark
-from fencepost.runner.management.api.outstanding import describe_if_outstanding, without_polls
-from fencepost.runner.management.api.outstanding_lists import OutstandingPage
 from fencepost.runner.management.api.parameters import (
     body_without_query,
     check_statement,
@@ -77,12 +82,9 @@ from fencepost.runner.management.api.permissions import (
     visible_run,
 )
 from fencepost.runner.management.api.pool_queues import pool_queues
-from fencepost.runner.management.api.repeat_evidence import doubt_of_run
 from fencepost.runner.management.api.request_kinds import (
     Change,
     DeferredChange,
-    DiagnoseTarget,
-    IsStillRunning,
     OwnerRequest,
     Page,
     ParsedRequest,
@@ -90,13 +92,9 @@ from fencepost.runner.management.api.request_kinds import (
     Steps,
     after_yield,
 )
-from fencepost.runner.management.api.rerun_dependants import dependants_of_rerun
-from fencepost.runner.management.api.rerun_warning import rerun_warnings, unmarked_rerun_warnings
 from fencepost.runner.management.api.restore_wait import require_visible_and_reported
-from fencepost.runner.management.api.retry_now import waiting_retry_time, with_retry_time
 from fencepost.runner.management.api.router import Router
 from fencepost.runner.management.api.run_reference import resolve_name, resolve_run
-from fencepost.runner.management.forms.cancelled_work import with_cancelled_work
 from fencepost.runner.management.forms.endpoints import endpoint_waiting_reason
 from fencepost.runner.management.forms.explain import frozen_waiting_reason, held_waiting_reason, waiting_reason
 from fencepost.runner.management.forms.lost_work import never_launched

@@ -38,6 +38,7 @@ from fencepost.runner.checkpoint.ops.schedule_ops import SetEnabled, Trigger
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.tables import events, queries, schedule_lists, stalls
 from fencepost.runner.ids import NAME, format_timestamp
+from fencepost.runner.management.advice.ports import DiagnoseTarget
 from fencepost.runner.management.api import parameters
 from fencepost.runner.management.api.apply import check_request, prepare, prepare_retry
 from fencepost.runner.management.api.apply_sources import check_options
@@ -50,14 +51,7 @@ from fencepost.runner.management.api.parameters import (
 )
 from fencepost.runner.management.api.permissions import live_schedule, may_access, may_read_output, protect_global_rules
 from fencepost.runner.management.api.replies import refusal_problem
-from fencepost.runner.management.api.request_kinds import (
-    Change,
-    DeferredChange,
-    DiagnoseTarget,
-    Page,
-    ParsedRequest,
-    Read,
-)
+from fencepost.runner.management.api.request_kinds import Change, DeferredChange, Page, ParsedRequest, Read
 from fencepost.runner.management.api.router import Router
 from fencepost.runner.management.api.schedule_problems import recovering_among
 from fencepost.runner.management.definitions.spelling import decode_apply

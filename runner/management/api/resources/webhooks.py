@@ -19,8 +19,8 @@ from fencepost.runner.checkpoint.records import RunState, Schedule
 from fencepost.runner.checkpoint.tables import queries, schedule_lists
 from fencepost.runner.checkpoint.tables.cursors import RunCursor
 from fencepost.runner.checkpoint.tables.notifications import count_pending_notifications
+from fencepost.runner.management.advice.offers import requested_mark
 from fencepost.runner.management.api import deliveries, parameters
-from fencepost.runner.management.api.offers import requested_mark
 from fencepost.runner.management.api.parameters import (
     body_without_query,
     name_parts,

@@ -13,7 +13,7 @@ from fencepost.runner.checkpoint.states.outstanding import is_outstanding
 from fencepost.runner.checkpoint.tables import nearby_runs, outstanding, queries
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import format_timestamp
-from fencepost.runner.management.api.outstanding import resolve_command
+from fencepost.runner.management.advice.outstanding import resolve_command
 
 
 def trigger_warnings(db: sqlite3.Connection, run: Run) -> list[str]:

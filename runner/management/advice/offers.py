@@ -7,11 +7,11 @@ from msgspec import UNSET, UnsetType
 
 from fencepost.models.common import ActionForm
 from fencepost.models.marks import Mark
+from fencepost.runner.calendar.timestamps import parse_utc_ms
 from fencepost.runner.checkpoint.apply.marks import mark_of_run, mark_of_span
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.transaction import Commit
-from fencepost.runner.management.api.parameters import parse_timestamp, split_name
 
 
 def offer(commit: Commit, action: ActionForm) -> ActionForm:
@@ -29,9 +29,10 @@ def _mark_of(commit: Commit, action: ActionForm) -> Mark:
     if action.run_id is not None and (run := commit.cache.run(action.run_id)) is not None:
         return mark_of_run(commit, run)
     if action.schedule is not None and action.first is not None and action.last is not None:
-        schedule = queries.schedule_named(commit.tables, *split_name(action.schedule, "schedule"))
-        span_ms = (parse_timestamp(action.first, "from"), parse_timestamp(action.last, "to"))
-        if schedule is not None:
-            return mark_of_span(commit, schedule, span_ms)
+        namespace, _, name = action.schedule.partition("/")
+        schedule = queries.schedule_named(commit.tables, namespace, name)
+        first_ms, last_ms = parse_utc_ms(action.first), parse_utc_ms(action.last)
+        if schedule is not None and first_ms is not None and last_ms is not None:
+            return mark_of_span(commit, schedule, (first_ms, last_ms))
     # The work was pruned or renamed meanwhile. This mark is older than any work.
     return Mark(commit.head.generation, 0)

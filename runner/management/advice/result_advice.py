@@ -12,11 +12,11 @@ from fencepost.runner.checkpoint.ops.schedule_ops import SetEnabled, Trigger
 from fencepost.runner.checkpoint.records import RunState
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.transaction import Commit
-from fencepost.runner.management.api.offers import offer
-from fencepost.runner.management.api.repeat_evidence import backfill_action, needs_single_rerun
-from fencepost.runner.management.api.rerun_advice import rerun_action
-from fencepost.runner.management.api.retry_now import remaining_obstacle
-from fencepost.runner.management.api.trigger_warning import trigger_warnings
+from fencepost.runner.management.advice.offers import offer
+from fencepost.runner.management.advice.repeat_evidence import backfill_action, needs_single_rerun
+from fencepost.runner.management.advice.rerun_advice import rerun_action
+from fencepost.runner.management.advice.retry_now import remaining_obstacle
+from fencepost.runner.management.advice.trigger_warning import trigger_warnings
 
 Fields: TypeAlias = Mapping[str, Any]
 

@@ -14,10 +14,10 @@ from fencepost.runner.checkpoint.ops.management_ops import Rerun
 from fencepost.runner.checkpoint.records import Run, Schedule
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.transaction import Commit
-from fencepost.runner.management.api.dry_run import UNSENT
-from fencepost.runner.management.api.edit_history import edited_keys
-from fencepost.runner.management.api.offers import offer
-from fencepost.runner.management.api.repeat_evidence import doubt_of_run
+from fencepost.runner.management.advice.edit_history import edited_keys
+from fencepost.runner.management.advice.offers import offer
+from fencepost.runner.management.advice.ports import UNSENT
+from fencepost.runner.management.advice.repeat_evidence import doubt_of_run
 from fencepost.worker.protocol.kinds import kind_of
 
 EDITED: Final = f"{EDITED_SINCE}; --current runs the new definition in place of the old one."
@@ -27,7 +27,7 @@ class RerunAdvice(NamedTuple):
     """A rerun without any override.
 
     Attributes:
-        may_have_run: see `forms.caution.Doubt`.
+        may_have_run: see `advice.caution.Doubt`.
         choice: a note with the command for each definition, if an edit changed the work. No script may then be given
             `action`. That runs the old definition, and its caution has the command for the new one.
     """

@@ -1,4 +1,4 @@
-"""Reads the evidence by which `forms.caution` decides whether running past work may repeat an effect.
+"""Reads the evidence by which `advice.caution` decides whether running past work may repeat an effect.
 
 The *period* of an occurrence begins at the occurrence before it, because a person may do the work early. It has no end,
 because a person may make up for the work at any later time. Every search is bounded, and one that stops early counts
@@ -27,9 +27,10 @@ from fencepost.runner.checkpoint.tables.deliveries import may_have_been_delivere
 from fencepost.runner.checkpoint.tables.nearby_runs import MAX_NEARBY
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import MAX_TIMESTAMP_MS, format_timestamp
-from fencepost.runner.management.api.edit_history import edits_since, removal_ms
-from fencepost.runner.management.forms import caution, lost_work
-from fencepost.runner.management.forms.caution import Doubt, Evidence, Rival
+from fencepost.runner.management.advice import caution
+from fencepost.runner.management.advice.caution import Doubt, Evidence, Rival
+from fencepost.runner.management.advice.edit_history import edits_since, removal_ms
+from fencepost.runner.management.forms import lost_work
 from fencepost.runner.schedule_spec import Manual
 
 MAX_DEPENDANTS: Final = 64

@@ -23,7 +23,7 @@ from fencepost.runner.checkpoint.tables.cursors import RunCursor
 from fencepost.runner.checkpoint.tables.outstanding import key_of
 from fencepost.runner.checkpoint.tables.run_lists import page_of_outstanding
 from fencepost.runner.checkpoint.tables.selection import Selection
-from fencepost.runner.management.api.repeat_evidence import MAX_DEPENDANTS
+from fencepost.runner.management.advice.repeat_evidence import MAX_DEPENDANTS
 
 _ELSEWHERE: Final = "Another item of this list has the command."
 

@@ -1,7 +1,7 @@
 """Describes outstanding work, with the commands that run or resolve it.
 
 A command is offered only if the check that it would meet accepts it. None has an override flag: work that needs one
-gets a note instead, because only a person can check its effects. `forms.caution` decides what precedes a command.
+gets a note instead, because only a person can check its effects. `advice.caution` decides what precedes a command.
 """
 
 import sqlite3
@@ -33,12 +33,11 @@ from fencepost.runner.checkpoint.tables import coverage, outstanding, queries
 from fencepost.runner.checkpoint.tables.outstanding import TASK_PREFIX, Group
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import format_timestamp, job_id
-from fencepost.runner.management.api.dry_run import UNSENT
-from fencepost.runner.management.api.offers import offer
-from fencepost.runner.management.api.outstanding_lists import OutstandingPage
-from fencepost.runner.management.api.repeat_evidence import backfill_action, doubt_of_occurrences, doubt_of_run
-from fencepost.runner.management.api.request_kinds import IsStillRunning
-from fencepost.runner.management.api.rerun_advice import EDITED, rerun_action
+from fencepost.runner.management.advice.offers import offer
+from fencepost.runner.management.advice.outstanding_lists import OutstandingPage
+from fencepost.runner.management.advice.ports import UNSENT, IsStillRunning
+from fencepost.runner.management.advice.repeat_evidence import backfill_action, doubt_of_occurrences, doubt_of_run
+from fencepost.runner.management.advice.rerun_advice import EDITED, rerun_action
 from fencepost.runner.management.forms import lost_work
 from fencepost.worker.protocol import TaskTarget
 

@@ -7,7 +7,7 @@ A caution is the default. It is omitted only if all of these hold:
 3. It runs no occurrence under a definition whose work has been edited since.
 4. The same holds for each dependant that its success would start.
 
-This only words advice: it refuses nothing and changes no state. `api.repeat_evidence` reads the evidence.
+This only words advice: it refuses nothing and changes no state. `advice.repeat_evidence` reads the evidence.
 """
 
 from collections.abc import Iterator, Mapping, Sequence

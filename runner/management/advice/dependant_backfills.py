@@ -11,8 +11,8 @@ from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.states.occurrence import NOT_SUCCEEDED
 from fencepost.runner.checkpoint.tables import coverage
 from fencepost.runner.checkpoint.tables.transaction import Commit
-from fencepost.runner.management.api.offers import offer
-from fencepost.runner.management.api.repeat_evidence import backfill_action
+from fencepost.runner.management.advice.offers import offer
+from fencepost.runner.management.advice.repeat_evidence import backfill_action
 
 
 def backfills_after_run(commit: Commit, op: Resolve) -> list[ActionForm]:

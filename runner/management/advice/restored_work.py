@@ -1,5 +1,6 @@
 """Counts the runs that a restore left without a result, and offers the rerun of the idempotent ones."""
 
+import math
 import sqlite3
 from itertools import islice
 from typing import Final
@@ -11,11 +12,10 @@ from fencepost.models.bulk import MatchesForm, MatchForm
 from fencepost.models.marks import Mark, with_mark
 from fencepost.models.restored import NEEDS_DECISION, RestoredDetails, RestoredForm, UndecidedRun
 from fencepost.models.wording import format_duration
+from fencepost.runner.calendar.timestamps import parse_utc_ms
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.tables import queries, restored
 from fencepost.runner.checkpoint.tables.transaction import Commit
-from fencepost.runner.management.api import restore_wait
-from fencepost.runner.management.api.parameters import parse_timestamp
 from fencepost.runner.workers.fleet import Fleet
 
 MAX_UNDECIDED: Final = 100
@@ -51,8 +51,12 @@ def details(db: sqlite3.Connection, *, principal: Principal, commit: Commit, fle
         running=restored.running(db, principal.namespaces, fleet.running_run_ids()),
         undecided=[UndecidedRun(run.run_id, run.namespace, run.schedule) for run in islice(undecided, listed)],
         mark=_current_mark(db, commit.version),
-        retry_after_s=restore_wait.retry_after_s(fleet) if must_wait else None,
+        retry_after_s=retry_after_s(fleet) if must_wait else None,
     )
+
+
+def retry_after_s(fleet: Fleet) -> int:
+    return max(1, math.ceil(fleet.polls_due_in_s))
 
 
 def without_undecided(db: sqlite3.Connection, page: MatchesForm) -> MatchesForm:
@@ -70,10 +74,11 @@ def _current_mark(db: sqlite3.Connection, version: int) -> str | None:
 
 
 def _caution(backup_at: str | None, now_ms: int) -> str:
-    if backup_at is None:
+    backup_ms = None if backup_at is None else parse_utc_ms(backup_at)
+    if backup_ms is None:
         age = "The backup's age is not recorded; the restore printed its time."
     else:
-        age_s = max(0, now_ms - parse_timestamp(backup_at, "backup_at")) // 1_000
+        age_s = max(0, now_ms - backup_ms) // 1_000
         age = f"The backup of {backup_at} is {format_duration(age_s)} old."
     return (
         f"{age} This work may have run or been cancelled since, and a provider may have forgotten its idempotency keys."

@@ -13,9 +13,13 @@ from fencepost.runner.checkpoint.ops.management_ops import Rerun
 from fencepost.runner.checkpoint.records import Run, RunState
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.transaction import Commit
-from fencepost.runner.management.api.repeat_evidence import caution_of_other_runs, caution_of_own_attempts, is_in_doubt
-from fencepost.runner.management.api.request_kinds import DiagnoseTarget
-from fencepost.runner.management.api.rerun_dependants import dependants_of_rerun
+from fencepost.runner.management.advice.ports import DiagnoseTarget
+from fencepost.runner.management.advice.repeat_evidence import (
+    caution_of_other_runs,
+    caution_of_own_attempts,
+    is_in_doubt,
+)
+from fencepost.runner.management.advice.rerun_dependants import dependants_of_rerun
 from fencepost.worker.protocol import Target
 
 
