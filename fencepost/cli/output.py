@@ -6,18 +6,22 @@ serves terminals. Both replace control characters in untrusted text.
 
 import json
 import re
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime
-from typing import Final, TypeAlias
+from typing import Final, Self, TypeAlias
 
 import msgspec
 
 from fencepost.client.formatting import cell, printable
 
-_TIMESTAMP: Final = re.compile(r"`[^`]*`|\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(?:\.\d+)?Z")
-"""Matches API timestamps, and commands in backticks so that the timestamps inside them are skipped."""
+CODE_SPAN: Final = re.compile(r"""`fencepost (?:'[^']*'|"'"|[^`'])*`|`[^`]+`(?!fencepost )""")
+"""Text in backticks, which is never reformatted.
+
+A quoted argument can contain a backtick. So can a job's error, and that one must not pair with the start of a command.
+"""
+_TIMESTAMP: Final = re.compile(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(?:\.\d+)?Z")
 
 
 class RelativeTime(str):
@@ -56,6 +60,19 @@ class ShellCommand(str):
     __slots__ = ()
 
 
+class LabeledCommand(str):  # noqa: SLOT000 -- a subclass of str cannot have slots
+    """The line `label: command`. A terminal prints the command below its label if the line is too long."""
+
+    label: str
+    command: str
+
+    def __new__(cls, label: str, command: str) -> Self:
+        line = super().__new__(cls, f"{label}: {command}")
+        line.label = label
+        line.command = command
+        return line
+
+
 @dataclass(frozen=True, slots=True)
 class Table:
     """Rows under headings.
@@ -88,7 +105,15 @@ class Table:
         return [max(map(cell, dict.fromkeys(column)), key=len) for column in zip(*rows, strict=True)]
 
 
-Part: TypeAlias = str | Table
+@dataclass(frozen=True, slots=True)
+class ByDestination:
+    """Parts that differ for a person at a terminal, and for a pipe, where scripts rely on the released output."""
+
+    terminal: Sequence["Part"] = ()
+    pipe: Sequence["Part"] = ()
+
+
+Part: TypeAlias = str | Table | ByDestination
 """A plain `str` is a line of prose; an empty one separates paragraphs."""
 Page: TypeAlias = str | Sequence[Part]
 """A command's whole output; a `str` is printed unchanged."""
@@ -120,12 +145,25 @@ def as_json(value: object) -> str:
 
 def plain(page: Page, local: bool = False) -> str:  # noqa: FBT001, FBT002 -- signature of `Render`
     """Render a page as unstyled text, with timestamps in local time if `local`."""
-    return page if isinstance(page, str) else "\n".join(_render_plain_part(part, local=local) for part in page)
+    if isinstance(page, str):
+        return page
+    return "\n".join(_render_plain_part(part, local=local) for part in select_parts(page, is_terminal=False))
 
 
-def _render_plain_part(part: Part, *, local: bool) -> str:
+def select_parts(parts: Sequence[Part], *, is_terminal: bool) -> Iterator[str | Table]:
+    """Yield the parts that a terminal or a pipe receives."""
+    for part in parts:
+        if isinstance(part, ByDestination):
+            yield from select_parts(part.terminal if is_terminal else part.pipe, is_terminal=is_terminal)
+        else:
+            yield part
+
+
+def _render_plain_part(part: str | Table, *, local: bool) -> str:
     if isinstance(part, Verbatim):
         return part
+    if isinstance(part, ShellCommand | LabeledCommand):
+        return printable(part)
     localize = _in_local_time if local else str
     if isinstance(part, Table):
         if not part.rows:
@@ -139,16 +177,26 @@ def _render_plain_part(part: Part, *, local: bool) -> str:
 
 
 def _in_local_time(text: str) -> str:
-    return replace_timestamps(text, lambda at: at.astimezone().isoformat())
+    return reformat_prose(text, lambda prose: replace_timestamps(prose, lambda at: at.astimezone().isoformat()))
+
+
+def reformat_prose(text: str, reformat: Callable[[str], str]) -> str:
+    """Reformat the parts of a text that are outside backticks."""
+    pieces = []
+    position = 0
+    for code in CODE_SPAN.finditer(text):
+        pieces += [reformat(text[position : code.start()]), code[0]]
+        position = code.end()
+    return "".join([*pieces, reformat(text[position:])])
 
 
 def replace_timestamps(text: str, format_time: Callable[[datetime], str]) -> str:
-    """Reformat every timestamp in a text, except inside backticks."""
+    """Reformat every timestamp in a text."""
 
     def replace_match(match: re.Match[str]) -> str:
-        """Return the reformatted timestamp; leave text in backticks and invalid timestamps unchanged."""
+        """Return the reformatted timestamp; leave an invalid one unchanged."""
         with suppress(ValueError, OverflowError):  # untrusted text may only resemble a timestamp
-            return match[0] if match[0][0] == "`" else format_time(parse_time(match[0]))
+            return format_time(parse_time(match[0]))
         return match[0]
 
     return _TIMESTAMP.sub(replace_match, text)

@@ -1,11 +1,10 @@
 """Renders pages for a terminal, with wrapping, color, relative times and short run IDs.
 
 Colors come from the terminal's palette and never carry information alone. `NO_COLOR` and `TERM=dumb` are honored.
-Only this module and `live` import `rich`.
+Only this module, `wrapping` and `live` import `rich`.
 """
 
 import re
-import textwrap
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
@@ -21,6 +20,7 @@ from rich.text import Text
 from fencepost.cli.output import (
     Bad,
     Good,
+    LabeledCommand,
     Page,
     Part,
     RelativeTime,
@@ -30,12 +30,16 @@ from fencepost.cli.output import (
     Warn,
     parse_time,
     plain,
+    reformat_prose,
     replace_timestamps,
+    select_parts,
 )
+from fencepost.cli.wrapping import wrap_command, wrap_text
 from fencepost.client.formatting import cell
 
 GAP: Final = 2  # columns between two cells
 MIN_PROSE: Final = 28  # a narrower free-text column moves below its row
+MIN_COMMAND: Final = 56  # the same for text with a command, which has a whole run ID
 OVERFLOW_INDENT: Final = 4  # its indentation there
 MAX_RELATIVE_TIME: Final = timedelta(days=2)  # more distant times are shown as dates
 HEADING: Final = "bold"
@@ -43,8 +47,6 @@ STYLES: Final[dict[type, str]] = {Bad: "red", Warn: "yellow", Good: "green"}
 MONTHS: Final = ("Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec")
 _RUN_ID: Final = re.compile(r"\b[0-9a-f]{8}-[0-9a-f]{4}-8[0-9a-f]{3}-[89ab][0-9a-f]{3}-[0-9a-f]{4}([0-9a-f]{8})\b")
 """Only run IDs are version 8 UUIDs, and every command accepts their last 8 digits."""
-_COMMAND: Final = re.compile(r"`[^`]+`")
-NO_BREAK_SPACE: Final = "\N{NO-BREAK SPACE}"
 
 
 class Cell(NamedTuple):
@@ -72,7 +74,7 @@ class Terminal:
             return page
         styled = cache(lambda text, style: self._to_ansi([Text(text, style)]))
         lines: list[str] = []
-        for part in page:
+        for part in select_parts(page, is_terminal=True):
             if isinstance(part, Table) and part.rows:
                 for line in self._table_lines(part):
                     lines.append("".join([styled(text, style) if style else text for text, style in line]))  # noqa: PERF401 - nested
@@ -88,7 +90,7 @@ class Terminal:
 
     def lines(self, page: Sequence[Part]) -> Iterator[Text]:
         """Yield a page's lines, fitted to the terminal's width."""
-        for part in page:
+        for part in select_parts(page, is_terminal=True):
             match part:
                 case Table() if part.rows:
                     yield from (Text.assemble(*line) for line in self._table_lines(part))
@@ -97,7 +99,11 @@ class Terminal:
                 case Verbatim():
                     yield from map(Text, part.split("\n"))
                 case ShellCommand():
-                    yield from _wrap_command(plain([part]), self.console.width)
+                    yield from map(Text, wrap_command(plain([part]), self.console.width))
+                case LabeledCommand() if cell_len(part) <= self.console.width:
+                    yield Text(plain([part]))
+                case LabeledCommand():
+                    yield from self.lines([f"{part.label}:", ShellCommand(f"  {part.command}")])
                 case _:
                     yield from self._wrap_prose(part)
 
@@ -144,10 +150,10 @@ class Terminal:
         return Cell(text, STYLES.get(type(value), ""), len(text) if text.isascii() else cell_len(text))
 
     def _abbreviate(self, text: str) -> str:
-        """Shorten the timestamps and run IDs in a text."""
+        """Shorten the timestamps and run IDs in a text, except in its commands."""
         if "-" not in text:  # both contain one
             return text
-        return _RUN_ID.sub(r"\1", replace_timestamps(text, self._absolute_time))
+        return reformat_prose(text, lambda prose: _RUN_ID.sub(r"\1", replace_timestamps(prose, self._absolute_time)))
 
     def _absolute_time(self, at: datetime) -> str:
         """Format a time with its zone: `Dec 17 06:18:36Z`, `Dec 17 07:30 CET`."""
@@ -173,17 +179,6 @@ def format_coarse_duration(seconds: float) -> str:
     return f"{seconds:.0f} s"
 
 
-def wrap_text(text: str, width: int) -> list[str]:
-    """Wrap between words, keeping a command in backticks on one line if it fits."""
-    if len(text) <= width and text.isprintable():
-        return [text.rstrip()]
-    glued = _COMMAND.sub(
-        lambda found: found[0].replace(" ", NO_BREAK_SPACE) if len(found[0]) <= width else found[0], text
-    )
-    lines = textwrap.wrap(glued, width, break_long_words=False, break_on_hyphens=False)
-    return [line.replace(NO_BREAK_SPACE, " ") for line in lines] or [""]
-
-
 def _row_lines(row: Sequence[Cell], widths: Sequence[int], total: int, *, next_repeats_last: bool) -> Iterator[Line]:
     """Yield a table row's lines, `total` columns wide. A long first cell goes above, and a long last cell below.
 
@@ -197,7 +192,7 @@ def _row_lines(row: Sequence[Cell], widths: Sequence[int], total: int, *, next_r
     for (text, style, used), width in zip(row, widths, strict=False):
         line += (text, style), (" " * (width - used + GAP), "")
     indent = sum(widths) + GAP * len(widths)
-    if total - indent < min(last.width, MIN_PROSE):
+    if total - indent < min(last.width, MIN_COMMAND if "`" in last.text else MIN_PROSE):
         yield line[:-1]
         if next_repeats_last or last.style == HEADING:
             return
@@ -222,15 +217,3 @@ def _min_width(columns: Iterable[int]) -> int:
     """Return the total width that columns of these widths need, counting at most `MIN_PROSE` for the last."""
     *widths, last = columns
     return sum(widths) + GAP * len(widths) + min(last, MIN_PROSE)
-
-
-def _wrap_command(command: str, width: int) -> Iterator[Text]:
-    """Wrap a shell command with backslash continuations."""
-    line, indent = "", " " * (len(command) - len(command.lstrip()))
-    for word in re.split(r" (?=--)", command.strip()):  # an option stays with its value
-        longer = f"{line} {word}" if line else f"{indent}{word}"
-        if line and cell_len(longer) > width - GAP:
-            yield Text(f"{line} \\")
-            longer = f"{indent}  {word}"
-        line = longer
-    yield Text(line)
