@@ -241,3 +241,7 @@ class Feature(Enum):
     """A bulk rerun of restored, idempotent work is withdrawn if the work turns out to be under `false` before its permit."""
     RETRYING_WORK = 9
     """Work that is being retried after an error appears in `status`, and a task whose retries keep failing pages."""
+    IDEMPOTENCE_RECHECKS = 10
+    """Any bulk or marked rerun of launched, idempotent work is withdrawn if the work is under `false` at its permit."""
+    WAITING_RESOLUTIONS = 10
+    """An occurrence that waits for an unfinished upstream run can be resolved, and then never starts."""
