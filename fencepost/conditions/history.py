@@ -9,7 +9,7 @@ from fencepost.models.cluster import RollbackForm, StatusForm
 
 _RECOVERY: Final = (
     "all voters, then run `fencepost backup --from` on the newest data directory and `fencepost restore`"
-    f" (see {cite('docs/recovery.md#reverted-voter')})."
+    f" (see {cite('docs/incidents/data-rolled-back.md')})."
 )
 _EVIDENCE: Final = {
     "token": "has seen a fencing token that the voters have lost",

@@ -15,6 +15,12 @@ ROOT: Final = _PACKAGED if _PACKAGED.is_dir() else Path(__file__).parents[2] / "
 """A wheel has the files that deploy/manual/bundle.py collects. An editable installation reads the checkout."""
 CONTENTS: Final = "README"
 LINK: Final = re.compile(r"\[([^\[\]\n]*)\]\(([^)\s]+)\)")
+MOVED: Final = {
+    "recovery#7-if-an-attested-job-reappears": "incidents/attested-job-still-running",
+    "recovery#10-resolve-an-unknown-pod": "incidents/pod-unknown",
+    "recovery#reverted-voter": "incidents/data-rolled-back",
+}
+"""The sections that messages of earlier releases cite, and where they are now."""
 _SOURCE: Final = "source/"
 _FENCE: Final = re.compile(r"(?ms)(^ *```.*?^ *```$)")
 _HEADING: Final = re.compile(r"(#+) (.+)")
@@ -27,6 +33,19 @@ class Section(NamedTuple):
     heading: str
     anchor: str
     text: str
+
+
+def follow_move(location: str) -> str:
+    """Return the current location of a page or section."""
+    return MOVED.get(location.removeprefix("docs/").replace(".md#", "#"), location)
+
+
+def read_runbook() -> str:
+    """Return the recovery runbook and the page of each situation that it lists, for readers that cannot follow links."""
+    runbook = (ROOT / "recovery.md").read_text(encoding="utf-8")
+    links = LINK.findall(find_section(runbook, "find-your-situation") or "")
+    situations = [(ROOT / path).read_text(encoding="utf-8") for _, path in links if path.startswith("incidents/")]
+    return "\n".join([runbook, *situations])
 
 
 def locate(name: str) -> Path | None:

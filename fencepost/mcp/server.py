@@ -127,7 +127,7 @@ async def _read_resource(_: ServerRequestContext[Any], params: ReadResourceReque
     """Return the recovery runbook; raise `MCPError` for any other URI."""
     if params.uri != RECOVERY:
         raise MCPError(INVALID_PARAMS, f"There is no resource {params.uri!r}; there is {RECOVERY}.")
-    text = (pages.ROOT / "recovery.md").read_text(encoding="utf-8")
+    text = pages.read_runbook()
     return ReadResourceResult(contents=[TextResourceContents(uri=RECOVERY, mime_type="text/markdown", text=text)])
 
 

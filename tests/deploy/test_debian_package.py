@@ -66,7 +66,7 @@ def test_jobs_run_as_a_user_that_cannot_read_voter_files(host: Host) -> None:
 
 
 def test_only_root_can_attest_through_standard_input(host):
-    page = (ROOT / "docs" / "recovery.md").read_text()
+    page = (ROOT / "docs" / "reference" / "stdin.md").read_text().partition("## Reach a runner's standard input")[2]
     send, read = re.search(r"```sh\n(.*)\n(.*)\n```", page).groups()
 
     def ask(line):

@@ -113,7 +113,7 @@ def recover_worker3_on_host4(site):
 
     rows = wait_for("the lost job to be Unknown", attempts, PATIENCE_S)
     variables = {"WORKER": "worker3", "LOST_HOST": rows[0]["host"], "HOST": "host4"}
-    listing, attest, *rest = commands("recovery.md", "6. Recover from a lost worker host")
+    listing, attest, *rest = commands("incidents/host-lost.md")
     assert "billing/close" in site.follow(1, [listing], **variables)
 
     def is_attested():  # refused while an unused permit may still be valid

@@ -1,4 +1,4 @@
-"""Runs the commands of docs/recovery.md on real voters, and compares their output with the guide's.
+"""Runs the commands of docs/recovery.md and its pages on real voters, and compares their output with the guide's.
 
 Before each section, the test causes the incident that it describes: a worker crashes, hangs or loses its host.
 The guide's `console` blocks run in a shell, and its `text` blocks on a voter's standard input.
@@ -50,14 +50,24 @@ class Step(NamedTuple):
 
 
 def read_sections() -> dict[str, list[Step]]:
-    """Return the guide's steps by section title, in order."""
-    guide = (ROOT / "docs" / "recovery.md").read_text()
+    """Return the guide's steps by incident, in order."""
+    runbook = (ROOT / "docs" / "recovery.md").read_text().partition("## The same steps as commands")[2]
+    commands, _, stdin = runbook.partition("## If the CLI is unavailable")
+    pages = ROOT / "docs" / "incidents"
+    crash, _, freeze = (pages / "worker-crashed.md").read_text().partition("## Freeze the cluster")
+    texts = {
+        "unclear cause": freeze,
+        "crash": crash + commands,
+        "stuck cancellation": (pages / "stuck-in-cancelling.md").read_text(),
+        "lost host": (pages / "host-lost.md").read_text(),
+        "no CLI": stdin,
+    }
     sections = {}
-    for section in guide.split("\n## ")[1:]:
-        title = section.splitlines()[0]
+    for title, text in texts.items():
         sections[title] = []
-        for language, block in re.findall(r"^```(console|text)\n(.*?)^```", section, re.DOTALL | re.MULTILINE):
+        for language, block in re.findall(r"^```(console|text)\n(.*?)^```", text, re.DOTALL | re.MULTILINE):
             sections[title] += parse_steps(block, is_stdin=language == "text")
+        assert sections[title], title
     return sections
 
 
@@ -163,9 +173,13 @@ class Runbook:
         return subprocess.run(argv, capture_output=True, text=True, timeout=60, env=env, check=False).stdout
 
     def _run_cli(self, arguments: list[str]) -> str:
-        """Run a command that must succeed, and take `$FROM` and `$TO` from any backfill that it offers."""
+        """Run a command that must succeed, and take `$MARK`, `$FROM` and `$TO` from the commands that it offers."""
         done = self.cluster.cli(*arguments)
         assert done.returncode == 0, (arguments, done.stdout, done.stderr)
+        if arguments[0] == "attest":
+            assert "Quiesced" in done.stdout
+        if offered := re.search(r"fencepost rerun \S+ --as-of (\S+)", done.stdout):
+            self.variables["MARK"] = offered[1]
         if offered := re.search(r"fencepost backfill \S+ --from (\S+) --to (\S+) --include-skipped", done.stdout):
             self.variables["FROM"], self.variables["TO"] = offered.groups()
         return done.stdout
@@ -196,22 +210,22 @@ class Runbook:
     def cause_incident(self, title: str) -> None:
         """Cause the incident of a section, starting from the state that the previous section left."""
         match title:
-            case "4. Resolve an Unknown run":
+            case "crash":
                 self.cluster.start("worker")
                 self.launch("close")
                 self.kill_worker_and_keeper()
-            case "5. Resolve a stuck cancellation":
-                release_jobs(self.cluster.folder)  # lets section 4's rerun finish
+            case "stuck cancellation":
+                release_jobs(self.cluster.folder)  # lets the rerun after the crash finish
                 wait_for("the rerun to succeed", lambda: "Succeeded" in {run["state"] for run in self.cluster.runs()})
                 self.block_new_jobs()
                 self.launch("close", "report", "ledger")
                 self.signal_worker(signal.SIGSTOP)
                 assert self.cluster.cli("cancel", self.variables["RUN"]).returncode == 0
-            case "6. Recover from a lost worker host":
-                self.cluster.kill("worker")  # it has hung since section 5, and still has two runs
+            case "lost host":
+                self.cluster.kill("worker")  # it has hung since the cancellation, and still has two runs
                 shutil.rmtree(self.cluster.dir / "data" / "worker1")
                 release_jobs(self.cluster.folder)  # its commands exit too, as on a host without power
-            case "8. If the CLI is unavailable":
+            case "no CLI":
                 self.block_new_jobs()
                 self.launch("close")
                 self.signal_worker(signal.SIGSTOP)
@@ -252,7 +266,7 @@ def test_the_recovery_guide_works_as_written(tmp_path: Path, monkeypatch: pytest
         assert len(runbook.followed) >= 20
         assert KILL_JOB in runbook.followed
 
-        # "If an attested job reappears": the worker of section 8 was only suspended.
+        # "An attested job is still running": the last worker was only suspended.
         runbook.signal_worker(signal.SIGCONT)
         runbook.follow(Step(KILL_JOB))
         runbook.follow(Step("fencepost show $RUN", ["state  Quiesced", "… the worker reported a failure"]))
@@ -279,7 +293,7 @@ def test_every_occurrence_skipped_during_an_incident_runs_once(tmp_path, monkeyp
         wait_for("the job to start", (tmp_path / "first").exists)
         runbook.kill_worker_and_keeper()
         wait_for("three skips", lambda: any((row.get("count") or 0) >= 3 for row in cluster.runs()))
-        for step in read_sections()["4. Resolve an Unknown run"]:
+        for step in read_sections()["crash"]:
             runbook.follow(step)
 
         shown = json.loads(cluster.cli("show", runbook.variables["RUN"], "--json").stdout)

@@ -37,7 +37,7 @@ def trigger(cluster, name):
 
 def follow_the_runbook(cluster):
     """Run the section's `fencepost` commands on this cluster's folders."""
-    section = (ROOT / "docs" / "recovery.md").read_text().partition("Recover from a reverted voter")[2]
+    section = (ROOT / "docs" / "incidents" / "data-rolled-back.md").read_text()
     for line in re.findall(r"(?m)^fencepost (.*)", section):
         backup = next(cluster.folder.glob("*.backup"), "")
         paths = {"/etc/fencepost": cluster.dir, "/var/backups/fencepost": cluster.folder, "$BACKUP": backup}

@@ -14,7 +14,7 @@ ATTEMPTS_PER_FORCED_BACKFILL: Final = 1_000
 
 ROLLBACK_RECOVERY: Final = (
     "stop all voters, then run `fencepost backup --from` on the newest data directory and `fencepost restore`"
-    f" (see {cite('docs/recovery.md#reverted-voter')})"
+    f" (see {cite('docs/incidents/data-rolled-back.md')})"
 )
 
 _Number = Annotated[int, Meta(ge=0, le=LARGEST)]

@@ -33,7 +33,7 @@ from fencepost.worker.protocol.worker_pod import WorkerPod
 FIRST_ELECTION: Final = "the first election of a new cluster needs all its voters, later ones a majority"
 STILL_RUNNING: Final = (
     "A worker lists the job as still running, although it was recorded as stopped."
-    f" See {cite('docs/recovery.md#7-if-an-attested-job-reappears')}."
+    f" See {cite('docs/incidents/attested-job-still-running.md')}."
 )
 _REQUIREMENTS: Final = {
     "webhook": "sends webhooks and ",

@@ -71,7 +71,7 @@ async def test_the_process_search_command_reports_none_only_after_a_full_scan(
         found = re.search(r"<pre>(LC_ALL.*?)</pre>", await site.get("unknown"))
     assert found is not None
     line, run_id = unescape(found[1]), scenario.runs["unknown"]
-    assert line.replace(run_id, "$RUN") in (ROOT / "docs" / "recovery.md").read_text()
+    assert line.replace(run_id, "$RUN") in (ROOT / "docs" / "incidents" / "worker-crashed.md").read_text()
 
     def run_check() -> str:
         here = line.replace("/proc/", f"{tmp_path}/")

@@ -110,11 +110,26 @@ def test_a_guide_precedes_a_generated_entry_unless_the_query_is_its_name():
         ("cancel a job", "jobs/retries-and-timeouts"),
         ("run worker in docker", "jobs/deploy-an-application"),
         ("fix unknown run", "recovery"),
-        ("container replaced", "recovery"),
+        ("container replaced", "incidents/container-killed"),
     ],
 )
 def test_everyday_words_find_the_guide(docs, words, page):
     assert re.search(r"\$ fencepost docs ([\w/-]+)", docs(*words.split())[1])[1] == page
+
+
+@pytest.mark.parametrize(
+    ("cited", "advice"),
+    [
+        ("recovery#reverted-voter", "Stop every voter"),
+        ("docs/recovery.md#reverted-voter", "Stop every voter"),
+        ("recovery#7-if-an-attested-job-reappears", "Prevent concurrent runs"),
+        ("recovery#10-resolve-an-unknown-pod", "kubectl delete pods"),
+    ],
+)
+def test_sections_that_released_messages_cite_are_reachable(docs, cited, advice):
+    code, output, error = docs(cited)
+    assert (code, error) == (0, "")
+    assert advice in output
 
 
 def test_a_narrow_terminal_loses_nothing_and_code_is_unchanged():

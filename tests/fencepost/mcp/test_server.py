@@ -350,7 +350,8 @@ async def test_the_recovery_page_is_served_as_a_resource() -> None:
         assert [str(page.uri) for page in (await client.list_resources()).resources] == [RECOVERY]
         (page,) = (await client.read_resource(RECOVERY)).contents
         assert isinstance(page, TextResourceContents)
-        assert page.text == (ROOT / "docs" / "recovery.md").read_text()
+        assert page.text.startswith((ROOT / "docs" / "recovery.md").read_text())
+        assert (ROOT / "docs" / "incidents" / "host-lost.md").read_text() in page.text
         with pytest.raises(MCPError, match="no resource"):
             await client.read_resource("file:///etc/passwd")
 

@@ -1,4 +1,4 @@
-"""Failures of the node and the API server, and section 10 of docs/recovery.md. The tests share a node."""
+"""Failures of the node and the API server, and docs/incidents/pod-unknown.md. The tests share a node."""
 
 import re
 import shlex
@@ -13,7 +13,7 @@ from tests.support.processes import HANG_S, wait_for
 from tests.support.real_node import running_node
 
 pytestmark = [pytest.mark.host, pytest.mark.real_node, pytest.mark.timeout(400)]
-RUNBOOK = Path(__file__).parents[4] / "docs/recovery.md"
+RUNBOOK = Path(__file__).parents[4] / "docs/incidents/pod-unknown.md"
 CTR = ("exec", "ctr", "--namespace", "k8s.io")
 ONCE = [["job"]]
 CONFIRMED = "the kubelet confirmed that the pod has stopped, but its result is unknown"
@@ -44,9 +44,9 @@ def stopped(node, daemon):
         node.control("start", daemon)
 
 
-def run_step_10_1(pods, run_id):
+def delete_as_documented(pods, run_id):
     """Run the step's commands as printed."""
-    block = re.search(r"\*\*10\.1\.\*\*.*?```sh\n(.*?)```", RUNBOOK.read_text(), re.DOTALL)[1]
+    block = re.search(r"\*\*1\.\*\*.*?```sh\n(.*?)```", RUNBOOK.read_text(), re.DOTALL)[1]
     for line in block.replace("$NAMESPACE", pods.name).replace("$RUN", run_id).splitlines():
         assert pods.name_of(run_id) in pods.node.control("exec", *shlex.split(line))
 
@@ -161,7 +161,7 @@ def test_a_rejected_pod_is_unknown_until_it_is_deleted(pods):
     pods.wait_for_state(run_id, "Unknown")
     assert "SysctlForbidden" in pods.shown(run_id)
     pod_statuses.record("rejected", pods.versions[run_id])
-    run_step_10_1(pods, run_id)
+    delete_as_documented(pods, run_id)
     pods.expect(run_id, "Quiesced", "interrupted", starts=[[]])
 
 
@@ -174,7 +174,7 @@ def test_a_lost_node_leaves_its_pods_unknown_until_the_kubelet_returns(pods):
             assert all(text in pods.shown(run_id) for text in (why, SEEN))
         pod_statuses.record("node-lost", pods.versions[finishes])
         assert "delete the pod so that it cannot start later" in pods.cluster.cli("unknown").stdout
-        run_step_10_1(pods, deleted)
+        delete_as_documented(pods, deleted)
         assert all(running_tasks(pods, pods.name_of(each)) for each in (deleted, forced))
         pods.release(finishes)
     pods.expect(finishes, "Succeeded", starts=ONCE)
@@ -225,7 +225,7 @@ def test_the_garbage_collector_proves_nothing(pods):
     pods.cancel(run_id)
     pods.wait_for_text("has not confirmed", "show", run_id)
     pod_statuses.record("collected", pods.versions[run_id])
-    run_step_10_1(pods, run_id)
+    delete_as_documented(pods, run_id)
     assert running_tasks(pods, name)
 
     for task in running_tasks(pods, name):
