@@ -3,4 +3,14 @@
 Release 0.9.0 runs them too, so they use only what it had.
 """
 
-SCENARIOS = {}
+from tests.support.checkpoint import spec, webhook_checkpoint
+
+
+def stored_result_of_a_cancellation():
+    driver = webhook_checkpoint(spec())
+    driver.cancel(driver.admitted())
+
+
+SCENARIOS = {
+    stored_result_of_a_cancellation: [()],
+}

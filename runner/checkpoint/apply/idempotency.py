@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from fencepost.models.uuid7 import derive_key
 from fencepost.runner.checkpoint.ops import Change
+from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.management_ops import ForgetOperations, Refuse, ReserveKey
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.records import Head
@@ -54,7 +55,8 @@ def apply_once(commit: Commit, op: Change, change: Callable[[], OpResult]) -> Op
     kept_from_ms = max(commit.now_ms, minted_ms)
     if result.kind == "partial":  # its key stays unused until the last step
         return result
-    commit.cache.insert_result(ResultRow(row_keys[0], operation.digest, _encoder.encode(result), kept_from_ms))
+    kept = replace(result, caller=operation.principal) if commit.has(Feature.RESULT_CALLERS) else result
+    commit.cache.insert_result(ResultRow(row_keys[0], operation.digest, _encoder.encode(kept), kept_from_ms))
     return result
 
 

@@ -245,3 +245,5 @@ class Feature(Enum):
     """Any bulk or marked rerun of launched, idempotent work is withdrawn if the work is under `false` at its permit."""
     WAITING_RESOLUTIONS = 10
     """An occurrence that waits for an unfinished upstream run can be resolved, and then never starts."""
+    RESULT_CALLERS = 10
+    """The stored result of an operation key names its credential, and any other must pass the access checks to get it."""

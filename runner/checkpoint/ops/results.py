@@ -87,6 +87,7 @@ class OpResult(Struct, frozen=True, gc=False, omit_defaults=True):
         again: the operation was a repetition.
         changed: keys of the rows it changed (`run:ID`, `attempt:ID.N`, `schedule:ID`, `pool:NAME`, …), in order.
         news: the events that it caused, for the owner's log.
+        caller: in a stored result, from cluster version 10, the name of the credential that made the request.
     """
 
     kind: Kind
@@ -96,6 +97,7 @@ class OpResult(Struct, frozen=True, gc=False, omit_defaults=True):
     detail: dict[str, Any] = {}
     changed: tuple[str, ...] = ()
     news: tuple[NotificationEvent, ...] = ()
+    caller: str | None = None
 
 
 class CommandResult(Struct, frozen=True, gc=False):

@@ -22,7 +22,6 @@ from fencepost.models.marks import OUTDATED
 from fencepost.models.uuid7 import derive_key
 from fencepost.runner.checkpoint.apply import cancel, reopen, resolve
 from fencepost.runner.checkpoint.apply.jobs import NO_SUCH_JOB
-from fencepost.runner.checkpoint.apply.target_scope import ScopeCheck
 from fencepost.runner.checkpoint.ops.job_ops import CancelJob, SubmitJob
 from fencepost.runner.checkpoint.ops.management_ops import AttestOp, CancelOp, Operation, Rerun, RetryNow
 from fencepost.runner.checkpoint.ops.resolution_ops import Resolve
@@ -51,6 +50,7 @@ from fencepost.runner.management.api.replies import (
     refusal_problem,
     unavailable,
 )
+from fencepost.runner.management.api.stored_results import needs_access_check, scope_refusal
 from fencepost.runner.management.forms.refusal_text import explain_refusal
 from fencepost.worker.protocol import PERMANENT
 
@@ -103,17 +103,9 @@ def predict_refusal(
     commit: Commit, op: Item, principal: Principal, includes: Includes = _DEFAULT_INCLUDES
 ) -> OpResult | None:
     """Return the refusal that an operation of a batch would get now, or None."""
-    if isinstance(op, CancelJob):
-        if (
-            not may_access(principal, op.namespace)
-            or (job := jobs.by_name(commit.tables, op.namespace, op.name)) is None
-        ):
-            return OpResult("refused", NO_SUCH_JOB)
-        run = commit.cache.run(job.run_id(commit.head.cluster_id))
-    elif (run := commit.cache.run(op.run_id)) is None or not may_access(principal, run.namespace):
-        return OpResult("refused", cancel.NO_SUCH_RUN)
-    if principal.targets is not None and (refusal := ScopeCheck(commit, principal.targets).check_change(op)):
+    if (refusal := _check_access(commit, op, principal)) is not None:
         return refusal
+    run = _run_of(commit, op)
     if run is None:
         return None
     if isinstance(op, AttestOp):
@@ -123,6 +115,35 @@ def predict_refusal(
         if isinstance(op, RetryNow)
         else _refusal_for_run(commit, op, run, includes)
     )
+
+
+def _check_access(commit: Commit, op: Item, principal: Principal) -> OpResult | None:
+    """Refuse a run or job that is missing, in a hidden namespace or outside the credential's target patterns."""
+    if isinstance(op, CancelJob):
+        if not may_access(principal, op.namespace) or jobs.by_name(commit.tables, op.namespace, op.name) is None:
+            return OpResult("refused", NO_SUCH_JOB)
+    elif (run := commit.cache.run(op.run_id)) is None or not may_access(principal, run.namespace):
+        return OpResult("refused", cancel.NO_SUCH_RUN)
+    return scope_refusal(commit, principal, op)
+
+
+def _run_of(commit: Commit, op: Item) -> Run | None:
+    if not isinstance(op, CancelJob):
+        return commit.cache.run(op.run_id)
+    job = jobs.by_name(commit.tables, op.namespace, op.name)
+    return None if job is None else commit.cache.run(job.run_id(commit.head.cluster_id))
+
+
+def _check_item(commit: Commit, op: Item, principal: Principal, includes: Includes) -> OpResult | None:
+    """Return an operation's foreseen refusal; None if it has none, or has a stored result that the caller may get."""
+    stored = queries.stored_result(commit.tables, op.operation.key)
+    if stored is None:
+        return predict_refusal(commit, op, principal, includes)
+    subject = op if isinstance(op, CancelJob) else commit.cache.run(op.run_id)
+    is_hidden = subject is not None and not may_access(principal, subject.namespace)
+    if is_hidden or needs_access_check(principal, stored[1]):
+        return _check_access(commit, op, principal)
+    return None
 
 
 def _check_restored(commit: Commit, op: AttestOp) -> OpResult | None:
@@ -186,7 +207,7 @@ async def submit_batch(
         backfills = await voter.node.read(partial(_dependant_backfills, ops=ops, version=version))
         unsent = [index for index in _submission_order(ops) if known[index] is None]
         if unsent:
-            await record_start(voter, operation)
+            await record_start(voter, operation, principal)
         submitted = dict(zip(unsent, await submit_all(voter, [ops[index] for index in unsent]), strict=True))
     results = [result or submitted[index] for index, result in enumerate(known)]
     if lost := next((each.reason for each in results if each.reason in LOST_RESULT_CODES), None):
@@ -214,19 +235,11 @@ def _preview(
     principal: Principal,
     includes: Includes,
 ) -> tuple[list[OpResult | None], list[RerunWarnings]]:
-    """Return each operation's foreseen refusal, and its warnings.
-
-    The refusal is None if the operation has none, or has a stored result to fetch.
-    """
+    """Return each operation's foreseen refusal, and its warnings."""
     reject_lost_key(db, operation=request)
     commit = Commit.read_only(db, 0, voter.node.status().cluster_version)
     commit.cache.load_runs([op.run_id for op in ops if not isinstance(op, CancelJob)])
-    refusals = [
-        None
-        if queries.stored_result(db, op.operation.key) is not None
-        else predict_refusal(commit, op, principal, includes)
-        for op in ops
-    ]
+    refusals = [_check_item(commit, op, principal, includes) for op in ops]
     fleet = voter.owner.fleet(queries.drained_workers(db))
     accepted = (op for op, refusal in zip(ops, refusals, strict=True) if refusal is None)
     attestations = (op for op in accepted if isinstance(op, AttestOp))

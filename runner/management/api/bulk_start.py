@@ -24,12 +24,13 @@ from fencepost.runner.management.api.permissions import visible_schedule
 from fencepost.runner.management.api.ports import Voter
 from fencepost.runner.management.api.replies import not_applied, result_problem, unavailable
 from fencepost.runner.management.api.stored_refusals import can_store, store_refusal
+from fencepost.runner.management.api.stored_results import KEY_REUSED, may_replace_not_found, needs_access_check
 
 MAX_EXAMINED: Final = 10_000
 """How many stored results are searched for the items of an action."""
 
 
-async def record_start(voter: Voter, operation: Operation) -> None:
+async def record_start(voter: Voter, operation: Operation, principal: Principal) -> None:
     """Record that a bulk action has begun, before any item is submitted. Raises its refusal if one is stored."""
     if not can_store(voter):
         return
@@ -40,7 +41,8 @@ async def record_start(voter: Voter, operation: Operation) -> None:
     else:
         result = await _reserve(voter, start)
     if result.kind == "refused":
-        raise result_problem(result)
+        # The refusal names the schedule of the first request, which this one need not repeat.
+        raise result_problem(KEY_REUSED if needs_access_check(principal, result) else result)
 
 
 async def require_schedule(voter: Voter, operation: Operation, principal: Principal, schedule: str) -> None:
@@ -54,7 +56,8 @@ async def require_schedule(voter: Voter, operation: Operation, principal: Princi
     except Problem as problem:
         if await voter.node.read(partial(_may_have_changed_items, key=operation.key)):
             raise
-        if (stored := await store_refusal(voter, _start_of(operation), problem)) is None:
+        stored = await store_refusal(voter, _start_of(operation), problem)
+        if stored is None or not may_replace_not_found(principal, stored):
             raise
         raise result_problem(stored) from problem
 

@@ -20,7 +20,7 @@ from fencepost.runner.checkpoint.apply.endpoints import NO_SUCH_ENDPOINT
 from fencepost.runner.checkpoint.apply.new_runs import redeliver
 from fencepost.runner.checkpoint.limits import MAX_WAITING
 from fencepost.runner.checkpoint.ops.features import Feature
-from fencepost.runner.checkpoint.ops.management_ops import MissedInstants, Operation, Redeliver
+from fencepost.runner.checkpoint.ops.management_ops import MissedInstants, Redeliver
 from fencepost.runner.checkpoint.records import Endpoint, RunState, Schedule, SkipRange
 from fencepost.runner.checkpoint.states.resolution import is_resolved
 from fencepost.runner.checkpoint.tables import deliveries, queries
@@ -33,7 +33,7 @@ from fencepost.runner.management.api.dry_run import dry_run
 from fencepost.runner.management.api.permissions import may_access, require_visible_runs
 from fencepost.runner.management.api.ports import Voter
 from fencepost.runner.management.api.replies import refusal_problem
-from fencepost.runner.management.api.request_kinds import Change, NewId, Page, Read, Steps
+from fencepost.runner.management.api.request_kinds import Change, Page, Read, Steps
 from fencepost.runner.management.forms.deliveries import delivery_form, missed_form
 from fencepost.runner.schedule_spec import Missed
 
@@ -149,9 +149,11 @@ def check_redelivery(db: sqlite3.Connection, voter: Voter, principal: Principal,
                 _require_enabled(queries.endpoint(db, run.namespace, run.endpoint))
 
 
-def empty_op(operation: Operation, _: NewId) -> Redeliver:
-    """Return an empty operation for a retry, which gets the stored result of its key."""
-    return Redeliver(operation, ())
+def prepare_retry(request: RedeliveryRequest, principal: Principal) -> Change:
+    """Return an empty change, which gets the stored result of its key; raise a 404 for a hidden namespace."""
+    if not may_access(principal, request.endpoint[0]):
+        raise refusal_problem(NO_SUCH_ENDPOINT)
+    return Change(lambda operation, _: Redeliver(operation, ()))
 
 
 def _check_selection(steps: Steps[Selection], request: RedeliveryRequest, principal: Principal) -> Steps[Read]:

@@ -5,11 +5,11 @@ from typing import TypeVar
 
 from fencepost.cluster.errors import NotApplied
 from fencepost.cluster.http.auth import Principal
-from fencepost.runner.checkpoint.apply.target_scope import ScopeCheck
 from fencepost.runner.checkpoint.ops import Op
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.management.api.replies import not_applied, refusal_problem
+from fencepost.runner.management.api.stored_results import scope_refusal
 from fencepost.runner.owner.op_queue import checked_size
 from fencepost.runner.owner.proposer import version_error
 
@@ -25,8 +25,7 @@ def dry_run(commit: Commit, op: Change, principal: Principal, check: Callable[[C
         raise not_applied(error) from error
     if (unsupported := version_error(op, commit.version)) is not None:
         raise not_applied(unsupported)
-    out_of_scope = None if principal.targets is None else ScopeCheck(commit, principal.targets).check_change(op)
-    result = out_of_scope or check(commit, op)
+    result = scope_refusal(commit, principal, op) or check(commit, op)
     if isinstance(result, OpResult):
         raise refusal_problem(result.reason or result.kind, result.detail)
     return result

@@ -1,6 +1,7 @@
 """Parses query parameters and bodies. Invalid input raises a 400 `Problem` that names it."""
 
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from dataclasses import replace
 from functools import cache
 from typing import Any, Final, TypeVar
@@ -10,6 +11,7 @@ import msgspec
 from fencepost.cluster.http.listener import Request
 from fencepost.cluster.http.problem import Problem
 from fencepost.models.common import NAME_CONSTRAINT, NAME_FORM, ScheduleName
+from fencepost.models.marks import is_mark
 from fencepost.models.queries import TIME, NoQuery
 from fencepost.models.recovery import AttestBody, AttestHostBody, AttestIncarnationBody
 from fencepost.models.restored import AttestRestoredBody
@@ -88,7 +90,22 @@ def decode_body(request: Request, model: type[B], decode: Callable[[bytes], B] |
     try:
         return decode(request.body) if decode else msgspec.json.decode(request.body, type=model)
     except DECODING_ERRORS as error:
+        if "mark" in getattr(model, "__struct_fields__", ()):
+            with suppress(*DECODING_ERRORS):
+                check_mark(msgspec.json.decode(request.body, type=_MarkOnly).mark)
         raise invalid_body(error) from error
+
+
+class _MarkOnly(msgspec.Struct):
+    """Reads the mark of an invalid body. msgspec's own error has a regular expression instead of the value."""
+
+    mark: str | None = None
+
+
+def check_mark(text: str | None) -> None:
+    """Raise a 400 for a malformed mark."""
+    if text is not None and not is_mark(text):
+        raise bad_request(f"mark is {text[:100]!r}; use the whole mark of the offer, such as g1r482.")
 
 
 def invalid_body(error: Exception) -> Problem:

@@ -89,8 +89,8 @@ class DeferredChange:
 
     Attributes:
         query: returns the change, or the steps to it or to a further query; all of them may raise a Problem.
-        retry: given a key's stored result, returns a placeholder change or the steps to one. It never raises a Problem,
-            because a retry must get that result.
+        retry: given a key's stored result, returns a placeholder change or the steps to one. It raises a Problem
+            only for a hidden namespace, because a retry must get that result.
     """
 
     query: Callable[[sqlite3.Connection], Change | Read | Steps[Change] | Steps[Read]]

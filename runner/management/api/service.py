@@ -9,6 +9,7 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
+from http import HTTPStatus
 from typing import Final
 from urllib.parse import urlencode
 
@@ -61,6 +62,13 @@ from fencepost.runner.management.api.replies import (
 from fencepost.runner.management.api.request_kinds import Change, DeferredChange, OwnerRequest, ParsedRequest, Read
 from fencepost.runner.management.api.router import Endpoint
 from fencepost.runner.management.api.stored_refusals import store_refusal
+from fencepost.runner.management.api.stored_results import (
+    DEPENDS_ON_CALLER,
+    KEY_REUSED,
+    may_replace_not_found,
+    needs_access_check,
+    scope_refusal,
+)
 from fencepost.runner.management.api.version_hold import naming_hold
 from fencepost.runner.management.forms.explain import FIRST_ELECTION
 from fencepost.runner.owner.successor import has_disk_space
@@ -283,6 +291,8 @@ class Management:
         except OutcomeUnknown as error:
             _log.warning("change outcome unknown", **context)
             raise outcome_unknown("Leadership was lost while the change was pending") from error
+        if needs_access_check(request.principal, result):
+            result = await self._check_access(endpoint, parsed, op, request) or result
         is_accepted_job = type(op) is SubmitJob and result.kind == "done"
         if not is_accepted_job:  # those come by the thousand, and each is in the audit log
             _log.info("change decided", **context, kind=result.kind, reason=result.reason, again=result.again)
@@ -291,6 +301,22 @@ class Management:
         if result.kind == "refused" and isinstance(op, Apply) and decode_query(request, ApplyQuery).prune:
             await self.node.read(partial(reject_partial_apply, key=operation.key, refusal=result))
         return result_reply(result, model, await self._response_fields(change, op, result) | dict(join_fields))
+
+    async def _check_access(
+        self, endpoint: Endpoint, parsed: Change | DeferredChange, retry: Op, request: Request
+    ) -> OpResult | None:
+        """Give a retry the access checks of a first request: raise its 403 or 404, or return its refusal, if any."""
+        if isinstance(retry, DEPENDS_ON_CALLER):
+            return KEY_REUSED
+        unused = structs.replace(operation_of(request), key=self.new_id())
+        try:
+            _, op = await self._build_op(endpoint, parsed, unused, request)
+        except Problem as problem:
+            if problem.status in {HTTPStatus.FORBIDDEN, HTTPStatus.NOT_FOUND}:
+                raise
+            op = retry  # the first try may be the very reason why nothing is left to do
+        version = self.node.status().cluster_version
+        return await self.node.read(lambda db: scope_refusal(Commit.read_only(db, 0, version), request.principal, op))
 
     async def _response_fields(self, change: Change, op: Op, result: OpResult) -> dict[str, object]:
         """Return the fields that a response adds to a committed result, none of which is stored."""
@@ -321,7 +347,8 @@ class Management:
         try:
             return await self._build_op(endpoint, parsed, operation, request)
         except Problem as problem:
-            if (stored := await store_refusal(self, operation, problem)) is None:
+            stored = await store_refusal(self, operation, problem)
+            if stored is None or not may_replace_not_found(request.principal, stored):
                 raise
             return stored
 

@@ -50,7 +50,7 @@ from fencepost.runner.management.advice.rerun_dependants import dependants_of_re
 from fencepost.runner.management.api import restore_wait
 from fencepost.runner.management.api.batches import Includes, Item, predict_refusal, refusal_form, submit_batch
 from fencepost.runner.management.api.filters import selection_of
-from fencepost.runner.management.api.parameters import bad_request, body_without_query, name_parts
+from fencepost.runner.management.api.parameters import bad_request, body_without_query, check_mark, name_parts
 from fencepost.runner.management.api.permissions import require_access, visible_schedule
 from fencepost.runner.management.api.request_kinds import OwnerRequest, ParsedRequest, Read
 from fencepost.runner.management.api.resources.jobs import job_form
@@ -95,8 +95,7 @@ def get_matches(request: Request, query: MatchesQuery) -> ParsedRequest:
 
 
 def _check_as_of_and_mark(query: MatchesQuery) -> None:
-    if query.mark is not None and not is_mark(query.mark):
-        raise bad_request(f"mark is {query.mark[:100]!r}; use the whole mark of the offer, such as g1r482.")
+    check_mark(query.mark)
     if query.mark is not None and query.action != "rerun":
         raise bad_request(f"mark applies only to a rerun; leave it out to {query.action}.")
     if query.as_of is None or _AS_OF.fullmatch(query.as_of):

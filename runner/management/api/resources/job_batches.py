@@ -15,6 +15,7 @@ import msgspec
 from msgspec import Meta, Raw, Struct
 from msgspec.structs import replace
 
+from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.listener import Reply, Request
 from fencepost.cluster.http.problem import Problem
 from fencepost.models.jobs import (
@@ -34,6 +35,7 @@ from fencepost.runner.checkpoint.ops.management_ops import Operation
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.tables import jobs, queries
 from fencepost.runner.checkpoint.tables.result_keys import ordered_key
+from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.management.api.apply import check_base64
 from fencepost.runner.management.api.batch_budget import cost_of
 from fencepost.runner.management.api.batches import submit_all
@@ -45,6 +47,7 @@ from fencepost.runner.management.api.replies import json_reply, not_applied, ref
 from fencepost.runner.management.api.request_kinds import OwnerRequest, ParsedRequest
 from fencepost.runner.management.api.resources.jobs import checked_submission, review_conflict, submission_warnings
 from fencepost.runner.management.api.router import Router
+from fencepost.runner.management.api.stored_results import needs_access_check, scope_refusal
 from fencepost.runner.management.api.version_hold import name_hold
 from fencepost.runner.management.definitions.spelling import decode_any_spelling
 from fencepost.runner.owner.proposer import version_error
@@ -138,6 +141,9 @@ async def _submit(
         )
         for job, result in zip(new, await submit_all(voter, list(map(voter.with_quota, ops))), strict=True):
             job.outcome = result
+    if repeats := [each for each in valid if _repeats_another_caller(each, principal)]:
+        version = voter.node.status().cluster_version
+        await voter.node.read(lambda db: _refuse_out_of_scope(Commit.read_only(db, 0, version), repeats, principal))
     fleet = voter.owner.fleet()
     if any(isinstance(each.outcome, OpResult) and each.outcome.kind == "refused" for each in valid):
         await voter.node.read(partial(_review_conflicts, valid=valid, fleet=fleet))
@@ -190,8 +196,18 @@ def _result_of_repeat(db: sqlite3.Connection, job: _Job, digest: str, first: OpR
             return OpResult("refused", "key_reused")
         existing = jobs.by_name(db, spec.namespace, spec.name)
         if existing is not None and existing.digest != digest_of(target_bytes(spec.target)):
-            return OpResult("refused", "job_conflict", again=True)
+            return OpResult("refused", "job_conflict", again=True, caller=first.caller)
     return replace(first, again=True)
+
+
+def _repeats_another_caller(job: _Job, principal: Principal) -> bool:
+    return isinstance(job.outcome, OpResult) and needs_access_check(principal, job.outcome)
+
+
+def _refuse_out_of_scope(commit: Commit, repeats: Sequence[_Job], principal: Principal) -> None:
+    for job in repeats:
+        op = SubmitJob(job.operation, job.spec, job.delay_ms, bounded=True)
+        job.outcome = scope_refusal(commit, principal, op) or job.outcome
 
 
 def _review_conflicts(db: sqlite3.Connection, *, valid: Sequence[_Job], fleet: Fleet) -> None:

@@ -71,7 +71,7 @@ def post_redeliver(request: Request) -> ParsedRequest:
     if body.dry_run:
         return Read(partial(deliveries.preview, request=redelivery, principal=request.principal))
     query = partial(deliveries.prepare, request=redelivery, principal=request.principal)
-    return DeferredChange(query, retry=lambda _: Change(deliveries.empty_op))
+    return DeferredChange(query, retry=lambda _: deliveries.prepare_retry(redelivery, request.principal))
 
 
 @router.get(LIST_RULES)
