@@ -184,7 +184,7 @@ def test_an_operation_key_identifies_one_change_and_its_result() -> None:
     other = msgspec.structs.replace(first, operation=driver.operation("k", digest="other"))
     assert driver.do(other).reason == "key_reused"
     assert driver.do(first).again
-    assert queries.stored_result(driver.db, "k") == ("d", msgspec.structs.replace(done, changed=()))
+    assert queries.stored_result(driver.db, "k") == ("d", msgspec.structs.replace(done, changed=(), caller="alice"))
     another = msgspec.structs.replace(first, operation=driver.operation("k", principal="bob"))
     assert driver.do(another).detail == done.detail, "any caller that repeats the key gets the same result"
     assert queries.counts_by_state(driver.db)["Pending"] == 1
