@@ -4854,6 +4854,7 @@ components:
       - include_skipped
       - force
       - current
+      - reasons
       properties:
         verb:
           enum:
@@ -4862,7 +4863,7 @@ components:
           - rerun
           - trigger
         caution:
-          description: a sentence on why the command may repeat an effect; null only if it cannot.
+          description: why the command may repeat an effect; null only if it cannot.
           type:
           - string
           - 'null'
@@ -4906,6 +4907,11 @@ components:
         command:
           description: the command line, with the mark, so that it does nothing once the work has changed.
           type: string
+        reasons:
+          description: those of `caution`, as codes and facts. Successful and unfinished runs come first.
+          type: array
+          items:
+            $ref: '#/components/schemas/ReasonForm'
     AddCredentialBody:
       description: Body of POST /v1/credentials/add.
       type: object
@@ -8107,6 +8113,8 @@ components:
       - note
       - run_command
       - resolve_command
+      - reasons
+      - guidance
       properties:
         namespace:
           type: string
@@ -8169,6 +8177,15 @@ components:
         action:
           description: '`run_command` as fields, with its caution and mark; present if there is one.'
           $ref: '#/components/schemas/ActionForm'
+        reasons:
+          description: for caution, as codes and facts, also if there is no `action`. `may_have_run` derives from
+            them.
+          type: array
+          items:
+            $ref: '#/components/schemas/ReasonForm'
+        guidance:
+          description: '`note` without the reasons.'
+          type: string
     OutstandingGroupForm:
       description: The outstanding occurrences of one schedule, or of the one-off jobs of one task, that wait for
         the same thing.
@@ -8825,6 +8842,86 @@ components:
           const: true
         leader:
           type: string
+    ReasonForm:
+      description: 'A reason for caution: a stable code with the facts that apply to it. Clients must tolerate unknown
+        codes.'
+      type: object
+      required:
+      - code
+      properties:
+        code:
+          type: string
+        text:
+          description: the reason in words, which may change; absent if it calls for no caution.
+          type:
+          - string
+          - 'null'
+        run_id:
+          description: the other run that may have done the work.
+          type:
+          - string
+          - 'null'
+        kind:
+          description: 'of that run: `manual`, `scheduled` or `overlapping`.'
+          type:
+          - string
+          - 'null'
+        state:
+          description: of that run.
+          type:
+          - string
+          - 'null'
+        is_resolved_done:
+          description: a person resolved that run as done.
+          type: boolean
+        at:
+          description: when that run finished, or the time of the restore, backup, retiming or removal.
+          type:
+          - string
+          - 'null'
+        before_rewind:
+          description: '`at` is the time of a later clock rewind, which replaced the event''s own.'
+          type: boolean
+        attempt:
+          description: the number of one of the work's own attempts.
+          type:
+          - integer
+          - 'null'
+        duration_s:
+          description: how long that attempt ran, or the age of the backup.
+          type:
+          - number
+          - 'null'
+        count:
+          description: the number of further runs or of attempts, or the value of `max_runs`.
+          type:
+          - integer
+          - 'null'
+        succeeded:
+          description: how many of the further runs succeeded or are resolved as done.
+          type:
+          - integer
+          - 'null'
+        keys:
+          description: the edited keys of the schedule file.
+          type: array
+          items:
+            type: string
+        command:
+          description: the rerun with the new definition.
+          type:
+          - string
+          - 'null'
+        dependants:
+          description: NAMESPACE/NAME of the schedules that it concerns, if the work's success would start them.
+          type: array
+          items:
+            type: string
+        upstream:
+          description: NAMESPACE/NAME of the schedule whose reason it is, if the command runs that upstream.
+          type:
+          - string
+          - 'null'
     RedeliverBody:
       description: 'Body of POST /v1/redeliver: one run, or an endpoint''s failed and missed deliveries since a
         given time.'
@@ -9340,6 +9437,7 @@ components:
       - undecided
       - caution
       - command
+      - reasons
       properties:
         unattested:
           description: how many await an attestation.
@@ -9358,6 +9456,11 @@ components:
           type:
           - string
           - 'null'
+        reasons:
+          description: '`caution` as codes and facts.'
+          type: array
+          items:
+            $ref: '#/components/schemas/ReasonForm'
     RetiredIncarnation:
       description: A worker process that may launch nothing more.
       type: object
@@ -10544,12 +10647,17 @@ components:
           description: present if it is idempotent, and is retried once its Unknown attempt is attested.
           type: boolean
         caution:
-          description: present if it ended without success, and running it again may repeat an effect; one sentence.
+          description: present if it ended without success, and running it again may repeat an effect.
           type: string
         mark:
           description: for a rerun or redelivery that relies on this response; present if it has finished, from
             cluster version 9.
           type: string
+        reasons:
+          description: those of `caution`, as codes and facts; omitted if there are none.
+          type: array
+          items:
+            $ref: '#/components/schemas/ReasonForm'
     SkippedMeanwhile:
       description: Occurrences skipped while an attested run was open, or a dependant was paused; a backfill with
         `include_skipped` runs them.

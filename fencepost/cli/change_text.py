@@ -8,7 +8,7 @@ from msgspec import UNSET, Struct, structs
 from fencepost.cli.output import Bad, Good, Page, Part
 from fencepost.cli.resolution_text import format_resolved
 from fencepost.client.formatting import cell, plural
-from fencepost.client.lost_hosts import rerun_command, shared_mark
+from fencepost.client.lost_hosts import bulk_rerun, shared_mark
 from fencepost.client.queued_runs import name_runs
 from fencepost.client.records import describe_cancel_reply
 from fencepost.client.rerun_dependants import describe_starts
@@ -17,7 +17,6 @@ from fencepost.models.common import ActionForm, Decided
 from fencepost.models.definitions import AppliedSchedule, PreviewForm, PrunedSchedule
 from fencepost.models.deliveries import NotSent, RedeliveryForm
 from fencepost.models.jobs import JobChanged
-from fencepost.models.marks import with_mark
 from fencepost.models.recovery import (
     Attested,
     AttestedAttempt,
@@ -157,18 +156,23 @@ def _follow_up_commands(value: Attested | IncarnationAttested | HostAttested) ->
     # A bulk rerun would refuse or pass over the others, so each of them has its own line above.
     is_plain = [not (each.rerun_refusal or each.needs_single_rerun) for each in stopped]
     if isinstance(value, HostAttested) and len(stopped) > 1 and all(is_plain):
-        yield Bad("caution: this runs each of them again, including any whose work was done")
-        yield f"to rerun all that you have not resolved: {rerun_command(value)}"
+        yield from _offer("to rerun all that you have not resolved", bulk_rerun(value))
 
 
 def _summarize_follow_ups(stopped: Sequence[Attested | AttestedAttempt]) -> Iterator[str]:
-    """Yield the commands with a placeholder, and then those of the runs that a bulk rerun would not take."""
+    """Yield the commands with a placeholder, and then those of the runs that need advice of their own."""
     yield "if it was: fencepost resolve RUN --done --because TEXT"
-    singles = [each for each in stopped if each.rerun_refusal or each.needs_single_rerun]
+    singles = [each for each in stopped if each.rerun_refusal or each.needs_single_rerun or _has_other_run(each)]
     if len(singles) < len(stopped):
-        yield f"if it was not: {with_mark('fencepost rerun RUN', shared_mark(stopped))}"
+        rerun = ActionForm(verb="rerun", run_id="RUN").offered(shared_mark(stopped))
+        yield f"if it was not: {rerun.command}"
     for each in singles:
         yield from _offer_rerun("no plain rerun" if each.rerun_refusal else "if it was not", each)
+
+
+def _has_other_run(attested: Attested | AttestedAttempt) -> bool:
+    reasons = attested.action.reasons if attested.action else ()
+    return any(each.is_about_other_runs for each in reasons)
 
 
 def _offer_rerun(purpose: str, attested: Attested | AttestedAttempt) -> list[str]:

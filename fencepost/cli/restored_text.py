@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from fencepost.cli.output import Part, ShellCommand, Table
 from fencepost.client.formatting import cell, plural
 from fencepost.client.records import printed_name
-from fencepost.models.marks import with_mark
+from fencepost.models.common import ActionForm
 from fencepost.models.restored import LIST_COMMAND, RestoredDetails, UndecidedRun
 from fencepost.models.runs import RunForm
 
@@ -22,7 +22,7 @@ def next_steps(details: RestoredDetails) -> list[Part]:
     if omitted := summary.undecided - len(details.undecided):
         page.append(f"{plural(omitted, 'more run')} omitted; `{LIST_COMMAND}` lists all.")
     # Until their attestation, restored runs make their schedules skip later occurrences too.
-    backfill = with_mark("fencepost backfill --force --include-skipped", details.mark)
+    backfill = ActionForm(verb="backfill", include_skipped=True, force=True).offered(details.mark).command
     return [
         *page,
         "",
@@ -36,7 +36,7 @@ def undecided(runs: Sequence[UndecidedRun | RunForm], mark: str | None) -> list[
     if not runs:
         return []
     run_id = cell(runs[0].run_id) if len(runs) == 1 else "RUN"
-    rerun = with_mark("fencepost rerun --force", mark)
+    rerun = ActionForm(verb="rerun", force=True).offered(mark).command
     return [
         "",
         Table(("NEEDS A DECISION", "RUN"), [(printed_name(run), run.run_id) for run in runs]),

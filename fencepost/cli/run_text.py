@@ -49,7 +49,8 @@ from fencepost.models.cluster import StatusForm
 from fencepost.models.common import MAX_ATTESTED
 from fencepost.models.definitions import RetryBody
 from fencepost.models.jobs import JobForm
-from fencepost.models.outstanding import EDITED_SINCE
+from fencepost.models.reason_codes import DEFINITIONS, EDITED_SINCE
+from fencepost.models.reason_text import describe_reasons
 from fencepost.models.recovery_advice import RecoveryAdvice, pod_checks
 from fencepost.models.resolutions import DONE, RESOLVABLE
 from fencepost.models.restored import attest_restored_command
@@ -302,19 +303,28 @@ def _duplicate_warnings(details: ShowForm) -> list[Part]:
         page += ["", withdrawal]
     if earlier_effects := describe_earlier_effects(details):
         page += ["", earlier_effects]
-    if details.resolution:  # a person has checked the work since
+    if details.resolution:  # a person has checked the work since, but perhaps before another run
+        if other_runs := describe_reasons([each for each in details.reasons or () if each.is_about_other_runs]):
+            page += ["", other_runs]
         is_done = details.resolution.outcome == DONE
         return [*page, "", _repeat_warning(details)] if is_done or may_be_complete(details) else page
     if not_retried := describe_unrequested_failure(details):
         page += ["", not_retried]
     for doubt in _doubts(details):
         page += ["", doubt]
-    has_advice = bool(details.outstanding and EDITED_SINCE in details.outstanding.note)  # do not say it twice
-    if details.definition_changed and details.state in RESOLVABLE and not has_advice:
+    if details.definition_changed and details.state in RESOLVABLE and not _has_advice_on_edit(details):
         page += ["", f"{EDITED_SINCE}. `fencepost rerun --current` uses its current definition."]
     if started := [each.schedule for each in details.dependants or () if each.starts]:
         page += ["", f"A successful rerun also starts {', '.join(started)}."]
     return page
+
+
+def _has_advice_on_edit(details: ShowForm) -> bool:
+    """Return whether the note of outstanding work already says which definition a rerun uses."""
+    if not (work := details.outstanding):
+        return False
+    uses_current = bool(work.action and work.action.current)
+    return uses_current or any(each.code in DEFINITIONS for each in work.reasons)
 
 
 def _doubts(details: ShowForm) -> list[str]:
@@ -326,15 +336,15 @@ def _doubts(details: ShowForm) -> list[str]:
         found.append("This webhook may have been delivered. Check the receiver for its idempotency key.")
     if may_be_complete(details) and not details.endpoint:
         found.append("The work may be complete. Check its effects before `fencepost rerun --succeeded` repeats it.")
-    if found or details.outstanding:  # the note of outstanding work has its caution
+    if details.outstanding:  # the note of outstanding work has its caution
         return found
     if details.caution:
-        return [f"Before you run it again: {details.caution}"]
+        return [f"Before you run it again: {details.caution}", *found]
     # Voters before 0.8.0 send no caution.
     is_unreported = details.state == "Cancelled" and details.started is not False and not details.reported_result
-    if is_unreported and not details.endpoint:
+    if is_unreported and not details.endpoint and not found:
         return ["No result was reported, so the work may be complete. Check its effects before a rerun."]
-    return []
+    return found
 
 
 def _repeat_warning(details: ShowForm) -> str:

@@ -1,6 +1,5 @@
 """Selects the attempts that one attestation for a host or an incarnation covers. The state machine checks them again."""
 
-import shlex
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from typing import Final
@@ -8,8 +7,8 @@ from typing import Final
 from fencepost.client.formatting import plural
 from fencepost.conditions import health
 from fencepost.models.cluster import StatusForm
-from fencepost.models.common import MAX_ATTESTED
-from fencepost.models.marks import Mark, with_mark
+from fencepost.models.common import MAX_ATTESTED, BulkAction
+from fencepost.models.marks import Mark
 from fencepost.models.recovery import Attested, AttestedAttempt, AttestedBody, HostAttested
 from fencepost.models.recovery_advice import PodCheck, RecoveryAdvice, advice_for, cause_check
 from fencepost.models.runs import AttemptInFull, UnknownForm
@@ -128,10 +127,11 @@ def format_row(row: AttestedBody) -> str:
     return f"{row.run_id}:{row.attempt}:{row.row_revision}"
 
 
-def rerun_command(attested: HostAttested) -> str:
+def bulk_rerun(attested: HostAttested) -> BulkAction:
     """Return the command that reruns an attestation's runs, and none of an earlier host with the same name."""
-    command = f"fencepost rerun --host {shlex.quote(attested.host)} --state Quiesced --ended-since {attested.at}"
-    return with_mark(command, shared_mark(attested.attested))
+    filters = ("--host", attested.host, "--state", "Quiesced", "--ended-since", attested.at)
+    caution = "this runs each of them again, including any whose work was done"
+    return BulkAction(verb="rerun", filters=filters, caution=caution).offered(shared_mark(attested.attested))
 
 
 def shared_mark(attempts: Iterable[Attested | AttestedAttempt]) -> Mark | None:

@@ -75,6 +75,7 @@ class Finding:
         count: the runs, jobs or schedules that it stands for.
         explained_by: conditions that would explain it, best first. Only those that are present count.
         detail: further sentences for its page.
+        shorter_details: returns ever shorter replacements of `detail`, for a page that is too long.
         run_id: the run to look at first.
         exception: the class that this run raised.
         example: NAMESPACE/NAME of one schedule or job that it affects, whose fate shows how it ended.
@@ -107,6 +108,7 @@ class Finding:
     upstream: str | None = None
     was_late: LateSpan | None = None
     is_restored: bool = False
+    shorter_details: Callable[[], Iterable[str]] = field(default=tuple, compare=False)
 
 
 Detector = Callable[[StatusForm], Iterable[Finding]]

@@ -11,9 +11,9 @@ from fencepost.conditions import health, late, outstanding
 from fencepost.conditions.definition import SOON_S, Catalog, Finding, Link, Message, show_run
 from fencepost.conditions.health import WorkerState
 from fencepost.models.cluster import StatusForm, TroubledForm
-from fencepost.models.common import ActionForm
+from fencepost.models.common import ActionForm, BulkAction
 from fencepost.models.conditions import ConditionKey, PausedForm, UnsuccessfulJobsForm
-from fencepost.models.marks import MARKS_SINCE, Mark, with_mark
+from fencepost.models.marks import MARKS_SINCE, Mark
 from fencepost.models.wording import abbreviate, plural
 
 _CHECK_EFFECTS: Final = "Nothing retries such work, and it may be partly or fully done: check its effects"
@@ -196,20 +196,21 @@ def _recovery_step(jobs: list[UnsuccessfulJobsForm], status: StatusForm) -> Mess
         action = ActionForm(verb="redeliver", endpoint=f"{namespace}/{endpoint}", first="TIME")
         redeliver = Link(f"run `{action.command}`", "redeliver them", "deliveries")
         return Message("Some may have been delivered, under the same keys. Once the cause is fixed, ", redeliver, ".")
-    states = " ".join(sorted(f"--state {each.state}" for each in jobs))
-    command = f"fencepost rerun --namespace {namespace} --task {shlex.quote(task)} --one-off {states} --ended-since 24h"
+    states = [word for state in sorted(each.state for each in jobs) for word in ("--state", state)]
+    filters = ("--namespace", namespace, "--task", task, "--one-off", *states, "--ended-since", "24h")
+    bulk = BulkAction(verb="rerun", filters=filters)
     if passed_over := next((each for each in jobs if each.needs_single_rerun), None):
         caution = "Some are not idempotent and may have had effects, so a bulk rerun passes over those."
         preview = Link(
-            f"run `{command} --dry-run`", "see these jobs", _jobs_page(namespace, task, state=passed_over.state)
+            f"run `{bulk.preview_command}`", "see these jobs", _jobs_page(namespace, task, state=passed_over.state)
         )
         return Message(f"{caution} For each one's caution and command, ", preview, ".")
     if status.cluster_version >= MARKS_SINCE:
-        command = with_mark(command, Mark(status.generation, status.revision))
+        bulk = bulk.offered(Mark(status.generation, status.revision))
     if len(jobs) == 1:
-        rerun = Link(f"run `{command}`", "rerun these jobs", _jobs_page(namespace, task, state=jobs[0].state))
+        rerun = Link(f"run `{bulk.command}`", "rerun these jobs", _jobs_page(namespace, task, state=jobs[0].state))
     else:
-        rerun = Link(f"run `{command}`", "rerun the Failed and the Skipped jobs", _jobs_page(namespace, task))
+        rerun = Link(f"run `{bulk.command}`", "rerun the Failed and the Skipped jobs", _jobs_page(namespace, task))
     return Message("Some may have had effects; the rerun's preview counts them. Once the cause is fixed, ", rerun, ".")
 
 

@@ -1,13 +1,17 @@
 """The condition of required work that has neither succeeded nor been resolved."""
 
 from collections.abc import Iterator
+from functools import partial
 from typing import Final
+
+from msgspec.structs import replace
 
 from fencepost.conditions import health
 from fencepost.conditions.definition import SOON_S, Catalog, Finding, Link, Message
 from fencepost.models.cluster import StatusForm
 from fencepost.models.conditions import ConditionKey
 from fencepost.models.outstanding import OutstandingGroupForm
+from fencepost.models.reason_text import describe_reasons
 
 NAME: Final = "outstanding"
 _LIST: Final = Link(
@@ -52,6 +56,7 @@ def _outstanding(status: StatusForm) -> Iterator[Finding]:
             count=group.count,
             explained_by=_causes(group, status),
             detail=_describe_latest(group),
+            shorter_details=partial(_describe_with_fewer_reasons, group),
             run_id=group.latest.run_id,
             schedule_id=group.schedule_id,
             upstream=group.upstream,
@@ -78,6 +83,16 @@ def _causes(group: OutstandingGroupForm, status: StatusForm) -> list[ConditionKe
     if group.upstream is not None and group.upstream_problem == "unhealthy":
         return [ConditionKey("unhealthy_schedules", group.namespace, group.upstream_task or group.upstream)]
     return [health.unresolved_key(host) for host in status.unresolved_hosts if group.worker in host.workers]
+
+
+def _describe_with_fewer_reasons(group: OutstandingGroupForm) -> Iterator[str]:
+    """Yield the description without the last reason, then without the last two, and so on."""
+    latest = group.latest
+    view = "runs --outstanding" if latest.run_id is None else f"show {latest.run_id}"
+    cautions = [each for each in latest.reasons if each.text]
+    for limit in reversed(range(len(cautions))):
+        caution = f"{describe_reasons(cautions, limit)} First check every reason in `fencepost {view}`."
+        yield _describe_latest(replace(group, latest=latest.with_note(caution)))
 
 
 def _describe_latest(group: OutstandingGroupForm) -> str:

@@ -1,6 +1,6 @@
 """Words the page for conditions of one type that are announced together."""
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import Final
 
 from fencepost.conditions import TYPES
@@ -39,22 +39,28 @@ def page_text(key: ConditionKey, found: Sequence[Condition], *, is_reminder: boo
         return (
             f"Still open: {title_of(key.name)} ({about}). Its work has not succeeded since. {TYPES[key.name].next_step}"
         )
+    text = ""
+    for parts in _versions(found):
+        text = " ".join(filter(None, ("Still open:" if is_reminder else "", *parts)))
+        if len(text) <= MAX_TEXT_CHARS:
+            return text
+    return _shortened(text)
+
+
+def _versions(found: Sequence[Condition]) -> Iterator[tuple[str, ...]]:
+    """Yield the parts of the whole page, and then of ever shorter ones that keep its commands."""
     first = found[0].finding
     labels = [each.finding.label for each in found if first.label and each.finding.cause == first.cause]
     others = [each.names for each in found[1:] if not first.label or each.finding.cause != first.cause]
-    parts = (
-        "Still open:" if is_reminder else "",
-        first.cause.replace("{}", abbreviate(labels)) if labels else first.cause,
-        f"Also affected: {abbreviate(others)}." if others else "",
-        first.detail,
-        found[0].next_step,
-    )
-    text = " ".join(filter(None, parts))
-    # Half a command could select more than the whole one does.
-    return text if len(text) <= MAX_TEXT_CHARS else _shortened(text)
+    cause = first.cause.replace("{}", abbreviate(labels)) if labels else first.cause
+    also = f"Also affected: {abbreviate(others)}." if others else ""
+    yield cause, also, first.detail, found[0].next_step
+    for detail in first.shorter_details():
+        yield cause, also, detail  # which says where to read on
 
 
 def _shortened(text: str) -> str:
+    """Cut from the end, where a command goes before its caution does. Half a command could select more than all of it."""
     suffix = "… See `fencepost status`."
     kept = text[: MAX_TEXT_CHARS - len(suffix)]
     return (kept.rpartition("`")[0] if kept.count("`") % 2 else kept) + suffix

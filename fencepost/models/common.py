@@ -8,7 +8,9 @@ from typing import TYPE_CHECKING, Annotated, Final, Literal, Self, TypeAlias, ge
 from msgspec import UNSET, Meta, Struct, UnsetType
 from msgspec.structs import replace
 
-from fencepost.models.marks import Mark, with_mark
+from fencepost.models.marks import Mark
+from fencepost.models.reason_text import describe_reasons
+from fencepost.models.reasons import ReasonForm
 from fencepost.worker.protocol.targets import NAME_PATTERN
 
 # Per request. The state machine enforces these too, so changing one needs a new cluster version.
@@ -94,7 +96,8 @@ class ActionForm(Struct, frozen=True, kw_only=True, rename={"first": "from", "la
     """A command that runs past work, with what to know before you run it. Every interface words it through this class.
 
     Attributes:
-        caution: a sentence on why the command may repeat an effect; null only if it cannot.
+        caution: why the command may repeat an effect; null only if it cannot.
+        reasons: those of `caution`, as codes and facts. Successful and unfinished runs come first.
         run_id: for `rerun` and `redeliver`.
         schedule: NAMESPACE/NAME, for `backfill` and `trigger`.
         first: the start of a backfill, or of an endpoint's redelivery.
@@ -119,8 +122,13 @@ class ActionForm(Struct, frozen=True, kw_only=True, rename={"first": "from", "la
     current: bool = False
     mark: str | UnsetType = UNSET
     line: str | UnsetType = UNSET
+    reasons: tuple[ReasonForm, ...] = ()
 
-    def offered(self, mark: Mark | None) -> Self:
+    def with_reasons(self, reasons: tuple[ReasonForm, ...]) -> Self:
+        """Return it with these reasons, whose caution replaces the default one."""
+        return replace(self, reasons=reasons, caution=describe_reasons(reasons))
+
+    def offered(self, mark: Mark | str | None) -> Self:
         """Return it with its mark, and with `command` as a field for scripts."""
         marked = replace(self, mark=UNSET if mark is None else str(mark))
         return replace(marked, line=marked.command)
@@ -128,19 +136,23 @@ class ActionForm(Struct, frozen=True, kw_only=True, rename={"first": "from", "la
     @property
     def command(self) -> str:
         """The command line. Never print it without its caution."""
-        return with_mark(self.unmarked_command, shlex.quote(self.mark) if self.mark else None)
+        return f"{self.unmarked_command} --as-of {shlex.quote(self.mark)}" if self.mark else self.unmarked_command
 
     @property
     def unmarked_command(self) -> str:
         """The command line for the fields that CLIs before 0.9.0 print and run."""
-        words = ["fencepost", self.verb, self.run_id or self.schedule]
-        if self.endpoint is not None:
-            words += ["--endpoint", self.endpoint, "--since", self.first]
-        elif self.first is not None:
-            words += ["--from", self.first, "--to", self.last]
+        words = ["fencepost", self.verb, *self._selection()]
         flags = {"--include-skipped": self.include_skipped, "--force": self.force, "--current": self.current}
         words += [flag for flag, is_set in flags.items() if is_set]
         return shlex.join(filter(None, words))
+
+    def _selection(self) -> Sequence[str | None]:
+        """Return the words that select the work."""
+        if self.endpoint is not None:
+            return ["--endpoint", self.endpoint, "--since", self.first]
+        if self.first is not None:
+            return [self.schedule, "--from", self.first, "--to", self.last]
+        return [self.run_id or self.schedule]
 
     @property
     def caution_clause(self) -> str | None:
@@ -159,6 +171,24 @@ class ActionForm(Struct, frozen=True, kw_only=True, rename={"first": "from", "la
     def advise_in_clause(self, purpose: str) -> str:
         """Like `advise`, for a message that is one lower-case sentence."""
         return "; ".join(filter(None, (self.caution_clause, f"{purpose}, run `{self.command}`")))
+
+
+class BulkAction(ActionForm, frozen=True, kw_only=True):
+    """A command that selects its runs by filters. A response has only its command line.
+
+    Attributes:
+        filters: options and their values, unquoted.
+    """
+
+    filters: tuple[str, ...]
+
+    @property
+    def preview_command(self) -> str:
+        """The command line that lists the runs as they are now, and so needs no mark or caution."""
+        return f"{self.unmarked_command} --dry-run"
+
+    def _selection(self) -> Sequence[str]:
+        return self.filters
 
 
 def cautioned_commands(actions: Sequence[ActionForm], commands: Sequence[str]) -> list[tuple[str | None, str]]:

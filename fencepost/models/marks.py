@@ -38,8 +38,3 @@ class Mark(Struct, frozen=True, order=True):
 
 def is_mark(text: str) -> bool:
     return re.match(_PATTERN, text) is not None
-
-
-def with_mark(command: str, mark: Mark | str | None) -> str:
-    """Return a command line that does nothing once the mark is out of date."""
-    return command if mark is None else f"{command} --as-of {mark}"

@@ -1,14 +1,16 @@
 """Outstanding work: occurrences of required work that have neither succeeded nor been resolved."""
 
-from typing import Final, Literal, TypeAlias
+from typing import Final, Literal, Self, TypeAlias
 
 from msgspec import UNSET, Struct, UnsetType
+from msgspec.structs import replace
 
 from fencepost.models.common import UNCHECKED, ActionForm
+from fencepost.models.reason_text import describe_reasons
+from fencepost.models.reasons import ReasonForm
 
 Stage: TypeAlias = Literal["ended", "upstream", "unknown", "rerunning"]
 """What an outstanding occurrence waits for: a person's decision, its upstream, an attestation, or its rerun."""
-EDITED_SINCE: Final = "The schedule has been edited since"
 _CHECK_EACH: Final = (
     "Check each occurrence: the range covers all {:,}, so narrow it to resolve only those that were done."
 )
@@ -33,6 +35,8 @@ class OutstandingForm(Struct, frozen=True, kw_only=True):
             choice between two definitions, or another item of the list has the same command.
         resolve_command: records that it was done; null while it cannot be resolved.
         action: `run_command` as fields, with its caution and mark; present if there is one.
+        reasons: for caution, as codes and facts, also if there is no `action`. `may_have_run` derives from them.
+        guidance: `note` without the reasons.
     """
 
     namespace: str
@@ -50,6 +54,19 @@ class OutstandingForm(Struct, frozen=True, kw_only=True):
     run_command: str | None = None
     resolve_command: str | None = None
     action: ActionForm | UnsetType = UNSET
+    reasons: tuple[ReasonForm, ...] = ()
+    guidance: str = ""
+
+    def with_note(self, caution: str | None) -> Self:
+        """Return it with `note` made from `guidance` and the words for its reasons."""
+        # The caution comes right before any command. Without an action, those are in the guidance.
+        parts = (self.guidance, caution) if self.action else (caution, self.guidance)
+        return replace(self, note=" ".join(filter(None, parts)))
+
+    def without_command(self, guidance: str) -> Self:
+        """Return it with other guidance in place of the command that runs it."""
+        form = replace(self, run_command=None, action=UNSET, guidance=guidance)
+        return form.with_note(describe_reasons(self.reasons))
 
     @property
     def offered_command(self) -> str | None:

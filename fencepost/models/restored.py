@@ -6,10 +6,11 @@ from msgspec import Meta, Struct
 
 from fencepost.models.bulk import MAX_BATCH, NOT_SELECTED, BatchResult, RefusalForm
 from fencepost.models.calls import Mutation
-from fencepost.models.common import AuditText
+from fencepost.models.common import AuditText, BulkAction
+from fencepost.models.reasons import ReasonForm
 from fencepost.models.recovery import AttestedBody
 
-LIST_COMMAND: Final = "fencepost rerun --restored --dry-run"
+LIST_COMMAND: Final = BulkAction(verb="rerun", filters=("--restored",)).preview_command
 NEEDS_DECISION: Final = RefusalForm(
     NOT_SELECTED.code,
     "restored work needs a decision if it is not idempotent, was cancelled or deleted, or reported a success",
@@ -31,6 +32,7 @@ class RestoredForm(Struct, frozen=True, kw_only=True):
         undecided: how many others are attested. A person must resolve or rerun each.
         caution: what a person must read before `command`. It includes the backup's age.
         command: the rerun, with its mark from cluster version 9; null if it would select nothing.
+        reasons: `caution` as codes and facts.
     """
 
     unattested: int
@@ -38,6 +40,7 @@ class RestoredForm(Struct, frozen=True, kw_only=True):
     undecided: int
     caution: str
     command: str | None
+    reasons: tuple[ReasonForm, ...] = ()
 
 
 class UndecidedRun(Struct, frozen=True):

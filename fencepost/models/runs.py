@@ -13,6 +13,7 @@ from fencepost.models.definitions import RetryBody
 from fencepost.models.facts import Fact
 from fencepost.models.marks import MarkText
 from fencepost.models.outstanding import OutstandingForm
+from fencepost.models.reasons import ReasonForm
 from fencepost.models.resolutions import ResolutionForm
 from fencepost.worker.protocol.worker_pod import WorkerPod
 
@@ -353,7 +354,8 @@ class ShowForm(RunFields, frozen=True, kw_only=True):
         still_running: present if a worker lists an attempt as running that was attested, or lost in a restore.
         idempotent: the setting that applies to it, if any.
         will_retry: present if it is idempotent, and is retried once its Unknown attempt is attested.
-        caution: present if it ended without success, and running it again may repeat an effect; one sentence.
+        caution: present if it ended without success, and running it again may repeat an effect.
+        reasons: those of `caution`, as codes and facts; omitted if there are none.
         mark: for a rerun or redelivery that relies on this response; present if it has finished, from cluster version 9.
     """
 
@@ -384,6 +386,7 @@ class ShowForm(RunFields, frozen=True, kw_only=True):
     will_retry: bool | UnsetType = UNSET
     caution: str | UnsetType = UNSET
     mark: str | UnsetType = UNSET
+    reasons: tuple[ReasonForm, ...] | UnsetType = UNSET
 
 
 class OutputForm(Struct, frozen=True, kw_only=True):

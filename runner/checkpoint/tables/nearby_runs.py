@@ -1,21 +1,26 @@
-"""Finds the runs of a schedule around a time, for advice. Each query seeks, and reads at most `MAX_NEARBY` rows."""
+"""Finds the runs of a schedule around a time, for advice. Each query seeks, and reads a bounded number of rows."""
 
 # ruff: noqa: S608 -- statements are built from constants; values are always bound
 
 import sqlite3
-from typing import Final
+from collections.abc import Mapping
+from typing import Final, NamedTuple
 
+from fencepost.models.resolutions import DONE
 from fencepost.runner.checkpoint.records import RunState
 from fencepost.runner.checkpoint.tables.schema import RUNS_AFTER
 
 MAX_NEARBY: Final = 10
+MAX_SUMMARIES: Final = 100
+"""Summaries cost far less than whole runs, so a search for a success can go further."""
 
 _NOT_ENDED_BEFORE: Final = "IFNULL(ended_ms, :since) >= :since"
+_SUMMARY: Final = f"SELECT run_id, state, ended_ms, json_extract(resolution, '$.outcome') IS '{DONE}' FROM runs"
 # A trigger's ID is its idempotency key, which sorts by time.
 _MANUAL: Final = f"""
-    SELECT run_id FROM (
-        SELECT run_id, ended_ms FROM runs INDEXED BY runs_triggered WHERE schedule_id = :id AND trigger_id IS NOT NULL
-        ORDER BY trigger_id DESC LIMIT {MAX_NEARBY}
+    SELECT * FROM (
+        {_SUMMARY} INDEXED BY runs_triggered WHERE schedule_id = :id AND trigger_id IS NOT NULL
+        ORDER BY trigger_id DESC LIMIT {MAX_SUMMARIES}
     ) WHERE {_NOT_ENDED_BEFORE}"""
 _SCHEDULED: Final = "SELECT run_id, created_ms, ended_ms FROM runs WHERE schedule_id = :id AND scheduled_for_ms"
 _AROUND: Final = f"""
@@ -23,7 +28,8 @@ _AROUND: Final = f"""
         SELECT * FROM ({_SCHEDULED} < :first ORDER BY scheduled_for_ms DESC LIMIT {MAX_NEARBY})
         UNION ALL SELECT * FROM ({_SCHEDULED} > :last ORDER BY scheduled_for_ms LIMIT {MAX_NEARBY})
     ) WHERE {_NOT_ENDED_BEFORE} AND created_ms <= :until"""
-_FROM: Final = f"SELECT run_id FROM ({_SCHEDULED} >= :first ORDER BY scheduled_for_ms LIMIT {MAX_NEARBY})"
+_FROM: Final = f"""
+    {_SUMMARY} WHERE schedule_id = :id AND scheduled_for_ms >= :first ORDER BY scheduled_for_ms LIMIT {MAX_SUMMARIES}"""
 _CREATED_REVISIONS: Final = f"""
     SELECT created_revision FROM runs WHERE schedule_id = ? AND scheduled_for_ms BETWEEN ? AND ?
     ORDER BY scheduled_for_ms LIMIT {MAX_NEARBY}"""
@@ -42,9 +48,22 @@ _DEPENDANTS: Final = (
 )
 
 
-def manual(db: sqlite3.Connection, schedule_id: str, since_ms: int) -> list[str]:
-    """Return the IDs of the latest manual runs that had not finished before a time, newest first."""
-    return [run_id for (run_id,) in db.execute(_MANUAL, {"id": schedule_id, "since": since_ms})]
+class RunSummary(NamedTuple):
+    """A run's result."""
+
+    run_id: str
+    state: RunState
+    ended_ms: int | None
+    is_resolved_done: bool = False
+
+    @property
+    def is_success(self) -> bool:
+        return self.state is RunState.SUCCEEDED or self.is_resolved_done
+
+
+def manual(db: sqlite3.Connection, schedule_id: str, since_ms: int) -> list[RunSummary]:
+    """Return the latest manual runs that had not finished before a time, newest first."""
+    return _summaries(db, _MANUAL, {"id": schedule_id, "since": since_ms})
 
 
 def around(db: sqlite3.Connection, schedule_id: str, due_ms: tuple[int, int], open_ms: tuple[int, int]) -> list[str]:
@@ -53,9 +72,14 @@ def around(db: sqlite3.Connection, schedule_id: str, due_ms: tuple[int, int], op
     return [run_id for (run_id,) in db.execute(_AROUND, values)]
 
 
-def scheduled_from(db: sqlite3.Connection, schedule_id: str, first_ms: int) -> list[str]:
-    """Return the IDs of the first scheduled runs at or after a time."""
-    return [run_id for (run_id,) in db.execute(_FROM, {"id": schedule_id, "first": first_ms})]
+def scheduled_from(db: sqlite3.Connection, schedule_id: str, first_ms: int) -> list[RunSummary]:
+    """Return the first scheduled runs at or after a time."""
+    return _summaries(db, _FROM, {"id": schedule_id, "first": first_ms})
+
+
+def _summaries(db: sqlite3.Connection, query: str, values: Mapping[str, object]) -> list[RunSummary]:
+    rows = db.execute(query, values)
+    return [RunSummary(run_id, RunState(state), ended_ms, bool(is_done)) for run_id, state, ended_ms, is_done in rows]
 
 
 def created_revisions(db: sqlite3.Connection, schedule_id: str, due_ms: tuple[int, int]) -> list[int | None]:

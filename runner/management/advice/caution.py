@@ -7,19 +7,24 @@ A caution is the default. It is omitted only if all of these hold:
 3. It runs no occurrence under a definition whose work has been edited since.
 4. The same holds for each dependant that its success would start.
 
-This only words advice: it refuses nothing and changes no state. `advice.repeat_evidence` reads the evidence.
+This is only advice: it refuses nothing and changes no state. `advice.repeat_evidence` reads the evidence.
 """
 
-from collections.abc import Iterator, Mapping, Sequence
-from typing import Final, Literal, NamedTuple, TypeAlias
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import Final, Literal, NamedTuple, Self, TypeAlias
 
 from msgspec import Struct
+from msgspec.structs import replace
 
-from fencepost.models.wording import abbreviate, format_duration
-from fencepost.runner.checkpoint.records import Attempt, AttemptState, Run, RunState
+from fencepost.models.reason_codes import CODES
+from fencepost.models.reason_text import describe_reasons
+from fencepost.models.reasons import ReasonForm
+from fencepost.models.wording import MAX_NAMED
+from fencepost.runner.checkpoint.records import Attempt, AttemptState
 from fencepost.runner.checkpoint.states.attempt_commands import EXIT
 from fencepost.runner.checkpoint.states.repeats import asked_by_undeclared_list, gave_up
 from fencepost.runner.checkpoint.states.run import TERMINAL
+from fencepost.runner.checkpoint.tables.nearby_runs import RunSummary
 from fencepost.runner.ids import format_timestamp
 from fencepost.worker.protocol import CUT_OFF, INTERRUPTED, PERMANENT
 
@@ -29,19 +34,17 @@ _OWN_FAILURES: Final = frozenset({EXIT, "raised", "remote", PERMANENT, None})
 """The reasons with which work reports its own failure. Any other, such as a timeout, means that it was cut off."""
 _SIGNAL_EXIT: Final = 128
 """A shell exits with a higher code if a signal killed its command."""
-_STANDS_IN: Final = "It is a manual run, so another run of its schedule may be for the same work; run only one of them."
-_RIVALS: Final = {"manual": "A manual run", "scheduled": "A scheduled run", "overlapping": "An overlapping run"}
 
 
 class Rival(NamedTuple):
     """Another run of the same schedule, which may have done the work or is still to run.
 
     Attributes:
-        run: None if it is no longer on record.
+        run: None if it is no longer on record, or stands for those that a search did not reach.
     """
 
     kind: RivalKind
-    run: Run | None
+    run: RunSummary | None
 
 
 class Edits(NamedTuple):
@@ -75,7 +78,7 @@ class Evidence(Struct, frozen=True, kw_only=True):
         may_stand_in: it is a manual run, and another run of its schedule may be advised for the same work.
     """
 
-    rival: Rival | None = None
+    rivals: Sequence[Rival] = ()
     restored_ms: int | None = None
     retimed_ms: int | None = None
     rewinds_ms: Sequence[int] = ()
@@ -92,178 +95,181 @@ class Evidence(Struct, frozen=True, kw_only=True):
     may_stand_in: bool = False
 
 
-class Doubt(NamedTuple):
-    """The decision.
+class Doubt(Struct, frozen=True):
+    """The decision: every reason for caution, and the fields of a response that derive from them."""
 
-    Attributes:
-        caution: what to print before the command; None if the command is safe to paste.
-        may_have_run: the work was cut off, or another run may have done it or that of a dependant.
-    """
+    reasons: tuple[ReasonForm, ...] = ()
 
-    caution: str | None
-    may_have_run: bool
+    @classmethod
+    def of(cls, reasons: Iterable[ReasonForm]) -> Self:
+        """Word the reasons, and put successes and unfinished runs first, because a page may omit the last ones."""
+        ordered = sorted(reasons, key=lambda each: (not each.successes, not each.is_unfinished))
+        return cls(tuple(replace(each, text=describe_reasons([replace(each, text=None)])) for each in ordered))
+
+    @property
+    def caution(self) -> str | None:
+        """What to print before the command; None if the command is safe to paste."""
+        return describe_reasons(self.reasons)
+
+    @property
+    def may_have_run(self) -> bool:
+        """Whether the work was cut off, or another run may have done it or that of a dependant."""
+        return any(CODES[each.code].may_have_run for each in self.reasons)
 
 
 def decide(evidence: Evidence) -> Doubt:
-    """Return a sentence for each thing to check, because a person who rules out one will run the command."""
-    own = _decide_own_work(evidence)
-    of_dependant = next(_dependant_cautions(evidence), None)
-    cautions = (own.caution, of_dependant, _describe_edits(evidence))
-    return Doubt(_join(*cautions), own.may_have_run or of_dependant is not None)
+    """Return every reason, because a person who rules out those that are given will run the command."""
+    return Doubt.of(
+        [
+            *_other_runs(evidence),
+            *_history(evidence),
+            *_own_attempts(evidence),
+            *_edits(evidence.edits),
+            *_dependants(evidence),
+        ]
+    )
 
 
-def _decide_own_work(evidence: Evidence) -> Doubt:
-    attempts = _decide_attempts(evidence)
-    if (other_runs := _describe_other_runs(evidence)) is not None:
-        return Doubt(_join(other_runs, attempts.caution), may_have_run=True)
-    if evidence.may_stand_in:
-        return Doubt(attempts.caution or _STANDS_IN, attempts.may_have_run)
-    return attempts
+class _OtherRun(NamedTuple):
+    kind: RivalKind
+    run: RunSummary
+    dependants: tuple[str, ...]
 
 
-def _decide_attempts(evidence: Evidence) -> Doubt:
-    if evidence.may_be_delivered:
-        return Doubt("It may have been delivered; a redelivery has the same idempotency key.", may_have_run=True)
-    cut_off = [attempt for attempt in evidence.effects if _was_cut_off(attempt) or _asked_in_doubt(attempt)]
-    if evidence.effects and not evidence.is_idempotent:
-        likeliest = _describe_attempt((cut_off or evidence.effects)[-1])
-        return Doubt(_join(likeliest, _describe_count(evidence.effects)), may_have_run=bool(cut_off))
-    return Doubt(None, may_have_run=bool(cut_off))
+def _other_runs(evidence: Evidence) -> Iterator[ReasonForm]:
+    """Name the likeliest runs to have done the work or that of a dependant, and count the rest."""
+    found = _listed_runs(evidence, ())
+    for name, dependant in evidence.dependants.items():
+        found += _listed_runs(dependant, (name,))
+    found.sort(key=lambda each: (not each.run.is_success, each.run.state in TERMINAL))
+    yield from map(_name_run, found[:MAX_NAMED])
+    unnamed = found[MAX_NAMED:]
+    if own := [each for each in unnamed if not each.dependants]:
+        yield _count_runs(own)
+    if of_dependants := [each for each in unnamed if each.dependants]:
+        yield _count_runs(of_dependants)
 
 
-def _describe_count(effects: Sequence[Attempt]) -> str | None:
-    """Change the caution with each attempt, or a person who has checked an earlier one would not check again."""
-    if len(effects) == 1:
-        return None
-    return f"Each of {len(effects)} attempts may have had an effect, most recently attempt {effects[-1].n}."
+def _listed_runs(work: Evidence, dependants: tuple[str, ...]) -> list[_OtherRun]:
+    by_id: dict[str, _OtherRun] = {}  # a manual run, for example, may also be an overlapping one
+    for kind, run in work.rivals:
+        if run is not None:
+            by_id.setdefault(run.run_id, _OtherRun(kind, run, dependants))
+    return list(by_id.values())
 
 
-def _describe_other_runs(evidence: Evidence) -> str | None:
-    caution = next(_other_run_cautions(evidence), None)
-    # The effects so far cannot rule this one out, because the run that takes its place may be still to come.
-    if evidence.max_runs is not None:
-        limit = f"The schedule has max_runs = {evidence.max_runs}; another run may take the place of this work."
-        return _join(caution, limit)
-    return caution
+def _name_run(other: _OtherRun) -> ReasonForm:
+    run = other.run
+    ended_ms = run.ended_ms if run.state in TERMINAL else None  # a released Unknown run may still be running
+    return ReasonForm(
+        "other_run",
+        run_id=run.run_id,
+        kind=other.kind,
+        state=run.state.value,
+        is_resolved_done=run.is_resolved_done,
+        at=None if ended_ms is None else _format_time(ended_ms),
+        dependants=other.dependants,
+    )
 
 
-def _other_run_cautions(evidence: Evidence) -> Iterator[str]:
-    """Yield each way in which another run may have done the work, the most specific first."""
-    if evidence.rival is not None:
-        yield _describe_rival(evidence.rival)
+def _count_runs(others: Sequence[_OtherRun]) -> ReasonForm:
+    succeeded = sum(each.run.is_success for each in others)
+    dependants = dict.fromkeys(name for each in others for name in each.dependants)
+    return ReasonForm("more_runs", count=len(others), succeeded=succeeded, dependants=tuple(dependants))
+
+
+def _history(evidence: Evidence) -> Iterator[ReasonForm]:
+    """Yield each way in which a run that cannot be named may do the work, or have done it."""
+    for kind in dict.fromkeys(each.kind for each in evidence.rivals if each.run is None):
+        yield ReasonForm("unlisted_runs", kind=kind)
     if evidence.is_forced:
-        yield "It was backfilled with an override; it may have run before that."
+        yield ReasonForm("forced")
     if evidence.restored_ms is not None:
-        restore = f"The cluster was restored {_describe_time(evidence, evidence.restored_ms)}"
-        yield f"{restore}; this work may have run or been resolved after the backup."
+        yield _event("restored", evidence.restored_ms, evidence.rewinds_ms)
     if evidence.retimed_ms is not None:
-        change = f"The schedule's times changed {_describe_time(evidence, evidence.retimed_ms)}"
-        yield f"{change}; a run at another time may have done this work."
+        yield _event("retimed", evidence.retimed_ms, evidence.rewinds_ms)
     if evidence.removed_ms is not None:
-        removal = f"The schedule was removed at {_format_time(evidence.removed_ms)}"
-        yield f"{removal}; another schedule may have done this work before it was applied again."
+        yield _event("removed", evidence.removed_ms)
     if evidence.is_pruned:
-        yield "The schedule's history of that time has been pruned; a manual run may have done this work."
+        yield ReasonForm("pruned")
+    if evidence.max_runs is not None:
+        yield ReasonForm("max_runs", count=evidence.max_runs)
+    if evidence.may_stand_in:
+        yield ReasonForm("stands_in")
 
 
-def _describe_rival(rival: Rival) -> str:
-    subject = _RIVALS[rival.kind]
-    if rival.run is None:
-        return f"{subject} may have done this work."
-    return f"{subject} {_describe_result(rival.run)}; it may {'have done' if rival.run.state in TERMINAL else 'do'} this work."
+def _event(code: str, at_ms: int, rewinds_ms: Sequence[int] = ()) -> ReasonForm:
+    return ReasonForm(code, at=_format_time(at_ms), before_rewind=at_ms in rewinds_ms)
 
 
-def _dependant_cautions(evidence: Evidence) -> Iterator[str]:
-    if in_doubt := [name for name, each in evidence.dependants.items() if _describe_other_runs(each)]:
-        name, *others = in_doubt
-        rival = evidence.dependants[name].rival
-        if rival is not None and rival.run is not None:
-            first = f"Its success starts {name}, whose {rival.kind} run {_describe_result(rival.run)}."
-        else:
-            first = f"Its success starts {name}, whose work another run may have done."
-        yield f"{first} Other runs may also have done the work of {abbreviate(others)}." if others else first
+def _edits(edits: Edits) -> Iterator[ReasonForm]:
+    if edits.keys:
+        yield ReasonForm("edited", keys=tuple(edits.keys))
+    elif edits.is_incomplete:
+        yield ReasonForm("maybe_edited")
+
+
+def _dependants(evidence: Evidence) -> Iterator[ReasonForm]:
+    """Yield each reason once, with all the dependants that share it, as they do after a restore."""
+    names: dict[ReasonForm, list[str]] = {}
+    for name, dependant in evidence.dependants.items():
+        for reason in (*_history(dependant), *_edits(dependant.edits)):
+            names.setdefault(reason, []).append(name)
+    for reason, dependants in names.items():
+        yield replace(reason, dependants=tuple(dependants))
     if evidence.has_more_dependants:
-        yield "Its success starts its dependants, whose work a manual run may have done."
+        yield ReasonForm("more_dependants")
 
 
-def _describe_edits(evidence: Evidence) -> str | None:
-    cautions = [_describe_edit("The schedule", evidence)]
-    if edited := [name for name, each in evidence.dependants.items() if _describe_edit(name, each)]:
-        name, *others = edited
-        cautions.append(_describe_edit(f"Its dependant {name}", evidence.dependants[name]))
-        if others:
-            cautions.append(f"Also check the definition of {abbreviate(others)}.")
-    return _join(*cautions)
+def _own_attempts(evidence: Evidence) -> Iterator[ReasonForm]:
+    if evidence.may_be_delivered:
+        yield ReasonForm("maybe_delivered")
+    effects = evidence.effects
+    latest_by_code = {_code_of(attempt): attempt for attempt in effects}
+    cut_off = {code: attempt for code, attempt in latest_by_code.items() if CODES[code].may_have_run}
+    if effects and not evidence.is_idempotent:
+        # Beside an attempt that may have finished, ordinary failures are only counted.
+        for code, attempt in (cut_off or latest_by_code).items():
+            yield ReasonForm(code, attempt=attempt.n, duration_s=_duration_s(attempt))
+        # The caution changes with each attempt, or a person who has checked an earlier one would not check again.
+        if len(effects) > 1:
+            yield ReasonForm("several_attempts", count=len(effects), attempt=effects[-1].n)
+    elif cut_off:
+        yield ReasonForm("idempotent_cut_off")
 
 
-def _describe_edit(subject: str, work: Evidence) -> str | None:
-    check = "check that its current definition is right for this work"
-    if work.edits.keys:
-        return f"{subject} has been edited since ({', '.join(work.edits.keys)}); {check}."
-    if work.edits.is_incomplete:
-        return f"{subject} may have been edited since; {check}."
-    return None
+def _code_of(attempt: Attempt) -> str:
+    if attempt.state is AttemptState.SUCCEEDED:
+        return "attempt_succeeded"
+    if attempt.reason == INTERRUPTED and attempt.started_ms is not None:  # as by a timeout under `idempotent = false`
+        return "attempt_interrupted"
+    if attempt.state is not AttemptState.FAILED:
+        return "attempt_lost"
+    return _code_of_failure(attempt)
 
 
-def _join(*sentences: str | None) -> str | None:
-    return " ".join(filter(None, sentences)) or None
-
-
-def _describe_result(run: Run) -> str:
-    if run.state not in TERMINAL or run.ended_ms is None:
-        return f"is {run.state.value}"
-    if run.state is RunState.QUIESCED:  # an attestation or proof can come long after the work stopped
-        return f"ended as Quiesced, as recorded at {_format_time(run.ended_ms)}"
-    ended = "succeeded" if run.state is RunState.SUCCEEDED else f"ended as {run.state.value}"
-    return f"{ended} at {_format_time(run.ended_ms)}"
+def _code_of_failure(attempt: Attempt) -> str:
+    if gave_up(attempt):
+        return "attempt_gave_up"
+    if asked_by_undeclared_list(attempt):
+        return "attempt_undeclared_retry"
+    if _was_cut_off(attempt):
+        return "attempt_timed_out" if attempt.reason == "timeout" else "attempt_killed"
+    return "attempt_failed"
 
 
 def _was_cut_off(attempt: Attempt) -> bool:
-    """Return whether an attempt stopped in any way other than a failure that the work itself reported."""
-    if attempt.state is not AttemptState.FAILED or attempt.failure_kind == CUT_OFF:
+    """Return whether a Failed attempt stopped in any way other than a failure that the work itself reported."""
+    if attempt.failure_kind == CUT_OFF:
         return True
     was_signalled = attempt.exit_code is not None and not 0 <= attempt.exit_code <= _SIGNAL_EXIT
     return was_signalled or attempt.reason not in _OWN_FAILURES
 
 
-def _asked_in_doubt(attempt: Attempt) -> bool:
-    """Return whether a task's request for a retry is honored, although it may have done part of its work."""
-    return gave_up(attempt) or asked_by_undeclared_list(attempt)
-
-
-def _describe_attempt(attempt: Attempt) -> str:
-    if attempt.state is AttemptState.SUCCEEDED:
-        return "An earlier attempt succeeded; the work is probably done."
-    ran = _describe_duration(attempt)
-    if attempt.reason == INTERRUPTED and attempt.started_ms is not None:  # as by a timeout under `idempotent = false`
-        return f"{ran} and was interrupted; it may have finished."
-    if attempt.state is not AttemptState.FAILED:
-        return "It was stopped or lost without a result; it may have run, and may have finished."
-    return _describe_failure(attempt, ran)
-
-
-def _describe_failure(attempt: Attempt, ran: str) -> str:
-    if gave_up(attempt):
-        return f"{ran} and gave up when asked to stop; it may have had effects, and a rerun starts from the top."
-    if asked_by_undeclared_list(attempt):
-        return f"{ran} and failed; it may have had effects, because retry_on was not declared with idempotent=False."
-    if _was_cut_off(attempt):
-        return f"{ran} and {'timed out' if attempt.reason == 'timeout' else 'was killed'}; it may have finished."
-    return f"{ran} and failed; it may have had effects before that."
-
-
-def _describe_duration(attempt: Attempt) -> str:
-    """Leave out less than a second, because "0.0 s" reads as if the work had no time for an effect."""
+def _duration_s(attempt: Attempt) -> float | None:
     if attempt.started_ms is None or attempt.ended_ms is None:
-        return "It ran"
-    duration_s = (attempt.ended_ms - attempt.started_ms) / 1_000
-    return f"It ran for {format_duration(duration_s)}" if duration_s >= 1 else "It ran"
-
-
-def _describe_time(evidence: Evidence, at_ms: int) -> str:
-    if at_ms in evidence.rewinds_ms:
-        return f"before the clock rewind at {_format_time(at_ms)}"
-    return f"at {_format_time(at_ms)}"
+        return None
+    return (attempt.ended_ms - attempt.started_ms) / 1_000
 
 
 def _format_time(at_ms: int) -> str:

@@ -17,6 +17,7 @@ from fencepost.models.cluster import StatusForm
 from fencepost.models.common import ActionForm, Launch
 from fencepost.models.conditions import plain_reason
 from fencepost.models.outstanding import OutstandingForm, OutstandingGroupForm
+from fencepost.models.reasons import ReasonForm
 from fencepost.runner.calendar import BadExpression, next_occurrence, next_run, occurrences, timing_of
 from fencepost.runner.checkpoint.apply.new_runs.backfill import backfill_unsupported_reason
 from fencepost.runner.checkpoint.apply.reopen import check_rerun
@@ -33,10 +34,16 @@ from fencepost.runner.checkpoint.tables import coverage, outstanding, queries
 from fencepost.runner.checkpoint.tables.outstanding import TASK_PREFIX, Group
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import format_timestamp, job_id
+from fencepost.runner.management.advice.caution import Doubt
 from fencepost.runner.management.advice.offers import offer
 from fencepost.runner.management.advice.outstanding_lists import OutstandingPage
 from fencepost.runner.management.advice.ports import UNSENT, IsStillRunning
-from fencepost.runner.management.advice.repeat_evidence import backfill_action, doubt_of_occurrences, doubt_of_run
+from fencepost.runner.management.advice.repeat_evidence import (
+    backfill_action,
+    doubt_besides_attempts,
+    doubt_of_occurrences,
+    doubt_of_run,
+)
 from fencepost.runner.management.advice.rerun_advice import EDITED, rerun_action
 from fencepost.runner.management.forms import lost_work
 from fencepost.worker.protocol import TaskTarget
@@ -60,15 +67,15 @@ _UNKNOWN_TIMES: Final = (
     " and then resolve the range."
 )
 _REFUSED_RERUNS: Final = {
-    HAS_SUCCEEDED: "Its work reported success, so it may have run: check its effects.",
-    STILL_ALIVE: "Its work may have run, and was last seen running: check its host and its effects.",
-    Launch.POSSIBLE.value: "It may have run after the backup from which the cluster was restored: check its effects.",
+    HAS_SUCCEEDED: "reported_success",
+    STILL_ALIVE: "last_seen_running",
+    Launch.POSSIBLE.value: "after_backup",
 }
-"""The refusals of a rerun that an override lifts."""
+"""The reason for caution of each refusal of a rerun that an override lifts."""
 
 
 class _Advice(NamedTuple):
-    """Whether and how an occurrence can be run. The action's caution is not part of `note`.
+    """Whether and how an occurrence can be run. The reasons for caution are not part of `note`.
 
     Attributes:
         needs_choice: there is no action, but the note has the commands from which a person chooses.
@@ -76,7 +83,7 @@ class _Advice(NamedTuple):
 
     note: str = ""
     action: ActionForm | None = None
-    may_have_run: bool = False
+    doubt: Doubt = Doubt()
     needs_choice: bool = False
 
 
@@ -121,7 +128,7 @@ def describe_if_outstanding(
     form = describe(db, record, is_running, version)
     if isinstance(record, Run) and _has_changed(db, record):
         # The mark is the present one, and would vouch for a change that the advice has not examined.
-        return replace(form, note=_CHANGED.format(record.run_id), run_command=None, action=UNSET)
+        return form.without_command(_CHANGED.format(record.run_id))
     return form
 
 
@@ -138,7 +145,7 @@ def describe(
     spec, advice = schedule.spec, _advise(db, schedule, record, is_running, version)
     action = advice.action
     is_range = isinstance(record, SkipRange) and record.first_ms < record.last_ms
-    return OutstandingForm(
+    form = OutstandingForm(
         namespace=spec.namespace,
         schedule=None if spec.is_job else spec.name,
         job_id=job_id(spec.name) if spec.is_job else None,
@@ -149,12 +156,14 @@ def describe(
         count=record.count if isinstance(record, SkipRange) else 1,
         state=record.state.value if isinstance(record, Run) else RunState.SKIPPED.value,
         reason=plain_reason(record.reason),
-        may_have_run=advice.may_have_run,
-        note=_sentences(advice.note, action.caution if action else None),  # all that older clients show
+        may_have_run=advice.doubt.may_have_run,
+        reasons=advice.doubt.reasons,
+        guidance=advice.note,
         run_command=action.unmarked_command if action else None,
         resolve_command=resolve_command(db, record),
         action=action or UNSET,
     )
+    return form.with_note(advice.doubt.caution)
 
 
 def resolve_command(db: sqlite3.Connection, record: Run | SkipRange) -> str | None:
@@ -172,15 +181,12 @@ def _advise(
 ) -> _Advice:
     if isinstance(record, SkipRange):
         advice = _advise_backfill(db, schedule, record, is_running, version)
-        if advice.may_have_run:
-            return advice
-        # The doubt matters without a command too, for the person who resolves the work or does it by hand.
+        # The whole range's doubt matters without a command too, for the person who resolves it or does it by hand.
         doubt = doubt_of_occurrences(db, schedule, record.first_ms, record.last_ms)
-        is_unsaid = doubt.may_have_run and advice.action is None
-        return _Advice(_sentences(advice.note, doubt.caution if is_unsaid else None), advice.action, doubt.may_have_run)
+        return advice._replace(doubt=_combine(advice.doubt, doubt)) if doubt.may_have_run else advice
     if record.state in {RunState.UNKNOWN, RunState.CANCELLING}:
-        note = "It may have run, and may still be running. Attest it first: `fencepost unknown` prints the command."
-        return _Advice(note, may_have_run=True)
+        doubt = _combine(_doubt_for("unconfirmed"), doubt_besides_attempts(db, record))
+        return _Advice("Attest it first: `fencepost unknown` prints the command.", None, doubt)
     if record.state not in TERMINAL:
         return _Advice(f"Its {'redelivery' if record.is_delivery else 'rerun'} or backfill has not finished.")
     if record.is_delivery:
@@ -196,26 +202,26 @@ def _advise_rerun(db: sqlite3.Connection, run: Run, is_running: IsStillRunning, 
         rerun = replace(rerun, sign_of_life="a worker lists it as running")
     refusal = check_rerun(commit, rerun)
     if refusal is not None and refusal.reason in _REFUSED_RERUNS:
-        return _Advice(f"{_REFUSED_RERUNS[refusal.reason]} {_OVERRIDES}", may_have_run=True)
+        doubt = _combine(_doubt_for(_REFUSED_RERUNS[refusal.reason]), doubt_besides_attempts(db, run))
+        return _Advice(_OVERRIDES, None, doubt)
     if refusal is not None or is_listed is None:
         # Only a deletion remains as a refusal of an outstanding run. Workers poll only the owner, which may refuse too.
         obstacle = _ASK_OWNER.format(run.run_id) if refusal is None else _DELETED
-        caution, may_have_run = doubt_of_run(db, run)
-        return _Advice(_sentences(caution, obstacle), None, may_have_run)
-    action, may_have_run, choice = rerun_action(db, run, version)
+        return _Advice(obstacle, None, doubt_of_run(db, run))
+    action, doubt, choice = rerun_action(db, run, version)
     if choice is not None:
-        return _Advice(choice, None, may_have_run, needs_choice=True)
-    return _Advice(EDITED if action.current else "", action, may_have_run)
+        return _Advice(choice, None, doubt, needs_choice=True)
+    return _Advice(EDITED if action.current else "", action, doubt)
 
 
 def _advise_redelivery(db: sqlite3.Connection, run: Run, version: int) -> _Advice:
-    caution, may_have_run = doubt_of_run(db, run)
+    doubt = doubt_of_run(db, run)
     endpoint = queries.endpoint(db, run.namespace, run.endpoint or "")
     if endpoint is None or endpoint.off:
         obstacle = f"Its endpoint {run.namespace}/{run.endpoint} is {'disabled' if endpoint else 'deleted'}."
-        return _Advice(_sentences(caution, obstacle), None, may_have_run)
-    action = ActionForm(verb="redeliver", run_id=run.run_id, caution=caution)
-    return _Advice("", offer(Commit.read_only(db, 0, version), action), may_have_run)
+        return _Advice(obstacle, None, doubt)
+    action = ActionForm(verb="redeliver", run_id=run.run_id).with_reasons(doubt.reasons)
+    return _Advice("", offer(Commit.read_only(db, 0, version), action), doubt)
 
 
 def _advise_backfill(
@@ -230,8 +236,8 @@ def _advise_backfill(
     if isinstance(verdict.record, Run):
         return _Advice("The schedule's times have changed since, so those of these occurrences are unknown.")
     if verdict.launch is Launch.POSSIBLE:
-        when = " after the backup from which the cluster was restored" if verdict.reason == RESTORED else ""
-        return _Advice(f"It may have run{when}: check its effects. {_OVERRIDES}", may_have_run=True)
+        code = "after_backup" if verdict.reason == RESTORED else "possibly_launched"
+        return _Advice(_OVERRIDES, None, _doubt_for(code))
     obstacles = {
         _DELETED: schedule.deleted_ms is not None,
         "A clock rewind left it in the future. It can be run or resolved after its time.": skip.last_ms > head.now_ms,
@@ -260,7 +266,8 @@ def _backfill(db: sqlite3.Connection, schedule: Schedule, skip: SkipRange, versi
     elif skip.count > MAX_WAITING:
         note = f"The backfill runs the first {FIRST_BACKFILLED}; one request can run up to {MAX_WAITING:,}."
         last_ms = min(last_ms, _nth_occurrence_ms(schedule, first_ms, FIRST_BACKFILLED))
-    return _Advice(note, offer(Commit.read_only(db, 0, version), backfill_action(db, schedule, first_ms, last_ms)))
+    action = offer(Commit.read_only(db, 0, version), backfill_action(db, schedule, first_ms, last_ms))
+    return _Advice(note, action, Doubt(action.reasons))
 
 
 def _first_backfilled_ms(
@@ -307,16 +314,33 @@ def _advise_upstream(
             f"It waits for {name} to succeed for this time; see `fencepost why {name}`. It then needs a backfill,"
             " because its chain is paused or has changed."
         )
+    doubt = Doubt.of(replace(each, upstream=name) for each in advice.doubt.reasons)
     if advice.needs_choice:
-        return _Advice(
-            f"It waits for {name} to succeed for this time. {name}: {advice.note}", None, advice.may_have_run
-        )
+        return _Advice(f"It waits for {name} to succeed for this time. {name}: {advice.note}", None, doubt)
     if (action := advice.action) is None:
         return _Advice(f"It waits for {name} to succeed for this time; see `fencepost why {name}`.")
     own = doubt_of_occurrences(db, schedule, skip.first_ms, skip.last_ms)
-    action = replace(action, caution=f"{name}: {action.caution}" if action.caution else own.caution)
+    of_command = Doubt.of(replace(each, upstream=name) for each in action.reasons)
+    action = action.with_reasons(_combine(of_command, own).reasons)
     note = f"It waits for {name} to succeed for this time, so the command runs that."
-    return _Advice(_sentences(note, advice.note), action, own.may_have_run or advice.may_have_run)
+    return _Advice(_sentences(note, advice.note), action, _combine(doubt, own))
+
+
+def _doubt_for(code: str) -> Doubt:
+    return Doubt.of([ReasonForm(code)])
+
+
+def _combine(first: Doubt, second: Doubt) -> Doubt:
+    """Add the reasons of `second` that `first` lacks. An upstream's already include most of its dependant's."""
+    known = set(map(_facts_of, first.reasons))
+    added = [each for each in second.reasons if _facts_of(each) not in known]
+    if ReasonForm("after_backup") in known:  # which says the same
+        added = [each for each in added if each.code != "restored"]
+    return Doubt.of([*first.reasons, *added]) if added else first
+
+
+def _facts_of(reason: ReasonForm) -> ReasonForm:
+    return replace(reason, text=None, upstream=None, dependants=())
 
 
 def _is_started_by(db: sqlite3.Connection, dependant: Schedule, upstream: Schedule, at_ms: int) -> bool:

@@ -10,8 +10,7 @@ from collections.abc import Callable, Iterator, Sequence
 from itertools import islice
 from typing import Final
 
-from msgspec import UNSET, UnsetType
-from msgspec.structs import replace
+from msgspec import UnsetType
 
 from fencepost.models.common import ActionForm
 from fencepost.models.outstanding import OutstandingForm
@@ -60,7 +59,7 @@ class OutstandingPage:
         has_own_item = work.schedule_id != record.schedule_id and key_of(work) in self._keys
         if not has_own_item and self._claim(form.run_command, work):
             return form
-        return replace(form, run_command=None, action=UNSET, note=f"{form.note} {_ELSEWHERE}".lstrip())
+        return form.without_command(f"{form.guidance} {_ELSEWHERE}".lstrip())
 
     def _claim(self, command: str | None, work: Run | SkipRange) -> bool:
         """Note that the list has a command, and return whether no earlier item had it."""

@@ -24,7 +24,7 @@ from fencepost.runner.checkpoint.states.resolution import is_done
 from fencepost.runner.checkpoint.states.run import TERMINAL
 from fencepost.runner.checkpoint.tables import coverage, nearby_runs, queries, time_jumps
 from fencepost.runner.checkpoint.tables.deliveries import may_have_been_delivered
-from fencepost.runner.checkpoint.tables.nearby_runs import MAX_NEARBY
+from fencepost.runner.checkpoint.tables.nearby_runs import MAX_NEARBY, MAX_SUMMARIES, RunSummary
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import MAX_TIMESTAMP_MS, format_timestamp
 from fencepost.runner.management.advice import caution
@@ -45,23 +45,28 @@ def doubt_of_run(db: sqlite3.Connection, run: Run) -> Doubt:
     return _decide(db, _evidence_of_run(db, run))
 
 
-def caution_of_other_runs(db: sqlite3.Connection, run: Run) -> str | None:
-    """Return the caution of a rerun without regard to its own attempts."""
-    return _decide(db, replace(_evidence_of_run(db, run), effects=(), may_be_delivered=False)).caution
+def doubt_besides_attempts(db: sqlite3.Connection, run: Run) -> Doubt:
+    """Decide about a rerun without regard to the run's own attempts."""
+    return _decide(db, replace(_evidence_of_run(db, run), effects=(), may_be_delivered=False))
 
 
-def caution_of_own_attempts(commit: Commit, run: Run, attempts: Sequence[Attempt]) -> str | None:
-    """Return the caution that these attempts of a run raise, if it is under `idempotent = false`."""
+def doubt_of_attempts(commit: Commit, run: Run, attempts: Sequence[Attempt]) -> Doubt:
+    """Return the doubt that these attempts of a run raise, if it is under `idempotent = false`."""
     if effective_idempotent(run, commit.cache.schedule_of(run).spec) is not False:
-        return None
-    return caution.decide(Evidence(effects=_cached_effects(commit, run, attempts))).caution
+        return Doubt()
+    return caution.decide(Evidence(effects=_cached_effects(commit, run, attempts)))
 
 
 def _decide(db: sqlite3.Connection, evidence: Evidence) -> Doubt:
-    """Decide, knowing which times of the evidence a rewind has replaced with its own."""
+    return caution.decide(_with_rewinds(db, evidence))
+
+
+def _with_rewinds(db: sqlite3.Connection, evidence: Evidence) -> Evidence:
+    """Add which times of the evidence a rewind has replaced with its own."""
     times_ms = (evidence.restored_ms, evidence.retimed_ms)
     rewinds_ms = [each for each in times_ms if each is not None and time_jumps.has_rewind_to(db, each)]
-    return caution.decide(replace(evidence, rewinds_ms=rewinds_ms))
+    dependants = {name: _with_rewinds(db, each) for name, each in evidence.dependants.items()}
+    return replace(evidence, rewinds_ms=rewinds_ms, dependants=dependants)
 
 
 def _evidence_of_run(db: sqlite3.Connection, run: Run) -> Evidence:
@@ -72,10 +77,10 @@ def _evidence_of_run(db: sqlite3.Connection, run: Run) -> Evidence:
         evidence = _evidence_for_manual_run(db, head, schedule, run)
     else:
         due_ms = (run.scheduled_for_ms, run.scheduled_for_ms)
-        rival = _find_overlap(db, run.schedule_id, due_ms, [due_ms, *_busy_spans(run, attempts)])
-        if rival is None and run.reason in _OVERLAP_REASONS:
-            rival = Rival("overlapping", None)
-        evidence = _evidence_for_period(db, head, schedule, due_ms, rival)
+        overlaps = _find_overlaps(db, run.schedule_id, due_ms, [due_ms, *_busy_spans(run, attempts)])
+        if not overlaps and run.reason in _OVERLAP_REASONS:
+            overlaps = [Rival("overlapping", None)]
+        evidence = _evidence_for_period(db, head, schedule, due_ms, overlaps)
     if coverage.is_from_backup(db, head, run, attempts):  # after a rewind, times do not show that
         evidence = replace(evidence, restored_ms=head.restored_ms)
     return replace(
@@ -90,9 +95,9 @@ def _evidence_of_run(db: sqlite3.Connection, run: Run) -> Evidence:
 def doubt_of_occurrences(db: sqlite3.Connection, schedule: Schedule, first_ms: int, last_ms: int) -> Doubt:
     """Decide about a backfill of the occurrences in an inclusive span that never launched."""
     due_ms = (first_ms, last_ms)
-    rival = _find_blocker(db, schedule, due_ms) or _find_overlap(db, schedule.schedule_id, due_ms, [due_ms])
+    overlaps = _find_blockers(db, schedule, due_ms) + _find_overlaps(db, schedule.schedule_id, due_ms, [due_ms])
     head = queries.head(db)
-    evidence = _evidence_for_period(db, head, schedule, due_ms, rival)
+    evidence = _evidence_for_period(db, head, schedule, due_ms, overlaps)
     return _decide(db, replace(evidence, edits=edits_since(db, schedule, first_ms, head.now_ms)))
 
 
@@ -100,14 +105,14 @@ def backfill_action(
     db: sqlite3.Connection, schedule: Schedule, first_ms: int, last_ms: int, *, include_skipped: bool = True
 ) -> ActionForm:
     """Return the backfill of an inclusive span, with its caution."""
-    return ActionForm(
+    action = ActionForm(
         verb="backfill",
-        caution=doubt_of_occurrences(db, schedule, first_ms, last_ms).caution,
         schedule=schedule.spec.qualified_name,
         first=format_timestamp(first_ms),
         last=format_timestamp(last_ms),
         include_skipped=include_skipped,
     )
+    return action.with_reasons(doubt_of_occurrences(db, schedule, first_ms, last_ms).reasons)
 
 
 def is_in_doubt(commit: Commit, run: Run) -> bool:
@@ -120,9 +125,7 @@ def is_in_doubt(commit: Commit, run: Run) -> bool:
 
 def needs_single_rerun(commit: Commit, run: Run) -> bool:
     """Return whether a bulk rerun passes over a run, because it is not idempotent and may have had an effect."""
-    if effective_idempotent(run, commit.cache.schedule_of(run).spec) is not False:
-        return False
-    return bool(_cached_effects(commit, run, commit.cache.attempts(run.run_id)))
+    return bool(doubt_of_attempts(commit, run, commit.cache.attempts(run.run_id)).reasons)
 
 
 def _is_idempotent(run: Run, schedule: Schedule) -> bool:
@@ -149,7 +152,7 @@ def _effects(
 
 
 def _evidence_for_period(
-    db: sqlite3.Connection, head: Head, schedule: Schedule, due_ms: Span, overlap: Rival | None
+    db: sqlite3.Connection, head: Head, schedule: Schedule, due_ms: Span, overlaps: list[Rival]
 ) -> Evidence:
     since_ms = _period_start_ms(db, schedule, due_ms[0])
     evidence = _evidence_of_schedule(db, head, schedule, since_ms, due_ms[0])
@@ -158,7 +161,7 @@ def _evidence_for_period(
     started, has_more = _find_started_dependants(db, schedule, due_ms)
     return replace(
         evidence,
-        rival=_find_manual_run(db, schedule.schedule_id, since_ms) or overlap,
+        rivals=_find_manual_runs(db, schedule.schedule_id, since_ms) + overlaps,
         removed_ms=removal_ms(db, schedule, *due_ms),
         dependants={
             each.spec.qualified_name: _evidence_of_dependant(db, head, each, since_ms, due_ms) for each in started
@@ -174,7 +177,7 @@ def _evidence_of_dependant(
     schedule_id = dependant.schedule_id
     return replace(
         _evidence_of_schedule(db, head, dependant, since_ms, due_ms[0]),
-        rival=_find_manual_run(db, schedule_id, since_ms) or _find_overlap(db, schedule_id, due_ms, [due_ms]),
+        rivals=_find_manual_runs(db, schedule_id, since_ms) + _find_overlaps(db, schedule_id, due_ms, [due_ms]),
         removed_ms=removal_ms(db, dependant, *due_ms),
         edits=edits_since(db, dependant, due_ms[0], head.now_ms),
     )
@@ -205,19 +208,19 @@ def _evidence_for_manual_run(db: sqlite3.Connection, head: Head, schedule: Sched
     since_ms = run.created_ms if previous_ms is None else previous_ms
     scheduled = nearby_runs.scheduled_from(db, run.schedule_id, since_ms)
     instant_ms = (run.created_ms, run.created_ms)
-    rival = (
-        _find_manual_run(db, run.schedule_id, since_ms, besides=run.run_id)
-        or _first_rival(db, "scheduled", scheduled)
-        or _find_overlap(db, run.schedule_id, instant_ms, [instant_ms])
-    )
+    rivals = [
+        *_find_manual_runs(db, run.schedule_id, since_ms, besides=run.run_id),
+        *_rivals_among(db, "scheduled", scheduled),
+        *_find_overlaps(db, run.schedule_id, instant_ms, [instant_ms]),
+    ]
     evidence = _evidence_of_schedule(db, head, schedule, since_ms, run.created_ms)
     # `keep` prunes scheduled runs sooner than retention prunes manual ones.
     has_lost_runs = _if_since(schedule.pruned_before_ms, run.created_ms) is not None
     # Another run that has done nothing yet can have advice of its own, and a person may follow both.
     # Of two manual runs, the earlier one finds the later, and one caution is enough.
-    has_later_run = any(each != run.run_id for each in nearby_runs.manual(db, run.schedule_id, run.created_ms))
+    has_later_run = any(each.run_id != run.run_id for each in nearby_runs.manual(db, run.schedule_id, run.created_ms))
     may_stand_in = has_later_run or not isinstance(schedule.spec.trigger, Manual)
-    return replace(evidence, rival=rival, is_pruned=has_lost_runs, may_stand_in=may_stand_in)
+    return replace(evidence, rivals=rivals, is_pruned=has_lost_runs, may_stand_in=may_stand_in)
 
 
 def _evidence_of_schedule(
@@ -247,44 +250,50 @@ def _period_start_ms(db: sqlite3.Connection, schedule: Schedule, at_ms: int) -> 
     return max((each for each in starts_ms if each is not None and each < at_ms), default=at_ms)
 
 
-def _find_manual_run(db: sqlite3.Connection, schedule_id: str, since_ms: int, besides: str = "") -> Rival | None:
-    run_ids = nearby_runs.manual(db, schedule_id, since_ms)
-    rival = _first_rival(db, "manual", [each for each in run_ids if each != besides])
-    return Rival("manual", None) if rival is None and len(run_ids) == MAX_NEARBY else rival
+def _find_manual_runs(db: sqlite3.Connection, schedule_id: str, since_ms: int, besides: str = "") -> list[Rival]:
+    rivals = _rivals_among(db, "manual", nearby_runs.manual(db, schedule_id, since_ms))
+    return [each for each in rivals if each.run is None or each.run.run_id != besides]
 
 
-def _first_rival(db: sqlite3.Connection, kind: caution.RivalKind, run_ids: Sequence[str]) -> Rival | None:
-    """Return the first of these runs that may have done any work, or still can."""
-    for run in _runs(db, run_ids):
-        if _may_do_work(db, run):
-            return Rival(kind, run)
-    return Rival(kind, None) if len(run_ids) == MAX_NEARBY else None
+def _rivals_among(db: sqlite3.Connection, kind: caution.RivalKind, runs: Sequence[RunSummary]) -> list[Rival]:
+    """Return the runs that may have done any work, or still can. Attempts are costly, so only the first are ruled out."""
+    rivals = [Rival(kind, run) for n, run in enumerate(runs, 1) if n >= MAX_NEARBY or _may_do_work(db, run)]
+    return [*rivals, Rival(kind, None)] if len(runs) == MAX_SUMMARIES else rivals
 
 
-def _may_do_work(db: sqlite3.Connection, run: Run) -> bool:
-    if run.state not in TERMINAL or is_done(run):
+def _may_do_work(db: sqlite3.Connection, summary: RunSummary) -> bool:
+    if summary.state not in TERMINAL or summary.is_success:
         return True
-    return bool(_stored_effects(db, run))
+    run = queries.run(db, summary.run_id)
+    return run is None or bool(_stored_effects(db, run))
 
 
-def _find_blocker(db: sqlite3.Connection, schedule: Schedule, due_ms: Span) -> Rival | None:
-    """Return the run in whose favor the overlap policy skipped some of these occurrences."""
+def _find_blockers(db: sqlite3.Connection, schedule: Schedule, due_ms: Span) -> list[Rival]:
+    """Return the runs in whose favor the overlap policy skipped some of these occurrences."""
     skips = coverage.skips_within(db, schedule.schedule_id, *due_ms, MAX_NEARBY)
+    rivals = [Rival("overlapping", None)] if len(skips) == MAX_NEARBY else []
     for skip in (each for each in skips if each.reason in _OVERLAP_REASONS):
         blocker = None if skip.blocked_by is None else queries.run(db, skip.blocked_by)
-        if blocker is None or _may_do_work(db, blocker):
-            return Rival("overlapping", blocker)
-    return Rival("overlapping", None) if len(skips) == MAX_NEARBY else None
+        summary = None if blocker is None else _summarize(blocker)
+        if summary is None or _may_do_work(db, summary):
+            rivals.append(Rival("overlapping", summary))
+    return rivals
 
 
-def _find_overlap(db: sqlite3.Connection, schedule_id: str, due_ms: Span, spans: Sequence[Span]) -> Rival | None:
-    """Return a neighbouring occurrence's run that was executing during one of these spans."""
+def _find_overlaps(db: sqlite3.Connection, schedule_id: str, due_ms: Span, spans: Sequence[Span]) -> list[Rival]:
+    """Return the runs of neighbouring occurrences that were executing during one of these spans."""
     open_ms = (min(first_ms for first_ms, _ in spans), max(last_ms for _, last_ms in spans))
+    rivals = []
     for run in _runs(db, nearby_runs.around(db, schedule_id, due_ms, open_ms)):
         for start_ms, end_ms in map(_attempt_span, _stored_effects(db, run)):
             if any(start_ms < last_ms and first_ms < end_ms for first_ms, last_ms in spans):
-                return Rival("overlapping", run)
-    return None
+                rivals.append(Rival("overlapping", _summarize(run)))
+                break
+    return rivals
+
+
+def _summarize(run: Run) -> RunSummary:
+    return RunSummary(run.run_id, run.state, run.ended_ms, is_done(run))
 
 
 def _busy_spans(run: Run, attempts: Sequence[Attempt]) -> list[Span]:

@@ -6,7 +6,8 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from fencepost.models.common import ActionForm
-from fencepost.models.outstanding import EDITED_SINCE
+from fencepost.models.reason_codes import EDITED_SINCE
+from fencepost.models.reasons import ReasonForm
 from fencepost.runner.checkpoint.apply.follow_edit import current_target, has_earlier_definition
 from fencepost.runner.checkpoint.apply.reopen import check_rerun
 from fencepost.runner.checkpoint.ops import VERSION
@@ -14,6 +15,7 @@ from fencepost.runner.checkpoint.ops.management_ops import Rerun
 from fencepost.runner.checkpoint.records import Run, Schedule
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.transaction import Commit
+from fencepost.runner.management.advice.caution import Doubt
 from fencepost.runner.management.advice.edit_history import edited_keys
 from fencepost.runner.management.advice.offers import offer
 from fencepost.runner.management.advice.ports import UNSENT
@@ -27,38 +29,38 @@ class RerunAdvice(NamedTuple):
     """A rerun without any override.
 
     Attributes:
-        may_have_run: see `advice.caution.Doubt`.
+        doubt: the reasons that hold for either definition.
         choice: a note with the command for each definition, if an edit changed the work. No script may then be given
             `action`. That runs the old definition, and its caution has the command for the new one.
     """
 
     action: ActionForm
-    may_have_run: bool
+    doubt: Doubt
     choice: str | None = None
 
 
 def rerun_action(db: sqlite3.Connection, run: Run, version: int) -> RerunAdvice:
     """Return the rerun of a run. After an edit of limits alone it has `--current`, because they may be why it failed."""
-    commit, (caution, may_have_run) = Commit.read_only(db, 0, VERSION), doubt_of_run(db, run)
+    commit, doubt = Commit.read_only(db, 0, VERSION), doubt_of_run(db, run)
     cluster = Commit.read_only(db, 0, version)
-    action = offer(cluster, ActionForm(verb="rerun", run_id=run.run_id, caution=caution))
+    action = offer(cluster, ActionForm(verb="rerun", run_id=run.run_id).with_reasons(doubt.reasons))
     if not has_earlier_definition(commit, run):
-        return RerunAdvice(action, may_have_run)
+        return RerunAdvice(action, doubt)
     with_current = offer(cluster, replace(action, current=True))
-    keys = _edited_keys(db, run, commit.cache.schedule_of(run))
+    keys = tuple(_edited_keys(db, run, commit.cache.schedule_of(run)))
     if not keys:
-        return RerunAdvice(with_current, may_have_run)
-    edit = f"{EDITED_SINCE} ({', '.join(keys)})"
+        return RerunAdvice(with_current, doubt)
+    choice = f"To run the old definition: `{action.command}`."
     refusal = check_rerun(commit, Rerun(UNSENT, run.run_id, succeeded=False, despite=None, current=True))
     if refusal is not None and refusal.reason == "incompatible_definition":
-        edit += ", but this run can only repeat the old definition."
+        edit, alternative = ReasonForm("incompatible_definition", keys=keys), None
     else:
-        edit += f"; check which definition is right for this work. To run the new one: `{with_current.command}`."
-    action = replace(action, caution=f"{caution or ''} {edit}".lstrip())
-    choice = f"{action.advise('To run the old definition')}."
+        edit, alternative = ReasonForm("two_definitions", keys=keys), with_current.command
+        choice = f"To run the new one: `{alternative}`. {choice}"
+    doubt = Doubt.of([*doubt.reasons, edit])
     # Clients introduce an action with "if it was not done", which does not say which definition it runs.
-    labelled = replace(action, caution=f"{action.caution} The next command runs the old one.")
-    return RerunAdvice(labelled, may_have_run, choice)
+    labelled = Doubt.of([*doubt.reasons, ReasonForm("old_definition", command=alternative)])
+    return RerunAdvice(action.with_reasons(labelled.reasons), doubt, choice)
 
 
 def _edited_keys(db: sqlite3.Connection, run: Run, schedule: Schedule) -> list[str]:

@@ -15,8 +15,8 @@ from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.management.advice.ports import DiagnoseTarget
 from fencepost.runner.management.advice.repeat_evidence import (
-    caution_of_other_runs,
-    caution_of_own_attempts,
+    doubt_besides_attempts,
+    doubt_of_attempts,
     is_in_doubt,
 )
 from fencepost.runner.management.advice.rerun_dependants import dependants_of_rerun
@@ -62,8 +62,8 @@ def unmarked_rerun_warnings(commit: Commit, run_id: str, *, is_retry: bool) -> l
     if (run := commit.cache.run(run_id)) is None:
         return []
     attempts = [each for each in commit.cache.attempts(run_id) if not is_retry or each.n <= run.reopened_after]
-    cautions = (caution_of_other_runs(commit.cache.db, run), caution_of_own_attempts(commit, run, attempts))
-    clauses = [ActionForm(verb="rerun", caution=each).caution_clause for each in cautions if each is not None]
+    doubts = (doubt_besides_attempts(commit.cache.db, run), doubt_of_attempts(commit, run, attempts))
+    clauses = [ActionForm(verb="rerun", caution=each.caution).caution_clause for each in doubts if each.caution]
     withdraw = f"to withdraw the rerun before it starts, run `fencepost cancel {run_id} --pending`"
     return [f"{clause}; {withdraw}" for clause in clauses]
 

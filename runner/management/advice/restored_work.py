@@ -2,6 +2,7 @@
 
 import math
 import sqlite3
+from collections.abc import Iterator
 from itertools import islice
 from typing import Final
 
@@ -9,32 +10,33 @@ from msgspec.structs import replace
 
 from fencepost.cluster.http.auth import Principal
 from fencepost.models.bulk import MatchesForm, MatchForm
-from fencepost.models.marks import Mark, with_mark
+from fencepost.models.common import BulkAction
+from fencepost.models.marks import Mark
+from fencepost.models.reasons import ReasonForm
 from fencepost.models.restored import NEEDS_DECISION, RestoredDetails, RestoredForm, UndecidedRun
-from fencepost.models.wording import format_duration
 from fencepost.runner.calendar.timestamps import parse_utc_ms
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.tables import queries, restored
 from fencepost.runner.checkpoint.tables.transaction import Commit
+from fencepost.runner.management.advice.caution import Doubt
 from fencepost.runner.workers.fleet import Fleet
 
 MAX_UNDECIDED: Final = 100
-_RECHECK: Final = "If a task now declares idempotent=False on every worker, its reruns are withdrawn before they start."
-_NO_RECHECK: Final = "Before cluster version 9, the rerun also repeats work whose task now declares idempotent=False."
 
 
 def summarize(db: sqlite3.Connection, principal: Principal, now_ms: int, version: int) -> RestoredForm:
     attested = list(restored.attested(db, principal.namespaces))
     rerunnable = [run.run_id for run in attested if run.is_rerunnable]
     mark = _current_mark(db, version)
-    caution = _caution(restored.backup_time(db, rerunnable), now_ms)
-    recheck = _RECHECK if Feature.RESTORED_RECHECKS.is_in(version) else _NO_RECHECK
+    doubt = Doubt.of(_reasons(restored.backup_time(db, rerunnable), now_ms, version))
+    rerun = BulkAction(verb="rerun", filters=("--restored",)).offered(mark)
     return RestoredForm(
         unattested=restored.count_unattested(db, principal.namespaces),
         rerunnable=len(rerunnable),
         undecided=len(attested) - len(rerunnable),
-        caution=f"{caution} {recheck}",
-        command=with_mark("fencepost rerun --restored", mark) if rerunnable else None,
+        caution=doubt.caution or "",
+        reasons=doubt.reasons,
+        command=rerun.command if rerunnable else None,
     )
 
 
@@ -73,14 +75,8 @@ def _current_mark(db: sqlite3.Connection, version: int) -> str | None:
     return str(Mark(head.generation, head.revision)) if Feature.MARKS.is_in(version) else None
 
 
-def _caution(backup_at: str | None, now_ms: int) -> str:
+def _reasons(backup_at: str | None, now_ms: int, version: int) -> Iterator[ReasonForm]:
     backup_ms = None if backup_at is None else parse_utc_ms(backup_at)
-    if backup_ms is None:
-        age = "The backup's age is not recorded; the restore printed its time."
-    else:
-        age_s = max(0, now_ms - backup_ms) // 1_000
-        age = f"The backup of {backup_at} is {format_duration(age_s)} old."
-    return (
-        f"{age} This work may have run or been cancelled since, and a provider may have forgotten its idempotency keys."
-        " Resolve the runs that were cancelled, and check that a repeat of the others is still wanted and harmless."
-    )
+    age_s = None if backup_ms is None else max(0, now_ms - backup_ms) // 1_000
+    yield ReasonForm("from_backup", at=backup_at, duration_s=age_s)
+    yield ReasonForm("declaration_checked" if Feature.RESTORED_RECHECKS.is_in(version) else "declaration_unchecked")

@@ -6,8 +6,6 @@ from dataclasses import dataclass, replace
 from functools import partial
 from typing import Final
 
-from msgspec import structs
-
 from fencepost.cluster.http.auth import Principal
 from fencepost.models.common import ActionForm, Launch
 from fencepost.models.schedules import BlockedForm, ExplainedForm, PlannedForm, WhyForm
@@ -227,7 +225,7 @@ def _explain_all(
 def _with_caution(db: sqlite3.Connection, chain: Chain, backfill: ActionForm) -> ActionForm:
     schedule = next(each for each in chain if each.spec.qualified_name == backfill.schedule)
     first_ms, last_ms = (parse_timestamp(each or "", "at") for each in (backfill.first, backfill.last))
-    return structs.replace(backfill, caution=doubt_of_occurrences(db, schedule, first_ms, last_ms).caution)
+    return backfill.with_reasons(doubt_of_occurrences(db, schedule, first_ms, last_ms).reasons)
 
 
 def _deciding_schedule(

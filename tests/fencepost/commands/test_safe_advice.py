@@ -226,7 +226,11 @@ async def test_a_trigger_that_makes_up_for_the_day(settings, is_missed):
     assert "outstanding work (1 in all), which a manual run does not settle" in (await bank.trigger()).out
     found = await advice(site)
     own = "" if is_missed or settings else " It ran and failed; it may have had effects before that."
-    assert found.caution == f"A manual run succeeded at 2026-01-01T07:00:00Z; it may have done this work.{own}"
+    ((manual,),) = site.db.execute("SELECT run_id FROM runs WHERE trigger_id IS NOT NULL")
+    assert (
+        found.caution
+        == f"A manual run succeeded at 2026-01-01T07:00:00Z (run {manual}); it may have done this work.{own}"
+    )
     assert found.may_have_run
     if is_missed:
         assert "a manual run succeeded" in (await site.cli("why demo/payout")).out
@@ -347,7 +351,7 @@ async def test_a_manual_run_of_a_dependant_is_a_reason_not_to_run_its_upstream()
     site.skip(six(0), six(0), name="load")
     await bank.trigger()
     found = await advice(site)
-    assert (found.caution.startswith("Its success starts demo/payout, whose manual"), found.may_have_run) == (
+    assert (found.caution.startswith("Its success starts demo/payout, where a manual"), found.may_have_run) == (
         True,
         True,
     )

@@ -152,7 +152,9 @@ async def test_the_command_of_an_upstream_has_a_caution_after_an_edit_of_its_dep
     site.skip(1, 1, name="load")
     await site.apply(paying("batch-2", after="load", required=False))
     (item,) = await site.items()
-    assert item["action"]["caution"].startswith("Its dependant demo/payout has been edited since (command.argv)")
+    assert item["action"]["caution"].startswith(
+        "Its success starts demo/payout, where the schedule has been edited since (command.argv)"
+    )
 
 
 @pytest.mark.parametrize("count", [0, 2])

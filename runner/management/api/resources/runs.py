@@ -319,7 +319,8 @@ def show_run(
         form = replace(form, queued=queued_behind(commit, run) or UNSET)
     form = replace(form, pool_queue=next(iter(pool_queues(db, principal, attempts).values()), UNSET))
     if run.state in TERMINAL and run.state is not RunState.SUCCEEDED:
-        form = replace(form, caution=doubt_of_run(db, run).caution or UNSET)
+        doubt = doubt_of_run(db, run)
+        form = replace(form, caution=doubt.caution or UNSET, reasons=doubt.reasons or UNSET)
     if run.state in TERMINAL and commit.has(Feature.MARKS):
         form = replace(form, mark=str(mark_of_run(commit, run)))
     if run.state in TERMINAL and (dependants := dependants_of_rerun(commit, run)):
