@@ -1629,7 +1629,8 @@ paths:
       - name: force
         in: query
         required: false
-        description: Run a past `at` even if another schedule ran the same target at that time.
+        description: Add a copy of a schedule that the body omits, and run a past `at` even if another schedule
+          ran the same target at that time.
         schema:
           type: boolean
           default: false
@@ -5000,7 +5001,8 @@ components:
           items:
             $ref: '#/components/schemas/Caution'
         notes:
-          description: the required work that the pruning stops, in sentences. `strict` ignores them.
+          description: likely mistakes in the definitions, and the required work that the pruning stops, in sentences.
+            `strict` ignores them.
           type: array
           items:
             type: string
@@ -5865,8 +5867,8 @@ components:
       properties:
         kind:
           description: '`inferred_rename`, `repeated_period`, `skipped_period`, `lost_restraint`, `moved_work`,
-            `possible_copy`, `other_namespace`, `overwritten`, `concurrent_retiming`, `redefined`, `frozen_upstream`
-            or `repeated_time`. Later releases may add kinds.'
+            `possible_copy`, `other_namespace`, `overwritten`, `concurrent_retiming`, `redefined`, `frozen_upstream`,
+            `repeated_time` or `omitted_copy`. Later releases may add kinds.'
           type: string
         schedule:
           type: string
@@ -8635,7 +8637,8 @@ components:
           items:
             $ref: '#/components/schemas/Caution'
         notes:
-          description: the required work that the pruning would stop, in sentences.
+          description: likely mistakes in the definitions, and the required work that the pruning would stop, in
+            sentences.
           type: array
           items:
             type: string

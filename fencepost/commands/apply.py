@@ -2,7 +2,6 @@
 
 from argparse import ArgumentTypeError, Namespace
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import suppress
 from dataclasses import replace
 from difflib import ndiff
 from pathlib import Path
@@ -27,13 +26,13 @@ from fencepost.models.calls import Change
 from fencepost.models.common import NAME_FORM
 from fencepost.models.definitions import Applied, ApplyBody, EndpointBody, PreviewForm, ScheduleBody
 from fencepost.models.version_hold import HOLD_VARIABLE
+from fencepost.process.source_notes import source_notes
 from fencepost.runner.ids import NAME
 from fencepost.runner.management.definitions.schedule import spec_of
 from fencepost.runner.management.definitions.triggers import Calendars
 from fencepost.runner.management.forms.schedules import body_of
 from fencepost.schedules.file_text import file_text
 from fencepost.schedules.importing.files import STDIN
-from fencepost.schedules.timing_notes import timing_notes
 
 _SIGNS: Final = {"-": Bad, "+": Good}
 
@@ -58,7 +57,7 @@ def register(commands: Commands) -> None:
     description = "change nothing if the apply would infer a rename, or might repeat or drop work"
     apply.add_argument("--strict", action="store_true", help=description)
     apply.add_argument("--yes", action="store_true", help="prune without asking for confirmation")
-    description = "run a past `at` even if another schedule already ran the same target at that time"
+    description = "allow a copy of an omitted schedule, or a past `at` at which another schedule ran the same target"
     apply.add_argument("--force", action="store_true", help=description)
 
 
@@ -76,11 +75,7 @@ def _apply(arguments: Namespace, shell: Shell) -> Exit:
         raise InputError("--tasks is available only in a shell: it would import the application into this process")
     if arguments.namespace and not arguments.prune:
         raise InputError("--namespace selects what --prune deletes; add --prune, or remove it")
-    allow_empty = bool(arguments.namespace)
-    loaded = shell.body or msgspec.json.encode(load_sources(arguments.file, arguments.tasks, allow_empty=allow_empty))
-    body, key = msgspec.Raw(loaded), shell.key(arguments)
-    if b'"expect' in loaded or b'"all"' in loaded:  # most sets need not be decoded
-        _print_timing_notes(body, shell)
+    body, key = msgspec.Raw(shell.body or _load_and_note(arguments, shell)), shell.key(arguments)
     try:
         # Voters reject the options that they lack, so each refusal reveals an older release.
         for send in (_send_with_strict, _send_before_strict):
@@ -102,10 +97,12 @@ def _note_older_voters(error: Failure | Uncertain, shell: Shell) -> None:
         shell.warn("if the voters are not all upgraded to 0.6, omit --strict")
 
 
-def _print_timing_notes(body: msgspec.Raw, shell: Shell) -> None:
-    with suppress(InputError):  # the cluster accepts more spellings, and reports what is invalid
-        for note in timing_notes(_decode_definitions(body), shell.now_ms()):
-            shell.warn(f"note: {note}")
+def _load_and_note(arguments: Namespace, shell: Shell) -> bytes:
+    """Return the definitions as JSON, after printing the notes that the cluster cannot give."""
+    body = load_sources(arguments.file, arguments.tasks, allow_empty=bool(arguments.namespace))
+    for note in source_notes(body, has_modules=bool(arguments.tasks)):
+        shell.warn(f"note: {note}")
+    return msgspec.json.encode(body)
 
 
 def _source_options(arguments: Namespace) -> dict[str, str | int | None]:
@@ -148,8 +145,9 @@ def _send(
     if arguments.prune and not arguments.yes:
         previewed = shell.client.read(preview, key).value
         deletes = previewed.deletes or []
-        for note in previewed.notes or ():
-            shell.warn(f"note: {note}")
+        if deletes:  # otherwise nothing is asked, and the result has the same notes
+            for note in previewed.notes or ():
+                shell.warn(f"note: {note}")
         _confirm_prune(deletes, shell)
         change = change.with_query(max_deletions=len(deletes))
     _submit(change, key, arguments.because, shell)

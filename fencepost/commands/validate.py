@@ -12,21 +12,17 @@ from fencepost.cli.parser import Commands, Parser, add_command
 from fencepost.cli.stdio import warn, write_stdout
 from fencepost.errors import Exit, InputError
 from fencepost.models.definitions import ApplyBody
-from fencepost.schedules.argument_notes import misplaced_setting_notes
-from fencepost.schedules.cron_notes import day_field_notes
-from fencepost.schedules.idempotent_notes import listed_failure_notes, undeclared_notes
+from fencepost.process.source_notes import source_notes
 from fencepost.schedules.json_schema import schedule_file_schema
 from fencepost.schedules.schedule_set import load_schedule_files
-from fencepost.schedules.timing_notes import timing_notes
-from fencepost.schedules.validation import Report, validate
+from fencepost.schedules.validation import Report, definition_notes, validate
 from fencepost.worker.task import registered
-from fencepost.worker.task_warnings import undeclared_tasks
 
 
 def register(commands: Commands) -> None:
     description = (
-        "Check schedule files and Python declarations without a cluster. Prints the next occurrence of each schedule. "
-        "Exits with 0 if they are valid and 2 otherwise."
+        "Check schedule files and Python declarations without a cluster. Prints the next occurrence of each schedule, "
+        "and how often it runs. Exits with 0 if they are valid and 2 otherwise."
     )
     validate = add_command(commands, "validate", description)
     files = "schedule file, or - for standard input; several files are checked as one set"
@@ -69,26 +65,15 @@ def validate_files(arguments: Namespace) -> Exit:
         )
     now_ms = time.time_ns() // 1_000_000
     report = validate(body, now_ms)
-    parameters: dict[str, set[str]] = {}
-    invalid_settings: list[str] = []
     if arguments.tasks:
-        from fencepost.process.code_checks import code_warnings, parameter_names
+        from fencepost.process.code_checks import code_warnings
         from fencepost.process.definitions import compare_second_import
-        from fencepost.process.task_settings import invalid_setting_notes
 
-        invalid_settings = invalid_setting_notes(registered())
-        parameters = parameter_names()
         report.warnings.extend([*code_warnings(body), *compare_second_import(arguments.tasks)])
     write_stdout(format_report(report, json=arguments.json))
     for warning in report.warnings:
         warn(f"warning: {warning}")
-    for note in (
-        *invalid_settings,
-        *undeclared_notes(body, undeclared_tasks(registered())),
-        *listed_failure_notes(body),
-    ):
-        warn(f"note: {note}")
-    for note in (*day_field_notes(body), *timing_notes(body, now_ms), *misplaced_setting_notes(body, parameters)):
+    for note in (*source_notes(body, has_modules=bool(arguments.tasks)), *definition_notes(body, now_ms)):
         warn(f"note: {note}")
     return Exit.DONE
 
@@ -102,7 +87,12 @@ def format_report(report: Report, *, json: bool) -> str:
     if json:
         return as_json(msgspec.to_builtins(report))
     rows = [
-        (row.schedule, f"after {row.after}" if row.after else "manual" if row.manual else row.at, row.local)
+        (
+            row.schedule,
+            f"after {row.after}" if row.after else "manual" if row.manual else row.at,
+            row.local,
+            row.frequency or None,
+        )
         for row in report.schedules
     ]
-    return plain([Table(("SCHEDULE", "NEXT", "LOCAL"), rows, empty="valid; no schedules")])
+    return plain([Table(("SCHEDULE", "NEXT", "LOCAL", "FREQUENCY"), rows, empty="valid; no schedules")])

@@ -281,8 +281,8 @@ class Caution(Struct, frozen=True, omit_defaults=True):
 
     Attributes:
         kind: `inferred_rename`, `repeated_period`, `skipped_period`, `lost_restraint`, `moved_work`, `possible_copy`,
-            `other_namespace`, `overwritten`, `concurrent_retiming`, `redefined`, `frozen_upstream` or `repeated_time`.
-            Later releases may add kinds.
+            `other_namespace`, `overwritten`, `concurrent_retiming`, `redefined`, `frozen_upstream`, `repeated_time` or
+            `omitted_copy`. Later releases may add kinds.
         other: the schedule that this one replaces or may copy; for `repeated_period`, the one that it runs after;
             for `redefined`, the one whose unfinished run it stops waiting for; for `frozen_upstream`, the one whose due
             occurrences it leaves out.
@@ -322,7 +322,7 @@ class PreviewForm(Struct, frozen=True, kw_only=True):
         renames: the old name of each schedule that would be renamed, by its new one; it is also changed or revived.
         deletes: schedules and rules that would be pruned.
         warnings: the `cautions` as sentences, and other problems, such as targets that no worker can run.
-        notes: the required work that the pruning would stop, in sentences.
+        notes: likely mistakes in the definitions, and the required work that the pruning would stop, in sentences.
     """
 
     dry_run: Literal[True] = True
@@ -383,7 +383,8 @@ class Applied(Decided):
     Attributes:
         warnings: the `cautions` as sentences, and other problems, such as targets that no worker can run.
         deleted: what was pruned.
-        notes: the required work that the pruning stops, in sentences. `strict` ignores them.
+        notes: likely mistakes in the definitions, and the required work that the pruning stops, in sentences.
+            `strict` ignores them.
     """
 
     pools: list[str]

@@ -15,13 +15,11 @@ from fencepost.models.definitions import ApplyBody
 from fencepost.process.code_checks import checked_tasks, unstable_declarations
 from fencepost.process.loading_process import Loaded, ask_new_process
 from fencepost.process.source_files import imported_folders
+from fencepost.process.source_notes import source_notes
 from fencepost.process.task_modules import discover_tasks
-from fencepost.process.task_settings import invalid_setting_notes
 from fencepost.schedules.schedule_set import load_schedule_files
 from fencepost.worker.engine.signature import Signature
 from fencepost.worker.errors import Unfit
-from fencepost.worker.task import registered
-from fencepost.worker.task_warnings import undeclared_tasks
 
 
 def load_definitions(files: Sequence[Path], modules: Sequence[str], *, allow_empty: bool = False) -> ApplyBody:
@@ -76,8 +74,7 @@ def _main() -> None:
             else:
                 loaded.body = load_definitions([*map(Path, files)], modules, allow_empty=allow_empty)
                 loaded.declared = len(declared_entries())
-                loaded.undeclared_tasks = undeclared_tasks(registered())
-                loaded.invalid_settings = invalid_setting_notes(registered())
+                loaded.notes = source_notes(loaded.body, has_modules=True)
         except InputError as error:
             loaded.errors = [*error.lines]
         loaded.folders = imported_folders()

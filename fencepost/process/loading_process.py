@@ -22,16 +22,14 @@ class Loaded(msgspec.Struct):
     Attributes:
         folders: the folders of the application's modules.
         declared: the number of schedules from code, which precede those of the files.
-        undeclared_tasks: the tasks that should declare `idempotent`.
-        invalid_settings: the notes on tasks whose defaults a voter would refuse.
+        notes: the result of `source_notes`.
     """
 
     body: ApplyBody = ApplyBody()
     errors: list[str] = []
     folders: list[str] = []
     declared: int = 0
-    undeclared_tasks: list[str] = []
-    invalid_settings: list[str] = []
+    notes: list[str] = []
     tables: list[dict[str, Any]] = []
 
 

@@ -32,9 +32,9 @@ from fencepost.models.runs import EventForm, RangeForm, RunForm
 from fencepost.models.schedules import DISABLE_SCHEDULE, ENABLE_SCHEDULE, DisableBody, EnableBody
 from fencepost.models.wording import abbreviate
 from fencepost.process.loading_process import Loaded, load_in_new_process
+from fencepost.process.source_notes import source_notes
 from fencepost.runner.ids import format_timestamp, uuid7
 from fencepost.schedules.calendar_files import referenced_files
-from fencepost.schedules.idempotent_notes import undeclared_notes
 from fencepost.schedules.schedule_file import load_schedules
 
 MAX_LINES: Final = 5
@@ -76,7 +76,8 @@ def _load_watched_file(file: Path | None, modules: Sequence[str], *, allow_empty
     if file is None or modules:
         files = [] if file is None else [file]
         return load_in_new_process(files, modules, allow_empty=allow_empty or not files)
-    return Loaded(load_schedules(file, allow_empty=allow_empty))
+    body = load_schedules(file, allow_empty=allow_empty)
+    return Loaded(body, notes=source_notes(body, has_modules=False))
 
 
 def _watched_versions(file: Path | None) -> _Versions:
@@ -191,13 +192,13 @@ class ScheduleFollower:
             else:
                 allow_empty = is_first_with_modules or not has_names
                 loaded = _load_watched_file(self._file, self._modules, allow_empty=allow_empty)
-            body = loaded.body
+            body, notes = loaded.body, list(loaded.notes)
             if body != ApplyBody(calendars=body.calendars) or has_names:
                 declared = loaded.declared if self._modules else None
-                self._apply(body, api.source_query(declared, has_files=self._file is not None))
+                notes += self._apply(body, api.source_query(declared, has_files=self._file is not None))
             else:
                 self._write(f"{self._label}: no schedules; submitted jobs will run")
-            self._print_new_notes([*loaded.invalid_settings, *undeclared_notes(body, loaded.undeclared_tasks)])
+            self._print_new_notes(notes)
         except (InputError, Unprocessable) as error:
             lines = error.lines if isinstance(error, InputError) else (str(error),)
             self._write("\n".join([*lines, "the schedules are unchanged"]))
@@ -211,13 +212,13 @@ class ScheduleFollower:
     def _print_new_notes(self, notes: list[str]) -> None:
         for note in notes:
             if note not in self._notes:
-                self._write(f"note: {note}")
+                self._write(f"note: {cell(note)}")
         self._notes = notes
 
-    def _apply(self, body: ApplyBody, source: Mapping[str, str | int | None]) -> None:
+    def _apply(self, body: ApplyBody, source: Mapping[str, str | int | None]) -> list[str]:
         """Apply the definitions, disable those removed from the file, enable those added back, and print the changes.
 
-        Records the applied names in the state file.
+        Records the applied names in the state file, and returns the cluster's notes.
         """
         names = {f"{each.namespace}/{each.name}" for each in body.schedules}
         names |= {f"{each.storage_namespace}/{each.name}" for each in body.notify}
@@ -254,6 +255,7 @@ class ScheduleFollower:
         self._write(f"{self._label}: {', '.join(map(cell, summary)) or 'no changes'}")
         for warning in (done and done.warnings) or ():
             self._write(cell(warning))
+        return (done and done.notes) or []
 
     def _send_definitions(
         self, body: ApplyBody, withdrawn: Collection[str], source: Mapping[str, str | int | None]

@@ -1,6 +1,7 @@
 """The checks of `fencepost validate` that follow loading: dependencies, references and next occurrences."""
 
 from collections.abc import Iterator, Sequence
+from datetime import datetime
 from graphlib import CycleError, TopologicalSorter
 
 from msgspec import UNSET, Struct, UnsetType
@@ -10,10 +11,13 @@ from fencepost.models.definitions import ApplyBody
 from fencepost.runner.calendar import BadExpression, check_timing, next_run, timing_of
 from fencepost.runner.calendar.local_clock import format_local_time
 from fencepost.runner.ids import format_timestamp
+from fencepost.runner.management.definitions.notes.schedule import collect_notes
+from fencepost.runner.management.definitions.notify import rule_spec
 from fencepost.runner.management.definitions.policies import InvalidDefinition
 from fencepost.runner.management.definitions.schedule import calendar_warnings, spec_of, target_warning
 from fencepost.runner.management.definitions.triggers import Calendars
 from fencepost.runner.schedule_spec import After, Manual, ScheduleSpec
+from fencepost.schedules.frequency import describe_frequency
 from fencepost.worker.protocol.kinds import endpoint_of
 
 
@@ -23,6 +27,7 @@ class NextOccurrence(Struct, frozen=True):
     Attributes:
         at: in UTC; None if the schedule has no future occurrence, or runs `after` another.
         local: the same time in the schedule's time zone.
+        frequency: how often it runs from then on, such as "5 times a week".
     """
 
     schedule: str
@@ -30,6 +35,7 @@ class NextOccurrence(Struct, frozen=True):
     local: str | None = None
     after: str | None = None
     manual: bool | UnsetType = UNSET
+    frequency: str | UnsetType = UNSET
 
 
 class Report(Struct, frozen=True):
@@ -61,6 +67,18 @@ def validate(body: ApplyBody, now_ms: int) -> Report:
     )
 
 
+def definition_notes(body: ApplyBody, now_ms: int) -> list[str]:
+    """Return the notes that a cluster without schedules would give on valid definitions."""
+    calendars = Calendars.of(body.calendars)
+    specs = [*(spec_of(each, calendars, "") for each in body.schedules), *map(rule_spec, body.notify)]
+    steps = collect_notes(specs, {}, now_ms)
+    try:
+        while True:
+            next(steps)
+    except StopIteration as end:
+        return list(end.value)
+
+
 def _next_occurrence(spec: ScheduleSpec, now_ms: int) -> NextOccurrence:
     """Return a schedule's next time or its dependency, if any; raise `InputError` if its trigger can never match."""
     name = f"{spec.namespace}/{spec.name}"
@@ -70,7 +88,9 @@ def _next_occurrence(spec: ScheduleSpec, now_ms: int) -> NextOccurrence:
         return NextOccurrence(name, after=f"{spec.namespace}/{spec.trigger.schedule}")
     timing = timing_of(spec, now_ms // 1000 * 1000)
     if upcoming := next_run(timing, now_ms):
-        return NextOccurrence(name, format_timestamp(upcoming.at_ms), format_local_time(upcoming.at_ms, timing.zone))
+        local = format_local_time(upcoming.at_ms, timing.zone)
+        since = datetime.fromtimestamp(max(now_ms, spec.start_ms or 0) // 1000, timing.zone).date()
+        return NextOccurrence(name, format_timestamp(upcoming.at_ms), local, frequency=describe_frequency(spec, since))
     if timing.is_within_end(now_ms):  # a finished schedule stays valid, or files would start to fail as they age
         try:
             check_timing(timing, now_ms)

@@ -126,7 +126,8 @@ class _InMemory(BaseClient[Pool]):
             body = load_schedule_files([*map(Path, files)], declared)
         except InputError as error:
             raise ValueError("\n".join(error.lines)) from None
-        return self._operations.retrier.change(api.apply(body).with_query(source="file" if files else "code"), None)
+        call = api.apply(body).with_query(source="file" if files else "code")
+        return self._operations.with_task_notes(call, self._operations.retrier.change(call, None))
 
     def _send(self, request: Request) -> Response:
         self._worker.advertise_new_tasks()

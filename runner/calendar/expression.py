@@ -104,7 +104,7 @@ def _dialect_advice(translations: list[Translation]) -> str:
 
 def _parse_fields(text: str) -> Expression:
     """Parse a cron expression; raise `BadExpression` if it is invalid or can never match."""
-    second, minute, hour, day, month, weekday = _split_fields(text)
+    second, minute, hour, day, month, weekday = split_fields(text)
     seconds, minutes, hours = expand_field(SECOND, second), expand_field(MINUTE, minute), expand_field(HOUR, hour)
     of_month = parse_days_of_month(day)
     months, of_week = expand_field(MONTH, month), parse_days_of_week(weekday)
@@ -125,7 +125,7 @@ def _parse_fields(text: str) -> Expression:
     )
 
 
-def _split_fields(text: str) -> list[str]:
+def split_fields(text: str) -> list[str]:
     """Split into six fields, expanding a macro and defaulting the seconds to 0, or raise `BadExpression`."""
     parts = text.split()
     if parts and parts[0].startswith("@"):
@@ -157,5 +157,5 @@ def _expand_macro(text: str, parts: list[str]) -> str:
 
 def matches_either_day_field(text: str) -> bool:
     """Return whether a valid expression restricts both day fields, so that a day needs to match only one of them."""
-    *_, day, _, weekday = _split_fields(text)
+    *_, day, _, weekday = split_fields(text)
     return not (parse_days_of_month(day).starred or parse_days_of_week(weekday).starred)

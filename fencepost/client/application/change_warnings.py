@@ -1,10 +1,11 @@
-"""Logs the warnings in the result of a change, because most programs discard that result.
+"""Logs the warnings and notes in the result of a change, because most programs discard that result.
 
 They are never Python warnings: under `-W error`, a change that was made would raise.
 """
 
 import logging
 from collections import Counter
+from collections.abc import Iterable
 from functools import lru_cache
 from typing import Final
 
@@ -34,6 +35,13 @@ def log_warnings(result: object) -> None:
             _logger.warning("the rerun of %s: %s", result.run_id, warning)
         else:
             _logger.warning("%s", warning)
+    log_notes(getattr(result, "notes", None) or ())
+
+
+def log_notes(notes: Iterable[str]) -> None:
+    """Log notes as warnings, because Python's default configuration shows nothing below that level."""
+    for note in notes:
+        _logger.warning("note: %s", note)
 
 
 @lru_cache(maxsize=128)  # an application may submit or trigger on every request, with the same warning each time

@@ -3,6 +3,7 @@
 import logging
 import math
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from datetime import datetime
 from http import HTTPStatus
@@ -27,7 +28,7 @@ from fencepost.client.application.arguments import (
     without_none,
 )
 from fencepost.client.application.bulk import BulkOptions, Filters, bulk_steps
-from fencepost.client.application.change_warnings import log_warnings
+from fencepost.client.application.change_warnings import log_notes, log_warnings
 from fencepost.client.application.errors import (
     Conflict,
     NotDone,
@@ -53,6 +54,7 @@ from fencepost.client.application.submissions import (
     task_job,
 )
 from fencepost.client.application.task_call import TaskCall
+from fencepost.client.application.task_notes import task_notes
 from fencepost.client.application.values import equals_json, to_json
 from fencepost.client.bulk import BulkResult
 from fencepost.client.messages import Steps
@@ -312,7 +314,15 @@ class Operations:
             definitions = {**definitions, "schedules": [with_task_defaults(each) for each in schedules]}
         converted = with_durations(definitions)
         call = api.apply(msgspec.Raw(to_json(converted)))
-        return self._apply_as_client(call, key)
+        return self.with_task_notes(call, self._apply_as_client(call, key))
+
+    @staticmethod
+    def with_task_notes(call: Change[Applied], steps: Steps[Applied]) -> Steps[Applied]:
+        """Run the steps of an apply, and then log the notes that need this process's tasks."""
+        applied = yield from steps
+        with suppress(msgspec.ValidationError):  # a later release's voters may accept other forms
+            log_notes(task_notes(call.body))
+        return applied
 
     def _apply_as_client(self, call: Change[Applied], key: str | None) -> Steps[Applied]:
         """Record that the definitions were made at run time, unless the voters are too old to."""

@@ -8,12 +8,12 @@ from typing import Any, Final
 from fencepost.models.wording import abbreviate
 from fencepost.runner.checkpoint.ops import Op
 from fencepost.runner.checkpoint.ops.management_ops import RewindClock
-from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Delete, SetEnabled
+from fencepost.runner.checkpoint.ops.schedule_ops import Delete, SetEnabled
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.required_chains import CHAINS
 from fencepost.runner.ids import format_timestamp
 
-NOTED_OPS: Final = (SetEnabled, Delete, Apply, RewindClock)
+NOTED_OPS: Final = (SetEnabled, Delete, RewindClock)
 MAX_NOTES: Final = 100
 _RECORDED_AHEAD: Final = (
     f"{CHAINS} SELECT namespace || '/' || name, MIN(first_ms), MAX(last_ms) FROM ("  # noqa: S608 -- constants
@@ -30,8 +30,6 @@ def notes_on(db: sqlite3.Connection, op: Op, result: Mapping[str, Any]) -> list[
     match op:
         case SetEnabled(enabled=False) | Delete():
             return notes_on_stop(db, [(op.namespace, op.name)])
-        case Apply():
-            return notes_on_stop(db, [(each["namespace"], each["name"]) for each in result.get("deleted", ())])
         case RewindClock() if result.get("finished"):
             return _capped(list(_notes_on_rewind(db)))
         case _:

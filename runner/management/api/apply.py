@@ -5,7 +5,7 @@ from collections import defaultdict
 from collections.abc import Callable, Collection, Container, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from functools import partial
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, NoReturn
 
 from msgspec import UNSET, convert, to_builtins
 from msgspec.structs import replace
@@ -17,7 +17,7 @@ from fencepost.models.jobs import BASE64_NOT_DECODED, describe_unchecked_bytes
 from fencepost.models.queries import ApplyQuery
 from fencepost.runner.calendar import BadExpression, check_timing, timing_of
 from fencepost.runner.checkpoint.apply.deployment.match import check_before_proposing
-from fencepost.runner.checkpoint.apply.deployment.plan import STRICT, Deployment, strict_refusal
+from fencepost.runner.checkpoint.apply.deployment.plan import POSSIBLE_DUPLICATE, STRICT, Deployment, strict_refusal
 from fencepost.runner.checkpoint.apply.deployment.upstreams import follow_upstream
 from fencepost.runner.checkpoint.apply.new_runs import first_watermark
 from fencepost.runner.checkpoint.apply.schedules import check_repeated_one_shot
@@ -27,14 +27,16 @@ from fencepost.runner.checkpoint.ops.management_ops import Operation
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Finding, Review
 from fencepost.runner.checkpoint.records import Head, Run, Schedule
-from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables import queries, schedule_lists
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.advice.offers import offer
 from fencepost.runner.management.advice.ports import UNSENT, DiagnoseTarget
+from fencepost.runner.management.advice.stopped_work import MAX_NOTES, notes_on_stop
 from fencepost.runner.management.api import held_back
+from fencepost.runner.management.api.apply_copies import Copies, review_copies
 from fencepost.runner.management.api.apply_past_times import find_repeated_times
-from fencepost.runner.management.api.apply_preview import preview
+from fencepost.runner.management.api.apply_preview import check_state, preview
 from fencepost.runner.management.api.apply_review import find_other_namespaces, read_retiming, with_retiming
 from fencepost.runner.management.api.apply_revivals import repeated_revival_warnings, revival_warnings
 from fencepost.runner.management.api.apply_sources import (
@@ -49,6 +51,7 @@ from fencepost.runner.management.api.permissions import require_access
 from fencepost.runner.management.api.replies import TITLES, refusal_problem
 from fencepost.runner.management.api.request_kinds import Change, NewId, Read, Steps
 from fencepost.runner.management.definitions.endpoint import endpoint_spec
+from fencepost.runner.management.definitions.notes.schedule import collect_notes
 from fencepost.runner.management.definitions.notify import rule_spec
 from fencepost.runner.management.definitions.policies import MAX_INTEGER, InvalidDefinition
 from fencepost.runner.management.definitions.schedule import calendar_warnings, former_names, spec_of, target_warning
@@ -57,6 +60,7 @@ from fencepost.runner.management.forms.blocked import describe_problem
 from fencepost.runner.management.forms.deployment_text import (
     ApplyWarning,
     describe_warnings,
+    explain_copies,
     explain_strict_refusal,
 )
 from fencepost.runner.owner.long_work import is_long_check
@@ -90,9 +94,12 @@ class _Checks(NamedTuple):
     op: Apply
     plan: Deployment
     checked_tasks: Container[str]
-    finish: Callable[[Apply, Sequence[ApplyWarning], list[Caution]], Change | Read]
+    finish: Callable[[Apply, Sequence[ApplyWarning], list[Caution], Sequence[str]], Change | Read]
     warnings: Sequence[ApplyWarning]
     review: Review
+    principal: Principal
+    copies: Copies
+    notes: Sequence[str] = ()
 
 
 def check_request(body: ApplyBody, principal: Principal, *, may_be_empty: bool = False) -> None:
@@ -155,7 +162,10 @@ def prepare(_: sqlite3.Connection, body: ApplyBody, principal: Principal, option
 
     def start(db: sqlite3.Connection, fleet: Fleet, commit: Commit) -> Steps[Read]:
         matched, plan = _match(commit, op)
+        created = {spec.full_name for spec in plan.created(matched.schedules)}
+        copies = review_copies(db, matched, plan, created, commit.now_ms)
         warnings = [
+            *copies.warnings,
             *_check_calls(body, fleet, base64_args),
             *source_warnings(matched, plan, commit.now_ms),
             *reused_name_warnings(db, matched, plan),
@@ -171,10 +181,30 @@ def prepare(_: sqlite3.Connection, body: ApplyBody, principal: Principal, option
         findings = tuple(map(Finding, cautions))
         review = Review(commit.revision, is_strict=options.strict, findings=findings)
         finish = partial(preview, principal) if options.dry_run else _change
-        checks = _Checks(matched, plan, frozenset(body.checked_tasks or ()), finish, warnings, review)
-        return _check_later_steps(principal, [row.schedule_id for row in plan.remaining], _slice_read(checks, 0))
+        checks = _Checks(
+            matched, plan, frozenset(body.checked_tasks or ()), finish, warnings, review, principal, copies
+        )
+        return _begin_slices(checks, commit)
 
     return Read(start, needs_fleet=True, needs_commit=True, is_long=is_long_check(op, principal.targets))
+
+
+def _begin_slices(checks: _Checks, commit: Commit) -> Steps[Read]:
+    """Collect the notes, and lead to the first slice. In this order, the notes do not delay a reviewed apply."""
+    notes = yield from _collect_notes(checks.op, checks.plan, checks.copies, commit)
+    pruned_ids = [row.schedule_id for row in checks.plan.remaining]
+    return (yield from _check_later_steps(checks.principal, pruned_ids, _slice_read(checks._replace(notes=notes), 0)))
+
+
+def _collect_notes(op: Apply, plan: Deployment, copies: Copies, commit: Commit) -> Steps[list[str]]:
+    anchors_ms = {
+        spec.full_name: first_watermark.planning_start(spec, row, commit.head, commit.version).anchor_ms
+        for spec in op.schedules
+        if (row := plan.rows.get(spec.full_name))
+    }
+    notes = copies.notes + (yield from collect_notes(op.schedules, anchors_ms, commit.now_ms))
+    omitted = len(notes) - MAX_NOTES
+    return notes if omitted <= 0 else [*notes[:MAX_NOTES], f"further notes omitted: {omitted:,}"]
 
 
 def _match(commit: Commit, op: Apply) -> tuple[Apply, Deployment]:
@@ -221,7 +251,7 @@ def _check_later_steps(principal: Principal, pruned_ids: Sequence[str], rest: Re
     return Read(check, needs_commit=True)
 
 
-def prepare_retry(body: ApplyBody, stored: OpResult) -> Steps[Change | Read]:
+def prepare_retry(body: ApplyBody, principal: Principal, options: ApplyQuery, stored: OpResult) -> Steps[Change | Read]:
     """Lead to an empty operation, which gets the key's stored result, and to the warnings, which are not stored."""
     if stored.kind != "done":
         return _change(_EMPTY, [])
@@ -231,14 +261,25 @@ def prepare_retry(body: ApplyBody, stored: OpResult) -> Steps[Change | Read]:
         return _change(_EMPTY, [])
     outcomes = stored.detail.get("schedules", ())
     outcome_of = {(each["namespace"], each["name"]): each["outcome"] for each in outcomes}
+    created = {name for name, outcome in outcome_of.items() if outcome in {"created", "revived"}}
+    op = with_source(replace(op, force=options.force or UNSET), options, body, principal)
 
-    def repeat(_: sqlite3.Connection, fleet: Fleet) -> Read:
-        query = partial(
-            _repeat_warnings, specs=op.schedules, outcome_of=outcome_of, warnings=_check_calls(body, fleet, None)
-        )
-        return Read(query, needs_diagnosis=True)
+    def repeat(db: sqlite3.Connection, fleet: Fleet, commit: Commit) -> Steps[Read]:
+        plan = Deployment(schedule_lists.by_name(db, (spec.full_name for spec in op.schedules)))
+        copies = review_copies(db, op, plan, created, commit.now_ms)
+        warnings = [*copies.warnings, *_check_calls(body, fleet, None)]
 
-    return Read(repeat, needs_fleet=True)
+        def steps() -> Steps[Read]:
+            notes = yield from _collect_notes(op, plan, copies, commit)
+            finish = partial(_change, _EMPTY, cautions=copies.cautions, notes=notes)
+            query = partial(
+                _repeat_warnings, specs=op.schedules, outcome_of=outcome_of, warnings=warnings, finish=finish
+            )
+            return Read(query, needs_diagnosis=True)
+
+        return steps()
+
+    return Read(repeat, needs_fleet=True, needs_commit=True, is_long=is_long_check(op, principal.targets))
 
 
 def _check_calls(body: ApplyBody, fleet: Fleet, base64_args: Collection[str] | None) -> list[str]:
@@ -269,9 +310,11 @@ def _grouped_warnings(affected: Mapping[str, Sequence[str]]) -> list[str]:
 
 def _repeat_warnings(
     db: sqlite3.Connection,
+    *,
     specs: Sequence[ScheduleSpec],
     outcome_of: Mapping[tuple[str, str], str],
     warnings: Sequence[str],
+    finish: Callable[[Sequence[str]], Change],
     diagnose: DiagnoseTarget,
 ) -> Steps[Change | Read]:
     """Collect the warnings of `SLICE` schedules that an earlier try applied, and lead to the next slice."""
@@ -287,8 +330,8 @@ def _repeat_warnings(
 
     def steps() -> Steps[Change | Read]:
         yield
-        rest = partial(_repeat_warnings, specs=specs[SLICE:], outcome_of=outcome_of, warnings=found)
-        return Read(rest, needs_diagnosis=True) if specs[SLICE:] else _change(_EMPTY, found)
+        rest = partial(_repeat_warnings, specs=specs[SLICE:], outcome_of=outcome_of, warnings=found, finish=finish)
+        return Read(rest, needs_diagnosis=True) if specs[SLICE:] else finish(found)
 
     return steps()
 
@@ -390,13 +433,26 @@ def _conclude(checks: _Checks, commit: Commit) -> Change | Read:
     reviewed = [each.caution for each in checks.review.findings if each.holds_at(commit.now_ms)]
     cautions = [*checks.plan.cautions, *reviewed]
     if checks.review.is_strict and cautions:
+        cautions += checks.copies.cautions  # or omitting `--strict` for another reason would accept these unseen
         listed = {spec.qualified_name for spec in op.schedules if isinstance(spec.trigger, At)}
         raise refusal_problem(STRICT, strict_refusal(cautions).detail, explain_strict_refusal(cautions, listed))
+    if checks.copies.refused or (checks.review.is_strict and checks.copies.cautions):
+        is_long = is_long_check(op, checks.principal.targets)
+        return Read(partial(_refuse_copies, checks=checks), needs_commit=True, is_long=is_long)
     if not commit.has(Feature.CHECKED_DEPLOYMENTS):  # which cannot record that an occurrence was left out
         cautions = [replace(each, needs_force=each.first_missed is not None) for each in cautions]
     else:  # also without findings, because another apply may outdate that
         op = replace(op, review=checks.review)
-    return checks.finish(op, checks.warnings, cautions)
+    return checks.finish(op, checks.warnings, cautions + checks.copies.cautions, checks.notes)
+
+
+def _refuse_copies(_: sqlite3.Connection, checks: _Checks, commit: Commit) -> NoReturn:
+    """Raise the refusal of a new copy, unless the state machine would refuse the apply for another reason."""
+    check_state(commit, checks.op, checks.principal)
+    if refused := checks.copies.refused:
+        detail = {"schedule": refused[0].schedule, "same_target_as": refused[0].other}
+        raise refusal_problem(POSSIBLE_DUPLICATE, detail, explain_copies(refused))
+    raise refusal_problem(STRICT, strict_refusal(checks.copies.cautions).detail)
 
 
 def _with_ids(op: Apply, operation: Operation, new_id: NewId) -> Apply:
@@ -406,7 +462,9 @@ def _with_ids(op: Apply, operation: Operation, new_id: NewId) -> Apply:
     )
 
 
-def _change(op: Apply, warnings: Sequence[ApplyWarning], cautions: Sequence[Caution] = ()) -> Change:
+def _change(
+    op: Apply, warnings: Sequence[ApplyWarning], cautions: Sequence[Caution] = (), notes: Sequence[str] = ()
+) -> Change:
     if op.review:  # the result says which of its findings held at the commit
         reviewed = {each.caution for each in op.review.findings}
         cautions = [each for each in cautions if each not in reviewed]
@@ -415,7 +473,10 @@ def _change(op: Apply, warnings: Sequence[ApplyWarning], cautions: Sequence[Caut
         # The result lacks the cautions of a large apply's earlier steps, and all of them before cluster version 6.
         merged = list(dict.fromkeys([*cautions, *convert(result.get("cautions", ()), list[Caution])]))
         sentences = describe_warnings(warnings, merged, partial(offer, commit))
-        fields = {"warnings": sentences, "cautions": to_builtins(merged)}
+        stopped = notes_on_stop(
+            commit.tables, [(each["namespace"], each["name"]) for each in result.get("deleted", ())]
+        )
+        fields = {"warnings": sentences, "cautions": to_builtins(merged), "notes": [*stopped, *notes]}
         return {name: value for name, value in fields.items() if value}
 
     return Change(partial(_with_ids, op), advise=advise)

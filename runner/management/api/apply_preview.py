@@ -37,15 +37,15 @@ _KEYS_LOOK_OLD: Final = (
 )
 
 
-def preview(principal: Principal, op: Apply, warnings: Sequence[ApplyWarning], cautions: list[Caution]) -> Read:
+def preview(
+    principal: Principal, op: Apply, warnings: Sequence[ApplyWarning], cautions: list[Caution], notes: Sequence[str]
+) -> Read:
     """Return the read that lists what the state machine would change, or raises its refusal."""
 
     def query(db: sqlite3.Connection, commit: Commit, now_ms: int) -> PreviewForm:
         if lost_result_reason(commit.head, now_ms) is not None:
             raise Problem(409, "Conflict", _KEYS_LOOK_OLD, "not_done")
-        protect_global_rules(db, None, principal, op)
-        specs = tuple(replace(spec, schedule_id=str(UUID(int=n))) for n, spec in enumerate(op.schedules))
-        plan = dry_run(commit, replace(op, schedules=specs), principal, _check_listing_names)
+        plan = check_state(commit, op, principal)
         renames = {_full_name(edit.spec): edit.stored for edit in plan.edits if edit.renamed_from}
         names, limits = defaultdict[str, list[str]](list), queries.pool_limits(db)
         for edit in plan.edits:
@@ -68,10 +68,17 @@ def preview(principal: Principal, op: Apply, warnings: Sequence[ApplyWarning], c
             cautions=cautions or UNSET,
             renames={name: _full_name(row.spec) for name, row in renames.items() if row} or UNSET,
             deletes=sorted(map("/".join, plan.deployment.pruned_names)) or UNSET,
-            notes=notes_on_stop(db, plan.deployment.pruned_names) or UNSET,
+            notes=[*notes_on_stop(db, plan.deployment.pruned_names), *notes] or UNSET,
         )
 
     return Read(query, needs_commit=True, needs_clock=True, is_long=is_long_check(op, principal.targets))
+
+
+def check_state(commit: Commit, op: Apply, principal: Principal) -> ApplyPlan:
+    """Return what the state machine would do with an apply now, or raise its refusal."""
+    protect_global_rules(commit.tables, None, principal, op)
+    specs = tuple(replace(spec, schedule_id=str(UUID(int=n))) for n, spec in enumerate(op.schedules))
+    return dry_run(commit, replace(op, schedules=specs), principal, _check_listing_names)
 
 
 def _check_listing_names(commit: Commit, op: Apply) -> ApplyPlan | OpResult:

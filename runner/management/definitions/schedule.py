@@ -52,6 +52,7 @@ from fencepost.worker.protocol.unset_fields import is_valid_leaf, leaves
 
 MAX_ARGUMENT_DEPTH: Final = 32
 RESERVED_ENV_PREFIX: Final = "FENCEPOST_"
+SHELL_OPERATORS: Final = frozenset({"|", "||", "&&", ">", ">>", "2>&1"})
 
 _NON_WEBHOOK_KEYS: Final = ("overlap", "max_concurrent", "queue_limit", "catch_up", "on_unknown")
 
@@ -267,7 +268,7 @@ def target_warning(spec: ScheduleSpec) -> str | None:
     if isinstance(spec.target, CommandTarget) and len(spec.target.argv) == 1 and " " in spec.target.argv[0]:
         fix = "list each argument separately, or use command.shell"
         return f"{spec.namespace}/{spec.name}: command.argv is a single program name that contains a space; {fix}"
-    if isinstance(spec.target, CommandTarget) and (found := {"|", "||", "&&", ">", ">>", "2>&1"} & {*spec.target.argv}):
+    if isinstance(spec.target, CommandTarget) and (found := SHELL_OPERATORS & {*spec.target.argv}):
         fix = "use command.shell for pipes and redirections"
         return f'{spec.namespace}/{spec.name}: command.argv passes "{min(found)}" to the program as an argument; {fix}'
     if isinstance(spec.target, CommandTarget) and (warning := login_session_warning(spec.target.argv)):

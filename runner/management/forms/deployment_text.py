@@ -60,6 +60,14 @@ def explain_strict_refusal(cautions: Sequence[Caution], listed: Container[str] =
     return Advice(". ".join(["--strict allows no guess, and no repeated or dropped work", *texts]))
 
 
+def explain_copies(cautions: Sequence[Caution]) -> Advice:
+    """Return the advice for new schedules that copy others of their own set."""
+    texts = [_describe_refused(each, is_listed=False) for each in cautions[:MAX_NAMED]]
+    if unlisted := len(cautions) - len(texts):
+        texts.append(f"A dry run with --force lists {unlisted} more")
+    return Advice(". ".join(["this set would run work twice that is not idempotent", *texts]))
+
+
 def _describe_refused(caution: Caution, *, is_listed: bool) -> str:
     problem, fix, _ = _word_caution(caution, offer=None)  # only the unused part has a command
     if is_listed and caution.kind == "repeated_period":
@@ -97,6 +105,13 @@ def _word_caution(caution: Caution, offer: Offer | None) -> _Wording:
         case "possible_copy":
             problem = f"may run beside {old}, which is not pruned because it was last applied from elsewhere"
             wording = _Wording(problem, _rename_or_delete(new, old).format(f"`fencepost delete {old}`"), stop_old)
+        case "omitted_copy":
+            effect = "both run once that is enabled again" if state else "both run"
+            wording = _Wording(
+                f"has the same target and times as {old}, which this apply neither declares nor removes, so {effect}",
+                f"if it is a rename, {_add_renamed_from(old)}; to run both, declare both, or add --force",
+                stop_old,
+            )
         case "other_namespace":
             fix = f"{stop_old}; to keep both, give each namespace its own --set"
             wording = _Wording(f"the same set still has {old}", fix, fix)

@@ -56,9 +56,9 @@ def test_valid_files_need_no_configuration(validate, tmp_path, option):
     )
     code, out, err = validate(text, *option, str(tmp_path / "b.toml"))
     assert (code, err) == (0, "")
-    assert [line.split() for line in out.splitlines()[1:]] == [
-        ["ops/a", "2100-01-01T18:00:00Z", "2100-01-02T03:00:00+09:00"],
-        ["ops/b", "after", "ops/a", "-"],
+    assert [re.split(" {2,}", line) for line in out.splitlines()[1:]] == [
+        ["ops/a", "2100-01-01T18:00:00Z", "2100-01-02T03:00:00+09:00", "once a day, unless excluded"],
+        ["ops/b", "after ops/a", "-", "-"],
     ]
 
 

@@ -11,6 +11,8 @@ import fencepost
 from fencepost.main import main
 from fencepost.process.schedule_follower import ScheduleFollower
 from fencepost.runner.management.definitions.policies import IDEMPOTENT_ATTEMPTS
+from tests.support import incident
+from tests.support.deployments import Site
 
 JOB = {"namespace": "shop", "id": "a"}
 
@@ -128,10 +130,10 @@ def test_validate_prints_notes_apart_from_its_result(project, capsys):
     assert "idempotent" not in str(json.loads(out))
     assert [line.partition("note: ")[2].partition(";")[0] for line in err.splitlines() if "note: " in line] == [
         "idempotent is not declared by the tasks needed, retried",
-        "idempotent is not declared by the schedules a/retried, a/needed",
         "task risky is not idempotent, but is retried after ConnectionError",
         "a/lists is not idempotent, but is retried after TimeoutError",
         "a/stricter is not idempotent, but is retried after OSError",
+        "idempotent is not declared by the schedules a/retried, a/needed",
     ]
 
 
@@ -154,14 +156,22 @@ def test_validate_notes_the_listed_exit_codes_of_killed_work(project, capsys, id
 @pytest.mark.processes
 def test_dev_prints_each_note_once(project, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr(ScheduleFollower, "_apply", lambda *_: None)
+    site = Site(tmp_path)
     path, lines = project([]), []
-    follower = ScheduleFollower(path, tmp_path / "followed", None, lines.append, lambda: 0, modules=["noted_tasks"])
+    follower = ScheduleFollower(
+        path,
+        tmp_path / "followed",
+        incident.client(site.owner),
+        lines.append,
+        site.clock.wall_ms,
+        modules=["noted_tasks"],
+    )
     for names in (["plain"], ["plain", "retried"]):
         project((name, SCHEDULES[name]) for name in names)
         follower.apply_if_changed()
-    assert [line.partition(";")[0] for line in lines] == [
+    assert [line.partition(";")[0] for line in lines if line.startswith("note: ")] == [
         "note: idempotent is not declared by the tasks needed, retried",
+        "note: task risky is not idempotent, but is retried after ConnectionError",
         "note: idempotent is not declared by the schedule a/retried",
     ]
 

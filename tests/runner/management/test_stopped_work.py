@@ -69,4 +69,4 @@ async def test_a_strict_apply_notes_an_expect_that_is_shorter_than_a_gap(tmp_pat
     file.write_text(f'[[schedule]]\nnamespace = "demo"\nname = "report"\ncommand.argv = ["report"]\n{settings}\n')
     printed = await (await site_with()).cli(f"apply -f {file} --strict")
     assert printed.code is Exit.DONE
-    assert ("longer than expect" in printed.err) is is_noted
+    assert ("longer than expect" in printed.out) is is_noted

@@ -11,7 +11,7 @@ _FLAGS: Final = {
     "prune": "also delete the schedules that this set declared before and now omits, in the namespaces that it uses",
     "strict": "change nothing if the apply would infer a rename, or might repeat or drop work",
     "yes": "prune without asking for confirmation",
-    "force": "run a past `at` even if another schedule already ran the same target at that time",
+    "force": "allow a copy of an omitted schedule, or a past `at` at which another schedule ran the same target",
     "json": "print JSON",
 }
 _VALUES: Final = {

@@ -110,7 +110,8 @@ def post_apply(request: Request) -> ParsedRequest:
     check_options(options, body, request.principal)
     check_request(body, request.principal, may_be_empty=options.namespaces is not None)
     query = partial(prepare, body=body, principal=request.principal, options=options)
-    return Read(query) if options.dry_run else DeferredChange(query, retry=partial(prepare_retry, body))
+    retry = partial(prepare_retry, body, request.principal, options)
+    return Read(query) if options.dry_run else DeferredChange(query, retry=retry)
 
 
 @router.post(TRIGGER_SCHEDULE)

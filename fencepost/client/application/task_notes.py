@@ -1,0 +1,55 @@
+"""The notes on `idempotent` that need the application's code. The owner, which lacks it, returns the other notes."""
+
+from collections.abc import Collection, Iterator, Sequence
+
+from msgspec import Struct, json
+
+from fencepost.worker.task_policy import listed_failures, policy_of
+from fencepost.worker.task_warnings import DECLARE_IDEMPOTENT, current_names, undeclared_tasks
+
+
+class _Call(Struct):
+    task: str
+    retry_on: list[str] | None = None
+
+
+class _Schedule(Struct):
+    namespace: str
+    name: str
+    idempotent: bool | None = None
+    call: _Call | None = None
+
+
+class _Definitions(Struct):
+    """A part of `ApplyBody`, which cannot decode every spelling that a client may send."""
+
+    schedules: list[_Schedule] = []
+
+
+def task_notes(body: bytes, other_tasks: Collection[str] = ()) -> Iterator[str]:
+    """Yield the notes on a valid apply's schedules, and on the imported tasks that they call or `other_tasks` names."""
+    schedules = json.decode(body, type=_Definitions).schedules
+    tasks = {*other_tasks, *(each.call.task for each in schedules if each.call)}
+    if names := undeclared_tasks(tasks):
+        subject = "tasks" if names[1:] else "task"
+        yield f"idempotent is not declared by the {subject} {', '.join(names)}; {DECLARE_IDEMPOTENT}"
+    for task in current_names():
+        policy = policy_of(task)
+        if task in tasks and policy.idempotent is False:
+            yield from _describe_listed(f"task {task}", listed_failures(policy.retry_on or ()))
+    for each in schedules:
+        if each.idempotent is not False or each.call is None:
+            continue
+        policy, name = policy_of(each.call.task), f"{each.namespace}/{each.name}"
+        if each.call.retry_on is not None:
+            yield from _describe_listed(name, listed_failures(each.call.retry_on))
+        elif policy.idempotent is not False:  # otherwise the task has its own note
+            yield from _describe_listed(name, listed_failures(policy.retry_on or ()))
+
+
+def _describe_listed(subject: str, exceptions: Sequence[str]) -> Iterator[str]:
+    if exceptions:
+        yield (
+            f"{subject} is not idempotent, but is retried after {', '.join(exceptions)}; list only what cannot follow"
+            " an effect, or raise RetryLater where you know that there was none"
+        )

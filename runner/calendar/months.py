@@ -1,0 +1,33 @@
+"""Lists the dates on which a cron expression matches, month by month. The cost does not depend on its frequency."""
+
+from calendar import monthrange
+from datetime import date, timedelta
+from functools import lru_cache
+from typing import NamedTuple
+
+from fencepost.runner.calendar.dates import month_kind_index
+from fencepost.runner.calendar.expression import parse
+
+
+class Month(NamedTuple):
+    """A month that an expression's month field selects, and the matching dates in it."""
+
+    first: date
+    following: date
+    dates: tuple[date, ...]
+
+
+@lru_cache(maxsize=256)
+def selected_months(cron: str, since: date, count: int) -> tuple[Month, ...]:
+    """Return the months that an expression selects, among `count` consecutive ones from that of `since`."""
+    expression = parse(cron)
+    first = since.replace(day=1)
+    months = []
+    for _ in range(count):
+        _, length = monthrange(first.year, first.month)
+        following = first + timedelta(days=length)
+        if first.month in expression.months:
+            days = expression.days[month_kind_index(length, first.isoweekday() % 7)]
+            months.append(Month(first, following, tuple(first.replace(day=day) for day in days)))
+        first = following
+    return tuple(months)

@@ -1,0 +1,62 @@
+"""The note on an `expect` that is shorter than a coming wait for an occurrence."""
+
+from collections.abc import Generator, Mapping, Sequence
+from contextlib import suppress
+from typing import Final
+
+from fencepost.runner.calendar import BadExpression, Timing, next_run
+from fencepost.runner.ids import format_timestamp
+from fencepost.runner.schedule_spec import After, FullName, ScheduleSpec
+
+HORIZON_MS: Final = 366 * 86_400_000
+MAX_PROBES: Final = 1_000
+"""Per schedule. Those of a frequent one are a quarter of its `expect` apart."""
+MAX_PROBES_IN_ALL: Final = 20_000
+_PROBES_PER_STEP: Final = 25
+_ADVICE: Final = "so it will be overdue although no run failed; raise expect, or use required and required_within"
+
+
+def find_short_expects(
+    specs: Sequence[ScheduleSpec], timings: Mapping[FullName, Timing], now_ms: int
+) -> Generator[None, None, list[tuple[ScheduleSpec, str]]]:
+    """Return each schedule whose `expect` is too short, with its note, yielding between short steps."""
+    alike: dict[tuple[Timing, int], list[ScheduleSpec]] = {}
+    for spec in specs:
+        if spec.expect_s is not None and (timing := _root_timing(spec, timings)):
+            alike.setdefault((timing, spec.expect_s * 1_000), []).append(spec)
+    found: list[tuple[ScheduleSpec, str]] = []
+    for (timing, expect_ms), group in alike.items():
+        probes = min(MAX_PROBES, MAX_PROBES_IN_ALL // len(alike))
+        with suppress(BadExpression):  # the apply refuses it, and gives the reason
+            if problem := (yield from _describe_long_wait(timing, expect_ms, now_ms, probes)):
+                found += [(spec, f"{problem}, {_ADVICE}") for spec in group]
+    return found
+
+
+def _root_timing(spec: ScheduleSpec, timings: Mapping[FullName, Timing]) -> Timing | None:
+    """Return the calendar that a schedule has or follows; None if that is not among these."""
+    timing = timings.get(spec.full_name)
+    for _ in timings:  # a cycle is refused elsewhere
+        if timing is None or not isinstance(timing.trigger, After):
+            return timing
+        timing = timings.get((spec.namespace, timing.trigger.schedule))
+    return None
+
+
+def _describe_long_wait(timing: Timing, expect_ms: int, now_ms: int, probes: int) -> Generator[None, None, str | None]:
+    first = next_run(timing, now_ms)
+    if first is None:
+        return None
+    from_ms = first.at_ms
+    for probe in range(probes):
+        if probe % _PROBES_PER_STEP == 0:
+            yield
+        if from_ms > now_ms + HORIZON_MS or (found := next_run(timing, from_ms)) is None:
+            break
+        if found.at_ms - from_ms > expect_ms:
+            start, end = format_timestamp(from_ms), format_timestamp(found.at_ms)
+            return f"nothing is due from {start} until {end}, which is longer than expect"
+        from_ms = max(found.at_ms, from_ms + expect_ms // 4)
+    if first.at_ms - now_ms > expect_ms:  # it counts from the schedule's creation, whatever its `start`
+        return f"expect expires before the next occurrence, at {format_timestamp(first.at_ms)}"
+    return None

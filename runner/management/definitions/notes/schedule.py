@@ -1,0 +1,40 @@
+"""Gathers the notes on a set of schedules and notification rules."""
+
+from collections import defaultdict
+from collections.abc import Generator, Iterator, Mapping, Sequence
+from contextlib import suppress
+
+from fencepost.models.wording import abbreviate
+from fencepost.runner.calendar import BadExpression, Timing, timing_of
+from fencepost.runner.management.definitions.notes import cron, expect, policies, shell_syntax
+from fencepost.runner.schedule_spec import FullName, ScheduleSpec
+
+
+def notes_on_schedule(spec: ScheduleSpec, timing: Timing, now_ms: int) -> Iterator[str]:
+    """Yield the notes that one definition suffices for, without its name."""
+    yield from policies.describe_killed_exit_codes(spec)
+    yield from policies.describe_partial_catch_up(spec)
+    yield from shell_syntax.describe_unread_syntax(spec)
+    yield from cron.describe_mistakes(timing, now_ms)
+
+
+def collect_notes(
+    specs: Sequence[ScheduleSpec], anchors_ms: Mapping[FullName, int], now_ms: int
+) -> Generator[None, None, list[str]]:
+    """Return the notes on these definitions, yielding between short steps. Schedules with the same note share a line.
+
+    Args:
+        anchors_ms: the time from which each `every` counts; by default, now.
+    """
+    affected = defaultdict[str, list[str]](list)
+    timings: dict[FullName, Timing] = {}
+    for spec in specs:
+        with suppress(BadExpression):  # the apply refuses it, and gives the reason
+            timing = timing_of(spec, anchors_ms.get(spec.full_name, now_ms // 1000 * 1000))
+            for note in notes_on_schedule(spec, timing, now_ms):
+                affected[note].append(spec.qualified_name)
+            timings[spec.full_name] = timing
+        yield
+    for spec, note in (yield from expect.find_short_expects(specs, timings, now_ms)):
+        affected[note].append(spec.qualified_name)
+    return [*policies.describe_undeclared(specs), *(f"{abbreviate(names)}: {note}" for note, names in affected.items())]

@@ -1,0 +1,145 @@
+"""An apply that leaves a copy of a schedule running, as a rename without pruning does. Launches are the oracle."""
+
+from random import Random
+
+import pytest
+
+from fencepost.process.schedule_follower import ScheduleFollower
+from fencepost.runner.ids import uuid7
+from tests.support import incident
+from tests.support.deployments import Site, advised_keys, hourly, toml_file
+from tests.support.occurrences import at
+
+SHOP = "--set shop"
+COPY = "demo/new: has the same target and times as demo/old"
+
+
+@pytest.fixture
+def site(tmp_path):
+    return Site(tmp_path)
+
+
+def payment(name, **settings):
+    return hourly(name, "pay", **{"idempotent": False} | settings)
+
+
+def payments_at(site, hour):
+    before = site.commands.count("pay")
+    site.advance(hour, work=True)
+    site.drain()
+    return site.commands.count("pay") - before
+
+
+@pytest.mark.parametrize("source", ["code", "file"])
+@pytest.mark.parametrize(("old", "new"), [(False, False), (True, False), (False, True)])
+def test_a_rename_within_a_set_is_refused_until_it_is_stated(site, source, old, new):
+    site.deploy(**{source: [payment("old", idempotent=old)]}, options=SHOP)
+    renamed = payment("new", idempotent=new)
+    message = site.refused(SHOP, **{source: [renamed]})
+    assert "declare both, or add --force" in message
+    assert payments_at(site, 1) == 1
+    assert COPY not in site.deploy(**{source: [renamed | advised_keys(message)]}, options=f"{SHOP} --strict")
+    assert (site.names(), payments_at(site, 2)) == ({"new"}, 1)
+
+
+@pytest.mark.parametrize(("names", "option"), [(["old", "new"], ""), (["new"], "--force")])
+def test_a_wanted_pair_runs_and_is_only_noted_afterwards(site, names, option):
+    site.deploy(file=[payment("old")], options=SHOP)
+    output = site.deploy(file=[*map(payment, names)], options=f"{SHOP} --strict {option}")
+    assert (f"warnings: {COPY}" in output) == bool(option)
+    for extra in ("", "--dry-run"):
+        assert f"note: {COPY}" in site.deploy(file=[payment("new")], options=f"{SHOP} --strict {extra}")
+    assert "note" not in site.deploy(file=[payment("old"), payment("new")], options=SHOP)
+    assert payments_at(site, 1) == 2
+
+
+@pytest.mark.parametrize(("first", "second"), [("", ""), (SHOP, ""), ("", SHOP), ("--set other", SHOP)])
+def test_outside_one_set_a_copy_gets_a_warning_that_strict_refuses(site, first, second):
+    site.deploy(file=[payment("old")], options=first)
+    assert COPY in site.refused(f"{second} --strict", file=[payment("new")])
+    site.deploy(file=[payment("new")], options=f"{second} --strict --force --dry-run", status=10)
+    output = site.deploy(file=[payment("new")], options=second)
+    assert f"warnings: {COPY}" in output
+    site.follow(output, "delete")
+    assert payments_at(site, 1) == 1
+
+
+@pytest.mark.parametrize("settings", [{}, {"idempotent": True}])
+def test_other_work_gets_a_note(site, settings):
+    site.deploy(file=[hourly("old", "pay", **settings)], options=SHOP)
+    assert f"note: {COPY}" in site.deploy(file=[hourly("new", "pay", **settings)], options=f"{SHOP} --strict")
+
+
+@pytest.mark.parametrize(
+    "settings",
+    [{"every": "1h"}, {"at": [at(5), at(6)]}, {"cron": "0\t9 */2 * *", "timezone": "Europe/Berlin"}, {"max_runs": 2}],
+)
+def test_a_paused_schedule_is_a_copy_with_any_trigger(site, settings):
+    site.deploy(file=[payment("old", **settings)], options=SHOP)
+    site.cli("disable demo/old")
+    assert COPY in site.refused(SHOP, file=[payment("new", **settings)])
+
+
+@pytest.mark.parametrize(
+    ("old", "new"),
+    [
+        ({}, {"cron": "5 * * * *"}),
+        ({}, {"timezone": "Asia/Tokyo"}),
+        ({}, {"namespace": "other"}),
+        ({}, {"command": {"argv": ["pay", "eu"]}}),
+        ({}, {"shadow": True}),
+        ({"shadow": True}, {}),
+        ({"max_runs": 1}, {}),
+        ({"end": at(1.5)}, {}),
+        ({"end": at(5.5)}, {"start": at(5.5)}),
+    ],
+)
+def test_work_that_differs_or_cannot_run_alongside_is_no_copy(site, old, new):
+    site.deploy(file=[payment("old") | old], options=SHOP)
+    site.advance(1, work=True)
+    assert "demo/old" not in site.deploy(file=[payment("new") | new], options=f"{SHOP} --strict")
+
+
+def test_a_deleted_schedule_is_no_copy_until_it_returns(site):
+    site.deploy(file=[payment("new")], options=SHOP)
+    site.cli("delete demo/new")
+    site.deploy(file=[payment("old")], options=f"{SHOP} --strict")
+    assert COPY in site.refused(SHOP, file=[payment("new")])
+
+
+@pytest.mark.parametrize(
+    "upstream", [hourly("load"), hourly("import", "load"), hourly("import", "load-v2", renamed_from="load")]
+)
+def test_dependants_of_one_upstream_or_of_its_copy_are_copies(site, upstream):
+    site.deploy(file=[hourly("load"), hourly("check", after="load"), payment("old", after="check")], options=SHOP)
+    renamed = [upstream, hourly("verify", "check", after=upstream["name"]), payment("new", after="verify")]
+    assert COPY in site.refused(SHOP, file=renamed)
+    assert payments_at(site, 1) == 1
+
+
+def test_dependants_of_different_work_are_no_copies(site):
+    site.deploy(file=[hourly("eu"), payment("old", after="eu")], options=SHOP)
+    assert "demo/old" not in site.deploy(file=[hourly("us"), payment("new", after="us")], options=f"{SHOP} --strict")
+
+
+def test_other_refusals_and_an_inferred_rename_come_first(site):
+    site.deploy(file=[payment("old")], options=SHOP)
+    assert COPY not in site.refused(SHOP, file=[payment("new"), hourly("report", pool="missing")])
+    assert COPY not in site.deploy(file=[payment("new")], options=f"{SHOP} --prune --yes")
+    assert (site.names(), payments_at(site, 1)) == ({"new"}, 1)
+
+
+def test_a_retry_under_the_same_key_still_warns(site):
+    site.deploy(file=[payment("old")], options="")
+    options = f"--key {uuid7(site.clock.wall_ms(), Random(1))}"
+    for _ in range(2):
+        assert f"warnings: {COPY}" in site.deploy(file=[payment("new")], options=options)
+
+
+def test_dev_warns_of_a_copy_that_was_never_in_its_file(site, tmp_path):
+    site.deploy(file=[payment("old")], options="")
+    path, lines = tmp_path / "dev.toml", []
+    path.write_text(toml_file([payment("new")]))
+    client = incident.client(site.owner)
+    ScheduleFollower(path, tmp_path / "names", client, lines.append, site.clock.wall_ms).apply_if_changed()
+    assert COPY in "\n".join(lines)
