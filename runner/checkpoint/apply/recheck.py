@@ -82,7 +82,7 @@ def objection_to_rerun(
 def withdraw_if_not_idempotent(commit: Commit, run_id: str, *, declared: bool | None = None) -> None:
     """Withdraw a retry that has no permit yet, if the run is under `false` and an attempt made no request that counts.
 
-    A bulk rerun that assumed restored work to be idempotent is withdrawn too.
+    A bulk or marked rerun that assumed the work to be idempotent is withdrawn too.
 
     Args:
         declared: the setting in the code of the worker that requests the permit.

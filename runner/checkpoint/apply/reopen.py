@@ -24,7 +24,7 @@ from fencepost.runner.checkpoint.states.attempt_numbers import PER_GENERATION
 from fencepost.runner.checkpoint.states.completion import HAS_SUCCEEDED, STILL_ALIVE, may_be_complete
 from fencepost.runner.checkpoint.states.evidence import ALIVE, SUCCEEDED, liveness_detail, reason_if_cancelled
 from fencepost.runner.checkpoint.states.occurrence import RESTORED, predates_restore
-from fencepost.runner.checkpoint.states.repeats import ASSUMED_IDEMPOTENT
+from fencepost.runner.checkpoint.states.repeats import ASSUMED_IDEMPOTENT, may_have_started
 from fencepost.runner.checkpoint.states.resolution import is_done, is_resolved, result_outside_attempts
 from fencepost.runner.checkpoint.tables import coverage
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit, Handlers
@@ -59,7 +59,7 @@ def rerun(commit: Commit, op: Rerun) -> OpResult:
         reopen = replace(reopen, after=(commit.head.generation - 1) * PER_GENERATION)
     if commit.has(Feature.RERUN_RECHECKS):
         overrides = {HAS_SUCCEEDED: op.succeeded, STILL_ALIVE: op.despite is not None, RESTORED: is_stale}
-        overrides[ASSUMED_IDEMPOTENT] = is_stale and _assumes_idempotent(commit, op, run, schedule)
+        overrides[ASSUMED_IDEMPOTENT] = _assumes_idempotent(commit, op, run, schedule, is_stale=is_stale)
         run = replace(run, overrides=",".join(name for name, applies in overrides.items() if applies))
     if op.timeout_ms is not UNSET:
         run = replace(run, timeout_ms=op.timeout_ms)
@@ -74,18 +74,23 @@ def rerun(commit: Commit, op: Rerun) -> OpResult:
     return result
 
 
-def _assumes_idempotent(commit: Commit, op: Rerun, run: Run, schedule: Schedule) -> bool:
-    """Return whether a restored run may have been selected only because the backup calls it idempotent.
+def _assumes_idempotent(commit: Commit, op: Rerun, run: Run, schedule: Schedule, *, is_stale: bool) -> bool:
+    """Return whether a rerun may have been requested only because its work counts as idempotent.
 
     Its task may have declared `false` since, which the cluster learns only from the next request for a permit.
     """
-    if not commit.has(Feature.RESTORED_RECHECKS):
-        return False
-    if not op.unless_resolved:
-        return False  # the operator named this run, and its override states that they checked its effects
+    if effective_idempotent(run, schedule.spec) is not True:
+        return False  # its advice had a caution. That includes the rerun that follows a withdrawal.
     if op.succeeded:
         return False  # the operator accepts a second effect
-    return run.state is RunState.QUIESCED and effective_idempotent(run, schedule.spec) is True
+    is_bulk = bool(op.unless_resolved)
+    if not commit.has(Feature.IDEMPOTENCE_RECHECKS):
+        return commit.has(Feature.RESTORED_RECHECKS) and is_bulk and is_stale and run.state is RunState.QUIESCED
+    if not is_bulk and not op.mark:
+        return False  # the operator chose this run, and followed no advice that called it safe
+    if is_stale:
+        return True  # it may have launched after the backup
+    return any(may_have_started(attempt) for attempt in commit.cache.attempts(run.run_id))
 
 
 def _is_from_backup(commit: Commit, run: Run) -> bool:

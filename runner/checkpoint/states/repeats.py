@@ -37,7 +37,7 @@ from fencepost.worker.protocol import AFTER_STOP, CUT_OFF, EXPLICIT, PERMANENT, 
 NOT_IDEMPOTENT: Final = "not_idempotent"
 """Why a retry or rerun was withdrawn: the work turned out to be under `false`, and may already have had an effect."""
 ASSUMED_IDEMPOTENT: Final = "assumed_idempotent"
-"""In `Run.overrides`: restored work without a result was rerun in bulk while it counted as idempotent."""
+"""In `Run.overrides`: work that may have started was rerun in bulk or with a mark, while it counted as idempotent."""
 OUTDATED: Final = "outdated"
 """An `Attempt.retry_list` that the run's schedule did not have together with `false`."""
 UNDECLARED: Final = "undeclared"
@@ -72,9 +72,14 @@ def may_repeat(policy: RepeatPolicy, stopped: Attempt, current: Iterable[Attempt
     return _is_retried_by_policy(policy, stopped)
 
 
+def may_have_started(attempt: Attempt) -> bool:
+    """Return whether an attempt launched, and its worker did not reject the target."""
+    return was_launched(attempt) and not _was_refused(attempt)
+
+
 def ran_without_asking(policy: RepeatPolicy, attempt: Attempt) -> bool:
     """Return whether an attempt's work may have started, unless it asked for a retry and the run is under `false`."""
-    if not was_launched(attempt) or _was_refused(attempt):
+    if not may_have_started(attempt):
         return False
     return not (policy.idempotent is False and _asked_for_retry(policy, attempt))
 

@@ -6,6 +6,8 @@ import pytest
 
 from tests.explore.simulate.bank import accounts
 from tests.explore.simulate.bank.accounts import Bank
+from tests.explore.simulate.bank.plans import rerun_across_deployment
+from tests.explore.simulate.jobs.plans import WORKERS
 from tests.explore.simulate.plan import Action, Plan
 from tests.explore.simulate.quiet import logs_silenced
 from tests.explore.simulate.scenario import run_plan
@@ -82,3 +84,13 @@ def test_idempotent_work_is_launched_after_a_crash_that_left_its_permit_unconsum
     checker = result.world.checker
     ((run_id, n),) = (key for key, row in checker.rows.attempts.items() if row["reason"] == "process_exited")
     assert (run_id, n + 1) in checker.submissions
+
+
+@pytest.mark.parametrize(("version", "expected"), [(None, []), (9, ["invariant 32"])])
+def test_a_bulk_rerun_after_a_deployment_of_false_pays_again_only_under_cluster_version_9(version, expected):
+    submission, rerun = rerun_across_deployment(40)
+    deployment = (Action(40, "declare", (worker, True)) for worker in WORKERS)
+    with logs_silenced():
+        result = run_plan(Plan(0, "jobs", version=version, bank=True, actions=(submission, *deployment, rerun)))
+    assert result.oracle.counts["bank: reruns that assume idempotence"] == 1
+    assert [each.partition(":")[0] for each in result.violations] == expected

@@ -40,10 +40,18 @@ class Bank:
     def __init__(self, report, counts=None):
         self._report, self.counts = report, Counter() if counts is None else counts
         self._payments, self._requests = defaultdict(list), Counter()
+        self._assumed_harmless = set()  # occurrence and number of the request
 
-    def requested(self, occurrence):
-        """Record that a person's rerun or backfill was accepted."""
+    def requested(self, occurrence, *, assumes_idempotent=False):
+        """Record that a person's rerun or backfill was accepted.
+
+        Args:
+            assumes_idempotent: they took a repeat to be harmless, and so asked for no second effect under `false`.
+        """
         self._requests[occurrence] += 1
+        if assumes_idempotent:
+            self.counts["bank: reruns that assume idempotence"] += 1
+            self._assumed_harmless.add((occurrence, self._requests[occurrence]))
 
     def attested(self, occurrence):
         for payment in self._payments[occurrence]:
@@ -88,6 +96,9 @@ class Bank:
         is_under_false = any(each.idempotent is False for each in series[: series.index(paid[-1]) + 1])
         if is_under_false or any(each.task_forbids for each in paid[:-1]):
             self._report_all(payment, promises.check_single_effect(len(paid)))
+        if payment.idempotent is False and (payment.occurrence, payment.requests) in self._assumed_harmless:
+            effects = sum(each.has_paid for each in self._payments[payment.occurrence])
+            self._report_all(payment, promises.check_single_effect(effects))
 
     def stopped(self, payment, how, *, was_asked=False):
         payment.end, payment.was_asked_to_stop = how, was_asked

@@ -128,6 +128,14 @@ class Payers:
                 self._bank.requested(self._occurrences[run_id])
                 self._closed.pop(self._occurrences[run_id], None)
 
+    async def do_rerun_payer_in_bulk(self, name):
+        """Rerun work that was submitted as idempotent, without an override."""
+        for run_id in sorted(self._runs[name]):
+            accepted, reply = await self._post("rerun/batch", {"run_ids": [run_id]})
+            if accepted and not reply["results"][0]["refusal"]:
+                self._bank.requested(self._occurrences[run_id], assumes_idempotent=True)
+                self._closed.pop(self._occurrences[run_id], None)
+
     async def do_attest_despite_evidence(self):
         """Attest the payers' Unknown attempts, even those that a worker reports as running."""
         for row in (await self.cluster.get("/v1/unknown"))[1]:

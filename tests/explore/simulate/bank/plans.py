@@ -72,6 +72,9 @@ def with_payments(plan):
         for kind, *args in random.choice(_incidents(random, names)):
             at_s += args[0] if kind == "wait" else random.randrange(1, 14)
             added += [Action(at_s, kind, tuple(args))] * (kind != "wait")
+    deployments_s = [each.at_s for each in added if (each.kind, each.args) == ("declare", (WORKERS[-1], True))]
+    if deployments_s:
+        added += rerun_across_deployment(deployments_s[0])
     _list_lost_replies(Random(f"{plan.seed} lists"), added)
     if random.random() < P_CRASHING_TASK:
         added += crashing_batch(random.randrange(1, LENGTH_S))
@@ -88,6 +91,14 @@ def _list_lost_replies(random, actions):
         return
     for _, payer in (each.args for each in actions if each.kind in _KINDS_OF_PAYER):
         payer["lists_lost_reply"] = random.random() < 0.5
+
+
+def rerun_across_deployment(at_s):
+    """Return an idempotent job that pays and loses the reply before a deployment, and its bulk rerun after that."""
+    payer = _payer(Random(0)) | {"kind": "async", "idempotent": True, "attempts": 1}
+    payer |= dict.fromkeys(("timeout_s", "on_unknown"))
+    payer["script"] = [list(PAYS._replace(ending="loses the reply")), list(PAYS)]
+    return [Action(max(1, at_s - 30), "pay", ("refund", payer)), Action(at_s + 70, "rerun_payer_in_bulk", ("refund",))]
 
 
 def crashing_batch(at_s, neighbours=7):

@@ -167,6 +167,7 @@ class Oracle:
         self._restored_s = 0
         self._rerun_together = set()
         self._rerun_as_idempotent = set()
+        self._withdrawable, self._has_declared_true = set(), False
         self._promised_versions = {}
         self.has_had_doubt = self.was_warned_of_redefinition = self._has_declared_false = False
         self._predecessor_until_s = 0
@@ -185,8 +186,9 @@ class Oracle:
             self._predecessor_until_s = max(self._predecessor_until_s, self._clock.wall_ms() / 1000)
         before, self.intent = self.intent, replace(self.intent, **changes)
         self._has_declared_false |= self.intent.idempotent is False
+        self._has_declared_true |= self.intent.idempotent is True
         if self.intent.idempotent is False:
-            for work in self._rerun_as_idempotent:
+            for work in self._rerun_as_idempotent | self._withdrawable:
                 self.owed.pop(work, None)
         self.required.asked(before, self.intent)
 
@@ -232,7 +234,7 @@ class Oracle:
 
     # Commands that succeeded.
 
-    def requested(self, command, work, overrides=()):
+    def requested(self, command, work, overrides=(), *, is_marked=False):
         """Record a command that promises one more launch."""
         self.resolved.requested(command, work, overrides)
         self.required.requested(command, work)
@@ -244,6 +246,12 @@ class Oracle:
         self._rerun_as_idempotent.discard(work)
         if command == "rerun --restored" and work.startswith(SCHEDULE):
             self._rerun_as_idempotent.add(work)
+        # A later `false` withdraws a bulk or marked rerun of a run that counted as idempotent.
+        self._withdrawable.discard(work)
+        is_advised = command == "rerun --namespace" or (command == "rerun" and is_marked)
+        may_be_idempotent = self._has_declared_true and self.intent.idempotent is not False
+        if is_advised and may_be_idempotent and work.startswith(SCHEDULE):
+            self._withdrawable.add(work)
         self.ask(cancelled=self.intent.cancelled - {work})
         self._rerun_together.discard(work)
         self._promised_versions.pop(work, None)

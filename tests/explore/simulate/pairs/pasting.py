@@ -122,7 +122,7 @@ class Paster:
             if work in unfinished or row["state"] not in UNFINISHED or row["run_id"] not in str(outcome.value):
                 continue
             self._oracle.counts[f"pastes: {verb}"] += 1
-            self._oracle.requested(verb, work, {UNKNOWN} if verb == "rerun" else ())
+            self._oracle.requested(verb, work, {UNKNOWN} if verb == "rerun" else (), is_marked="--as-of" in words)
             if verb == "trigger":
                 self._oracle.periods.triggered(work)
             self._oracle.periods.pasted(line, work, unfinished)
