@@ -151,6 +151,23 @@ class PauseForm(Struct, frozen=True):
     because: str | None
 
 
+class AwaitingUpstreamForm(Struct, frozen=True, kw_only=True):
+    """The occurrences of a dependant that start when an unfinished run, anywhere up its chain, succeeds.
+
+    Attributes:
+        has_more: the search stopped at a limit, so `count` is a lower bound.
+        latest: when the latest of them was due.
+        upstream: NAMESPACE/NAME of the schedule that the latest waits for.
+        run_id: that schedule's run.
+    """
+
+    count: int
+    has_more: bool
+    latest: str
+    upstream: str
+    run_id: str
+
+
 class ScheduleForm(ScheduleSettings, frozen=True, kw_only=True, forbid_unknown_fields=False):
     """A schedule's status and its non-default `ScheduleBody` settings, without the target.
 
@@ -167,6 +184,7 @@ class ScheduleForm(ScheduleSettings, frozen=True, kw_only=True, forbid_unknown_f
         troubled_by: what keeps it unhealthy; null if there is none.
         stalled: present while an earlier run blocks its occurrences, or they fall behind.
         recovering: present while `troubled_by` is `unknown`, but that run is being retried or its worker is back.
+        awaiting_upstream: present if the request names this schedule, and occurrences wait for an upstream run.
         planned_until: watermark: every occurrence up to this time was recorded as a run or a skip.
         pruned_until: runs and skips up to this time may have been pruned.
         slot_run_id: the run that owns the overlap slot.
@@ -200,6 +218,7 @@ class ScheduleForm(ScheduleSettings, frozen=True, kw_only=True, forbid_unknown_f
     troubled_by: ScheduleProblem | None
     stalled: StallKind | UnsetType = UNSET
     recovering: bool | UnsetType = UNSET
+    awaiting_upstream: AwaitingUpstreamForm | UnsetType = UNSET
     planned_until: str
     pruned_until: str | None
     slot_run_id: str | None

@@ -505,7 +505,7 @@ class Client(BaseClient[ConnectionPool]):
             since: with `until`, bounds the scheduled time, inclusively. Runs in the range are in the result's `left`.
 
         Raises:
-            Refused: the range ends in the future, or an occurrence in it waits for its upstream schedule.
+            Refused: the range ends in the future, or an occurrence in it has yet to be planned.
         """
         return self._run(self._operations.resolve_range(schedule, outcome, since, until, because, key))
 

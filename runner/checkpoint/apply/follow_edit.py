@@ -91,7 +91,7 @@ def current_target(db: sqlite3.Connection, run: Run, schedule: Schedule) -> Targ
         return None
     if run.trigger_id is None:
         return None if has_required_params(spec) else default_target(spec)
-    given = _trigger_values(db, run)
+    given = trigger_values(db, run)
     values = None if given is None else resolve_values(spec.params or {}, given)
     if given is None or values is None or isinstance(values, ParamError):
         return None
@@ -117,7 +117,7 @@ def _ended_unstarted(attempt: Attempt, version: int) -> bool:
     return Feature.UNSTARTED_RUNS_FOLLOW.is_in(version) and proved_not_started(attempt)
 
 
-def _trigger_values(db: sqlite3.Connection, run: Run) -> dict[str, ParamValue] | None:
+def trigger_values(db: sqlite3.Connection, run: Run) -> dict[str, ParamValue] | None:
     """Return the parameter values of a manual run; None if no trigger created it."""
     row = db.execute(_TRIGGER_EVENT, (run.run_id,)).fetchone()
     if row is None:

@@ -1,7 +1,8 @@
 """Stores and removes the resolutions of occurrences that have no run.
 
 They are kept on skip ranges. A range that the request covers only in part is split. An occurrence without any record,
-as in a pause, gets a range of its own with the reason `unrecorded`, which exists only while it is resolved.
+as in a pause, gets a range of its own with the reason `unrecorded`, which exists only while it is resolved. For one
+that waits for its upstream, see `resolve_waiting`.
 """
 
 import sqlite3
@@ -13,6 +14,7 @@ from msgspec.structs import replace
 
 from fencepost.models.facts import Fact
 from fencepost.models.resolutions import UNDO, UNRECORDED
+from fencepost.runner.checkpoint.apply import resolve_waiting
 from fencepost.runner.checkpoint.apply.new_runs import skip_ranges
 from fencepost.runner.checkpoint.apply.new_runs.skip_ranges import Part
 from fencepost.runner.checkpoint.apply.resolve import AUDIT_OP, NOT_RESOLVED, RESOLVED, after_change, new_resolution
@@ -23,7 +25,7 @@ from fencepost.runner.checkpoint.ops.resolution_ops import ResolveRange
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.records import Run, RunState, Schedule, SkipRange
 from fencepost.runner.checkpoint.states import resolution as resolutions
-from fencepost.runner.checkpoint.states.occurrence import DELIBERATE, HAS_RUN
+from fencepost.runner.checkpoint.states.occurrence import DELIBERATE, HAS_RUN, NOT_SUCCEEDED
 from fencepost.runner.checkpoint.states.run import TERMINAL
 from fencepost.runner.checkpoint.tables import coverage, queries, revisions
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit, Handlers
@@ -49,17 +51,20 @@ class RangeSelection:
     """What a request changes and what it leaves, for the dry run too.
 
     Attributes:
-        unrecorded: the times that have neither a run nor a skip.
+        waiting: the times that have no record yet, because their upstream run is unfinished.
+        unrecorded: the other times that have neither a run nor a skip.
     """
 
     schedule: Schedule
     skips: list[_Selected] = field(default_factory=list)
+    waiting: list[int] = field(default_factory=list)
     unrecorded: list[int] = field(default_factory=list)
     left: list[dict[str, Any]] = field(default_factory=list)
 
     def report(self) -> dict[str, Any]:
         """Return the fields of the reply, each list in time order."""
         changed = [_describe((at_ms, at_ms, 1), UNRECORDED) for at_ms in self.unrecorded]
+        changed += [_describe((at_ms, at_ms, 1), NOT_SUCCEEDED) for at_ms in self.waiting]
         for each in self.skips:
             earlier = resolutions.resolution_of(each.skip)
             changed.append(
@@ -76,7 +81,8 @@ def resolve_range(commit: Commit, op: ResolveRange) -> OpResult:
     schedule = selection.schedule
     resolution = new_resolution(commit, op.operation, op.outcome)
     encoded = None if resolution is None else resolutions.encode(resolution)
-    changed = [_update_skip(commit, each, encoded) for each in selection.skips]
+    skips = [*selection.skips, *_skip_waiting(commit, schedule, selection.waiting)]
+    changed = [_update_skip(commit, schedule, each, encoded) for each in skips]
     changed += [_insert_unrecorded(commit, schedule, at_ms, encoded) for at_ms in selection.unrecorded]
     if selection.unrecorded:
         _close_planning(commit, schedule, selection.unrecorded[-1])
@@ -107,19 +113,40 @@ def check_range(commit: Commit, op: ResolveRange) -> RangeSelection | OpResult:
     selection = RangeSelection(schedule)
     for skip in skips:
         _select_skip(selection, op, skip)
-    # A dependant's skip is split off as soon as its upstream has a run, so the first time stands for all.
-    for each in selection.skips:
-        if each.skip.resolution is None and coverage.is_upstream_running(db, schedule, each.part[0]):
-            return OpResult("refused", AWAITS_UPSTREAM, detail={"scheduled_for": format_timestamp(each.part[0])})
+    if not commit.has(Feature.WAITING_RESOLUTIONS) and (refusal := _refuse_awaited_skips(db, selection)) is not None:
+        return refusal
     for at_ms in op.instants:
         record = queries.run_or_skip_at(db, schedule.schedule_id, at_ms)
         if isinstance(record, Run):
             _leave_run(selection, op, record)
         elif record is None and op.outcome != UNDO:
-            if (reason := _undecided_reason(db, schedule, op, at_ms)) is not None:
+            reason = _select_unrecorded(commit, selection, op, at_ms)
+            if reason is not None:
                 return OpResult("refused", reason, detail={"scheduled_for": format_timestamp(at_ms)})
-            selection.unrecorded.append(at_ms)
     return selection
+
+
+def _refuse_awaited_skips(db: sqlite3.Connection, selection: RangeSelection) -> OpResult | None:
+    """Before cluster version 10, refuse to resolve a skip that an unfinished upstream run may still start."""
+    schedule = selection.schedule
+    # A dependant's skip is split off as soon as its upstream has a run, so the first time stands for all.
+    for each in selection.skips:
+        if each.skip.resolution is None and coverage.is_upstream_running(db, schedule, each.part[0]):
+            return OpResult("refused", AWAITS_UPSTREAM, detail={"scheduled_for": format_timestamp(each.part[0])})
+    return None
+
+
+def _select_unrecorded(commit: Commit, selection: RangeSelection, op: ResolveRange, at_ms: int) -> str | None:
+    """Add an occurrence without a record to what changes, or return the reason code for refusing it."""
+    db, schedule = commit.tables, selection.schedule
+    if commit.has(Feature.WAITING_RESOLUTIONS) and coverage.awaited_run(db, schedule, at_ms) is not None:
+        if resolve_waiting.is_responsible(commit, schedule, at_ms):
+            selection.waiting.append(at_ms)
+            return None
+    elif (reason := _undecided_reason(db, schedule, op, at_ms)) is not None:
+        return reason
+    selection.unrecorded.append(at_ms)
+    return None
 
 
 def _request_refusal(commit: Commit, schedule: Schedule, op: ResolveRange, skip_count: int) -> str | None:
@@ -204,20 +231,37 @@ def _requested_part(op: ResolveRange, skip: SkipRange) -> _Selected | None:
     return _Selected(skip, part, parts) if skip_ranges.is_partition(skip, parts) else None
 
 
-def _update_skip(commit: Commit, selected: _Selected, resolution: str | None) -> SkipRange:
+def _skip_waiting(commit: Commit, schedule: Schedule, times_ms: list[int]) -> list[_Selected]:
+    """Record waiting occurrences as skipped, and return those skips."""
+    if not times_ms:
+        return []
+    resolve_waiting.stop_waiting(commit, schedule, times_ms)
+    selected = []
+    for at_ms in times_ms:
+        skip = commit.cache.skip_at(schedule.schedule_id, at_ms)
+        assert skip is not None, "it was stored a moment ago"
+        whole = (at_ms, at_ms, 1)
+        selected.append(_Selected(skip, whole, [whole]))
+    return selected
+
+
+def _update_skip(commit: Commit, schedule: Schedule, selected: _Selected, resolution: str | None) -> SkipRange:
     """Split off the selected part of a skip range and store its resolution. Return that part."""
     # This also keeps the planner from extending the range, whose new occurrences nobody has resolved.
     skip_ranges.replace_range(commit, selected.skip, selected.parts, Cause(commit.voter, "materialise"))
     part = queries.skip_at(commit.tables, selected.skip.schedule_id, selected.part[0])
     assert part is not None, "it was stored a moment ago"
-    is_removed = resolution is None and part.reason == UNRECORDED
+    is_removed = resolution is None and (
+        part.reason == UNRECORDED or resolve_waiting.waits_after_undo(commit, schedule, selected.skip)
+    )
     commit.cache.drop_skip(part, with_event=is_removed)
     part = replace(part, resolution=resolution, resolved_revision=_resolved_revision(commit))
     if not is_removed:
         commit.cache.insert_skip(part)
-    elif part.resolved_revision is not None:
+        return part
+    if part.resolved_revision is not None:
         revisions.record_deleted(commit.tables, part.schedule_id, revisions.Deleted(forgotten=part.resolved_revision))
-    return part
+    return replace(part, outstanding_revision=None)
 
 
 def _resolved_revision(commit: Commit) -> int | None:

@@ -26,6 +26,7 @@ from fencepost.runner.checkpoint.states.occurrence import (
     Verdict,
 )
 from fencepost.runner.checkpoint.states.resolution import is_done
+from fencepost.runner.checkpoint.states.run import TERMINAL
 from fencepost.runner.checkpoint.tables import predecessors, queries
 from fencepost.runner.checkpoint.tables.cursors import RunCursor
 from fencepost.runner.checkpoint.tables.rows import SCHEDULE_COLUMNS, SKIP_COLUMNS, schedule_of
@@ -168,15 +169,21 @@ def upstream_of(db: sqlite3.Connection, schedule: Schedule) -> Schedule | None:
 
 def is_upstream_running(db: sqlite3.Connection, dependant: Schedule, at_ms: int) -> bool:
     """Return whether an unfinished run up the chain, such as a rerun, may still start a dependant's skipped occurrence."""
+    run = awaited_run(db, dependant, at_ms)
+    return run is not None and run.ended_ms is None  # nothing waits for a released run
+
+
+def awaited_run(db: sqlite3.Connection, dependant: Schedule, at_ms: int) -> Run | None:
+    """Return the nearest run up the chain for a time, if it has no result and no resolution lies in between."""
     schedule = dependant
     while schedule.deleted_ms is None and (upstream := upstream_of(db, schedule)) is not None:
         record = queries.run_or_skip_at(db, upstream.schedule_id, at_ms)
         if isinstance(record, Run):
-            return record.ended_ms is None  # nothing waits for a released run
+            return None if record.state in TERMINAL else record
         if record is not None and record.resolution is not None:
-            return False
+            return None
         schedule = upstream
-    return False
+    return None
 
 
 def root_of(db: sqlite3.Connection, schedule: Schedule) -> Schedule:

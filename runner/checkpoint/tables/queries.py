@@ -380,6 +380,13 @@ def open_scheduled_runs(db: sqlite3.Connection, schedule_id: str, after_ms: int,
     return [each for each in found if each is not None]
 
 
+def newest_open_scheduled_ids(db: sqlite3.Connection, schedule_id: str, limit: int) -> list[str]:
+    """Return the IDs of the newest unfinished scheduled runs, including released ones."""
+    among = "runs INDEXED BY runs_of_schedule WHERE schedule_id = ? AND scheduled_for_ms IS NOT NULL"
+    ids = f"SELECT run_id FROM {among} AND state IN ({_OPEN_STATES}) ORDER BY run_id DESC LIMIT ?"
+    return [run_id for (run_id,) in db.execute(ids, (schedule_id, limit))]
+
+
 def run_or_skip_at(db: sqlite3.Connection, schedule_id: str, at_ms: int) -> Run | SkipRange | None:
     """Return the run scheduled for this time, or else the skip range that spans it, or None."""
     row = db.execute(f"{_RUNS} WHERE schedule_id = ? AND scheduled_for_ms = ?", (schedule_id, at_ms)).fetchone()

@@ -23,7 +23,7 @@ Fields: TypeAlias = Mapping[str, Any]
 
 def _advise_trigger(commit: Commit, result: Fields) -> Fields:
     run = queries.run(commit.tables, result.get("run_id", ""))
-    warnings = [] if run is None else trigger_warnings(commit.tables, run)
+    warnings = [] if run is None else trigger_warnings(commit, run)
     return {"warnings": warnings} if warnings else {}
 
 

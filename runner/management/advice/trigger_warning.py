@@ -2,28 +2,56 @@
 
 import sqlite3
 from collections.abc import Iterator
+from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
 from fencepost.runner.checkpoint.apply.retry_now import check_retry_now
 from fencepost.runner.checkpoint.ops import VERSION
-from fencepost.runner.checkpoint.records import Run, RunState, SkipRange
+from fencepost.runner.checkpoint.ops.features import Feature
+from fencepost.runner.checkpoint.records import Run, RunState, Schedule, SkipRange
 from fencepost.runner.checkpoint.states.occurrence import is_reproducible
 from fencepost.runner.checkpoint.states.outstanding import is_outstanding
 from fencepost.runner.checkpoint.tables import nearby_runs, outstanding, queries
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import format_timestamp
+from fencepost.runner.management.advice.manual_params import has_default_params, has_same_params
 from fencepost.runner.management.advice.outstanding import resolve_command
+from fencepost.runner.management.advice.waiting_occurrences import find_waiting
+
+MAX_COMPARED: Final = 100
+"""How many of the oldest outstanding records are searched for one with the manual run's parameters."""
+_OTHER_PARAMS: Final = "this run has other parameters, so check whether it is the same work"
 
 
-def trigger_warnings(db: sqlite3.Connection, run: Run) -> list[str]:
+class _Undone(NamedTuple):
+    """Work that the manual run may do. `remedy` keeps one occurrence of it from being done again."""
+
+    problem: str
+    remedy: str | None = None
+
+
+def trigger_warnings(commit: Commit, run: Run) -> list[str]:
     """Return a warning for each kind of unsettled work beside a manual run, with the command that settles it."""
     if run.is_notification:
         return []
-    warnings = [_warn_of_retry(db, run), _warn_of_unknown(db, run)]
+    db, schedule = commit.tables, commit.cache.schedule_of(run)
+    warnings = [_warn_of_retry(db, schedule, run), _warn_of_unknown(db, run)]
     if run.state is not RunState.SKIPPED:  # these advise a resolution, for which this run must do the work
-        warnings += [_warn_of_outstanding(db, run), _warn_of_latest_failure(db, run)]
+        warnings += _warn_of_undone(commit, schedule, run)
     return list(filter(None, warnings))
+
+
+def _warn_of_undone(commit: Commit, schedule: Schedule, run: Run) -> list[str]:
+    """Report each kind of undone work, but only one remedy, because one run does the work of one occurrence."""
+    kinds = (
+        _find_waiting(commit, schedule, run),  # first, because it starts without anyone asking
+        _find_outstanding(commit.tables, schedule, run),
+        _find_latest_failure(commit.tables, schedule, run),
+    )
+    undone = list(filter(None, kinds))
+    chosen = next((each for each in undone if each.remedy is not None), None)
+    return [f"{each.problem}; {each.remedy}" if each is chosen else each.problem for each in undone]
 
 
 def _other_runs(db: sqlite3.Connection, run: Run, state: RunState) -> Iterator[Run]:
@@ -31,13 +59,18 @@ def _other_runs(db: sqlite3.Connection, run: Run, state: RunState) -> Iterator[R
     return filter(None, (queries.run(db, each) for each in run_ids if each != run.run_id))
 
 
-def _warn_of_retry(db: sqlite3.Connection, run: Run) -> str | None:
+def _warn_of_retry(db: sqlite3.Connection, schedule: Schedule, run: Run) -> str | None:
     commit = Commit.read_only(db, 0, VERSION)
+    of_other_params = None
     for other in _other_runs(db, run, RunState.PENDING):
         refusal = check_retry_now(commit, other)
-        if refusal is None or refusal.reason == "retry_already_due":
+        if refusal is not None and refusal.reason != "retry_already_due":
+            continue
+        if run.state is RunState.SKIPPED or has_same_params(db, schedule, run, other):
             return _describe_retry(run, other, is_due=refusal is not None)
-    return None
+        # Cancelling this run in favor of that retry could lose its work.
+        of_other_params = of_other_params or f"run {other.run_id} waits for a retry; {_OTHER_PARAMS}"
+    return of_other_params
 
 
 def _describe_retry(run: Run, waiting: Run, *, is_due: bool) -> str:
@@ -64,7 +97,29 @@ def _warn_of_unknown(db: sqlite3.Connection, run: Run) -> str | None:
     )
 
 
-def _warn_of_latest_failure(db: sqlite3.Connection, run: Run) -> str | None:
+def _find_waiting(commit: Commit, schedule: Schedule, run: Run) -> _Undone | None:
+    waiting = find_waiting(commit, schedule)
+    if waiting is None:
+        return None
+    subject = f"the occurrence due {waiting.latest}"
+    if waiting.count > 1:
+        count = f"at least {waiting.count:,}" if waiting.has_more else f"{waiting.count:,}"
+        subject = f"{count} occurrences wait for an upstream; the latest, due {waiting.latest},"
+    problem = f"{subject} waits for run {waiting.run_id} of {waiting.upstream}, and will also run if that succeeds"
+    if not has_default_params(commit.tables, schedule, run):
+        return _Undone(f"{problem}; {_OTHER_PARAMS}, and if so resolve that occurrence before the upstream finishes")
+    name = schedule.spec.qualified_name
+    if not commit.has(Feature.WAITING_RESOLUTIONS):
+        remedy = (
+            "it cannot be resolved before cluster version 10, so if this run does its work,"
+            f" run `fencepost disable {name}` now, and enable the schedule once that occurrence has been skipped"
+        )
+        return _Undone(problem, remedy)
+    command = f"fencepost resolve {name} --from {waiting.latest} --to {waiting.latest} --done --because TEXT"
+    return _Undone(problem, f"if this run does its work, resolve it now, before the upstream finishes: `{command}`")
+
+
+def _find_latest_failure(db: sqlite3.Connection, schedule: Schedule, run: Run) -> _Undone | None:
     """Work that is not required is never outstanding, but the page about its failure still advises a rerun."""
     due_ms = nearby_runs.previous_occurrence_ms(db, run.schedule_id, run.created_ms + 1)
     latest = None if due_ms is None else queries.run_or_skip_at(db, run.schedule_id, due_ms)
@@ -72,28 +127,40 @@ def _warn_of_latest_failure(db: sqlite3.Connection, run: Run) -> str | None:
         return None
     if latest.resolution is not None or is_outstanding(latest):
         return None
-    return (
-        f"the latest occurrence, due {format_timestamp(due_ms)}, is {latest.state.value}, and can still be rerun;"
-        f" once this run has done its work, run `{resolve_command(db, latest)}`"
+    problem = f"the latest occurrence, due {format_timestamp(due_ms)}, is {latest.state.value}, and can still be rerun"
+    if not has_same_params(db, schedule, run, latest):
+        return _Undone(f"{problem}; {_OTHER_PARAMS}")
+    return _Undone(problem, f"once this run has done its work, run `{resolve_command(db, latest)}`")
+
+
+def _find_outstanding(db: sqlite3.Connection, schedule: Schedule, run: Run) -> _Undone | None:
+    count = outstanding.count_of_work(db, run.namespace, run.schedule_id)
+    if not count:
+        return None
+    name = schedule.spec.qualified_name
+    problem = (
+        f"{name} has outstanding work ({count:,} in all), which a manual run does not settle;"
+        f" see `fencepost runs --outstanding --schedule {name}`"
     )
+    # When a lost response is fetched again, the manual run may have failed, and be outstanding itself.
+    others = (each for each in _outstanding_records(db, run) if each != run)
+    same_work = next((each for each in others if has_same_params(db, schedule, run, each)), None)
+    record = None if same_work is None else _last_occurrence(db, same_work)
+    if record is None or (command := resolve_command(db, record)) is None:
+        return _Undone(problem)
+    due = format_timestamp(outstanding.key_of(record).at_ms)
+    return _Undone(problem, f"once this run has done the work due {due}, run `{command}`")
 
 
-def _warn_of_outstanding(db: sqlite3.Connection, run: Run) -> str | None:
+def _outstanding_records(db: sqlite3.Connection, run: Run) -> Iterator[Run | SkipRange]:
+    """Yield the schedule's records that became outstanding last, and then its oldest ones, latest first."""
     stages = outstanding.stages_of_work(db, run.namespace, run.schedule_id)
     groups = (outstanding.Group(run.namespace, run.schedule_id, stage, 0) for stage in stages)
-    newest = max(
-        filter(None, (outstanding.newest(db, group) for group in groups)), key=lambda each: each[0], default=None
-    )
-    if newest is None:
-        return None
-    name, count = f"{run.namespace}/{run.schedule}", outstanding.count_of_work(db, run.namespace, run.schedule_id)
-    parts = [f"{name} has outstanding work ({count:,} in all), which a manual run does not settle"]
-    record = _last_occurrence(db, newest[1])
-    if record is not None and (command := resolve_command(db, record)) is not None:
-        due = format_timestamp(outstanding.key_of(record).at_ms)
-        parts.append(f"once this run has done the work due {due}, run `{command}`")
-    parts.append(f"see `fencepost runs --outstanding --schedule {name}`")
-    return "; ".join(parts)
+    newest = filter(None, (outstanding.newest(db, group) for group in groups))
+    for _, record in sorted(newest, key=lambda each: each[0], reverse=True):
+        yield record
+    for key in reversed(outstanding.oldest(db, [run.namespace], MAX_COMPARED, work=run.schedule_id)):
+        yield outstanding.record_at(db, key)
 
 
 def _last_occurrence(db: sqlite3.Connection, record: Run | SkipRange) -> Run | SkipRange | None:

@@ -200,6 +200,8 @@ def _awaits(db: sqlite3.Connection, dependant: Schedule, run: Run) -> bool:
         run_id=run.run_id, at_ms=run.scheduled_for_ms, succeeded=True, is_backfilled=lateness.is_repeat(run)
     )
     record = queries.run_or_skip_at(db, dependant.schedule_id, run.scheduled_for_ms)
+    if record is not None and record.resolution is not None:
+        return False
     is_owed = isinstance(record, SkipRange) and (is_outstanding(record) or not dependant.spec.required)
     return (record is None or is_owed) and is_followed(dependant, success, VERSION)
 

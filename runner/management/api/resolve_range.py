@@ -192,4 +192,5 @@ def _change_or_preview(
 
 def _ends_ms(selection: RangeSelection) -> list[int]:
     """Return the first and last time of each part that changes, ascending."""
-    return sorted({*selection.unrecorded, *(at_ms for each in selection.skips for at_ms in each.part[:2])})
+    skip_ends_ms = (at_ms for each in selection.skips for at_ms in each.part[:2])
+    return sorted({*selection.waiting, *selection.unrecorded, *skip_ends_ms})

@@ -33,7 +33,8 @@ _ADVICE: Final = {
     ),
     "awaits_upstream": Advice(
         "an occurrence in the range still waits for its upstream schedule",
-        "let the upstream run finish or cancel it, or choose an earlier end",
+        "choose an earlier end, or wait until the upstream has planned that time or, before cluster version 10,"
+        " finished its run",
     ),
     "awaits_workers": Advice(
         "a worker may still be running an occurrence from before the restore, and not all have polled the new owner"

@@ -43,7 +43,7 @@ _SKIPPED: Final = MappingProxyType(
         "excluded": "the schedule excluded it at the time",
         "dst_gap": "it fell into a daylight saving gap",
         "frozen": "the schedule was edited while the cluster was frozen",
-        NOT_SUCCEEDED: "a schedule that it runs after skipped this time",
+        NOT_SUCCEEDED: "a schedule that it runs after skipped this time, or had no result yet",
         UNRECORDED: "it has no run on record",
         "shadow": "the schedule was in shadow mode",
     }

@@ -155,7 +155,8 @@ async def test_a_range_refuses_future_times(site):
     assert await skips(site) == [(2, 3, 2, None)]
 
 
-async def test_a_range_refuses_times_that_await_an_upstream(site):
+async def test_cluster_version_9_refuses_times_that_await_an_upstream(site):
+    site.live.version = 9
     await site.apply(HOURLY, REPORT, REPORT | {"name": "mail", "after": "report"})
     attempt = site.block(1)
     for name in ("report", "mail"):

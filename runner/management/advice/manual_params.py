@@ -1,0 +1,31 @@
+"""Tells a schedule's runs apart by their parameters, such as the refunds of different orders.
+
+Other values do not prove other work, because a corrected parameter can be the same work. So cautions and marks ignore
+them. They only keep advice from closing or cancelling one piece of work in favor of another.
+"""
+
+import sqlite3
+
+from fencepost.runner.checkpoint.apply.follow_edit import trigger_values
+from fencepost.runner.checkpoint.records import Run, Schedule, SkipRange
+from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.management.advice.edit_history import edits_since
+
+
+def has_default_params(db: sqlite3.Connection, schedule: Schedule, manual: Run) -> bool:
+    """Return whether a manual run has the values that an occurrence of its schedule would get now."""
+    defaults = {name: param.default for name, param in (schedule.spec.params or {}).items()}
+    return (trigger_values(db, manual) or {}) == defaults
+
+
+def has_same_params(db: sqlite3.Connection, schedule: Schedule, manual: Run, other: Run | SkipRange) -> bool:
+    """Return whether a manual run is known to have the values of another run or occurrence of its schedule."""
+    due_ms = other.last_ms if isinstance(other, SkipRange) else other.scheduled_for_ms
+    if due_ms is None:
+        assert isinstance(other, Run), "only a manual run has no scheduled time"
+        return trigger_values(db, manual) == trigger_values(db, other)
+    if not has_default_params(db, schedule, manual):
+        return False
+    # An occurrence had the defaults of its own time.
+    edited_keys = edits_since(db, schedule, due_ms, queries.head(db).now_ms).keys
+    return "params" not in edited_keys

@@ -1,0 +1,215 @@
+"""A person triggers a payout whose upstream is slow, and follows what is printed. Each test counts the launches."""
+
+import re
+from collections import Counter
+
+import pytest
+
+from fencepost.errors import Exit
+from fencepost.runner.checkpoint.apply.restore import Restore, restore
+from fencepost.runner.checkpoint.ops.attempt_ops import LoseOp
+from fencepost.runner.checkpoint.tables import queries
+from tests.support.required import DAY_MS, attest, schedule, site_with
+
+
+class Chain:
+    """load, check, payout and receipt, each after the one before. The first load is running."""
+
+    async def start(self, load=None, **payout):
+        self.site = await site_with(
+            schedule("load", required=False, **load or {}),
+            schedule("check", after="load", required=False),
+            schedule(after="check", idempotent=False, **payout),
+            schedule("receipt", after="payout"),
+        )
+        self.launches = Counter()
+        self.load = self.site.launch(self.site.due(1, "load"))
+        return self
+
+    def work(self):
+        """Let every run that can start succeed. Return how often the payout and its receipt have launched."""
+        while run := next((each for each in self._pending() if each.holds_slot or each.concurrent), None):
+            self.launches[run.schedule] += 1
+            self.site.succeed(run.run_id)
+        return self.launches["payout"], self.launches["receipt"]
+
+    def _pending(self):
+        rows = self.site.db.execute("SELECT run_id FROM runs WHERE state = 'Pending' ORDER BY run_id").fetchall()
+        return [queries.run(self.site.db, each) for (each,) in rows]
+
+    def finish_load(self, *, succeeded=True):
+        self.site.finish(self.load, succeeded=succeeded)
+        return self.work()
+
+    async def paste(self, command):
+        printed = await self.site.cli(command.replace("TEXT", "checked"))
+        assert printed.code is Exit.DONE, printed
+        return printed.out
+
+    async def trigger_and_resolve(self):
+        (command,) = re.findall("`(fencepost resolve .*?)`", await self.paste("trigger demo/payout"))
+        return await self.paste(command)
+
+    async def resolve(self, decision, name="payout"):
+        at = self.site.at(1)
+        return await self.paste(f"resolve demo/{name} --from {at} --to {at} {decision} --because TEXT")
+
+    async def outstanding(self):
+        return {each["schedule"]: each for each in await self.site.items()}
+
+
+async def test_a_warning_that_is_ignored_pays_twice():
+    chain = await Chain().start()
+    printed = await chain.paste("trigger demo/payout")
+    assert f"waits for run {chain.load} of demo/load" in printed
+    assert "now, before the upstream finishes" in printed
+    chain.work()
+    assert chain.finish_load() == (2, 1)
+
+
+@pytest.mark.parametrize("required", [False, True])
+@pytest.mark.parametrize("upstream", ["running", "retrying", "rerunning", "unknown", "released", "half done"])
+async def test_the_printed_commands_pay_once_and_send_one_receipt(upstream, required):
+    settings = {"retrying": {"retry": {"attempts": 2, "backoff_ms": 1_000}}, "released": {"on_unknown": "release"}}
+    chain = await Chain().start(settings.get(upstream), required=required)
+    site = chain.site
+    if upstream in {"unknown", "released"}:
+        site.live.commit(LoseOp(run_id=chain.load, attempt=1, why="worker_out_of_contact"))
+    elif upstream != "running":
+        site.finish(chain.load, succeeded=upstream == "half done")
+    if upstream == "rerunning":
+        await chain.paste(f"rerun {chain.load}")
+
+    (backfill,) = re.findall("fencepost backfill .*", await chain.trigger_and_resolve())
+    site.clock.now_ms += 10_000
+    chain.work()
+    if upstream in {"running", "unknown", "released"}:
+        chain.finish_load()
+    assert (chain.work(), chain.launches["check"]) == ((1, 0), 1)
+    assert list(await chain.outstanding()) == ["receipt"]
+    await chain.paste(backfill)
+    assert (chain.work(), await chain.outstanding()) == ((1, 1), {})
+
+
+async def test_one_manual_run_resolves_one_of_several_waiting_occurrences():
+    chain = await Chain().start({"overlap": "queue_all"}, overlap="queue_all")
+    chain.site.due(2, "load")
+    printed = await chain.paste("trigger demo/payout")
+    (command,) = re.findall("`(fencepost resolve .*?)`", printed)
+    assert ("2 occurrences wait" in printed, chain.site.at(2) in command) == (True, True)
+    await chain.paste(command)
+    chain.work()
+    assert chain.finish_load() == (2, 1)
+
+
+async def test_outstanding_work_is_counted_beside_a_waiting_occurrence():
+    chain = await Chain().start()
+    chain.finish_load(succeeded=False)
+    chain.site.due(2, "load")
+    printed = await chain.paste("trigger demo/payout")
+    (command,) = re.findall("`(fencepost resolve .*?)`", printed)
+    assert ("outstanding work (1 in all)" in printed, chain.site.at(2) in command) == (True, True)
+
+
+async def test_a_resolved_occurrence_is_neither_late_nor_warned_of():
+    chain = await Chain().start(required=False)
+    chain.site.clock.now_ms += 2 * DAY_MS
+    assert [each["name"] for each in (await chain.site.get("/v1/status"))["late"]] == ["receipt"]
+    await chain.resolve("--not-needed")
+    assert not (await chain.site.get("/v1/status")).get("late")
+    assert "waits" not in await chain.paste("trigger demo/payout")
+
+
+async def test_a_manual_run_of_the_upstream_starts_nothing_and_raises_no_warning():
+    chain = await Chain().start()
+    chain.finish_load()
+    await chain.paste("trigger demo/load")
+    assert "warning" not in await chain.paste("trigger demo/payout")
+
+
+async def test_a_trigger_with_other_parameters_is_offered_no_resolution():
+    chain = await Chain().start(params={"account": {"default": "all"}})
+    printed = await chain.paste("trigger demo/payout --param account=7")
+    assert ("waits for run" in printed, "fencepost resolve" in printed) == (True, False)
+
+
+async def test_the_manual_run_is_outstanding_if_it_fails_after_the_resolution():
+    chain = await Chain().start()
+    await chain.trigger_and_resolve()
+    (manual,) = chain.site.run_ids() - {chain.load}
+    chain.site.fail(manual)
+    assert chain.finish_load() == (0, 0)
+    assert (await chain.outstanding())["payout"]["run_id"] == manual
+
+
+@pytest.mark.parametrize("required", [False, True])
+async def test_it_waits_again_after_an_undo(required):
+    chain = await Chain().start(required=required)
+    await chain.resolve("--done")
+    await chain.resolve("--undo")
+    assert list(await chain.outstanding()) == ["receipt"]
+    assert "waits for demo/load" in await chain.paste("why demo/payout")
+    assert (chain.finish_load(), await chain.outstanding()) == ((1, 1), {})
+
+
+@pytest.mark.parametrize("succeeded", [False, True])
+async def test_it_is_outstanding_after_an_undo_once_the_upstream_has_finished(succeeded):
+    chain = await Chain().start()
+    await chain.resolve("--done")
+    chain.finish_load(succeeded=succeeded)
+    await chain.resolve("--undo")
+    items = await chain.outstanding()
+    assert (chain.work(), set(items)) == ((0, 0), {"payout", "receipt"})
+    (command,) = (each["action"]["command"] for each in items.values() if each["run_command"])
+    await chain.paste(command)
+    assert (chain.work(), await chain.outstanding()) == ((1, 1), {})
+
+
+async def test_an_undo_does_not_clear_work_that_was_outstanding_before():
+    chain = await Chain().start()
+    chain.finish_load(succeeded=False)
+    await chain.paste(f"rerun {chain.load}")
+    await chain.resolve("--done")
+    await chain.resolve("--undo")
+    assert "payout" in await chain.outstanding()
+    assert chain.work() == (1, 1)
+
+
+async def test_an_undo_after_an_edit_of_the_chain_leaves_it_outstanding():
+    chain = await Chain().start()
+    await chain.resolve("--done")
+    await chain.site.apply(schedule(after="load"))
+    await chain.resolve("--undo")
+    assert chain.finish_load() == (0, 0)
+    assert "payout" in await chain.outstanding()
+
+
+async def test_an_undo_does_not_hide_that_a_restore_may_have_lost_its_run():
+    chain = await Chain().start()
+    restore(chain.site.db, Restore(2, chain.site.clock.now_ms, "olga", "gone"))
+    chain.site.live.machine.clear_caches()
+    chain.site.clock.now_ms += 3_600_000
+    await chain.resolve("--done")
+    attest(chain.site, chain.load)
+    await chain.resolve("--undo")
+    item = (await chain.outstanding())["payout"]
+    assert (item["may_have_run"], item["run_command"]) == (True, None)
+
+
+async def test_an_upstream_that_outlasts_the_resolutions_retention_starts_no_payment():
+    chain = await Chain().start(retention_s=DAY_MS // 1_000)
+    await chain.resolve("--done")
+    await chain.resolve("--done", "receipt")
+    chain.site.prune(40 * DAY_MS)
+    assert chain.finish_load() == (0, 0)
+
+
+async def test_under_cluster_version_9_the_printed_pause_prevents_the_second_payment():
+    chain = await Chain().start()
+    chain.site.live.version = 9
+    (command,) = re.findall("`(fencepost .*?)`", await chain.paste("trigger demo/payout"))
+    await chain.paste(command)
+    chain.work()
+    chain.finish_load()
+    await chain.paste("enable demo/payout")
+    assert chain.work() == (1, 0)
