@@ -8,7 +8,7 @@ from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import AbstractAsyncContextManager, AbstractContextManager, contextmanager, suppress
 from contextvars import ContextVar
 from dataclasses import dataclass, field
-from datetime import datetime
+from datetime import datetime, timedelta, timezone
 from types import MappingProxyType
 from typing import Any, Final, Literal, TypeVar
 from urllib.parse import unquote
@@ -85,13 +85,14 @@ class Run:
 
     Attributes:
         id: the run ID, the same on every attempt.
-        instant: when the run was scheduled or triggered, UTC.
+        instant: when the run was scheduled or triggered, UTC. For its date, use `local_time`.
         idempotency_key: the same on every attempt, so that a receiver can drop duplicates.
         fencing_token: increases with every attempt; a resource that stores the highest one can reject a stale attempt.
         attempt: the attempt number, from 1. Restoring the cluster from a backup skips a million.
         deadline: when the timeout expires, UTC; None without a timeout.
         task: the name given to `@task`.
         job_id: the `id` given to `submit`; None for a run of a schedule.
+        utc_offset: of `local_time`; None if the cluster did not supply it.
     """
 
     id: str
@@ -102,11 +103,26 @@ class Run:
     deadline: datetime | None = None
     task: str = ""
     job_id: str | None = None
+    utc_offset: timedelta | None = timedelta(0)
     _cancelled: StopRequest = field(default_factory=StopRequest, repr=False)
     _retry_on: Collection[str] | None = field(default=None, repr=False, compare=False)
     _is_last_attempt: bool | None = field(default=None, repr=False, compare=False)
     _idempotent: bool | None = field(default=None, repr=False, compare=False)
     _on_stop_check: "Callable[[Run], None] | None" = field(default=None, repr=False, compare=False)
+
+    @property
+    def local_time(self) -> datetime:
+        """`instant` in the schedule's time zone, with a fixed offset. It is the same on every attempt and rerun.
+
+        Raises:
+            RuntimeError: the cluster did not supply the offset.
+        """
+        if self.utc_offset is None:
+            raise RuntimeError(
+                f"run {self.id} has no local time: the cluster version is below 10, or the time zone that its schedule"
+                " had then is unknown; upgrade all voters and rerun it, or convert run.instant where run.utc_offset is None"
+            )
+        return self.instant.astimezone(timezone(self.utc_offset))
 
     @property
     def cancelled(self) -> bool:

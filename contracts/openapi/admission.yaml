@@ -802,6 +802,11 @@ components:
         idempotent:
           description: the run's effective setting, if it has one. It affects only messages.
           type: boolean
+        utc_offset_s:
+          description: of the schedule's time zone at `scheduled_for`, if the cluster knows it.
+          type: integer
+          exclusiveMinimum: -86400
+          exclusiveMaximum: 86400
     CommandTarget:
       description: A command to run on the worker's host; argv is never passed through a shell.
       type: object
@@ -1138,6 +1143,12 @@ components:
             only `RetryLater`, or `listed` through `retry_on`. Before cluster version 9 this is ignored.'
           type: string
           maxLength: 64
+        killed_processes:
+          description: how many background processes were still running when a command exited, and were killed.
+            Before cluster version 10 this is ignored.
+          type: integer
+          minimum: 0
+          maximum: 9007199254740991
     Forfeit:
       description: The same incarnation durably fenced this attempt in its ledger before consuming it.
       type: object

@@ -20,6 +20,7 @@ from fencepost.runner.checkpoint.states.resolution import resolution_of
 from fencepost.runner.checkpoint.states.run import has_attempts_left
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.open_attempts import WorkerAttempts
+from fencepost.runner.owner.local_times import fixed_offset_s
 from fencepost.runner.ports import CheckpointCache
 from fencepost.runner.workers.contact import AttemptKey
 from fencepost.runner.workers.registry import PollItem
@@ -243,6 +244,7 @@ def build_claim(
         is_last = run.attempts_allowed == 1
     elif isinstance(target, TaskTarget):
         is_last = not has_attempts_left(history_of(run, memory.attempts(db, run.run_id)), further_failures=1)
+    offset_s = fixed_offset_s(run)
     return Claim(
         binding=binding_of(head, run, attempt),
         schedule=run.schedule,
@@ -253,6 +255,7 @@ def build_claim(
         endpoint=None if endpoint is None else endpoint.spec,
         is_last_attempt=is_last,
         idempotent=_idempotent_for_claim(db, memory, run),
+        utc_offset_s=UNSET if offset_s is None else offset_s,
     )
 
 

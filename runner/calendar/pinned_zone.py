@@ -8,8 +8,8 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from fencepost.runner.calendar import zones
-from fencepost.runner.calendar.fire_times import offset_periods
+from fencepost.runner.calendar import fire_times, zones
+from fencepost.runner.calendar.errors import BadExpression
 from fencepost.runner.calendar.wall import DAY_S
 
 _EPOCH: Final = datetime(1970, 1, 1)  # noqa: DTZ001 -- subtracted from local and UTC times alike
@@ -42,7 +42,7 @@ def periods_of(rules: tzinfo, from_s: int, until_s: int) -> tuple[Period, ...]:
     """Return a zone's periods of constant UTC offset over a whole number of days. The result is cached."""
     periods: list[Period] = []
     for day_s in range(from_s, until_s, DAY_S):
-        for period in offset_periods(rules, day_s):
+        for period in fire_times.offset_periods(rules, day_s):
             if period.from_s < until_s and (not periods or periods[-1].offset_s != period.offset_s):
                 periods.append(Period(period.from_s, period.offset_s))
     return tuple(periods)
@@ -61,6 +61,16 @@ def planning_zone(name: str, pin: Pin | None) -> tzinfo:
     """
     installed = zones.zone(name)
     return installed if pin is None else _overlay(installed, pin)
+
+
+def zone_offset_s(name: str, stored: str | None, at_ms: int) -> int | None:
+    """Return a zone's UTC offset at a time, given a schedule's stored offsets; None if tzdata has no such zone."""
+    if name == "UTC":
+        return 0
+    try:
+        return fire_times.offset_s(planning_zone(name, decode_pin(name, stored)), at_ms // 1000)
+    except BadExpression:
+        return None
 
 
 @lru_cache(maxsize=1024)

@@ -30,6 +30,7 @@ from fencepost.runner.checkpoint.tables.open_attempts import AttemptsByWorker, a
 from fencepost.runner.checkpoint.tables.planned import KnownScopes
 from fencepost.runner.checkpoint.tables.schema import Lane
 from fencepost.runner.checkpoint.tables.set_aside import SetAside
+from fencepost.runner.owner.local_times import with_offset
 from fencepost.runner.owner.notification_drafts import read_drafts
 from fencepost.runner.owner.pacing import DueByNeed, FreeSlots
 from fencepost.runner.owner.retention import ScanResult, scan_expired
@@ -238,7 +239,7 @@ def read_view(db: sqlite3.Connection, query: TurnQuery, memory: CheckpointCache)
         schedules=schedules,
         passing=passing,
         by_worker=by_worker,
-        claimable=claimable,
+        claimable=tuple(with_offset(db, memory, each) for each in claimable),
         demand=demand,
         scan_cursors=scan_cursors,
         delivery_cursor=delivery_cursor,

@@ -4,8 +4,9 @@ from collections import Counter, deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
-from msgspec import UNSET, Struct
+from msgspec import UNSET, Struct, structs
 
+from fencepost.runner.calendar.pinned_zone import zone_offset_s
 from fencepost.runner.checkpoint.apply.overlap import ALLOW
 from fencepost.runner.checkpoint.ops import Op
 from fencepost.runner.checkpoint.ops.attempt_ops import ClaimOp
@@ -180,7 +181,9 @@ def predict_new_runs(
         for at_ms, start_ms in zip(op.due[first:last], starts[first:last], strict=True):
             if start_ms <= now_ms:
                 new_run_id = run_id(cluster_id, op.schedule_id, format_timestamp(at_ms), at_ms)
-                predicted.append(_first_run_of(row.spec, new_run_id, target, op.schedule_id))
+                first_run = _first_run_of(row.spec, new_run_id, target, op.schedule_id)
+                offset_s = zone_offset_s(row.spec.timezone, row.zone_offsets, at_ms)
+                predicted.append(structs.replace(first_run, utc_offset_s=offset_s))
     return predicted
 
 
@@ -370,4 +373,5 @@ def _claim_op(candidate: Claimable, contact: Contact) -> ClaimOp:
         namespaces=None if contact.namespaces is None else tuple(sorted(contact.namespaces)),
         host=UNSET if contact.host is None or TARGET_KINDS[candidate.kind].runs_elsewhere else contact.host,
         worker_pod=contact.pod.encoded() if contact.pod and TARGET_KINDS[candidate.kind].runs_on_host else UNSET,
+        utc_offset_s=UNSET if candidate.utc_offset_s is None else candidate.utc_offset_s,
     )

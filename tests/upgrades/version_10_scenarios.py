@@ -11,6 +11,13 @@ def stored_result_of_a_cancellation():
     driver.cancel(driver.admitted())
 
 
+def edit_of_a_time_zone():
+    driver = webhook_checkpoint(spec())
+    driver.now_ms = 5_000
+    driver.apply(spec(timezone="Europe/London"))
+
+
 SCENARIOS = {
+    edit_of_a_time_zone: [()],
     stored_result_of_a_cancellation: [()],
 }

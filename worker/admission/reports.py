@@ -200,6 +200,7 @@ def _finish_report(row: LedgerRow) -> Finish:
         failure_kind=outcome.failure_kind or UNSET,
         forbids_repeat=outcome.forbids_repeat or UNSET,
         retry_request=outcome.retry_request or UNSET,
+        killed_processes=outcome.killed_processes or UNSET,
         retry_in_ms=UNSET if outcome.retry_in_ms is None else outcome.retry_in_ms,
         host=outcome.host or UNSET,
     )

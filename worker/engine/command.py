@@ -6,11 +6,14 @@ import pwd
 from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
+from datetime import datetime, timedelta, timezone
 from pathlib import Path
 from signal import SIGKILL, SIGTERM
 from types import MappingProxyType
 from typing import Final, Self
 from weakref import WeakValueDictionary
+
+from msgspec import UNSET
 
 from fencepost.log import get_logger
 from fencepost.worker.capability import LaunchCapability
@@ -408,6 +411,7 @@ def command_outcome(record: Record) -> Outcome:
         ),
         output_sizes=record.output_sizes,
         output_loss=output_loss,
+        killed_processes=record.ended,
     )
     return apply_verdict(observed, "command", success if record.exit_code == 0 else Ending.FAILED, cause)
 
@@ -447,7 +451,7 @@ def _overrides_lang(name: str) -> bool:
 def attempt_environment(claim: Claim, token: int) -> dict[str, str]:
     """Return the FENCEPOST_* variables that identify the attempt. A schedule cannot override them."""
     binding = claim.binding
-    return {
+    variables = {
         "FENCEPOST_NAMESPACE": binding.namespace,
         "FENCEPOST_SCHEDULE": claim.schedule,
         "FENCEPOST_SCHEDULE_ID": binding.schedule_id,
@@ -457,6 +461,11 @@ def attempt_environment(claim: Claim, token: int) -> dict[str, str]:
         "FENCEPOST_FENCING_TOKEN": str(token),
         "FENCEPOST_IDEMPOTENCY_KEY": claim.idempotency_key,
     }
+    if claim.utc_offset_s is not UNSET:  # UTC in its place would be a plausible, wrong date
+        zone = timezone(timedelta(seconds=claim.utc_offset_s))
+        local_time = datetime.fromisoformat(claim.scheduled_for).astimezone(zone)
+        variables["FENCEPOST_SCHEDULED_FOR_LOCAL"] = local_time.isoformat()
+    return variables
 
 
 def _describe_survivors(

@@ -1,7 +1,7 @@
 """The start and end of a task's attempt, wherever the function is called. Imports no Linux-only code."""
 
 import logging
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 
 from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
@@ -44,6 +44,7 @@ def build_run(claim: Claim, token: int, now_ms: int) -> Run:
         else datetime.fromtimestamp((now_ms + target.timeout_ms) / 1000, UTC),
         task=target.task,
         job_id=job_id_of(claim.schedule),
+        utc_offset=None if claim.utc_offset_s is UNSET else timedelta(seconds=claim.utc_offset_s),
         _retry_on=None if target.retry_on is UNSET else target.retry_on,
         _is_last_attempt=None if claim.is_last_attempt is UNSET else claim.is_last_attempt,
         _idempotent=None if claim.idempotent is UNSET else claim.idempotent,

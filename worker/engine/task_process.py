@@ -11,7 +11,7 @@ import os
 import sys
 from collections.abc import Callable
 from contextlib import nullcontext
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from functools import partial
 from importlib import import_module
 from operator import attrgetter
@@ -56,7 +56,7 @@ class Request(TypedDict):
         dropped: the worker's note on the argument fields that the task does not declare.
         has_retry_on: the task or call lists the exceptions to retry, so a failure without one is permanent.
         retry_on: the call's own list.
-        is_last_attempt: as in the claim, like `idempotent`.
+        is_last_attempt: as in the claim, like `idempotent` and `utc_offset_s`.
         forbids_repeat: the task declares `idempotent=False` in the worker's code.
         unset: as in the target.
         drain_s: how long the task may continue after a SIGTERM from outside Fencepost.
@@ -80,6 +80,7 @@ class Request(TypedDict):
     unset: NotRequired[dict[str, object] | None]
     drain_s: NotRequired[float]
     client_secret_file: NotRequired[str | None]
+    utc_offset_s: NotRequired[int | None]
 
 
 class _Call(NamedTuple):
@@ -115,6 +116,7 @@ def import_object(reference: str) -> Function:
 def _build_run(request: Request) -> Run:
     """Build the task's `Run` from the request and the FENCEPOST_* environment variables."""
     deadline_ms = request["deadline_ms"]
+    offset_s = request.get("utc_offset_s")
     return Run(
         id=os.environ["FENCEPOST_RUN_ID"],
         instant=datetime.fromisoformat(os.environ["FENCEPOST_SCHEDULED_FOR"]),
@@ -124,6 +126,7 @@ def _build_run(request: Request) -> Run:
         deadline=None if deadline_ms is None else datetime.fromtimestamp(deadline_ms / 1000, UTC),
         task=request["task"],
         job_id=job_id_of(os.environ["FENCEPOST_SCHEDULE"]),
+        utc_offset=None if offset_s is None else timedelta(seconds=offset_s),
         _retry_on=request.get("retry_on"),
         _is_last_attempt=request.get("is_last_attempt"),
         _idempotent=request.get("idempotent"),

@@ -330,6 +330,8 @@ class Finish(Report, frozen=True, gc=False, tag="finish", kw_only=True):
             `retry_excluded` unless the permit recorded that declaration, as it does from cluster version 8.
         retry_request: how a task asked for a retry: `after_stop` after a stop request, or else `explicit` with only
             `RetryLater`, or `listed` through `retry_on`. Before cluster version 9 this is ignored.
+        killed_processes: how many background processes were still running when a command exited, and were killed.
+            Before cluster version 10 this is ignored.
     """
 
     succeeded: bool
@@ -346,6 +348,7 @@ class Finish(Report, frozen=True, gc=False, tag="finish", kw_only=True):
     failure_kind: Word | UnsetType = UNSET
     forbids_repeat: bool | UnsetType = UNSET
     retry_request: Word | UnsetType = UNSET
+    killed_processes: Count | UnsetType = UNSET
 
 
 WorkResult = Literal["succeeded", "failed", "not_started", "unknown"]

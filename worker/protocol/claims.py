@@ -54,6 +54,7 @@ class Claim(Struct, frozen=True):
         endpoint: destination of a webhook or remote job; None for other work.
         is_last_attempt: for a task, whether a failure would use up the run's attempts. It affects only messages.
         idempotent: the run's effective setting, if it has one. It affects only messages.
+        utc_offset_s: of the schedule's time zone at `scheduled_for`, if the cluster knows it.
     """
 
     binding: Binding
@@ -65,3 +66,4 @@ class Claim(Struct, frozen=True):
     endpoint: Endpoint | None = None
     is_last_attempt: bool | UnsetType = UNSET
     idempotent: bool | UnsetType = UNSET
+    utc_offset_s: Annotated[int, Meta(gt=-86_400, lt=86_400)] | UnsetType = UNSET

@@ -113,6 +113,7 @@ def claim(commit: Commit, op: ClaimOp) -> OpResult:
 
     after, status = run_states.step(history, run_states.Start(claimed), now_ms=commit.now_ms)
     assert status is not None, "a Pending run can start"
+    run = with_utc_offset(run, op)
     if not run.holds_slot and not run.concurrent:
         # The overlap slot is free, or the claim would have been denied. Taking it makes the next run wait.
         commit.set_slot_holder(run.schedule_id, run.run_id)
@@ -129,6 +130,13 @@ def claim(commit: Commit, op: ClaimOp) -> OpResult:
     fact = None if commit.has(Feature.STORED_FACTS) else Fact("claimed", worker=op.worker, incarnation=op.incarnation)
     write_transition(commit, run, history, after, Cause(commit.voter, "claim", fact=fact))
     return OpResult("claimed")
+
+
+def with_utc_offset(run: Run, op: ClaimOp) -> Run:
+    """Fix a run's local time at its first claim, so that no retry or rerun works for another date."""
+    if run.utc_offset_s is not None or op.utc_offset_s is UNSET:
+        return run
+    return replace(run, utc_offset_s=op.utc_offset_s)
 
 
 def _digest_for(commit: Commit, run: Run, op: ClaimOp) -> str:

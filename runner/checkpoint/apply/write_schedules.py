@@ -6,6 +6,7 @@ leader's savepoint, each costs time in proportion to the pages changed so far, s
 
 # ruff: noqa: S608 -- statements are built from constants; values are always bound
 
+import sqlite3
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
@@ -20,8 +21,8 @@ from fencepost.runner.checkpoint.apply.new_runs.materialise import insert_skip
 from fencepost.runner.checkpoint.apply.restraints import is_paused
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.records import Schedule
-from fencepost.runner.checkpoint.states import occurrence
-from fencepost.runner.checkpoint.tables import payloads, queries
+from fencepost.runner.checkpoint.states import occurrence, zone_history
+from fencepost.runner.checkpoint.tables import coverage, payloads, queries
 from fencepost.runner.checkpoint.tables.batch_writes import execute_for_rows
 from fencepost.runner.checkpoint.tables.schema import listens_of
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit
@@ -40,6 +41,7 @@ _DEFINED: Final = (
     *_LABELS,
     "left_out_ms",
     "predecessor_until_ms",
+    "former_zones",
 )
 _COVERAGE: Final = occurrence.Coverage._fields
 """Columns that are null before `Feature.COVERAGE`. Until then, an apply also keeps `paused_ms` and `deleted_digest`."""
@@ -129,7 +131,7 @@ def put_schedules(commit: Commit, edits: Sequence[Edit], principal: str) -> list
             known = msgspec.structs.replace(stored, predecessor_until_ms=edit.predecessor_until_ms)
             handover = record_handover(commit, db, known, spec)
         digest = digest_of(edit.target)
-        rows.append(_row(commit, spec, edit, digest, handover))
+        rows.append(_row(commit, db, spec, edit, digest, handover))
         if stored is None or stored.digest != digest:
             targets[digest] = edit.target
             replaced += () if stored is None else (stored.digest,)
@@ -175,7 +177,9 @@ def _write_in_batches(commit: Commit, statement: str, rows: Sequence[tuple[objec
         execute_for_rows(commit.db, statement, rows)
 
 
-def _row(commit: Commit, spec: ScheduleSpec, edit: Edit, digest: str, handover: Handover) -> tuple[object, ...]:
+def _row(
+    commit: Commit, db: sqlite3.Connection, spec: ScheduleSpec, edit: Edit, digest: str, handover: Handover
+) -> tuple[object, ...]:
     """Return the values of `_COLUMNS`."""
     stored = edit.stored
     current = None if stored is None or stored.deleted_ms is not None else stored
@@ -191,12 +195,21 @@ def _row(commit: Commit, spec: ScheduleSpec, edit: Edit, digest: str, handover: 
         *edit.labels,
         edit.left_out_ms,
         edit.predecessor_until_ms,
+        _former_zones(commit, db, spec, stored),
         *(
             occurrence.coverage_after(spec, stored, commit.now_ms, has_recorded_pause=handover.has_recorded_pause)
             if commit.has(Feature.COVERAGE)
             else (None, None, None)
         ),
     )
+
+
+def _former_zones(commit: Commit, db: sqlite3.Connection, spec: ScheduleSpec, stored: Schedule | None) -> str | None:
+    if stored is None or spec.is_rule or not commit.has(Feature.LOCAL_TIMES):
+        return None
+    if occurrence.has_same_times(spec, stored):
+        return stored.former_zones
+    return zone_history.former_zones_after_retiming(stored, coverage.upstream_of(db, stored), commit.now_ms)
 
 
 def pause_after(spec: ScheduleSpec, stored: Schedule | None, now_ms: int) -> tuple[bool, int | None]:

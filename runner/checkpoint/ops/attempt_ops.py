@@ -31,6 +31,7 @@ class ClaimOp(Struct, frozen=True, gc=False, tag="claim"):
         host: the worker's host, if the work will run there.
         without_unset: set only by an owner of release 0.5: the attempt is bound to the call without its `unset`.
         worker_pod: the worker's encoded `WorkerPod`, if the work will run in it.
+        utc_offset_s: of the run's local time. It is ignored if the run already has one.
     """
 
     run_id: str
@@ -44,6 +45,7 @@ class ClaimOp(Struct, frozen=True, gc=False, tag="claim"):
     host: str | UnsetType = UNSET
     without_unset: bool | UnsetType = UNSET
     worker_pod: str | UnsetType = UNSET
+    utc_offset_s: int | UnsetType = UNSET
 
 
 class AdmitOp(Struct, frozen=True, gc=False, tag="admit"):

@@ -247,3 +247,7 @@ class Feature(Enum):
     """An occurrence that waits for an unfinished upstream run can be resolved, and then never starts."""
     RESULT_CALLERS = 10
     """The stored result of an operation key names its credential, and any other must pass the access checks to get it."""
+    LOCAL_TIMES = 10
+    """A job can read its local time: a run's first claim stores its UTC offset, and a schedule keeps its former zones."""
+    KILLED_LEFTOVERS = 10
+    """An attempt records how many background processes were killed when its command exited."""

@@ -172,6 +172,8 @@ SINCE: Final[Mapping[type[Struct] | tuple[type[Struct], str], Feature]] = {
     (Redeliver, "mark"): Feature.MARKS,
     (Backfill, "mark"): Feature.MARKS,
     (Backfill, "span_ms"): Feature.MARKS,
+    (ClaimOp, "utc_offset_s"): Feature.LOCAL_TIMES,
+    (Finish, "killed_processes"): Feature.KILLED_LEFTOVERS,
 }
 """The feature that introduced a struct or field. A field counts only when it is set."""
 EVENTS_SINCE: Final[Mapping[str, Feature]] = {STRANDED: Feature.STRANDED_WORK, CONDITION: Feature.CONDITIONS}
@@ -181,7 +183,7 @@ ROLES_SINCE: Final[Mapping[str, Feature]] = {"inspector": Feature.INSPECTORS}
 _DISPENSABLE: Final[Mapping[type[Struct], tuple[str, ...]]] = {
     ReportOp: ("rejected_by",),
     AdmitOp: ("idempotent",),  # under its own `false`, the worker also reports the failures as permanent
-    ClaimOp: ("host", "worker_pod"),
+    ClaimOp: ("host", "worker_pod", "utc_offset_s"),
     SubmitJob: ("quota", "in_batch"),
     ForgetOperations: ("events",),
     Rerun: ("unless_resolved",),  # earlier versions have no resolutions
@@ -189,7 +191,8 @@ _DISPENSABLE: Final[Mapping[type[Struct], tuple[str, ...]]] = {
 _DISPENSABLE_IN_REPORTS: Final[Mapping[type[Struct], tuple[str, ...]]] = {
     ConfirmStopped: ("result", "in_flight"),
     Quiet: ("interrupted", "in_flight"),  # leaves a plain proof: never a success, and never retried
-    Finish: ("retry_excluded", "failure_kind", "forbids_repeat", "retry_request"),  # `permanent` decides alone
+    # `permanent` decides alone
+    Finish: ("retry_excluded", "failure_kind", "forbids_repeat", "retry_request", "killed_processes"),
     CannotTell: ("process_exited",),  # leaves the attempt Unknown
 }
 

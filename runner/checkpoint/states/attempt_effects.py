@@ -150,6 +150,7 @@ def _after_finish(attempt: Attempt, state: AttemptState, finish: Finish) -> Atte
         retry_excluded=True if retry_excluded else None,
         failure_kind=None if finish.succeeded else finish.failure_kind or None,
         retry_request=finish.retry_request or None,
+        killed_processes=finish.killed_processes or None,
         unresolved=False,
         tail=_output_tail(finish),
     )

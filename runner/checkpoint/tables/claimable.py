@@ -121,6 +121,7 @@ class Claimable(Struct, frozen=True, gc=False):
         worse_forms: the signatures to avoid, because another fits its arguments better.
         is_suspect: it was lost twice in a row, so it may be what kills its workers (`workers.repeated_losses`).
         occupied: the workers that may not take it, because they have another suspect.
+        utc_offset_s: for its claim to store (`owner.local_times`).
     """
 
     run_id: str
@@ -144,6 +145,7 @@ class Claimable(Struct, frozen=True, gc=False):
     worse_forms: frozenset[TaskForm] = frozenset()
     is_suspect: bool = False
     occupied: frozenset[str] = frozenset()
+    utc_offset_s: int | None = None
 
     @property
     def kind(self) -> Kind:

@@ -60,6 +60,7 @@ CREATE TABLE schedules (
     has_own_payload INTEGER,
     turn_ms INTEGER,
     pruned_revision INTEGER, forgotten_revision INTEGER,
+    former_zones TEXT,
     UNIQUE (namespace, name)
 ) STRICT, WITHOUT ROWID"""
 
@@ -144,6 +145,7 @@ CREATE TABLE runs (
     lost_result TEXT, resolution TEXT,
     outstanding_revision INTEGER, retained_from_ms INTEGER, superseded INTEGER, idempotent INTEGER,
     resolved_revision INTEGER, bulk_key TEXT, first_error_ms INTEGER, last_error_ms INTEGER,
+    utc_offset_s INTEGER,
     UNIQUE (schedule_id, scheduled_for_ms)
 ) STRICT, WITHOUT ROWID"""
 
@@ -193,6 +195,7 @@ CREATE TABLE attempts (
     kind TEXT NOT NULL, tail TEXT NOT NULL, evidence TEXT NOT NULL, revision INTEGER NOT NULL,
     exempt INTEGER, rejected_by TEXT, host TEXT, adopted_from TEXT, result TEXT, retry_excluded INTEGER,
     postponed INTEGER, worker_pod TEXT, failure_kind TEXT, idempotent INTEGER, retry_request TEXT, retry_list TEXT,
+    killed_processes INTEGER,
     PRIMARY KEY (run_id, n),
     CHECK (token IS NULL OR fenced = 0)
 ) STRICT, WITHOUT ROWID"""

@@ -4,7 +4,7 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from fencepost.runner.checkpoint.apply import notifications
-from fencepost.runner.checkpoint.apply.admission import decide_permit
+from fencepost.runner.checkpoint.apply.admission import decide_permit, with_utc_offset
 from fencepost.runner.checkpoint.apply.write_run import effective_idempotent, pass_slot_to_next_run
 from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp, ClaimOp, ReportOp
 from fencepost.runner.checkpoint.ops.features import Feature
@@ -50,6 +50,7 @@ def claim(commit: Commit, op: ClaimOp) -> OpResult | None:
         revision=commit.revision,
     )
     cache.put_attempt(attempt)
+    run = with_utc_offset(run, op)
     cache.put_run(replace(run, state=_ACTIVE, expires_ms=None, revision=commit.revision))
     commit.audit_routine(routine_events.CLAIMED, commit.voter, run.run_id, op.attempt)
     return OpResult("claimed", changed=(f"attempt:{run.run_id}.{op.attempt}", f"run:{run.run_id}"))
@@ -152,6 +153,7 @@ def _succeed(commit: Commit, run: Run, attempt: Attempt, finish: Finish) -> OpRe
             state=_ATTEMPT_SUCCEEDED,
             exit_code=finish.exit_code,
             http_status=finish.http_status,
+            killed_processes=finish.killed_processes or None,
             ended_ms=finish.ended_ms,
             result=SUCCEEDED if commit.has(Feature.REPORTED_RESULTS) else None,
             revision=commit.revision,

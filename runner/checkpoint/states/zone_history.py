@@ -1,0 +1,67 @@
+"""The time zones that a schedule has had, so that an edit does not change the local time of a past occurrence.
+
+`runner.owner.local_times` evaluates them. The state machine only stores them, because it never reads tzdata.
+"""
+
+from typing import Final
+
+from msgspec import Struct, json
+from msgspec.structs import replace
+
+from fencepost.runner.checkpoint.records import Schedule
+from fencepost.runner.checkpoint.states.occurrence import coverage_of
+from fencepost.runner.schedule_spec import After, AnyOf, Cron
+
+MAX_FORMER_ZONES: Final = 8
+
+
+class ZonePeriod(Struct, frozen=True, omit_defaults=True):
+    """Where a schedule's local time came from, until an edit. It is unknown without a `timezone` or `upstream_id`.
+
+    Attributes:
+        until_ms: when the next definition replaced this one.
+        offsets: as in `Schedule.zone_offsets`.
+        crons: the expressions that were last evaluated in this zone.
+        upstream_id: the schedule that it ran after.
+    """
+
+    until_ms: int
+    timezone: str | None = None
+    offsets: str | None = None
+    crons: tuple[str, ...] = ()
+    upstream_id: str | None = None
+
+
+def current_period(schedule: Schedule, upstream: Schedule | None, until_ms: int) -> ZonePeriod:
+    """Describe a schedule's stored definition. A deleted dependant may have lost its `upstream`."""
+    trigger = schedule.spec.trigger
+    if isinstance(trigger, After):
+        return ZonePeriod(until_ms, upstream_id=None if upstream is None else upstream.schedule_id)
+    triggers = trigger.triggers if isinstance(trigger, AnyOf) else (trigger,)
+    crons = tuple(each.expression for each in triggers if isinstance(each, Cron))
+    return ZonePeriod(until_ms, schedule.spec.timezone, schedule.zone_offsets, crons)
+
+
+def former_periods(schedule: Schedule) -> list[ZonePeriod]:
+    """Return the periods before a schedule's last retiming, oldest first."""
+    coverage = coverage_of(schedule)
+    if schedule.former_zones is None:
+        # A retiming before cluster version 10 did not record whether it changed the zone.
+        was_retimed = coverage.retimed_ms != coverage.created_ms
+        return [ZonePeriod(coverage.retimed_ms)] if was_retimed else []
+    periods = json.decode(schedule.former_zones, type=list[ZonePeriod])
+    # A clock rewind moves `retimed_ms` back. An edit that it left in the future is in force all the same.
+    return [replace(each, until_ms=min(each.until_ms, coverage.retimed_ms)) for each in periods]
+
+
+def former_zones_after_retiming(stored: Schedule, upstream: Schedule | None, now_ms: int) -> str:
+    """Return `Schedule.former_zones` once a definition with other times has replaced the stored one."""
+    periods = former_periods(stored)
+    ended = current_period(stored, upstream, now_ms)
+    if periods and (periods[-1].timezone, periods[-1].upstream_id) == (ended.timezone, ended.upstream_id):
+        periods.pop()  # so that retimings within one zone, however many, displace no other zone
+    periods.append(ended)
+    if len(periods) > MAX_FORMER_ZONES:
+        forgotten = ZonePeriod(periods[-MAX_FORMER_ZONES - 1].until_ms)
+        periods = [forgotten, *periods[-MAX_FORMER_ZONES:]]
+    return json.encode(periods).decode()

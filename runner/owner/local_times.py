@@ -1,0 +1,122 @@
+"""Finds the UTC offset that gives an occurrence its local time.
+
+The owner sends it with the run's first claim, which stores it. No later edit, tzdata update or failover can change it.
+Until then it follows from the zones that the schedule has had (`states.zone_history`).
+"""
+
+import sqlite3
+from collections.abc import Iterator
+from typing import Final, NamedTuple
+
+from msgspec.structs import replace
+
+from fencepost.runner.calendar import Timing, next_occurrence
+from fencepost.runner.calendar.dst import DstPolicy
+from fencepost.runner.calendar.pinned_zone import decode_pin, zone_offset_s
+from fencepost.runner.checkpoint.records import Run, Schedule
+from fencepost.runner.checkpoint.states.occurrence import coverage_of
+from fencepost.runner.checkpoint.states.zone_history import ZonePeriod, current_period, former_periods
+from fencepost.runner.checkpoint.tables import coverage, queries
+from fencepost.runner.checkpoint.tables.claimable import Claimable
+from fencepost.runner.checkpoint.tables.schema import Lane
+from fencepost.runner.ids import MAX_TIMESTAMP_MS
+from fencepost.runner.ports import CheckpointCache
+from fencepost.runner.schedule_spec import After, Cron
+
+_ALL_DST_TIMES: Final = DstPolicy("next", "both")
+
+
+class _Offset(NamedTuple):
+    """What one definition gives for a time.
+
+    Attributes:
+        seconds: None if its zone is unknown.
+        is_occurrence: a cron expression or an upstream run shows that the time is one of this definition's.
+    """
+
+    seconds: int | None = None
+    is_occurrence: bool = False
+
+
+def fixed_offset_s(run: Run) -> int | None:
+    """Return a run's UTC offset, or None if no claim has stored one. Jobs and notifications are in UTC."""
+    return 0 if run.is_job or run.is_notification else run.utc_offset_s
+
+
+def find_offset_s(db: sqlite3.Connection, memory: CheckpointCache, run: Run) -> int | None:
+    """Return the UTC offset that a run has after its next claim; None if its zone is unknown."""
+    if (fixed_s := fixed_offset_s(run)) is not None:
+        return fixed_s
+    (schedule,) = memory.schedules(db, (run.schedule_id,))
+    at_ms = run.created_ms if run.scheduled_for_ms is None else run.scheduled_for_ms
+    if at_ms > coverage_of(schedule).retimed_ms and not isinstance(schedule.spec.trigger, After):
+        # The usual case, which needs no query or calendar.
+        return zone_offset_s(schedule.spec.timezone, schedule.zone_offsets, at_ms)
+    return _Search(db, run, at_ms).in_schedule(schedule).seconds
+
+
+def with_offset(db: sqlite3.Connection, memory: CheckpointCache, candidate: Claimable) -> Claimable:
+    """Add the offset that a stored run's claim will carry."""
+    if candidate.lane != Lane.SCHEDULE or candidate.kind == "webhook":
+        return candidate  # it is in UTC, or receives no local time
+    run = memory.run(db, candidate.run_id)
+    assert run is not None, "it was listed a moment ago"
+    return replace(candidate, utc_offset_s=find_offset_s(db, memory, run))
+
+
+class _Search:
+    """Follows one run's time through former definitions and upstream schedules."""
+
+    def __init__(self, db: sqlite3.Connection, run: Run, at_ms: int) -> None:
+        self._db = db
+        self._run = run
+        self._at_ms = at_ms
+        self._visited: set[str] = set()
+
+    def in_schedule(self, schedule: Schedule) -> _Offset:
+        """Use the definition that was in force at the time, unless only a later one has an occurrence then.
+
+        For example, a daily job moves from London to Tokyo, and last week is backfilled. London's skipped occurrences
+        keep their local times. The days of a pause get Tokyo's times, and so need its offset.
+        """
+        if schedule.schedule_id in self._visited:
+            return _Offset()  # former dependencies can form a cycle
+        self._visited.add(schedule.schedule_id)
+        candidates = [self._in_period(period) for period in self._periods(schedule)]
+        return next((each for each in candidates if each.is_occurrence), candidates[0])
+
+    def _periods(self, schedule: Schedule) -> Iterator[ZonePeriod]:
+        """Yield the definitions from the run's time until its creation. There is at least one."""
+        # An occurrence at the very time of an edit is planned before it, whereas a manual run follows it.
+        is_manual = self._run.scheduled_for_ms is None
+        since_ms = self._at_ms + 1 if is_manual else self._at_ms
+        for period in former_periods(schedule):
+            if period.until_ms < since_ms:
+                continue
+            yield period
+            if period.until_ms > self._run.created_ms:
+                return
+        yield current_period(schedule, coverage.upstream_of(self._db, schedule), MAX_TIMESTAMP_MS)
+
+    def _in_period(self, period: ZonePeriod) -> _Offset:
+        if period.upstream_id is not None:
+            return self._in_upstream(period.upstream_id)
+        if period.timezone is None:
+            return _Offset()
+        seconds = zone_offset_s(period.timezone, period.offsets, self._at_ms)
+        if seconds is None:
+            return _Offset()
+        pin = decode_pin(period.timezone, period.offsets)
+        timings = (Timing(Cron(cron), period.timezone, policy=_ALL_DST_TIMES, pin=pin) for cron in period.crons)
+        return _Offset(seconds, is_occurrence=any(map(self._is_occurrence, timings)))
+
+    def _in_upstream(self, schedule_id: str) -> _Offset:
+        record = queries.run_or_skip_at(self._db, schedule_id, self._at_ms)
+        if isinstance(record, Run) and record.utc_offset_s is not None:
+            return _Offset(record.utc_offset_s, is_occurrence=True)
+        upstream = queries.schedule(self._db, schedule_id)
+        return _Offset() if upstream is None else self.in_schedule(upstream)
+
+    def _is_occurrence(self, timing: Timing) -> bool:
+        found = next_occurrence(timing, self._at_ms - 1)
+        return found is not None and found.at_ms == self._at_ms
