@@ -11194,7 +11194,7 @@ components:
           items:
             $ref: '#/components/schemas/CalendarEndForm'
     TaskFailure:
-      description: A task's most recently failed or interrupted job.
+      description: A job that failed, was interrupted, or is being retried after an error.
       type: object
       required:
       - run_id
@@ -11237,6 +11237,7 @@ components:
       - running
       - median_s
       - last_failure
+      - last_retried_error
       properties:
         namespace:
           type: string
@@ -11270,12 +11271,18 @@ components:
           - number
           - 'null'
         last_failure:
+          description: the job that most recently finished as Failed or Quiesced; without one, `last_retried_error`.
           anyOf:
           - $ref: '#/components/schemas/TaskFailure'
           - type: 'null'
         resolved:
           description: a person has resolved them, as done or as not needed.
           $ref: '#/components/schemas/JobCount'
+        last_retried_error:
+          description: the job with the latest error among those that are being retried; null if there is none.
+          anyOf:
+          - $ref: '#/components/schemas/TaskFailure'
+          - type: 'null'
     TaskTarget:
       description: A Python function to call on a worker that has registered it.
       type: object

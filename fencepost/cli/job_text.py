@@ -34,7 +34,7 @@ def task_table(tasks: Sequence[TaskForm]) -> output.Page:
             f"{task.namespace}/{task.task}",
             *(str(getattr(task, name) or "-").replace(",", "") for name in counted),
             task.median_text,
-            (last := task.last_failure) and (last.error or last.reason or last.state),
+            (last := task.latest_error) and (last.error or last.reason or last.state),
         )
         for task in worst_first(tasks)
     ]

@@ -1,6 +1,7 @@
 """The figures of one-off jobs by task (docs/reference/jobs.md)."""
 
 from collections.abc import Iterable
+from datetime import datetime
 from typing import Final
 
 from msgspec import UNSET, Struct, UnsetType
@@ -29,7 +30,7 @@ class JobCount(Struct, frozen=True):
 
 
 class TaskFailure(Struct, frozen=True, kw_only=True):
-    """A task's most recently failed or interrupted job.
+    """A job that failed, was interrupted, or is being retried after an error.
 
     Attributes:
         state: Pending or Active if the job is being retried. The other fields then describe its failed attempt.
@@ -57,6 +58,8 @@ class TaskForm(Struct, frozen=True, kw_only=True):
         running: Active or Cancelling.
         resolved: a person has resolved them, as done or as not needed.
         median_s: duration of the latest successes; null if there are none.
+        last_failure: the job that most recently finished as Failed or Quiesced; without one, `last_retried_error`.
+        last_retried_error: the job with the latest error among those that are being retried; null if there is none.
     """
 
     namespace: str
@@ -72,6 +75,13 @@ class TaskForm(Struct, frozen=True, kw_only=True):
     median_s: float | None
     last_failure: TaskFailure | None
     resolved: JobCount | UnsetType = UNSET
+    last_retried_error: TaskFailure | None = None
+
+    @property
+    def latest_error(self) -> TaskFailure | None:
+        """The later of `last_failure` and `last_retried_error`."""
+        errors = [each for each in (self.last_failure, self.last_retried_error) if each is not None]
+        return max(errors, key=lambda each: datetime.fromisoformat(each.ended_at), default=None)
 
     @property
     def median_text(self) -> str | None:

@@ -57,6 +57,39 @@ def test_jobs_count_by_when_they_finished_and_by_their_current_state(shop):
     assert (refund["succeeded"]["count"], refund["failed"]["count"]) == (4, 1)
 
 
+def await_retry(shop, task):
+    """Fail the first attempt of a job that has another, and return its run's ID."""
+    body = {"namespace": "demo", "id": "retried", "call": {"task": task}, "retry": {"attempts": 2}}
+    run_id = decoded(shop.post("/v1/jobs", body))["run_id"]
+    return shop.run(run_id, reason="raised", tail="Traceback (most recent call last):\nOSError: busy\n")
+
+
+def test_a_job_that_is_being_retried_does_not_hide_the_one_that_failed(shop):
+    assert decoded(ask(shop, namespace="demo"))[0]["last_retried_error"] is None
+    retried = await_retry(shop, "refund")
+    (refund,) = json.loads(shop.cli("tasks --namespace demo --json"))
+    assert (refund["last_failure"]["run_id"], refund["last_failure"]["error"]) == (shop.failed, ERROR)
+    assert (refund["last_retried_error"]["run_id"], refund["last_retried_error"]["error"]) == (retried, "OSError: busy")
+    assert "busy" not in ask(shop, principal=VIEWER).body.decode()
+    shop.cli(f"rerun {refund['last_failure']['run_id']}")
+    assert "bad" in shop.ids("Pending")
+
+
+def test_without_a_failed_job_the_last_failure_is_the_retried_error():
+    shop = Shop()
+    retried = await_retry(shop, "sync")
+    (sync,) = decoded(ask(shop))
+    assert (sync["last_failure"]["run_id"], sync["last_failure"]["state"]) == (retried, "Pending")
+    assert sync["last_retried_error"] == sync["last_failure"]
+
+
+def test_the_table_shows_the_later_of_the_two_errors(shop):
+    await_retry(shop, "refund")
+    assert "OSError: busy" in shop.cli("tasks")
+    shop.run(shop.submit("demo/worse", "refund"), reason="raised", tail=TRACEBACK)
+    assert ERROR in shop.cli("tasks")
+
+
 def test_readers_see_only_their_namespaces_and_the_errors_that_they_may_read(shop):
     assert [each["task"] for each in decoded(ask(shop, principal=TENANT))] == ["refund"]
     assert decoded(ask(shop, principal=TENANT, namespace="demo-eu")) == []

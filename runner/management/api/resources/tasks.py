@@ -43,6 +43,8 @@ def _task_form(db: sqlite3.Connection, principal: Principal, task: str, since_ms
     namespace, _, name = task.partition("/")
     finished = partial(task_counts.count_finished, db, task, since_ms=since_ms)
     unfinished = partial(task_counts.count_unfinished, db, task)
+    failure = task_counts.latest_finished(db, task, since_ms, RunState.FAILED, RunState.QUIESCED)
+    retried_error = _last_retried_error(db, principal, task)
     return TaskForm(
         namespace=namespace,
         task=name,
@@ -56,24 +58,25 @@ def _task_form(db: sqlite3.Connection, principal: Principal, task: str, since_ms
         running=unfinished(RunState.ACTIVE, RunState.CANCELLING),
         resolved=task_counts.count_resolved(db, task, since_ms),
         median_s=task_counts.median_duration_s(db, task, since_ms),
-        last_failure=_last_failure(db, principal, task, since_ms),
+        # Programs written for 0.9.0 look for the retried error in this field.
+        last_failure=_failure_form(db, principal, *failure) if failure else retried_error,
+        last_retried_error=retried_error,
     )
 
 
-def _last_failure(db: sqlite3.Connection, principal: Principal, task: str, since_ms: int) -> TaskFailure | None:
-    finished = task_counts.latest_finished(db, task, since_ms, RunState.FAILED, RunState.QUIESCED)
-    if retried := retrying.latest_error(db, retrying.group_of_task(task)):
-        run, attempt = retried
-        assert run.last_error_ms is not None, "it was found by this time"
-        if finished is None or run.last_error_ms > finished[0]:
-            return TaskFailure(
-                run_id=run.run_id,
-                state=run.state.value,
-                reason=attempt.reason,
-                ended_at=format_timestamp(run.last_error_ms),
-                error=visible_error_of(principal, run, attempt),
-            )
-    return finished and _failure_form(db, principal, *finished)
+def _last_retried_error(db: sqlite3.Connection, principal: Principal, task: str) -> TaskFailure | None:
+    retried = retrying.latest_error(db, retrying.group_of_task(task))
+    if retried is None:
+        return None
+    run, attempt = retried
+    assert run.last_error_ms is not None, "it was found by this time"
+    return TaskFailure(
+        run_id=run.run_id,
+        state=run.state.value,
+        reason=attempt.reason,
+        ended_at=format_timestamp(run.last_error_ms),
+        error=visible_error_of(principal, run, attempt),
+    )
 
 
 def _failure_form(db: sqlite3.Connection, principal: Principal, ended_ms: int, run_id: str) -> TaskFailure:
