@@ -6,6 +6,7 @@ import pytest
 
 from tests.support.clock import VirtualLoop
 from tests.support.commands import kill_all
+from tests.support.memory_disk import MEMORY_DISK
 from tests.support.worker import World
 
 
@@ -20,8 +21,7 @@ def loop() -> Iterator[VirtualLoop]:
 @pytest.fixture
 def folder() -> Iterator[Path]:
     """A folder on a fast disk, since every commit is synced."""
-    fast = Path("/dev/shm")
-    with TemporaryDirectory(dir=fast if fast.is_dir() else None) as name:
+    with TemporaryDirectory(dir=MEMORY_DISK) as name:
         yield Path(name)
 
 

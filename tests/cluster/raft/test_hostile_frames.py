@@ -34,6 +34,7 @@ from fencepost.cluster.messages import (
 )
 from fencepost.cluster.raft.peers import MAX_TERM_JUMP
 from fencepost.cluster.snapshot.copy import INCOMING
+from tests.support.memory_disk import MEMORY_DISK
 from tests.support.raft import (
     CLUSTER,
     FakeLink,
@@ -44,7 +45,6 @@ from tests.support.raft import (
     become_leader,
 )
 
-MEMORY = Path("/dev/shm")
 KINDS = [*range(12), 20, 21, 30, 31, 99, -1]
 FIELDS = {1: 2, 2: 4, 3: 1, 4: 1, 6: 3, 8: 1, 9: 2, 10: 1, 20: 7, 21: 2, 30: 1}  # of each kind that has any
 HUGE = [1 << 32, (1 << 62) - 1, 1 << 62, (1 << 62) + 1, (1 << 63) - 1, 1 << 63, (1 << 64) - 1]
@@ -93,7 +93,7 @@ ROLES = pytest.mark.parametrize("become", [leader, follower, candidate])
 
 @contextmanager
 def voter(become: Callable[[ReplicaHarness], None]) -> Iterator[ReplicaHarness]:
-    with TemporaryDirectory(dir=MEMORY if MEMORY.is_dir() else None) as home:
+    with TemporaryDirectory(dir=MEMORY_DISK) as home:
         harness = ReplicaHarness(Path(home))
         for peer in ("node2", "node3"):
             harness.link(peer, "s1")

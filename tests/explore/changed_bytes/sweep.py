@@ -25,8 +25,7 @@ from tests.explore.changed_bytes.verdict import Fate, Verdict
 from tests.explore.changed_bytes.voter import VoterFolder
 from tests.explore.changed_bytes.worker import WorkerFolder
 from tests.explore.raft_faults.fuzz import quiet
-
-MEMORY = Path("/dev/shm")
+from tests.support.memory_disk import MEMORY_DISK
 
 
 class Kind(Protocol):
@@ -124,7 +123,7 @@ def _copy(folder: Path, to: Path) -> None:
 @contextmanager
 def open_sweep(name: str) -> Iterator[Sweep]:
     """Yield a sweep for one kind of folder, on tmpfs if available."""
-    with tempfile.TemporaryDirectory(dir=MEMORY if MEMORY.is_dir() else None) as home:
+    with tempfile.TemporaryDirectory(dir=MEMORY_DISK) as home:
         yield Sweep(name, Path(home))
 
 

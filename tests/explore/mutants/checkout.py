@@ -10,8 +10,8 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from tests.explore.mutants.faults import copy_checkout
+from tests.support.memory_disk import MEMORY_DISK
 
-MEMORY = "/dev/shm" if Path("/dev/shm").is_dir() else None
 VARIABLES = {"PYTHONHASHSEED": "0", "PYTHONDONTWRITEBYTECODE": "", "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
 
 
@@ -43,7 +43,7 @@ class Checkout:
 
 @contextmanager
 def temporary_checkout() -> Iterator[Checkout]:
-    with tempfile.TemporaryDirectory(dir=MEMORY) as home, tempfile.TemporaryDirectory() as temp_root:
+    with tempfile.TemporaryDirectory(dir=MEMORY_DISK) as home, tempfile.TemporaryDirectory() as temp_root:
         copy_checkout(Path(home))
         inherited = filter(None, os.environ.get("PYTHONPATH", "").split(os.pathsep))
         path = os.pathsep.join([home, *map(os.path.abspath, inherited)])

@@ -8,13 +8,12 @@ import pytest
 
 from tests.explore.raft_faults.recording import files_watched
 from tests.explore.raft_faults.world import World
-
-MEMORY = Path("/dev/shm")
+from tests.support.memory_disk import MEMORY_DISK
 
 
 @pytest.fixture
 def tmp_path() -> Iterator[Path]:
-    with tempfile.TemporaryDirectory(dir=MEMORY if MEMORY.is_dir() else None) as home:
+    with tempfile.TemporaryDirectory(dir=MEMORY_DISK) as home:
         yield Path(home)
 
 

@@ -44,6 +44,7 @@ from tests.explore.raft_faults.recording import (
     log_view,
 )
 from tests.explore.raft_faults.world import World
+from tests.support.memory_disk import MEMORY_DISK
 from tests.support.state_machine import AppendMachine
 
 BOUNDS = Bounds(every_entries=12, keep_entries=4, keep_bytes=600, piece_bytes=4096, window_pieces=3, stall_s=2.0)
@@ -365,8 +366,7 @@ def _until(world: World, condition: Callable[[], bool], what: str) -> None:
 
 def run_scenario(seed: int, *, small_disks: bool = False) -> tuple[World, CrashChecker, RecoveryCache]:
     """Run one seed's scenario with crash injection. Violations are collected in the World and Crashes."""
-    memory = "/dev/shm" if Path("/dev/shm").is_dir() else None
-    with files_watched(), tempfile.TemporaryDirectory(dir=memory) as home:
+    with files_watched(), tempfile.TemporaryDirectory(dir=MEMORY_DISK) as home:
         world = World(Path(home) / "world", seed, 3, SMALL_DISK_BOUNDS if small_disks else BOUNDS, restored=small_disks)
         reopened = RecoveryCache(Path(home), world.identities)
         crashes = CrashChecker(world, Random(seed), reopened)

@@ -26,6 +26,7 @@ from tests.explore.raft_faults.long_work import LongCommand
 from tests.explore.raft_faults.losses import Losses
 from tests.explore.raft_faults.recording import files_watched
 from tests.explore.raft_faults.world import World
+from tests.support.memory_disk import MEMORY_DISK
 
 FAULTY_S = 8.0
 TIGHT = Bounds(
@@ -329,9 +330,8 @@ class _Restart:
 
 def run_seed(seed: int) -> tuple[list[str], World]:
     """Run one seed and return its violations and final state."""
-    memory = "/dev/shm" if Path("/dev/shm").is_dir() else None
     small = patch.multiple(progress, MAX_BATCH_BYTES=300, MAX_WINDOW_BYTES=1200)  # many batches from few entries
-    with small, files_watched(), tempfile.TemporaryDirectory(dir=memory) as home:
+    with small, files_watched(), tempfile.TemporaryDirectory(dir=MEMORY_DISK) as home:
         size, extra_ticks = VOTERS[seed % len(VOTERS)], seed // len(VOTERS) % 2 == 1
         world = World(Path(home), seed, size, TIGHT, extra_ticks=extra_ticks, restored=seed % 7 == 3)
         _run_faults_and_heal(world, mostly_stalls=seed % 5 == 4)

@@ -42,8 +42,8 @@ from tests.explore.simulate.twins import find_divergence
 from tests.explore.simulate.volumes.plans import draw_volumes
 from tests.explore.simulate.volumes.scenario import VolumeScenario
 from tests.explore.simulate.world import CLUSTER_ID, World
+from tests.support.memory_disk import MEMORY_DISK
 
-MEMORY = Path("/dev/shm")
 DRAW = {
     "operations": lambda seed: with_cache_size(draw_operations(seed)),
     "faults": lambda seed: with_command_bank(draw(seed)),
@@ -91,9 +91,8 @@ def run_plan(plan: Plan) -> Any:
 
 def _run_fault_plan(plan: Plan) -> ScenarioResult:
     Task.serials = count()
-    memory = MEMORY if MEMORY.is_dir() else None
     short = permits_expire_early()
-    with short, files_watched(), tempfile.TemporaryDirectory(dir=memory) as home, _gc_disabled():
+    with short, files_watched(), tempfile.TemporaryDirectory(dir=MEMORY_DISK) as home, _gc_disabled():
         world = World(plan, Path(home))
         try:
             with world.coverage.recorded():

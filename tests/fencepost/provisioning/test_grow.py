@@ -24,6 +24,7 @@ from fencepost.provisioning import grow
 from fencepost.runner.checkpoint.apply.machine import Checkpoint
 from tests.support.inserted_rows import insert_schedule, spec
 from tests.support.kill_points import kill_at_each_change
+from tests.support.memory_disk import MEMORY_DISK
 from tests.support.processes import ENVIRON, FENCEPOST, free_base_port
 
 HOSTS = ["--host=node1=10.0.0.1", "--host=node2=10.0.0.2", "--host=node3=10.0.0.3"]
@@ -149,8 +150,7 @@ def test_an_encrypted_network_needs_no_tls_and_probe_listeners_are_kept(tmp_path
 @pytest.fixture
 def memory() -> Iterator[Path]:
     """A folder on a fast disk, since everything is synced."""
-    fast = Path("/dev/shm")
-    with TemporaryDirectory(dir=fast if fast.is_dir() else None) as name:
+    with TemporaryDirectory(dir=MEMORY_DISK) as name:
         yield Path(name)
 
 

@@ -14,8 +14,8 @@ from tests.explore.simulate.loop import Incarnation, Loop, Task, close_tasks
 from tests.explore.simulate.operations.cluster import Cluster
 from tests.explore.simulate.operations.scenario import NAMESPACE, STATEMENT
 from tests.explore.simulate.operations.timetable import timestamp
+from tests.support.memory_disk import MEMORY_DISK
 
-MEMORY = "/dev/shm" if Path("/dev/shm").is_dir() else None
 # The owner notices deadlines, lost webhooks and due retries only in a turn, so each is up to one pulse late.
 TIMING = Timing(pulse_s=5, stalled_s=3000, poll_s=600, repeat_s=20, contact_s=3000, sweep_s=240, claim_s=5)
 
@@ -37,7 +37,7 @@ class Deployment:
     def run(self):
         Task.serials, loop = count(), Loop()
         loop.now_s = 0.0
-        with deterministic_engines(), tempfile.TemporaryDirectory(dir=MEMORY) as home:
+        with deterministic_engines(), tempfile.TemporaryDirectory(dir=MEMORY_DISK) as home:
             self.home = Path(home)
             try:
                 loop.run_until_complete(loop.spawn(self.life, self._run()))
