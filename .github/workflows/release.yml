@@ -29,19 +29,19 @@ jobs:
         run: |
           apt-get update -qq
           apt-get install -y -qq --no-install-recommends bzip2 ca-certificates debhelper git make python3-venv
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - name: Check that the tag matches the version
         run: python3 deploy/release/check_tag.py "$GITHUB_REF_NAME"
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
         with:
           init-shell: none
       - name: Install Helm
         run: micromamba create --yes --quiet --prefix /opt/helm --override-channels --channel conda-forge kubernetes-helm=4
       - run: make dist HELM=/opt/helm/bin/helm
       - run: make test-dist
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: dist
           path: dist
@@ -54,10 +54,10 @@ jobs:
     permissions:
       contents: read
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
         with:
           name: dist
           path: dist
@@ -67,7 +67,7 @@ jobs:
           docker build --tag "fencepost:$version" --file deploy/container/Containerfile .
           test "$(docker run --rm "fencepost:$version" --version)" = "fencepost $version"
           docker save "fencepost:$version" | gzip > "fencepost-image-$version.tar.gz"
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: image
           path: fencepost-image-*.tar.gz
@@ -82,7 +82,7 @@ jobs:
     permissions:
       id-token: write # trusted publishing
     steps:
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
         with:
           name: dist
           path: dist
@@ -102,10 +102,10 @@ jobs:
     permissions:
       contents: write # creates the release
     steps:
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
         with:
           name: dist
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
         with:
           name: image
       - name: Create the release

@@ -21,7 +21,8 @@ jobs:
     container:
       image: debian:12
       # A worker accepts cgroups as proof only in the host's namespaces, and the tests expect it to.
-      options: --privileged --cgroupns=host --pid=host
+      # With Docker's default /dev/shm, tests that sync often would fall back to the slower disk.
+      options: --privileged --cgroupns=host --pid=host --tmpfs /dev/shm:rw,exec,size=2g
       volumes:
         - /tmp # the test hosts' overlay mounts cannot write to the container's own overlay
     steps:
@@ -30,11 +31,11 @@ jobs:
           apt-get update -qq
           apt-get install -y -qq --no-install-recommends bzip2 ca-certificates git make procps zstd
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           fetch-depth: 0 # the upgrade tests build each release from history
           persist-credentials: false
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
         with:
           init-shell: none
 
@@ -53,7 +54,7 @@ jobs:
           make test-extended PART="$PART" 2>&1 | tee build/failures/output.txt
 
       - name: Upload the failing plans and logs
-        uses: actions/upload-artifact@v4
+        uses: actions/upload-artifact@v7
         if: failure()
         with:
           name: failures-${{ matrix.part }}-${{ github.run_attempt }}
