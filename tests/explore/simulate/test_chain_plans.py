@@ -26,6 +26,7 @@ def test_fixed_seeds():
         assert not result.violations, result.plan.to_json()
         counts += result.oracle.counts
     assert counts.keys() >= {f"{each} two or more links above required work" for each in ("failed", "lost")}
+    assert counts["triggers of late dependants"]
 
 
 @pytest.mark.parametrize(
@@ -42,3 +43,12 @@ def test_required_work_two_links_down_is_forgotten_only_under_cluster_version_8(
     plan = Plan(0, "chains", actions=actions)
     assert result_of(plan).violations == []
     assert "which is not outstanding" in result_of(replace(plan, version=8)).violations[0]
+
+
+@pytest.mark.parametrize("name", ["price", "invoice"])
+def test_a_late_dependant_that_is_triggered_runs_twice_only_if_it_cannot_be_resolved(name):
+    steps = (PRICE, INVOICE, ("trigger_late", 1, name, "succeeded"))
+    actions = tuple(Action(n * STEP_S, kind, tuple(args)) for n, (kind, *args) in enumerate(steps))
+    plan = Plan(0, "chains", actions=actions)
+    assert result_of(plan).violations == []
+    assert f"{name} repeated" in result_of(replace(plan, version=9)).violations[0]

@@ -23,6 +23,7 @@ class Oracle:
         self.unsuccessful = {}
         self._dependants, self._required = defaultdict(list), set()
         self._launches, self._owed, self._done = [], set(), set()
+        self._made_up = {}  # by run ID, the time whose work a manual run does
 
     def launches(self):
         return self._launches
@@ -32,7 +33,15 @@ class Oracle:
         if is_required:
             self._required.add(name)
 
+    def triggered(self, run_id, at):
+        self.counts["triggers of late dependants"] += 1
+        self._made_up[run_id] = at
+
+    def is_made_up(self, at):
+        return at in self._made_up.values()
+
     def launched(self, name, at, _key, run_id, _argv):
+        at = self._made_up.get(run_id, at)
         if (name, at) in self._done:
             self._report(f"{name} repeated {at}")
         self._launches.append(Launch(name, at, run_id, self._now_s()))
@@ -40,7 +49,7 @@ class Oracle:
 
     def finished(self, launch, outcome):
         """Whatever the outcome, the required work that is below it now is owed for its time."""
-        for name, depth in self._tree(launch.name):
+        for name, depth in self._tree(launch.name, launch.at):
             if name in self._required:
                 self._owed.add((name, launch.at))
                 self.counts[f"{outcome} two or more links above required work"] += depth > 1
@@ -50,10 +59,12 @@ class Oracle:
         else:
             self.unsuccessful[launch.run_id] = launch
 
-    def _tree(self, name, depth=0):
+    def _tree(self, name, at, depth=0):
+        """Yield the schedules that a success would reach. It stops at one whose work a manual run has done."""
         yield name, depth
         for dependant in self._dependants[name]:
-            yield from self._tree(dependant, depth + 1)
+            if (dependant, at) not in self._done:
+                yield from self._tree(dependant, at, depth + 1)
 
     def check_outstanding(self, listed):
         missing = self._owed - self._done

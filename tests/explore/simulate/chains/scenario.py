@@ -1,6 +1,8 @@
 """Runs a chain plan with a scripted worker. The list of outstanding work is checked between its actions."""
 
 import asyncio
+import json
+import re
 from dataclasses import replace
 
 from tests.explore.simulate.chains.oracle import Oracle
@@ -11,6 +13,7 @@ from tests.explore.simulate.operations.scenario import NAMESPACE
 from tests.explore.simulate.operations.timetable import START_S, timestamp
 
 DAY_S = 86_400
+_RESOLVE = re.compile(r"`fencepost resolve \S+ --from (\S+) --to \1 --done ")
 
 
 class ChainScenario(Deployment):
@@ -44,6 +47,8 @@ class ChainScenario(Deployment):
         await self._act("attest")
         await self._act("rerun", {})
         await asyncio.sleep(STEP_S)
+        await self._act("backfill_below_resolved")
+        await asyncio.sleep(STEP_S)
         await self._check()
         self.oracle.check_all_done()
         self._working.cancel()
@@ -57,6 +62,41 @@ class ChainScenario(Deployment):
         self._worker.outcomes = dict(outcomes)
         at = timestamp((START_S // DAY_S - days_ago) * DAY_S)
         await self._require("backfill", {"namespace": NAMESPACE, "name": ROOT, "from": at, "to": at})
+        return at
+
+    async def do_trigger_late(self, days_ago, name, outcome):
+        """Do a dependant's work by hand while the root's run is unfinished, and follow the trigger's warning."""
+        at = await self.do_backfill(days_ago, {ROOT: outcome})
+        reply = await self._require("trigger", {"namespace": NAMESPACE, "name": name})
+        offered = _RESOLVE.findall(" ".join(reply.get("warnings", ())))
+        # The warning names the latest day that waits, which may be that of a lost run.
+        self.oracle.triggered(reply["run_id"], offered[0] if offered else at)
+        for each in offered:
+            await self._resolve(name, each, "done")
+
+    async def do_resolve_and_undo(self, days_ago, name, outcome):
+        """Resolve a waiting occurrence by mistake. Its work is still owed."""
+        at = await self.do_backfill(days_ago, {ROOT: outcome})
+        await self._resolve(name, at, "done")
+        await self._resolve(name, at, "undo")
+
+    async def _resolve(self, name, at, outcome):
+        body = json.dumps({"namespace": NAMESPACE, "name": name, "from": at, "to": at, "outcome": outcome}).encode()
+        headers = {"idempotency-key": self.cluster.new_key()}
+        status, reply = await self.cluster._request("POST", "/v1/resolve/range", {"because": "by hand"}, body, headers)
+        self.note(f"  resolve: {status} {reply}")
+        assert reply.get("changed"), reply
+
+    async def do_backfill_below_resolved(self):
+        """Run the work below a resolved occurrence, which nothing else starts."""
+        for row in await self.cluster.list_runs(outstanding="true"):
+            command = row["outstanding"]["run_command"] or ""
+            if not self.oracle.is_made_up(row["scheduled_for"]):
+                continue
+            if found := re.match(r"fencepost backfill \w+/(\S+) --from (\S+) --to (\S+)", command):
+                name, first, last = found.groups()
+                body = {"namespace": NAMESPACE, "name": name, "from": first, "to": last, "include_skipped": True}
+                await self._require("backfill", body)
 
     async def do_rerun(self, outcomes):
         """Rerun every unsuccessful run. The cluster refuses those that are still Unknown."""
