@@ -187,6 +187,7 @@ async def _load_trigger(ctx: PageContext) -> DialogData:
         "frozen": since,
         "outstanding": [row.outstanding for row in listed.rows if row.outstanding],
         "unsettled_runs": runs,
+        "waiting": found.rows[0].awaiting_upstream if found.rows else None,
         "error": found.error,
         "count": 0 if since or found.error else 1,
     }

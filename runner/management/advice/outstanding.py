@@ -364,6 +364,8 @@ def _find_blocker(
             record = queries.run(db, record.blocked_by)
         elif (upstream := coverage.upstream_of(db, schedule)) is not None:
             record = queries.run_or_skip_at(db, upstream.schedule_id, skip.first_ms)
+            if record is None:  # that schedule waits too, as it does once its resolution is undone
+                record = coverage.awaited_run(db, upstream, skip.first_ms)
         else:
             return None
         if record is not None:

@@ -34,11 +34,14 @@ from fencepost.models.schedules import (
     PauseForm,
 )
 from fencepost.runner.checkpoint.apply.target_scope import OUT_OF_SCOPE, allows_spec
+from fencepost.runner.checkpoint.ops import VERSION
 from fencepost.runner.checkpoint.ops.schedule_ops import SetEnabled, Trigger
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.tables import events, queries, schedule_lists, stalls
+from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import NAME, format_timestamp
 from fencepost.runner.management.advice.ports import DiagnoseTarget
+from fencepost.runner.management.advice.waiting_occurrences import find_waiting
 from fencepost.runner.management.api import parameters
 from fencepost.runner.management.api.apply import check_request, prepare, prepare_retry
 from fencepost.runner.management.api.apply_sources import check_options
@@ -201,6 +204,8 @@ def list_schedules(
         replace(form, stalled=stalled[form.schedule_id]) if form.schedule_id in stalled else form for form in forms
     )
     forms = (replace(form, recovering=True) if form.schedule_id in recovering else form for form in forms)
+    if filters.named is not None and (waiting := find_waiting(Commit.read_only(db, 0, VERSION), found[0])):
+        forms = (replace(form, awaiting_upstream=waiting) for form in forms)
     return Page(
         (form if form.enabled else replace(form, pause=pauses[form.schedule_id]) for form in forms),
         None if last is None else f"{last.namespace}/{last.name}",
