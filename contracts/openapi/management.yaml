@@ -5536,6 +5536,30 @@ components:
           type: integer
           minimum: 0
           maximum: 9007199254740992
+    AwaitingUpstreamForm:
+      description: The occurrences of a dependant that start when an unfinished run, anywhere up its chain, succeeds.
+      type: object
+      required:
+      - count
+      - has_more
+      - latest
+      - upstream
+      - run_id
+      properties:
+        count:
+          type: integer
+        has_more:
+          description: the search stopped at a limit, so `count` is a lower bound.
+          type: boolean
+        latest:
+          description: when the latest of them was due.
+          type: string
+        upstream:
+          description: NAMESPACE/NAME of the schedule that the latest waits for.
+          type: string
+        run_id:
+          description: that schedule's run.
+          type: string
     BackfillBody:
       description: Body of POST /v1/backfill.
       type: object
@@ -7569,6 +7593,25 @@ components:
         certificate:
           description: host certificate in PEM, if requested and the cluster uses TLS.
           type: string
+    KilledProcessesForm:
+      description: A required schedule's latest finished run, whose command exited with 0 before its background
+        processes.
+      type: object
+      required:
+      - namespace
+      - schedule
+      - run_id
+      - count
+      properties:
+        namespace:
+          type: string
+        schedule:
+          type: string
+        run_id:
+          type: string
+        count:
+          description: the processes that were killed.
+          type: integer
     LateGroupForm:
       description: The occurrences of one schedule, or the one-off jobs of one task, that are unfinished after `required_within`.
       type: object
@@ -10311,6 +10354,9 @@ components:
           description: present while `troubled_by` is `unknown`, but that run is being retried or its worker is
             back.
           type: boolean
+        awaiting_upstream:
+          description: present if the request names this schedule, and occurrences wait for an upstream run.
+          $ref: '#/components/schemas/AwaitingUpstreamForm'
         planned_until:
           description: 'watermark: every occurrence up to this time was recorded as a run or a skip.'
           type: string
@@ -10758,6 +10804,7 @@ components:
       - failing_tasks
       - unsuccessful_jobs
       - retrying
+      - killed_processes
       - failing_workers
       - outstanding
       - outstanding_counts
@@ -11010,6 +11057,11 @@ components:
           type: array
           items:
             $ref: '#/components/schemas/RetryingForm'
+        killed_processes:
+          description: required commands whose background processes were killed, from cluster version 10.
+          type: array
+          items:
+            $ref: '#/components/schemas/KilledProcessesForm'
         failing_workers:
           type: array
           items:

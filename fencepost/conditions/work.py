@@ -23,7 +23,9 @@ _LISTS: Final = {
     "untracked_pods": "untracked pods",
     "calendars": "calendars that end soon",
     "retrying": "schedules that are being retried",
+    "killed_processes": "schedules whose background processes were killed",
 }
+_WAIT_FOR_PROCESSES: Final = 'Make the command wait for its processes; in a shell script, end with "wait".'
 
 _STUCK_LINE: Final = " has the line at which it is stuck. Restart its worker if it does not return."
 
@@ -260,6 +262,28 @@ def _calendar_ending(status: StatusForm) -> Iterator[Finding]:
                 f" {plural(each.schedules, 'schedule')} in {each.namespace}."
             )
             yield Finding(cause, each.name, each.namespace, count=each.schedules)
+
+
+@catalog.define(
+    "killed_processes",
+    "info",
+    subject="schedule",
+    cause="In a required schedule's latest finished run, the command exited with 0 and left background processes, which"
+    " were killed. The run is Succeeded, but their work may not be done.",
+    next_step=f"{_WAIT_FOR_PROCESSES} Check the effects of that run.",
+    notify_after_s=None,
+)
+def _killed_processes(status: StatusForm) -> Iterator[Finding]:
+    for each in status.killed_processes:
+        processes = "1 background process" if each.count == 1 else f"{each.count:,} background processes"
+        yield Finding(
+            f"The command of {each.namespace}/{each.schedule} exited with 0, but left {processes}, which Fencepost"
+            " killed. Its work may be incomplete.",
+            each.schedule,
+            each.namespace,
+            next_step=Message(f"{_WAIT_FOR_PROCESSES} See ", show_run(each.run_id), ", and check its effects."),
+            run_id=each.run_id,
+        )
 
 
 @catalog.define(

@@ -11,6 +11,7 @@ from fencepost.models.conditions import (
     ContradictedForm,
     FailingTaskForm,
     FailingWorkerForm,
+    KilledProcessesForm,
     LeftoverWorkForm,
     PastTimeoutForm,
     PausedForm,
@@ -355,6 +356,7 @@ class StatusForm(Struct, frozen=True, kw_only=True):
         unknown_required: required work that awaits attestation, and is not outstanding.
         unpaged_namespaces: the first namespaces with required work whose conditions no enabled rule receives.
         retrying: work that is being retried after an error, from cluster version 9; many schedules are truncated.
+        killed_processes: required commands whose background processes were killed, from cluster version 10.
         restored: null unless the cluster has been restored from a backup.
         contradicted: the oldest resolutions that a later report contradicts.
         quotas: those that are at least half used, of namespaces that have credentials of their own.
@@ -415,6 +417,7 @@ class StatusForm(Struct, frozen=True, kw_only=True):
     failing_tasks: list[FailingTaskForm] = []
     unsuccessful_jobs: list[UnsuccessfulJobsForm] = []
     retrying: list[RetryingForm] = []
+    killed_processes: list[KilledProcessesForm] = []
     failing_workers: list[FailingWorkerForm] = []
     outstanding: list[OutstandingForm] = []
     outstanding_counts: dict[str, int] = {}

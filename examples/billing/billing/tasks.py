@@ -3,6 +3,7 @@
 from collections.abc import Iterable
 from functools import cache
 
+from django.conf import settings
 from django.db import transaction
 from django.db.models import Sum
 
@@ -65,7 +66,7 @@ def _claim(reference: str, run: fencepost.Run) -> Payment:
 
 @fencepost.task("billing.nightly", idempotent=True, required=True, required_within="2h", retry={"attempts": 20})
 def charge_customers(run: fencepost.Run) -> None:
-    day = run.instant.date()  # not today's date, which a late run or a rerun would get wrong
+    day = run.local_time.date()  # not today's date, which a late run or a rerun would get wrong
     for customer in Customer.objects.filter(subscribed_on__lte=day):
         run.raise_if_cancelled()
         payments.add_charge(customer.pk, day)
@@ -131,6 +132,7 @@ fencepost.schedule(
     f"{NAMESPACE}/nightly",
     fencepost.call(charge_customers),
     cron="0 2 * * *",
+    timezone=settings.TIME_ZONE,
     catch_up={"policy": "all", "window": "7d"},
     overlap="queue_all",
 )

@@ -16,6 +16,7 @@ from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.job_ops import FIXED_QUOTA
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.management.advice.outstanding import with_outstanding
+from fencepost.runner.management.api.killed_processes import with_killed_processes
 from fencepost.runner.management.api.late import with_late, with_required_work
 from fencepost.runner.management.api.measurements import leftover_work_forms
 from fencepost.runner.management.api.metrics import (
@@ -118,6 +119,7 @@ def status_query(
             form = with_outstanding(db, form, principal.namespaces, wall_ms, management.owner.is_still_running)
             fleet = management.owner.fleet(queries.drained_workers(db))
             form = with_late(db, form, principal.namespaces, wall_ms, fleet.diagnose)
+            form = with_killed_processes(db, form, principal.namespaces)
         form = with_required_work(db, form, principal.namespaces)
         form = with_retrying(db, form, principal, wall_ms)
         form = replace(

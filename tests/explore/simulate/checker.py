@@ -10,6 +10,7 @@ from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any
 
 import msgspec
+from msgspec import UNSET
 
 from fencepost.cluster.entry import TABLES_INDEX, Entry
 from fencepost.cluster.http.auth import Principal
@@ -63,6 +64,7 @@ class Checker:
         self.granted: dict[Key, set[tuple[Any, ...]]] = defaultdict(set)
         self.pruned: set[str] = set()  # runs pruned before a restore, which may have brought them back
         self._completed_after_cancel: set[Key] = set()
+        self._utc_offsets_s: dict[tuple[int, str], int] = {}  # by generation and run
         self.stale = 0
         self.version = 1  # of the latest command
         self.beside: Counter[str] = Counter()  # launches that overlapped attested or released jobs, by reason
@@ -130,6 +132,7 @@ class Checker:
         )
         self.submissions[key].append(host)
         self._world.bank.submitted(claim)
+        self._check_local_time(claim)
         is_consumed = any(key in process.disk.consumed for process in self._world.live_workers.values())
         self.expect(is_consumed, f"{key} is submitted before it is consumed on disk")
         if self._is_earlier_generation(claim):  # its row may be lost, so check only that it launches once
@@ -143,6 +146,13 @@ class Checker:
             self.report_all(f"{key} on {self.submissions[key]}", promises.check_attempt(self.observed_attempt(row)))
         self._check_may_start(key, row)
         self.crashes.submitted(key)
+
+    def _check_local_time(self, claim: Claim) -> None:
+        """Check that no two launches of a run have different local times."""
+        run = (claim.binding.generation, claim.binding.run_id)  # a restore may lose an edit of the zone
+        if claim.utc_offset_s is not UNSET:
+            first_s = self._utc_offsets_s.setdefault(run, claim.utc_offset_s)
+            self.expect(claim.utc_offset_s == first_s, f"{run} had UTC offset {first_s}, and now {claim.utc_offset_s}")
 
     def started(self, key: Key) -> None:
         """Check that the attempt's state and its schedule's overlap limit allow a job that has just started."""

@@ -1,5 +1,6 @@
 """The local time that a task receives from the real scheduler, through DST changes, edits, reruns and backfills."""
 
+import re
 from datetime import UTC, date, datetime, timedelta
 
 import pytest
@@ -10,6 +11,7 @@ from fencepost.models.schedules import BACKFILL_SCHEDULE, BackfillBody
 from fencepost.runner.calendar import zones
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.states.zone_history import MAX_FORMER_ZONES
+from tests.support.processes import ROOT
 
 LONDON = {"cron": "30 0 * * *", "timezone": "Europe/London"}
 TOKYO = {"cron": "30 0 * * *", "timezone": "Asia/Tokyo"}
@@ -196,3 +198,19 @@ def test_a_run_that_a_test_builds_is_in_utc_unless_it_has_an_offset():
     }
     assert fencepost.Run(**fields).local_time.date() == date(2026, 7, 1)
     assert fencepost.Run(**fields, utc_offset=timedelta(hours=1)).local_time.date() == date(2026, 7, 2)
+
+
+def test_the_documented_switch_from_the_utc_date_bills_each_day_once():
+    page = (ROOT / "docs/reference/cron-and-time-zones.md").read_text()
+    recipe = {}
+    exec(re.search(r"### Switch an application.*?```python\n(.*?)```", page, re.DOTALL)[1], recipe)
+    days = []
+
+    @fencepost.task("bill")
+    def bill(run: fencepost.Run):
+        days.append(recipe["billing_day"](run))
+
+    client = testing.Client(now=recipe["SWITCH"] - 2 * DAY)
+    client.put_schedule("shop/bill", task="bill", **LONDON)
+    client.advance(130 * DAY)  # into winter time
+    assert days == [date(2027, 6, 29) + n * DAY for n in range(130)]
