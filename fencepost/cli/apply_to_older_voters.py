@@ -8,11 +8,11 @@ from argparse import Namespace
 from collections.abc import Sequence
 from dataclasses import replace
 
-from fencepost.cli import change_text
 from fencepost.cli.arguments import schedule_name
 from fencepost.cli.shell import Shell
 from fencepost.client import api
 from fencepost.client.sync import Client
+from fencepost.client.unfinished_runs import describe_unfinished_runs
 from fencepost.errors import Exit, Failure, Uncertain
 from fencepost.models.definitions import ApplyBody, PreviewForm, ScheduleBody
 from fencepost.models.schedules import DELETE_SCHEDULE, ScheduleForm
@@ -133,7 +133,7 @@ def delete_each(names: Sequence[str], key: str, because: str | None, shell: Shel
                 raise Uncertain(key, f"applied, but the deletion of {name} is unconfirmed: {error}") from error
             else:
                 shell.write(f"deleted: {name}", None)
-                for line in change_text.unfinished_runs(name, deleted) if (deleted := result.value_or_none) else ():
+                for line in describe_unfinished_runs(name, deleted) if (deleted := result.value_or_none) else ():
                     shell.warn(line)
         if len(refused) == len(remaining):
             break

@@ -3,7 +3,7 @@
 from collections.abc import Iterator, Sequence
 from typing import Final, TypeGuard
 
-from msgspec import UNSET, Struct, structs
+from msgspec import Struct, structs
 
 from fencepost.cli.output import Bad, Good, Page, Part
 from fencepost.cli.resolution_text import format_resolved
@@ -33,7 +33,6 @@ from fencepost.models.schedules import (
     Backfilled,
     BackfillForm,
     LeftForm,
-    ScheduleDeleted,
     ScheduleSwitched,
     Triggered,
     UnresolvedForm,
@@ -230,27 +229,6 @@ def skip_reason(run: Triggered) -> str:
     reason = cell(run.reason or None)
     hint = f"; see `fencepost show {run.blocked_by}` for the blocking run" if run.blocked_by else ""
     return f"run {run.run_id} was recorded as Skipped ({_SKIPPED.get(reason, reason)}){hint}"
-
-
-def unfinished_runs(name: str, result: ScheduleSwitched | ScheduleDeleted | PrunedSchedule) -> Iterator[str]:
-    """Yield warnings about the runs that a pause or deletion does not stop, with the commands that do."""
-    cancel, pending = f"fencepost cancel --schedule {name}", result.pending_runs
-    if pending is UNSET:  # the cluster is not yet at version 3
-        if result.open_runs:
-            yield f"{plural(result.open_runs, 'unfinished run')} can still start or continue; to stop: {cancel}"
-        return
-    pause = result if isinstance(result, ScheduleSwitched) else None
-    held = not isinstance(result, ScheduleDeleted) and result.held is True
-    if pending and held:
-        yield f"{plural(pending, 'run is', 'runs are')} held; to cancel: {cancel} --pending"
-    elif pending:
-        yield f"{plural(pending, 'run')} can still start; to cancel: {cancel} --pending"
-    if started := result.open_runs - pending:
-        retries = "" if held else ", and may be retried"
-        yield f"{plural(started, 'run')} may still be running{retries}; to stop all unfinished runs: {cancel}"
-    if pause is not None and result.open_runs and not held:
-        until = f" --until {pause.until}" if pause.until else ""
-        yield f"to hold queued runs and retries until the pause ends: fencepost disable {name} --hold{until}"
 
 
 def apply_preview(preview: PreviewForm) -> list[Part]:

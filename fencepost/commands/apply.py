@@ -19,6 +19,7 @@ from fencepost.client.formatting import cell
 from fencepost.client.results import Result
 from fencepost.client.stored_definitions import fetch_definitions
 from fencepost.client.sync import Client
+from fencepost.client.unfinished_runs import describe_unfinished_runs
 from fencepost.commands.validate import add_declarations_option, load_sources
 from fencepost.config.nearest import quoted
 from fencepost.errors import Exit, Failure, InputError, Uncertain, Unprocessable
@@ -158,7 +159,7 @@ def _submit(change: Change[Applied], key: str, because: str | None, shell: Shell
     """Send an apply, and print its result and the unfinished runs of what it pruned."""
     applied = shell.submit(Namespace(key=key, because=because), change)[1].value_or_none
     for each in (applied and applied.deleted) or ():
-        for line in change_text.unfinished_runs(f"{each.namespace}/{each.name}", each):
+        for line in describe_unfinished_runs(f"{each.namespace}/{each.name}", each):
             shell.warn(line)
 
 

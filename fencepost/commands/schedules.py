@@ -4,11 +4,12 @@ from argparse import Namespace
 from collections.abc import Iterator
 from contextlib import suppress
 
-from fencepost.cli import change_text, schedule_text
+from fencepost.cli import schedule_text
 from fencepost.cli.declared import Option, add_mutation
 from fencepost.cli.parser import Commands
 from fencepost.cli.shell import Shell, add_read
 from fencepost.client import api
+from fencepost.client.unfinished_runs import describe_unfinished_runs
 from fencepost.errors import Exit, Failure
 from fencepost.models.schedules import (
     DELETE_SCHEDULE,
@@ -39,13 +40,13 @@ def register(commands: Commands) -> None:
 
 
 def _unfinished_runs(arguments: Namespace, result: ScheduleSwitched, _: Shell) -> Iterator[str]:
-    return change_text.unfinished_runs(arguments.schedule, result)
+    return describe_unfinished_runs(arguments.schedule, result)
 
 
 def _surviving_work(arguments: Namespace, result: ScheduleDeleted, shell: Shell) -> Iterator[str]:
     """Yield warnings about the unfinished runs and the outstanding work of a deleted schedule."""
     name = arguments.schedule
-    yield from change_text.unfinished_runs(name, result)
+    yield from describe_unfinished_runs(name, result)
     # The deletion is done, whatever happens to this read. Voters before 0.7 reject its filter.
     with suppress(Failure, KeyboardInterrupt):
         if shell.client.read(api.runs(schedule=name, outstanding=True, limit=1)).value:

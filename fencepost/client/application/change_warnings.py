@@ -12,9 +12,10 @@ from typing import Final
 from fencepost.client import rerun_dependants
 from fencepost.client.bulk import BulkResult, describe_doubt
 from fencepost.client.formatting import plural
+from fencepost.client.unfinished_runs import describe_unfinished_runs
 from fencepost.models.jobs import JobBatchResult, JobChanged
 from fencepost.models.runs import DEFINITION_CHANGED, RunMoved
-from fencepost.models.schedules import Triggered
+from fencepost.models.schedules import ScheduleDeleted, ScheduleSwitched, Triggered
 
 _logger: Final = logging.getLogger("fencepost.client")
 
@@ -42,6 +43,11 @@ def log_notes(notes: Iterable[str]) -> None:
     """Log notes as warnings, because Python's default configuration shows nothing below that level."""
     for note in notes:
         _logger.warning("note: %s", note)
+
+
+def log_unfinished_runs(schedule: str, result: ScheduleSwitched | ScheduleDeleted) -> None:
+    for line in describe_unfinished_runs(schedule, result):
+        _logger.warning("%s: %s", schedule, line)
 
 
 @lru_cache(maxsize=128)  # an application may submit or trigger on every request, with the same warning each time

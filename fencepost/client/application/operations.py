@@ -28,7 +28,7 @@ from fencepost.client.application.arguments import (
     without_none,
 )
 from fencepost.client.application.bulk import BulkOptions, Filters, bulk_steps
-from fencepost.client.application.change_warnings import log_notes, log_warnings
+from fencepost.client.application.change_warnings import log_notes, log_unfinished_runs, log_warnings
 from fencepost.client.application.errors import (
     Conflict,
     NotDone,
@@ -338,13 +338,17 @@ class Operations:
         self, schedule: str, *, until: datetime | None = None, hold: bool = False, key: str | None = None
     ) -> Steps[ScheduleSwitched]:
         body = DisableBody(*split_name(schedule), until=to_timestamp("until", until), hold=hold)
-        return self.retrier.change(DISABLE_SCHEDULE.call(body), key)
+        paused = yield from self.retrier.change(DISABLE_SCHEDULE.call(body), key)
+        log_unfinished_runs(schedule, paused)
+        return paused
 
     def resume(self, schedule: str, *, catch_up: bool = False, key: str | None = None) -> Steps[ScheduleSwitched]:
         return self.retrier.change(ENABLE_SCHEDULE.call(EnableBody(*split_name(schedule), catch_up=catch_up)), key)
 
     def delete(self, schedule: str, *, key: str | None = None) -> Steps[ScheduleDeleted]:
-        return self.retrier.change(DELETE_SCHEDULE.call(ScheduleName(*split_name(schedule))), key)
+        deleted = yield from self.retrier.change(DELETE_SCHEDULE.call(ScheduleName(*split_name(schedule))), key)
+        log_unfinished_runs(schedule, deleted)
+        return deleted
 
     def trigger(
         self,

@@ -15,11 +15,14 @@ _REDIRECTION: Final = re.compile(r"([12&]?>>?|<)(&[12-]|[/~.$][^\s<>]*|[A-Za-z][
 """An operator alone or with a file name, but not `<html>`, `<ops@example.com>` or `>=1.0`."""
 _EVALUATORS: Final = re.compile(r"ssh|[gm]?awk|sed|[ef]?grep|make|envsubst|parallel|watch|systemd-run|expr")
 """Programs that pass their arguments to a shell, or give these characters a meaning of their own."""
-_INTERPRETERS: Final = re.compile(
-    r"(a|ba|c|da|fi|k|mk|pw|tc|z)?sh|su|runuser|flock|script|(python|perl|ruby|node|php)[\d.]*"
-)
-"""Programs that do so only after `_SCRIPT_OPTION`. `bash pay.sh $HOME` expands nothing."""
-_SCRIPT_OPTION: Final = re.compile(r"-[a-zA-Z]{0,8}[ceEr][a-zA-Z]{0,8}|-Command|--(command|eval)(=.*)?", re.DOTALL)
+_SCRIPT_OPTIONS: Final = {
+    re.compile(r"(a|ba|c|da|fi|k|mk|tc|z)?sh|su|runuser|flock|python[\d.]*"): re.compile(
+        r"-\w{0,8}c\w{0,8}$|--command"
+    ),
+    re.compile(r"(perl|ruby|node|php)[\d.]*"): re.compile(r"-\w{0,8}[eEr]$|--eval"),
+}
+"""Programs that do so only after an option. `bash pay.sh $HOME` expands nothing."""
+_SCRIPT_FILES: Final = (".sh", ".py", ".pl", ".rb", ".js", ".php")
 
 
 def describe_unread_syntax(spec: ScheduleSpec) -> Iterator[str]:
@@ -41,12 +44,16 @@ def describe_unread_syntax(spec: ScheduleSpec) -> Iterator[str]:
 
 def _literal_words(words: Sequence[str]) -> Sequence[str]:
     """Return the words before any that a program evaluates, which may follow a wrapper such as `timeout` or `env`."""
-    has_interpreter = False
+    script_option: re.Pattern[str] | None = None
     for index, word in enumerate(words):
         program = word.rpartition("/")[2]
-        if _EVALUATORS.fullmatch(program) or (has_interpreter and _SCRIPT_OPTION.fullmatch(word)):
+        if _EVALUATORS.fullmatch(program) or (script_option and script_option.match(word)):
             return words[:index]
-        has_interpreter = has_interpreter or _INTERPRETERS.fullmatch(program) is not None
+        if word.endswith(_SCRIPT_FILES):
+            script_option = None  # any further options are the script's own
+        for interpreter, option in _SCRIPT_OPTIONS.items():
+            if interpreter.fullmatch(program):
+                script_option = option
     return words
 
 

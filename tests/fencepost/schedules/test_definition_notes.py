@@ -1,0 +1,156 @@
+"""Notes on likely mistakes: which definitions get one, and that every interface gives the same."""
+
+from datetime import UTC, datetime
+
+import msgspec
+import pytest
+
+from fencepost import testing
+from fencepost.main import main
+from fencepost.models.definitions import ApplyBody
+from fencepost.process.schedule_follower import ScheduleFollower
+from fencepost.schedules.validation import definition_notes, validate
+from tests.support import incident
+from tests.support.deployments import Site, hourly, rule, toml_file
+
+NOW_MS = int(datetime(2027, 1, 10, tzinfo=UTC).timestamp()) * 1000
+WEEKENDS = {"exclude": ["sat,sun"]}
+
+
+def body_of(**settings):
+    target = {} if "pod" in settings else {"command": {"argv": ["pay"]}}
+    return msgspec.convert({"schedules": [{"namespace": "shop", "name": "pay"} | target | settings]}, ApplyBody)
+
+
+def notes(**settings):
+    return definition_notes(body_of(**settings), NOW_MS)
+
+
+@pytest.mark.parametrize(
+    ("cron", "settings", "text"),
+    [
+        ("* 3 * * *", {}, "every minute of each matching hour"),
+        ("* */6 * * *", {}, "every minute of each matching hour"),
+        ("* * * * sun", {}, "each matching day; to run once, write 0 as the minute and hour"),
+        ("* */5 * * * *", {}, "every second of each matching minute"),
+        ("0 9 */30 * *", {}, 'some runs are 1 day apart; use every = "30d"'),
+        ("*/45 * * * *", {}, "15 minutes apart"),
+        ("0 */23 * * *", {}, "1 hour apart"),
+        ("0 9 30 * *", {}, "no run in 2027-02, for lack"),
+        ("0 9 31 3,6,9,12 *", {}, "no run in 2027-06, 2027-09, for lack"),
+        ("0 9 30 * *", {"start": "2031-06-01"}, "no run in 2032-02, for lack"),
+        ("0 9 1 * *", WEEKENDS, "no run in 2027-05, 2027-08, 2028-01, because"),
+        ("0 0 1 * *", WEEKENDS | {"timezone": "Pacific/Auckland"}, "no run in 2027-05, 2027-08, 2028-01, because"),
+    ],
+)
+def test_a_calendar_that_surprises_is_noted(cron, settings, text):
+    (note,) = notes(cron=cron, **settings)
+    assert text in note
+
+
+@pytest.mark.parametrize(
+    "cron",
+    [
+        *("* * * * *", "* * * * * *", "* 9-17 * * 1-5", "* * * * 1-5", "* 23,0 * * *", "*/5 3 * * *", "0-59 3 * * *"),
+        *("*/7 * * * *", "5-55/10 * * * *", "*/45 3 * * *", "0 */5 * * *", "0 0 */2 * *", "0 0 */3 * *", "0 0 1 */3 *"),
+        *("@monthly", "@yearly", "0 0 L * *", "0 0 28-31 * *", "0 0 29 2 *", "0 0 * * fri#5", "0 30 * * * *"),
+    ],
+)
+def test_a_usual_expression_gets_no_note(cron):
+    assert notes(cron=cron) == []
+
+
+@pytest.mark.parametrize(
+    "settings",
+    [
+        {"cron": "0 9 * * *"} | WEEKENDS,
+        {"cron": "0 9 1W * *"} | WEEKENDS,
+        {"cron": "0 9 1 * *", "end": "2027-04-15T00:00Z"} | WEEKENDS,
+        {"cron": "0 9 30 * *", "start": "2027-03-01", "end": "2027-12-31T00:00Z"},
+        {"triggers": [{"cron": "0 9 30 * *"}, {"cron": "0 9 L 2 *"}]},
+        {"cron": "0 9 1 * *", "start": "9995-12-01"},
+    ],
+)
+def test_a_month_is_not_omitted_if_it_has_a_run_or_is_out_of_bounds(settings):
+    assert notes(**settings) == []
+
+
+@pytest.mark.parametrize(
+    ("argv", "syntax"),
+    [
+        (["pay", "$FENCEPOST_IDEMPOTENCY_KEY"], "$FENCEPOST_IDEMPOTENCY_KEY"),
+        (["pay", "--token=hunter2${TOKEN}"], "$TOKEN"),
+        (["pay", "$PARAM_DAYS"], "$PARAM_DAYS"),
+        (["bash", "pay.sh", "$HOME/x"], "$HOME"),
+        (["bash", "-e", "pay.sh", "$HOME/x"], "$HOME"),
+        (["python3", "pay.py", "-c", "$HOME/x"], "$HOME"),
+        (["psql", "-c", "call pay('$FENCEPOST_RUN_ID')"], "$FENCEPOST_RUN_ID"),
+        (["pay", "hunter2-$(date +%F)"], "$("),
+        (["pay", "<", "orders.csv"], "<"),
+        (["pay", "2>/dev/null"], "2>"),
+        (["pay", ">>pay.log"], ">>"),
+        (["sh", "-c", "pay $HOME $(date) 2>/dev/null"], None),
+        (["timeout", "5", "/bin/bash", "-euo", "pipefail", "-lc", "pay $HOME"], None),
+        (["flock", "/run/pay.lock", "-c", "pay $HOME"], None),
+        (["perl", "-e", "print $("], None),
+        (["ssh", "db", "pay", "2>/dev/null"], None),
+        (["awk", "{ print $(NF) }"], None),
+        (["mail", "<ops@example.com>", "<b>", ">=1.0", ">1.5", "$5", "$HOMEPAGE", '{"$set": 1}'], None),
+    ],
+)
+def test_shell_syntax_is_noted_unless_a_program_reads_it(argv, syntax):
+    found = notes(cron="@daily", command={"argv": argv, "env": {"TOKEN": "x"}}, params={"days": {"default": 7}})
+    assert [note.split('"')[1] for note in found] == ([syntax] if syntax else [])
+    assert "hunter2" not in str(found)
+
+
+def test_the_arguments_of_a_pod_are_literal_too():
+    assert len(notes(cron="@daily", pod={"image": "shop", "args": ["pay", "$(FENCEPOST_RUN_ID)"]})) == 1
+    assert notes(cron="@daily", pod={"image": "shop", "command": ["sh"], "args": ["-c", "pay $(date)"]}) == []
+
+
+@pytest.mark.parametrize(
+    ("settings", "text"),
+    [
+        ({"cron": "* 3 * * *"}, "60 times a day"),
+        ({"cron": "0 6 * * * *"}, "24 times a day"),
+        ({"cron": "0 9 * * 1-5"}, "5 times a week"),
+        ({"cron": "0 9 1,L * *"}, "twice a month"),
+        ({"cron": "0 9 */30 * *"}, "19 times a year"),
+        ({"cron": "0 9 30 * *"}, "11 times a year"),
+        ({"cron": "0 9 29 2 *"}, "not every year"),
+        ({"every_s": 30, "max_runs": 3}, "every 30s, at most 3 times in all"),
+        ({"triggers": [{"cron": "@weekly"}, {"cron": "@yearly"}]}, "once a week and once a year"),
+    ],
+)
+def test_validate_says_how_often_a_schedule_runs(settings, text):
+    assert validate(body_of(**settings), NOW_MS).schedules[0].frequency == text
+
+
+def test_every_interface_gives_the_same_notes(tmp_path, capsys, caplog):
+    def noted(lines):
+        return sorted(line.partition("note: ")[2] for line in lines if "note: " in line)
+
+    charge = {"task": "charge", "retry_on": ["OSError"]}
+    schedules = [
+        hourly("burst", cron="* 3 * * *"),
+        hourly("either", cron="0 9 1-7 * tue"),
+        hourly("key", command={"argv": ["pay", "$FENCEPOST_IDEMPOTENCY_KEY"]}),
+        hourly("undeclared", required=True),
+        hourly("catch-up", catch_up={"policy": "all"}),
+        {"namespace": "demo", "name": "listed", "cron": "@daily", "call": charge, "idempotent": False},
+    ]
+    rules = [rule("mail", command={"argv": ["mail", "-s", "$FENCEPOST_SUBJECT"]})]
+    site, path, followed = Site(tmp_path), tmp_path / "all.toml", []
+    path.write_text(toml_file(schedules + rules))
+    assert main(["validate", str(path)]) == 0
+    expected = noted(capsys.readouterr().err.splitlines())
+    assert len(expected) == len(schedules + rules)
+    for options, status in (("--dry-run", 10), ("--strict", 0), ("--strict --prune", 0)):
+        assert noted(site.cli(f"apply -f {path} {options}", status).splitlines()) == expected
+    client = incident.client(site.owner)
+    ScheduleFollower(path, tmp_path / "names", client, followed.append, site.clock.wall_ms).apply_if_changed()
+    assert noted(followed) == expected
+    with testing.Client() as application:
+        application.apply({"schedules": schedules, "notify": rules})
+    assert noted(caplog.messages) == expected
