@@ -35,11 +35,17 @@ JOB = "order-1"
 POSTPONE_S = 100
 _STATEMENT = [word for option, text in STATEMENT.items() for word in (f"--{option}", text)]
 _OVERRIDES = {"succeeded": {SUCCEEDED, RESTORED}, "force": {RESTORED}, "current": set()}
+_OTHER_SCHEDULES = ("has_dependant", "has_predecessor", "has_check")
 _DEPENDANT = f"{NAMESPACE}/{DEPENDANT}"
 
 
 def _full_name(entry):
     return f"{entry['namespace']}/{entry['name']}"
+
+
+def _with_advised_rename(release, printed):
+    found = re.search(rf"/{release.name}: has the same target and times as {NAMESPACE}/([\w-]+)", printed)
+    return replace(release, renamed_from=found[1]) if found else release
 
 
 class Operator:
@@ -132,8 +138,9 @@ class Operator:
         if outcome.succeeded:
             self.project.deployed(release)
             self._oracle.was_warned_of_redefinition |= any("(redefined)" in each for each in outcome.warnings)
-            others = ("has_dependant", "has_predecessor", "has_check")
-            self._oracle.ask(**{each: getattr(self.project, each) and release.name is not None for each in others})
+            self._oracle.ask(
+                **{each: getattr(self.project, each) and release.name is not None for each in _OTHER_SCHEDULES}
+            )
             if release.name is not None:
                 self._check_revival(intent, outcome)
                 self._defined(release, is_made_at_run_time=False)
@@ -141,6 +148,7 @@ class Operator:
                 self._oracle.required.check_stop_is_named(intent, outcome.notes)
                 pruned_s = self._cluster.now_s() if intent.is_defined else intent.pruned_s
                 await self._stop_planning(is_defined=False, pruned_s=pruned_s)
+        return outcome
 
     def _check_revival(self, before, outcome):
         """Require the deployment that brings back a pruned schedule to name an occurrence that it missed."""
@@ -184,6 +192,23 @@ class Operator:
 
     async def rename(self):
         await self._deploy(self.project.renamed())
+
+    async def rename_without_pruning(self):
+        """Change only the name, and add `renamed_from` if the product names the old schedule as a copy."""
+        project, intent = self.project, self._oracle.intent
+        if any(getattr(intent, each) and not getattr(project, each) for each in _OTHER_SCHEDULES):
+            return  # a restore has brought back a schedule that only pruning removes
+        release = project.renamed()
+        if "max_runs" in project.policies:
+            # Once those are used up, the old schedule is no copy, and a new name asks for a new series of runs.
+            release = replace(release, renamed_from=intent.name)
+        elif project.idempotent is not False:  # such work gets only a note, which the dry run shows
+            preview = await self._apply(self._with_set("apply --dry-run"), project.declarations(release), ALERTS)
+            release = _with_advised_rename(release, "\n".join(preview.output))
+        # Without a set, only `--strict` refuses a copy.
+        outcome = await self._deploy(release, "apply" if project.set_name else "apply --strict")
+        if (advised := _with_advised_rename(release, str(outcome.error))) != release:
+            await self._deploy(advised, "apply")
 
     async def rename_and_edit(self):
         await self._deploy(replace(self.project.renamed(), call=self.project.edited().call))
@@ -567,6 +592,7 @@ ACTIONS = {
     "apply": Operator.apply,
     "edit": Operator.edit,
     "rename": Operator.rename,
+    "rename without pruning": Operator.rename_without_pruning,
     "rename and edit": Operator.rename_and_edit,
     "retime later": partial(Operator.retime, minutes=(1, 2)),
     "retime earlier": partial(Operator.retime, minutes=(0, -1)),
