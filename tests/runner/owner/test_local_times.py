@@ -30,16 +30,24 @@ def test_a_run_that_waits_through_an_upgrade_gets_its_offset():
 
 @pytest.mark.parametrize(("version", "offered_s", "stored_s"), [(9, UNSET, None), (10, TOKYO_S, TOKYO_S)])
 def test_an_offer_has_the_offset_that_its_claim_stores_after_an_edit(tmp_path, version, offered_s, stored_s):
+    offered = []
+
+    async def record_offers(message, deliver):
+        reply = await deliver(message)
+        if offers := getattr(reply, "offers", None):
+            offered.extend(offers.claims)
+        return reply
+
     async def scenario():
         async with open_site(tmp_path) as site:
             site.owner.node.cluster_version = version
             await site.queue(12, timezone="Asia/Tokyo")
             host = site.add_worker(2)
+            host.intercept = record_offers
             await host.hold_offers()
-            waiting = [row.claim for row in host.ledger.unanswered() if row.offered and row.claim]
-            assert {claim.utc_offset_s for claim in waiting} == {offered_s}
             await site.queue(0, timezone="Europe/Berlin")
             await site.finish()
+            assert {claim.utc_offset_s for claim in offered} == {offered_s}
             assert {run.utc_offset_s for run in site.owner.runs()} == {stored_s}
 
     simulate(scenario)
