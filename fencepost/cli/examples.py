@@ -78,6 +78,8 @@ EXAMPLES: Final = (
     "join /etc/fencepost-worker < invitation.txt",
     "join /etc/fencepost --start < invitation.txt",
     "join --print-secret < invitation.txt",
+    "recover",
+    "recover billing/payout --recovery-config ~/recovery.toml",
     "unknown",
     "unknown --host web3.example.org",
     "freeze --because 'database migration'",

@@ -41,7 +41,7 @@ SWITCH_INTERVAL_S = 0.0001
 def run_api_command(arguments: Namespace, environ: Mapping[str, str]) -> Exit:
     """Call the parsed command's `do` handler with a `Shell` on this process's streams, clock and configuration."""
     shell = Shell(
-        connect=cache(lambda: _client_from_config(find_config(arguments, environ))),
+        connect=cache(lambda: client_from_config(find_config(arguments, environ))),
         write=lambda text, _: write_stdout(text),
         write_error=lambda text: write_line(text, sys.stderr),
         warn=warn,
@@ -112,7 +112,7 @@ def is_loopback_only(urls: Iterable[str]) -> bool:
     return all(urlsplit(url).hostname == LOOPBACK for url in urls)
 
 
-def _client_from_config(source: ClientSource) -> Client:
+def client_from_config(source: ClientSource) -> Client:
     """Return a retrying, prefetching HTTP client for a configuration file or secret."""
     config = load_client(source)
     retry = RetryPolicy(mono_s=time.monotonic, sleep=time.sleep)

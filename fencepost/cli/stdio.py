@@ -35,6 +35,38 @@ def ask_yes_no(question: str) -> bool:
     return sys.stdin.readline().strip().lower() in {"y", "yes"}
 
 
+def ask_line(prompt: str) -> str | None:
+    """Return a line that was typed at the terminal after the prompt appeared; None at the end of the input."""
+    try:
+        _discard_typed_input()
+        sys.stdout.write(prompt)
+        sys.stdout.flush()
+        line = sys.stdin.buffer.readline()
+    except OSError:  # the terminal has hung up
+        return None
+    if not line.endswith(b"\n"):  # Ctrl-D, which does not confirm a partial line
+        write_stdout("")
+        return None
+    return line.decode(sys.stdin.encoding, errors="replace")
+
+
+def _discard_typed_input() -> None:
+    """Keep a repeated key, or the rest of a paste, from answering a question that nobody has read."""
+    if sys.platform == "win32":
+        import msvcrt  # noqa: PLC0415 - only Windows has it
+
+        while msvcrt.kbhit():
+            msvcrt.getwch()
+    else:
+        import termios  # noqa: PLC0415 - Windows lacks it
+
+        try:
+            termios.tcdrain(sys.stdout)  # a slow terminal may not have shown the question yet
+            termios.tcflush(sys.stdin, termios.TCIFLUSH)
+        except termios.error as error:
+            raise OSError(*error.args) from error
+
+
 def write_stdout(text: str) -> None:
     """Print on standard output; raises OutputError."""
     write_line(text, sys.stdout)

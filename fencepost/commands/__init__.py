@@ -25,7 +25,17 @@ GROUPS: Final = {
     "Monitor": ("status", "events", "top", "doctor", "console", "mcp"),
     "Operate a cluster": ("init", "runner", "worker", "drain", "undrain", "grow", "migrate", "backup"),
     "Manage access": ("credentials", "credential", "join"),
-    "Recover from incidents": ("unknown", "freeze", "unfreeze", "attest", "resolve", "clock", "voter", "restore"),
+    "Recover from incidents": (
+        "recover",
+        "unknown",
+        "freeze",
+        "unfreeze",
+        "attest",
+        "resolve",
+        "clock",
+        "voter",
+        "restore",
+    ),
 }
 """The commands, as `fencepost --help` lists them."""
 

@@ -1,0 +1,235 @@
+"""The second step: asks whether the work of finished runs was done, and resolves or reruns them as answered."""
+
+import shlex
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Final
+
+from msgspec import UNSET
+
+from fencepost.cli.output import Bad, Part, ShellCommand, Verbatim, Warn
+from fencepost.cli.recover import questions
+from fencepost.cli.recover.backlog import ListedRun, fetch_run
+from fencepost.cli.recover.questions import Answer, Item
+from fencepost.cli.recover.run_details import describe_output, describe_run, fetch_arguments, shorten
+from fencepost.cli.recover.run_groups import group_by, group_runs
+from fencepost.cli.recover.session import Session
+from fencepost.cli.recover.wording import OVERRIDES, RESTORE_GUIDE, describe_answer, describe_skip, equivalent_command
+from fencepost.client import review
+from fencepost.client.formatting import plural
+from fencepost.client.records import first_due, is_of_job, printed_name, schedule_of
+from fencepost.errors import Failure, NoResponse
+from fencepost.manual import cite
+from fencepost.models.bulk import MAX_BATCH, RERUN_BATCH, RESOLVE_BATCH, ItemResult, RefusalForm, ResolveBatchBody
+from fencepost.models.common import ActionForm
+from fencepost.models.deliveries import REDELIVER, RedeliverBody
+from fencepost.models.marks import OUTDATED, Mark
+from fencepost.models.resolutions import RESOLVABLE
+from fencepost.models.runs import ShowForm
+from fencepost.models.wording import abbreviate, failure_line
+from fencepost.runner.ids import job_id
+from fencepost.worker.protocol import PERMANENT
+
+_TOO_LATE: Final = frozenset({OUTDATED, "resolved", "not_ended", "already_succeeded", "needs_attestation", "uncertain"})
+"""The refusals of an answer that another change has overtaken."""
+
+
+def ask_about_runs(session: Session, runs: Iterable[ListedRun]) -> None:
+    for group in group_runs(runs):
+        may_resolve = session.own.caller.role == "recovery" and group[0].state == "Quiesced"
+        if session.is_operator or may_resolve:
+            questions.ask(session, RunTopic(session, group), range(1, len(group) + 1))
+        else:
+            session.refer_to_operator()
+
+
+class RunTopic:
+    """The `Topic` of runs of one task or schedule that ended in the same way."""
+
+    headings: tuple[str, ...] = ("RUN", "WORK")
+
+    def __init__(self, session: Session, listed: Sequence[ListedRun]) -> None:
+        self.run_help = "no; run it now" if listed[0].state == "Skipped" else "no; run it again, from the start"
+        self._session = session
+        self._listed = listed
+        self._arguments: dict[str, str] = {}
+
+    def fetch(self, numbers: Sequence[int]) -> list[Item[ShowForm]]:
+        runs: dict[int, ShowForm] = {}
+        settled: list[ShowForm] = []
+        for number in numbers:
+            if (run := fetch_run(self._session, self._listed[number - 1].run_id)) is None:
+                continue
+            if run.resolution or run.state not in RESOLVABLE:
+                settled.append(run)
+            elif run.still_running:
+                self._session.refer(
+                    Bad(f"A worker lists run {run.run_id} of {printed_name(run)} as still running."),
+                    f"Answer once it has ended. See {cite('docs/incidents/attested-job-still-running.md')}.",
+                )
+            else:
+                runs[number] = run
+        for alike in group_by(settled, review.describe_settled):
+            self._session.dialog.show(f"{self._name(alike)}: {review.describe_settled(alike[0])}")
+        results = {(_describe_result(run), _error_of(run)) for run in runs.values()}
+        return [self._item(number, run, with_result=len(results) > 1) for number, run in runs.items()]
+
+    def _item(self, number: int, run: ShowForm, *, with_result: bool) -> Item[ShowForm]:
+        if run.run_id not in self._arguments:
+            self._arguments[run.run_id] = fetch_arguments(self._session, run)
+        label = job_id(run.schedule) if is_of_job(run) else f"due {first_due(run)}"
+        result = (_error_of(run) or _describe_result(run)) if with_result else ""
+        texts = (label, self._arguments[run.run_id], result)
+        cautions = [*review.describe_doubts(run), *review.describe_rerun(run)]
+        if run.definition_changed:
+            cautions.append(f"The schedule has been edited since; `fencepost show {schedule_of(run)}` prints it.")
+        return Item(
+            number=number,
+            work=run,
+            cells=(run.run_id, Verbatim("  ".join(map(shorten, filter(None, texts))))),
+            version=(run.mark, run.state, review.version_of(run)),
+            cautions=cautions,
+            obstacle=tuple(_describe_override(run)),
+            is_edited=bool(run.definition_changed) and not run.endpoint,
+            runs_alone=_raised_permanent_error(run),
+        )
+
+    def _name(self, runs: Sequence[ShowForm]) -> str:
+        if len(runs) == 1:
+            return f"{printed_name(runs[0])} (run {runs[0].run_id})"
+        return f"{plural(len(runs), 'job' if is_of_job(runs[0]) else 'run')} of {self._listed[0].work}"
+
+    def introduce(self, items: Sequence[Item[ShowForm]]) -> Iterator[Part]:
+        runs, first = [each.work for each in items], items[0].work
+        if len(runs) == 1:
+            yield Bad(f"{printed_name(first)} {_describe_result(first)}.")
+            yield from describe_run(self._session, first, self._arguments[first.run_id])
+        else:
+            yield Bad(f"{self._name(runs)} {' or '.join(dict.fromkeys(map(_describe_result, runs)))}.")
+            if len(set(map(_error_of, runs))) == 1 and _error_of(first):
+                yield from ("All have this error:", Verbatim(f"  | {shorten(_error_of(first))}"))
+            else:
+                yield from describe_output(self._session, first, f"The end of the output of #{items[0].number}:")
+        if all(run.idempotent is True for run in runs):
+            yield "The work is declared idempotent."
+        if items[0].runs_alone:
+            yield "The task raised PermanentError, so it expects to fail again."
+        if items[0].runs_alone and len(runs) > 1:
+            yield f"Run these again one at a time, or with --permanent; see {OVERRIDES}. To preview that:"
+            yield ShellCommand(f"  fencepost rerun {shlex.join(self._listed[0].filters)} --permanent --dry-run")
+        elif first.state == "Failed":
+            yield "Fix the cause before you run the work again."
+
+    def describe_change(self, old: Item[ShowForm], new: Item[ShowForm]) -> str:
+        if review.version_of(new.work) != review.version_of(old.work):
+            return f"Run {new.work.run_id} was run again, and {_describe_result(new.work)}."
+        if new.is_edited != old.is_edited:
+            return "Its schedule was edited."
+        return "The run, its schedule, a manual run or a dependant has changed; `fencepost events` shows how."
+
+    def send(self, items: Sequence[Item[ShowForm]], answer: Answer) -> list[int]:
+        runs = {each.work.run_id: each.work for each in items}
+        results: list[ItemResult] = []
+        with self._session.changing(f"your answer for {self._name(list(runs.values()))}"):
+            try:
+                for batch in self._send_batches(list(runs.values()), answer):
+                    results += batch
+            finally:  # earlier batches are committed, whatever happened to this one
+                self._record([runs[each.run_id] for each in results if each.run_id and not each.refusal], answer)
+        for warning in dict.fromkeys(each.warning for each in results if each.warning):
+            self._session.dialog.show(Warn(review.as_sentence(warning)))
+        too_late = self._report_refusals(results)
+        return [each.number for each in items if each.work.run_id in too_late]
+
+    def _send_batches(self, runs: Sequence[ShowForm], answer: Answer) -> Iterator[list[ItemResult]]:
+        if answer.outcome is None:
+            yield from ([self._redeliver(run, answer)] for run in runs if run.endpoint)
+            runs = [run for run in runs if not run.endpoint]
+        # Each run was found unchanged after all these marks were read, so the latest hides no change to any of them.
+        mark = max((run.mark for run in runs if run.mark), key=Mark.parse, default=None)
+        key = self._session.new_key()  # under one key, the rerun of a manual run does not outdate the others
+        for start in range(0, len(runs), MAX_BATCH):
+            run_ids = [run.run_id for run in runs[start : start + MAX_BATCH]]
+            if answer.outcome is None:
+                call = RERUN_BATCH.call(review.rerun_body(run_ids, mark, current=answer.current))
+            else:
+                call = RESOLVE_BATCH.call(ResolveBatchBody(run_ids, answer.outcome))
+            yield self._session.client.change(call, key, answer.because).value.results
+
+    def _redeliver(self, run: ShowForm, answer: Answer) -> ItemResult:
+        call = REDELIVER.call(RedeliverBody(run.run_id, mark=run.mark or None))
+        try:
+            left = self._session.client.change(call, self._session.new_key(), answer.because).value.left
+        except NoResponse:
+            raise
+        except Failure as error:
+            return ItemResult(run_id=run.run_id, refusal=RefusalForm(error.code or "", error.summary))
+        refusal = RefusalForm(left[0].why, f"it was not sent ({left[0].why})") if left else None
+        return ItemResult(run_id=run.run_id, refusal=refusal)
+
+    def _record(self, runs: Sequence[ShowForm], answer: Answer) -> None:
+        if runs:
+            commands = [equivalent_command(_action(run, current=answer.current), answer) for run in runs]
+            self._session.record(f"{describe_answer(answer)}: {self._name(runs)}.", commands)
+            self._session.has_queued_work |= answer.outcome is None
+
+    def _report_refusals(self, results: Iterable[ItemResult]) -> set[str]:
+        """Return the IDs of the runs for which the answer came too late."""
+        by_refusal: dict[RefusalForm, list[str]] = {}
+        for each in results:
+            if each.refusal and each.run_id:
+                by_refusal.setdefault(each.refusal, []).append(each.run_id)
+        too_late: set[str] = set()
+        for refusal, run_ids in by_refusal.items():
+            notice = Warn(f"Your answer was not used for {abbreviate(run_ids)}: {refusal.message.removesuffix('.')}.")
+            self._session.dialog.show(notice)
+            if refusal.code in _TOO_LATE:
+                too_late.update(run_ids)
+            else:
+                self._session.refer(notice, f"Start with `fencepost show {run_ids[0]}`, and see {OVERRIDES}.")
+        return too_late
+
+
+def _action(run: ShowForm, *, current: bool = False) -> ActionForm:
+    if run.endpoint:
+        return ActionForm(verb="redeliver", run_id=run.run_id, mark=run.mark or UNSET)
+    return ActionForm(verb="rerun", run_id=run.run_id, current=current, mark=run.mark or UNSET)
+
+
+def _describe_override(run: ShowForm) -> Iterator[Part]:
+    if (flag := review.needed_override(run)) is not None:
+        guide = RESTORE_GUIDE if run.restored else OVERRIDES
+        yield f"Running {printed_name(run)} again needs an override; see {guide}. If its effects are missing:"
+        yield ShellCommand(f"  {_action(run).command} {flag}")
+
+
+def _raised_permanent_error(run: ShowForm) -> bool:
+    """Work that is not idempotent has the same reason after any error that does not ask for a retry."""
+    failures = [each for each in run.attempts if each.reason == PERMANENT]
+    return run.reason == PERMANENT and bool(failures) and not failures[-1].retry_excluded
+
+
+def _error_of(run: ShowForm) -> str:
+    return failure_line(run.attempts[-1].tail) if run.state == "Failed" and run.attempts else ""
+
+
+def _describe_result(run: ShowForm) -> str:
+    """Return a predicate that suits one run or several."""
+    if run.never_launched:
+        return "never launched, because the worker stopped first"
+    if run.state == "Skipped":
+        return f"did not start, because {describe_skip(run.reason)}"
+    if run.state == "Failed":
+        return _describe_failure(run)
+    requests = (each.op for each in run.events if each.op in {"cancel", "rerun"})
+    if run.state == "Cancelled" or next(requests, None) == "cancel":
+        return "stopped after a cancellation"
+    return "stopped without a result"
+
+
+def _describe_failure(run: ShowForm) -> str:
+    last = run.attempts[-1] if run.attempts else None
+    if run.reason == "timeout":
+        return "timed out"
+    if last and last.http_status:
+        return f"failed with HTTP status {last.http_status}"
+    return f"failed with exit code {last.exit_code}" if last and last.exit_code else "failed"

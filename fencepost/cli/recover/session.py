@@ -1,0 +1,126 @@
+"""What the steps of one call share: the terminal, the credentials, and the record for the summary."""
+
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass, field
+from typing import NamedTuple, Self, TypeVar
+
+from fencepost.cli.arguments import schedule_name
+from fencepost.cli.output import Good, Part
+from fencepost.cli.recover.accounts import Account
+from fencepost.cli.recover.dialog import Dialog
+from fencepost.client.sync import Client
+from fencepost.config.nearest import quoted
+from fencepost.errors import InputError, Uncertain
+from fencepost.models.calls import Read
+from fencepost.models.common import NAME_FORM
+from fencepost.runner.ids import NAME
+
+T = TypeVar("T")
+
+
+@dataclass(frozen=True, slots=True)
+class Scope:
+    """The work to ask about: all, a namespace's or a schedule's.
+
+    Attributes:
+        schedule: NAMESPACE/NAME.
+    """
+
+    namespace: str | None = None
+    schedule: str | None = None
+
+    @classmethod
+    def parse(cls, text: str | None) -> Self:
+        """Read the command's argument. Raises InputError."""
+        if text is None or NAME.fullmatch(text):
+            return cls(text)
+        if "/" not in text:
+            raise InputError(f"invalid namespace {quoted(text)}: expected {NAME_FORM}")
+        name = schedule_name(text)
+        return cls(name.namespace, f"{name.namespace}/{name.name}")
+
+    def includes(self, full_name: str) -> bool:
+        return self.namespace in {None, full_name.partition("/")[0]} and self.schedule in {None, full_name}
+
+    @property
+    def name(self) -> str:
+        return self.schedule or self.namespace or ""
+
+    @property
+    def command(self) -> str:
+        return f"fencepost recover {self.name}".rstrip()
+
+
+class Change(NamedTuple):
+    """A committed change, as a sentence and as the commands that would have made it."""
+
+    sentence: str
+    commands: Sequence[str]
+
+
+@dataclass(slots=True)
+class Session:
+    """One call of the command.
+
+    Attributes:
+        own: reads, resolves and launches.
+        recovery: attests, and does nothing else unless it is also `own`.
+        attester: the person's name, once they have given it.
+        attested: the IDs of the runs that this call attested.
+        unconfirmed: the changes that may or may not have been committed.
+        referrals: paragraphs on what these questions cannot settle, each with its next command.
+        heading: of the current step, until its first question has printed it.
+    """
+
+    dialog: Dialog
+    scope: Scope
+    own: Account
+    recovery: Account | None
+    new_key: Callable[[], str]
+    attester: str | None = None
+    attested: set[str] = field(default_factory=set)
+    changes: list[Change] = field(default_factory=list)
+    unconfirmed: list[str] = field(default_factory=list)
+    referrals: list[Sequence[Part]] = field(default_factory=list)
+    has_queued_work: bool = False
+    heading: str | None = None
+
+    @property
+    def client(self) -> Client:
+        return self.own.client
+
+    @property
+    def is_operator(self) -> bool:
+        return self.own.caller.role == "operator"
+
+    def read(self, call: Read[T]) -> T:
+        return self.client.read(call).value
+
+    def present(self, *parts: Part) -> None:
+        """Show the subject of a question, set apart from the previous one."""
+        self.dialog.show("", f"=== {self.heading} ===" if self.heading else "=" * 20, "", *parts)
+        self.heading = None
+
+    def record(self, sentence: str, commands: Sequence[str]) -> None:
+        self.changes.append(Change(sentence, commands))
+        self.dialog.show(Good(sentence))
+
+    def refer(self, *paragraph: Part) -> None:
+        if paragraph not in self.referrals:
+            self.referrals.append(paragraph)
+
+    def refer_to_operator(self) -> None:
+        self.refer(
+            "Only an operator can run work again, or decide on failed and skipped work. Ask one to run"
+            f" `{self.scope.command}`."
+        )
+
+    @contextmanager
+    def changing(self, description: str) -> Iterator[None]:
+        """Enclose a request and the `record` of its result, so that no interruption hides it from the summary."""
+        try:
+            yield
+        except (Uncertain, KeyboardInterrupt):
+            self.unconfirmed.append(description)
+            raise

@@ -1,0 +1,275 @@
+"""The third step: asks about skipped occurrences that have no run, and resolves or backfills them as answered."""
+
+from collections.abc import Iterable, Iterator, Sequence
+from datetime import timedelta
+from typing import Final, NamedTuple
+
+from msgspec import UNSET
+
+from fencepost.cli.output import Bad, Part, ShellCommand, Warn, parse_time
+from fencepost.cli.recover import questions
+from fencepost.cli.recover.backlog import NOT_SUCCEEDED, list_unconfirmed
+from fencepost.cli.recover.questions import Answer, Item
+from fencepost.cli.recover.run_groups import group_by
+from fencepost.cli.recover.session import Session
+from fencepost.cli.recover.wording import OVERRIDES, RESTORE_GUIDE, describe_answer, describe_skip, equivalent_command
+from fencepost.client import api
+from fencepost.client.formatting import plural
+from fencepost.client.records import schedule_of
+from fencepost.client.review import as_sentence
+from fencepost.errors import Failure, NoResponse
+from fencepost.models.common import ActionForm
+from fencepost.models.marks import OUTDATED
+from fencepost.models.resolutions import (
+    DONE,
+    NOT_NEEDED,
+    RESOLVE_RANGE,
+    OccurrencesForm,
+    Outcome,
+    ResolveRangeBody,
+    outcome_text,
+)
+from fencepost.models.runs import RangeForm
+from fencepost.models.schedules import BACKFILL_SCHEDULE, MAY_HAVE_RUN_REASONS, BackfillBody, BackfillForm
+
+MAX_LISTED: Final = 500
+"""How many occurrences of one range can be run at a time. A schedule's queue holds twice as many."""
+
+
+class Span(NamedTuple):
+    """One occurrence of a skipped range, or several consecutive ones."""
+
+    skip: RangeForm
+    first: str
+    last: str
+    size: int = 1
+    mark: str | None = None
+
+    @property
+    def times(self) -> str:
+        return self.first if self.size == 1 else f"{self.first} to {self.last}"
+
+    @property
+    def label(self) -> str:
+        return f"{plural(self.size, 'occurrence')} of {schedule_of(self.skip)}, due {self.times}"
+
+    def backfill(self) -> BackfillBody:
+        name = self.skip.namespace, self.skip.schedule
+        return BackfillBody(*name, first=self.first, last=self.last, include_skipped=True, mark=self.mark)
+
+    def resolution(self, outcome: Outcome) -> ResolveRangeBody:
+        name = self.skip.namespace, self.skip.schedule
+        return ResolveRangeBody(*name, first=self.first, last=self.last, outcome=outcome)
+
+    def action(self, *, force: bool = False) -> ActionForm:
+        return ActionForm(
+            verb="backfill",
+            schedule=schedule_of(self.skip),
+            first=self.first,
+            last=self.last,
+            include_skipped=True,
+            force=force,
+            mark=self.mark or UNSET,
+        )
+
+    def is_within(self, first: str, last: str) -> bool:
+        return parse_time(first) <= parse_time(self.first) and parse_time(self.last) <= parse_time(last)
+
+
+def ask_about_skips(session: Session, ranges: Sequence[RangeForm]) -> None:
+    """Ask about each schedule's ranges. Those behind a run that may still be running wait for the first step."""
+    if not ranges:
+        return
+    if not session.is_operator:
+        session.refer_to_operator()
+        return
+    blocking = {row.run_id for row in list_unconfirmed(session) if not row.released}
+    ready = sorted((each for each in ranges if each.blocked_by not in blocking), key=_waits_for_upstream)
+    for group in group_by(ready, lambda each: (each.schedule_id, each.reason)):
+        spans = [span for each in group for span in _divide(session, each)]
+        questions.ask(session, SkipTopic(session, spans), range(1, len(spans) + 1))
+
+
+def _waits_for_upstream(skip: RangeForm) -> bool:
+    """Such a range comes last, because the answer for its upstream may run it."""
+    if skip.reason != NOT_SUCCEEDED or not skip.outstanding:
+        return False
+    return not skip.outstanding.action or skip.outstanding.action.schedule != schedule_of(skip)
+
+
+def _divide(session: Session, skip: RangeForm) -> list[Span]:
+    """Return a span for each occurrence whose time a backfill confirms, and one for any others."""
+    head, rest = Span(skip, skip.scheduled_for, skip.scheduled_until, skip.count), []
+    whole = [head]
+    try:
+        if skip.count > MAX_LISTED:
+            before = (parse_time(head.first) - timedelta(milliseconds=1)).isoformat()
+            call = api.next_occurrences(
+                namespace=skip.namespace, name=skip.schedule, after=before, count=MAX_LISTED + 1
+            )
+            times = [each.at for each in session.read(call)]
+            if len(times) <= MAX_LISTED or parse_time(times[-1]) > parse_time(head.last):
+                return whole
+            rest = [Span(skip, times[-1], head.last, skip.count - MAX_LISTED)]
+            head = Span(skip, head.first, times[-2], MAX_LISTED)
+        times = session.read(api.preview_backfill(head.backfill())).creates
+    except NoResponse:
+        raise
+    except Failure:  # the question shows the refusal
+        return whole
+    return [*(Span(skip, at, at) for at in times), *rest] if len(times) == head.size else whole
+
+
+class SkipTopic:
+    """The `Topic` of a schedule's occurrences that were skipped for the same reason."""
+
+    headings: tuple[str, ...] = ("DUE",)
+    run_help = "no; run it now, for its original time"
+
+    def __init__(self, session: Session, spans: Sequence[Span]) -> None:
+        self._session = session
+        self._spans = dict(enumerate(spans, 1))
+
+    def _stretches(self, numbers: Iterable[int]) -> Iterator[tuple[Span, list[int]]]:
+        """Join neighbors within one range. A request for a wider span would also cover work that is not listed."""
+        stretches: list[list[int]] = []
+        for number in numbers:
+            span = self._spans[number]
+            follows = bool(stretches) and stretches[-1][-1] == number - 1
+            if follows and span.size == 1 and span.skip is self._spans[number - 1].skip:
+                stretches[-1].append(number)
+            else:
+                stretches.append([number])
+        for stretch in stretches:
+            spans = [self._spans[number] for number in stretch]
+            yield spans[0]._replace(last=spans[-1].last, size=sum(each.size for each in spans)), stretch
+
+    def fetch(self, numbers: Sequence[int]) -> list[Item[Span]]:
+        undecided = [each for span, stretch in self._stretches(numbers) for each in self._undecided(span, stretch)]
+        return [item for span, stretch in self._stretches(undecided) for item in self._items(span, stretch)]
+
+    def _undecided(self, span: Span, numbers: Sequence[int]) -> list[int]:
+        """Return those that have neither a run nor a resolution."""
+        try:
+            preview = self._session.read(api.preview_resolution(span.resolution(DONE)))
+        except NoResponse:
+            raise
+        except Failure as refusal:
+            if refusal.code != "awaits_upstream":  # then the upstream's success runs it
+                self._session.refer(f"{span.label}, cannot be decided now: {refusal}")
+            return []
+        parts = [each for each in preview.changed if each.replaces is None]
+        found = [n for n in numbers if any(self._spans[n].is_within(each.first, each.last) for each in parts)]
+        for settled, _ in self._stretches(each for each in numbers if each not in found):
+            self._session.dialog.show(f"Someone has run or resolved work among {settled.label}.")
+        return found
+
+    def _items(self, span: Span, numbers: Sequence[int]) -> Iterator[Item[Span]]:
+        preview, obstacle = self._preview(span)
+        cautions = [as_sentence(each) for each in preview.warnings or ()]
+        if obstacle and span.skip.outstanding and span.skip.outstanding.note:
+            cautions.append(span.skip.outstanding.note)
+        if 0 < len(preview.creates) < span.size:
+            cautions.append(f"Only {len(preview.creates)} of the {span.size} can be run: {', '.join(preview.creates)}.")
+        for number in numbers:
+            own = self._spans[number]._replace(mark=preview.mark or None)
+            yield Item(
+                number=number,
+                work=own,
+                cells=[own.times if own.size == 1 else f"{own.times} ({own.size} occurrences)"],
+                version=own.mark,
+                count=own.size,
+                cautions=cautions,
+                obstacle=obstacle,
+            )
+
+    def _preview(self, span: Span) -> tuple[BackfillForm, Sequence[Part]]:
+        """Return what a backfill would do, and what keeps it from running anything."""
+        cannot_run = f"{span.label}, cannot be run from here."
+        try:
+            preview = self._session.read(api.preview_backfill(span.backfill()))
+        except NoResponse:
+            raise
+        except Failure as refusal:
+            paragraph = [f"{cannot_run} {as_sentence(refusal.summary)}"]
+            if span.first != span.skip.scheduled_for and span.size > MAX_LISTED:
+                paragraph = [f"{cannot_run} Once the earlier ones are settled, the next call offers {MAX_LISTED} more."]
+            return BackfillForm(creates=[], left=[]), paragraph
+        if preview.creates:
+            return preview, ()
+        reasons = {each.why for each in preview.left}
+        if reasons.isdisjoint(MAY_HAVE_RUN_REASONS):
+            why = f"fencepost why {schedule_of(span.skip)} --from {span.first} --to {span.last}"
+            return preview, (f"{cannot_run} For the reason:", ShellCommand(f"  {why}"))
+        guide = RESTORE_GUIDE if "restored" in reasons else OVERRIDES
+        forced = span._replace(mark=preview.mark or None).action(force=True)
+        advice = f"{cannot_run} It may already have run; see {guide}. If its effects are missing, preview the override:"
+        return preview, (advice, ShellCommand(f"  {forced.command} --dry-run"))
+
+    def introduce(self, items: Sequence[Item[Span]]) -> Iterator[Part]:
+        skip, count = items[0].work.skip, sum(each.count for each in items)
+        yield Bad(f"{schedule_of(skip)} skipped {plural(count, 'occurrence')}, because {describe_skip(skip.reason)}.")
+        if len(items) == 1:
+            yield f"  due {items[0].work.times}"
+        if not items[0].obstacle:
+            yield 'Fencepost did not launch this work. Answer "done" only if a person or another run did it.'
+
+    def describe_change(self, old: Item[Span], new: Item[Span]) -> str:
+        if new.obstacle and not old.obstacle:
+            return "The work can no longer be run."
+        return "The occurrences, their schedule, a manual run or a dependant changed; `fencepost events` shows how."
+
+    def send(self, items: Sequence[Item[Span]], answer: Answer) -> list[int]:
+        marks = {each.number: each.work.mark for each in items}
+        too_late: list[int] = []
+        for span, numbers in self._stretches(marks):
+            try:
+                with self._session.changing(f"your answer for {span.label}"):
+                    self._send_span(span._replace(mark=marks[numbers[0]]), answer)
+            except NoResponse:
+                raise
+            except Failure as refusal:
+                notice = Warn(f"Your answer was not used for {span.label}. {as_sentence(refusal.summary)}")
+                self._session.dialog.show(notice)
+                if refusal.code == OUTDATED:
+                    too_late += numbers
+                else:
+                    self._session.refer(notice)
+        return too_late
+
+    def _send_span(self, span: Span, answer: Answer) -> None:
+        session, overwritten = self._session, []
+        if answer.outcome is None:
+            call = BACKFILL_SCHEDULE.call(span.backfill())
+            backfilled = session.client.change(call, session.new_key(), answer.because).value
+            count, warnings = len(backfilled.runs), backfilled.warnings
+            session.has_queued_work |= count > 0
+        else:
+            resolve = RESOLVE_RANGE.call(span.resolution(answer.outcome))
+            resolved = session.client.change(resolve, session.new_key(), answer.because).value
+            overwritten = [each for each in resolved.changed if each.replaces not in {None, answer.outcome}]
+            count = sum(each.count for each in resolved.changed if each not in overwritten)
+            warnings = resolved.warnings
+        if count:
+            work = span.label if count == span.size else f"{count} of the {span.label}"
+            session.record(f"{describe_answer(answer)}: {work}.", [equivalent_command(span.action(), answer)])
+        if count < span.size:
+            session.dialog.show(Warn(f"Your answer was not used for {span.size - count} of the {span.label}."))
+        for part in overwritten:
+            self._reinstate(span.skip, part)
+        for warning in warnings or ():
+            session.dialog.show(Warn(as_sentence(warning)))
+
+    def _reinstate(self, skip: RangeForm, part: OccurrencesForm) -> None:
+        """Put back the outcome that a colleague recorded after the last read. A range's route cannot keep it."""
+        span = Span(skip, part.first, part.last, part.count)
+        outcome: Outcome = DONE if part.replaces == DONE else NOT_NEEDED
+        notice = Warn(f"A colleague resolved {span.label}, as {outcome_text(outcome)} just before your answer.")
+        self._session.refer(notice, "Compare your findings with theirs; `fencepost events` has both.")
+        answer = Answer(outcome, "reinstates the earlier of two simultaneous resolutions")
+        self._session.client.change(
+            RESOLVE_RANGE.call(span.resolution(outcome)), self._session.new_key(), answer.because
+        )
+        self._session.record(
+            f"Put back your colleague's outcome: {span.label}.", [equivalent_command(span.action(), answer)]
+        )

@@ -1,0 +1,181 @@
+"""The screen of "Has it stopped?": what happened, what is proved, how to check, and what an attestation starts."""
+
+import re
+import shlex
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Final
+
+from fencepost.cli.output import Bad, Part, RelativeTime, ShellCommand, Table, Verbatim, Warn
+from fencepost.cli.recover.stop_groups import Situation
+from fencepost.client.formatting import cell, plural
+from fencepost.client.lost_hosts import pod_to_check, recovery_advice, runs_elsewhere
+from fencepost.client.queued_runs import preview_queues
+from fencepost.client.records import printed_name
+from fencepost.client.stop_checks import GROUNDS_BY_KIND, WORKER_POD, node_searches, pod_deletion, process_search
+from fencepost.models.recovery_advice import COMMAND, IN_PROCESS, pod_checks
+from fencepost.models.runs import AttemptInFull, UnknownForm
+from fencepost.models.wording import abbreviate
+
+_NOUNS: Final = {IN_PROCESS: "Python task", "task": "Python task", "pod": "pod", "remote": "remote job"}
+_IN_PROCESS_ID: Final = re.compile(r"process ([0-9]+)")
+_POD_ID: Final = re.compile(r"[^/]+/([^/]+)/[^/]+")
+"""The execution IDs of an in-process task, and of a pod: NAMESPACE/POD/UID."""
+
+
+def describe_group(
+    situation: Situation, rows: Sequence[UnknownForm], attempts: Mapping[str, AttemptInFull], live_hosts: set[str]
+) -> Iterator[Part]:
+    """Yield the screen.
+
+    Args:
+        attempts: the details of `rows`, by run ID.
+        live_hosts: the hosts from which some worker is in contact.
+    """
+    subject = f"{plural(len(rows), _NOUNS.get(situation.kind, 'job'))} {_describe_place(rows)}"
+    if situation.never_launched or situation.is_proved:
+        yield Bad(f"{subject} ended without a result.")
+    else:
+        yield Bad(f"{subject} may have stopped, or may still be running.")
+    yield _table(rows, attempts)
+    if may_settle_by_restart(situation, rows):
+        yield from ("", *_advise_restart(situation, rows))
+    yield from ("", *_describe_events(rows), "")
+    if situation.never_launched:
+        yield "Proved: the worker's own record shows that it never launched this work. Check that it has restarted."
+    elif situation.is_proved:
+        yield "Proved: its processes have stopped. Check that nothing which it started on another system still runs."
+    else:
+        yield "Nothing proves that all of this work has stopped. Silence and elapsed time do not."
+        yield from _describe_check(situation, rows, attempts, is_host_up=rows[0].host in live_hosts)
+    if starts := list(preview_queues(rows)):
+        yield from ("", *map(Warn, starts))
+
+
+def statement_for(rows: Sequence[UnknownForm]) -> str:
+    work = "this run" if len(rows) == 1 else f"these {len(rows)} runs"
+    return f"No part of {work} {_describe_place(rows)} is running or can still start."
+
+
+def may_settle_by_restart(situation: Situation, rows: Sequence[UnknownForm]) -> bool:
+    if situation.is_in_contact or situation.is_proved or situation.never_launched:
+        return False
+    # A task whose start was not reported may be isolated. A restarted worker also confirms the exit of idempotent work.
+    is_recoverable = recovery_advice(rows[0]).restart_resolves or situation.kind == "task"
+    return any(_awaits_worker(row) and (is_recoverable or row.will_retry) for row in rows)
+
+
+def _awaits_worker(row: UnknownForm) -> bool:
+    has_returned = any(each.reason == "cannot_tell" for each in row.reports)
+    return row.reason in {"worker_out_of_contact", "stop_deadline"} and not has_returned
+
+
+def _name_workers(rows: Sequence[UnknownForm]) -> str:
+    names = sorted({cell(row.worker) for row in rows})
+    return f"{'worker' if len(names) == 1 else 'workers'} {', '.join(names)}"
+
+
+def _describe_place(rows: Sequence[UnknownForm]) -> str:
+    first = rows[0]
+    if pod := pod_to_check(first):
+        return f"in pod {pod.label}"
+    if first.host is not None:
+        return f"on {'node' if first.kind == 'pod' else 'host'} {first.host}"
+    return f"of {printed_name(first)}" if runs_elsewhere(first) else f"of {_name_workers(rows)}"
+
+
+def _table(rows: Sequence[UnknownForm], attempts: Mapping[str, AttemptInFull]) -> Table:
+    cells = []
+    for number, row in enumerate(rows, 1):
+        started_at = attempts[row.run_id].started_at if row.run_id in attempts else None
+        work = f"{printed_name(row)} (task {row.task})" if row.task else printed_name(row)
+        cells.append((number, row.run_id, started_at, row.state, row.since and RelativeTime(row.since), work))
+    return Table(("#", "RUN", "STARTED", "STATE", "SINCE", "WORK"), cells, droppable=("SINCE",))
+
+
+def _describe_events(rows: Sequence[UnknownForm]) -> Iterator[Part]:
+    """Yield each distinct cause and latest report, with its runs unless it applies to all."""
+    runs_by_line: dict[tuple[str, str], list[str]] = {}
+    for row in rows:
+        cause = f"it was cancelled, but {row.why}" if row.state == "Cancelling" else row.why
+        runs_by_line.setdefault(("What happened", cause), []).append(row.run_id)
+        if row.reports and (report := row.reports[-1].message or row.reports[-1].text):
+            # Backticks would present a job's text as a suggested command.
+            runs_by_line.setdefault(("Last report", report.replace("`", "'")), []).append(row.run_id)
+    for (label, text), run_ids in runs_by_line.items():
+        which = "" if len(run_ids) == len(rows) else f" ({abbreviate(run_ids)})"
+        yield f"{label}{which}: {text.removesuffix('.')}."
+
+
+def _advise_restart(situation: Situation, rows: Sequence[UnknownForm]) -> Iterator[Part]:
+    other = ", or another pod worker of its pool" if situation.kind == "pod" else ""
+    yield (
+        f"If you can, first start {_name_workers(rows)} again{other}. Its report usually settles this without you."
+        ' Wait a minute, and choose "check again".'
+    )
+    yield Warn(
+        "Warning: starting a worker kills any surviving job whose supervisor process has died, and restarting one"
+        " that is still up interrupts its Python tasks. If a job must not be interrupted, look for its processes"
+        " first, and let it finish."
+    )
+
+
+def _describe_check(
+    situation: Situation, rows: Sequence[UnknownForm], attempts: Mapping[str, AttemptInFull], *, is_host_up: bool
+) -> Iterator[Part]:
+    execution_ids = [each.execution_id for each in attempts.values() if each.execution_id]
+    if situation.kind == WORKER_POD and (pod := pod_to_check(rows[0])):
+        yield f"{recovery_advice(rows[0]).fate} Check that this container has exited."
+        for check in pod_checks(pod, rows[0].host):
+            yield from (check.instruction, ShellCommand(f"  {check.command}"))
+    elif situation.kind == "pod":
+        yield from _check_pods(rows, execution_ids)
+    elif situation.kind == "remote":
+        yield f"{recovery_advice(rows[0]).fate} Answer yes only if {GROUNDS_BY_KIND['remote'][0]}."
+        yield from (Verbatim(f"  {cell(each)}") for each in execution_ids)
+    else:
+        if not is_host_up:
+            yield (
+                "It is enough that the host has rebooted since, is destroyed, or is off and will stay off."
+                " Unreachable is not enough."
+            )
+        yield from _check_host(situation, rows, execution_ids)
+
+
+def _check_host(situation: Situation, rows: Sequence[UnknownForm], execution_ids: Sequence[str]) -> Iterator[Part]:
+    yield "If the worker ran in a container, it is enough that this container has exited."
+    yield f"Otherwise, check as root on {rows[0].host or 'its host'}:"
+    # A worker that is in contact would report a command that it can still start or observe.
+    if situation.kind != COMMAND or not situation.is_in_contact:
+        yield (
+            f"- The process of {_name_workers(rows)} that started this work must be dead. A hung one can resume, so"
+            " kill it; that also kills all Python tasks inside it."
+        )
+    if situation.is_in_contact and situation.kind != COMMAND:
+        yield Warn("  That process is still in contact.")
+    if pids := sorted({match[1] for each in execution_ids if (match := _IN_PROCESS_ID.fullmatch(each))}):
+        yield from ("  This must list no process:", ShellCommand(f"    ps -p {','.join(pids)}"))
+    if situation.kind != IN_PROCESS:
+        yield (
+            '- A command or isolated task outlives its worker. This must print only "none". If it prints'
+            " /proc/PID/environ, let that process finish, or kill it:"
+        )
+        yield Verbatim(f"    {cell(process_search([row.run_id for row in rows]))}")
+    yield from (
+        "- No program that the work started may be left. Look for them in:",
+        ShellCommand("    ps -ef --forest"),
+    )
+
+
+def _check_pods(rows: Sequence[UnknownForm], execution_ids: Sequence[str]) -> Iterator[Part]:
+    yield "Delete each pod, so that it cannot start later. This stops the job. Do not force it or remove its finalizer:"
+    yield from (ShellCommand(f"  {pod_deletion(row.run_id)}") for row in rows)
+    yield 'Then choose "check again". If the run is still listed, answer yes only if one of these is true:'
+    yield from (f"- {ground}" for ground in GROUNDS_BY_KIND["pod"])
+    yield "For the last, these must list nothing on the node, although plain `crictl ps` lists its other pods:"
+    names = [shlex.quote(match[1]) for each in execution_ids if (match := _POD_ID.fullmatch(each))]
+    for name in names:
+        yield from (ShellCommand(f"  {command}") for command in node_searches(name))
+    if len(names) < len(rows):
+        # With a placeholder that a shell accepts, the search would list nothing, and pass for a proof.
+        yield from (ShellCommand(f"  {command}") for command in node_searches("${POD:?}"))
+        yield "Set POD to each name that the deletion prints."

@@ -1,0 +1,221 @@
+"""The first step: asks whether unconfirmed attempts have stopped, and attests them in the person's name."""
+
+import shlex
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+from fencepost.cli.output import Part, ShellCommand, Warn
+from fencepost.cli.recover import stop_text
+from fencepost.cli.recover.accounts import Account
+from fencepost.cli.recover.backlog import fetch_run, find_unconfirmed, list_unconfirmed
+from fencepost.cli.recover.dialog import LATER, SOME
+from fencepost.cli.recover.session import Session
+from fencepost.cli.recover.stop_groups import (
+    Attestation,
+    Situation,
+    Testimony,
+    attest_alone,
+    attest_together,
+    group_attempts,
+    is_whole,
+)
+from fencepost.client.formatting import plural
+from fencepost.client.records import printed_name
+from fencepost.conditions import health
+from fencepost.errors import Failure, NoResponse
+from fencepost.manual import cite
+from fencepost.models.cluster import StatusForm
+from fencepost.models.runs import AttemptInFull, UnknownForm
+from fencepost.models.wording import abbreviate
+
+YES: Final = "yes"
+NO: Final = "no"
+CHECK_AGAIN: Final = "check again"
+TRY_AGAIN: Final = "try again"
+_GUIDE: Final = cite("docs/incidents/attestation-rejected.md")
+
+
+def ask_about_stops(session: Session) -> None:
+    """Ask about each group once, and again whenever it changes. The summary covers attempts from before a restore."""
+    rows = [row for row in find_unconfirmed(session) if not row.restored]
+    account = session.recovery
+    permitted = [row for row in rows if account is not None and account.covers(row.namespace)]
+    if len(permitted) < len(rows):
+        session.refer(
+            "Only a recovery credential for its namespace can confirm that work has stopped. If you have one, add"
+            " --recovery-config FILE. Otherwise, ask a colleague who has one to run:",
+            ShellCommand(f"  {session.scope.command} --config DIR/recovery.toml"),
+        )
+    if account is not None:
+        _ask_about_all(session, account, permitted)
+
+
+def _ask_about_all(session: Session, account: Account, rows: Sequence[UnknownForm]) -> None:
+    while rows and (rows := _refresh(session, rows)):
+        status = session.client.full_status().value
+        groups = group_attempts(rows, status)
+        # A restart comes first: its report may also settle the worker's other groups, or add to their evidence.
+        situation = max(groups, key=lambda each: stop_text.may_settle_by_restart(each, groups[each]))
+        group = groups[situation]
+        session.present(*_describe(session, situation, group, status))
+        answered = set(map(_identify, _ask_about_group(session, account, situation, group)))
+        rows = [row for row in rows if _identify(row) not in answered]
+
+
+def _identify(row: UnknownForm) -> tuple[str, int]:
+    return row.run_id, row.attempt
+
+
+def _refresh(session: Session, rows: Sequence[UnknownForm]) -> list[UnknownForm]:
+    """Read the attempts again, and report those that no longer need an attestation."""
+    current = {_identify(row): row for row in list_unconfirmed(session) if not row.restored}
+    for row in rows:
+        if _identify(row) not in current and (run := fetch_run(session, row.run_id)):
+            session.dialog.show(f"Run {row.run_id} of {printed_name(row)} has changed, and is now {run.state}.")
+    return [current[key] for key in map(_identify, rows) if key in current]
+
+
+def _describe(
+    session: Session, situation: Situation, rows: Sequence[UnknownForm], status: StatusForm
+) -> Iterator[Part]:
+    attempts: dict[str, AttemptInFull] = {}
+    for row in rows:
+        run = fetch_run(session, row.run_id)
+        for attempt in run.attempts if run else ():
+            if attempt.n == row.attempt:
+                attempts[row.run_id] = attempt
+    hosts = {each.host for each in status.workers or () if each.host and not health.is_out_of_contact(each, status)}
+    return stop_text.describe_group(situation, rows, attempts, hosts)
+
+
+def _ask_about_group(
+    session: Session, account: Account, situation: Situation, rows: Sequence[UnknownForm]
+) -> Sequence[UnknownForm]:
+    """Return the attempts about which not to ask again."""
+    choices = {YES: "I have checked, and will attest it (confirm it in my name)", NO: "leave it as it is"}
+    if len(rows) > 1:
+        choices[SOME] = "answer for only some of them"
+    choices[CHECK_AGAIN] = "see whether a worker has reported"
+    answer = session.dialog.choose("Has it stopped?" if len(rows) == 1 else f"Have all {len(rows)} stopped?", choices)
+    if answer == CHECK_AGAIN:
+        return []
+    if answer == SOME:
+        picked = [rows[number - 1] for number in sorted(session.dialog.pick(range(1, len(rows) + 1)))]
+        _ask_about_all(session, account, picked)
+        return picked or rows
+    if answer == YES and (testimony := _take_testimony(session, account, rows)):
+        return _attest(session, account, situation, rows, testimony)
+    session.dialog.show("Left for later.")
+    return rows
+
+
+def _take_testimony(session: Session, account: Account, rows: Sequence[UnknownForm]) -> Testimony | None:
+    dialog, statement = session.dialog, stop_text.statement_for(rows)
+    dialog.show(
+        "",
+        f"With the recovery credential {account.label}, you state:",
+        Warn(f'  "{statement}"'),
+        "This cannot be undone. It does not stop the job, cancel its permit or undo its effects. If it is wrong, work"
+        " can run twice.",
+    )
+    attester = session.attester or dialog.ask_text("Your name:")
+    if attester is None:
+        return None
+    evidence = dialog.ask_text("What did you check, and what did you see?")
+    if evidence is None or not dialog.confirm(YES, f"attest this as {attester}"):
+        return None
+    session.attester = attester
+    return Testimony(attester, statement, evidence)
+
+
+def _attest(
+    session: Session, account: Account, situation: Situation, shown: Sequence[UnknownForm], testimony: Testimony
+) -> Sequence[UnknownForm]:
+    """Attest the attempts as they were shown. Return those about which not to ask again."""
+    attested: list[UnknownForm] = []
+    refusals: list[tuple[Attestation, Failure]] = []
+    while rows := [row for row in shown if row not in attested]:
+        listed = list_unconfirmed(session)
+        if changes := list(_describe_changes(rows, listed)):
+            session.dialog.show(Warn("Not attested, because this changed while you were answering:"), *changes)
+            return attested
+        if refusals:
+            if not _ask_to_retry(session, account, refusals, testimony):
+                break
+            refusals = []
+            continue  # the person may have taken minutes, so compare again
+        # A list for some namespaces does not show what else the worker ran.
+        if session.own.caller.namespaces is None and is_whole(situation, rows, listed):
+            requests = [attest_together(rows, testimony)]
+        else:
+            requests = [attest_alone(row, testimony) for row in rows]
+        for request in requests:
+            if refusal := _send(session, account, request, testimony):
+                refusals.append((request, refusal))
+            else:
+                attested += request.rows
+    return shown
+
+
+def _describe_changes(shown: Sequence[UnknownForm], listed: Sequence[UnknownForm]) -> Iterator[str]:
+    current = {_identify(row): row for row in listed}
+    for old in shown:
+        new = current.get(_identify(old))
+        if new is None:
+            yield f"- Run {old.run_id} no longer needs it: its worker has reported, or a colleague has attested it."
+        elif (new.row_revision, new.restored) != (old.row_revision, old.restored):
+            yield f"- Run {old.run_id} has a new report or state: {new.why}."
+        elif not _requested_starts(new) <= _requested_starts(old):
+            yield f"- Attesting run {old.run_id} would now start work that was not listed."
+
+
+def _requested_starts(row: UnknownForm) -> set[str]:
+    """Return the runs that an attestation starts, except later occurrences, which may come faster than any answer."""
+    queued = {each.run_id for each in row.queued.runs if each.origin != "scheduled"} if row.queued else set()
+    return queued | {row.run_id} if row.will_retry else queued
+
+
+def _send(session: Session, account: Account, request: Attestation, testimony: Testimony) -> Failure | None:
+    """Return the refusal, if any."""
+    rows = request.rows
+    work = f"{plural(len(rows), 'run')} ({abbreviate(sorted(set(map(printed_name, rows))))})"
+    with session.changing(f"the attestation of {work}"):
+        try:
+            account.client.change(request.call, session.new_key())
+        except NoResponse:
+            raise
+        except Failure as refusal:
+            return refusal
+        session.record(f"Attested as stopped: {work}.", [_command(account, request, testimony)])
+    session.attested.update(row.run_id for row in rows)
+    session.has_queued_work |= any(row.will_retry for row in rows)
+    return None
+
+
+def _ask_to_retry(
+    session: Session, account: Account, refusals: Sequence[tuple[Attestation, Failure]], testimony: Testimony
+) -> bool:
+    paragraphs: list[list[Part]] = []
+    for request, refusal in refusals:
+        runs = abbreviate([row.run_id for row in request.rows])
+        paragraph: list[Part] = [Warn(f"Not attested ({runs}): {refusal.summary.removesuffix('.')}.")]
+        session.dialog.show(*paragraph)
+        if refusal.code == "still_alive":
+            override = f"{_command(account, request, testimony)} --despite-evidence TEXT"
+            paragraph += [
+                "If you know that this report is wrong, say why in place of TEXT:",
+                ShellCommand(f"  {override}"),
+            ]
+        paragraphs.append([*paragraph, f"See {_GUIDE}."])
+    session.dialog.show("If the work has only just stopped, Fencepost can take a minute to accept that.")
+    if session.dialog.choose("What now?", {TRY_AGAIN: "send the same attestation"}) != LATER:
+        return True
+    for paragraph in paragraphs:
+        session.refer(*paragraph)
+    return False
+
+
+def _command(account: Account, request: Attestation, testimony: Testimony) -> str:
+    config = [] if account.path is None else ["--config", str(account.path)]
+    texts = [word for name, text in testimony._asdict().items() for word in (f"--{name}", text)]
+    return shlex.join(["fencepost", "attest", *request.selector, *config, *texts])

@@ -1,0 +1,112 @@
+"""The last step: what changed, the equivalent commands, and what still needs a person."""
+
+import shlex
+from collections import Counter
+from collections.abc import Iterator
+from typing import Final
+
+from fencepost.cli.output import Bad, Good, Part, ShellCommand, Warn
+from fencepost.cli.recover.backlog import find_backlog, find_unconfirmed
+from fencepost.cli.recover.session import Session
+from fencepost.cli.recover.wording import RESTORE_GUIDE
+from fencepost.client import api
+from fencepost.client.formatting import plural
+from fencepost.client.records import printed_name, schedule_of
+from fencepost.conditions import needing_action
+from fencepost.conditions.definition import Condition
+from fencepost.models.cluster import StatusForm
+from fencepost.models.resolutions import RESOLVABLE
+from fencepost.models.restored import LIST_COMMAND, attest_restored_command
+
+MAX_COMMANDS: Final = 3
+MAX_LINES: Final = 20
+_ASKED_ABOUT: Final = frozenset(
+    {"unresolved", "outstanding", "unhealthy_schedules", "task_failing", "jobs_interrupted"}
+)
+"""The conditions of the work that the questions cover. Some last until a rerun has succeeded."""
+
+
+def describe_changes(session: Session) -> Iterator[Part]:
+    """This sends no request, so it also works after an interruption or without a cluster."""
+    yield from ("", "=== Summary ===", "")
+    if session.changes:
+        yield "What you changed, with the equivalent commands (do not run them again):"
+    elif not session.unconfirmed:
+        yield "You changed nothing."
+    for sentence, commands in session.changes:
+        yield f"- {sentence}"
+        yield from (ShellCommand(f"    {each}") for each in commands[:MAX_COMMANDS])
+        if len(commands) > MAX_COMMANDS:
+            yield f"    and likewise for the other {len(commands) - MAX_COMMANDS} in the list above"
+    for description in session.unconfirmed:
+        yield Bad(f"No reply confirmed all of {description}. It may have taken effect, so do not do that work by hand.")
+
+
+def list_remaining(session: Session, status: StatusForm) -> list[str]:
+    """Read the cluster again, because a rerun may have failed, or a colleague may have answered."""
+    counts = Counter[tuple[str, str, str]]()
+    unconfirmed = find_unconfirmed(session)
+    for row in unconfirmed:
+        work = f"task {row.task} in {row.namespace}" if row.task else printed_name(row)
+        counts[work, "run", "not confirmed as stopped"] += 1
+    scope, stuck = session.scope, {row.run_id for row in unconfirmed}
+    cancelling = api.runs(namespace=scope.namespace, schedule=scope.schedule, state="Cancelling")
+    for run in session.client.read_history(cancelling):
+        if run.run_id not in stuck:
+            counts[printed_name(run), "run", "being cancelled; give the worker a minute to confirm that"] += 1
+    backlog = find_backlog(session, with_skips=True)
+    for listed in backlog.runs_in(*RESOLVABLE):
+        counts[
+            listed.work, "run", "stopped without a result" if listed.state == "Quiesced" else listed.state.lower()
+        ] += 1
+    for skip in backlog.ranges:
+        counts[schedule_of(skip), "occurrence", "skipped"] += skip.count
+    for each in status.contradicted:
+        if scope.includes(f"{each.namespace}/{each.schedule}"):
+            counts[f"{each.namespace}/{each.schedule or each.task}", "resolution", "contradicted by a worker"] += 1
+    return [f"- {work}: {plural(count, noun)} {what}." for (work, noun, what), count in counts.items()]
+
+
+def describe_rest(session: Session, status: StatusForm, remaining: list[str]) -> Iterator[Part]:
+    yield ""
+    if remaining:
+        yield from (Warn("Still needs a person:"), *_first_lines(remaining))
+        yield f"To continue, run `{session.scope.command}` again."
+    else:
+        yield Good(f"Nothing{session.scope.name and f' in {session.scope.name}'} awaits a decision.")
+    for paragraph in session.referrals:
+        yield from ("", *paragraph)
+    yield from describe_restore(session, status)
+    problems = [each for each in needing_action(status) if not each.is_symptom]
+    if remaining or session.changes:
+        # Work outside the scope was not asked about.
+        problems = [each for each in problems if each.name not in _ASKED_ABOUT or not _is_in_scope(session, each)]
+    if problems:
+        lines = list(
+            dict.fromkeys(f"- {each.cause if each.name in _ASKED_ABOUT else each.message}" for each in problems)
+        )
+        yield from ("", "`fencepost status` also reports:", *_first_lines(lines))
+    if session.has_queued_work:
+        yield from ("", "Queued work can still fail. Check `fencepost status` once it has had time to run.")
+
+
+def _is_in_scope(session: Session, condition: Condition) -> bool:
+    return session.scope.includes(f"{condition.finding.namespace}/{condition.finding.subject}")
+
+
+def describe_restore(session: Session, status: StatusForm) -> Iterator[Part]:
+    restored = status.restored
+    if restored is None or not (restored.unattested or restored.rerunnable or restored.undecided):
+        return
+    yield ""
+    yield Warn(
+        "A restore left runs without a result. They may have run after the backup, on any host."
+        f" Follow {RESTORE_GUIDE}. Its next command is:"
+    )
+    path = session.recovery and session.recovery.path
+    attest = attest_restored_command(shlex.quote(str(path)) if path else None)
+    yield ShellCommand(f"  {attest if restored.unattested else LIST_COMMAND}")
+
+
+def _first_lines(lines: list[str]) -> list[str]:
+    return lines if len(lines) <= MAX_LINES else [*lines[:MAX_LINES], f"- and {len(lines) - MAX_LINES} more"]

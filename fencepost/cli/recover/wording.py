@@ -1,0 +1,45 @@
+"""The texts that the questions on runs and on skipped occurrences share."""
+
+import shlex
+from collections.abc import Mapping
+from typing import Final
+
+from fencepost.cli.recover.questions import Answer
+from fencepost.manual import cite
+from fencepost.models.common import ActionForm
+from fencepost.models.resolutions import outcome_text
+
+OVERRIDES: Final = cite("docs/reference/overrides.md")
+RESTORE_GUIDE: Final = cite("docs/incidents/disaster-recovery.md#after-the-restore")
+_SKIP_REASONS: Final[Mapping[str | None, str]] = {
+    "overlap": "an earlier run had not finished",
+    "queue_full": "too many runs were already waiting",
+    "superseded": "a later occurrence took the place in the queue",
+    "missed_window": "the latest time to start had passed",
+    "frozen": "the schedule was edited while the cluster was frozen",
+    "not_succeeded": "the schedule before it had not succeeded",
+    "redefined": "the schedule was edited",
+    "retimed": "the schedule's times changed",
+    "restored": "a restore lost the record of that period",
+    "pruned": "the record of that period was pruned",
+    "earlier_definition": "an earlier definition covered that period",
+    "unknown_times": "a wrong clock passed over that period",
+}
+
+
+def describe_skip(reason: str | None) -> str:
+    """Return what follows "because"."""
+    return _SKIP_REASONS.get(reason, f'of "{reason}"')
+
+
+def describe_answer(answer: Answer) -> str:
+    return "Queued to run" if answer.outcome is None else f"Recorded as {outcome_text(answer.outcome)}"
+
+
+def equivalent_command(action: ActionForm, answer: Answer) -> str:
+    """Return the command that gives an answer for the work which `action` would run."""
+    because = f"--because {shlex.quote(answer.because)}"
+    if answer.outcome is None:
+        return f"{action.command} {because}"
+    work = action.run_id or f"{action.schedule} --from {action.first} --to {action.last}"
+    return f"fencepost resolve {work} --{answer.outcome.replace('_', '-')} {because}"
