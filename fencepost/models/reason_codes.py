@@ -168,6 +168,11 @@ _RESTORED_RUNS: Final = {
         "{backup_age} This work may have run or been cancelled since, and a provider may have forgotten its idempotency"
         " keys. Resolve the runs that were cancelled, and check that a repeat of the others is still wanted and harmless.",
     ),
+    "submitted_jobs": Code(
+        "`rerun --restored` can repeat the jobs that a restored run submitted after the backup.",
+        "If a run submitted jobs after the backup, its rerun repeats them, even under the same IDs and with"
+        " idempotent=False, because the restore lost those IDs. Check the effects of such jobs first.",
+    ),
     "declaration_checked": Code(
         "`rerun --restored` leaves out a task that is no longer idempotent, if every worker declares that.",
         "If a task now declares idempotent=False on every worker, its reruns are withdrawn before they start.",

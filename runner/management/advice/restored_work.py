@@ -79,4 +79,5 @@ def _reasons(backup_at: str | None, now_ms: int, version: int) -> Iterator[Reaso
     backup_ms = None if backup_at is None else parse_utc_ms(backup_at)
     age_s = None if backup_ms is None else max(0, now_ms - backup_ms) // 1_000
     yield ReasonForm("from_backup", at=backup_at, duration_s=age_s)
+    yield ReasonForm("submitted_jobs")
     yield ReasonForm("declaration_checked" if Feature.RESTORED_RECHECKS.is_in(version) else "declaration_unchecked")

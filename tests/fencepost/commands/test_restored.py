@@ -109,6 +109,7 @@ async def test_the_printed_commands_repeat_only_idempotent_work_that_is_still_wa
     assert (len(runs_in(site, "Quiesced")), runs_in(site, "Pending")) == (8, set())
     assert not site.db.execute("SELECT * FROM retired").fetchall()
     assert printed.count("is 3 h 0 m old") == 1, printed
+    assert "If a run submitted jobs after the backup, its rerun repeats them" in printed
     assert all(each in printed for each in (*payments, cancelled, finished, "demo/job:pay/1"))
     assert {each["run_command"] for each in await site.items()} == {None}
 
