@@ -3,7 +3,8 @@
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from fencepost.cli.output import Bad, Page, Part, ShellCommand
+from fencepost.cli.output import Bad, Page, Part, ShellCommand, Verbatim
+from fencepost.client.manual_reruns import combined_reruns
 from fencepost.models.cluster import StatusForm
 from fencepost.models.outstanding import OutstandingForm, UnfinishedForm
 from fencepost.models.queries import RunOrRange
@@ -37,7 +38,12 @@ def items(forms: Sequence[OutstandingForm]) -> Iterator[Part]:
         reason = f" ({each.reason})" if each.reason else ""
         due = each.at if each.until is None else f"{each.at} to {each.until}, {each.count:,} times"
         yield Bad(f"{each.name}, due {due}: {each.state}{reason}. {each.full_note}".rstrip())
+        if each.params:
+            yield Verbatim(f"  parameters: {each.params_text}")
         yield from commands(each)
+    for bulk in combined_reruns(forms):
+        yield f"{bulk.caution} To rerun them together:"
+        yield ShellCommand(f"  {bulk.command}")
     if any(each.resolve_command for each in forms):
         yield _NOT_NEEDED
 

@@ -1,6 +1,5 @@
 """Values derived from the runs and attempts in responses."""
 
-import json
 from datetime import datetime
 from typing import Final, TypeAlias
 
@@ -9,6 +8,7 @@ from msgspec import UNSET
 from fencepost.models.common import JOB_PREFIX
 from fencepost.models.deliveries import DeliveryForm, MissedRangeForm
 from fencepost.models.facts import ValueChange
+from fencepost.models.params import param_assignments
 from fencepost.models.restored import UndecidedRun
 from fencepost.models.runs import AttemptForm, AttemptInFull, EventForm, RangeForm, RunForm, ShowForm, UnknownForm
 from fencepost.models.wording import NOT_RETRIED, abbreviate
@@ -99,7 +99,7 @@ def is_attestable(attempt: AttemptInFull) -> bool:
 def parameter_assignments(run: ShowForm) -> list[str]:
     """Return `NAME=JSON` for each parameter of a manual run; empty if the caller may not read the run's evidence."""
     values = next((each.fact.params for each in run.events if each.fact and each.fact.params), {})
-    return [f"{name}={json.dumps(value, ensure_ascii=False)}" for name, value in values.items()]
+    return param_assignments(values)
 
 
 def describe_cancel_reply(state: str) -> str:

@@ -6,6 +6,7 @@ from msgspec import UNSET, Struct, UnsetType
 from msgspec.structs import replace
 
 from fencepost.models.common import UNCHECKED, ActionForm
+from fencepost.models.params import ParamValue, param_assignments
 from fencepost.models.reason_text import describe_reasons
 from fencepost.models.reasons import ReasonForm
 
@@ -33,10 +34,11 @@ class OutstandingForm(Struct, frozen=True, kw_only=True):
         note: what to know or do first, in full sentences, including the caution of `action`; may be empty.
         run_command: runs it, without the mark of `action.command`; null if it cannot run now, needs an override or a
             choice between two definitions, or another item of the list has the same command.
-        resolve_command: records that it was done; null while it cannot be resolved.
+        resolve_command: records that it was done; null while it cannot be resolved, or its upstream is running.
         action: `run_command` as fields, with its caution and mark; present if there is one.
         reasons: for caution, as codes and facts, also if there is no `action`. `may_have_run` derives from them.
         guidance: `note` without the reasons.
+        params: of a manual run, in lists; absent if the caller may not read its evidence.
     """
 
     namespace: str
@@ -56,6 +58,7 @@ class OutstandingForm(Struct, frozen=True, kw_only=True):
     action: ActionForm | UnsetType = UNSET
     reasons: tuple[ReasonForm, ...] = ()
     guidance: str = ""
+    params: dict[str, ParamValue] | UnsetType = UNSET
 
     def with_note(self, caution: str | None) -> Self:
         """Return it with `note` made from `guidance` and the words for its reasons."""
@@ -82,6 +85,11 @@ class OutstandingForm(Struct, frozen=True, kw_only=True):
         scope = _CHECK_EACH.format(self.count) if may_be_mixed else ""
         sentences = (self.note, UNCHECKED if is_unchecked else "", scope)
         return " ".join(filter(None, sentences))
+
+    @property
+    def params_text(self) -> str:
+        """The parameters in order of name; empty if there are none."""
+        return ", ".join(sorted(param_assignments(self.params or {})))
 
     @property
     def name(self) -> str:

@@ -1,5 +1,7 @@
 """A schedule's parameters (docs/jobs/trigger-with-parameters.md)."""
 
+import json
+from collections.abc import Mapping
 from typing import Annotated, Final, Literal, TypeAlias
 
 from msgspec import Meta, Struct
@@ -37,3 +39,8 @@ class Param(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True,
 def param_text(value: ParamValue) -> str:
     """Return a parameter value as text for environment variables, forms and `--param`; booleans are lower-case."""
     return str(value).lower() if isinstance(value, bool) else str(value)
+
+
+def param_assignments(values: Mapping[str, ParamValue]) -> list[str]:
+    """Return `NAME=JSON` for each value. Strings are quoted, so that one cannot imitate another parameter."""
+    return [f"{name}={json.dumps(value, ensure_ascii=False)}" for name, value in values.items()]

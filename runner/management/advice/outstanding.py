@@ -167,7 +167,7 @@ def describe(
 
 
 def resolve_command(db: sqlite3.Connection, record: Run | SkipRange) -> str | None:
-    """Return the command that resolves a record as done; None while that would be refused."""
+    """Return the command that resolves a record as done; None if that would be refused, or it may still run."""
     if isinstance(record, Run):
         return f"fencepost resolve {record.run_id} {_RESOLVE}" if record.state in TERMINAL else None
     schedule = _schedule_of(db, record)

@@ -26,6 +26,7 @@ from fencepost.runner.management.api.metrics import (
     load_series,
     schedule_series,
 )
+from fencepost.runner.management.api.outstanding_params import with_params
 from fencepost.runner.management.api.parameters import decode_query
 from fencepost.runner.management.api.pool_load import read_pool_load
 from fencepost.runner.management.api.replies import DISKS_LOW, json_reply
@@ -117,6 +118,7 @@ def status_query(
         if troubled is not None:
             form = with_schedules(db, form, principal, wall_ms, troubled)
             form = with_outstanding(db, form, principal.namespaces, wall_ms, management.owner.is_still_running)
+            form = replace(form, outstanding=[with_params(db, principal, each) for each in form.outstanding])
             fleet = management.owner.fleet(queries.drained_workers(db))
             form = with_late(db, form, principal.namespaces, wall_ms, fleet.diagnose)
             form = with_killed_processes(db, form, principal.namespaces)

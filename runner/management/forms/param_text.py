@@ -1,10 +1,9 @@
 """Messages about parameters."""
 
-import json
 from collections.abc import Mapping
 from typing import Final
 
-from fencepost.models.params import MAX_VALUES_BYTES, ParamValue
+from fencepost.models.params import MAX_VALUES_BYTES, ParamValue, param_assignments
 from fencepost.runner.params import ParamError
 
 _PROBLEMS: Final = {
@@ -25,5 +24,5 @@ def describe_param_error(error: ParamError) -> str:
 
 
 def describe_values(values: Mapping[str, ParamValue]) -> str:
-    """Format values for the audit log. Strings are quoted, so that one cannot imitate another parameter."""
-    return "parameters: " + ", ".join(f"{name}={json.dumps(each, ensure_ascii=False)}" for name, each in values.items())
+    """Format values for the audit log."""
+    return "parameters: " + ", ".join(param_assignments(values))

@@ -1,5 +1,6 @@
 """A person triggers a payout whose upstream is slow, and follows what is printed. Each test counts the launches."""
 
+import html
 import re
 from collections import Counter
 
@@ -9,6 +10,8 @@ from fencepost.errors import Exit
 from fencepost.runner.checkpoint.apply.restore import Restore, restore
 from fencepost.runner.checkpoint.ops.attempt_ops import LoseOp
 from fencepost.runner.checkpoint.tables import queries
+from tests.fencepost.console.test_bulk_actions import hidden_fields
+from tests.support.console import console
 from tests.support.required import DAY_MS, attest, schedule, site_with
 
 
@@ -148,6 +151,7 @@ async def test_it_waits_again_after_an_undo(required):
     await chain.resolve("--done")
     await chain.resolve("--undo")
     assert list(await chain.outstanding()) == ["receipt"]
+    assert f"It waits for run {chain.load}" in (await chain.outstanding())["receipt"]["note"]
     assert "waits for demo/load" in await chain.paste("why demo/payout")
     assert (chain.finish_load(), await chain.outstanding()) == ((1, 1), {})
 
@@ -213,3 +217,17 @@ async def test_under_cluster_version_9_the_printed_pause_prevents_the_second_pay
     chain.finish_load()
     await chain.paste("enable demo/payout")
     assert chain.work() == (1, 0)
+
+
+async def test_the_console_warns_before_the_trigger_and_resolves_the_occurrence():
+    chain = await Chain().start()
+    async with console((chain.site.voter, chain.site.follower)) as browser:
+        await browser.sign_in()
+        dialog = await browser.get("act/trigger?schedule=demo/payout")
+        assert ("a run of demo/load" in dialog, "before the upstream finishes" in dialog) == (True, True)
+        await browser.post("act/trigger", **hidden_fields(dialog))
+        (link,) = re.findall(r'act/resolve-range[^"]*from=[^"]*', await browser.get("schedules/demo/payout"))
+        dialog = await browser.get(f"{html.unescape(link)}&outcome=done")
+        await browser.post("act/resolve-range", **hidden_fields(dialog) | {"because": "triggered"})
+    chain.work()
+    assert chain.finish_load() == (1, 0)

@@ -69,6 +69,7 @@ from fencepost.runner.management.advice.retry_now import waiting_retry_time, wit
 from fencepost.runner.management.api import parameters, run_output
 from fencepost.runner.management.api.filters import selection_of
 from fencepost.runner.management.api.full_pages import PageSearch
+from fencepost.runner.management.api.outstanding_params import with_params
 from fencepost.runner.management.api.parameters import (
     body_without_query,
     check_statement,
@@ -238,7 +239,9 @@ def list_runs(
         without=[_filter_id(db, principal, each) for each in excluded] or None,
         without_jobs=len(excluded) < len(without) or None,
     )
-    forms = partial(_history_forms, selection=selection, is_running=is_running, version=commit.version)
+    forms = partial(
+        _history_forms, principal=principal, selection=selection, is_running=is_running, version=commit.version
+    )
     if selection.outstanding:
         return PageSearch(selection, page_of_outstanding, forms).read(db, before, limit)
     search = PageSearch(selection, page_of_history, forms, must_fill=not selection.needs_run)
@@ -248,6 +251,7 @@ def list_runs(
 def _history_forms(
     db: sqlite3.Connection,
     rows: Sequence[Run | SkipRange],
+    principal: Principal,
     selection: Selection,
     is_running: IsStillRunning,
     version: int,
@@ -262,7 +266,8 @@ def _history_forms(
         if isinstance(row, SkipRange):
             return replace(range_form(row, zone), outstanding=page.describe(row))
         form = with_cancelled_work(run_form(row, attempts[row.run_id], zone), db, row)
-        return replace(form, outstanding=page.describe(row))
+        item = page.describe(row)
+        return replace(form, outstanding=with_params(db, principal, item) if item else UNSET)
 
     return map(form_of, rows)
 
