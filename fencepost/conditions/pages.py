@@ -54,9 +54,14 @@ def _versions(found: Sequence[Condition]) -> Iterator[tuple[str, ...]]:
     others = [each.names for each in found[1:] if not first.label or each.finding.cause != first.cause]
     cause = first.cause.replace("{}", abbreviate(labels)) if labels else first.cause
     also = f"Also affected: {abbreviate(others)}." if others else ""
-    yield cause, also, first.detail, found[0].next_step
-    for detail in first.shorter_details():
-        yield cause, also, detail  # which says where to read on
+    subjects: list[tuple[str, ...]] = [(cause, also)]
+    if len(found) > 1:
+        only_first = first.cause.replace("{}", first.label) if labels else first.cause
+        subjects.append((only_first, f"Also affected: {len(found) - 1} more."))
+    for subject in subjects:
+        yield *subject, first.detail, found[0].next_step
+        for detail in first.shorter_details():
+            yield *subject, detail  # which says where to read on
 
 
 def _shortened(text: str) -> str:
