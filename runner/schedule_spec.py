@@ -45,9 +45,14 @@ class Cron(Struct, frozen=True, tag="cron"):
 
 
 class Every(Struct, frozen=True, tag="every"):
-    """A fixed interval. The first occurrence is one interval after the anchor."""
+    """A fixed interval. The first occurrence is at its origin, or else one interval after the schedule's anchor."""
 
     interval_s: Annotated[int, Meta(ge=1)]
+    origin_ms: Annotated[int, Meta(ge=0, le=MAX_TIMESTAMP_MS)] | UnsetType = UNSET
+
+    def counts_from_ms(self, anchor_ms: int) -> int:
+        """Return the time one interval before the first occurrence."""
+        return anchor_ms if self.origin_ms is UNSET else self.origin_ms - self.interval_s * 1000
 
 
 class At(Struct, frozen=True, tag="at"):
@@ -284,6 +289,35 @@ class Missed(Struct, frozen=True):
     last_ms: int
     count: int
     reason: Literal["missed_window", "restored", "frozen", "dst_gap", "excluded", "shadow"]
+
+
+class ServedPeriod(Struct, frozen=True):
+    """A period that had had occurrences when its schedule was retimed, and the part of it that needs no further run.
+
+    Attributes:
+        end_ms: exclusive, like `until_ms`.
+        passed: how many of its occurrences preceded the edit.
+        last_ms: the schedule's last occurrence before the edit, if that is known.
+        from_ms: an occurrence from here to `until_ms` would be one too many.
+        former_ids: removed schedules that did this work earlier, without a rename.
+    """
+
+    start_ms: int
+    end_ms: int
+    passed: int
+    last_ms: int | None
+    from_ms: int
+    until_ms: int
+    former_ids: tuple[str, ...] = ()
+
+    def covers(self, at_ms: int) -> bool:
+        return self.from_ms <= at_ms < self.until_ms
+
+
+def counts_from_apply(trigger: TriggerSpec) -> bool:
+    """Return whether a trigger has an interval without an origin, whose times depend on when it is applied."""
+    parts = trigger.triggers if isinstance(trigger, AnyOf) else (trigger,)
+    return any(isinstance(part, Every) and part.origin_ms is UNSET for part in parts)
 
 
 def at_times(trigger: TriggerSpec) -> tuple[int, ...]:

@@ -1,4 +1,4 @@
-"""`fencepost next`: the next occurrences of a stored schedule, or offline of a cron expression."""
+"""`fencepost next`: the next occurrences of a stored schedule, or offline of a cron expression or interval."""
 
 from argparse import Namespace
 from collections.abc import Iterator, Sequence
@@ -14,24 +14,29 @@ from fencepost.cli.parser import Commands, between, text_argument
 from fencepost.cli.shell import PAGE, Shell, add_read
 from fencepost.client import api
 from fencepost.config.nearest import quoted
+from fencepost.duration import BadDuration, parse_duration_ms
 from fencepost.errors import Exit, InputError
 from fencepost.models.common import Fold, Gap
 from fencepost.models.schedules import PlannedForm
-from fencepost.runner.calendar import BadExpression, Timing, check_timing, check_trigger
+from fencepost.runner.calendar import BadExpression, Timing, check_timing, check_trigger, parse_timestamp_ms
 from fencepost.runner.calendar.dst import parse_dst_policy
 from fencepost.runner.calendar.exclusions import parse_exclusions
 from fencepost.runner.calendar.zones import canonical_name
 from fencepost.runner.management.forms import occurrence_lists
-from fencepost.runner.schedule_spec import Cron
+from fencepost.runner.schedule_spec import Cron, Every
 
 MAX_OCCURRENCES: Final = 10_000
-_CRON_OPTIONS: Final = ("tz", "dst_gap", "dst_fold", "exclude")
+_CRON_OPTIONS: Final = ("tz", "dst_gap", "dst_fold", "exclude", "origin")
 
 
 def register(commands: Commands) -> None:
-    description = "List the next occurrences of a schedule or cron expression. A cron expression is evaluated offline."
+    description = "List the next occurrences of a schedule, or offline those of a cron expression or interval."
     upcoming = add_read(commands, "next", description, _list_next_occurrences)
-    upcoming.add_argument("schedule", metavar="NS/NAME|CRON", help="schedule name or cron expression")
+    upcoming.add_argument(
+        "schedule",
+        metavar="NS/NAME|CRON",
+        help="schedule name, cron expression, or with --origin an interval such as 2w",
+    )
     upcoming.add_argument(
         "-n", type=between(1, MAX_OCCURRENCES), default=5, metavar="N", help="number of occurrences (default: 5)"
     )
@@ -41,8 +46,9 @@ def register(commands: Commands) -> None:
     upcoming.add_argument(
         "--explain", action="store_true", help="show the rule behind each occurrence, including skipped ones"
     )
-    cron = upcoming.add_argument_group("cron expression options")
-    cron.add_argument("--tz", metavar="ZONE", help="IANA time zone of the cron expression (default: UTC)")
+    cron = upcoming.add_argument_group("cron expression and interval options")
+    cron.add_argument("--origin", metavar="ISO", help="first time of the interval (in --tz unless it has an offset)")
+    cron.add_argument("--tz", metavar="ZONE", help="IANA time zone of the cron expression or origin (default: UTC)")
     cron.add_argument(
         "--dst-gap", choices=get_args(Gap), help="policy for local times that a DST change skips (default: next)"
     )
@@ -69,6 +75,7 @@ def _next_of_cron(arguments: Namespace, shell: Shell) -> Exit:
         dst_gap=arguments.dst_gap or "next",
         dst_fold=arguments.dst_fold or "first",
         exclude=arguments.exclude or (),
+        origin=arguments.origin,
     )
     after_ms = shell.now_ms() if arguments.after is None else query_time_ms(arguments.after, shell.now_ms(), "--after")
     rows = (explain_occurrences if arguments.explain else next_occurrences)(timing, after_ms, arguments.n)
@@ -79,9 +86,8 @@ def _next_of_schedule(arguments: Namespace, shell: Shell) -> Exit:
     """Print a stored schedule's next occurrences, with a warning if there are fewer than requested."""
     given = [f"--{key.replace('_', '-')}" for key in _CRON_OPTIONS if getattr(arguments, key) is not None]
     if given:
-        raise InputError(
-            f"{given[0]} applies only to a cron expression; schedule {quoted(arguments.schedule)} has its own"
-        )
+        subject = "an interval" if given[0] == "--origin" else "a cron expression"
+        raise InputError(f"{given[0]} applies only to {subject}; schedule {quoted(arguments.schedule)} has its own")
     if arguments.n > PAGE:
         raise InputError(f"-n {arguments.n} is too large for a schedule; expected 1 to {PAGE}")
     after = query_time(arguments.after, shell.now_ms(), "--after")
@@ -102,19 +108,41 @@ def is_schedule(argument: str) -> bool:
 
 
 def parse_timing(
-    expression: str, timezone: str, *, dst_gap: str = "next", dst_fold: str = "first", exclude: Sequence[str] = ()
+    expression: str,
+    timezone: str,
+    *,
+    dst_gap: str = "next",
+    dst_fold: str = "first",
+    exclude: Sequence[str] = (),
+    origin: str | None = None,
 ) -> Timing:
-    """Return the `Timing` of a cron expression and its options; raises InputError if any is invalid."""
+    """Return the `Timing` of a cron expression or interval and its options; raises InputError if any is invalid."""
     timezone = canonical_name(timezone)
     with _as_input_error():
         timing = Timing(
-            Cron(expression),
+            _parse_trigger(expression, origin, timezone),
             timezone,
             policy=parse_dst_policy(dst_gap, dst_fold),
             exclusions=parse_exclusions(tuple(exclude)),
         )
         check_trigger(timing.trigger, timezone)
     return timing
+
+
+def _parse_trigger(expression: str, origin: str | None, timezone: str) -> Cron | Every:
+    try:
+        interval_ms = parse_duration_ms(expression)
+    except BadDuration as error:
+        if origin is None:
+            return Cron(expression)
+        raise InputError(f"--origin needs an interval such as 2w, not {quoted(expression)}") from error
+    if origin is None:
+        raise InputError(
+            f"the interval {quoted(expression)} needs its first time; add --origin, such as 2027-01-08T09:00"
+        )
+    if interval_ms % 1000:
+        raise InputError(f"the interval {quoted(expression)} is not a whole number of seconds; round it")
+    return Every(interval_ms // 1000, parse_timestamp_ms(origin, timezone, "origin"))
 
 
 def next_occurrences(timing: Timing, after_ms: int, count: int) -> list[PlannedForm]:

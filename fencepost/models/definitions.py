@@ -66,17 +66,19 @@ class RetryBody(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class TriggerBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
-    """A trigger; set exactly one field.
+    """A trigger; set exactly one of `cron`, `every_s` and `at`.
 
     Attributes:
         cron: five cron fields, or six with the seconds first, read in the schedule's `timezone`.
         every_s: interval in elapsed seconds.
         at: RFC 3339 timestamps; those without an offset are in `timezone`.
+        origin: with `every_s`, its first time, in the format of `at`. Without it, the interval counts from the apply.
     """
 
     cron: str | None = None
     every_s: int | None = None
     at: str | tuple[str, ...] | None = None
+    origin: str | None = None
 
 
 class CatchUpBody(Struct, frozen=True, forbid_unknown_fields=True):
@@ -96,7 +98,7 @@ class ScheduleSettings(Struct, frozen=True, forbid_unknown_fields=True, kw_only=
     """A schedule's definition without its target.
 
     Attributes:
-        cron: see `TriggerBody`, also for `every_s` and `at`.
+        cron: see `TriggerBody`, also for `every_s`, `origin` and `at`.
         triggers: multiple triggers; the schedule is due whenever any of them is.
         after: a schedule in the same namespace; this one is due whenever a scheduled run of that one succeeds.
         timezone: IANA name.
@@ -127,6 +129,7 @@ class ScheduleSettings(Struct, frozen=True, forbid_unknown_fields=True, kw_only=
     name: Name
     cron: str | None = None
     every_s: int | None = None
+    origin: str | None = None
     at: str | tuple[str, ...] | None = None
     triggers: tuple[TriggerBody, ...] | None = None
     after: Name | None = None
@@ -294,6 +297,8 @@ class Caution(Struct, frozen=True, omit_defaults=True):
         first_missed: the first occurrence to backfill, if there is one.
         last_missed: the last one.
         needs_force: an earlier run may have done the work of those.
+        skipped: for `repeated_period`, the schedules under `idempotent = false` that will skip the repeat.
+        last_skipped: they skip the occurrences from `new_time` to this one.
     """
 
     kind: str
@@ -307,6 +312,8 @@ class Caution(Struct, frozen=True, omit_defaults=True):
     first_missed: str | None = None
     last_missed: str | None = None
     needs_force: bool = False
+    skipped: tuple[str, ...] | UnsetType = UNSET
+    last_skipped: str | UnsetType = UNSET
 
 
 class PreviewForm(Struct, frozen=True, kw_only=True):

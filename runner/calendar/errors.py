@@ -7,6 +7,7 @@ SHOWN_CHARS: Final = 60
 Key = Literal[
     "cron",
     "every",
+    "origin",
     "at",
     "timezone",
     "dst_gap",

@@ -10,6 +10,7 @@ from datetime import datetime, timedelta, tzinfo
 from itertools import islice, takewhile
 from typing import Final, NamedTuple
 
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from fencepost.runner.calendar.timing import Timing, next_run, occurrences
@@ -62,10 +63,11 @@ class Gap(NamedTuple):
     is_certain: bool = False
 
 
-class _Period(NamedTuple):
-    """The start of a period, and the occurrences of the two calendars in it."""
+class Period(NamedTuple):
+    """A period, and the occurrences of the two calendars in it."""
 
     start_ms: int
+    end_ms: int
     old: list[int]
     new: list[int]
 
@@ -80,7 +82,8 @@ def compare_calendars(old: Timing, new: Timing, history: History, now_ms: int) -
     if following is None:
         return None
     if isinstance(new.trigger, Every):
-        return _find_interval_gap(old, new, history, now_ms, following.at_ms)
+        repeat = _find_interval_repeat(new, history, following.at_ms)
+        return repeat or _find_interval_gap(old, new, history, now_ms, following.at_ms)
     # When the zone changes, either zone's days may be the ones that matter to the job.
     zones = {timing.timezone: timing.zone for timing in (new, old)}
     found = [_compare_in_zone(old, new, history, now_ms, zone, following.at_ms) for zone in zones.values()]
@@ -88,7 +91,7 @@ def compare_calendars(old: Timing, new: Timing, history: History, now_ms: int) -
         return repeats[0]
     # A move from 23:30 to 00:30 gives each day one run, but only an hour lies between two of them.
     if history.has_run and history.last_ms is not None and _are_close(old, new, history.last_ms, following.at_ms):
-        return Repeat(history.last_ms, following.at_ms, _start_after(new, following.at_ms))
+        return Repeat(history.last_ms, following.at_ms, start_after(new, following.at_ms))
     gaps = [each for each in found if isinstance(each, Gap)]
     if not gaps:
         return None
@@ -113,18 +116,18 @@ def last_occurrence_ms(timing: Timing, first_ms: int, now_ms: int) -> int:
 def _compare_in_zone(
     old: Timing, new: Timing, history: History, now_ms: int, zone: tzinfo, next_ms: int
 ) -> Repeat | Gap | None:
-    for period in _shared_periods(_unbounded(old), _unbounded(new), now_ms, zone):
-        passed = _count_passed(period, history, now_ms)
+    for period in shared_periods(unbounded(old), unbounded(new), now_ms, zone):
+        passed = count_passed(period, history, now_ms)
         coming = [at_ms for at_ms in period.new if at_ms >= next_ms and new.is_within_end(at_ms)]
         surplus = passed + len(coming) - max(len(period.old), len(period.new))
         if surplus > 0 and history.has_run and history.last_ms is not None and history.last_ms >= period.start_ms:
-            return Repeat(history.last_ms, coming[0], _start_after(new, coming[surplus - 1]))
+            return Repeat(history.last_ms, coming[0], start_after(new, coming[surplus - 1]))
         if gap := _find_gap(old, new, period, history, now_ms, next_ms):
             return gap
     return None
 
 
-def _count_passed(period: _Period, history: History, now_ms: int) -> int:
+def count_passed(period: Period, history: History, now_ms: int) -> int:
     """Return how many of a period's runs are behind the schedule."""
     known_until_ms = max(history.last_ms or 0, history.old_since_ms)
     count = sum(at_ms <= min(now_ms, known_until_ms) for at_ms in period.old)
@@ -133,13 +136,13 @@ def _count_passed(period: _Period, history: History, now_ms: int) -> int:
     return max(count, int(has_record))
 
 
-def _find_gap(old: Timing, new: Timing, period: _Period, history: History, now_ms: int, next_ms: int) -> Gap | None:
+def _find_gap(old: Timing, new: Timing, period: Period, history: History, now_ms: int, next_ms: int) -> Gap | None:
     """Return the gap if the period ends with fewer runs than either calendar gives it."""
     dropped = next_run(old, now_ms)
     if dropped is None or dropped.at_ms not in period.old:
         return None
     # Occurrences that a pause dropped are not this change's doing.
-    passed = max(_count_passed(period, history, now_ms), sum(at_ms <= now_ms for at_ms in period.old))
+    passed = max(count_passed(period, history, now_ms), sum(at_ms <= now_ms for at_ms in period.old))
     coming = sum(at_ms > now_ms for at_ms in period.new)
     lacking = min(len(period.old), len(period.new)) - passed - coming
     if lacking <= 0:
@@ -154,8 +157,23 @@ def _find_gap(old: Timing, new: Timing, period: _Period, history: History, now_m
     return Gap(dropped.at_ms, next_ms, tuple(missed), is_certain)
 
 
+def half_interval_ms(trigger: Every) -> int:
+    """Return how long after the last run, inclusive, the first run of an interval with an origin repeats it."""
+    return trigger.interval_s * 1000 // 2
+
+
+def _find_interval_repeat(new: Timing, history: History, next_ms: int) -> Repeat | None:
+    """Return the repeat that a new origin causes. Without one, the first run is a whole interval away."""
+    assert isinstance(new.trigger, Every)
+    if new.trigger.origin_ms is UNSET or history.last_ms is None or not history.has_run:
+        return None
+    if next_ms - history.last_ms > half_interval_ms(new.trigger):
+        return None
+    return Repeat(history.last_ms, next_ms, start_after(new, next_ms))
+
+
 def _find_interval_gap(old: Timing, new: Timing, history: History, now_ms: int, next_ms: int) -> Gap | None:
-    """Return the gap that a new interval leaves, because it counts from now instead of from the last run."""
+    """Return the gap that a new interval leaves, because it does not count from the last run."""
     assert isinstance(new.trigger, Every)
     dropped = next_run(old, now_ms)
     if dropped is None or history.last_ms is None or (new.start_ms or 0) > now_ms:
@@ -167,43 +185,49 @@ def _find_interval_gap(old: Timing, new: Timing, history: History, now_ms: int, 
 def _are_close(old: Timing, new: Timing, old_ms: int, new_ms: int) -> bool:
     """Return whether a time of the new calendar follows one of the old far sooner than runs do under either."""
     span_ms = CLOSE * (new_ms - old_ms)
-    after_old = next_run(_unbounded(old), old_ms)
-    before_new = next_run(_unbounded(new), new_ms - span_ms - 1)
+    after_old = next_run(unbounded(old), old_ms)
+    before_new = next_run(unbounded(new), new_ms - span_ms - 1)
     if span_ms <= 0 or after_old is None or before_new is None:
         return False
     return after_old.at_ms > old_ms + span_ms and before_new.at_ms == new_ms
 
 
-def _start_after(timing: Timing, at_ms: int) -> int:
+def start_after(timing: Timing, at_ms: int) -> int:
+    """Return the `start` that leaves out the occurrences up to `at_ms`."""
     following = next_run(timing, at_ms)
     return at_ms + 1000 if following is None else following.at_ms
 
 
-def _unbounded(timing: Timing) -> Timing:
+def unbounded(timing: Timing) -> Timing:
     """Return a calendar as if it had always been in force, and always would be."""
-    anchor_ms = timing.anchor_ms
     if isinstance(timing.trigger, Every):
-        anchor_ms %= timing.trigger.interval_s * 1000
-    return replace(timing, anchor_ms=anchor_ms, start_ms=None, end_ms=None, defined_ms=None)
+        interval_s = timing.trigger.interval_s
+        anchor_ms = timing.trigger.counts_from_ms(timing.anchor_ms) % (interval_s * 1000)
+        timing = replace(timing, trigger=Every(interval_s), anchor_ms=anchor_ms)
+    return replace(timing, start_ms=None, end_ms=None, defined_ms=None)
 
 
-def _shared_periods(old: Timing, new: Timing, now_ms: int, zone: tzinfo) -> Iterator[_Period]:
+def shared_periods(old: Timing, new: Timing, now_ms: int, zone: tzinfo, last_ms: int | None = None) -> Iterator[Period]:
     """Yield the current periods, shortest first, up to the first of at least a day.
 
     Longer ones would mislead: a month has four or five Mondays.
+
+    Args:
+        last_ms: a past occurrence that counts as one of the old calendar, although it may be from an earlier one.
     """
     for start_ms, end_ms in _calendar_units(now_ms, zone):
-        old_times = _times_within(old, start_ms, end_ms)
-        new_times = _times_within(new, start_ms, end_ms)
+        old_times = times_within(old, start_ms, end_ms)
+        new_times = times_within(new, start_ms, end_ms)
         if old_times is None or new_times is None:
             return
-        if old_times and new_times:
-            yield _Period(start_ms, old_times, new_times)
+        has_last = last_ms is not None and last_ms >= start_ms
+        if (old_times or has_last) and new_times:
+            yield Period(start_ms, end_ms, old_times, new_times)
             if end_ms - start_ms > _HOUR_MS:
                 return
 
 
-def _times_within(timing: Timing, start_ms: int, end_ms: int) -> list[int] | None:
+def times_within(timing: Timing, start_ms: int, end_ms: int) -> list[int] | None:
     """Return the times that run from `start_ms` until before `end_ms`; None if there are too many to compare."""
     within = takewhile(lambda each: each.at_ms < end_ms, occurrences(timing, start_ms - 1))
     found = list(islice(within, MAX_PER_PERIOD + 1))

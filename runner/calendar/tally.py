@@ -60,14 +60,14 @@ def unmerged_tallies(timing: Timing, after_ms: int, until_ms: int) -> Iterator[T
                     else:
                         yield from _count_cron(expression, timing.exclusions, part)
         case Every(interval_s=interval_s) if timing.exclusions == NO_EXCLUSIONS:
-            yield from _count_interval(
-                interval_s * 1000, timing.anchor_ms, after_ms + 1, min(until_ms + 1, LAST_S * 1000)
-            )
+            anchor_ms = trigger.counts_from_ms(timing.anchor_ms)
+            yield from _count_interval(interval_s * 1000, anchor_ms, after_ms + 1, min(until_ms + 1, LAST_S * 1000))
         case Every(interval_s=interval_s):
+            anchor_ms = trigger.counts_from_ms(timing.anchor_ms)
             for period in _daily_periods(tz, after_ms - 1_000, until_ms):  # an anchor need not be a whole second
                 for from_s, to_s, skipped in _split_at_exclusions(timing.exclusions, period):
                     from_ms, to_ms = max(from_s * 1000, after_ms + 1), min(to_s * 1000, until_ms + 1)
-                    for each in _count_interval(interval_s * 1000, timing.anchor_ms, from_ms, to_ms):
+                    for each in _count_interval(interval_s * 1000, anchor_ms, from_ms, to_ms):
                         yield replace(each, skipped=skipped)
         case _:
             yield from _single_tallies(timing, after_ms, until_ms)

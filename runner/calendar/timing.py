@@ -34,7 +34,7 @@ class Timing(Struct, frozen=True):
 
     Attributes:
         timezone: IANA name.
-        anchor_ms: the time from which `every` counts; other triggers ignore it.
+        anchor_ms: the time from which `every` counts unless it has an origin; other triggers ignore it.
         start_ms: earliest scheduled time, inclusive.
         end_ms: latest scheduled time, inclusive.
         defined_ms: when the definition took effect. If it has multiple triggers, the recurring ones start after this.
@@ -223,6 +223,7 @@ def _absolute_times(trigger: Every | At, anchor_ms: int, after_ms: int) -> Itera
 def _interval_times(trigger: Every, anchor_ms: int, after_ms: int) -> range:
     """Return an interval's fire times after `after_ms`. The anchor itself is not one."""
     interval_ms = trigger.interval_s * 1000
+    anchor_ms = trigger.counts_from_ms(anchor_ms)
     first_ms = anchor_ms + max(1, (after_ms - anchor_ms) // interval_ms + 1) * interval_ms
     return range(first_ms, LAST_S * 1000, interval_ms)
 

@@ -14,6 +14,7 @@ class ScheduleOptions(TypedDict, total=False):
 
     # When it is due
     at: str | datetime | Sequence[str | datetime] | None
+    origin: str | datetime | None
     trigger: Sequence[Mapping[str, object]] | None
     after: str | None
     manual: bool | None

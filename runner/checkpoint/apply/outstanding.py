@@ -1,7 +1,7 @@
 """Marks required work as outstanding in the command that finishes or skips it, and keeps its records from retention.
 
 `states.outstanding` decides. The marks are fields of `Run` and `SkipRange`. They need no check of the cluster version,
-because only a definition with `required` sets the first, and that needs `Feature.REQUIRED_WORK`.
+because only a definition with `required` or a surplus occurrence sets the first, and each needs its own feature.
 """
 
 from typing import Final
@@ -10,10 +10,10 @@ from msgspec.structs import replace
 
 from fencepost.runner.checkpoint.records import Run, RunState, Schedule, SkipRange
 from fencepost.runner.checkpoint.states.attempt import was_launched
-from fencepost.runner.checkpoint.states.occurrence import NOT_SUCCEEDED, is_pruned
+from fencepost.runner.checkpoint.states.occurrence import EARLIER_DEFINITION, NOT_SUCCEEDED, is_pruned
 from fencepost.runner.checkpoint.states.outstanding import KEPT, Effect, Outcome, decide, is_outstanding
 from fencepost.runner.checkpoint.states.run import SUPERSEDED, WITHDRAWN, RunHistory
-from fencepost.runner.checkpoint.tables import coverage
+from fencepost.runner.checkpoint.tables import coverage, surplus
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit
 
 _CHECK_JOB: Final = "UPDATE schedules SET job_check_ms = ? WHERE schedule_id = ?"
@@ -110,7 +110,9 @@ def marked_skip(commit: Commit, schedule: Schedule, skip: SkipRange, *, awaits_k
     revision = None
     if (replaced := _replaced_skip(commit, schedule, skip.first_ms)) is not None:
         revision = replaced.outstanding_revision
-    if schedule.spec.required and not is_excused(schedule, skip):
+    # A surplus occurrence may have been meant as the next period's work, which only a person can tell.
+    is_in_doubt = skip.reason == EARLIER_DEFINITION and is_surplus(commit, schedule, skip.first_ms)
+    if (schedule.spec.required or is_in_doubt) and not is_excused(schedule, skip):
         revision = commit.revision
     is_kept = revision is not None or awaits_kept
     # Retention also keeps a skip for as long as an outstanding dependant waits for it.
@@ -121,6 +123,11 @@ def marked_skip(commit: Commit, schedule: Schedule, skip: SkipRange, *, awaits_k
         return replace(skip, retained_from_ms=skip.last_ms) if schedule.has_kept_work else skip
     _note_kept_work(commit, schedule)
     return replace(skip, outstanding_revision=revision, retained_from_ms=KEPT)
+
+
+def is_surplus(commit: Commit, schedule: Schedule, at_ms: int) -> bool:
+    """Like `tables.surplus.is_surplus`, but an ordinary occurrence does not flush the cache."""
+    return surplus.may_be_surplus(schedule, at_ms) and surplus.is_surplus(commit.tables, commit.head, schedule, at_ms)
 
 
 def is_excused(schedule: Schedule, skip: SkipRange) -> bool:

@@ -27,6 +27,7 @@ from fencepost.runner.checkpoint.apply.deployment.former_names import (
 )
 from fencepost.runner.checkpoint.apply.deployment.match import match_rows
 from fencepost.runner.checkpoint.apply.deployment.plan import HAS_DEPENDANTS, Deployment
+from fencepost.runner.checkpoint.apply.deployment.served_periods import served_after
 from fencepost.runner.checkpoint.apply.freeze import FROZEN
 from fencepost.runner.checkpoint.apply.new_runs import first_watermark
 from fencepost.runner.checkpoint.apply.new_runs.new_run import NewRunPlacement, manual_run
@@ -369,6 +370,7 @@ def _build_edit(
     edit = msgspec.structs.replace(edit, required_times=found.required_times.get(spec.qualified_name, ()))
     if not commit.has(Feature.RECORDED_DEPENDANTS) or edit.outcome == "unchanged":
         return edit
+    edit = msgspec.structs.replace(edit, served=served_after(commit, op.review or None, found, spec, stored))
     is_replacement = spec.full_name in found.replaced
     until_ms = predecessors.until_ms_after(
         commit.tables,

@@ -170,6 +170,8 @@ def _trigger_settings(trigger: TriggerSpec) -> dict[str, object]:  # noqa: PLR09
     match trigger:
         case Cron(expression):
             return {"cron": expression}
+        case Every(interval_s, int(origin_ms)):
+            return {"every_s": interval_s, "origin": format_timestamp(origin_ms)}
         case Every(interval_s):
             return {"every_s": interval_s}
         case At(instants_ms):

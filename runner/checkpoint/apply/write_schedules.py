@@ -41,6 +41,7 @@ _DEFINED: Final = (
     *_LABELS,
     "left_out_ms",
     "predecessor_until_ms",
+    "served",
     "former_zones",
 )
 _COVERAGE: Final = occurrence.Coverage._fields
@@ -91,6 +92,7 @@ class Edit(Struct, frozen=True, gc=False):
     left_out_ms: int | None = None
     required_times: tuple[int, ...] = ()
     predecessor_until_ms: int | None = None
+    served: str | None = None
 
     @property
     def renamed_from(self) -> str | None:
@@ -195,6 +197,7 @@ def _row(
         *edit.labels,
         edit.left_out_ms,
         edit.predecessor_until_ms,
+        edit.served,
         _former_zones(commit, db, spec, stored),
         *(
             occurrence.coverage_after(spec, stored, commit.now_ms, has_recorded_pause=handover.has_recorded_pause)

@@ -251,3 +251,7 @@ class Feature(Enum):
     """A job can read its local time: a run's first claim stores its UTC offset, and a schedule keeps its former zones."""
     KILLED_LEFTOVERS = 10
     """An attempt records how many background processes were killed when its command exited."""
+    SERVED_PERIODS = 10
+    """Under `idempotent = false`, an occurrence that a retiming adds to a period is skipped, and is outstanding."""
+    INTERVAL_ORIGINS = 10
+    """An interval can have an `origin`."""

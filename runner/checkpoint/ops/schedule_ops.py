@@ -11,7 +11,7 @@ from fencepost.models.marks import Mark
 from fencepost.models.params import ParamValue
 from fencepost.models.schedules import DELETE_SCHEDULE, ENABLE_SCHEDULE
 from fencepost.runner.checkpoint.ops.management_ops import DeclaredRoute, Operation
-from fencepost.runner.schedule_spec import EndpointSpec, Missed, PoolSpec, ScheduleSpec
+from fencepost.runner.schedule_spec import EndpointSpec, Missed, PoolSpec, ScheduleSpec, ServedPeriod
 
 
 class Origin(Struct, frozen=True):
@@ -60,6 +60,14 @@ class Finding(Struct, frozen=True):
         return self.from_ms <= now_ms and (self.until_ms is None or now_ms < self.until_ms)
 
 
+class Served(Struct, frozen=True):
+    """The served periods of a retimed schedule, for a commit from `from_ms` on. A later entry takes precedence."""
+
+    schedule: str
+    from_ms: int
+    periods: tuple[ServedPeriod, ...]
+
+
 class Review(Struct, frozen=True):
     """What the owner found in an apply by evaluating calendars and the caller's scope.
 
@@ -71,6 +79,7 @@ class Review(Struct, frozen=True):
     revision: int
     is_strict: bool = False
     findings: tuple[Finding, ...] = ()
+    served: tuple[Served, ...] | UnsetType = UNSET
 
 
 class Apply(Struct, frozen=True, tag="apply"):

@@ -6,6 +6,7 @@ from typing import Final, get_args
 from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
+from fencepost.models.definitions import Caution
 from fencepost.models.marks import Mark
 from fencepost.runner.checkpoint.ops import Op
 from fencepost.runner.checkpoint.ops.attempt_ops import (
@@ -56,12 +57,23 @@ from fencepost.runner.checkpoint.ops.schedule_ops import (
     Finding,
     Materialise,
     PinZone,
+    Review,
+    Served,
     SetEnabled,
     SkipSlice,
     Trigger,
     WorkStranded,
 )
-from fencepost.runner.schedule_spec import CONDITION, STRANDED, Manual, OnEvents, Retry, ScheduleSpec
+from fencepost.runner.schedule_spec import (
+    CONDITION,
+    STRANDED,
+    Every,
+    Manual,
+    OnEvents,
+    Retry,
+    ScheduleSpec,
+    ServedPeriod,
+)
 from fencepost.worker.protocol import AnyReport, CannotTell, ConfirmStopped, Finish, Interruption, Quiet
 from fencepost.worker.protocol.targets import PodTarget, SharedDefaults, TaskTarget, WebhookTarget
 
@@ -172,6 +184,12 @@ SINCE: Final[Mapping[type[Struct] | tuple[type[Struct], str], Feature]] = {
     (Redeliver, "mark"): Feature.MARKS,
     (Backfill, "mark"): Feature.MARKS,
     (Backfill, "span_ms"): Feature.MARKS,
+    Served: Feature.SERVED_PERIODS,
+    ServedPeriod: Feature.SERVED_PERIODS,
+    (Review, "served"): Feature.SERVED_PERIODS,
+    (Caution, "skipped"): Feature.SERVED_PERIODS,
+    (Caution, "last_skipped"): Feature.SERVED_PERIODS,
+    (Every, "origin_ms"): Feature.INTERVAL_ORIGINS,
     (ClaimOp, "utc_offset_s"): Feature.LOCAL_TIMES,
     (Finish, "killed_processes"): Feature.KILLED_LEFTOVERS,
 }

@@ -36,6 +36,7 @@ A logged command is applied by the rules of its cluster version. "=" means as in
 |   that could not be split    |                   |                      | after a resumption     | (UNSPLIT_RANGES)  |
 
 From version 9 (CHAINED_FAILURES), `inherited_skips` takes a failure as far down the chain as a success would go.
+From version 10 (SERVED_PERIODS), 3 includes a T that a retiming has added to a period, under `idempotent = false`.
 
 `apply.new_runs.dependants` reads the facts and acts on the decision. The previews of a rerun and a backfill call the same
 function, with the result that they are meant to have. See docs/jobs/dependencies.md, and docs/internals/terms.md.
@@ -92,12 +93,14 @@ class Records(Struct, frozen=True, kw_only=True):
         skip: the skip that starts at its time.
         verdict: its class; None unless `needs_verdict`.
         leads_to_required: the dependant is required, or one downstream is. It is read only if there is a predecessor.
+        is_surplus: see `tables.surplus`. It is read only after a success.
     """
 
     has_run: bool
     skip: SkipRange | None
     verdict: Verdict | None
     leads_to_required: bool = False
+    is_surplus: bool = False
 
 
 class Action(Enum):
@@ -148,7 +151,7 @@ def decide(head: Head, dependant: Schedule, upstream: Upstream, records: Records
     enclosing = _enclosing_range(records, version)
     if verdict is not None and _is_in_the_past(dependant, upstream, verdict) and not _still_waits(verdict, enclosing):
         return _record_doubt(upstream, verdict, version, is_required=records.leads_to_required)
-    reason = _skip_reason(head, dependant, upstream, records.skip, version)
+    reason = _skip_reason(head, dependant, upstream, records, version)
     if reason is None:
         return Decision(_start_action(upstream, version))
     # A skip inside a range would hide the rest of that range from lookups by time.
@@ -246,9 +249,7 @@ def _record_doubt(upstream: Upstream, verdict: Verdict, version: int, *, is_requ
     return _NOTHING
 
 
-def _skip_reason(
-    head: Head, dependant: Schedule, upstream: Upstream, skip: SkipRange | None, version: int
-) -> str | None:
+def _skip_reason(head: Head, dependant: Schedule, upstream: Upstream, records: Records, version: int) -> str | None:
     """Return why an undecided occurrence does not run, or None."""
     # The scheduler that it shadows may have run it, whatever the upstream result here.
     is_shadowed = dependant.spec.shadow and Feature.DEPENDANTS_FOLLOW.is_in(version)
@@ -257,9 +258,11 @@ def _skip_reason(
     if dependant.spec.shadow:
         return "shadow"
     # "May have run" comes before the pause, whose skip would let a plain backfill run it.
-    lost_reason = lost_history_reason(head, dependant, upstream.at_ms, skip)
+    lost_reason = lost_history_reason(head, dependant, upstream.at_ms, records.skip)
     if lost_reason is not None:
         return lost_reason
+    if records.is_surplus:
+        return EARLIER_DEFINITION
     if not dependant.enabled:
         return DISABLED
     return None

@@ -39,7 +39,7 @@ from fencepost.runner.checkpoint.states.evidence import SUCCEEDED
 from fencepost.runner.checkpoint.states.resolution import is_done, is_resolved
 from fencepost.runner.checkpoint.states.run import MISSED_WINDOW, TERMINAL
 from fencepost.runner.ids import uuid7_ms
-from fencepost.runner.schedule_spec import AnyOf, Every, ScheduleSpec
+from fencepost.runner.schedule_spec import ScheduleSpec, counts_from_apply
 
 HAS_RUN: Final = "has_run"
 PRUNED: Final = "pruned"
@@ -93,6 +93,7 @@ class Evidence(Struct, frozen=True):
         may_have_new_key: a restore followed this time, and the schedule was created or retimed after that restore. A
             lost run then had another schedule ID or time, and so another idempotency key.
         has_predecessor: the time precedes the creation or revival of a dependant whose target another schedule had.
+        is_surplus: a retiming added it to a period that has had its runs; see `tables.surplus`.
     """
 
     record: Run | SkipRange | None = None
@@ -105,6 +106,7 @@ class Evidence(Struct, frozen=True):
     upstream_reported_success: bool = False
     may_have_new_key: bool = False
     has_predecessor: bool = False
+    is_surplus: bool = False
 
 
 class Coverage(NamedTuple):
@@ -389,8 +391,7 @@ def has_same_times(spec: ScheduleSpec, stored: Schedule) -> bool:
 
     Exclusions and bounds are ignored: they remove occurrences, but never move one to a time that has no record.
     """
-    triggers = spec.trigger.triggers if isinstance(spec.trigger, AnyOf) else (spec.trigger,)
-    if stored.deleted_ms is not None and any(isinstance(trigger, Every) for trigger in triggers):
+    if stored.deleted_ms is not None and counts_from_apply(spec.trigger):
         return False  # reviving a deleted schedule restarts its interval, which shifts every time
     return (
         spec.trigger == stored.spec.trigger
@@ -410,6 +411,8 @@ def _may_have_run_reason(head: Head, schedule: Schedule, at_ms: int, evidence: E
         return lost_reason
     if evidence.has_predecessor:
         return EARLIER_DEFINITION  # the other schedule may have done this work, at its own time and under its own key
+    if evidence.is_surplus:
+        return EARLIER_DEFINITION  # even if a pause or an outage kept it from being recorded as such
     if _may_be_served_earlier(schedule, at_ms, evidence):
         return EARLIER_DEFINITION
     # Only a webhook gets here with a time before a restore. This check is last because `may_backfill` sends a

@@ -61,6 +61,7 @@ CREATE TABLE schedules (
     turn_ms INTEGER,
     pruned_revision INTEGER, forgotten_revision INTEGER,
     former_zones TEXT,
+    served TEXT,
     UNIQUE (namespace, name)
 ) STRICT, WITHOUT ROWID"""
 

@@ -12,20 +12,34 @@ from fencepost.cluster.http.auth import Principal
 from fencepost.models.definitions import Caution
 from fencepost.runner.calendar import BadExpression, Timing, next_run, timing_of
 from fencepost.runner.calendar.retiming import Gap, History, Repeat, compare_calendars, last_occurrence_ms
+from fencepost.runner.calendar.served_periods import find_served_periods, surplus_times
 from fencepost.runner.checkpoint.apply.deployment.former_names import declared_former_names, source_of
 from fencepost.runner.checkpoint.apply.deployment.plan import Deployment
 from fencepost.runner.checkpoint.apply.deployment.pruning import MAX_ROWS
 from fencepost.runner.checkpoint.apply.new_runs.first_watermark import new_past_times, planning_start
 from fencepost.runner.checkpoint.apply.outstanding import has_required_dependant
-from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Finding, Review
+from fencepost.runner.checkpoint.ops.features import Feature
+from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Finding, Review, Served
 from fencepost.runner.checkpoint.records import Head, Run, RunState, Schedule, SkipRange
 from fencepost.runner.checkpoint.states.occurrence import coverage_of, has_same_times
 from fencepost.runner.checkpoint.states.resolution import is_done
 from fencepost.runner.checkpoint.tables import coverage, queries, schedule_lists
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import format_timestamp
+from fencepost.runner.management.api.apply_surplus import GuardedWork, caution_of_surplus, read_guarded_work
 from fencepost.runner.params import default_target
-from fencepost.runner.schedule_spec import After, AnyOf, At, Cron, Every, FullName, ScheduleSpec, effect_of, program_of
+from fencepost.runner.schedule_spec import (
+    After,
+    AnyOf,
+    At,
+    Cron,
+    Every,
+    FullName,
+    ScheduleSpec,
+    ServedPeriod,
+    effect_of,
+    program_of,
+)
 
 
 def find_other_namespaces(
@@ -73,6 +87,7 @@ class Retiming:
         last: the newest run or skip of `row`.
         overdue_ms: the first past `at` time that the new definition still runs, if any.
         is_required: it has a calendar of its own, and is required or leads to required work.
+        guarded: None if the cluster version cannot skip a surplus occurrence.
     """
 
     spec: ScheduleSpec
@@ -82,6 +97,7 @@ class Retiming:
     last: Run | SkipRange | None
     overdue_ms: int | None = None
     is_required: bool = False
+    guarded: GuardedWork | None = None
 
 
 def read_retiming(
@@ -93,7 +109,11 @@ def read_retiming(
         return None
     # A future `start` may be all that keeps an earlier retiming from repeating a run.
     starts_sooner = (row.spec.start_ms or 0) > max(spec.start_ms or 0, commit.now_ms)
-    if has_same_times(spec, row) and not starts_sooner:
+    # A replacement has a row of its own, which must take over what an earlier retiming stored.
+    inherits_periods = spec.full_name in plan.replaced and any(
+        commit.now_ms < each.end_ms for each in row.served_periods
+    )
+    if has_same_times(spec, row) and not (starts_sooner or inherits_periods):
         return None
     if plan.live_row(spec) and spec.max_runs is not None and row.planned_runs >= spec.max_runs:
         return None
@@ -106,7 +126,8 @@ def read_retiming(
     overdue_ms = min(new_past_times(spec, plan.rows.get(spec.full_name), commit.head), default=None)
     # A dependant inherits the skips of its upstream.
     is_required = not isinstance(spec.trigger, After) and bool(spec.required or has_required_dependant(commit, row))
-    return Retiming(spec, row, old, new, last, overdue_ms, is_required)
+    guarded = read_guarded_work(commit, spec, row, plan, declared) if commit.has(Feature.SERVED_PERIODS) else None
+    return Retiming(spec, row, old, new, last, overdue_ms, is_required, guarded)
 
 
 def _has_periods(old: Timing, new: Timing) -> bool:
@@ -137,12 +158,14 @@ def _calendar_of(
 
 
 def with_retiming(review: Review, retiming: Retiming, head: Head) -> Review:
-    """Add to a review what a retiming repeats or leaves out."""
+    """Add to a review what a retiming repeats or leaves out, for a commit before and after the next occurrence."""
     try:
-        findings = tuple(_findings_of(retiming, head))
+        following = [next_run(timing, head.now_ms) for timing in (retiming.old, retiming.new)]
+        due_ms = min((each.at_ms for each in following if each is not None), default=None)
+        reviewed = _with_commit_between(review, retiming, head, 0, due_ms)
+        return reviewed if due_ms is None else _with_commit_between(reviewed, retiming, head, due_ms, None)
     except BadExpression:  # the stored zone is not installed any more, and this apply may be the repair
         return review
-    return replace(review, findings=review.findings + findings)
 
 
 def gap_of_revival(retiming: Retiming, head: Head) -> Gap | None:
@@ -155,16 +178,38 @@ def gap_of_revival(retiming: Retiming, head: Head) -> Gap | None:
     return found if isinstance(found, Gap) else None
 
 
-def _findings_of(retiming: Retiming, head: Head) -> Iterator[Finding]:
-    """Yield the findings for a commit before the next occurrence of either calendar, and for a later one."""
-    following = [next_run(timing, head.now_ms) for timing in (retiming.old, retiming.new)]
-    due_ms = min((each.at_ms for each in following if each is not None), default=None)
-    if found := _compare(retiming, head, head.now_ms):
-        yield _finding_of(retiming, found, 0, due_ms)
-    if due_ms is not None and (found := _compare(retiming, head, due_ms)):
+def _with_commit_between(review: Review, retiming: Retiming, head: Head, from_ms: int, until_ms: int | None) -> Review:
+    """Add to a review what holds if the apply commits between two times."""
+    now_ms = max(head.now_ms, from_ms)
+    periods, surplus = _find_surplus(retiming, head, now_ms)
+    findings = [] if surplus is None else [Finding(surplus, from_ms, until_ms)]
+    found = _compare(retiming, head, now_ms)
+    if isinstance(found, Gap):
         # No run is left out once the old calendar has had it.
-        until_ms = found.dropped_ms if isinstance(found, Gap) else None
-        yield _finding_of(retiming, found, due_ms, until_ms)
+        findings.append(_finding_of(retiming, found, from_ms, until_ms or found.dropped_ms))
+    elif found is not None and surplus is None:
+        findings.append(_finding_of(retiming, found, from_ms, until_ms))
+    if periods:
+        served = Served(retiming.spec.qualified_name, from_ms, periods)
+        review = replace(review, served=(*(review.served or ()), served))
+    return replace(review, findings=(*review.findings, *findings))
+
+
+def _find_surplus(retiming: Retiming, head: Head, now_ms: int) -> tuple[tuple[ServedPeriod, ...], Caution | None]:
+    """Return the served periods to store, and the caution about the occurrences that they will have skipped."""
+    guarded = retiming.guarded
+    if guarded is None:
+        return (), None
+    history = _history_of(retiming, head, now_ms)
+    found = find_served_periods(retiming.old, retiming.new, history, retiming.row.served_periods, now_ms)
+    if isinstance(retiming.spec.trigger, After):
+        # An edit of its upstream cannot update these, and may add a run on purpose.
+        found = [each for each in found if surplus_times(retiming.new, each)]
+    periods = tuple(replace(each, former_ids=guarded.former_ids) for each in found)
+    last_runs_ms = guarded.last_runs_ms
+    if history.has_run and history.last_ms is not None and history.last_ms > retiming.row.watermark_ms:
+        last_runs_ms = dict.fromkeys(last_runs_ms, history.last_ms)  # it is planned before the apply commits
+    return periods, caution_of_surplus(retiming.spec, retiming.new, periods, last_runs_ms)
 
 
 def _finding_of(retiming: Retiming, found: Repeat | Gap, from_ms: int, until_ms: int | None) -> Finding:

@@ -43,7 +43,7 @@ STRING_MAPS: Final = frozenset({"env", "headers"})
 SHELL: Final = ("sh", "-c")
 
 _FIELD_NAMES: Final = {key: field for field, key in FILE_KEYS.items()}
-_DATE_FIELDS: Final = frozenset({"at", "start", "end", "exclude", "dates"})
+_DATE_FIELDS: Final = frozenset({"at", "origin", "start", "end", "exclude", "dates"})
 _MAY_BE_ZERO: Final = frozenset({"backoff_ms", "jitter_ms", "max_ms"})
 _COMMAND_HINT: Final = 'write command.shell = "…" for a shell command line, or command.argv = ["program", "argument"]'
 

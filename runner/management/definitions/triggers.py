@@ -5,6 +5,8 @@ from difflib import get_close_matches
 from functools import partial
 from typing import Final, Self, TypeVar
 
+from msgspec import UNSET
+
 from fencepost.models.definitions import CalendarBody, ScheduleBody, TriggerBody
 from fencepost.runner.calendar import BadExpression, check_trigger, parse_timestamp_ms
 from fencepost.runner.calendar.errors import Key
@@ -95,13 +97,14 @@ def checked_trigger(body: ScheduleBody) -> TriggerSpec:
         raise InvalidDefinition(
             (), "write exactly one of cron, every, at and after, or several triggers, or manual = true"
         )
+    _require_interval_for_origin(body, ())
     if body.manual:
         _reject_settings(body, (*_CALENDAR_KEYS, "max_runs", "shadow"), "runs only manually")
         return Manual()
     if body.after is not None:
         return _after_trigger(body, body.after)
     if body.triggers is None:
-        return _simple_trigger(TriggerBody(body.cron, body.every_s, body.at), body.timezone, ())
+        return _simple_trigger(TriggerBody(body.cron, body.every_s, body.at, body.origin), body.timezone, ())
     if not 1 <= len(body.triggers) <= MAX_TRIGGERS:
         raise InvalidDefinition(
             ("triggers",), f"{len(body.triggers)} triggers are out of range; use 1 to {MAX_TRIGGERS}"
@@ -112,6 +115,14 @@ def checked_trigger(body: ScheduleBody) -> TriggerSpec:
         raise InvalidDefinition(("triggers",), message)
     parts = tuple(_simple_trigger(each, body.timezone, ("triggers", i)) for i, each in enumerate(body.triggers))
     return parts[0] if len(parts) == 1 else AnyOf(parts)
+
+
+def _require_interval_for_origin(body: ScheduleBody | TriggerBody, within: Keys) -> None:
+    if body.origin is not None and body.every_s is None:
+        message = (
+            "origin is the first time of an interval; write it beside every, or use start to delay another trigger"
+        )
+        raise InvalidDefinition((*within, "origin"), message)
 
 
 def _after_trigger(body: ScheduleBody, after: str) -> After:
@@ -163,11 +174,14 @@ def referenced_calendars(body: ScheduleBody, calendars: Calendars) -> tuple[Name
 
 def _simple_trigger(body: TriggerBody, timezone: str, within: Keys) -> SimpleTrigger:
     """Build a validated trigger from exactly one of `cron`, `every` and `at`, or raise `InvalidDefinition`."""
+    _require_interval_for_origin(body, within)
     match (body.cron, body.every_s, body.at):
         case (str(expression), None, None):
             return _validated(Cron(expression), timezone, (*within, "cron"))
         case (None, int(interval_s), None):
-            return _validated(Every(interval_s), timezone, (*within, "every_s"))
+            origin_keys = (*within, "origin")
+            origin_ms = UNSET if body.origin is None else _parse_timestamp(body.origin, timezone, origin_keys, "origin")
+            return _validated(Every(interval_s, origin_ms), timezone, (*within, "every_s"))
         case (None, None, str(text)):
             return _validated(At((_parse_timestamp(text, timezone, (*within, "at"), "at"),)), timezone, (*within, "at"))
         case (None, None, tuple(texts)):

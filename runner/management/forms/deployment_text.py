@@ -133,7 +133,7 @@ def _word_occurrences(caution: Caution, offer: Offer | None) -> _Wording:
     """Word a caution about occurrences that are repeated or left out."""
     match caution.kind:
         case "repeated_period":
-            return _word_repeat(caution)
+            return _word_surplus(caution, caution.skipped) if caution.skipped else _word_repeat(caution)
         case "repeated_time":
             return _word_repeated_time(caution)
         case "redefined" | "frozen_upstream":
@@ -150,6 +150,25 @@ def _word_repeat(caution: Caution) -> _Wording:
     # A schedule that runs after another has no `start`.
     after = f"to leave that run out, run `fencepost disable {caution.schedule} --until {caution.start}`"
     return _Wording(problem, f"to leave that run out, apply after {caution.new_time}", after)
+
+
+def _word_surplus(caution: Caution, skipped: Sequence[str]) -> _Wording:
+    is_single = caution.last_skipped == caution.new_time
+    times = caution.new_time if is_single else f"{caution.new_time} to {caution.last_skipped}"
+    names = ", ".join(skipped[:MAX_NAMED])
+    if unnamed := len(skipped[MAX_NAMED:]):
+        names += f" and {unnamed} more"
+    repeat = "is due" if caution.schedule in skipped else "will run"
+    problem = (
+        f"ran or may have run at {caution.old_time}, and {repeat} again in the same period."
+        f" Under idempotent = false, {names} will skip {times}, which then pages as outstanding"
+    )
+    purpose = "to leave it out without a page"
+    if caution.other is None:
+        fix = f'{purpose}, apply {caution.schedule} with start = "{caution.start}"'
+        return _Wording(problem, fix, fix)
+    after = f"{purpose}, run `fencepost disable {caution.schedule} --until {caution.start}`"
+    return _Wording(problem, f"{purpose}, apply after {caution.last_skipped}", after)
 
 
 def _word_repeated_time(caution: Caution) -> _Wording:

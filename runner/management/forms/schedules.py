@@ -27,6 +27,7 @@ from fencepost.runner.schedule_spec import (
     Retry,
     ScheduleSpec,
     TriggerSpec,
+    counts_from_apply,
 )
 from fencepost.worker.protocol import TaskTarget, WebhookTarget
 from fencepost.worker.protocol.kinds import TARGET_KINDS, kind_of
@@ -64,6 +65,7 @@ def body_of(spec: ScheduleSpec) -> ScheduleBody:
         cron=simple.cron,
         every_s=simple.every_s,
         at=simple.at,
+        origin=simple.origin,
         triggers=tuple(_trigger_body(part) for part in parts) or None,
         after=after,
         manual=isinstance(spec.trigger, Manual) or UNSET,
@@ -95,7 +97,6 @@ def schedule_form(
     spec, trigger = row.spec, row.spec.trigger
     parts = trigger.triggers if isinstance(trigger, AnyOf) else ()
     simple = TriggerBody() if parts or isinstance(trigger, After | Manual) else _trigger_body(trigger)
-    has_interval = simple.every_s is not None or Every in map(type, parts)
     last = max(latest_results, key=attrgetter("run_id")) if latest_results else None
     succeeded = [end.at_ms for end in latest_results if end.state is RunState.SUCCEEDED]
     return replace(
@@ -105,6 +106,7 @@ def schedule_form(
         cron=simple.cron,
         every_s=simple.every_s,
         at=simple.at,
+        origin=simple.origin,
         triggers=tuple(map(_trigger_body, parts)) if parts else None,
         after=trigger.schedule if isinstance(trigger, After) else None,
         manual=isinstance(trigger, Manual) or UNSET,
@@ -117,7 +119,7 @@ def schedule_form(
         enabled=row.enabled,
         held=row.is_held or UNSET,
         disabled_until=UNSET if row.resume_ms is None else format_timestamp(row.resume_ms),
-        anchor=_timestamp(row.anchor_ms) if has_interval else None,
+        anchor=_timestamp(row.anchor_ms) if counts_from_apply(trigger) else simple.origin,
         attempts=spec.retry.attempts,
         next=_next_occurrence_form(root, now_ms) if blocked is None else None,
         blocked=blocked,
@@ -153,8 +155,8 @@ def _trigger_body(trigger: TriggerSpec) -> TriggerBody:
     match trigger:
         case Cron(expression=expression):
             return TriggerBody(cron=expression)
-        case Every(interval_s=interval_s):
-            return TriggerBody(every_s=interval_s)
+        case Every(interval_s=interval_s, origin_ms=origin_ms):
+            return TriggerBody(every_s=interval_s, origin=None if origin_ms is UNSET else format_timestamp(origin_ms))
         case At(instants_ms=(at_ms,)):
             return TriggerBody(at=format_timestamp(at_ms))
         case At(instants_ms=instants_ms):

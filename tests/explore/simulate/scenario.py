@@ -35,6 +35,8 @@ from tests.explore.simulate.overload import OverloadScenario, draw_overload
 from tests.explore.simulate.pairs.plans import draw_pairs
 from tests.explore.simulate.pairs.scenario import PairScenario
 from tests.explore.simulate.plan import FAULTY_S, Plan, draw, with_cache_size
+from tests.explore.simulate.retimings.plans import draw_retimings
+from tests.explore.simulate.retimings.scenario import RetimingScenario
 from tests.explore.simulate.reverts.plans import draw_reverts
 from tests.explore.simulate.reverts.scenario import RevertScenario
 from tests.explore.simulate.timings import permits_expire_early
@@ -51,6 +53,7 @@ DRAW = {
     "backlog": lambda seed: with_cache_size(draw_backlog(seed)),
     "edits": lambda seed: with_cache_size(draw_edits(seed)),
     "chains": lambda seed: with_cache_size(draw_chains(seed)),
+    "retimings": lambda seed: with_cache_size(draw_retimings(seed)),
     "alerts": lambda seed: with_cache_size(draw_alerts(seed)),
     "reverts": draw_reverts,
     "pairs": lambda seed: with_cache_size(with_charges(draw_pairs(seed))),
@@ -65,6 +68,7 @@ _SCENARIOS = {
     "backlog": BacklogScenario,
     "edits": EditScenario,
     "chains": ChainScenario,
+    "retimings": RetimingScenario,
     "alerts": AlertScenario,
     "reverts": RevertScenario,
     "pairs": PairScenario,

@@ -19,6 +19,7 @@ from tests.explore.simulate.operations.oracle import Oracle as OperationsOracle
 from tests.explore.simulate.pairs.oracle import Oracle as PairOracle
 from tests.explore.simulate.plan import Plan, draw
 from tests.explore.simulate.quiet import logs_silenced
+from tests.explore.simulate.retimings.oracle import Oracle as RetimingOracle
 from tests.explore.simulate.reverts.oracle import Oracle as RevertOracle
 from tests.explore.simulate.scenario import DRAW, run_plan
 from tests.explore.simulate.shrink import kind_of, shrink
@@ -34,6 +35,7 @@ PLANTED_IN = {
     "alerts": AlertOracle,
     "edits": EditOracle,
     "chains": ChainOracle,
+    "retimings": RetimingOracle,
     "reverts": RevertOracle,
     "pairs": PairOracle,
     "volumes": VolumeOracle,

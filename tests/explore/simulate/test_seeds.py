@@ -20,6 +20,7 @@ SEEDS = {
     "alerts": 40,
     "edits": 40,
     "chains": 40,
+    "retimings": 40,
     "reverts": 60,
     "pairs": 400,
     "adoption": 20,

@@ -10,7 +10,7 @@ from fencepost.models.definitions import Caution
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.tables.schedule_lists import Summary
-from fencepost.runner.schedule_spec import FullName, ScheduleSpec
+from fencepost.runner.schedule_spec import FullName, ScheduleSpec, ServedPeriod
 
 FORMER_NAME: Final = "former_name"
 HAS_DEPENDANTS: Final = "has_dependants"
@@ -40,6 +40,7 @@ class Deployment:
         replaced: for a new schedule, the removed one that did the same work.
         left_out_ms: the `Schedule.left_out_ms` to store for a retimed schedule, by NAMESPACE/NAME.
         required_times: the occurrences to record as skipped for it, by the same key.
+        served: the periods that earlier definitions have served, by the same key.
     """
 
     rows: dict[FullName, Schedule]
@@ -52,6 +53,7 @@ class Deployment:
     replaced: dict[FullName, Schedule] = field(default_factory=dict)
     left_out_ms: dict[str, int] = field(default_factory=dict)
     required_times: dict[str, tuple[int, ...]] = field(default_factory=dict)
+    served: dict[str, tuple[ServedPeriod, ...]] = field(default_factory=dict)
     cautions: list[Caution] = field(default_factory=list)
 
     @property

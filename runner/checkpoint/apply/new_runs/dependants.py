@@ -5,7 +5,7 @@ from fencepost.runner.checkpoint.apply.new_runs.backfill import clear_skips, enq
 from fencepost.runner.checkpoint.apply.new_runs.inherited_skips import queue_failure
 from fencepost.runner.checkpoint.apply.new_runs.materialise import insert_skip
 from fencepost.runner.checkpoint.apply.new_runs.new_run import NewRunPlacement, planned_run, start_at_once_ms
-from fencepost.runner.checkpoint.apply.outstanding import has_required_dependant
+from fencepost.runner.checkpoint.apply.outstanding import has_required_dependant, is_surplus
 from fencepost.runner.checkpoint.apply.overlap import Displaced, blocking_run, cancel_previous, slot_state_of
 from fencepost.runner.checkpoint.apply.write_run import insert_run
 from fencepost.runner.checkpoint.ops.features import Feature
@@ -80,6 +80,7 @@ def read_records(commit: Commit, schedule: Schedule, upstream: Upstream) -> Reco
         has_run=commit.cache.has_run(schedule.schedule_id, at_ms),
         skip=commit.cache.skip_at(schedule.schedule_id, at_ms),
         verdict=verdict,
+        is_surplus=upstream.succeeded and is_surplus(commit, schedule, at_ms),
         leads_to_required=is_held_back and (bool(schedule.spec.required) or has_required_dependant(commit, schedule)),
     )
 

@@ -26,7 +26,7 @@ from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Materialise
 from fencepost.runner.checkpoint.records import RunState, Schedule, SkipRange
-from fencepost.runner.checkpoint.states.occurrence import NOT_SUCCEEDED, RESTORED, counted_runs
+from fencepost.runner.checkpoint.states.occurrence import EARLIER_DEFINITION, NOT_SUCCEEDED, RESTORED, counted_runs
 from fencepost.runner.checkpoint.states.outstanding import is_outstanding
 from fencepost.runner.checkpoint.states.run import MISSED_WINDOW
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit
@@ -78,6 +78,10 @@ def materialise(commit: Commit, op: Materialise) -> OpResult:
     reason = refusal_reason(commit, schedule, op) or ("malformed_plan" if in_order is None else None)
     if reason is not None or in_order is None:
         return OpResult("refused", reason, detail={"watermark_ms": schedule.watermark_ms})
+    return _store_plan(commit, schedule, op, in_order)
+
+
+def _store_plan(commit: Commit, schedule: Schedule, op: Materialise, in_order: Iterable[Missed | _Due]) -> OpResult:
     slot = slot_state_of(commit, schedule, op.due[0] if op.due else op.until_ms)
     planning = _BatchState(schedule, slot, schedule.tail_skip_ms, schedule.planned_runs)
     displaced = _cancel_previous(commit, planning, op)
@@ -94,6 +98,9 @@ def materialise(commit: Commit, op: Materialise) -> OpResult:
             missed += each.count
         elif not commit.cache.has_run(op.schedule_id, each.at_ms):
             # One row per occurrence, regardless of the watermark.
+            if outstanding.is_surplus(commit, schedule, each.at_ms):
+                _write_surplus(commit, planning, each.at_ms)
+                continue
             decision = planning.slot.place_next(caught_up=each.caught_up)
             if decision.skipped is None:
                 created.append(_create_run(commit, planning, each, decision))
@@ -130,6 +137,13 @@ def _write_missed(commit: Commit, planning: _BatchState, each: Missed) -> None:
         count_lost_runs_downstream(commit, schedule, each.count)
 
 
+def _write_surplus(commit: Commit, planning: _BatchState, at_ms: int) -> None:
+    """Store the skip of a surplus occurrence in a range of its own, which keeps its time known after another edit."""
+    _write_blocked(commit, planning)
+    insert_skip(commit, planning.schedule, (at_ms, at_ms, 1), EARLIER_DEFINITION)
+    planning.tail_skip_ms = None
+
+
 def count_lost_runs_downstream(commit: Commit, schedule: Schedule, possible_runs: int) -> None:
     """Count runs that a restore may have lost toward `max_runs` of every schedule downstream."""
     for schedule_id in commit.cache.dependants(schedule.spec.namespace, schedule.spec.name):
@@ -145,7 +159,10 @@ def _cancel_previous(commit: Commit, planning: _BatchState, op: Materialise) -> 
     """Cancel or skip earlier runs for this batch, update `planning.slot` and return them; None if not needed."""
     if planning.reached_max_runs or not planning.slot.cancels_previous:
         return None
-    first_ms = next((at_ms for at_ms in op.due if not commit.cache.has_run(op.schedule_id, at_ms)), None)
+    unplanned = (at_ms for at_ms in op.due if not commit.cache.has_run(op.schedule_id, at_ms))
+    first_ms = next(
+        (at_ms for at_ms in unplanned if not outstanding.is_surplus(commit, planning.schedule, at_ms)), None
+    )
     if first_ms is None:
         return None
     displaced = cancel_previous(

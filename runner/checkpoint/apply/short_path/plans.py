@@ -10,6 +10,7 @@ from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Materialise
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.tables import routine_events
+from fencepost.runner.checkpoint.tables.surplus import may_be_surplus
 from fencepost.runner.checkpoint.tables.transaction import Commit
 
 
@@ -51,6 +52,8 @@ def _is_ordinary(schedule: Schedule, op: Materialise) -> bool:
     if op.missed or op.caught_up or spec.is_delivery or spec.max_runs is not None:
         return False
     if len(due) != 1 + (op.deferred or 0) or (op.deferred and spec.overlap != "skip"):
+        return False
+    if schedule.served is not None and any(may_be_surplus(schedule, at_ms) for at_ms in due):
         return False
     if op.starts_ms and not (len(op.starts_ms) == len(due) == 1 and 0 <= op.starts_ms[0] - due[0] <= spec.jitter_ms):
         return False

@@ -4,6 +4,7 @@ Each due occurrence of required work has succeeded, was closed by a person or a 
 within its time limit, or has paged. So has a pause without an end that has stopped required work for a day.
 Conversely, nothing is outstanding that succeeded, was resolved, was excused or predates
 the setting. Work that is neither certainly due nor certainly exempt may be either, but stays outstanding once it is.
+An occurrence that a retiming adds to a period under `idempotent = false` may be outstanding without being required.
 """
 
 import copy
@@ -108,6 +109,8 @@ class RequiredWork:
         self._executions, self._inspected_s = {}, 0
         self.within_s = DAY_S
         self._ever_required = set()  # schedules and jobs
+        self._has_retimed = self._has_declared_false = False
+        self._surplus = set()  # outstanding works that a retiming added to a period
         self._rewound = set()  # outstanding works that the next inspection may find taken back
 
     # Occurrences.
@@ -136,6 +139,8 @@ class RequiredWork:
 
     def asked(self, before, after):
         """Record a change of the operators' intent."""
+        self._has_retimed |= before.timetable != after.timetable
+        self._has_declared_false |= after.idempotent is False
         if before.calendar == after.calendar:
             return
         self._count(before)
@@ -292,6 +297,8 @@ class RequiredWork:
         accounts, executions = self._accounts, self._executions.get(work, ())
         is_new = work not in accounts.outstanding
         is_cancelled = is_new and work in accounts.cancelled and row["state"] == "Cancelled"
+        if row["reason"] == "earlier_definition" and self._has_retimed and self._has_declared_false:
+            self._surplus.add(work)
         reasons = {
             "succeeded": row["state"] == "Succeeded",
             "was resolved": work in self._resolved,
@@ -299,7 +306,7 @@ class RequiredWork:
             and len(executions) <= 1
             and not self._resolved.past_outcomes(work),
             accounts.exempt.get(work): work in accounts.exempt,
-            "was never required": not {work, occurrence_of(work)[0]} & self._ever_required,
+            "was never required": not {work, occurrence_of(work)[0]} & (self._ever_required | self._surplus),
         }
         for reason in filter(reasons.get, reasons):
             self._oracle.require(False, f"invariant 29: outstanding although it {reason}: {work}")

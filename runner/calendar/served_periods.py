@@ -1,0 +1,130 @@
+"""Finds the times at which a new calendar would give a period more runs than either calendar has in it.
+
+This only counts occurrences. Whether the earlier ones really ran is checked when a surplus one falls due, because that
+can change until then; see `checkpoint.tables.surplus`.
+"""
+
+from collections.abc import Iterator, Sequence
+
+from msgspec.structs import replace
+
+from fencepost.runner.calendar.retiming import (
+    History,
+    Period,
+    count_passed,
+    half_interval_ms,
+    shared_periods,
+    times_within,
+    unbounded,
+)
+from fencepost.runner.calendar.timing import Timing, next_run
+from fencepost.runner.schedule_spec import AnyOf, At, Every, ServedPeriod, at_times, counts_from_apply
+
+
+def find_served_periods(
+    old: Timing, new: Timing, history: History, earlier: Sequence[ServedPeriod], now_ms: int
+) -> list[ServedPeriod]:
+    """Return the periods that have had occurrences when `new` replaces `old` at `now_ms`, shortest first.
+
+    `start` and `end` are ignored, so that the result still holds after an edit of those.
+
+    Args:
+        earlier: what earlier edits found, oldest first. Neither `old` nor a pruned history shows their occurrences.
+
+    Raises:
+        BadExpression: see `occurrences`.
+    """
+    if isinstance(new.trigger, AnyOf):
+        # Its `at` times are further runs, which take the place of no recurring one.
+        if history.last_ms is not None and history.last_ms in at_times(old.trigger):
+            history = history._replace(last_ms=None, old_since_ms=max(history.old_since_ms, history.last_ms))
+        old = _without_listed_times(old)
+        new = _without_listed_times(new)
+    known_ms = [history.last_ms, *(each.last_ms for each in earlier)]
+    last_ms = max((at_ms for at_ms in known_ms if at_ms is not None and at_ms <= now_ms), default=None)
+    served: list[ServedPeriod]
+    if isinstance(new.trigger, At) or counts_from_apply(new.trigger):
+        served = []
+    elif isinstance(new.trigger, Every):
+        served = list(_served_interval(new, last_ms, now_ms))
+    else:
+        current = [each for each in earlier if each.start_ms <= now_ms < each.end_ms]
+        history = history._replace(last_ms=last_ms)
+        served = _served_calendar_units(unbounded(old), unbounded(new), history, current, now_ms)
+    if served or last_ms is None:
+        return served
+    # This skips nothing. It tells the next edit of an occurrence whose record may be pruned by then.
+    return [ServedPeriod(last_ms, last_ms + 1, passed=1, last_ms=last_ms, from_ms=now_ms + 1, until_ms=now_ms + 1)]
+
+
+def surplus_times(new: Timing, period: ServedPeriod) -> list[int]:
+    """Return the occurrences of the new calendar that a served period has no room for."""
+    return times_within(_without_listed_times(new), period.from_ms, period.until_ms) or []
+
+
+def _without_listed_times(timing: Timing) -> Timing:
+    if not isinstance(timing.trigger, AnyOf):
+        return timing
+    recurring = tuple(part for part in timing.trigger.triggers if not isinstance(part, At))
+    return replace(timing, trigger=AnyOf(recurring))
+
+
+def _served_interval(new: Timing, last_ms: int | None, now_ms: int) -> Iterator[ServedPeriod]:
+    """Yield the period that lasts until half an interval after the last occurrence, unless it is over."""
+    assert isinstance(new.trigger, Every)
+    first = next_run(replace(new, start_ms=None, end_ms=None), now_ms)
+    if last_ms is None or first is None:
+        return
+    half_ms = half_interval_ms(new.trigger)
+    end_ms = last_ms + half_ms + 1
+    if now_ms < end_ms:
+        # The last occurrence may have been skipped, and one shortly before it have run.
+        start_ms = min(last_ms, first.at_ms - half_ms)
+        yield ServedPeriod(start_ms, end_ms, passed=1, last_ms=last_ms, from_ms=now_ms + 1, until_ms=end_ms)
+
+
+def _served_calendar_units(
+    old: Timing, new: Timing, history: History, earlier: Sequence[ServedPeriod], now_ms: int
+) -> list[ServedPeriod]:
+    latest = {(each.start_ms, each.end_ms): each for each in earlier}
+    served: list[ServedPeriod] = []
+    for period in _periods_to_count(old, new, history, earlier, now_ms):
+        passed = count_passed(period, history, now_ms)
+        if (known := latest.get((period.start_ms, period.end_ms))) is not None:
+            passed_since = sum(known.until_ms <= at_ms <= now_ms for at_ms in period.old)
+            passed = max(passed, known.passed + passed_since)
+        if passed == 0:
+            continue
+        # A shorter period decides its own times: an hourly job whose hour was missed has still run today.
+        shorter = [each for each in served if period.start_ms <= each.start_ms and each.end_ms <= period.end_ms]
+        from_ms = max((each.until_ms for each in shorter), default=now_ms + 1)
+        until_ms = _first_needed_ms(period, passed, now_ms)
+        served.append(ServedPeriod(period.start_ms, period.end_ms, passed, history.last_ms, from_ms, until_ms))
+    return served
+
+
+def _periods_to_count(
+    old: Timing, new: Timing, history: History, earlier: Sequence[ServedPeriod], now_ms: int
+) -> list[Period]:
+    """Return the periods that both calendars share, and those that an earlier edit still guards, shortest first."""
+    periods: dict[tuple[int, int], Period] = {}
+    for zone in {timing.timezone: timing.zone for timing in (new, old)}.values():
+        for period in shared_periods(old, new, now_ms, zone, history.last_ms):
+            periods[period.start_ms, period.end_ms] = period
+    for each in earlier:
+        bounds_ms = (each.start_ms, each.end_ms)
+        if bounds_ms in periods or each.until_ms <= now_ms:
+            continue
+        old_times = times_within(old, *bounds_ms)
+        new_times = times_within(new, *bounds_ms)
+        if old_times is not None and new_times is not None:
+            periods[bounds_ms] = Period(*bounds_ms, old_times, new_times)
+    return sorted(periods.values(), key=lambda period: period.end_ms - period.start_ms)
+
+
+def _first_needed_ms(period: Period, passed: int, now_ms: int) -> int:
+    """Return the first coming occurrence that the period has room for, or else its end."""
+    room = max(len(period.old), len(period.new)) - passed
+    coming = [at_ms for at_ms in period.new if at_ms > now_ms]
+    needed = coming[-room:] if room > 0 else []
+    return needed[0] if needed else period.end_ms

@@ -1,0 +1,46 @@
+"""Updates the periods that earlier definitions of a schedule have served; `tables.surplus` reads them."""
+
+from typing import Final
+
+from msgspec import json
+from msgspec.structs import replace
+
+from fencepost.runner.checkpoint.apply.deployment.plan import Deployment
+from fencepost.runner.checkpoint.ops.schedule_ops import Review
+from fencepost.runner.checkpoint.records import Schedule
+from fencepost.runner.checkpoint.states.occurrence import has_same_times
+from fencepost.runner.checkpoint.tables import coverage
+from fencepost.runner.checkpoint.tables.transaction import Commit
+from fencepost.runner.schedule_spec import ScheduleSpec, ServedPeriod
+
+MAX_PERIODS: Final = 32
+"""Per schedule. The oldest are dropped."""
+
+
+def served_after(
+    commit: Commit, review: Review | None, plan: Deployment, spec: ScheduleSpec, stored: Schedule | None
+) -> str | None:
+    """Return a schedule's `served` column once `spec` has replaced the `stored` definition, if it had one."""
+    found = plan.served.get(spec.qualified_name, ())
+    kept: list[ServedPeriod] = []
+    if stored is not None:
+        is_retimed = bool(found) or not has_same_times(spec, stored)
+        # If another apply came between, as when two replicas start at once, the owner counted with an outdated
+        # calendar. What that other apply stored then stays in force.
+        is_checked = review is not None and stored.definition_revision <= review.revision
+        kept = _past_parts(commit, stored) if is_retimed and is_checked else list(stored.served_periods)
+    # Occurrences up to the commit belong to the old definition.
+    added = [replace(each, from_ms=max(each.from_ms, commit.now_ms + 1)) for each in found]
+    periods = [*kept, *added][-MAX_PERIODS:]
+    return json.encode(periods).decode() if periods else None
+
+
+def _past_parts(commit: Commit, stored: Schedule) -> list[ServedPeriod]:
+    """Return the periods that have had a surplus occurrence, ended now. A dependant may have yet to decide it."""
+    root_id = coverage.root_of(commit.tables, stored).schedule_id if stored.served_periods else stored.schedule_id
+    parts = []
+    for period in stored.served_periods:
+        last_ms = min(period.until_ms - 1, commit.now_ms)
+        if coverage.recorded_times(commit.tables, root_id, (period.from_ms, last_ms), 1, newest=False):
+            parts.append(replace(period, until_ms=last_ms + 1))
+    return parts

@@ -1,0 +1,119 @@
+"""Decides whether an occurrence under `idempotent = false` is *surplus*: a retiming would repeat its period's work.
+
+The owner counts a period's occurrences when it checks the edit, and the retimed schedule stores the result as a
+`ServedPeriod`. That also applies to its dependants, which share its times. Each schedule's own history then decides.
+No check of the cluster version is needed, because only `Feature.SERVED_PERIODS` stores such a period.
+"""
+
+import sqlite3
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+from fencepost.models.common import Launch
+from fencepost.runner.checkpoint.records import Head, Run, RunState, Schedule, SkipRange
+from fencepost.runner.checkpoint.states.occurrence import EARLIER_DEFINITION, PRUNED, RESTORED, classify_run
+from fencepost.runner.checkpoint.states.resolution import is_done
+from fencepost.runner.checkpoint.states.run import TERMINAL
+from fencepost.runner.checkpoint.tables import predecessors, queries
+from fencepost.runner.schedule_spec import After, at_times
+
+MAX_RECORDS: Final = 200
+"""How many runs, and how many skips, a search reads. A period that is compared has half as many occurrences."""
+
+_RUN_TIMES: Final = """
+    SELECT scheduled_for_ms FROM runs WHERE schedule_id = ? AND scheduled_for_ms < ?
+    ORDER BY scheduled_for_ms DESC LIMIT ?"""
+_SKIP_TIMES: Final = "SELECT first_ms FROM skips WHERE schedule_id = ? AND first_ms < ? ORDER BY first_ms DESC LIMIT ?"
+_LAST_IN_STATE: Final = """
+    SELECT scheduled_for_ms FROM runs INDEXED BY runs_of_schedule
+    WHERE schedule_id = ? AND state = ? AND scheduled_for_ms < ? ORDER BY run_id DESC LIMIT 1"""
+_UNFINISHED: Final = tuple(state.value for state in RunState if state not in TERMINAL)
+
+
+def may_be_surplus(schedule: Schedule, at_ms: int) -> bool:
+    """Return False if the schedule's row alone rules it out, which spares an ordinary occurrence the queries."""
+    if schedule.spec.idempotent is not False:
+        return False
+    return isinstance(schedule.spec.trigger, After) or any(each.covers(at_ms) for each in schedule.served_periods)
+
+
+def is_surplus(db: sqlite3.Connection, head: Head, schedule: Schedule, at_ms: int) -> bool:
+    """Return whether an occurrence must not start by itself, because its period has had its runs."""
+    if not may_be_surplus(schedule, at_ms):
+        return False
+    upstreams = list(_upstreams_of(db, schedule))
+    chain = [schedule, *upstreams]
+    covering = [(link, period) for link in chain for period in link.served_periods if period.covers(at_ms)]
+    if not covering or at_ms in at_times(chain[-1].spec.trigger):
+        return False
+    if any(_runs_only_by_force(db, upstream, at_ms) for upstream in upstreams):
+        return False  # a person decides once for the whole chain
+    for link, period in covering:
+        former_ids = period.former_ids if link is schedule else ()
+        if last_possible_run_ms(db, head, schedule, former_ids, period.from_ms) >= period.start_ms:
+            return True
+    return False
+
+
+def last_possible_run_ms(
+    db: sqlite3.Connection, head: Head, schedule: Schedule, former_ids: Sequence[str], before_ms: int
+) -> int:
+    """Return the latest earlier time whose occurrence is unfinished, may have run or is resolved as done; else -1.
+
+    Where history is lost, this is the end of the loss.
+
+    Args:
+        former_ids: removed schedules whose work this one continues.
+    """
+    times_ms = [head.restored_ms, *_possible_run_times(db, head, schedule, before_ms)]
+    for schedule_id in former_ids:
+        former = queries.schedule(db, schedule_id)
+        times_ms += [before_ms] if former is None else _possible_run_times(db, head, former, before_ms)
+    # A dependant has no record while it waits.
+    for upstream in _upstreams_of(db, schedule):
+        for state in _UNFINISHED:
+            times_ms += db.execute(_LAST_IN_STATE, (upstream.schedule_id, state, before_ms)).fetchone() or ()
+    latest_ms = max((at_ms for at_ms in times_ms if at_ms is not None), default=-1)
+    return min(latest_ms, before_ms - 1)
+
+
+def _possible_run_times(db: sqlite3.Connection, head: Head, schedule: Schedule, before_ms: int) -> Iterator[int]:
+    """Yield the latest time that each kind of evidence gives for one schedule."""
+    if schedule.pruned_before_ms is not None:
+        yield schedule.pruned_before_ms
+    if schedule.predecessor_until_ms is not None and predecessors.has_known_predecessor(schedule):
+        yield schedule.predecessor_until_ms
+    yield from (last_ms for first_ms, last_ms in schedule.early_spans_ms if first_ms < before_ms)
+    for query in (_RUN_TIMES, _SKIP_TIMES):
+        for (at_ms,) in db.execute(query, (schedule.schedule_id, before_ms, MAX_RECORDS)).fetchall():
+            record = queries.run_or_skip_at(db, schedule.schedule_id, at_ms)
+            if record is not None and _may_have_run(db, head, record):
+                yield record.last_ms if isinstance(record, SkipRange) else at_ms
+                break
+
+
+def _may_have_run(db: sqlite3.Connection, head: Head, record: Run | SkipRange) -> bool:
+    if isinstance(record, Run):
+        return classify_run(head, record, queries.attempts(db, record.run_id)).launch is Launch.POSSIBLE
+    return is_done(record) or record.reason in {"shadow", RESTORED, PRUNED}
+
+
+def _runs_only_by_force(db: sqlite3.Connection, upstream: Schedule, at_ms: int) -> bool:
+    """Return whether an upstream occurrence was forced, or is skipped until it is."""
+    record = queries.run_or_skip_at(db, upstream.schedule_id, at_ms)
+    if isinstance(record, Run):
+        return record.backlog == "forced"
+    return record is not None and record.reason == EARLIER_DEFINITION and record.resolution is None
+
+
+def _upstreams_of(db: sqlite3.Connection, schedule: Schedule) -> Iterator[Schedule]:
+    """Yield the schedules up a chain, nearest first."""
+    for _ in range(queries.MAX_CHAIN):
+        trigger = schedule.spec.trigger
+        if not isinstance(trigger, After):
+            return
+        upstream = queries.schedule_named(db, schedule.spec.namespace, trigger.schedule)
+        if upstream is None:
+            return
+        yield upstream
+        schedule = upstream

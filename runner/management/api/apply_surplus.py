@@ -1,0 +1,89 @@
+"""Predicts the occurrences that a retiming will skip, for the apply's warning."""
+
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Final, NamedTuple
+
+from fencepost.models.definitions import Caution
+from fencepost.runner.calendar import Timing
+from fencepost.runner.calendar.retiming import start_after
+from fencepost.runner.calendar.served_periods import surplus_times
+from fencepost.runner.checkpoint.apply.deployment.plan import Deployment
+from fencepost.runner.checkpoint.records import Schedule
+from fencepost.runner.checkpoint.tables.surplus import last_possible_run_ms
+from fencepost.runner.checkpoint.tables.transaction import Commit
+from fencepost.runner.ids import format_timestamp
+from fencepost.runner.schedule_spec import After, FullName, ScheduleSpec, ServedPeriod
+
+MAX_FORMER_IDS: Final = 8
+
+
+class GuardedWork(NamedTuple):
+    """The work under `idempotent = false` that has a retimed schedule's times.
+
+    Attributes:
+        last_runs_ms: the `last_possible_run_ms` of each such schedule, by NAMESPACE/NAME.
+        former_ids: see `ServedPeriod`.
+    """
+
+    last_runs_ms: Mapping[str, int]
+    former_ids: tuple[str, ...]
+
+
+def read_guarded_work(
+    commit: Commit, spec: ScheduleSpec, row: Schedule, plan: Deployment, declared: Mapping[FullName, ScheduleSpec]
+) -> GuardedWork:
+    """Read the history of a definition that continues or replaces `row`, and that of its dependants."""
+    ids = [each for period in row.served_periods if commit.now_ms < period.end_ms for each in period.former_ids]
+    if spec.full_name in plan.replaced:
+        ids.append(row.schedule_id)
+    former_ids = tuple(dict.fromkeys(ids))[-MAX_FORMER_IDS:]
+    last_runs_ms = {}
+    for definition, link in _chain_after_apply(commit, spec, row, plan, declared):
+        if definition.idempotent is False and not definition.shadow:
+            own_ids = former_ids if link is row else ()
+            last_ms = last_possible_run_ms(commit.tables, commit.head, link, own_ids, commit.now_ms + 1)
+            last_runs_ms[definition.qualified_name] = last_ms
+    return GuardedWork(last_runs_ms, former_ids)
+
+
+def _chain_after_apply(
+    commit: Commit, spec: ScheduleSpec, row: Schedule, plan: Deployment, declared: Mapping[FullName, ScheduleSpec]
+) -> Iterator[tuple[ScheduleSpec, Schedule]]:
+    """Yield the definition and row of a schedule, and of each stored dependant that goes on following it."""
+    yield spec, row
+    for dependant in commit.cache.load_schedules(commit.cache.dependants(*row.spec.full_name)):
+        old_name = dependant.spec.full_name
+        definition = declared.get(old_name)
+        if definition is None:
+            if old_name in plan.pruned_names:
+                continue
+            name = plan.new_names.get(old_name, dependant.spec.name)
+            definition = declared.get((dependant.spec.namespace, name), dependant.spec)
+        if definition.trigger in {After(spec.name), After(row.spec.name)}:
+            yield from _chain_after_apply(commit, definition, dependant, plan, declared)
+
+
+def caution_of_surplus(
+    spec: ScheduleSpec, new: Timing, periods: Sequence[ServedPeriod], last_runs_ms: Mapping[str, int]
+) -> Caution | None:
+    """Return the caution that names what will be skipped as things stand; None if nothing will."""
+    times_ms: list[int] = []
+    skipped: dict[str, int] = {}
+    for period in periods:
+        served = {name: at_ms for name, at_ms in last_runs_ms.items() if at_ms >= period.start_ms}
+        if served and (surplus_ms := surplus_times(new, period)):
+            times_ms += surplus_ms
+            # The end of lost history is no occurrence.
+            skipped |= {name: min(at_ms, period.last_ms or at_ms) for name, at_ms in served.items()}
+    if not skipped:
+        return None
+    return Caution(
+        "repeated_period",
+        spec.qualified_name,
+        other=f"{spec.namespace}/{spec.trigger.schedule}" if isinstance(spec.trigger, After) else None,
+        old_time=format_timestamp(max(skipped.values())),
+        new_time=format_timestamp(min(times_ms)),
+        start=format_timestamp(start_after(new, max(times_ms))),
+        skipped=tuple(skipped),
+        last_skipped=format_timestamp(max(times_ms)),
+    )

@@ -1,0 +1,326 @@
+"""Counts the payments of a schedule under `idempotent = false` whose time is changed. Hour 24 is the second midnight."""
+
+import json
+
+import pytest
+
+from tests.support.deployments import Site, advised_keys, hourly
+from tests.support.management import NOW_MS
+from tests.support.occurrences import HOUR_MS, at, hour_of
+
+
+def payment(hours, name="tick", **settings):
+    return hourly(name, "pay", **{"cron": f"0 {hours} * * *", "idempotent": False} | settings)
+
+
+def payout(after="load", **settings):
+    return hourly("tick", "pay", after=after, idempotent=False, **settings)
+
+
+def load(hours):
+    return hourly("load", cron=f"0 {hours} * * *", idempotent=True)
+
+
+def paid_until(site, last):
+    """Run each whole hour up to `last`, and return the scheduled hours of all payments so far."""
+    now = (site.clock.now_ms - NOW_MS) // HOUR_MS
+    site.advance(*range(now + 1, last + 1), work=True)
+    return sorted(hour for name, hours in site.launched.items() if name.startswith("tick") for hour in hours)
+
+
+def outstanding(site):
+    rows = json.loads(site.cli("runs --outstanding --json"))
+    return sorted((row["schedule"], hour_of(row["scheduled_for"]), row["reason"]) for row in rows)
+
+
+def surplus(*hours, name="tick"):
+    return [(name, hour, "earlier_definition") for hour in hours]
+
+
+def occurrence(hour, name="tick"):
+    return f"demo/{name} --from {at(hour)} --to {at(hour)}"
+
+
+@pytest.fixture
+def site(tmp_path):
+    return Site(tmp_path)
+
+
+@pytest.fixture
+def paid(site):
+    """A daily payment that was made at 06:00."""
+    site.deploy(file=[payment(6, retention="1m")])
+    site.advance(6, 6.1, work=True)
+    return site
+
+
+@pytest.mark.parametrize("moved", [payment(7), payment(6, timezone="Atlantic/Cape_Verde")], ids=["cron", "zone"])
+@pytest.mark.parametrize("route", ["file", "code", "request"])
+def test_a_later_time_does_not_pay_again(paid, moved, route):
+    warning = paid.send(moved)["warnings"][0] if route == "request" else paid.deploy(**{route: [moved]})
+    assert f"demo/tick will skip {at(7)}, which then pages" in warning
+    assert paid_until(paid, 31) == [6, 31]
+    assert outstanding(paid) == surplus(7)
+
+
+@pytest.mark.parametrize(("options", "status"), [("", 0), ("--strict", 1)])
+def test_the_advised_start_avoids_the_page(paid, options, status):
+    output = paid.deploy(file=[payment(7)], options=options, status=status)
+    paid.deploy(file=[payment(7) | advised_keys(output)], options="--strict")
+    assert (paid_until(paid, 31), outstanding(paid)) == ([6, 31], [])
+
+
+@pytest.mark.parametrize("cause", ["surplus", "outage", "pause"])
+def test_only_a_forced_backfill_runs_it(paid, cause):
+    paid.deploy(file=[payment(7)])
+    if cause == "pause":
+        paid.cli(f"disable demo/tick --until {at(9)}")
+    paid.advance(7 if cause == "surplus" else 9, work=True)
+    paid.cli(f"backfill {occurrence(7)} --include-skipped")
+    assert paid.drain() == [6]
+    paid.cli(f"backfill {occurrence(7)} --force")
+    assert (paid.drain(), outstanding(paid)) == ([6, 7], [])
+
+
+@pytest.mark.parametrize("is_pruned", [False, True])
+@pytest.mark.parametrize(
+    "edits",
+    [
+        [payment(7), payment(8)],
+        [payment(5), payment(8)],
+        [payment(8), payment(8, expect="2d")],
+        [payment(8), payment(6), payment(8), payment(6), payment(8)],
+        [payment(8, start=at(32)), payment(8)],
+        [payment(8, exclude=[at(8)[:10]]), payment(8)],
+        [payment(8, idempotent=True), payment(8)],
+        [payment(8, cron="0 8 29 2 *"), payment(8)],
+        [payment(8), None, payment(8)],
+        [payment(8), payment(8, "tick-2")],
+        [payment(8, "tick-2", renamed_from="tick")],
+        [payment(8, "tick-2")],
+        [payment(7, "tick-2"), payment(8, "tick-3")],
+    ],
+)
+def test_further_edits_and_renames_keep_the_skip(paid, edits, is_pruned):
+    if is_pruned:
+        paid.prune(6.5)
+    for edit in edits:
+        paid.deploy(file=[edit or hourly("other")])
+    assert paid_until(paid, 32) == [6, 32]
+    assert outstanding(paid) == surplus(8, name=edits[-1]["name"])
+
+
+def test_an_edit_after_the_skip_is_skipped_too(paid):
+    paid.deploy(file=[payment(7)])
+    paid.advance(7, work=True)
+    assert f"at {at(6)}, and is due again" in paid.deploy(file=[payment(8)])
+    assert (paid_until(paid, 32), outstanding(paid)) == ([6, 32], surplus(7, 8))
+
+
+async def test_an_old_replica_that_applies_between_the_check_and_the_commit(site, monkeypatch):
+    await site.apply(payment(6))
+    site.advance(6, work=True)
+    await site.apply(payment(7))
+
+    async def submit_second(op):
+        monkeypatch.undo()
+        await site.apply(payment(6))
+        return await site.live.submit(op)
+
+    monkeypatch.setattr(site.live, "submit", submit_second)
+    await site.apply(payment(7))
+    assert paid_until(site, 31) == [6, 31]
+
+
+def test_a_payment_between_the_check_and_the_commit(paid, monkeypatch):
+    paid.advance(29.999)
+    submit = paid.live.submit
+    monkeypatch.setattr(paid.live, "submit", lambda op: paid.advance(30, work=True) or submit(op))
+    assert f"will skip {at(31)}" in paid.send(payment(7))["warnings"][0]
+    assert paid_until(paid, 55) == [6, 30, 55]
+
+
+def test_a_restore_keeps_the_skip(paid):
+    paid.deploy(file=[payment(7)])
+    paid.restore(6.5)
+    assert paid_until(paid, 31) == [6, 31]
+
+
+def test_a_payment_that_a_restore_may_have_lost_counts(paid):
+    paid.restore(30.5)
+    paid.deploy(file=[payment(7)])
+    assert (paid_until(paid, 55), outstanding(paid)) == ([6, 55], surplus(31))
+
+
+@pytest.mark.parametrize("overlap", ["queue_all", "cancel_previous"])
+def test_an_unfinished_payment_counts_and_is_left_alone(site, overlap):
+    site.deploy(file=[payment(6, overlap=overlap, catch_up={"window": "1d"})])
+    site.advance(6)
+    site.deploy(file=[payment(7, overlap=overlap)])
+    assert paid_until(site, 8) == [6]
+
+
+@pytest.mark.parametrize(
+    ("command", "payments"),
+    [
+        ("runs", [9]),
+        (f"resolve {occurrence(6)} --done --because paid", []),
+        (f"backfill {occurrence(6)} --include-skipped", [6]),
+    ],
+)
+def test_a_missed_payment_is_made_at_the_new_time_unless_a_person_has_made_it(site, command, payments):
+    site.deploy(file=[payment(6)])
+    site.advance(8)
+    assert "will skip" not in site.deploy(file=[payment(9)])
+    site.cli(command)
+    assert paid_until(site, 10) == payments
+
+
+@pytest.mark.parametrize(
+    ("old", "hour", "edits", "payments", "skipped"),
+    [
+        ("6,18", 6, ["7,19"], [6, 19], [7]),
+        ("6,18", 6, ["7,19", "6,18"], [6, 18], []),
+        ("6,18", 18, ["19,20", "21,22"], [6, 18], [21, 22]),
+        ("6", 6, ["7", "6,7"], [6, 7], []),
+        ("6", 5, ["7"], [7], []),
+    ],
+)
+def test_a_day_keeps_its_number_of_payments(site, old, hour, edits, payments, skipped):
+    site.deploy(file=[payment(old)])
+    paid_until(site, hour)
+    for hours in edits:
+        site.deploy(file=[payment(hours)])
+    assert (paid_until(site, 23), outstanding(site)) == (payments, surplus(*skipped))
+
+
+def test_any_earlier_payment_of_the_period_counts(site):
+    site.deploy(file=[payment("6,12")])
+    site.advance(6, 14, work=True)
+    assert "will skip" in site.deploy(file=[payment("7,15")])
+    assert (paid_until(site, 16), outstanding(site)) == ([6], surplus(15))
+
+
+@pytest.mark.parametrize(
+    ("moved", "payments"),
+    [
+        (hourly("tick", "pay", cron="0 7 * * *"), [6, 7]),
+        (payment(7, idempotent=True), [6, 7]),
+        (hourly("tick", "pay", at=[at(7), at(31)], idempotent=False), [6, 7]),
+        (hourly("tick", "pay", every="54m", idempotent=False), [6, 7]),
+    ],
+    ids=["not set", "true", "at", "every"],
+)
+def test_other_work_and_other_triggers_run(paid, moved, payments):
+    paid.deploy(file=[payment(7)])
+    assert "will skip" not in paid.deploy(file=[moved])
+    assert (paid_until(paid, 7), outstanding(paid)) == (payments, [])
+
+
+def test_a_close_run_on_the_next_day_is_paid(site):
+    site.deploy(file=[payment(23)])
+    site.advance(23, work=True)
+    assert "will run again" in site.deploy(file=[payment(0)])
+    assert paid_until(site, 24) == [23, 24]
+
+
+def test_cluster_version_9_only_warns(paid):
+    paid.live.version = 9
+    assert "will run again" in paid.deploy(file=[payment(7)])
+    assert paid_until(paid, 7) == [6, 7]
+
+
+@pytest.mark.parametrize("is_declared", [True, False])
+def test_a_retimed_load_runs_again_without_its_payout(site, is_declared):
+    dependants = [hourly("check", after="load"), payout("check")]
+    site.deploy(file=[load(6), *dependants])
+    site.advance(6, work=True)
+    warning = site.deploy(file=[load(7), *dependants * is_declared], options="")
+    assert f"demo/tick will skip {at(7)}" in warning
+    assert (paid_until(site, 31), site.launched["check"], outstanding(site)) == ([6, 31], [6, 7, 31], surplus(7))
+    site.cli(f"backfill {occurrence(7)} --force")
+    assert (site.drain(), outstanding(site)) == ([6, 31, 7], [])
+
+
+def test_a_payout_stays_skipped_if_the_edit_is_undone_during_the_second_load(site):
+    site.deploy(file=[load(6), payout()])
+    site.advance(6, work=True)
+    site.deploy(file=[load(7), payout()])
+    site.advance(7, 7.1)
+    site.deploy(file=[load(6), payout()])
+    assert (site.drain(), site.launched["load"]) == ([6], [6, 7])
+
+
+def test_a_payout_that_still_waits_counts(site):
+    concurrent = {"overlap": "allow", "max_concurrent": 2}
+    site.deploy(file=[load(6) | concurrent, payout()])
+    site.advance(6)
+    slow = site.start()
+    site.deploy(file=[load(7) | concurrent, payout()])
+    site.advance(7, work=True)
+    site.finish(slow)
+    assert (site.drain(), outstanding(site)) == ([6], surplus(7))
+
+
+def test_a_payout_whose_load_failed_is_made_at_the_new_time(site):
+    site.deploy(file=[load(6) | {"retry": {"attempts": 1}}, payout()])
+    site.advance(6)
+    site.finish(site.start(), succeeded=False)
+    assert "will skip" not in site.deploy(file=[load(7), payout()])
+    assert paid_until(site, 8) == [7]
+
+
+def test_a_payment_that_begins_to_follow_a_later_load(paid):
+    assert "will skip" in paid.deploy(file=[load(7), payout()])
+    assert (paid_until(paid, 31), outstanding(paid)) == ([6, 31], surplus(7))
+
+
+def test_one_forced_backfill_runs_the_whole_chain(site):
+    site.deploy(file=[load(6) | {"idempotent": False}, payout()])
+    site.advance(6, work=True)
+    site.deploy(file=[load(7) | {"idempotent": False}, payout()])
+    assert (paid_until(site, 7), outstanding(site)) == ([6], surplus(7, name="load"))
+    site.cli(f"backfill {occurrence(7, 'load')} --force")
+    assert (site.drain(), outstanding(site)) == ([6, 7], [])
+
+
+def interval(origin, name="tick", **settings):
+    return hourly(name, "pay", **{"every": "10h", "origin": at(origin), "idempotent": False} | settings)
+
+
+def test_nothing_runs_before_the_origin(site):
+    site.deploy(file=[interval(25)])
+    assert paid_until(site, 35) == [25, 35]
+
+
+@pytest.mark.parametrize("event", ["edit", "rename", "prune", "delete", "restore"])
+def test_an_origin_keeps_its_times(site, event):
+    site.deploy(code=[interval(-7)])
+    assert paid_until(site, 4) == [3]
+    if event == "restore":
+        site.restore(4.5)
+    elif event == "delete":
+        site.cli("delete demo/tick")
+    elif event == "prune":
+        site.deploy(code=[hourly("other")])
+    site.deploy(code=[interval(-7, "tick-2" if event == "rename" else "tick", expect="1d")])
+    assert (paid_until(site, 23), outstanding(site)) == ([3, 13, 23], [])
+
+
+@pytest.mark.parametrize(
+    ("origins", "payments", "skipped"),
+    [([8], [6, 18], [8]), ([11], [6], [11]), ([12], [6, 12], []), ([6], [6, 16], []), ([8, 6, 9], [6, 19], [9])],
+)
+@pytest.mark.parametrize("is_pruned", [False, True])
+def test_a_first_run_within_half_an_interval_is_skipped(paid, origins, payments, skipped, is_pruned):
+    if is_pruned:
+        paid.prune(6.5)
+    warnings = [paid.deploy(file=[interval(origin)]) for origin in origins]
+    assert ("will skip" in warnings[-1]) is bool(skipped)
+    assert (paid_until(paid, 20), outstanding(paid)) == (payments, surplus(*skipped))
+
+
+def test_a_new_origin_of_other_work_is_only_reported(paid):
+    assert "will run again" in paid.refused(file=[interval(8, idempotent=True)], options="--strict")
+    paid.deploy(file=[interval(8, idempotent=True)])
+    assert paid_until(paid, 8) == [6, 8]
