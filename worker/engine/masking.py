@@ -1,11 +1,13 @@
 """Replaces secret values in job output. The keeper imports this, so it may use only the standard library."""
 
+import re
 from collections.abc import Iterable, Iterator
 from typing import Final
 
 MASK: Final = b"[hidden]"
 MIN_TRUNCATED_BYTES: Final = 8
 """If output ends with at least this much of a secret's beginning, it was probably cut off, and is masked too."""
+_C_ESCAPES: Final = dict(zip(b"\a\b\x1b\f\n\r\t\v\\'", b"abEfnrtv\\'", strict=True))
 
 
 class Masker:
@@ -15,8 +17,9 @@ class Masker:
     """
 
     def __init__(self, secrets: Iterable[str]) -> None:
-        """Match the non-empty `secrets`, without their surrounding whitespace."""
-        self._secrets = {(each.strip() or each).encode(errors="replace") for each in secrets if each}
+        """Match the non-empty `secrets`, without their surrounding whitespace, also as a shell quotes them."""
+        values = {(each.strip() or each).encode(errors="replace") for each in secrets if each}
+        self._secrets = {spelling for each in values for spelling in _shell_spellings(each)}
         self._held = b""
         self._masked_to = 0  # the bytes of `_held` that an emitted mask already covers
 
@@ -51,6 +54,30 @@ def mask_text(text: str, secrets: Iterable[str]) -> str:
     """Mask a complete message. Do this before truncating it."""
     masker = Masker(secrets)
     return (masker.feed(text.encode(errors="replace")) + masker.flush()).decode(errors="replace")
+
+
+def _shell_spellings(secret: bytes) -> set[bytes]:
+    """Return a secret and its quoted forms, without the enclosing quotes, because it may be part of a longer word."""
+    spellings = {
+        secret,
+        _single_quoted(secret),
+        secret.replace(b"'", b"""'"'"'"""),  # `shlex.quote`
+        re.sub(rb"'+", rb"""'"\g<0>"'""", secret).removesuffix(b"'"),  # dash, which opens no quote at the end
+        re.sub(rb'["$\\`]', rb"\\\g<0>", secret),  # "...", as from `declare -p`
+        re.sub(rb"""[] !"$&'()*,;<>?[\\^`{|}]|(?<=[=:])~""", rb"\\\g<0>", secret),  # `printf %q`
+        re.sub(rb"[\x00-\x1f\x7f\\']", _c_escape, secret),  # $'...'
+        re.sub(rb"[\x00-\x1f\x7f-\xff\\']", _c_escape, secret),  # the same outside a UTF-8 locale
+    }
+    return spellings | set(map(_single_quoted, spellings))  # `bash -x` quotes a command line for ssh once more
+
+
+def _single_quoted(text: bytes) -> bytes:
+    return text.replace(b"'", rb"'\''")
+
+
+def _c_escape(match: re.Match[bytes]) -> bytes:
+    (code,) = match[0]
+    return b"\\%c" % _C_ESCAPES[code] if code in _C_ESCAPES else b"\\%03o" % code
 
 
 def _find_spans(data: bytes, secret: bytes, limit: int) -> Iterator[tuple[int, int]]:

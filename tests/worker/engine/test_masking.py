@@ -1,5 +1,8 @@
 """Secret values never reach stored output, failure tails or execution IDs."""
 
+import shlex
+import subprocess
+
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
@@ -39,6 +42,47 @@ def test_exactly_the_bytes_of_secrets_are_removed_however_output_is_split(secret
     masked = (b"".join(masker.feed(each.encode()) for each in chunks) + masker.flush()).decode()
     assert masked.replace("[hidden]", "") == "".join(each for at, each in enumerate(text) if at not in covered)
     assert masked == mask_text(text, secrets)
+
+
+AWKWARD_SECRETS = ["ZZ'ZZ", "'ZZ''ZZ'", "ZZ'\nZZ", "ZZ\x1b\t\\\x01ZZ", "ZZäZZ", "ZZä\x7f'ZZ", "~ZZ=~:~#ZZ"]
+AWKWARD_SECRETS += [f"ZZ{chr(code)}ZZ" for code in range(1, 128)]
+
+
+@pytest.mark.parametrize("locale", ["C", "C.UTF-8"])
+@pytest.mark.parametrize(
+    ("program", "script"),
+    [
+        ("bash", 'set -x; : "$PW" "--password=$PW" "a $PW b"; copy=$PW; set +x'),
+        ("bash", 'printf "%q %q" "$PW" "a $PW"; echo "${PW@Q}"; declare -p PW'),
+        ("bash", 'quoted=${PW@Q}; set -x; : ssh db "login $quoted"; set +x'),
+        ("sh", 'set -x; : "$PW"; set +x; export PW; export -p'),
+    ],
+)
+def test_a_secret_that_a_shell_has_quoted_is_masked(program, script, locale):
+    argv = [program, "-c", f"exec 2>&1; for PW; do {script}; printf '\\0'; done", program, *AWKWARD_SECRETS]
+    printed = subprocess.check_output(argv, env={"LC_ALL": locale}, cwd="/").split(b"\0")[:-1]
+    for secret, text in zip(AWKWARD_SECRETS, printed, strict=True):
+        masker = Masker([secret])
+        masked = b"".join(masker.feed(bytes([each])) for each in text) + masker.flush()
+        assert b"[hidden]" in masked
+        assert b"ZZ" not in masked
+
+
+def test_a_secret_that_python_has_quoted_for_a_shell_is_masked():
+    for secret in AWKWARD_SECRETS:
+        assert "ZZ" not in mask_text(shlex.join(["login", secret]), [secret])
+
+
+def test_a_secret_in_apostrophes_does_not_hide_the_bare_word():
+    assert mask_text("a 'a' a", ["'a'"]) == "a [hidden] a"
+
+
+@pytest.mark.processes
+@pytest.mark.usefixtures("kill_leftovers")
+async def test_a_traced_secret_does_not_reach_the_reported_output(folder):
+    write_secret(folder, "db", "it's hunter2")
+    outcome = await shell(folder, """bash -xc 'false "$PW"'""", env={"PW": SecretName("db")})
+    assert outcome.tail == "+ false '[hidden]'"
 
 
 def test_ordinary_output_is_not_delayed():
