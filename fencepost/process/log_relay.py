@@ -23,6 +23,8 @@ MAX_READ_BYTES: Final = 2 * ROTATE_BYTES
 MAX_LINE_BYTES: Final = 64 << 10
 """Output without a newline is held back only up to this size."""
 POLL_S: Final = 0.2
+_ROTATED_SUFFIX: Final = ".fencepost-old"
+"""Each rotation replaces this file, so its name must be one that neither logrotate nor a person would choose."""
 _CLOSED: Final = -1
 """Replaces the descriptor of a stream that was closed at startup, whose number may now belong to any file."""
 
@@ -72,7 +74,7 @@ class LogFile:
         return data[unread_from:]
 
     def _save_rotated(self, data: bytes, mode: int) -> None:
-        rotated = self._path.with_name(f"{self._path.name}.1")
+        rotated = self._path.with_name(self._path.name + _ROTATED_SUFFIX)
         with suppress(OSError):  # on a full disk, the lines must still reach standard error
             rotated.unlink(missing_ok=True)
             rotated.touch(mode)

@@ -36,7 +36,7 @@ def test_each_line_is_taken_once_and_whole_across_rotations(path, child):
         taken += log.take_lines()
         assert path.stat().st_size <= 100
     assert taken == text.splitlines()
-    rotated = path.with_name("worker.log.1")
+    rotated = path.with_name("worker.log.fencepost-old")
     assert text.endswith(rotated.read_bytes() + path.read_bytes())
     assert rotated.stat().st_size > 100
     assert rotated.stat().st_mode == path.stat().st_mode
@@ -48,12 +48,25 @@ def test_a_large_existing_file_is_cut_and_not_repeated(path, child):
     log = LogFile(path)
     child.write(b"new\n")
     assert log.take_lines() == [b"new"]
-    assert path.with_name("worker.log.1").read_bytes() == b"old\n" * 49 + b"new\n"
+    assert path.with_name("worker.log.fencepost-old").read_bytes() == b"old\n" * 49 + b"new\n"
+
+
+@pytest.mark.usefixtures("small_limits")
+def test_the_archives_of_other_programs_are_kept(path, child):
+    archives = [path.with_name(f"worker.log{suffix}") for suffix in (".0", ".1", ".2.gz", "-20270101", ".old")]
+    for each in archives:
+        each.write_text("archived")
+    log = LogFile(path)
+    for _ in range(2):
+        child.write(b"new\n" * 30)
+        log.take_lines()
+        assert path.stat().st_size == 0
+    assert {each.read_text() for each in archives} == {"archived"}
 
 
 @pytest.mark.usefixtures("small_limits")
 def test_a_flood_is_reported_and_cut_even_if_it_cannot_be_saved(path, child):
-    path.with_name("worker.log.1").mkdir()
+    path.with_name("worker.log.fencepost-old").mkdir()
     log = LogFile(path)
     child.write(b"new\n" * 1000)
     assert log.take_lines() == [b"skipped 3800 bytes of worker.log, which grew too fast", *[b"new"] * 50]
