@@ -101,6 +101,68 @@ for _ in range(2):
         asyncio.run(run_task())
     assert len(used) == 1 and used[0] is pool, "the task used the pool of an earlier test"
 """
+REAL_CACHES = """
+import asyncio, copy
+from pathlib import Path
+from tempfile import mkdtemp
+
+from django.conf import settings
+from django.core.cache import caches
+from django.core.cache.backends.redis import RedisCache
+from django.test import override_settings
+
+from tests.support.tasks import outcome_of
+
+class Managed(RedisCache):
+    def __enter__(self):
+        return self
+
+    def __exit__(self, *_):
+        pass
+
+class Unreachable(RedisCache):
+    def __init__(self, *_):
+        raise ConnectionError
+
+settings.configure(CACHES={"default": {"BACKEND": "__main__.Managed"}, "down": {"BACKEND": "__main__.Unreachable"}})
+
+def change_a_copy(_run):
+    copy.copy(caches["default"]).key_prefix = "tenant"
+    assert caches["default"].key_prefix == ""
+
+def enter(_run):
+    with caches["default"] as entered:
+        assert type(caches["default"]) is Managed and entered is caches["default"]
+
+def catch_the_constructors_error(_run):
+    try:
+        caches["down"]
+    except ConnectionError:
+        return
+    raise AssertionError("the cache was not built")
+
+def list_only_used_caches(_run):
+    assert caches.all(initialized_only=True) == []
+    used = caches["default"]
+    assert caches.all(True) == [used]
+
+def build_others(_run):
+    first = caches["default"]
+    assert caches.create_connection("default") is not first
+    with override_settings(CACHES={"default": {"BACKEND": "__main__.Managed", "KEY_PREFIX": "test"}}):
+        assert caches["default"].key_prefix == "test"
+
+async def share_with_children(_run):
+    async def read():
+        return caches["default"]
+
+    first, second = await asyncio.gather(read(), read())
+    assert first is second is caches["default"]
+
+for task in (change_a_copy, enter, catch_the_constructors_error, list_only_used_caches, build_others, share_with_children):
+    if not asyncio.run(outcome_of(Path(mkdtemp(dir=".")).absolute(), task)).succeeded:
+        print(task.__name__)
+"""
 JOBS = ["plain", "async", "child"] * 5 * SLOTS
 
 
@@ -226,6 +288,13 @@ def test_an_applications_tests_do_not_share_redis_pools(tmp_path, runner):
         "PYTHONPATH": import_path("newest"),
     }
     subprocess.run([sys.executable, "patching.py", runner], cwd=tmp_path, env=env, check=True, timeout=HANG_S)
+
+
+@pytest.mark.parametrize("asgiref", ["oldest", "newest"])
+def test_a_task_gets_the_real_redis_cache_at_its_first_use(tmp_path, asgiref):
+    env = ENVIRON | {"PYTHONPATH": import_path(asgiref)}
+    failed = subprocess.check_output([sys.executable, "-c", REAL_CACHES], cwd=tmp_path, env=env, timeout=HANG_S)
+    assert failed.split() == []
 
 
 @pytest.mark.parametrize("backend", ["PyMemcacheCache", "PyLibMCCache"])

@@ -8,7 +8,8 @@ import sys
 import threading
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
-from functools import partial
+from contextvars import ContextVar
+from functools import cache, partial, wraps
 from typing import Any, Final, NamedTuple
 
 from fencepost.worker.engine.integrations import optional
@@ -28,6 +29,7 @@ class _Pools(NamedTuple):
 
 _idle_pools: Final[dict[str, list[_Pools]]] = {}
 """The pools of finished attempts, by alias. No two attempts share one, because `max_connections` limits each."""
+_may_build: Final = ContextVar("fencepost.may_build_cache", default=True)
 
 
 @contextmanager
@@ -47,19 +49,45 @@ def reuse_redis_pools(caches: Any) -> Iterator[None]:
     with _optional_reuse():
         for alias in caches:
             if _is_redis(_imported_backend(caches.settings[alias])):
+                _resolve_borrowers(type(caches))
                 borrower = _Borrower(caches, alias)
                 borrowers.append(borrower)
-                caches[alias] = borrower.lazy_cache()  # set now, so that the attempt's child asyncio tasks share it
+                caches[alias] = borrower  # set now, so that the attempt's child asyncio tasks share it
     try:
         yield
     finally:
         for each in borrowers:
             each.return_pools()
         with _optional_reuse():
-            for cache in caches.all(initialized_only=True):
+            lent = {id(each.built) for each in borrowers}
+            for used in caches.all(initialized_only=True):
                 # Django itself built this one, because its class had not been imported when the attempt began.
-                if _is_redis(type(cache)) and "_cache" in vars(cache):
-                    _disconnect(cache._cache._pools.values())
+                if id(used) not in lent and _is_redis(type(used)) and "_cache" in vars(used):
+                    _disconnect(used._cache._pools.values())
+
+
+@cache
+def _resolve_borrowers(handler: Any) -> None:
+    """Make Django's `CacheHandler` return the cache of a `_Borrower`, so that no task ever sees the borrower itself."""
+    get_stored, list_stored = handler.__getitem__, handler.all
+
+    @wraps(get_stored)
+    def get_cache(caches: Any, alias: str) -> Any:
+        stored = get_stored(caches, alias)
+        if type(stored) is not _Borrower:
+            return stored
+        return stored.build() if _may_build.get() else stored.built
+
+    @wraps(list_stored)
+    def list_caches(caches: Any, initialized_only: bool = False) -> list[Any]:  # noqa: FBT001, FBT002 - as in Django
+        token = _may_build.set(not initialized_only)  # otherwise `close_all()` would build every cache
+        try:
+            return [each for each in list_stored(caches, initialized_only) if each is not None]
+        finally:
+            _may_build.reset(token)
+
+    handler.__getitem__ = get_cache
+    handler.all = list_caches
 
 
 def forget_pools() -> None:
@@ -68,39 +96,30 @@ def forget_pools() -> None:
 
 
 class _Borrower:
-    """One attempt's Redis cache. It is built on first use, because a subclass may connect in its `__init__`."""
+    """Holds the place of an attempt's Redis cache until its first use, because a subclass may connect in `__init__`."""
 
     def __init__(self, caches: Any, alias: str) -> None:
         self._create_cache = partial(caches.create_connection, alias)
         self._idle = _idle_pools.setdefault(alias, [])
-        self._cache: Any = None
+        self.built: Any = None
         self._pools: _Pools | None = None
         self._lock = threading.RLock()
-
-    def lazy_cache(self) -> object:
-        lazy = sys.modules["django.utils.functional"].SimpleLazyObject(self._build)
-        vars(lazy)["close"] = self._close  # otherwise `caches.close_all()` would build it
-        return lazy
 
     def return_pools(self) -> None:
         if self._pools is not None and self._pools.by_server:
             self._idle.append(self._pools)
 
-    def _build(self) -> Any:
+    def build(self) -> Any:
         with self._lock:
-            if self._cache is None:
-                self._cache = self._create_cache()
+            if self.built is None:
+                self.built = self._create_cache()
                 with _optional_reuse():
-                    self._borrow_pools(self._cache._cache)
-            return self._cache
-
-    def _close(self, **options: object) -> None:
-        if self._cache is not None:
-            self._cache.close(**options)
+                    self._borrow_pools(self.built._cache)
+            return self.built
 
     def _borrow_pools(self, client: Any) -> None:
         """Take one idle entry even if it does not fit, so that there are never more entries than slots."""
-        settings = repr((type(self._cache), client._servers, client._pool_class, client._pool_options))
+        settings = repr((type(self.built), client._servers, client._pool_class, client._pool_options))
         own = client._pools
         self._pools = _Pools(settings, own)
         try:
