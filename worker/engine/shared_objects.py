@@ -67,7 +67,7 @@ def _shared_objects(variable: ContextVar[Any], value: Any, inherited: Context) -
         for member in value.values():  # the context is read-only, and so is the dictionary of its baggage
             for each in member.values() if type(member) is dict else [member]:
                 yield "the OpenTelemetry context", each
-    elif not is_immutable(value):  # spares the search for its module
+    elif not issubclass(type(value), _IMMUTABLE_TYPES):  # spares the search for its module
         yield _describe_variable(variable), value
 
 

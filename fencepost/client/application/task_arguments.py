@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any, Final, Literal, get_args, get_origin
 
 import msgspec
 
-from fencepost.client.application.text_arguments import is_plain_json, warn_if_text
+from fencepost.client.application.text_arguments import warn_if_text
 from fencepost.client.application.values import (
     SCALARS,
     Encoded,
@@ -85,13 +85,10 @@ def _has_bytes_or_records(value: object) -> bool:
 def _encode_argument(task: str, name: str, value: object) -> object:
     if isinstance(value, Encoded):
         return value
-    depends_on_library = _has_bytes_or_records(value)  # otherwise both read the same JSON
-    if not depends_on_library and is_plain_json(value):
-        return value
-    decoder = _parameter_decoder(registered().get(task), name)
-    encoded = _encode_for_decoder(task, name, value, decoder) if depends_on_library else value
-    if decoder is not None:
-        warn_if_text(task, name, value, encoded, decoder)
+    encoded = value
+    if _has_bytes_or_records(value):  # otherwise both libraries read the same JSON
+        encoded = _encode_for_decoder(task, name, value, _parameter_decoder(registered().get(task), name))
+    warn_if_text(task, name, value)
     return encoded
 
 

@@ -1,26 +1,58 @@
 """Warns about values and keys that reach a task as text, because its annotation does not restore their type.
 
 `Decimal("10") * 3` is then "101010". A refusal would break the tasks that parse such text.
+
+A warning must not run the application's code: a default factory may draw an invoice number. This module therefore
+converts nothing, calls no method of an argument, and is silent where the annotation cannot tell.
 """
 
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import (
+    Collection,
+    Iterable,
+    Iterator,
+    Mapping,
+    MutableMapping,
+    MutableSequence,
+    MutableSet,
+    Sequence,
+)
+from collections.abc import Set as AbstractSet
 from contextlib import suppress
-from dataclasses import fields, is_dataclass
+from datetime import time, timedelta
+from decimal import Decimal
+from enum import Enum
+from inspect import getattr_static
+from itertools import repeat
 from pathlib import Path, PurePath
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from types import MemberDescriptorType, NoneType
+from typing import Any, Final, NamedTuple
+from uuid import UUID
 
-import msgspec
-
-from fencepost.client.application.values import is_model, key_text, to_base_class, to_json
+from fencepost.client.application.declared_types import (
+    ANY,
+    UNKNOWN,
+    DeclaredType,
+    RecordField,
+    is_root_model,
+    parameter_type,
+    record_fields,
+)
 from fencepost.manual import cite
+from fencepost.worker.task import registered
 from fencepost.worker.task_logger import task_logger
-
-if TYPE_CHECKING:
-    from fencepost.worker.engine.signature import Decoder
+from fencepost.worker.unpatched_dates import DATE_CLASSES
 
 # ruff: noqa: ANN401 - an argument can be anything
+_JSON_SCALARS: Final = (str, int, float, NoneType)
 _SETS: Final = (set, frozenset)
-_ARRAYS: Final = (list, tuple, *_SETS)
+_ARRAYS: Final[tuple[Any, ...]] = (list, tuple, *_SETS)
+_ARRAY_ANNOTATIONS: Final = (Any, *_ARRAYS, Collection, Sequence, MutableSequence, AbstractSet, MutableSet)
+_MAPPING_ANNOTATIONS: Final = (Any, dict, Mapping, MutableMapping)
+_TEXT_ANNOTATIONS: Final = (Any, str)
+_TEXT_CLASSES: Final = (Decimal, *DATE_CLASSES.values(), time, timedelta, UUID, bytes, bytearray, memoryview, PurePath)
+_UNREADABLE_MODULES: Final = frozenset({"zoneinfo", "ipaddress"})
+"""A worker refuses to start if a parameter is annotated with one of their classes."""
+_TEXT_MODULES: Final = _UNREADABLE_MODULES | {"pydantic.networks"}
 
 _warned: Final[set[tuple[str, str]]] = set()
 """By task and parameter."""
@@ -33,97 +65,115 @@ class _LostType(NamedTuple):
     is_key: bool = False
 
 
-def is_plain_json(value: object) -> bool:
-    """Return whether JSON has the type of every value and key in an argument."""
-    if isinstance(value, Mapping):
-        return all(isinstance(key, str) and is_plain_json(each) for key, each in value.items())
-    if isinstance(value, _ARRAYS):
-        return all(map(is_plain_json, value))
-    return isinstance(value, str | int | float | None)
-
-
-def warn_if_text(task: str, parameter: str, value: object, encoded: object, decoder: "Decoder") -> None:
-    """Convert an encoded argument as a worker would, and warn once if a part of `value` has become text."""
-    if (task, parameter) in _warned:
+def warn_if_text(task: str, parameter: str, value: object) -> None:
+    """Warn once if this process has imported the task, and a part of the argument will reach it as text."""
+    if _is_a(value, _JSON_SCALARS) or (task, parameter) in _warned or task not in registered():
         return
-    lost = None
-    with suppress(Exception):  # validators are user code, and an invalid argument is refused elsewhere
-        received = decoder.convert(msgspec.json.decode(to_json(encoded)))
-        lost = next(_lost_types(value, received), None)
-    if lost is None:
+    with suppress(Exception):  # an invalid annotation or argument is refused elsewhere
+        lost = next(_lost_types(value, parameter_type(registered()[task], parameter)), None)
+        if lost is None:
+            return
+        _warned.add((task, parameter))
+        task_logger().warning(
+            "task %s: a %s of type %s in argument %r arrives as text; %s (see %s)",
+            task,
+            "key" if lost.is_key else "value",
+            lost.kind.__name__,
+            parameter,
+            _describe_fix(parameter, value, lost),
+            cite("docs/reference/python-tasks.md#values-that-arrive-as-text"),
+        )
+
+
+def _lost_types(value: Any, declared: DeclaredType) -> Iterator[_LostType]:
+    if _is_a(value, _JSON_SCALARS) or declared == UNKNOWN:
         return
-    _warned.add((task, parameter))
-    task_logger().warning(
-        "task %s: a %s of type %s in argument %r arrives as text; %s (see %s)",
-        task,
-        "key" if lost.is_key else "value",
-        lost.kind.__name__,
-        parameter,
-        _describe_fix(parameter, value, lost),
-        cite("docs/reference/python-tasks.md#values-that-arrive-as-text"),
-    )
+    fields = _fields_of(declared)
+    if fields and is_root_model(declared.origin):
+        yield from _lost_types(value, fields[0].declared)
+    elif _is_sent_as_text(value):
+        if declared.origin in _TEXT_ANNOTATIONS:
+            yield _LostType(_type_of(value))
+    elif _is_a(value, _ARRAYS):
+        for member, member_type in zip(_members(value), _member_types(declared), strict=False):
+            yield from _lost_types(member, member_type)
+    elif not _is_a(value, dict) and is_root_model(type(value)):
+        for _, root in _items(value):
+            yield from _lost_types(root, declared)
+    else:
+        yield from _lost_in_object(value, declared)
 
 
-def _lost_types(sent: Any, received: Any) -> Iterator[_LostType]:
-    sent, received = _contents(sent), _contents(received)
-    if isinstance(sent, Mapping):
-        if isinstance(received, Mapping):
-            yield from _lost_in_mapping(sent, received)
-    elif isinstance(sent, _ARRAYS):
-        if isinstance(received, _ARRAYS):
-            for pair in _paired_members(sent, received):
-                yield from _lost_types(*pair)
-    elif _became_text(sent, received) and not is_plain_json(sent):  # a validator may format a number on purpose
-        yield _LostType(_type_of(sent))
+def _lost_in_object(value: object, declared: DeclaredType) -> Iterator[_LostType]:
+    """Search a dictionary or record. Either can be sent to a parameter that is declared as the other."""
+    if declared.origin in _MAPPING_ANNOTATIONS:
+        key_type, member_type = declared.arguments or (ANY, ANY)
+        for key, member in _items(value):
+            if not _is_a(key, str) and key_type.origin in _TEXT_ANNOTATIONS:
+                yield _LostType(_type_of(key), is_key=True)
+            yield from _lost_types(member, member_type)
+        return
+    field_types = {each.key: each.declared for each in _fields_of(declared)}
+    for key, member in _items(value):
+        if type(key) is str:
+            yield from _lost_types(member, field_types.get(key, UNKNOWN))
 
 
-def _lost_in_mapping(sent: Mapping[Any, Any], received: Mapping[Any, Any]) -> Iterator[_LostType]:
-    received_keys = {key_text(key): key for key in received}
-    for key, member in sent.items():
-        received_key = received_keys.get(key_text(key))
-        if received_key is None:
-            continue
-        if _became_text(key, received_key):
-            yield _LostType(_type_of(key), is_key=True)
-        yield from _lost_types(member, received[received_key])
+def _fields_of(declared: DeclaredType) -> Sequence[RecordField]:
+    return record_fields(declared.origin) if _is_a(declared.origin, type) else ()
 
 
-def _paired_members(sent: Collection[Any], received: Collection[Any]) -> Iterator[tuple[Any, Any]]:
-    """Pair members by position or, since a set has no order, by their JSON."""
-    if not (isinstance(sent, _SETS) or isinstance(received, _SETS)):
-        return zip(sent, received, strict=False)
-    by_json = {to_json(each): each for each in received}
-    return ((each, by_json.get(to_json(each))) for each in sent)
+def _member_types(declared: DeclaredType) -> Iterable[DeclaredType]:
+    if declared.origin not in _ARRAY_ANNOTATIONS:
+        return [each.declared for each in _fields_of(declared)]  # a NamedTuple
+    if not declared.arguments:
+        return repeat(ANY)
+    has_fixed_length = declared.origin is tuple and declared.arguments[-1].origin is not Ellipsis
+    return declared.arguments if has_fixed_length else repeat(declared.arguments[0])
 
 
-def _became_text(sent: object, received: object) -> bool:
-    return type(received) is str and not isinstance(sent, str)
+def _is_a(value: object, kinds: type | tuple[type, ...]) -> bool:
+    """Unlike `isinstance`, this does not evaluate a lazy proxy."""
+    return issubclass(type(value), kinds)
 
 
-def _contents(value: Any) -> object:
-    """Return a record's fields, under the names that JSON can have for them. Return anything else as it is."""
-    if is_model(value):
-        if value.__pydantic_root_model__:
-            return _contents(value.root)
-        aliases = {field.alias: name for name, field in type(value).model_fields.items() if field.alias}
-        return dict(value) | {alias: getattr(value, name) for alias, name in aliases.items()}
-    if isinstance(value, msgspec.Struct):
-        return {each.encode_name: getattr(value, each.name) for each in msgspec.structs.fields(value)}
-    members = fields(value) if is_dataclass(value) else getattr(value, "__attrs_attrs__", ())
-    return {each.name: getattr(value, each.name, None) for each in members} or value
+def _is_sent_as_text(value: object) -> bool:
+    if _is_a(value, Enum):
+        content = _stored_attribute(value, "_value_")
+        return _is_a(content, str) or _is_sent_as_text(content)
+    return _is_a(value, _TEXT_CLASSES) or type(value).__module__ in _TEXT_MODULES
+
+
+def _members(array: object) -> list[object]:
+    base = next(each for each in _ARRAYS if _is_a(array, each))
+    return list(base.__iter__(array))
+
+
+def _items(value: Any) -> list[tuple[object, object]]:
+    """Return the items of a dictionary or the fields of a record; none for anything else."""
+    if _is_a(value, dict):
+        return list(dict.items(value))
+    kind: type = type(value)
+    return [(each.key, _stored_attribute(value, each.name)) for each in record_fields(kind)]
+
+
+def _stored_attribute(value: object, name: str) -> object:
+    found = getattr_static(value, name, None)
+    is_slot = type(found) is MemberDescriptorType
+    return MemberDescriptorType.__get__(found, value) if is_slot else found
 
 
 def _type_of(value: object) -> type:
-    return Path if isinstance(value, PurePath) else type(to_base_class(value))
+    """Return the class to advise, which for a subclass such as freezegun's `FakeDate` is its base."""
+    if _is_a(value, (Enum, bool)):
+        return type(value)
+    base = next((each for each in (*_TEXT_CLASSES, *_JSON_SCALARS) if _is_a(value, each)), type(value))
+    return Path if base is PurePath else base
 
 
 def _describe_fix(parameter: str, value: object, lost: _LostType) -> str:
     """Name only types, because values and keys may be secret."""
-    from fencepost.worker.engine.signature import build_decoder  # noqa: PLC0415 - plain arguments do not need it
-
-    try:
-        build_decoder(lost.kind)
-    except Exception:  # noqa: BLE001 - as in a worker, which would refuse to start with this annotation
+    if not _can_be_declared(lost.kind):
         return "pass a str, and parse it in the task"
     if annotation := _annotation(value):
         return f"annotate it as `{parameter}: {annotation}`, or pass a str"
@@ -131,17 +181,24 @@ def _describe_fix(parameter: str, value: object, lost: _LostType) -> str:
     return f"annotate {parameter} with a type that declares it as `{part}`, such as a TypedDict or dataclass, or pass a str"
 
 
-def _annotation(value: object) -> str | None:
+def _can_be_declared(kind: type) -> bool:
+    if issubclass(kind, Enum):
+        contents = {type(_stored_attribute(each, "_value_")) for each in kind.__members__.values()}
+        return contents in ({str}, {int})
+    return kind.__module__ not in _UNREADABLE_MODULES
+
+
+def _annotation(value: Any) -> str | None:
     """Return the annotation of a value; None if it has a record, or a collection of several types."""
-    if isinstance(value, Mapping):
-        keys, members = _common_annotation(value), _common_annotation(value.values())
+    if _is_a(value, dict):
+        keys, members = _common_annotation(dict.keys(value)), _common_annotation(dict.values(value))
         return f"dict[{keys}, {members}]" if keys and members else None
-    if isinstance(value, _ARRAYS):
-        container = "set" if isinstance(value, _SETS) else "list"
-        members = _common_annotation(value)
+    if _is_a(value, _ARRAYS):
+        container = "set" if _is_a(value, _SETS) else "list"
+        members = _common_annotation(_members(value))
         return f"{container}[{members}]" if members else None
-    is_record = _contents(value) is not value
-    return None if is_record or value is None else _type_of(value).__name__
+    is_scalar = _is_a(value, (str, int, float, Enum)) or _is_sent_as_text(value)
+    return _type_of(value).__name__ if is_scalar else None
 
 
 def _common_annotation(members: Collection[object]) -> str | None:

@@ -138,7 +138,7 @@ def _flatten_container(value: object, inner: Callable[[object], object]) -> obje
 
 def _with_keys(plain: object) -> object:
     if isinstance(plain, dict):
-        return {Key(key_text(key), to_base_class(key)): _with_keys(each) for key, each in plain.items()}
+        return {Key(_key_text(key), _to_base_class(key)): _with_keys(each) for key, each in plain.items()}
     return list(map(_with_keys, plain)) if isinstance(plain, list | tuple) else plain
 
 
@@ -222,7 +222,7 @@ def would_change(what: str) -> TypeError:
     )
 
 
-def to_base_class(value: object) -> object:
+def _to_base_class(value: object) -> object:
     """Return a string, number or time as an instance of the built-in class, and anything else as it is.
 
     Subclasses include Django's `SafeString` and freezegun's `FakeDatetime`.
@@ -235,7 +235,7 @@ def to_base_class(value: object) -> object:
 
 
 def _encode_other(value: object) -> object:
-    if type(plain := to_base_class(value)) is not type(value):
+    if type(plain := _to_base_class(value)) is not type(value):
         return plain
     if isinstance(value, PurePath):
         return str(value)
@@ -251,13 +251,12 @@ def _encode_other(value: object) -> object:
 def _flatten_key(key: object, inner: Callable[[object], object]) -> Key:
     if type(key) is str:
         return Key(key, key)
-    text = key_text(inner(key) if isinstance(key, bytes) else key)
-    return Key(text, to_base_class(key))
+    text = _key_text(inner(key) if isinstance(key, bytes) else key)
+    return Key(text, _to_base_class(key))
 
 
-def key_text(key: object) -> str:
-    """Return a dictionary key as JSON has it."""
-    if type(key := to_base_class(key)) is str:
+def _key_text(key: object) -> str:
+    if type(key := _to_base_class(key)) is str:
         return key
     (text,) = msgspec.to_builtins({key: None}, str_keys=True, enc_hook=_encode_other)
     return str(text)

@@ -1,12 +1,14 @@
 """A value or key that reaches its task as text is logged once, with the annotation that restores it."""
 
-from dataclasses import dataclass
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
 from datetime import date, timedelta
 from decimal import Decimal
 from enum import Enum, StrEnum
 from importlib import import_module
+from itertools import count
 from pathlib import Path
-from typing import Any, TypedDict
+from typing import Annotated, Any, NamedTuple, NotRequired, Optional, TypedDict
 from uuid import UUID
 from zoneinfo import ZoneInfo
 
@@ -14,6 +16,8 @@ import msgspec
 import pytest
 
 import fencepost
+from fencepost.client.application.task_arguments import encode_arguments
+from fencepost.client.application.text_arguments import warn_if_text
 
 PRICE = Decimal(4711)
 Color = Enum("Color", {"RED": "red"})
@@ -33,6 +37,23 @@ class Line:
 
 class Payment(msgspec.Struct, rename="camel"):
     net_price: Decimal
+
+
+class Note(TypedDict):
+    extra: NotRequired["dict[str, Any]"]
+
+
+class Pair(NamedTuple):
+    price: Decimal
+    extra: Any
+
+
+@dataclass
+class Parsed:
+    price: Any
+
+    def __post_init__(self):
+        self.price = Decimal(self.price)
 
 
 @pytest.fixture(autouse=True)
@@ -128,3 +149,112 @@ def test_each_parameter_warns_once_and_still_receives_text(caplog):
         "task pay: a value of type Decimal in argument 'order' arrives as text",
         "task pay: a key of type int in argument 'discounts' arrives as text",
     ]
+
+
+@pytest.mark.parametrize(
+    ("value", "annotation"),
+    [
+        ({"a": PRICE}, dict | None),
+        ({"a": PRICE}, Optional[dict[str, Decimal]]),  # noqa: UP045 - applications write both
+        ({"a": PRICE}, Mapping[str, str | int]),
+        ({"a": PRICE}, Annotated[dict, msgspec.Meta(min_length=1)]),
+        ({"a": PRICE}, "dict[str, Any] | None"),
+        ({"a": PRICE}, "Optional[dict]"),
+        ({"a": PRICE}, "dict[str, Decimal]"),
+        ([PRICE], Sequence[Any]),
+        ([PRICE], list["Decimal"]),
+        ([1, PRICE], tuple[Any, ...]),
+        ([1, PRICE], "tuple[Any, ...]"),
+        ([1, PRICE], tuple[Any, Decimal]),
+        ([1, PRICE], tuple[int, str]),
+        ({"extra": {"a": PRICE}}, Note),
+        ({"price": PRICE, "quantity": 1, "dropped": PRICE}, "Order"),
+        ({"price": PRICE, "extra": PRICE}, "Line"),
+        ({"netPrice": PRICE}, Payment),
+        ({"price": PRICE}, Parsed),
+        (Pair(PRICE, 1), Pair),
+        (Pair(PRICE, PRICE), Pair),
+    ],
+    ids=str,
+)
+def test_the_warning_agrees_with_what_the_task_receives(deliver, value, annotation):
+    received, messages = deliver(value, annotation)
+    has_text = "4711" in repr(received).replace(repr(PRICE), "")
+    assert any("arrives as text" in each for each in messages) == has_text
+
+
+def test_a_submission_runs_no_code_of_a_dataclass(deliver):
+    numbers, redeemed = count(1), []
+
+    @dataclass
+    class Invoice:
+        amount: Decimal
+        number: int = field(default_factory=lambda: next(numbers))
+
+        def __post_init__(self):
+            redeemed.append(self.number)
+
+    assert [deliver({"amount": PRICE}, Invoice)[0].number for _ in range(3)] == [1, 2, 3]
+    assert redeemed == [1, 2, 3]
+
+
+@pytest.mark.host
+@pytest.mark.gate
+def test_a_submission_runs_no_validator_or_default_factory_of_a_model(deliver):
+    pydantic, numbers, validated = import_module("pydantic"), count(1), []
+
+    class Invoice(pydantic.BaseModel):
+        amount: Any
+        number: int = pydantic.Field(default_factory=lambda: next(numbers))
+
+        @pydantic.field_validator("amount")
+        @classmethod
+        def parse(cls, amount):
+            validated.append(amount)
+            return Decimal(amount)
+
+    for number in (1, 2, 3):
+        invoice, warnings = deliver({"amount": PRICE}, Invoice)
+        assert (invoice.number, len(validated), warnings) == (number, number, [])
+
+
+def test_the_warning_evaluates_no_annotation_and_calls_no_schema_hook(monkeypatch, caplog):
+    calls = []
+
+    class Money:
+        def __class_getitem__(cls, _):
+            calls.append("subscript")
+
+        @classmethod
+        def __get_pydantic_core_schema__(cls, *_):
+            calls.append("schema")
+
+    monkeypatch.setitem(globals(), "Money", Money)
+    monkeypatch.setitem(globals(), "calls", calls)
+
+    @fencepost.task("pay")
+    def pay(a: "Annotated[Any, calls.append('call')]", b: "Money[int]", c: Money, d: "Any"): ...
+
+    encode_arguments("pay", dict.fromkeys("abcd", PRICE))
+    assert calls == []
+    (warning,) = caplog.messages
+    assert "argument 'd'" in warning
+
+
+def test_the_warning_calls_no_method_of_an_argument(caplog):
+    calls = []
+
+    class Watched:
+        def __getattribute__(self, name):
+            calls.append(name)
+            return super().__getattribute__(name)
+
+    class WatchedDict(Watched, dict): ...
+
+    class WatchedLine(Watched, Line): ...
+
+    @fencepost.task("pay")
+    def pay(order: dict): ...
+
+    warn_if_text("pay", "order", WatchedDict(line=WatchedLine(PRICE)))
+    assert (calls, len(caplog.messages)) == ([], 1)
