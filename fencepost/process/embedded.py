@@ -8,6 +8,7 @@ from contextlib import asynccontextmanager, contextmanager, suppress
 from functools import partial
 from pathlib import Path
 from secrets import SystemRandom
+from typing import Final
 
 from fencepost.cluster.errors import Unfit
 from fencepost.config.files import WorkerConfig
@@ -15,6 +16,7 @@ from fencepost.config.packaged import refuse_root_by_hand
 from fencepost.config.secret_source import process_variables
 from fencepost.config.worker_variables import configure_worker
 from fencepost.log import ROOT, get_logger
+from fencepost.manual import cite
 from fencepost.process.accounts import as_application_worker
 from fencepost.process.host_identity import identify_host
 from fencepost.process.host_shutdown import stop_scope
@@ -34,6 +36,11 @@ from fencepost.worker.ledger.ledger import Ledger
 from fencepost.worker.shutdown_plan import Stopping
 from fencepost.worker.task import registered
 from fencepost.worker.withheld_secrets import WITHHELD
+
+_USE_AN_INIT: Final = (
+    "this process is PID 1, so it adopts every orphan, and a task can mistake one for its own child; run the application"
+    f" under an init, such as `docker run --init` or tini (see {cite('docs/reference/python-tasks.md#running-as-pid-1')})"
+)
 
 _log = get_logger("fencepost.embedded")
 
@@ -118,6 +125,8 @@ async def _open_ledger(settings: WorkerConfig, clock: SystemClock, randomness: S
 def _log_start(settings: WorkerConfig, worker: str, tasks: Iterable[str]) -> None:
     cluster = " ".join(settings.admission_urls)
     _log.info("serving tasks", worker=worker, host=settings.host_id, tasks=sorted(tasks), cluster=cluster)
+    if os.getpid() == 1:
+        _log.warning("runs_as_pid_1", why=_USE_AN_INIT)
 
 
 def _load_settings(path: Path | None) -> WorkerConfig:

@@ -18,14 +18,15 @@ pytestmark = [pytest.mark.host, pytest.mark.gate, pytest.mark.processes]
 
 APPLICATION = """
 import asyncio, contextlib, ctypes, os, signal, subprocess, sys, threading, time
+from os import wait as imported_wait
+from unittest import mock
 import fencepost, psutil
 from fencepost.worker.task import CURRENT_TRACKER
 
 prctl = ctypes.CDLL(None).prctl
 if sys.argv[1] == "subreaper":
     prctl(36, 1, 0, 0, 0)
-is_init = os.getpid() == 1  # its sentinel is a child, while a subprocess runs
-assert is_init == (sys.argv[1] == "init")
+assert (os.getpid() == 1) == (sys.argv[1] == "init")
 signal.signal(signal.SIGTERM, lambda *_: None)  # a server that drains its requests first
 
 @fencepost.task("scrape")
@@ -37,7 +38,7 @@ def scrape():
         child.kill()
         child.wait()
     prctl(37, ctypes.byref(is_subreaper := ctypes.c_int()), 0, 0, 0)
-    assert (len(children), is_subreaper.value) == (1 + is_init, sys.argv[1] == "subreaper")
+    assert (len(children), is_subreaper.value) == (1, sys.argv[1] == "subreaper")
 
 @fencepost.task("convert")
 def convert():
@@ -50,13 +51,44 @@ async def reap():  # blocks the event loop
     with contextlib.suppress(ChildProcessError):
         while True:
             reaped.append(os.waitpid(-1, 0)[0])
-    assert child.pid in reaped and len(reaped) <= 1 + is_init
+    assert reaped == [child.pid]
 
 @fencepost.task("wait-for-each")
 def wait_for_each():
     for _ in range(3):
         children = [subprocess.Popen([program]) for program in ("true", "false")]
         assert {os.wait()[0] for _ in children} == {each.pid for each in children}
+
+def peek_and_reap():
+    return os.waitpid(os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOWAIT).si_pid, 0)
+
+def poll():
+    while (found := os.waitid(os.P_PGID, os.getpgrp(), os.WEXITED | os.WNOHANG)) is None:
+        time.sleep(0.01)
+    return found.si_pid, found.si_status << 8
+
+def is_last_live_process():
+    others = (each for each in psutil.process_iter(["status"]) if each.pid not in {1, os.getpid()})
+    return all(each.info["status"] == "zombie" for each in others)
+
+@fencepost.task("wait-for-fork")
+def wait_for_fork():
+    # The worker's own thread would often reap the sentinel first.
+    with mock.patch("fencepost.worker.engine.child_sentinels._reap"):
+        waits = [lambda: os.waitpid(0, 0), lambda: os.wait3(options=0), lambda: os.wait4(pid=-1, options=0)]
+        for wait in (os.wait, imported_wait, peek_and_reap, poll, *waits):
+            subprocess.run(["true"])
+            if (child := os.fork()) == 0:
+                while not is_last_live_process():
+                    time.sleep(0.01)
+                os._exit(3)
+            assert wait()[:2] == (child, 3 << 8)
+
+@fencepost.task("stop-children")
+def stop_children():
+    with subprocess.Popen(["sleep", "600"]):
+        pids = " ".join(str(each.pid) for each in psutil.Process().children())
+        subprocess.run(f"kill {pids}", shell=True)
 
 @fencepost.task("lose-child")
 def lose_child():
@@ -156,7 +188,7 @@ def signal_every_process(leader, role):
 
 
 @pytest.mark.parametrize("role", ["plain", "subreaper", "init"])
-def test_tasks_manage_their_children_until_every_process_is_signalled(cluster, tmp_path, role):
+def test_tasks_manage_their_children_until_every_process_is_signalled(cluster, tmp_path, capfd, role):
     with application(cluster, tmp_path, role) as (process, submit):
         for task in ("scrape", "convert", "reap", "wait-for-each", "signal-group"):
             assert submit(task).wait(HANG_S).state == "Succeeded", task
@@ -167,6 +199,13 @@ def test_tasks_manage_their_children_until_every_process_is_signalled(cluster, t
         signal_every_process(process, role)
         assert job.wait(HANG_S).reason == "interrupted"
     wait_for("its processes to exit", lambda: not session_members(process))
+    assert capfd.readouterr().err.count("docker run --init") == (role == "init")
+
+
+def test_pid_1_hides_its_sentinel_from_tasks(cluster, tmp_path):
+    with application(cluster, tmp_path, "init") as (_, submit):
+        for task in ("wait-for-fork", "stop-children"):
+            assert submit(task).wait(HANG_S).state == "Succeeded", task
 
 
 def test_pid_1_notices_a_signal_that_a_subprocess_handles(cluster, tmp_path):

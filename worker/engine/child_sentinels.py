@@ -1,4 +1,4 @@
-"""Sentinels for a process that is PID 1. It adopts every orphan, so its tasks see a sentinel among their children.
+"""Sentinels for a process that is PID 1. It adopts every orphan, so a sentinel is one of its `hidden_children`.
 
 A task may wait until it has no children left. Each attempt therefore has its own sentinel, which exits once that
 attempt's subprocesses have. A thread arranges this, because the waiting task may be blocking the event loop.
@@ -10,11 +10,11 @@ from collections.abc import Callable
 from contextlib import AbstractContextManager, suppress
 from typing import Final
 
+from fencepost.worker.engine import hidden_children
 from fencepost.worker.engine.sentinel import Sentinel, start_sentinel
 from fencepost.worker.task import detached
 
 _POLL_S: Final = 0.05
-_REAP_WAIT_S: Final = 1.0
 
 
 class ChildSentinels:
@@ -23,19 +23,16 @@ class ChildSentinels:
     def __init__(self, is_needed: Callable[[], bool], lock: AbstractContextManager[object]) -> None:
         self._is_needed = is_needed
         self._lock = lock
-        self._latest: tuple[Sentinel, threading.Thread] | None = None
+        self._latest: Sentinel | None = None
         self._closed = threading.Event()
+        hidden_children.install()
 
     def current(self) -> Sentinel | None:
         """Return a sentinel that is watching now, or None if none can be started."""
         with self._lock:
-            if self._latest is not None:
-                sentinel, reaper = self._latest
-                if sentinel.is_watching():
-                    return sentinel
-                if sentinel.is_retired:
-                    reaper.join(_REAP_WAIT_S)  # otherwise `os.wait()` could return it instead of the next subprocess
-            return self._start()
+            if self._latest is None or not self._latest.is_watching():
+                self._latest = self._start()
+            return self._latest
 
     def close(self) -> None:
         """Stop the sentinel, even if the attempt has left a subprocess running."""
@@ -53,7 +50,6 @@ class ChildSentinels:
             sentinel.close()
             _reap(sentinel)
             return None
-        self._latest = sentinel, reaper
         return sentinel
 
     def _reap_when_idle(self, sentinel: Sentinel) -> None:
@@ -68,3 +64,4 @@ class ChildSentinels:
 def _reap(sentinel: Sentinel) -> None:
     with suppress(ChildProcessError):  # the application or a task was first
         os.waitpid(sentinel.pid, 0)
+    hidden_children.forget(sentinel.pid)

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import IO, Final
 
 from fencepost import linux
-from fencepost.worker.engine import forks, host
+from fencepost.worker.engine import forks, hidden_children, host
 from fencepost.worker.task import detached
 
 # Each program is a launcher that starts the sentinel, and waits to be killed. The sentinel prints its PID, and then a
@@ -130,9 +130,14 @@ def start_sentinel() -> Sentinel | None:
         except OSError:
             return None
         assert launcher.stdin is not None and launcher.stdout is not None, "both are pipes"  # noqa: PT018 - one fact
+        hidden_children.hide(launcher.pid)
         pid = launcher.stdout.readline()
+        has_started = pid.strip().isdigit()  # otherwise the launcher could not fork, or was killed first
+        if has_started:
+            hidden_children.hide(int(pid))
         _orphan_child_of(launcher)
-    if not pid.strip().isdigit():  # the launcher could not fork, or was killed first
+        hidden_children.forget(launcher.pid)
+    if not has_started:
         launcher.stdin.close()
         launcher.stdout.close()
         return None
