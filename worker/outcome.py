@@ -54,7 +54,8 @@ class Outcome(Struct, frozen=True):
         in_flight: the task gave up while work that it had started, such as a thread, ran on. `result` covers that work.
         retry_excluded: the failure is `permanent` only because the task's `retry_on` does not list it, or because the
             task declares `idempotent=False` and did not ask for a retry.
-        failure_kind: as in `protocol.Finish`, like `forbids_repeat`, `retry_request` and `killed_processes`.
+        failure_kind: as in `protocol.Finish`, like `forbids_repeat`, `retry_request`, `killed_processes` and
+            `stop_cause`.
     """
 
     succeeded: bool
@@ -78,6 +79,7 @@ class Outcome(Struct, frozen=True):
     forbids_repeat: bool = False
     retry_request: str | None = None
     killed_processes: int = 0
+    stop_cause: str | None = None
 
     @property
     def is_interrupted(self) -> bool:

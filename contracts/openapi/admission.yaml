@@ -1143,6 +1143,11 @@ components:
             only `RetryLater`, or `listed` through `retry_on`. Before cluster version 9 this is ignored.'
           type: string
           maxLength: 64
+        stop_cause:
+          description: 'what cut the work short: `timeout`, `shutdown` or `kill`. It is shown to people, and decides
+            nothing.'
+          type: string
+          maxLength: 64
         killed_processes:
           description: how many background processes were still running when a command exited, and were killed.
             Before cluster version 10 this is ignored.
@@ -2143,6 +2148,10 @@ components:
         interrupted:
           description: the worker saw the work stop, so the attempt is Quiesced whatever its schedule's `on_unknown`.
           $ref: '#/components/schemas/Interruption'
+        stop_cause:
+          description: as in `Finish`.
+          type: string
+          maxLength: 64
         in_flight:
           description: as in `ConfirmStopped`.
           type: boolean

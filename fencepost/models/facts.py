@@ -54,6 +54,7 @@ class Fact(Struct, frozen=True, omit_defaults=True):
         renamed_from: the schedule's previous name.
         alive: the worker last saw the job of a restored run running.
         timeout_ms: the timeout that a rerun set.
+        stop_cause: what cut the work short: `timeout`, `shutdown` or `kill`.
         backup_at: when the backup of a restore was taken.
     """
 
@@ -109,3 +110,4 @@ class Fact(Struct, frozen=True, omit_defaults=True):
     timeout_ms: int | None = None
     changes: tuple[ValueChange, ...] | None = None
     backup_at: str | None = None
+    stop_cause: str | None = None

@@ -200,6 +200,7 @@ def _finish_report(row: LedgerRow) -> Finish:
         failure_kind=outcome.failure_kind or UNSET,
         forbids_repeat=outcome.forbids_repeat or UNSET,
         retry_request=outcome.retry_request or UNSET,
+        stop_cause=outcome.stop_cause or UNSET,
         killed_processes=outcome.killed_processes or UNSET,
         retry_in_ms=UNSET if outcome.retry_in_ms is None else outcome.retry_in_ms,
         host=outcome.host or UNSET,
@@ -248,7 +249,13 @@ def _quiet_report(row: LedgerRow) -> Quiet:
     if outcome is None:
         return report
     interrupted = Interruption(outcome.result or "unknown", outcome.ended_ms)
-    return replace(report, interrupted=interrupted, in_flight=outcome.in_flight or UNSET, host=outcome.host or UNSET)
+    return replace(
+        report,
+        interrupted=interrupted,
+        stop_cause=outcome.stop_cause or UNSET,
+        in_flight=outcome.in_flight or UNSET,
+        host=outcome.host or UNSET,
+    )
 
 
 def _with_history(evidence: str, row: LedgerRow) -> str:

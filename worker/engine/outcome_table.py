@@ -66,6 +66,8 @@ class Row(NamedTuple):
     verdicts: tuple[Verdict | None, Verdict | None, Verdict | None, Verdict | None]
 
 
+KILL: Final = "kill"
+"""The reported cause of a stop that nothing requested, as for lack of memory."""
 CAUSES: Final = (None, StopCause.CANCEL, StopCause.TIMEOUT, StopCause.SHUTDOWN)
 
 _ALL: Final = tuple(TARGET_KINDS)
@@ -125,6 +127,8 @@ def apply_verdict(observed: Outcome, kind: Kind, ending: Ending, cause: StopCaus
     """
     verdict = VERDICTS[kind, ending, cause]
     timed_out = cause is StopCause.TIMEOUT and ending is not Ending.NOT_STARTED
+    failure_kind = _failure_kind(observed, kind, ending, cause)
+    was_cut_short = failure_kind == CUT_OFF or verdict is Verdict.INTERRUPTED
     return replace(
         observed,
         succeeded=verdict is Verdict.SUCCEEDED,
@@ -134,8 +138,16 @@ def apply_verdict(observed: Outcome, kind: Kind, ending: Ending, cause: StopCaus
         permanent=verdict is Verdict.PERMANENT,
         retry_excluded=observed.retry_excluded and verdict is Verdict.PERMANENT,
         in_flight=ending is Ending.WORK_IN_FLIGHT,
-        failure_kind=_failure_kind(observed, kind, ending, cause),
+        failure_kind=failure_kind,
+        stop_cause=_name_stop_cause(observed, cause) if was_cut_short else None,
     )
+
+
+def _name_stop_cause(observed: Outcome, cause: StopCause | None) -> str | None:
+    if cause is not None:
+        return cause.value
+    # Without a stop request, only the status of a process shows a kill. A task can also cancel its own run.
+    return KILL if observed.exit_code else None
 
 
 def _failure_kind(observed: Outcome, kind: Kind, ending: Ending, cause: StopCause | None) -> str | None:

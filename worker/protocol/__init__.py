@@ -328,6 +328,7 @@ class Finish(Report, frozen=True, gc=False, tag="finish", kw_only=True):
             this is ignored.
         forbids_repeat: the task declares `idempotent=False` and did not ask for a retry. This overrides
             `retry_excluded` unless the permit recorded that declaration, as it does from cluster version 8.
+        stop_cause: what cut the work short: `timeout`, `shutdown` or `kill`. It is shown to people, and decides nothing.
         retry_request: how a task asked for a retry: `after_stop` after a stop request, or else `explicit` with only
             `RetryLater`, or `listed` through `retry_on`. Before cluster version 9 this is ignored.
         killed_processes: how many background processes were still running when a command exited, and were killed.
@@ -348,6 +349,7 @@ class Finish(Report, frozen=True, gc=False, tag="finish", kw_only=True):
     failure_kind: Word | UnsetType = UNSET
     forbids_repeat: bool | UnsetType = UNSET
     retry_request: Word | UnsetType = UNSET
+    stop_cause: Word | UnsetType = UNSET
     killed_processes: Count | UnsetType = UNSET
 
 
@@ -425,9 +427,11 @@ class Quiet(Report, frozen=True, tag="quiet", kw_only=True):
     Attributes:
         interrupted: the worker saw the work stop, so the attempt is Quiesced whatever its schedule's `on_unknown`.
         in_flight: as in `ConfirmStopped`.
+        stop_cause: as in `Finish`.
     """
 
     interrupted: Interruption | UnsetType = UNSET
+    stop_cause: Word | UnsetType = UNSET
     in_flight: bool | UnsetType = UNSET
 
 

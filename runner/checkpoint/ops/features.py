@@ -255,3 +255,5 @@ class Feature(Enum):
     """Under `idempotent = false`, an occurrence that a retiming adds to a period is skipped, and is outstanding."""
     INTERVAL_ORIGINS = 10
     """An interval can have an `origin`."""
+    STOP_CAUSES = 10
+    """An interrupted attempt records whether a timeout, a shutdown or a kill stopped it."""

@@ -191,6 +191,8 @@ SINCE: Final[Mapping[type[Struct] | tuple[type[Struct], str], Feature]] = {
     (Caution, "last_skipped"): Feature.SERVED_PERIODS,
     (Every, "origin_ms"): Feature.INTERVAL_ORIGINS,
     (ClaimOp, "utc_offset_s"): Feature.LOCAL_TIMES,
+    (Finish, "stop_cause"): Feature.STOP_CAUSES,
+    (Quiet, "stop_cause"): Feature.STOP_CAUSES,
     (Finish, "killed_processes"): Feature.KILLED_LEFTOVERS,
 }
 """The feature that introduced a struct or field. A field counts only when it is set."""
@@ -208,9 +210,9 @@ _DISPENSABLE: Final[Mapping[type[Struct], tuple[str, ...]]] = {
 }
 _DISPENSABLE_IN_REPORTS: Final[Mapping[type[Struct], tuple[str, ...]]] = {
     ConfirmStopped: ("result", "in_flight"),
-    Quiet: ("interrupted", "in_flight"),  # leaves a plain proof: never a success, and never retried
+    Quiet: ("interrupted", "in_flight", "stop_cause"),  # leaves a plain proof: never a success, and never retried
     # `permanent` decides alone
-    Finish: ("retry_excluded", "failure_kind", "forbids_repeat", "retry_request", "killed_processes"),
+    Finish: ("retry_excluded", "failure_kind", "forbids_repeat", "retry_request", "killed_processes", "stop_cause"),
     CannotTell: ("process_exited",),  # leaves the attempt Unknown
 }
 

@@ -320,9 +320,10 @@ def _apply_transition(rule: Transition, request: Request[Command]) -> tuple[Atte
     moved = with_effects(attempt, _next_state(rule, request), command, request.now_ms)
     if isinstance(command, Admit):
         return moved, Granted(command.token)
-    # The attempt's fields now show what happened. Only free text still needs a line of evidence.
+    # The attempt's fields now show what happened. Only free text and an interruption's cause need a line of evidence.
     has_message = isinstance(command, REPORTS) and bool(command.evidence)
-    if has_message or isinstance(command, Attest | ConfirmExit):
+    has_cause = moved.state is _QUIESCED and isinstance(command, Finish | Quiet) and bool(command.stop_cause)
+    if has_message or has_cause or isinstance(command, Attest | ConfirmExit):
         moved = with_evidence(moved, command, request.facts, request.now_ms)
     return with_result(moved, command, request.facts.version), Moved()
 

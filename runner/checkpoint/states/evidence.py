@@ -221,6 +221,8 @@ def report_fact(report: Command) -> Fact:
             fact = Fact("lost", CANNOT_TELL, message=message)
         case _:
             fact = Fact(_CODES[type(report)], message=message)
+    if isinstance(report, Finish | Quiet) and report.stop_cause:
+        fact = replace(fact, stop_cause=report.stop_cause)
     # A task that gave up while work that it had started continued reports a success. This tells it from a real one.
     is_in_flight = isinstance(report, ConfirmStopped | Quiet) and report.in_flight is True
     return replace(fact, in_flight=True) if is_in_flight else fact
@@ -245,6 +247,12 @@ def reports_of(attempt: Attempt) -> list[Fact]:
     passed a transition's guards is recorded only if it had a message.
     """
     return [decode_report(line) for line in attempt.evidence.split("\n") if line]
+
+
+def reported_stop_cause(attempt: Attempt) -> str | None:
+    """Return what cut an attempt short according to its worker. Workers before 0.10.0 do not report that."""
+    own_reports = (report for report in reports_of(attempt) if report.same_ledger is not False)
+    return next((report.stop_cause for report in own_reports if report.stop_cause), None)
 
 
 def reason_if_cancelled(attempt: Attempt) -> str | None:
