@@ -5941,6 +5941,14 @@ components:
         needs_force:
           description: an earlier run may have done the work of those.
           type: boolean
+        skipped:
+          description: for `repeated_period`, the schedules under `idempotent = false` that will skip the repeat.
+          type: array
+          items:
+            type: string
+        last_skipped:
+          description: they skip the occurrences from `new_time` to this one.
+          type: string
     CommandTarget:
       description: A command to run on the worker's host; argv is never passed through a shell.
       type: object
@@ -6931,6 +6939,11 @@ components:
             $ref: '#/components/schemas/ValueChange'
         backup_at:
           description: when the backup of a restore was taken.
+          type:
+          - string
+          - 'null'
+        stop_cause:
+          description: 'what cut the work short: `timeout`, `shutdown` or `kill`.'
           type:
           - string
           - 'null'
@@ -8215,7 +8228,7 @@ components:
           - string
           - 'null'
         resolve_command:
-          description: records that it was done; null while it cannot be resolved.
+          description: records that it was done; null while it cannot be resolved, or its upstream is running.
           type:
           - string
           - 'null'
@@ -8231,6 +8244,14 @@ components:
         guidance:
           description: '`note` without the reasons.'
           type: string
+        params:
+          description: of a manual run, in lists; absent if the caller may not read its evidence.
+          type: object
+          additionalProperties:
+            anyOf:
+            - type: string
+            - type: integer
+            - type: boolean
     OutstandingGroupForm:
       description: The outstanding occurrences of one schedule, or of the one-off jobs of one task, that wait for
         the same thing.
@@ -9895,7 +9916,7 @@ components:
           type: string
           pattern: ^[a-z0-9]([a-z0-9._-]{0,62}[a-z0-9])?$
         cron:
-          description: see `TriggerBody`, also for `every_s` and `at`.
+          description: see `TriggerBody`, also for `every_s`, `origin` and `at`.
           type:
           - string
           - 'null'
@@ -9903,6 +9924,11 @@ components:
         every_s:
           type:
           - integer
+          - 'null'
+          default: null
+        origin:
+          type:
+          - string
           - 'null'
           default: null
         at:
@@ -10162,13 +10188,17 @@ components:
           type: string
           pattern: ^[a-z0-9]([a-z0-9._-]{0,62}[a-z0-9])?$
         cron:
-          description: see `TriggerBody`, also for `every_s` and `at`.
+          description: see `TriggerBody`, also for `every_s`, `origin` and `at`.
           type:
           - string
           - 'null'
         every_s:
           type:
           - integer
+          - 'null'
+        origin:
+          type:
+          - string
           - 'null'
         at:
           anyOf:
@@ -11387,7 +11417,7 @@ components:
           items:
             type: string
     TriggerBody:
-      description: A trigger; set exactly one field.
+      description: A trigger; set exactly one of `cron`, `every_s` and `at`.
       type: object
       additionalProperties: false
       properties:
@@ -11411,6 +11441,13 @@ components:
             items:
               type: string
           - type: 'null'
+          default: null
+        origin:
+          description: with `every_s`, its first time, in the format of `at`. Without it, the interval counts from
+            the apply.
+          type:
+          - string
+          - 'null'
           default: null
     Triggered:
       description: A run was created. For a test notification, only `run_id` is returned.

@@ -65,7 +65,7 @@ _HISTORY: Final = {
     ),
     "stands_in": Code(
         "The work is a manual run, and its schedule has a calendar, an upstream or a later manual run.",
-        "It is a manual run, so another run of its schedule may be for the same work; run only one of them.",
+        "It is a manual run, so another run of its schedule may be for the same work; if so, run only one of them.",
         may_have_run=False,
     ),
 }

@@ -116,7 +116,10 @@ def _find_waiting(commit: Commit, schedule: Schedule, run: Run) -> _Undone | Non
         )
         return _Undone(problem, remedy)
     command = f"fencepost resolve {name} --from {waiting.latest} --to {waiting.latest} --done --because TEXT"
-    return _Undone(problem, f"if this run does its work, resolve it now, before the upstream finishes: `{command}`")
+    remedy = f"if this run does its work, resolve it now, before the upstream finishes: `{command}`"
+    if commit.cache.dependants(*schedule.spec.full_name):  # the resolution offers their backfills at once
+        remedy += "; backfill its dependants only once this run has succeeded"
+    return _Undone(problem, remedy)
 
 
 def _find_latest_failure(db: sqlite3.Connection, schedule: Schedule, run: Run) -> _Undone | None:

@@ -66,6 +66,7 @@ async def test_a_warning_that_is_ignored_pays_twice():
     printed = await chain.paste("trigger demo/payout")
     assert f"waits for run {chain.load} of demo/load" in printed
     assert "now, before the upstream finishes" in printed
+    assert "backfill its dependants only once this run has succeeded" in printed
     chain.work()
     assert chain.finish_load() == (2, 1)
 
