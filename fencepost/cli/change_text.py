@@ -5,7 +5,8 @@ from typing import Final, TypeGuard
 
 from msgspec import Struct, structs
 
-from fencepost.cli.output import Bad, Good, Page, Part
+from fencepost.cli.attestation_text import describe_attestation
+from fencepost.cli.output import Bad, ByDestination, Good, LabeledCommand, Page, Part
 from fencepost.cli.resolution_text import format_resolved
 from fencepost.client.formatting import cell, plural
 from fencepost.client.lost_hosts import bulk_rerun, shared_mark
@@ -99,10 +100,11 @@ def _format_fields(result: Result[Struct]) -> Page:
         status = f"{status} (earlier request with this key)"
     lines = [status, *_field_lines(result)]
     if isinstance(value, Attested | IncarnationAttested | HostAttested):
-        lines += _attestation_hints(value)
+        return [ByDestination(terminal=list(describe_attestation(value)), pipe=lines), *_attestation_hints(value)]
     if isinstance(value, Triggered) and value.queued_behind:
         withdraw = f"fencepost cancel {value.run_id} --pending"
-        lines.append(f"queued: it starts after the schedule's earlier runs have finished; to withdraw it: {withdraw}")
+        label = "queued: it starts after the schedule's earlier runs have finished; to withdraw it"
+        lines.append(LabeledCommand(label, withdraw))
     if isinstance(value, Backfilled):
         lines += _backfill_hints(value.left)
     lines += _dependant_hints(value)
@@ -126,7 +128,7 @@ def _attestation_hints(value: Attested | IncarnationAttested | HostAttested) -> 
 def _offer(purpose: str, action: ActionForm) -> list[str]:
     """Return the line with a command, after that of its caution."""
     caution = [] if action.caution is None else [Bad(f"caution: {cell(action.caution)}")]
-    return [*caution, f"{purpose}: {cell(action.command)}"]
+    return [*caution, LabeledCommand(purpose, action.command)]
 
 
 def _dependant_hints(value: Struct | None) -> list[str]:
@@ -148,7 +150,7 @@ def _follow_up_commands(value: Attested | IncarnationAttested | HostAttested) ->
     yield "next: find out whether each run's work was done; a rerun needs an operator credential"
     if len(stopped) <= _MAX_FOLLOW_UPS:
         for each in stopped:
-            yield f"if it was: fencepost resolve {cell(each.run_id)} --done --because TEXT"
+            yield LabeledCommand("if it was", f"fencepost resolve {each.run_id} --done --because TEXT")
             yield from _offer_rerun("if it was not", each)
     else:
         yield from _summarize_follow_ups(stopped)
@@ -160,11 +162,11 @@ def _follow_up_commands(value: Attested | IncarnationAttested | HostAttested) ->
 
 def _summarize_follow_ups(stopped: Sequence[Attested | AttestedAttempt]) -> Iterator[str]:
     """Yield the commands with a placeholder, and then those of the runs that need advice of their own."""
-    yield "if it was: fencepost resolve RUN --done --because TEXT"
+    yield LabeledCommand("if it was", "fencepost resolve RUN --done --because TEXT")
     singles = [each for each in stopped if each.rerun_refusal or each.needs_single_rerun or _has_other_run(each)]
     if len(singles) < len(stopped):
         rerun = ActionForm(verb="rerun", run_id="RUN").offered(shared_mark(stopped))
-        yield f"if it was not: {rerun.command}"
+        yield LabeledCommand("if it was not", rerun.command)
     for each in singles:
         yield from _offer_rerun("no plain rerun" if each.rerun_refusal else "if it was not", each)
 

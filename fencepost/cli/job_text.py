@@ -1,15 +1,31 @@
 """Output for one-off jobs."""
 
 import json
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from typing import Final
 
 from msgspec import UNSET
 from msgspec.structs import asdict
 
-from fencepost.cli import output, outstanding_text
+from fencepost.cli import output, outstanding_text, run_text
+from fencepost.client.formatting import cell
 from fencepost.client.records import describe_idempotent
 from fencepost.models.jobs import JobForm
+from fencepost.models.runs import ShowForm
 from fencepost.models.tasks import TaskForm, worst_first
+
+_STATES: Final = {
+    "Scheduled": "has not started, because it is not due yet",
+    "Pending": "is waiting to start",
+    "Active": "is running",
+    "Cancelling": "was cancelled, but its stop is not confirmed yet",
+    "Succeeded": "succeeded",
+    "Failed": "failed",
+    "Cancelled": "was cancelled",
+    "Skipped": "did not start before its deadline",
+    "Unknown": "has an unknown outcome",
+    "Quiesced": "has stopped without a confirmed result",
+}
 
 
 def job_table(jobs: Sequence[JobForm]) -> output.Page:
@@ -43,7 +59,35 @@ def task_table(tasks: Sequence[TaskForm]) -> output.Page:
     return [output.Table(headings, rows, ("RUNNING", "MEDIAN"), empty, appended=("RESOLVED",))]
 
 
-def job_fields(job: JobForm) -> output.Page:
+def job_outcome(job: JobForm, run: ShowForm | None) -> output.Page:
+    """Format the answer of `why`: sentences on a terminal, and the job's fields in a pipe."""
+    return [output.ByDestination(terminal=list(_explain(job, run)), pipe=job_fields(job))]
+
+
+def _explain(job: JobForm, run: ShowForm | None) -> Iterator[output.Part]:
+    state = job.state if run is None else run.state  # the run was read later
+    target = f"task {job.task}" if job.task else f"endpoint {job.endpoint}"
+    yield f"Job {job.namespace}/{job.id} of {target}, due {job.at}, {_STATES.get(state, f'is {state}')}."
+    if job.cannot_start:
+        yield f"No worker can start it: {job.cannot_start.removesuffix('.')}."
+    if job.reason == "timeout":
+        yield "It ran past its timeout."
+    if job.error:
+        yield output.Verbatim(f"Its latest error was: {cell(job.error)}")
+    if job.resolution:
+        yield f"It was {job.resolution.summary}."
+    if run is not None:
+        if run.waits_for:
+            yield f"It waits for {run.waits_for}."
+        yield from run_text.summarize_uncertainty(run)
+        if run.caution:
+            yield f"Before you run it again: {run.caution}"
+        yield from run_text.point_to_recover(run)
+    if job.run_id is not None:
+        yield f"For its attempts, see `fencepost show {job.run_id}`."
+
+
+def job_fields(job: JobForm) -> list[output.Part]:
     """Format a job's fields that apply to it, and the command that shows its run."""
     values = asdict(job) | {"call": None, "resolution": None}
     values |= {"required": bool(job.required), "outstanding": bool(job.outstanding)}

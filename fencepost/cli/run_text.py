@@ -4,26 +4,17 @@
 """
 
 import json
-from collections import Counter
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from typing import Final
 
 from msgspec import UNSET
 
 from fencepost.cli import outstanding_text
-from fencepost.cli.output import Bad, Page, Part, RelativeTime, ShellCommand, Table, Verbatim, state
-from fencepost.client.formatting import cell, format_duration, plural
+from fencepost.cli.output import Bad, ByDestination, Page, Part, Table, Verbatim, state
+from fencepost.cli.unknown_text import attest_command, cause_check_text, pod_check_text
+from fencepost.client.formatting import cell, format_duration
 from fencepost.client.lost_hosts import (
-    attested_rows,
-    cause_checks,
-    format_row,
-    group_by_pod_worker,
-    has_exited,
     has_proof_of_stop,
-    is_proved_stopped,
-    pod_to_check,
-    recovery_advice,
-    runs_elsewhere,
 )
 from fencepost.client.queued_runs import preview_queues
 from fencepost.client.records import (
@@ -45,22 +36,16 @@ from fencepost.client.records import (
     unconfirmed_host,
     value_changes,
 )
-from fencepost.models.cluster import StatusForm
-from fencepost.models.common import MAX_ATTESTED
 from fencepost.models.definitions import RetryBody
+from fencepost.models.facts import Fact
 from fencepost.models.jobs import JobForm
 from fencepost.models.reason_codes import DEFINITIONS, EDITED_SINCE
 from fencepost.models.reason_text import describe_reasons
-from fencepost.models.recovery_advice import RecoveryAdvice, pod_checks
 from fencepost.models.resolutions import DONE, RESOLVABLE
-from fencepost.models.restored import attest_restored_command
-from fencepost.models.runs import AttemptForm, AttemptInFull, EventForm, RangeForm, ShowForm, UnknownForm
-from fencepost.models.wording import abbreviate
-from fencepost.worker.protocol.worker_pod import WorkerPod
+from fencepost.models.runs import AttemptForm, AttemptInFull, EventForm, RangeForm, ShowForm
 
-MAX_COMMANDS: Final = 20
 RUN_HEADINGS: Final = ("SCHEDULE", "PLANNED FOR", "STATE", "TOOK", "RUN", "WHY")
-_INCARNATION_LOST: Final = frozenset({"worker_out_of_contact", "incarnation_replaced"})
+_IN_DOUBT: Final = frozenset({"Unknown", "Cancelling", "Quiesced"})
 
 
 def runs(rows: Sequence[AnyRun], *, is_filtered: bool = True) -> Page:
@@ -126,176 +111,6 @@ def events(rows: Sequence[EventForm]) -> Page:
     return [Table(headings, cells, droppable=("REVISION", "ACTOR", "FROM", "RUN STATE"), empty="No events.")]
 
 
-def unknown(rows: Sequence[UnknownForm], recovery_config: str | None = None, status: StatusForm | None = None) -> Page:
-    """Format a table of unconfirmed attempts, recovery advice and up to `MAX_COMMANDS` commands that attest them."""
-    rows = sorted(rows, key=lambda row: row.released)  # those that block other work come first
-    cells = [
-        (
-            *(printed_name(row), row.run_id, row.attempt),
-            f"{row.state}, released" if row.released else state(row.state, stuck=True),
-            *(row.since and RelativeTime(row.since), row.worker, row.incarnation, row.row_revision),
-            *(row.host, _why_unknown(row)),
-        )
-        for row in rows
-    ]
-    headings = ("SCHEDULE", "RUN", "N", "STATE", "SINCE", "WORKER", "INCARNATION", "REVISION", "HOST", "WHY")
-    page: list[Part] = [Table(headings, cells, droppable=("REVISION", "INCARNATION"), empty="No unconfirmed attempts.")]
-    if not rows:
-        return page
-    listed = rows
-    if queued := list(preview_queues(rows)):
-        page += ["", *queued]
-    if restored := [row for row in rows if row.restored]:
-        page += _restored_advice(restored, recovery_config)
-    rows = [row for row in rows if not row.restored]
-    if unlaunched := [row for row in rows if row.never_launched]:
-        steps = "Attest:" if all(row.will_retry for row in unlaunched) else "Attest, then rerun:"
-        page += ["", f"{plural(len(unlaunched), 'run')} never launched, and had no effect. {steps}"]
-        page += _first_commands(_proved_commands(unlaunched, listed, recovery_config))
-    rows = [row for row in rows if not row.never_launched]
-    if proved := list(filter(is_proved_stopped, rows)):
-        steps = "Attest:" if all(row.will_retry for row in proved) else "Check the effects, then attest:"
-        page += ["", f"{plural(len(proved), 'attempt')} proved stopped, with no result. {steps}"]
-        page += _first_commands(_proved_commands(proved, listed, recovery_config))
-        page += _cause_checks(proved)
-    if not (rows := [row for row in rows if not is_proved_stopped(row)]):
-        return page
-    page += ["", *_advice_by_engine(rows)]
-    pods = group_by_pod_worker(rows)
-    for group in pods[:MAX_COMMANDS]:
-        page += _pod_checks(group[0].worker_pod or None, group[0].host)
-        page += ["Then attest:", *_first_commands(_attest_commands(group, recovery_config, status))]
-    page += _count_omitted(len(pods), "more pod")
-    if pods:
-        page.append("")
-    if not (rows := [row for row in rows if not pod_to_check(row)]):
-        return [*page, "See `fencepost show RUN` for an attempt's start and the evidence."]
-    page.append("See `fencepost show RUN` for the evidence. After verifying that the work has stopped, attest it:")
-    return [*page, *_first_commands(_attest_commands(rows, recovery_config, status))]
-
-
-def _restored_advice(rows: Sequence[UnknownForm], recovery_config: str | None) -> list[Part]:
-    return [
-        "",
-        *_advice_by_engine(rows),
-        f"{plural(len(rows), 'restored run')} may never have run, or may be running on any host. Preview one attestation:",
-        ShellCommand(f"  {attest_restored_command(recovery_config)}"),
-    ]
-
-
-def _first_commands(commands: Iterable[ShellCommand]) -> list[Part]:
-    found = list(commands)
-    return [*found[:MAX_COMMANDS], *_count_omitted(len(found), "more command")]
-
-
-def _count_omitted(total: int, noun: str) -> list[str]:
-    if total <= MAX_COMMANDS:
-        return []
-    return [f"{plural(total - MAX_COMMANDS, noun)} omitted. Attest these and list again, or see `fencepost show RUN`."]
-
-
-def _why_unknown(row: UnknownForm) -> str:
-    """Return the last column. The task and pod share it, because scripts read the others by position."""
-    subjects = [f"task {row.task}"] if row.task else []
-    if row.worker_pod:
-        subjects.append(f"pod {row.worker_pod.label}")
-    return f"{' in '.join(subjects)}: {row.why}" if subjects else row.why
-
-
-def _advice_by_engine(rows: Sequence[UnknownForm]) -> Iterator[str]:
-    """Yield a paragraph for each engine. If there are several, each begins with the work that it applies to."""
-    groups: dict[RecoveryAdvice, list[UnknownForm]] = {}
-    for row in rows:
-        groups.setdefault(recovery_advice(row), []).append(row)
-    for advice, group in groups.items():
-        names = abbreviate(sorted({printed_name(row) for row in group}))
-        sentences = [f"{cell(names)}: {advice.fate}" if len(groups) > 1 else advice.fate]
-        silent = [row for row in group if row.reason == "worker_out_of_contact" and not row.restored]
-        if silent and advice.restart_resolves:
-            sentences.append("First restart any worker that is down: its report usually resolves its attempts.")
-            if any("/" in (row.worker or "") for row in silent):
-                sentences.append("One process on the same data_dir reports for all instances (NAME/ID) that are down.")
-        yield " ".join([*sentences, f"Before you attest, {advice.verification}"])
-
-
-def _pod_checks(pod: WorkerPod | None, host: str | None) -> Iterator[Part]:
-    """Yield a paragraph with the commands that show whether a worker's container has exited."""
-    if pod is None:
-        return
-    yield from ("", f"Check pod {pod.label}.")
-    for check in pod_checks(pod, host):
-        yield from (cell(check.instruction), ShellCommand(f"  {check.command}"))
-
-
-def _cause_checks(attempts: Sequence[UnknownForm | AttemptInFull]) -> Iterator[Part]:
-    for check in cause_checks(attempts)[:MAX_COMMANDS]:
-        yield from ("", cell(check.instruction), ShellCommand(f"  {check.command}"))
-
-
-def _proved_commands(
-    rows: Sequence[UnknownForm], listed: Sequence[UnknownForm], recovery_config: str | None
-) -> Iterator[ShellCommand]:
-    """Yield one command per host or pod's worker. It lists its attempts, so that it covers none without a proof.
-
-    Args:
-        listed: all unconfirmed attempts. An incarnation can only be attested with all of its own.
-    """
-    totals = Counter(map(_group_selector, listed))
-    groups: dict[str | None, list[UnknownForm]] = {}
-    for row in rows:
-        groups.setdefault(_group_selector(row) if row.host else None, []).append(row)
-    for selector, group in groups.items():
-        is_partial = bool(group[0].worker_pod) and totals[selector] > min(len(group), MAX_ATTESTED)
-        if selector is None or len(group) == 1 or is_partial:
-            yield from (attest_command(row.run_id, row.attempt, row.row_revision, recovery_config) for row in group)
-            continue
-        options = [f"--row {cell(format_row(row))}" for row in attested_rows(group)]
-        for first in range(0, len(options), MAX_ATTESTED):
-            yield _attest_command_hint(" ".join([selector, *options[first : first + MAX_ATTESTED]]), recovery_config)
-
-
-def _attest_commands(
-    rows: Sequence[UnknownForm], recovery_config: str | None, status: StatusForm | None
-) -> Iterator[ShellCommand]:
-    """Yield one command per lost host or incarnation, and then one for each remaining attempt.
-
-    Those forms retire incarnations, so they are not suggested for a worker that is still in contact.
-    """
-    groups: dict[str | None, list[UnknownForm]] = {}
-    for row in rows:
-        groups.setdefault(_group_selector(row), []).append(row)
-    singles = groups.pop(None, [])
-    for selector, group in groups.items():
-        is_lost = any(row.reason in _INCARNATION_LOST or row.kind == "pod" for row in group)
-        if selector and len(group) > 1 and (is_lost or all(has_exited(row, status) for row in group)):
-            yield _attest_command_hint(selector, recovery_config)
-        else:
-            singles += group
-    singles.sort(key=lambda row: row.released)
-    yield from (attest_command(row.run_id, row.attempt, row.row_revision, recovery_config) for row in singles)
-
-
-def _group_selector(row: UnknownForm) -> str | None:
-    """Return the options of `attest` for the widest group that includes the attempt, if any."""
-    # A worker's pod usually dies on a healthy node, where other workers may only be cut off.
-    if row.host is not None and not row.restored and not row.worker_pod:
-        return f"--host {cell(row.host)}"
-    return None if runs_elsewhere(row) else f"--worker {cell(row.worker)} --incarnation {cell(row.incarnation)}"
-
-
-def attest_command(run_id: str, n: int, row_revision: int, recovery_config: str | None = None) -> ShellCommand:
-    """Return the command that attests attempt `n` at this revision, with placeholders for the attester's input."""
-    return _attest_command_hint(f"{cell(run_id)} {n} --row-revision {row_revision}", recovery_config)
-
-
-def _attest_command_hint(selector: str, recovery_config: str | None) -> ShellCommand:
-    """Return a `fencepost attest` command line for `selector`, with placeholders for the attester's input."""
-    config = recovery_config or "DIR/recovery.toml"
-    return ShellCommand(
-        f"  fencepost attest {selector} --config {config} --attester NAME --statement TEXT --evidence TEXT"
-    )
-
-
 def _duplicate_warnings(details: ShowForm) -> list[Part]:
     """Return a paragraph for each fact that matters for a rerun and that the run's state does not show."""
     page: list[Part] = []
@@ -354,20 +169,22 @@ def _repeat_warning(details: ShowForm) -> str:
 
 def run(details: ShowForm, recovery_config: str | None = None, job: JobForm | None = None) -> Page:
     """Format a run's state, any uncertainty, and its attempts with their evidence, output and `attest` commands."""
-    page: list[Part] = [Table((), list(_properties(details, job)))]
+    page: list[Part] = [ByDestination(terminal=_lead(details)), Table((), list(_properties(details, job)))]
     if details.waits_for:
         page += ["", f"Waiting for: {details.waits_for}"]
     page += _duplicate_warnings(details)
     if details.unknown_because:
         first, *more = details.uncertainty or [details.unknown_because]
-        page += ["", Bad(f"Unknown because: {first}") if details.state == "Unknown" else f"Unconfirmed: {first}", *more]
+        label = "Unknown because" if details.state == "Unknown" else "Unconfirmed"
+        history = [] if details.state in _IN_DOUBT else ["", *summarize_uncertainty(details)]
+        page.append(ByDestination(terminal=history, pipe=["", f"{label}: {first}", *more]))
     if details.attempts:
         page += ["", _attempts_table(details.attempts)]
     for attempt in details.attempts:
         if not is_attestable(attempt):  # otherwise the explanation above quotes it
-            page += _quoted_block(f"Evidence for attempt {attempt.n}", _evidence_text(attempt))
+            page.append(_evidence(attempt))
         page += _quoted_block(f"{'Result' if details.endpoint else 'Last output'} of attempt {attempt.n}", attempt.tail)
-    page += _cause_checks(details.attempts)
+    page += cause_check_text(details.attempts)
     if details.outstanding:
         page += ["", Bad(f"It is required, and outstanding. {details.outstanding.full_note}".rstrip())]
         page += outstanding_text.commands(details.outstanding)
@@ -375,16 +192,56 @@ def run(details: ShowForm, recovery_config: str | None = None, job: JobForm | No
         page += ["", *queued]
     for attempt in filter(is_attestable, details.attempts):
         if attempt.reason != "restored" and not has_proof_of_stop(attempt):
-            page += _pod_checks(attempt.worker_pod or None, attempt.host)
-        page += ["", f"After verifying that attempt {attempt.n} has stopped:"]
-        page += [attest_command(details.run_id, attempt.n, attempt.row_revision, recovery_config)]
+            page += pod_check_text(attempt.worker_pod or None, attempt.host)
+        command = attest_command(details.run_id, attempt.n, attempt.row_revision, recovery_config)
+        steps = ["", f"After verifying that attempt {attempt.n} has stopped:", command]
+        # `recover` attests all but restored attempts.
+        page.append(ByDestination(terminal=steps if attempt.reason == "restored" else (), pipe=steps))
     return [*page, "", f"History: `fencepost events --run {cell(details.run_id)}`"]
 
 
-def _evidence_text(attempt: AttemptInFull) -> str:
-    """Return one line for each report. A voter of the first release has only the text of `evidence`."""
-    lines = (f"{each.at} {each.text}{f': {each.message}' if each.message else ''}" for each in attempt.reports)
-    return "\n".join(" ".join(line.split()) for line in lines) or attempt.evidence
+def summarize_uncertainty(details: ShowForm) -> list[str]:
+    """Return what happened to a run and what is not known. Older voters send only the longer forms."""
+    paragraphs = details.uncertainty_summary or details.uncertainty
+    return paragraphs or ([details.unknown_because] if details.unknown_because else [])
+
+
+def point_to_recover(details: ShowForm) -> list[Part]:
+    """Return the next step for a run that awaits a person's decision."""
+    if any(map(is_attestable, details.attempts)):
+        return [Bad("This run needs you to confirm that it has stopped. Run `fencepost recover`.")]
+    is_outstanding = details.outstanding and details.state in RESOLVABLE
+    if is_outstanding or (details.state == "Quiesced" and not details.resolution):
+        return [Bad("This run needs a decision. Run `fencepost recover`.")]
+    return []
+
+
+def _lead(details: ShowForm) -> list[Part]:
+    """Return what a person reads first: what to do, what happened, and what is not known."""
+    lines = point_to_recover(details)
+    if details.state in _IN_DOUBT:
+        lines += summarize_uncertainty(details)
+    return [*lines, ""] if lines else []
+
+
+def _evidence(attempt: AttemptInFull) -> Part:
+    """Quote a finished attempt's reports. A terminal omits the reports of a loss that an attestation has answered."""
+    current: list[Fact] = []
+    for report in attempt.reports:
+        if report.code == "attested":
+            current = [each for each in current if each.code != "lost"]
+        current.append(report)
+    title = f"Evidence for attempt {attempt.n}"
+    # A voter of the first release has only the text of `evidence`.
+    return ByDestination(
+        terminal=_quoted_block(title, _report_lines(current) or attempt.evidence),
+        pipe=_quoted_block(title, _report_lines(attempt.reports) or attempt.evidence),
+    )
+
+
+def _report_lines(reports: Sequence[Fact]) -> str:
+    lines = (f"{each.at} {each.text}{f': {each.message}' if each.message else ''}" for each in reports)
+    return "\n".join(" ".join(line.split()) for line in lines)
 
 
 def _properties(details: ShowForm, job: JobForm | None) -> Iterator[tuple[str, object]]:
@@ -433,9 +290,7 @@ def _attempts_table(attempts: Sequence[AttemptInFull]) -> Table:
         for each in attempts
     ]
     headings = ("N", "STATE", "WORKER", "HOST", "STARTED", "TOOK", "EXIT", "INCARNATION", "EPOCH", "PERMIT", "WHY")
-    # The explanation of an uncertain attempt gives its permit, and only an attestation needs the incarnation.
-    hidden = ("EPOCH", "PERMIT") if any(map(is_attestable, attempts)) else ("EPOCH", "PERMIT", "INCARNATION")
-    return Table(headings, cells, droppable=("INCARNATION", "HOST"), hidden=hidden)
+    return Table(headings, cells, droppable=("HOST",), hidden=("INCARNATION", "EPOCH", "PERMIT"))
 
 
 def _attempt_state(attempt: AttemptInFull) -> str:

@@ -4,7 +4,7 @@ from argparse import Namespace
 from contextlib import suppress
 from functools import partial
 
-from fencepost.cli import run_text
+from fencepost.cli import unknown_text
 from fencepost.cli.parser import Commands, text_argument
 from fencepost.cli.shell import Shell, add_read
 from fencepost.client import api
@@ -35,7 +35,7 @@ def _list_unknown(arguments: Namespace, shell: Shell) -> Exit:
     if not arguments.json and sum(row.reason == "cannot_tell" for row in result.value) > 1:
         with suppress(Failure):  # it shows whether their workers have exited, so that one command can attest them
             status = shell.client.full_status().value
-    shell.show(arguments, result, partial(run_text.unknown, recovery_config=shell.recovery_config(), status=status))
+    shell.show(arguments, result, partial(unknown_text.unknown, recovery_config=shell.recovery_config(), status=status))
     if not arguments.json and not result.value:
         with suppress(Failure):  # the list itself was read
             if shell.client.read(api.status()).value.generation > 1:

@@ -10,7 +10,7 @@ from msgspec.structs import asdict
 
 from fencepost.cli import schedule_text
 from fencepost.cli.arguments import query_time, schedule_name
-from fencepost.cli.job_text import job_fields
+from fencepost.cli.job_text import job_outcome
 from fencepost.cli.parser import Commands
 from fencepost.cli.run_lookup import read_job
 from fencepost.cli.shell import Shell, add_read
@@ -45,6 +45,17 @@ def _explain_outcomes(arguments: Namespace, shell: Shell) -> Exit:
     except (InputError, Failure) as error:
         if isinstance(error, InputError) or error.code == "no_such_schedule":
             with suppress(InputError, Failure, UnicodeEncodeError):
-                return shell.show(arguments, read_job(arguments.schedule, shell), job_fields)
+                return _explain_job(arguments, shell)
         raise
     return shell.show(arguments, result, partial(schedule_text.why, schedule=arguments.schedule))
+
+
+def _explain_job(arguments: Namespace, shell: Shell) -> Exit:
+    job = read_job(arguments.schedule, shell)
+    run = None
+    if (
+        shell.streams and not arguments.json and job.value.run_id is not None
+    ):  # a reply on stdin describes the last read
+        with suppress(Failure):  # the job's own fields still explain its state
+            run = shell.client.read(api.run(job.value.run_id)).value
+    return shell.show(arguments, job, partial(job_outcome, run=run))

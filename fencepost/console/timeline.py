@@ -142,6 +142,8 @@ def _current_step(run: ShowForm, pool_problem: str | None) -> Iterator[Step]:
             yield Step(None, "Stopping", "not confirmed yet", state="cancelling", known=False, worker=worker)
         case "Cancelling" | "Unknown" if run.never_launched:
             yield Step(None, "Never launched", "according to its worker’s ledger", state="unknown", known=False)
+        case "Cancelling" | "Unknown" if run.process_exited:
+            yield Step(None, "Unconfirmed", "its result; its process has exited", state="unknown", known=False)
         case "Cancelling" | "Unknown":
             yield Step(None, "Unconfirmed", "whether it is still running, and its result", state="unknown", known=False)
         case _:

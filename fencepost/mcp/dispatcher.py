@@ -9,7 +9,7 @@ from typing import Any, Final
 import msgspec
 
 from fencepost.cli.parser import Parser
-from fencepost.cli.run_text import attest_command
+from fencepost.cli.unknown_text import attest_command
 from fencepost.client.records import is_attestable
 from fencepost.client.results import Result as ApiResult
 from fencepost.client.results import UnexpectedResponse

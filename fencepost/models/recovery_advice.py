@@ -29,7 +29,7 @@ _BY_ENGINE: Final = {
         "verify on the worker's host that the job has stopped.",
     ),
     IN_PROCESS: RecoveryAdvice(
-        "An in-process task dies with its worker, and a restart does not resolve it unless it is idempotent."
+        "An in-process task dies with its worker, and a restart does not settle it unless it is idempotent."
         " Its subprocesses can survive.",
         _CONFIRM_EXIT,
         restart_resolves=False,

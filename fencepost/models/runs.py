@@ -11,6 +11,7 @@ from fencepost.models.calls import Mutation, Subject
 from fencepost.models.common import AuditText, Decided, RunId, RunStateName
 from fencepost.models.definitions import RetryBody
 from fencepost.models.facts import Fact
+from fencepost.models.interruptions import describe_interruption, reported_stop_cause
 from fencepost.models.marks import MarkText
 from fencepost.models.outstanding import OutstandingForm
 from fencepost.models.reasons import ReasonForm
@@ -76,6 +77,11 @@ class AttemptInFull(AttemptForm, frozen=True, kw_only=True):
     retry_excluded: bool | UnsetType = UNSET
     failure_kind: str | UnsetType = UNSET
     worker_pod: WorkerPod | UnsetType = UNSET
+
+    @property
+    def interruption(self) -> str:
+        """What stopped an interrupted attempt, as the predicate of a sentence."""
+        return describe_interruption(reported_stop_cause(self.reports))
 
 
 class RunFields(Struct, frozen=True, kw_only=True):
@@ -340,6 +346,8 @@ class ShowForm(RunFields, frozen=True, kw_only=True):
         waits_for: why a Pending run is waiting; null in other states.
         waiting: `waits_for` as a code and fields.
         uncertainty: `unknown_because` as paragraphs, without the attest command.
+        process_exited: present if the last attempt awaits an attestation, but its own process is known to be dead.
+        uncertainty_summary: `uncertainty` without the details that only an audit needs; omitted if that is empty.
         restored: present if its result comes from a backup, so that a later rerun may be missing.
         never_launched: present if it is Unknown or Quiesced, but its worker's ledger shows that no attempt launched.
         maybe_delivered: a webhook run is not Succeeded, but its receiver may have accepted it, because an attempt got no
@@ -371,6 +379,8 @@ class ShowForm(RunFields, frozen=True, kw_only=True):
     waits_for: str | None
     waiting: WaitingForm | None = None
     uncertainty: list[str] = []
+    process_exited: bool | UnsetType = UNSET
+    uncertainty_summary: list[str] | UnsetType = UNSET
     restored: bool | UnsetType = UNSET
     maybe_delivered: bool = False
     log_url: str | UnsetType = UNSET

@@ -65,7 +65,7 @@ def test_a_late_restart_resolves_an_unknown_run_as_the_advice_says(tmp_path):
         wait_for("its receipt", lambda: cluster.json("show", run_id)["attempts"][-1]["state"] == "Accepted")
         cluster.kill("worker")
         wait_for("the loss of contact", lambda: job.status().state == "Unknown")
-        assert "does not resolve it unless it is idempotent" in " ".join(cluster.cli("unknown").stdout.split())
+        assert "does not settle it unless it is idempotent" in " ".join(cluster.cli("unknown").stdout.split())
 
         cluster.start("worker", options=TASKS)
 

@@ -40,7 +40,7 @@ TARGETS = {
     "in-process": "call.task = 'in-process'",
     "remote": "remote.endpoint = 'engine'\nparams.place.default = 'FOLDER/job'",
 }
-RESTART = "its report usually resolves"
+RESTART = "its report usually settles"
 CONFIRM = "confirm that the worker's container has exited, or its process and everything that it started"
 
 

@@ -249,12 +249,6 @@ def reports_of(attempt: Attempt) -> list[Fact]:
     return [decode_report(line) for line in attempt.evidence.split("\n") if line]
 
 
-def reported_stop_cause(attempt: Attempt) -> str | None:
-    """Return what cut an attempt short according to its worker. Workers before 0.10.0 do not report that."""
-    own_reports = (report for report in reports_of(attempt) if report.same_ledger is not False)
-    return next((report.stop_cause for report in own_reports if report.stop_cause), None)
-
-
 def reason_if_cancelled(attempt: Attempt) -> str | None:
     """Return a Cancelled attempt's reason, which tells whether its work may be complete; None for any other attempt."""
     if attempt.state is not AttemptState.CANCELLED:

@@ -1,20 +1,21 @@
 """Explains waiting runs and unknown outcomes."""
 
 import re
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import Final
 
 from msgspec import UNSET
 
 from fencepost.manual import cite
 from fencepost.models.facts import Fact
+from fencepost.models.interruptions import describe_interruption, reported_stop_cause
 from fencepost.models.recovery_advice import COMMAND, IN_PROCESS, advice_for
 from fencepost.models.runs import WaitingForm
 from fencepost.models.wording import ISOLATE
 from fencepost.runner.checkpoint.apply.freeze import Freeze
 from fencepost.runner.checkpoint.records import Attempt, AttemptState, Pool, Run, RunState, Schedule
 from fencepost.runner.checkpoint.states.attempt import is_attestable, was_launched
-from fencepost.runner.checkpoint.states.attempt_commands import PROCESS_EXITED, PROVED_STOPPED
+from fencepost.runner.checkpoint.states.attempt_commands import CANNOT_TELL, PROCESS_EXITED, PROVED_STOPPED
 from fencepost.runner.checkpoint.states.completion import may_be_complete
 from fencepost.runner.checkpoint.states.evidence import ALIVE, GONE, reports_of
 from fencepost.runner.checkpoint.states.new_attempt import RESTORED
@@ -46,14 +47,28 @@ _REBOOTED: Final = "the host has rebooted"
 _NEVER_LAUNCHED: Final = "Its worker's ledger shows that it never launched."
 
 
-def explain_uncertainty(run: Run, attempts: Sequence[Attempt], *, will_retry: bool = False) -> list[str]:
+class _Detail(str):
+    """A paragraph for an audit. A person who recovers the run does not need it."""
+
+    __slots__ = ()
+
+
+def explain_uncertainty(
+    run: Run, attempts: Sequence[Attempt], *, will_retry: bool = False, is_summary: bool = False
+) -> list[str]:
     """Return paragraphs on a run's unconfirmed attempts, their impact and the next step; if none, on Quiesced ones.
 
     Quoted evidence always has its own paragraph.
 
     Args:
         will_retry: an attestation would be followed by a retry.
+        is_summary: leave out permits, execution IDs, and reports that add nothing to the stated cause.
     """
+    paragraphs = _describe_uncertainty(run, attempts, will_retry=will_retry)
+    return [str(each) for each in paragraphs if not (is_summary and isinstance(each, _Detail))]
+
+
+def _describe_uncertainty(run: Run, attempts: Sequence[Attempt], *, will_retry: bool) -> list[str]:
     uncertain = [attempt for attempt in attempts if is_attestable(attempt)]
     if not uncertain:
         return [
@@ -70,7 +85,7 @@ def explain_uncertainty(run: Run, attempts: Sequence[Attempt], *, will_retry: bo
         impact = f"Its {source} releases Unknown runs, so it holds no slot{action}. It will not be retried."
     else:
         slot = " and the schedule's overlap slot" if run.holds_slot else ""
-        impact = f"Until this is resolved, the run keeps its slot in pool {run.pool}{slot}, and is not retried."
+        impact = f"Until its stop is confirmed, the run keeps its slot in pool {run.pool}{slot}, and is not retried."
         if will_retry:
             impact += " It is idempotent, so it is retried once the attempt is attested."
     return [
@@ -198,8 +213,8 @@ def _describe_exhaustion(run: Run, attempts: Sequence[Attempt]) -> list[str]:
 def _describe_stop(attempt: Attempt) -> str:
     """Return a sentence on how the stop of a Quiesced attempt was established."""
     if attempt.reason == INTERRUPTED:
-        cause = "a timeout, shutdown or kill" if attempt.failure_kind else "a timeout or shutdown"
-        return f"Attempt {attempt.n} was interrupted by {cause}, and may or may not have finished its work."
+        what = describe_interruption(reported_stop_cause(reports_of(attempt)))
+        return f"Attempt {attempt.n} {what}, and may or may not have finished its work."
     if attempt.reason == PROCESS_EXITED and is_reported_unlaunched(attempt):
         return f"Attempt {attempt.n} never launched, because its worker's process exited first."
     if attempt.reason == PROCESS_EXITED:
@@ -250,7 +265,7 @@ def _describe_next_step(run: Run, uncertain: Sequence[Attempt]) -> str:
     if all(map(_is_proved_stopped, uncertain)):
         if run.kind != "pod":
             return "Its host proved that the job has stopped. Check its effects and any external work that it started."
-        return "The kubelet confirmed the stop, so cancelling the run resolves it. Otherwise, check the job's effects."
+        return "The kubelet confirmed the stop, so cancelling the run settles it. Otherwise, check the job's effects."
     return _advise_verification(run, uncertain)
 
 
@@ -260,12 +275,17 @@ def _advise_verification(run: Run, uncertain: Sequence[Attempt]) -> str:
     advice = advice_for(engine_of(run, last), is_restored=last.reason == RESTORED, in_pod=last.worker_pod is not None)
     verification = advice.verification
     if all(attempt.reason == RESTORED for attempt in uncertain):
-        return f"After a restore, worker reports are kept as evidence but cannot resolve the run: {verification}"
+        return f"After a restore, worker reports are kept as evidence but cannot settle the run: {verification}"
     if advice.restart_resolves and all(_may_be_recovered(run, attempt) for attempt in uncertain):
-        return f"If its worker is down, restart it first: its report usually resolves this. Otherwise, {verification}"
+        return f"If its worker is down, restart it first: its report usually settles this. Otherwise, {verification}"
     if not advice.restart_resolves:
         return f"{advice.fate} A worker that is still running can report the result. Otherwise, {verification}"
-    return f"A report from its worker can still resolve this. Otherwise, {verification}"
+    return f"A report from its worker can still settle this. Otherwise, {verification}"
+
+
+def has_process_exited(run: Run, attempt: Attempt) -> bool:
+    """Return whether the attempt awaits an attestation, although its own process is known to be dead."""
+    return is_attestable(attempt) and (_ended_with_its_process(run, attempt) or _is_proved_stopped(attempt))
 
 
 def _ended_with_its_process(run: Run, attempt: Attempt) -> bool:
@@ -322,9 +342,20 @@ def _describe_attempt(run: Run, attempt: Attempt) -> list[str]:
     return [
         f"Attempt {attempt.n}{where} {status}: {_with_full_stop(why_uncertain(run, attempt))}",
         _describe_permit(attempt),
-        *_describe_launch(attempt, has_ended=_ended_with_its_process(run, attempt)),
-        *(f"Evidence: {_with_full_stop(report_sentence(each))}" for each in reports_of(attempt)),
+        *_describe_launch(run, attempt),
+        *_describe_evidence(run, attempt),
     ]
+
+
+def _describe_evidence(run: Run, attempt: Attempt) -> Iterator[str]:
+    reports = reports_of(attempt)
+    observations = [each for each in reports if each.reason == CANNOT_TELL]
+    # The worker's latest observation names any process that is still alive.
+    latest = observations[-1] if observations and not has_process_exited(run, attempt) else None
+    for report in reports:
+        text = f"Evidence: {_with_full_stop(report_sentence(report))}"
+        repeats_cause = report.code == "lost" and report is not latest
+        yield _Detail(text) if repeats_cause else text
 
 
 def _attest_command(attempt: Attempt) -> str:
@@ -345,20 +376,26 @@ def _describe_permit(attempt: Attempt) -> str:
         if attempt.reason == RESTORED:
             return "Known: the backup has no permit for it, but it may have run after the backup."
         return "Known: no permit was recorded."
-    return f"Known: its permit was committed at {format_timestamp(attempt.admitted_ms)} (token {attempt.token})."
+    return _Detail(
+        f"Known: its permit was committed at {format_timestamp(attempt.admitted_ms)} (token {attempt.token})."
+    )
 
 
-def _describe_launch(attempt: Attempt, *, has_ended: bool) -> list[str]:
+def _describe_launch(run: Run, attempt: Attempt) -> list[str]:
     """Return sentences on whether the engine accepted an uncertain attempt, and on what remains unknown."""
     if is_reported_unlaunched(attempt):
         return [_NEVER_LAUNCHED]
     is_stopped = _is_proved_stopped(attempt)
+    has_ended = _ended_with_its_process(run, attempt)
     if attempt.execution_id is None:
-        if is_stopped:
+        if is_stopped or has_ended:
             return ["Not known: whether it was launched, and how far it got."]
         return ["Not known: whether it was launched, whether it is alive, and how it ended."]
     since = f", started at {format_timestamp(attempt.started_ms)}" if attempt.started_ms is not None else ""
     accepted = f"The engine accepted it as {attempt.execution_id}{since}."
+    # A pod, a remote job or a worker's process is looked up by this ID. A command is found by its run ID instead.
+    if has_ended or engine_of(run, attempt) == COMMAND:
+        accepted = _Detail(accepted)
     if is_stopped and attempt.kind == "pod":
         return [accepted, "Not known: how far it got."]
     if is_stopped or has_ended:

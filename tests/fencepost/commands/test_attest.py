@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from fencepost.cli import run_text
+from fencepost.cli import unknown_text
 from fencepost.cli.output import plain
 from fencepost.main import main
 from fencepost.models.cluster import StatusForm
@@ -217,14 +217,14 @@ def test_attest_requires_either_an_attempt_or_an_incarnation(
 @pytest.mark.parametrize(("worker", "is_advised"), [("web/0badcafe", True), ("w1", False), (None, False)])
 def test_unknown_advises_starting_an_instance_on_the_same_volume(worker, is_advised):
     rows = build(list[UnknownForm], [row("r1", 14) | {"worker": worker, "reason": "worker_out_of_contact"}])
-    assert ("on the same data_dir" in plain(run_text.unknown(rows))) is is_advised
+    assert ("on the same data_dir" in plain(unknown_text.unknown(rows))) is is_advised
 
 
 def test_unknown_suggests_one_command_per_lost_incarnation() -> None:
     def commands(*rows: dict[str, Any]) -> list[str]:
         return [
             line.split(" --config")[0]
-            for line in plain(run_text.unknown(build(list[UnknownForm], rows))).split("\n")
+            for line in plain(unknown_text.unknown(build(list[UnknownForm], rows))).split("\n")
             if "fencepost attest " in line
         ]
 
@@ -236,7 +236,7 @@ def test_unknown_suggests_one_command_per_lost_incarnation() -> None:
 
 
 def selectors(rows, status=None):
-    lines = plain(run_text.unknown(build(list[UnknownForm], rows), status=status)).split("\n")
+    lines = plain(unknown_text.unknown(build(list[UnknownForm], rows), status=status)).split("\n")
     return [line.split(" --config")[0].split("attest ")[1] for line in lines if "fencepost attest " in line]
 
 

@@ -8,6 +8,7 @@ from itertools import count
 import pytest
 
 from fencepost.cli.change_text import format_outcome
+from fencepost.cli.output import plain
 from fencepost.client import bulk
 from fencepost.client.results import Result
 from fencepost.client.sync import Client
@@ -155,7 +156,7 @@ def test_a_host_attestation_prints_commands_that_resolve_and_rerun_exactly_its_r
     for attempts in (rows[:1], rows[1:]):
         shop.owner.clock.now_ms += 3_600_000
         reply = shop.post("/v1/attest/host", statement | {"attempts": attempts}, principal=RECOVERY)
-    printed = "\n".join(format_outcome(Result(decoded(reply), HostAttested)))
+    printed = plain(format_outcome(Result(decoded(reply), HostAttested)))
     resolve_a, _, _ = re.findall(r"fencepost resolve .*", printed)
     *_, rerun_the_rest = re.findall(r"fencepost rerun .*", printed)
     shop.cli(resolve_a.replace("--because TEXT", "--because checked"))

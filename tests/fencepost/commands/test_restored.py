@@ -6,8 +6,8 @@ from unittest.mock import Mock, patch
 
 import pytest
 
-from fencepost.cli.run_text import MAX_COMMANDS
 from fencepost.cli.shell import Shell
+from fencepost.cli.unknown_text import MAX_COMMANDS
 from fencepost.cluster.http.auth import Principal
 from fencepost.commands import attest_restored
 from fencepost.errors import Exit, InputError, Uncertain
@@ -483,7 +483,7 @@ async def test_unknown_lists_blocking_runs_first_and_counts_omitted_commands():
     for minute in range(1, MAX_COMMANDS + 3):
         lose(site, site.due(minute, "poll"))
     blocking = lose(site, (await site.named("/v1/trigger"))["run_id"])
-    with patch("fencepost.cli.run_text.has_exited", return_value=False):  # or one command would cover the worker
+    with patch("fencepost.cli.unknown_text.has_exited", return_value=False):  # or one command would cover the worker
         listing = (await site.cli("unknown")).out
     assert blocking in listing.splitlines()[1]
     assert f"fencepost attest {blocking}" in listing

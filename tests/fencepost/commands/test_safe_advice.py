@@ -15,6 +15,7 @@ from msgspec import convert
 import fencepost.testing
 from fencepost.cli import outstanding_text
 from fencepost.cli.change_text import format_outcome
+from fencepost.cli.output import plain
 from fencepost.client.results import Result
 from fencepost.conditions import find_conditions
 from fencepost.conditions.pages import page_text
@@ -580,7 +581,9 @@ async def test_an_attestation_prints_reruns_that_run_every_job_and_each_has_a_ca
         {name: row[name] for name in ("run_id", "attempt", "row_revision")} for row in await site.get("/v1/unknown")
     ]
     body = {"host": "web-1", "attempts": rows} | dict.fromkeys(("attester", "statement", "evidence"), "checked")
-    lines = format_outcome(Result(await site.post("/v1/attest/host", body, principal=RECOVERY), HostAttested))
+    lines = plain(
+        format_outcome(Result(await site.post("/v1/attest/host", body, principal=RECOVERY), HostAttested))
+    ).splitlines()
     offers = [(previous, *re.findall(COMMAND, line)) for previous, line in pairwise(lines) if re.search(COMMAND, line)]
     assert all(" --as-of " in command for _, command in offers)
     offers = [(previous, command) for previous, command in offers if " RUN " not in command]

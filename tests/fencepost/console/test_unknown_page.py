@@ -275,6 +275,6 @@ async def test_only_an_isolated_task_gets_the_advice_for_commands(execution_id, 
         await site.sign_in()
         text = await site.get("unknown")
         form = await site.get(re.search(r'act/attest\?[^"]+', text)[0].replace("&amp;", "&"))
-    assert ("usually resolves" in text, "/proc/" in text) == (is_isolated, is_isolated)
+    assert ("usually settles" in text, "/proc/" in text) == (is_isolated, is_isolated)
     assert ("container has exited, or its process and everything that it started" in text) is not is_isolated
     assert ("container has exited" in form) is (execution_id == "process 7")

@@ -129,7 +129,7 @@ def test_no_report_is_awaited_from_a_task_whose_process_died() -> None:
     assert "it needs an attestation or, outside a container, a reboot of its host. " in proving
     released = unknown_because(replace(call, on_unknown="release"), [replace(dead, released=True)]) or ""
     assert "no report will come. " in released
-    assert "A report from its worker can still resolve this" in unknown_because(run, [dead])
+    assert "A report from its worker can still settle this" in unknown_because(run, [dead])
     assert "A worker that is still running can report" in unknown_because(call, [replace(dead, reported_status=None)])
 
 
@@ -178,7 +178,7 @@ def test_no_report_resolves_an_attempt_left_open_by_a_restore() -> None:
     run, attempt = unknown()
     restored = unknown_because(run, [replace(attempt, reason="restored", worker="", incarnation="")]) or ""
     assert "Attempt 1 is unknown: the cluster was restored from a backup" in restored
-    assert "kept as evidence but cannot resolve the run: verify on the worker's host" in restored
+    assert "kept as evidence but cannot settle the run: verify on the worker's host" in restored
 
 
 @pytest.mark.parametrize("execution_id", [None, "3b0c5a52-6f0e-4c1d-9a57-0e2f6d1c8b44/71/905"])
@@ -189,7 +189,7 @@ def test_a_command_whose_host_rebooted_is_known_to_have_stopped(execution_id, fi
     text = unknown_because(run, [attempt]) or ""
     assert ("Its host proved that the job has stopped" in text) is is_proof
     assert ("is unknown: its host rebooted, so the job has stopped" in text) is is_proof
-    for doubt in ("whether it is alive", "can still resolve this", "verify on the worker's host"):
+    for doubt in ("whether it is alive", "can still settle this", "verify on the worker's host"):
         assert (doubt in text) is not is_proof
 
 

@@ -6,6 +6,7 @@ import msgspec
 import pytest
 
 from fencepost.cli import change_text, run_text
+from fencepost.cli.output import plain
 from fencepost.client.queued_runs import preview_queues
 from fencepost.client.results import Result
 from fencepost.console import attestation as console
@@ -84,7 +85,7 @@ async def test_a_repeated_submission_warns_if_its_setting_does_not_apply():
 
 
 async def shown(site):
-    return "\n".join(map(str, run_text.run(msgspec.convert(await site.show(), ShowForm))))
+    return plain(run_text.run(msgspec.convert(await site.show(), ShowForm)))
 
 
 @pytest.mark.parametrize(
@@ -176,7 +177,7 @@ async def test_an_attestation_names_the_runs_that_it_retries(path, selector, for
     body = (selector | {"attempts": [row]} if selector else row) | STATEMENT
     reply = await site.post(path, body, principal=RECOVERY)
     result = msgspec.convert(reply, form)
-    text = "\n".join(change_text.format_outcome(Result(reply, form)))
+    text = plain(change_text.format_outcome(Result(reply, form)))
     assert (f"run {site.run_id} is idempotent, and will be retried" in text) is is_retried
     for advice in ("fencepost resolve", "fencepost rerun", "can now start"):
         assert (advice in text) is not is_retried

@@ -218,6 +218,7 @@ async def test_after_a_stop_request(tmp_path, react, kind):
     outcome = await outcome_of_shutdown(tmp_path, react, retry_on=ConnectionError, idempotent=False)
     assert (outcome.failure_kind, outcome.permanent) == (kind, kind != ASKED)
     assert outcome.retry_excluded is (kind == CUT_OFF)
+    assert outcome.stop_cause == ("shutdown" if kind == CUT_OFF else None)
     assert outcome.retry_request == ("after_stop" if kind == ASKED else None)
     if react in {give_up, give_up_in_a_helper_thread, give_up_beside_a_charge, wait_for_a_job}:
         assert "raised asyncio.exceptions.CancelledError" in outcome.evidence
@@ -395,6 +396,21 @@ def test_the_files_of_an_isolated_task_suffice_for_a_later_worker(tmp_path, ende
     if result is not None:
         (tmp_path / RESULT).write_text(json.dumps({"succeeded": False, "evidence": "", "tail": "", **result}))
     assert isolated_outcome(ended, tmp_path).failure_kind == kind
+
+
+@pytest.mark.parametrize(
+    ("ended", "cause"),
+    [
+        (record(3), None),
+        (record(137), None),
+        (record(-signal.SIGKILL, out_of_memory=True), "kill"),
+        (record(-signal.SIGKILL, "timed_out"), "timeout"),
+        (record(0, "timed_out"), "timeout"),
+        (record(3, "stopped", shutdown=True), "shutdown"),
+    ],
+)
+def test_an_outcome_names_what_cut_the_work_short(ended, cause):
+    assert command_outcome(ended).stop_cause == cause
 
 
 def test_a_webhook_has_no_kind():
