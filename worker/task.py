@@ -31,6 +31,7 @@ _GIVEN_UP_BY: Final = "_fencepost_given_up_by"
 
 L = TypeVar("L", bound=Callable[[], AbstractContextManager[object] | AbstractAsyncContextManager[object]])
 F = TypeVar("F", bound=Callable[..., object])
+StopReason = Literal["cancellation", "timeout", "shutdown"]
 
 
 class PermanentError(Exception):
@@ -44,7 +45,7 @@ class StopRequest:
 
     Attributes:
         is_announced: something outside Fencepost sent SIGTERM, so a request follows unless the task finishes first.
-        is_timeout: the attempt's timeout made the request.
+        reason: what made the request. Set it before `is_set`, which the task's thread may read at once.
         was_seen: the task read `Run.cancelled` as true, or got `CancelledError`.
         reached_subprocesses: its SIGTERM may have killed a subprocess. That casts doubt on a return, but does not mean
             that the task gave up if it raises.
@@ -57,7 +58,7 @@ class StopRequest:
 
     is_set = False
     is_announced = False
-    is_timeout = False
+    reason: StopReason = "shutdown"
     was_seen = False
     was_checked = False
     reached_subprocesses = False
@@ -141,6 +142,14 @@ class Run:
                 notify()
         return True
 
+    @property
+    def stop_reason(self) -> Literal["cancellation", "timeout", "shutdown"] | None:
+        """What first asked the task to stop; None until something does.
+
+        Reading it counts as reading `cancelled`: a task that sees a reason and then returns does not succeed.
+        """
+        return self._cancelled.reason if self.cancelled else None
+
     def raise_if_cancelled(self) -> None:
         """Raise `asyncio.CancelledError` if the task should stop. For work that is harmless to repeat.
 
@@ -166,7 +175,7 @@ class Run:
     def cancel(self, *, timed_out: bool = False) -> None:
         """Set `cancelled`, as a shutdown does or, with `timed_out`, a timeout. For the worker, and for tests of a task."""
         if timed_out and not self._cancelled.is_set:
-            self._cancelled.is_timeout = True
+            self._cancelled.reason = "timeout"
         self._cancelled.is_set = True
 
 
@@ -260,7 +269,7 @@ def _has_given_up(request: StopRequest, fault: BaseException) -> bool:
         return True
     if not request.was_seen:
         return False
-    if not request.is_timeout:
+    if request.reason != "timeout":
         return True  # whatever the exception, or every deployment would fail running jobs for good
     # A timeout recurs on every attempt, and so would the effects that preceded the exception.
     return isinstance(fault.__cause__, CancelledError) and not _is_raised_by_asyncio(fault)

@@ -131,7 +131,9 @@ class _InMemory(BaseClient[Pool]):
 
     def _send(self, request: Request) -> Response:
         self._worker.advertise_new_tasks()
-        return self._worker.voter.send(request)
+        response = self._worker.voter.send(request)
+        self._worker.forward_cancellations()
+        return response
 
     def _time_after_ms(self, duration: Duration) -> int:
         return self._worker.clock.now_ms + round(to_seconds("duration", duration) * 1000)

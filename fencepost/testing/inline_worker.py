@@ -27,7 +27,7 @@ from fencepost.worker.engine.task_attempt import (
 )
 from fencepost.worker.engine.task_result import Result
 from fencepost.worker.engine.webhook_response import response_outcome
-from fencepost.worker.ledger.row import LedgerRow, RowState, outcome_command, step
+from fencepost.worker.ledger.row import LedgerRow, RecordStop, RowState, outcome_command, step
 from fencepost.worker.outcome import Outcome, Receipt, refused_outcome
 from fencepost.worker.protocol import (
     VERSION,
@@ -44,7 +44,7 @@ from fencepost.worker.protocol import (
     WebhookTarget,
 )
 from fencepost.worker.protocol.targets import method_of, supported_extensions
-from fencepost.worker.task import Function, idempotent_setting, registered, run_deferred_imports, stop_request
+from fencepost.worker.task import Function, Run, idempotent_setting, registered, run_deferred_imports, stop_request
 from fencepost.worker.task_registrations import log_once
 from fencepost.worker.task_warnings import dropped_decorator_warning, task_warnings
 
@@ -78,6 +78,18 @@ def _warn_about(tasks: Iterable[str]) -> None:
             warnings.warn(dropped, RuntimeWarning, stacklevel=1)
 
 
+def _stop_cause(call: PreparedCall, result: Result) -> StopCause | None:
+    """Return the stop request that decides a call's outcome, if one does."""
+    request = stop_request(call.run)
+    if not request.is_set:
+        return None
+    if call.interruption is not None:
+        return StopCause.SHUTDOWN
+    # After a simulated timeout or shutdown, a failure's result already says whether to retry. A return does not.
+    may_have_given_up = result.succeeded and request.was_seen
+    return StopCause(request.reason) if may_have_given_up or request.reason == "cancellation" else None
+
+
 class InlineWorker:
     """Serves the registered tasks and all webhooks, in every pool and namespace, one attempt at a time."""
 
@@ -90,6 +102,7 @@ class InlineWorker:
         self._functions: Mapping[str, Function] = {}
         self._tasks: Mapping[str, Signature] = {}
         self._rows: dict[tuple[str, int], LedgerRow] = {}
+        self._running: list[Run] = []
         self._numbers, self._epoch = count(1), 0
         while self.clock.now_ms < now_ms:
             self.clock.now_ms += 1000
@@ -100,6 +113,14 @@ class InlineWorker:
         """Poll if tasks were registered since the last poll, so that the owner can validate calls of them."""
         if self._functions != registered():
             self._poll()
+
+    def forward_cancellations(self) -> None:
+        """Ask the running tasks whose runs were cancelled to stop."""
+        with self.voter.lock:
+            for run in self._running:
+                if not stop_request(run).is_set and self.voter.is_cancelling(run.id):
+                    stop_request(run).reason = "cancellation"
+                    run.cancel()
 
     def advance(self, until_ms: int) -> Calls:
         """Move the clock from event to event until `until_ms`, and run everything that is due at each."""
@@ -190,8 +211,16 @@ class InlineWorker:
         warn_of_undeclared_list(claim, run)
         call = PreparedCall(task.bind(run, arguments), run, task.is_async, task.package)
         django_caches.forget_pools()
+        with self.voter.lock:
+            self._running.append(run)
         result = yield call
-        cause = StopCause.SHUTDOWN if call.interruption is not None and stop_request(run).is_set else None
+        with self.voter.lock:
+            self._running.remove(run)
+        cause = _stop_cause(call, result)
+        if cause is StopCause.CANCEL:
+            stopping, _ = step(row, RecordStop(), now_ms=self.clock.now_ms)
+            assert stopping is not None
+            row = stopping
         ending = task_ending(result, saw_stop=cause is not None and stop_request(run).was_seen)
         outcome = task_outcome(result.with_note(dropped), ending, cause, self.clock.now_ms)
         if result.postponed:

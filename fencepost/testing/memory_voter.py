@@ -19,6 +19,8 @@ from fencepost.models.uuid7 import uuid7
 from fencepost.runner.admission.service import Admission
 from fencepost.runner.checkpoint.apply.machine import Checkpoint
 from fencepost.runner.checkpoint.ops import VERSION
+from fencepost.runner.checkpoint.records import RunState
+from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.deadlines import next_deadline_ms
 from fencepost.runner.management.api.ports import JoinConfig
 from fencepost.runner.management.api.routes import StdinHandler
@@ -169,6 +171,12 @@ class MemoryVoter:
             headers["idempotency-key"] = self._keys.setdefault(key, uuid7(self.clock.now_ms, self._randomness))
         reply = self.run(self._handler.answer(request.method, request.target, request.body, headers))
         return Response(reply.status, {name.lower(): value for name, value in reply.headers.items()}, reply.body)
+
+    def is_cancelling(self, run_id: str) -> bool:
+        """Return whether a run's worker must stop it."""
+        with self.lock:
+            run = queries.run(self._node.db, run_id)
+        return run is not None and run.state is RunState.CANCELLING
 
     def next_event_ms(self) -> int | None:
         """Return the next time at which a turn can find work, or None. A real owner takes a turn every second instead."""

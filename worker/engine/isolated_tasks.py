@@ -20,7 +20,7 @@ from fencepost.worker.engine.fork_server import command_server_argv
 from fencepost.worker.engine.outcome_table import Ending, StopCause, apply_verdict
 from fencepost.worker.engine.output_folder import OutputFolder
 from fencepost.worker.engine.process_lock import has_task_exited
-from fencepost.worker.engine.record import UNSTOPPED, Record
+from fencepost.worker.engine.record import CANCELLED, UNSTOPPED, Record
 from fencepost.worker.engine.retry_warnings import warn_of_stop_check, warn_of_undeclared_list
 from fencepost.worker.engine.signature import Signature
 from fencepost.worker.engine.task_attempt import accept_arguments, forbid_unrequested_retry, log_if_failed, task_outcome
@@ -231,6 +231,8 @@ class IsolatedWork:
 
     def stop(self) -> None:
         """Ask the keeper to terminate the task's process tree, without waiting."""
+        with suppress(OSError):  # an earlier request has renamed it
+            (self._folder / UNSTOPPED).rename(self._folder / CANCELLED)
         self._command.stop()
 
     def interrupt(self) -> None:

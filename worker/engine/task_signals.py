@@ -10,7 +10,7 @@ from pathlib import Path
 from time import sleep
 from typing import TYPE_CHECKING, Any
 
-from fencepost.worker.engine.record import UNSTOPPED
+from fencepost.worker.engine.record import CANCELLED, UNSTOPPED
 from fencepost.worker.engine.task_hooks import cancel_async, cancel_blocking
 from fencepost.worker.task import Run, stop_request
 
@@ -45,7 +45,7 @@ class TaskSignals:
         if not request.is_set and self._children.may_have_been_signalled():
             request.reached_subprocesses = True
         if self._must_stop():
-            self._note_timeout()
+            self._note_reason()
             cancel_blocking(self._run, self._tracker)
         elif not request.is_announced:
             request.is_announced = True
@@ -55,17 +55,21 @@ class TaskSignals:
         """Cancel an `async def` once, so that a repeated signal does not interrupt its cleanup."""
         if self._must_stop() and not self._is_body_cancelled:
             self._is_body_cancelled = True
-            self._note_timeout()  # the application may have replaced `_on_sigterm`
+            self._note_reason()  # the application may have replaced `_on_sigterm`
             cancel_async(body, self._run, self._tracker)
 
     def _must_stop(self) -> bool:
         return self._is_drain_over or is_stopped_by_keeper(self._folder)
 
-    def _note_timeout(self) -> None:
+    def _note_reason(self) -> None:
         request = stop_request(self._run)
-        if not request.is_set and os.access(self._folder / "timed_out", os.F_OK):
-            request.is_timeout = True
+        if request.is_set:
+            return
+        if os.access(self._folder / "timed_out", os.F_OK):
+            request.reason = "timeout"
             request.fails_for = "timeout"
+        elif os.access(self._folder / CANCELLED, os.F_OK):
+            request.reason = "cancellation"
 
     def _start_drain(self) -> None:
         """Time the drain in this process, because a worker on a host exits without stopping isolated tasks."""

@@ -361,7 +361,7 @@ class Call:
             self._grace_until_s = self._clock.mono_s() + STOP_GRACE_S
             self._tracker.add_descendants()
             stop_request(self._run).fails_for = "" if cause is StopCause.CANCEL else cause.value
-            stop_request(self._run).is_timeout = cause is StopCause.TIMEOUT
+            stop_request(self._run).reason = cause.value
             if self._body is None:
                 cancel_blocking(self._run, self._tracker)
             else:
