@@ -56,6 +56,7 @@ class Fact(Struct, frozen=True, omit_defaults=True):
         timeout_ms: the timeout that a rerun set.
         stop_cause: what cut the work short: `timeout`, `shutdown` or `kill`.
         backup_at: when the backup of a restore was taken.
+        never_launched: the worker's ledger shows that the attempt never started.
     """
 
     code: str
@@ -110,4 +111,5 @@ class Fact(Struct, frozen=True, omit_defaults=True):
     timeout_ms: int | None = None
     changes: tuple[ValueChange, ...] | None = None
     backup_at: str | None = None
+    never_launched: bool | None = None
     stop_cause: str | None = None

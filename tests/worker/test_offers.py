@@ -299,6 +299,8 @@ def test_a_crash_leaves_only_the_permitted_offers_unknown(play, is_replaced):
         reports = [item for each in host.sent if isinstance(each, Reports) for item in each.items]
         lost = {each.run_id: each.evidence.partition(":")[0] for each in reports if isinstance(each, CannotTell)}
         assert lost == {long_run: "observer_lost", permitted[0]: "reserved_only"}
+        unlaunched = {each.run_id for each in reports if isinstance(each, CannotTell) and each.never_launched}
+        assert unlaunched == {permitted[0]}
         assert {run_id for run_id, state in states(site).items() if state != "Succeeded"} == lost.keys()
 
     play(scenario)

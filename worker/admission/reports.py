@@ -240,6 +240,7 @@ def _cannot_tell_report(row: LedgerRow) -> CannotTell:
         evidence=_with_history(row.evidence, row),
         alive=row.alive,
         process_exited=row.process_exited or UNSET,
+        never_launched=row.never_launched or UNSET,
     )
 
 
@@ -247,7 +248,7 @@ def _quiet_report(row: LedgerRow) -> Quiet:
     """Build the report of work that has stopped without a definite result: it was interrupted, or lost."""
     report, outcome = Quiet(**_report_identity(row), evidence=_with_history(row.evidence, row)), row.outcome
     if outcome is None:
-        return report
+        return replace(report, never_launched=row.never_launched or UNSET)
     interrupted = Interruption(outcome.result or "unknown", outcome.ended_ms)
     return replace(
         report,

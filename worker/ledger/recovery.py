@@ -107,10 +107,10 @@ def _mark_lost(row: LedgerRow, engine: HostEngine, host: Host | None, *, is_hidd
     loss = _describe_loss(row, engine, is_hidden=is_hidden)
     if row.kind in _ENDS_WITH_WORKER:
         # This process holds the ledger's lock, so the worker that was sending the request has stopped.
-        return _mark_stopped(_SENDER_EXITED, loss.evidence)
+        return replace(_mark_stopped(_SENDER_EXITED, loss.evidence), never_launched=loss.never_launched)
     proof = _proof_of_stop(row, engine, host)
     if proof is not None:
-        return _mark_stopped(proof, loss.evidence)
+        return replace(_mark_stopped(proof, loss.evidence), never_launched=loss.never_launched)
     evidence = loss.evidence + _cgroup_note(row, engine, host)
     if not loss.quiet and _ran_in_this_container(row, host):
         evidence += _NAMESPACE_NOT_CLEAR
@@ -134,6 +134,7 @@ def _describe_loss(row: LedgerRow, engine: Engine, *, is_hidden: bool) -> MarkLo
             "reserved_only: this ledger never consumed the permit, so the worker never launched the job;"
             " the process that reserved it has exited",
             process_exited=True,
+            never_launched=True,
         )
 
     # The engine is not asked about hidden work, where finding no process would mislead.
@@ -153,7 +154,13 @@ def _describe_loss(row: LedgerRow, engine: Engine, *, is_hidden: bool) -> MarkLo
     if row.stop_noted_ms is not None:
         phase += "; a stop had been requested"
     evidence = f"{phase}; {liveness.description}"
-    return MarkLost(evidence, alive=liveness.alive, quiet=liveness.quiet, process_exited=_has_exited(row, engine))
+    return MarkLost(
+        evidence,
+        alive=liveness.alive,
+        quiet=liveness.quiet,
+        process_exited=_has_exited(row, engine),
+        never_launched=row.receipt is None and liveness.quiet,
+    )
 
 
 def _has_exited(row: LedgerRow, engine: Engine) -> bool:

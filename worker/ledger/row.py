@@ -79,6 +79,7 @@ class LedgerRow(Struct, frozen=True, kw_only=True, omit_defaults=True):
         fingerprint: only in a compact row, a checksum of the original binding.
         offered: it was reserved for an offer, and the cluster is not known to have a permit for it.
         process_exited: as in `protocol.CannotTell`. That is no proof of stop.
+        never_launched: as in `protocol.CannotTell`.
     """
 
     binding: Binding
@@ -105,6 +106,7 @@ class LedgerRow(Struct, frozen=True, kw_only=True, omit_defaults=True):
     fingerprint: int | None = None
     offered: bool = False
     process_exited: bool = False
+    never_launched: bool = False
 
     @property
     def is_compact(self) -> bool:
@@ -208,6 +210,7 @@ class MarkLost(Struct, frozen=True):
         quiet: the host proves that the work is not running and cannot start.
         outcome: of interrupted work; see `outcome_command`.
         process_exited: as in `LedgerRow`.
+        never_launched: as in `LedgerRow`.
     """
 
     evidence: str
@@ -215,6 +218,7 @@ class MarkLost(Struct, frozen=True):
     quiet: bool = False
     outcome: Outcome | None = None
     process_exited: bool = False
+    never_launched: bool = False
 
 
 class AcknowledgeAccept(Struct, frozen=True):
@@ -481,6 +485,7 @@ def _update_fields(row: LedgerRow, command: Command, now_ms: int) -> LedgerRow: 
             evidence = command.evidence[:MAX_EVIDENCE]
             outcome = command.outcome or row.outcome  # a repeated proof of stop must not erase an interruption
             row = replace(row, process_exited=row.process_exited or command.process_exited)
+            row = replace(row, never_launched=row.never_launched or command.never_launched)
             return replace(row, evidence=evidence, alive=command.alive, quiet=command.quiet, outcome=outcome)
         case RecordHistory():
             return replace(row, history=command.history)

@@ -404,10 +404,13 @@ class CannotTell(Report, frozen=True, tag="cannot_tell", kw_only=True):
         process_exited: the main process of this task or command has exited, or the worker process that never consumed
             the permit has. Subprocesses and remote work may still be running, so this is no proof of a stop. It is
             ignored before cluster version 8, and before version 9 for a launched command or a Cancelling attempt.
+        never_launched: the ledger shows that the work never started. It selects advice, and changes no state. It is
+            ignored before cluster version 10.
     """
 
     alive: bool = False
     process_exited: bool | UnsetType = UNSET
+    never_launched: bool | UnsetType = UNSET
 
 
 class Interruption(Struct, frozen=True):
@@ -428,11 +431,13 @@ class Quiet(Report, frozen=True, tag="quiet", kw_only=True):
         interrupted: the worker saw the work stop, so the attempt is Quiesced whatever its schedule's `on_unknown`.
         in_flight: as in `ConfirmStopped`.
         stop_cause: as in `Finish`.
+        never_launched: as in `CannotTell`.
     """
 
     interrupted: Interruption | UnsetType = UNSET
     stop_cause: Word | UnsetType = UNSET
     in_flight: bool | UnsetType = UNSET
+    never_launched: bool | UnsetType = UNSET
 
 
 AnyReport = Accept | Finish | ConfirmStopped | Forfeit | HandOver | CannotTell | Quiet

@@ -257,3 +257,5 @@ class Feature(Enum):
     """An interval can have an `origin`."""
     STOP_CAUSES = 10
     """An interrupted attempt records whether a timeout, a shutdown or a kill stopped it."""
+    UNLAUNCHED_REPORTS = 10
+    """A report of lost work records in a field, and not only in its message, that the work never launched."""

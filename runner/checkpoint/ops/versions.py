@@ -194,6 +194,8 @@ SINCE: Final[Mapping[type[Struct] | tuple[type[Struct], str], Feature]] = {
     (Finish, "stop_cause"): Feature.STOP_CAUSES,
     (Quiet, "stop_cause"): Feature.STOP_CAUSES,
     (Finish, "killed_processes"): Feature.KILLED_LEFTOVERS,
+    (CannotTell, "never_launched"): Feature.UNLAUNCHED_REPORTS,
+    (Quiet, "never_launched"): Feature.UNLAUNCHED_REPORTS,
 }
 """The feature that introduced a struct or field. A field counts only when it is set."""
 EVENTS_SINCE: Final[Mapping[str, Feature]] = {STRANDED: Feature.STRANDED_WORK, CONDITION: Feature.CONDITIONS}
@@ -210,10 +212,11 @@ _DISPENSABLE: Final[Mapping[type[Struct], tuple[str, ...]]] = {
 }
 _DISPENSABLE_IN_REPORTS: Final[Mapping[type[Struct], tuple[str, ...]]] = {
     ConfirmStopped: ("result", "in_flight"),
-    Quiet: ("interrupted", "in_flight", "stop_cause"),  # leaves a plain proof: never a success, and never retried
+    # This leaves a plain proof: never a success, and never retried.
+    Quiet: ("interrupted", "in_flight", "stop_cause", "never_launched"),
     # `permanent` decides alone
     Finish: ("retry_excluded", "failure_kind", "forbids_repeat", "retry_request", "killed_processes", "stop_cause"),
-    CannotTell: ("process_exited",),  # leaves the attempt Unknown
+    CannotTell: ("process_exited", "never_launched"),  # leaves the attempt Unknown
 }
 
 

@@ -221,8 +221,15 @@ def report_fact(report: Command) -> Fact:
             fact = Fact("lost", CANNOT_TELL, message=message)
         case _:
             fact = Fact(_CODES[type(report)], message=message)
+    return _with_shared_fields(fact, report)
+
+
+def _with_shared_fields(fact: Fact, report: Command) -> Fact:
+    """Add the optional fields that several kinds of report have."""
     if isinstance(report, Finish | Quiet) and report.stop_cause:
         fact = replace(fact, stop_cause=report.stop_cause)
+    if isinstance(report, CannotTell | Quiet) and report.never_launched is True:
+        fact = replace(fact, never_launched=True)
     # A task that gave up while work that it had started continued reports a success. This tells it from a real one.
     is_in_flight = isinstance(report, ConfirmStopped | Quiet) and report.in_flight is True
     return replace(fact, in_flight=True) if is_in_flight else fact

@@ -1,6 +1,5 @@
 """What is known about work whose worker was lost. It selects advice and delays pages, and never changes a state."""
 
-import re
 from collections.abc import Sequence
 from typing import Final
 
@@ -9,15 +8,11 @@ from fencepost.runner.checkpoint.states.attempt import was_attested
 from fencepost.runner.checkpoint.states.attempt_commands import PROCESS_EXITED, PROVED_STOPPED
 from fencepost.runner.checkpoint.states.evidence import reports_of
 from fencepost.runner.checkpoint.states.new_attempt import RESTORED
+from fencepost.runner.management.forms.older_reports import says_never_launched
 from fencepost.runner.workers.liveness import is_restored
 
 REVIEW_MS: Final = 15 * 60_000
 """How long after an attestation its runs do not page. The attester knows of them, and needs time to check their effects."""
-
-_NEVER_LAUNCHED: Final = re.compile(
-    r"(?:^|; before that: )(?:reserved_only:|consumed_without_receipt; the task was never called)"
-)
-"""How restarted workers report a ledger row that precedes the launch. The report has no field for it."""
 
 
 def is_reported_unlaunched(attempt: Attempt) -> bool:
@@ -28,7 +23,7 @@ def is_reported_unlaunched(attempt: Attempt) -> bool:
     if attempt.execution_id is not None or attempt.reason == RESTORED:
         return False
     own_reports = (each for each in reports_of(attempt) if each.same_ledger is not False and each.attempt is None)
-    return any(each.code in {"lost", "quiet"} and _NEVER_LAUNCHED.search(each.message or "") for each in own_reports)
+    return any(each.never_launched or says_never_launched(each) for each in own_reports)
 
 
 def never_launched(head: Head, attempts: Sequence[Attempt]) -> bool:

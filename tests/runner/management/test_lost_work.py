@@ -7,15 +7,16 @@ from fencepost.cli import run_text, unknown_text
 from fencepost.cli.output import plain
 from fencepost.client import api
 from fencepost.conditions import find_conditions
-from fencepost.runner.checkpoint.ops.attempt_ops import LastPoll, LoseOp
+from fencepost.runner.checkpoint.ops.attempt_ops import LastPoll, LoseOp, ReportOp
 from fencepost.runner.checkpoint.ops.management_ops import AttestOp
 from fencepost.runner.checkpoint.ops.schedule_ops import Trigger
+from fencepost.runner.checkpoint.ops.versions import downgrade, required_version
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.management.forms.lost_work import REVIEW_MS, is_under_review, never_launched
 from fencepost.runner.schedule_spec import Manual
 from fencepost.worker.ledger import recovery
 from fencepost.worker.ledger.row import RowState
-from fencepost.worker.protocol import CannotTell
+from fencepost.worker.protocol import CannotTell, Quiet
 from tests.support import incident
 from tests.support.checkpoint import owned_checkpoint, spec
 from tests.support.lost_hosts import served
@@ -71,6 +72,23 @@ def test_only_the_attempts_own_ledger_shows_that_it_never_launched(report, sende
     details, shown, _ = screens(*lost(report, **sender))
     assert not details.never_launched
     assert "Not known: whether it was launched" in shown
+
+
+@pytest.mark.parametrize("kind", [CannotTell, Quiet])
+@pytest.mark.parametrize("sender", [{}, {"ledger": "another"}])
+def test_the_field_of_a_report_decides_whatever_its_words(kind, sender):
+    driver, run_id = lost()
+    driver.report(kind, run_id, evidence="other words", never_launched=True, **sender)
+    details, _, _ = screens(driver, run_id)
+    assert bool(details.never_launched) == (not sender)
+
+
+@pytest.mark.parametrize("kind", [CannotTell, Quiet])
+def test_an_earlier_cluster_version_gets_the_report_without_that_field(kind):
+    plain_report = kind(run_id="r", attempt=1, incarnation="a", ledger="l1", evidence=RESERVED)
+    op = ReportOp("w1", replace(plain_report, never_launched=True))
+    assert required_version(op) == 10
+    assert (downgrade(op, 9), downgrade(op, 10)) == (ReportOp("w1", plain_report), op)
 
 
 def test_a_poll_from_before_the_launch_does_not_suggest_that_the_job_never_started():

@@ -264,7 +264,7 @@ async def test_the_next_incarnation_reports_only_what_is_proved(
     assert resumed == []
     assert isinstance(noted, MarkLost)
     assert words in noted.evidence
-    assert (noted.alive, noted.quiet) == (False, quiet)
+    assert (noted.alive, noted.quiet, noted.never_launched) == (False, quiet, receipt is None)
 
 
 def test_a_signature_exposes_names_types_and_choices() -> None:
