@@ -64,6 +64,7 @@ def test_a_usual_expression_gets_no_note(cron):
     "settings",
     [
         {"cron": "0 9 * * *"} | WEEKENDS,
+        {"cron": "0 6 13 * *", "exclude": ["sat,sun,mon,tue,wed,thu"]},
         {"cron": "0 9 1W * *"} | WEEKENDS,
         {"cron": "0 9 1 * *", "end": "2027-04-15T00:00Z"} | WEEKENDS,
         {"cron": "0 9 30 * *", "start": "2027-03-01", "end": "2027-12-31T00:00Z"},
@@ -71,7 +72,7 @@ def test_a_usual_expression_gets_no_note(cron):
         {"cron": "0 9 1 * *", "start": "9995-12-01"},
     ],
 )
-def test_a_month_is_not_omitted_if_it_has_a_run_or_is_out_of_bounds(settings):
+def test_a_month_is_not_omitted_if_it_has_a_run_or_was_not_meant_to(settings):
     assert notes(**settings) == []
 
 

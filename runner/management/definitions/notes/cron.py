@@ -136,7 +136,8 @@ def _describe_omitted_months(cron: str, months: Sequence[Month], timing: Timing,
             yield f"has no run in {_format_months(short)}, for lack of that day; for a month's last day, write L"
     if timing.exclusions != NO_EXCLUSIONS:
         excluded = [month for month in months if month.dates and _is_excluded(month, timing, from_ms)]
-        if excluded:
+        # Exclusions that remove most months select the others, as for Friday the 13th.
+        if 0 < len(excluded) <= _MONTHS // 2:
             yield (
                 f"has no run in {_format_months(excluded)}, because an excluded occurrence is skipped and not moved;"
                 " for the nearest weekday, write a day such as 1W or LW, or add a trigger with `at` for those months"
