@@ -6,7 +6,7 @@ from functools import lru_cache
 from typing import NamedTuple
 
 from fencepost.runner.calendar.dates import month_kind_index
-from fencepost.runner.calendar.expression import parse
+from fencepost.runner.calendar.expression import parse, split_fields
 
 
 class Month(NamedTuple):
@@ -17,11 +17,16 @@ class Month(NamedTuple):
     dates: tuple[date, ...]
 
 
-@lru_cache(maxsize=256)
 def selected_months(cron: str, since: date, count: int) -> tuple[Month, ...]:
     """Return the months that an expression selects, among `count` consecutive ones from that of `since`."""
+    *_, day, month, weekday = split_fields(cron)
+    # Thousands of schedules may differ only in their time of day.
+    return _list_months(f"0 0 {day} {month} {weekday}", since.replace(day=1), count)
+
+
+@lru_cache(maxsize=256)
+def _list_months(cron: str, first: date, count: int) -> tuple[Month, ...]:
     expression = parse(cron)
-    first = since.replace(day=1)
     months = []
     for _ in range(count):
         _, length = monthrange(first.year, first.month)

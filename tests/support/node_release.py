@@ -202,7 +202,9 @@ class Release:
 
         def apply():
             try:
-                return self.run_documented("< schedules.toml")
+                # The guide's command would prune the earlier jobs, and the oldest releases lack its options.
+                in_voter = "kubectl -n fencepost exec -i fencepost-voter-1 --"
+                return self.run(f"{in_voter} fencepost apply -f /dev/stdin < schedules.toml")
             except AssertionError as error:
                 if "cluster version" not in str(error):
                     raise

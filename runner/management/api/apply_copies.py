@@ -9,6 +9,7 @@ from collections import defaultdict
 from collections.abc import Collection, Hashable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import IntEnum, auto
+from functools import partial
 from typing import Final, NamedTuple
 
 from msgspec.structs import replace
@@ -24,7 +25,7 @@ from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.tables import queries, schedule_lists
 from fencepost.runner.checkpoint.tables.similar_schedules import find_similar_ids
 from fencepost.runner.management.forms.deployment_text import describe_caution
-from fencepost.runner.schedule_spec import After, FullName, ScheduleSpec
+from fencepost.runner.schedule_spec import After, Cron, Every, FullName, ScheduleSpec
 
 _MAX_COMPARED: Final = 10
 """The copies that one definition is compared with. Only the most harmful is reported."""
@@ -69,9 +70,8 @@ def review_copies(
     finder = _CopyFinder(db, op, plan, now_ms)
     existing = {spec.full_name for spec in op.schedules}.difference(created)
     # Two searches, so that existing pairs cannot use up the limit on rows and hide a new one.
-    for spec, rows in finder.find(created):
-        rated = [(_severity_of(spec, row, finder.set_name), row) for row in rows]
-        severity, row = max(rated, key=lambda pair: pair[0])
+    for spec, row in finder.find(created):
+        severity = _severity_of(spec, row, finder.set_name)
         caution = _caution_of(spec, row)
         if severity is _Severity.NOTE:
             copies.notes.append(describe_caution(caution, offer=None))
@@ -81,8 +81,8 @@ def review_copies(
             copies.cautions.append(caution)
             if severity is _Severity.REFUSAL:
                 copies.refused.append(caution)
-    for spec, rows in finder.find(existing):
-        copies.notes.append(describe_caution(_caution_of(spec, rows[0]), offer=None))
+    for spec, row in finder.find(existing):
+        copies.notes.append(describe_caution(_caution_of(spec, row), offer=None))
     return copies
 
 
@@ -119,8 +119,8 @@ class _CopyFinder:
         for (namespace, old_name), new_name in plan.new_names.items():
             self._links.setdefault((namespace, old_name), self._links[namespace, new_name])
 
-    def find(self, names: Collection[FullName]) -> Iterator[tuple[ScheduleSpec, list[Schedule]]]:
-        """Yield each of these definitions that has copies, with some of them."""
+    def find(self, names: Collection[FullName]) -> Iterator[tuple[ScheduleSpec, Schedule]]:
+        """Yield each of these definitions that has copies, with the most harmful one."""
         specs = [spec for spec in self._specs if spec.full_name in names]
         omitted = self._read_omitted(specs) if specs else {}
         if not omitted:
@@ -130,8 +130,10 @@ class _CopyFinder:
             if not self._can_run(chain):
                 continue
             similar = omitted.get(self._identity_of(chain), ())[:_MAX_COMPARED]
-            if rows := [row for row in similar if self._can_run(self._chain_of(row.spec.full_name), beside=chain)]:
-                yield spec, rows
+            for row in sorted(similar, key=partial(_severity_of, spec, set_name=self.set_name), reverse=True):
+                if self._can_run(self._chain_of(row.spec.full_name), beside=chain):
+                    yield spec, row
+                    break
 
     def _read_omitted(self, specs: Sequence[ScheduleSpec]) -> Mapping[Hashable, Sequence[Schedule]]:
         """Return the omitted schedules that resemble these definitions and can still run, by their chain's identity."""
@@ -173,7 +175,11 @@ class _CopyFinder:
         specs = [link.spec for link in (*chain, *beside)]
         start_ms = max((spec.start_ms for spec in specs if spec.start_ms is not None), default=None)
         end_ms = min((spec.end_ms for spec in specs if spec.end_ms is not None), default=None)
+        if start_ms is not None and end_ms is not None and end_ms < start_ms:
+            return False
         root = chain[-1]
+        if end_ms is None and isinstance(root.spec.trigger, Cron | Every):
+            return True
         # Exclusions are ignored, because searching past them can take long.
         bounded = replace(root.spec, start_ms=start_ms, end_ms=end_ms, exclude=())
         anchor_ms = self._now_ms if root.row is None else root.row.anchor_ms

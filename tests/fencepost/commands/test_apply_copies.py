@@ -72,7 +72,13 @@ def test_other_work_gets_a_note(site, settings):
 
 @pytest.mark.parametrize(
     "settings",
-    [{"every": "1h"}, {"at": [at(5), at(6)]}, {"cron": "0\t9 */2 * *", "timezone": "Europe/Berlin"}, {"max_runs": 2}],
+    [
+        {"every": "1h"},
+        {"every": "2h", "origin": at(1)},
+        {"at": [at(5), at(6)]},
+        {"cron": "0\t9 */2 * *", "timezone": "Europe/Berlin"},
+        {"max_runs": 2},
+    ],
 )
 def test_a_paused_schedule_is_a_copy_with_any_trigger(site, settings):
     site.deploy(file=[payment("old", **settings)], options=SHOP)

@@ -2,11 +2,15 @@
 
 from collections.abc import Generator, Mapping, Sequence
 from contextlib import suppress
+from itertools import pairwise
 from typing import Final
 
 from fencepost.runner.calendar import BadExpression, Timing, next_run
+from fencepost.runner.calendar.dst import DEFAULT_DST_POLICY
+from fencepost.runner.calendar.exclusions import NO_EXCLUSIONS
+from fencepost.runner.calendar.expression import parse, split_fields
 from fencepost.runner.ids import format_timestamp
-from fencepost.runner.schedule_spec import After, FullName, ScheduleSpec
+from fencepost.runner.schedule_spec import After, Cron, Every, FullName, ScheduleSpec
 
 HORIZON_MS: Final = 366 * 86_400_000
 MAX_PROBES: Final = 1_000
@@ -43,12 +47,28 @@ def _root_timing(spec: ScheduleSpec, timings: Mapping[FullName, Timing]) -> Timi
     return None
 
 
+def _has_only_short_gaps(timing: Timing, expect_ms: int) -> bool:
+    """Recognize the usual intervals and daily calendars that meet `expect`, which spares the owner their search."""
+    if timing.exclusions != NO_EXCLUSIONS or timing.policy != DEFAULT_DST_POLICY:
+        return False
+    if isinstance(timing.trigger, Every):
+        return timing.trigger.interval_s * 1000 <= expect_ms
+    if not isinstance(timing.trigger, Cron) or split_fields(timing.trigger.expression)[-3:] != ["*", "*", "*"]:
+        return False
+    expression = parse(timing.trigger.expression)
+    minutes = (*expression.minutes_of_day, expression.minutes_of_day[0] + 24 * 60)
+    longest_min = max(later - earlier for earlier, later in pairwise(minutes))
+    # A DST change drops an occurrence of a wildcard expression, and delays that of any other by an hour.
+    longest_min += longest_min if expression.wildcard else 60
+    return longest_min * 60_000 <= expect_ms
+
+
 def _describe_long_wait(timing: Timing, expect_ms: int, now_ms: int, probes: int) -> Generator[None, None, str | None]:
     first = next_run(timing, now_ms)
     if first is None:
         return None
     from_ms = first.at_ms
-    for probe in range(probes):
+    for probe in range(0 if _has_only_short_gaps(timing, expect_ms) else probes):
         if probe % _PROBES_PER_STEP == 0:
             yield
         if from_ms > now_ms + HORIZON_MS or (found := next_run(timing, from_ms)) is None:
