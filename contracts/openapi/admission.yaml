@@ -750,6 +750,10 @@ components:
             the permit has. Subprocesses and remote work may still be running, so this is no proof of a stop. It
             is ignored before cluster version 8, and before version 9 for a launched command or a Cancelling attempt.
           type: boolean
+        never_launched:
+          description: the ledger shows that the work never started. It selects advice, and changes no state. It
+            is ignored before cluster version 10.
+          type: boolean
     Claim:
       description: An open claim, sent by the owner to the assigned worker.
       type: object
@@ -2154,6 +2158,9 @@ components:
           maxLength: 64
         in_flight:
           description: as in `ConfirmStopped`.
+          type: boolean
+        never_launched:
+          description: as in `CannotTell`.
           type: boolean
     RemoteTarget:
       description: 'A job for a remote engine: a service that runs jobs and reports their status.'

@@ -6942,6 +6942,11 @@ components:
           type:
           - string
           - 'null'
+        never_launched:
+          description: the worker's ledger shows that the attempt never started.
+          type:
+          - boolean
+          - 'null'
         stop_cause:
           description: 'what cut the work short: `timeout`, `shutdown` or `kill`.'
           type:
@@ -10678,6 +10683,14 @@ components:
           - type: 'null'
         uncertainty:
           description: '`unknown_because` as paragraphs, without the attest command.'
+          type: array
+          items:
+            type: string
+        process_exited:
+          description: present if the last attempt awaits an attestation, but its own process is known to be dead.
+          type: boolean
+        uncertainty_summary:
+          description: '`uncertainty` without the details that only an audit needs; omitted if that is empty.'
           type: array
           items:
             type: string

@@ -191,6 +191,11 @@ class BulkAction(ActionForm, frozen=True, kw_only=True):
         return self.filters
 
 
+def retry_now_command(run_id: str) -> str:
+    """Return the command that ends a retry's wait. It adds no attempt, so it has no mark or caution."""
+    return BulkAction(verb="rerun", filters=(run_id, "--state", "Pending")).command
+
+
 def cautioned_commands(actions: Sequence[ActionForm], commands: Sequence[str]) -> list[tuple[str | None, str]]:
     """Return the caution and command of each backfill that a resolution suggests. Older voters send only `commands`."""
     return [(each.caution, each.command) for each in actions] or [(UNCHECKED, command) for command in commands]

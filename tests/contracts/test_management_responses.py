@@ -18,7 +18,7 @@ from fencepost.models.common import MAX_BODY_BYTES
 from fencepost.models.deliveries import Redelivered
 from fencepost.runner.authorization import JOIN, MANAGEMENT
 from fencepost.runner.checkpoint.ops.attempt_ops import LoseOp
-from fencepost.runner.checkpoint.ops.management_ops import MissedInstants, Redeliver, RewindClock, SetDrained
+from fencepost.runner.checkpoint.ops.management_ops import MissedInstants, Operation, Redeliver, RewindClock, SetDrained
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.management.api.replies import result_reply
 from fencepost.runner.management.api.routes import management_routes
@@ -543,6 +543,25 @@ async def stopped_payouts() -> Rig:
     return at
 
 
+async def reasons_for_caution() -> Rig:
+    """Fail a payout, and then give it and its dependant reasons with every kind of fact."""
+    site = await site_with(schedule(idempotent=False), schedule("mail", after="payout"))
+    failed = site.launch(site.due(1))
+    async with serving(site.voter) as at:
+        await at.ask(200, "GET /v1/schedules?schedule=demo/mail")
+        site.finish(failed, succeeded=False)
+        for _ in range(6):
+            manual = site.fail((await site.named("/v1/trigger", "mail"))["run_id"])
+            await site.post("/v1/resolve", {"run_id": manual, "outcome": "done"})
+        site.clock.now_ms = site.at_ms(60)
+        await site.apply(schedule(idempotent=False, cron="0 9 * * *", command={"argv": ["payout", "2"]}))
+        site.clock.now_ms = site.at_ms(2)
+        site.live.commit(RewindClock(Operation("rita", site.key(), "d"), site.clock.now_ms))
+        await at.ask(200, "GET /v1/runs?outstanding=true")
+        await at.ask(200, "GET /v1/matches?action=rerun&schedule=demo/payout")
+    return at
+
+
 async def attested_charges() -> Rig:
     """Attest two jobs that are not idempotent, which a bulk rerun would pass over."""
     site, rows = await site_with(), []
@@ -638,7 +657,7 @@ async def test_every_status_of_every_path_matches_the_document(monkeypatch: pyte
     seen = at.seen | await without_room(owner)
     at.members |= (await cautions()).members | (await outdated_rerun()).members
     at.members |= (await wait_after_restore()).members | (await attested_charges()).members
-    at.members |= (await stopped_payouts()).members
+    at.members |= (await stopped_payouts()).members | (await reasons_for_caution()).members
     at.members |= (await recovering_schedule()).members | (await resolved_instalment()).members
     at.members |= (await required_work()).members | (await refused_reruns()).members
     for rig in (await resolutions(), await waiting_retry()):

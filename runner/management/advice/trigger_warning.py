@@ -6,6 +6,7 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
+from fencepost.models.common import retry_now_command
 from fencepost.runner.checkpoint.apply.retry_now import check_retry_now
 from fencepost.runner.checkpoint.ops import VERSION
 from fencepost.runner.checkpoint.ops.features import Feature
@@ -76,7 +77,7 @@ def _warn_of_retry(db: sqlite3.Connection, schedule: Schedule, run: Run) -> str 
 def _describe_retry(run: Run, waiting: Run, *, is_due: bool) -> str:
     when = "that is due" if is_due else f"at {format_timestamp(waiting.not_before_ms)}"
     problem = f"run {waiting.run_id} waits for a retry {when}"
-    retry_now = f"`fencepost rerun {waiting.run_id} --state Pending`"
+    retry_now = f"`{retry_now_command(waiting.run_id)}`"
     if run.state is RunState.SKIPPED:
         return problem if is_due else f"{problem}; to start that now, run {retry_now}"
     # The manual run is withdrawn first: ending the wait alone would only bring the repeat forward.

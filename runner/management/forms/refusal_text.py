@@ -5,7 +5,7 @@ from typing import Any, Final
 
 import msgspec
 
-from fencepost.models.common import MAX_ATTESTED, MAX_POOLS, MAX_SCHEDULES
+from fencepost.models.common import MAX_ATTESTED, MAX_POOLS, MAX_SCHEDULES, retry_now_command
 from fencepost.models.facts import Fact
 from fencepost.models.marks import OUTDATED
 from fencepost.runner.checkpoint import legacy_text
@@ -309,7 +309,7 @@ def explain_refusal(reason: str, detail: Mapping[str, Any]) -> Advice:
         if "retry_after_s" in detail:  # time resolves it, so an override would only remove a safeguard
             advice = Advice(advice.summary, f"retry in {detail['retry_after_s']} s")
         if "retry_at" in detail:
-            command = f"fencepost rerun {detail['run_id']} --state Pending"
+            command = retry_now_command(detail["run_id"])
             advice = Advice(f"the run waits for a retry at {detail['retry_at']}", "to retry it now, run {}", command)
         if reason == "terminal" and detail.get("state") == "Quiesced":  # `rerun --restored` could still launch it
             command = f"fencepost resolve {detail['run_id']} --not-needed --because TEXT"

@@ -11,15 +11,21 @@ import re
 import pytest
 from msgspec import convert
 
+from fencepost.cli.change_text import format_outcome
+from fencepost.cli.output import plain
+from fencepost.client.results import Result
 from fencepost.conditions import find_conditions
 from fencepost.conditions.pages import MAX_TEXT_CHARS, page_text
 from fencepost.models.cluster import StatusForm
 from fencepost.models.reason_text import describe_reasons
 from fencepost.models.reasons import ReasonForm
+from fencepost.models.recovery import HostAttested
+from fencepost.runner.checkpoint.ops.attempt_ops import LoseOp
 from fencepost.runner.checkpoint.tables.nearby_runs import MAX_SUMMARIES
 from fencepost.worker.protocol import Interruption, Quiet
 from tests.support.console import console
-from tests.support.required import schedule, site_with
+from tests.support.management import RECOVERY
+from tests.support.required import DAY_MS, JOB, schedule, site_with
 
 DUE = 6 * 60
 
@@ -153,6 +159,20 @@ async def test_a_reported_success_does_not_hide_the_run_that_paid(required):
     shown = (await site.cli(f"show {run_id}")).out
     assert "--succeeded" in shown
     assert paid in shown
+
+
+@pytest.mark.parametrize("jobs", [1, 21])
+async def test_the_attestation_of_a_host_names_the_run_that_paid_before_its_bulk_rerun(jobs):
+    site = await site_with(daily())
+    paid = await Bank(site).run_manually("succeeds")
+    lost = [site.due(DUE)] + [(await site.post("/v1/jobs", JOB | {"id": f"j{n}"}))["run_id"] for n in range(jobs)]
+    for run_id in lost:
+        site.live.commit(LoseOp(site.launch(run_id, host="web-1"), 1, "worker_out_of_contact"))
+    site.clock.now_ms += DAY_MS
+    rows = [{key: row[key] for key in ("run_id", "attempt", "row_revision")} for row in await site.get("/v1/unknown")]
+    body = {"host": "web-1", "attempts": rows} | dict.fromkeys(("attester", "statement", "evidence"), "checked")
+    printed = plain(format_outcome(Result(await site.post("/v1/attest/host", body, principal=RECOVERY), HostAttested)))
+    assert printed.index(paid) < printed.index("fencepost rerun --host web-1")
 
 
 async def test_a_long_page_keeps_its_commands_and_counts_the_reasons_that_it_drops():
