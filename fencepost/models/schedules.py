@@ -55,7 +55,8 @@ class ExplainedForm(PlannedForm, frozen=True):
     """A planned or skipped occurrence, with the reason.
 
     Attributes:
-        skipped: `dst_gap`, `excluded` or a `BlockedForm` reason; null if it will run. With `frozen` and `no_task` it
+        skipped: `dst_gap`, `excluded`, `earlier_definition` or a `BlockedForm` reason; null if it will run.
+            With `frozen` and `no_task` it
             waits and may run later.
         because: explanation of the rule that applied; null if none did.
         starts: start time including jitter, if the schedule has any.

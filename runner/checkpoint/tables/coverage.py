@@ -110,7 +110,7 @@ def classify(
         record,
         reproduced=reproduced,
         shifted=shifted,
-        is_surplus=surplus.is_surplus(db, head, schedule, at_ms),
+        is_surplus=at_ms <= head.now_ms and surplus.is_surplus(db, head, schedule, at_ms),
         forgotten=at_ms < covered.created_ms and _has_row(db, _DELETED, name, at_ms, covered.created_ms),
         may_have_new_key=at_ms <= covered.retimed_ms and _has_row(db, _RESTORED_BETWEEN, at_ms, covered.retimed_ms),
         has_predecessor=Feature.RECORDED_DEPENDANTS.is_in(version) and predecessors.may_have_run(db, schedule, at_ms),

@@ -9,13 +9,15 @@ import sqlite3
 from collections.abc import Iterator, Sequence
 from typing import Final
 
+from msgspec.structs import replace
+
 from fencepost.models.common import Launch
 from fencepost.runner.checkpoint.records import Head, Run, RunState, Schedule, SkipRange
 from fencepost.runner.checkpoint.states.occurrence import EARLIER_DEFINITION, PRUNED, RESTORED, classify_run
 from fencepost.runner.checkpoint.states.resolution import is_done
 from fencepost.runner.checkpoint.states.run import TERMINAL
 from fencepost.runner.checkpoint.tables import predecessors, queries
-from fencepost.runner.schedule_spec import After, at_times
+from fencepost.runner.schedule_spec import After, ServedPeriod, at_times
 
 MAX_RECORDS: Final = 200
 """How many runs, and how many skips, a search reads. A period that is compared has half as many occurrences."""
@@ -42,17 +44,34 @@ def is_surplus(db: sqlite3.Connection, head: Head, schedule: Schedule, at_ms: in
     if not may_be_surplus(schedule, at_ms):
         return False
     upstreams = list(_upstreams_of(db, schedule))
-    chain = [schedule, *upstreams]
-    covering = [(link, period) for link in chain for period in link.served_periods if period.covers(at_ms)]
-    if not covering or at_ms in at_times(chain[-1].spec.trigger):
+    covering = [period for period in _periods_of(schedule, upstreams) if period.covers(at_ms)]
+    root = upstreams[-1] if upstreams else schedule
+    if not covering or at_ms in at_times(root.spec.trigger):
         return False
     if any(_runs_only_by_force(db, upstream, at_ms) for upstream in upstreams):
         return False  # a person decides once for the whole chain
-    for link, period in covering:
-        former_ids = period.former_ids if link is schedule else ()
-        if last_possible_run_ms(db, head, schedule, former_ids, period.from_ms) >= period.start_ms:
-            return True
-    return False
+    return any(_may_have_run_in(db, head, schedule, period) for period in covering)
+
+
+def periods_to_skip(db: sqlite3.Connection, head: Head, chain: Sequence[Schedule]) -> list[ServedPeriod]:
+    """Return the periods whose coming occurrences a schedule, or one of the upstreams after it in `chain`, would skip."""
+    found = []
+    for index, schedule in enumerate(chain):
+        if schedule.spec.idempotent is False:
+            coming = (each for each in _periods_of(schedule, chain[index + 1 :]) if each.until_ms > head.now_ms)
+            found += [each for each in coming if _may_have_run_in(db, head, schedule, each)]
+    return found
+
+
+def _periods_of(schedule: Schedule, upstreams: Sequence[Schedule]) -> Iterator[ServedPeriod]:
+    yield from schedule.served_periods
+    for upstream in upstreams:
+        # The schedules that an upstream replaced did its work, not this one's.
+        yield from (replace(period, former_ids=()) for period in upstream.served_periods)
+
+
+def _may_have_run_in(db: sqlite3.Connection, head: Head, schedule: Schedule, period: ServedPeriod) -> bool:
+    return last_possible_run_ms(db, head, schedule, period.former_ids, period.from_ms) >= period.start_ms
 
 
 def last_possible_run_ms(

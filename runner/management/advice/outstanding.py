@@ -27,10 +27,16 @@ from fencepost.runner.checkpoint.ops.management_ops import Rerun
 from fencepost.runner.checkpoint.records import Run, RunState, Schedule, SkipRange
 from fencepost.runner.checkpoint.states.completion import HAS_SUCCEEDED, STILL_ALIVE
 from fencepost.runner.checkpoint.states.dependency import Upstream, is_followed
-from fencepost.runner.checkpoint.states.occurrence import NOT_SUCCEEDED, RESTORED, UNKNOWN_TIMES, is_reproducible
+from fencepost.runner.checkpoint.states.occurrence import (
+    EARLIER_DEFINITION,
+    NOT_SUCCEEDED,
+    RESTORED,
+    UNKNOWN_TIMES,
+    is_reproducible,
+)
 from fencepost.runner.checkpoint.states.outstanding import is_outstanding
 from fencepost.runner.checkpoint.states.run import MISSED_WINDOW, TERMINAL
-from fencepost.runner.checkpoint.tables import coverage, outstanding, queries
+from fencepost.runner.checkpoint.tables import coverage, outstanding, queries, surplus
 from fencepost.runner.checkpoint.tables.outstanding import TASK_PREFIX, Group
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import format_timestamp, job_id
@@ -55,6 +61,10 @@ FIRST_BACKFILLED: Final = 100
 
 _RESOLVE: Final = "--done --because TEXT"
 _OVERRIDES: Final = "If it was not done, `fencepost docs reference/overrides` explains how to run it."
+_SURPLUS: Final = (
+    "This occurrence did not start, because the new time would have repeated its period."
+    " If that period is done, resolve it as not needed. If it was meant as a further run, backfill it with --force."
+)
 _ASK_OWNER: Final = (
     "Only the owner knows whether it is still running: run `fencepost show {}` when the owner is reachable."
 )
@@ -237,7 +247,10 @@ def _advise_backfill(
         return _Advice("The schedule's times have changed since, so those of these occurrences are unknown.")
     if verdict.launch is Launch.POSSIBLE:
         code = "after_backup" if verdict.reason == RESTORED else "possibly_launched"
-        return _Advice(_OVERRIDES, None, _doubt_for(code))
+        is_surplus = verdict.reason == skip.reason == EARLIER_DEFINITION and surplus.is_surplus(
+            db, head, schedule, skip.first_ms
+        )
+        return _Advice(_SURPLUS if is_surplus else _OVERRIDES, None, _doubt_for(code))
     obstacles = {
         _DELETED: schedule.deleted_ms is not None,
         "A clock rewind left it in the future. It can be run or resolved after its time.": skip.last_ms > head.now_ms,

@@ -16,6 +16,7 @@ from fencepost.runner.checkpoint.states.occurrence import DELIBERATE, HAS_RUN, V
 from fencepost.runner.checkpoint.states.run import TERMINAL
 from fencepost.runner.checkpoint.tables import coverage, queries
 from fencepost.runner.checkpoint.tables.coverage import recorded_times
+from fencepost.runner.checkpoint.tables.surplus import periods_to_skip
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.advice.offers import offer
@@ -81,10 +82,13 @@ def _read_schedule(
     chain = chains.chain_of(row)
     blocked, slot_note = chains.first_blocker(chain), describe_slot_holder(db, row)
     planned_ms = planned_until_ms(chain[-1], queries.head(db), blocked)
+    served = periods_to_skip(db, queries.head(db), chain)
 
     def forms(after_ms: int) -> Iterator[tuple[int, PlannedForm]]:
         """Return the explained occurrences after `after_ms` with their times, from the chain's root calendar."""
-        found = occurrence_forms(chain[-1], after_ms, planned_ms, explain=True, blocked=blocked, slot_note=slot_note)
+        found = occurrence_forms(
+            chain[-1], after_ms, planned_ms, explain=True, blocked=blocked, slot_note=slot_note, served=served
+        )
         return found if len(chain) == 1 else with_upstream_note(found, row, chain[1])
 
     return _enumerate_occurrences(span, chain, forms, newest=newest, with_reasons=may_read_output(principal))

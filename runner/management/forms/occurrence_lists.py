@@ -1,6 +1,6 @@
 """Lists a schedule's next occurrences, with local times and explanations."""
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from datetime import tzinfo
 from functools import lru_cache, partial
 from itertools import islice, takewhile
@@ -23,14 +23,17 @@ from fencepost.runner.calendar import (
 from fencepost.runner.calendar.dst import DstPolicy
 from fencepost.runner.calendar.local_clock import format_local_time
 from fencepost.runner.calendar.pinned_zone import decode_pin
+from fencepost.runner.calendar.served_periods import surplus_times
 from fencepost.runner.calendar.tally import unmerged_tallies
 from fencepost.runner.calendar.zones import zone
 from fencepost.runner.checkpoint.records import Head, Schedule
+from fencepost.runner.checkpoint.states.occurrence import EARLIER_DEFINITION
 from fencepost.runner.ids import format_timestamp
-from fencepost.runner.schedule_spec import LATENESS_MS, Cron, Every, ScheduleSpec, max_lateness_ms
+from fencepost.runner.schedule_spec import LATENESS_MS, Cron, Every, ScheduleSpec, ServedPeriod, max_lateness_ms
 
 MAX_COUNTED: Final = 2_000
 """How many runs or days are counted to project the remaining `max_runs`."""
+_SURPLUS: Final = "its period ran or may have run at an earlier time, and idempotent = false forbids a repeat"
 _MAY_HAVE_ENDED: Final = "only if `max_runs` is not reached by then, which is too far ahead to count"
 DAY_MS: Final = 86_400_000
 MINUTE_MS: Final = 60_000
@@ -53,6 +56,7 @@ def occurrence_forms(
     explain: bool = False,
     blocked: BlockedForm | None = None,
     slot_note: str | None = None,
+    served: Sequence[ServedPeriod] = (),
 ) -> Iterator[tuple[int, PlannedForm]]:
     """Yield the time and response of each occurrence after `after_ms`, within `max_runs`.
 
@@ -60,6 +64,7 @@ def occurrence_forms(
         planned_ms: occurrences up to this time are already counted toward `max_runs`.
         blocked: if set, every occurrence is explained.
         slot_note: describes the slot holder; added to the next occurrence, or to all during a freeze.
+        served: the chain's `periods_to_skip`. If one has a coming occurrence, every occurrence is explained.
 
     Raises:
         BadExpression: as `occurrences`.
@@ -68,13 +73,18 @@ def occurrence_forms(
     start_ms = partial(_start_ms, row, timing) if row.spec.jitter_ms else None
     remaining = _remaining_runs(row, timing, planned_ms, after_ms)
     may_have_ended = remaining is None and row.spec.max_runs is not None
-    explain = explain or blocked is not None or may_have_ended
+    surplus_ms = {at_ms for period in served for at_ms in surplus_times(timing, period) if at_ms > planned_ms}
+    explain = explain or blocked is not None or may_have_ended or bool(surplus_ms)
     for occurrence in occurrences(timing, after_ms) if explain else _unskipped_occurrences(timing, after_ms):
         if occurrence.at_ms > planned_ms and remaining == 0:
             return
         if (early_ms := row.early_until_ms(occurrence.at_ms)) is not None and occurrence.at_ms > planned_ms:
-            yield from occurrence_forms(row, early_ms, planned_ms, explain=explain, blocked=blocked)
+            yield from occurrence_forms(row, early_ms, planned_ms, explain=explain, blocked=blocked, served=served)
             return
+        if occurrence.at_ms in surplus_ms and blocked is None:
+            form = _explained_form(timing, occurrence, None)
+            yield occurrence.at_ms, replace(form, skipped=EARLIER_DEFINITION, because=_SURPLUS)
+            continue
         if occurrence.at_ms > planned_ms and occurrence.skipped is None and remaining is not None:
             remaining -= 1
         if not explain:
@@ -82,14 +92,19 @@ def occurrence_forms(
             continue
         form = _explained_form(timing, occurrence, start_ms)
         if occurrence.at_ms > planned_ms and occurrence.skipped is None:
-            if blocked is not None and blocked.why == "frozen":
-                message = "; ".join(filter(None, (_describe_catch_up_after_freeze(row.spec), slot_note)))
-                form = replace(form, skipped=blocked.why, because=message, starts=UNSET)
-            elif blocked is not None:
-                form = replace(form, skipped=blocked.why, because=blocked.says, starts=UNSET)
+            if blocked is not None:
+                form = replace(
+                    form, skipped=blocked.why, because=_describe_block(row, blocked, slot_note), starts=UNSET
+                )
             elif slot_note is not None and after_ms <= planned_ms:
                 form, slot_note = _with_note(form, slot_note), None
         yield occurrence.at_ms, _with_note(form, _MAY_HAVE_ENDED) if may_have_ended and not form.skipped else form
+
+
+def _describe_block(row: Schedule, blocked: BlockedForm, slot_note: str | None) -> str:
+    if blocked.why != "frozen":
+        return blocked.says
+    return "; ".join(filter(None, (_describe_catch_up_after_freeze(row.spec), slot_note)))
 
 
 def _with_note(form: ExplainedForm, note: str) -> ExplainedForm:

@@ -75,3 +75,12 @@ def test_an_outage_is_counted_from_the_origin(site, exclude):
 def test_cluster_version_9_refuses_an_origin(site):
     site.live.version = 9
     assert "not all voters support" in site.deploy(file=[PAYROLL], status=1)
+
+
+@pytest.mark.parametrize(
+    ("keys", "has_note"),
+    [({"start": at(9)}, True), ({"start": at(10)}, False), ({}, False), ({"start": at(9), "origin": at(1)}, False)],
+)
+def test_a_start_that_is_not_one_of_the_times_gets_a_note(site, keys, has_note):
+    output = site.deploy(file=[hourly("tick", every="10h", **keys)], options="--strict")
+    assert ("write it as origin" in output) is has_note

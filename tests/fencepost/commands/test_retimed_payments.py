@@ -110,6 +110,36 @@ def test_further_edits_and_renames_keep_the_skip(paid, edits, is_pruned):
     assert outstanding(paid) == surplus(8, name=edits[-1]["name"])
 
 
+def test_next_and_why_predict_the_skip_and_the_list_explains_it(paid):
+    paid.deploy(file=[payment(7)])
+    rows = json.loads(paid.cli("next demo/tick -n 2 --json"))
+    assert [row["skipped"] for row in rows] == ["earlier_definition", None]
+    assert "forbids a repeat" in paid.cli(f"why {occurrence(7)}")
+    paid.advance(7)
+    assert "would have repeated its period" in paid.cli("runs --outstanding")
+    paid.cli(f"resolve {occurrence(7)} --not-needed --because paid")
+    assert (paid_until(paid, 31), outstanding(paid)) == ([6, 31], [])
+
+
+@pytest.mark.parametrize("other", [{"at": [at(8)]}, {"cron": "0 8 * * *"}])
+def test_only_the_moved_one_of_several_triggers_is_skipped(site, other):
+    site.send(payment(6, cron=None, triggers=[{"cron": "0 6 * * *"}, other]))
+    site.advance(6, work=True)
+    site.send(payment(7, cron=None, triggers=[{"cron": "0 7 * * *"}, other]))
+    assert (paid_until(site, 9), outstanding(site)) == ([6, 8], surplus(7))
+
+
+def test_a_monthly_payment_that_moves_to_the_28th(site):
+    site.deploy(file=[payment(6, cron="0 6 1 * *", retention="1d")])
+    site.advance(6, work=True)
+    site.prune(100)
+    site.deploy(file=[payment(6, cron="0 6 28 * *", retention="1d")])
+    january, february = 27 * 24 + 6, 58 * 24 + 6
+    site.advance(january, february, work=True)
+    site.prune(february + 100)
+    assert (site.launched["tick"], outstanding(site)) == ([6, february], surplus(january))
+
+
 def test_an_edit_after_the_skip_is_skipped_too(paid):
     paid.deploy(file=[payment(7)])
     paid.advance(7, work=True)

@@ -25,6 +25,7 @@ from fencepost.models.schedules import (
 from fencepost.runner.calendar import BadExpression
 from fencepost.runner.checkpoint.records import Head, Schedule
 from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables.surplus import periods_to_skip
 from fencepost.runner.ids import MAX_TIMESTAMP_MS
 from fencepost.runner.management.advice.ports import DiagnoseTarget
 from fencepost.runner.management.api import backfill, why
@@ -44,7 +45,7 @@ from fencepost.runner.management.forms.occurrence_lists import (
     with_upstream_note,
 )
 from fencepost.runner.planning.due_schedules import due_after_unfreeze
-from fencepost.runner.schedule_spec import Every
+from fencepost.runner.schedule_spec import Every, ServedPeriod
 
 router: Final = Router()
 
@@ -130,6 +131,7 @@ def list_next_occurrences(
         explain=explain or bool(upstream),
         blocked=blocked,
         slot_note=describe_slot_holder(db, row),
+        served=periods_to_skip(db, head, schedules),
     )
     if upstream:
         waits = () if after_ms is not None else _waiting_for_upstream(db, row, upstream, count)
@@ -148,12 +150,22 @@ def list_upcoming(
     rows = [row for each in schedule_ids if (row := queries.schedule(db, each)) is not None]
     visible = [row for row in rows if may_access(principal, row.spec.namespace)]
     chains, head = DependencyChains(db, diagnose, visible), queries.head(db)
-    found = [(row, chains.first_blocker(chains.chain_of(row)), describe_slot_holder(db, row)) for row in visible]
+    found = []
+    for row in visible:
+        links = chains.chain_of(row)
+        found.append(
+            (row, chains.first_blocker(links), describe_slot_holder(db, row), periods_to_skip(db, head, links))
+        )
     return Page((form for each in found if (form := _upcoming_form(*each, head, now_ms)) is not None), None)
 
 
 def _upcoming_form(
-    row: Schedule, blocked: BlockedForm | None, slot_note: str | None, head: Head, now_ms: int
+    row: Schedule,
+    blocked: BlockedForm | None,
+    slot_note: str | None,
+    served: Sequence[ServedPeriod],
+    head: Head,
+    now_ms: int,
 ) -> UpcomingForm | None:
     """Explain a schedule's next occurrence, or during a freeze the latest overdue one that would start; else None."""
     planned_ms = planned_until_ms(row, head, blocked)
@@ -162,7 +174,7 @@ def _upcoming_form(
         overdue = due_after_unfreeze(row, head, now_ms)
         from_ms = overdue[-1] - 1 if overdue else max(planned_ms, now_ms)
     forms = _without_times(
-        occurrence_forms(row, from_ms, planned_ms, explain=True, blocked=blocked, slot_note=slot_note)
+        occurrence_forms(row, from_ms, planned_ms, explain=True, blocked=blocked, slot_note=slot_note, served=served)
     )
     form = next(forms, None)
     if form is None:

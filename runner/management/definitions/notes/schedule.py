@@ -6,7 +6,7 @@ from contextlib import suppress
 
 from fencepost.models.wording import abbreviate
 from fencepost.runner.calendar import BadExpression, Timing, timing_of
-from fencepost.runner.management.definitions.notes import cron, expect, policies, shell_syntax
+from fencepost.runner.management.definitions.notes import cron, expect, interval_start, policies, shell_syntax
 from fencepost.runner.schedule_spec import FullName, ScheduleSpec
 
 
@@ -15,6 +15,7 @@ def notes_on_schedule(spec: ScheduleSpec, timing: Timing, now_ms: int) -> Iterat
     yield from policies.describe_killed_exit_codes(spec)
     yield from policies.describe_partial_catch_up(spec)
     yield from shell_syntax.describe_unread_syntax(spec)
+    yield from interval_start.describe_start_without_origin(timing)
     yield from cron.describe_mistakes(timing, now_ms)
 
 
