@@ -49,7 +49,7 @@ def reuse_redis_pools(caches: Any) -> Iterator[None]:
     with _optional_reuse():
         for alias in caches:
             if _is_redis(_imported_backend(caches.settings[alias])):
-                _resolve_borrowers(type(caches))
+                _resolve_borrowers(caches.__class__)
                 borrower = _Borrower(caches, alias)
                 borrowers.append(borrower)
                 caches[alias] = borrower  # set now, so that the attempt's child asyncio tasks share it

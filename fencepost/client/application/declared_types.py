@@ -111,7 +111,7 @@ def _field_names(kind: Any) -> Sequence[str]:
 
 
 def _field_types(kind: type) -> dict[str, DeclaredType]:
-    types = {}
+    types: dict[str, DeclaredType] = {}
     for base in reversed(kind.__mro__):
         namespace = getattr(sys.modules.get(base.__module__), "__dict__", {})
         types |= {name: _read(each, namespace) for name, each in get_annotations(base).items()}
@@ -120,7 +120,8 @@ def _field_types(kind: type) -> dict[str, DeclaredType]:
 
 def _may_convert_fields(kind: type) -> bool:
     hooks = ("__post_init__", "__attrs_post_init__", "__pydantic_validator__", "__get_pydantic_core_schema__")
-    return any(_defines(kind, each) for each in hooks)
+    has_converter = any(each.converter is not None for each in getattr_static(kind, "__attrs_attrs__", ()))
+    return has_converter or any(_defines(kind, each) for each in hooks)
 
 
 def _defines(kind: type, name: str) -> bool:

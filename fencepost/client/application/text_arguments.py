@@ -43,13 +43,23 @@ from fencepost.worker.task_logger import task_logger
 from fencepost.worker.unpatched_dates import DATE_CLASSES
 
 # ruff: noqa: ANN401 - an argument can be anything
-_JSON_SCALARS: Final = (str, int, float, NoneType)
+_JSON_SCALARS: Final[tuple[type, ...]] = (str, int, float, NoneType)
 _SETS: Final = (set, frozenset)
 _ARRAYS: Final[tuple[Any, ...]] = (list, tuple, *_SETS)
 _ARRAY_ANNOTATIONS: Final = (Any, *_ARRAYS, Collection, Sequence, MutableSequence, AbstractSet, MutableSet)
 _MAPPING_ANNOTATIONS: Final = (Any, dict, Mapping, MutableMapping)
 _TEXT_ANNOTATIONS: Final = (Any, str)
-_TEXT_CLASSES: Final = (Decimal, *DATE_CLASSES.values(), time, timedelta, UUID, bytes, bytearray, memoryview, PurePath)
+_TEXT_CLASSES: Final[tuple[type, ...]] = (
+    Decimal,
+    *DATE_CLASSES.values(),
+    time,
+    timedelta,
+    UUID,
+    bytes,
+    bytearray,
+    memoryview,
+    PurePath,
+)
 _UNREADABLE_MODULES: Final = frozenset({"zoneinfo", "ipaddress"})
 """A worker refuses to start if a parameter is annotated with one of their classes."""
 _TEXT_MODULES: Final = _UNREADABLE_MODULES | {"pydantic.networks"}
