@@ -38,6 +38,8 @@ def mail_receipt(order_id):
         time.sleep(0.1)
 """
 WEB = """
+from functools import partial
+
 from django.core.wsgi import get_wsgi_application
 from django.db import transaction
 from django.http import HttpResponse
@@ -50,7 +52,7 @@ from shop.tasks import send_receipt
 def order(request, number):
     try:
         with transaction.atomic():
-            enqueue(fencepost.call(send_receipt, number), id=request.GET.get("id"))
+            transaction.on_commit(partial(enqueue, fencepost.call(send_receipt, number), id=request.GET.get("id")))
             transaction.set_rollback("rollback" in request.GET)
     except (fencepost.NotDone, fencepost.OutcomeUnknown) as error:
         return HttpResponse(type(error).__name__)

@@ -107,6 +107,7 @@ def test_a_guide_precedes_a_generated_entry_unless_the_query_is_its_name():
     [
         ("priority", "jobs/limit-concurrency"),
         ("sqlalchemy", "jobs/flask-and-fastapi"),
+        *((name, "jobs/task-queues") for name in ("dramatiq", "rq", "huey", "apscheduler")),
         ("cancel a job", "jobs/retries-and-timeouts"),
         ("run worker in docker", "jobs/deploy-an-application"),
         ("fix unknown run", "recovery"),

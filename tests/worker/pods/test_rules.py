@@ -426,3 +426,10 @@ async def test_no_answer_of_the_owner_removes_another_workers_running_pod(answer
     await reconciler.clean_up()
     await reconciler.release_untracked()
     assert engine.api.purge.called is is_stopped
+
+
+@pytest.mark.parametrize(("offset_s", "expected"), [(-12_600, "2025-12-31T20:30:00-03:30"), (msgspec.UNSET, None)])
+def test_a_pod_gets_its_local_time_only_from_the_owner(offset_s, expected):
+    claim = replace(pod_claim(TARGET), scheduled_for="2026-01-01T00:00:00Z", utc_offset_s=offset_s)
+    (container,) = build_manifest(claim, 7, worker="w", namespace="jobs", account="default")["spec"]["containers"]
+    assert {each["name"]: each["value"] for each in container["env"]}.get("FENCEPOST_SCHEDULED_FOR_LOCAL") == expected
