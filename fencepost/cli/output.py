@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime
-from typing import Final, Self, TypeAlias
+from typing import Final, NamedTuple, Self, TypeAlias
 
 import msgspec
 
@@ -28,6 +28,13 @@ class RelativeTime(str):
     """A timestamp that a terminal shows as an age: `3 min ago`."""
 
     __slots__ = ()
+
+
+class Dated(NamedTuple):
+    """An item of a list that a terminal begins with its age: `- 3 min ago: ...`."""
+
+    at: str
+    text: str
 
 
 class Bad(str):
@@ -113,7 +120,7 @@ class ByDestination:
     pipe: Sequence["Part"] = ()
 
 
-Part: TypeAlias = str | Table | ByDestination
+Part: TypeAlias = str | Dated | Table | ByDestination
 """A plain `str` is a line of prose; an empty one separates paragraphs."""
 Page: TypeAlias = str | Sequence[Part]
 """A command's whole output; a `str` is printed unchanged."""
@@ -150,7 +157,7 @@ def plain(page: Page, local: bool = False) -> str:  # noqa: FBT001, FBT002 -- si
     return "\n".join(_render_plain_part(part, local=local) for part in select_parts(page, is_terminal=False))
 
 
-def select_parts(parts: Sequence[Part], *, is_terminal: bool) -> Iterator[str | Table]:
+def select_parts(parts: Sequence[Part], *, is_terminal: bool) -> Iterator[str | Dated | Table]:
     """Yield the parts that a terminal or a pipe receives."""
     for part in parts:
         if isinstance(part, ByDestination):
@@ -159,7 +166,9 @@ def select_parts(parts: Sequence[Part], *, is_terminal: bool) -> Iterator[str | 
             yield part
 
 
-def _render_plain_part(part: str | Table, *, local: bool) -> str:
+def _render_plain_part(part: str | Dated | Table, *, local: bool) -> str:
+    if isinstance(part, Dated):
+        part = f"- {part.at}: {part.text}"
     if isinstance(part, Verbatim):
         return part
     if isinstance(part, ShellCommand | LabeledCommand):

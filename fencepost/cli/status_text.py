@@ -6,7 +6,8 @@ from typing import Final
 from msgspec import UNSET
 
 from fencepost.cli import outstanding_text
-from fencepost.cli.output import Bad, Good, Page, Part, ShellCommand, Table, Warn
+from fencepost.cli.incident_text import describe_incidents
+from fencepost.cli.output import Bad, ByDestination, Good, Page, Part, ShellCommand, Table, Warn
 from fencepost.client.formatting import format_slots, format_worker_scope
 from fencepost.conditions import find_conditions, health, summarize
 from fencepost.conditions.restored import fold_restored
@@ -32,7 +33,10 @@ def status(view: StatusForm, unfinished: UnfinishedForm | None = None, recovery_
     return [
         *headline(view),
         *_attestation_section(view, recovery_config),
-        *outstanding_text.status_section(view, unfinished),
+        ByDestination(
+            terminal=["For plain commands, see `fencepost runs --outstanding`."] if view.outstanding else [],
+            pipe=list(outstanding_text.status_section(view, unfinished)),
+        ),
         "",
         _voters_table(view),
         "",
@@ -48,14 +52,16 @@ def headline(view: StatusForm) -> list[Part]:
     """Format the owner and the quorum, then the conditions."""
     quorum = health.quorum(view)
     connected = f"Voters connected to {view.node}: {sum(voter.connected for voter in view.voters)}/{quorum.total}."
-    conditions = fold_restored(find_conditions(view))
-    lines = summarize(each for each in conditions if each.name != "no_owner")  # the first line reports it
+    # The first line reports a missing owner.
+    conditions = [each for each in fold_restored(find_conditions(view)) if each.name != "no_owner"]
+    lines = summarize(conditions)
     problems: list[Part] = [Bad(f"- {message}") for kind, message in lines if kind.severity != "info"]
     notes = [Warn(message) for kind, message in lines if kind.severity == "info"]
+    listed = ByDestination(terminal=list(describe_incidents(conditions)), pipe=[*problems, *notes])
     if health.is_seeking_owner(view):
-        return [Warn(f"{health.describe_seeking_owner(view)}. {connected}"), *problems, *notes]
+        return [Warn(f"{health.describe_seeking_owner(view)}. {connected}"), listed]
     if view.owner is None:
-        return [Bad(f"{view.node} sees no owner. {connected} {health.describe_no_owner(view)}"), *problems, *notes]
+        return [Bad(f"{view.node} sees no owner. {connected} {health.describe_no_owner(view)}"), listed]
     style = Good if quorum.available == quorum.total else Warn
     summary = style(f"Owner: {view.owner}. {connected} {health.describe_tolerance(quorum)}.")
     verdict: Part = Good("No action needed.")
@@ -67,7 +73,7 @@ def headline(view: StatusForm) -> list[Part]:
         verdict = Warn("Some work is being retried after an error.")
     elif unreported := describe_unreported_retries(view):
         verdict = Warn(f"No known problem. {unreported} See `fencepost runs --state Pending`.")
-    return [summary, *(problems or [verdict]), *notes]
+    return [summary, listed] if problems else [summary, verdict, listed]
 
 
 def _attestation_section(view: StatusForm, recovery_config: str | None) -> Iterator[Part]:
@@ -102,7 +108,7 @@ def _describe_reporter(view: StatusForm) -> str:
 
 
 def _voters_table(view: StatusForm) -> Table:
-    """Tabulate the voters. A terminal shows applied indexes only if there is no owner or a voter must catch up."""
+    """Tabulate the voters. A terminal shows indexes and disks only if there is no owner or a voter cannot vote."""
     rows = [
         (each.name, each.connected, _voting_cell(each), each.applied_index if each.connected else None, each.disk_id)
         for each in view.voters
@@ -110,7 +116,7 @@ def _voters_table(view: StatusForm) -> Table:
     connected = sum(each.connected for each in view.voters)
     is_in_step = view.owner is not None and health.quorum(view).available == connected
     headings = ("VOTER", "CONNECTED", "VOTING", "APPLIED INDEX", "DISK")
-    return Table(headings, rows, droppable=("DISK",), hidden=("APPLIED INDEX",) if is_in_step else ())
+    return Table(headings, rows, droppable=("DISK",), hidden=("APPLIED INDEX", "DISK") if is_in_step else ())
 
 
 def _voting_cell(voter: VoterForm) -> str | None:
@@ -137,7 +143,7 @@ def _workers_section(view: StatusForm) -> Iterator[Part]:
         if len(workers) > MAX_INSTANCES:
             rows.append((f"{credential}/…", f"{len(workers) - MAX_INSTANCES} more", None, "", ""))
     headings = ("WORKER", "LAST CONTACT", "DRAINED SINCE", "INCARNATION", "SLOTS USED")
-    yield Table(headings, rows, empty="No workers.", droppable=("INCARNATION",))
+    yield Table(headings, rows, empty="No workers.", hidden=("INCARNATION",))
     yield from _worker_scopes(view)
     if unseen := health.unseen_workers(view):
         fix = (

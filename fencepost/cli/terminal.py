@@ -19,6 +19,7 @@ from rich.text import Text
 
 from fencepost.cli.output import (
     Bad,
+    Dated,
     Good,
     LabeledCommand,
     Page,
@@ -96,6 +97,9 @@ class Terminal:
                     yield from (Text.assemble(*line) for line in self._table_lines(part))
                 case Table():
                     yield from self._wrap_prose(part.empty)
+                case Dated(at, text):
+                    age = self._relative_time(min(parse_time(at), self.now))  # this host's clock may be behind
+                    yield from self._wrap_prose(type(text)(f"- {age}: {text}"))
                 case Verbatim():
                     yield from map(Text, part.split("\n"))
                 case ShellCommand():

@@ -11,6 +11,7 @@ LASTING_S: Final = 300.0
 """Longer than a restart or a deployment."""
 SOON_S: Final = 30.0
 """Long enough for a burst to be counted together."""
+RUN_RECOVER: Final = "Run `fencepost recover` to decide what happens to this work."
 
 
 class LateSpan(NamedTuple):
@@ -85,6 +86,9 @@ class Finding:
         began: when its latest part began. If that is after its page, or `size` has grown, it is announced again.
         upstream: the schedule in its namespace that this required work waits for.
         was_late: if this outstanding work was late before it ended.
+        at: when it last happened; None for a lasting state.
+        summary: replaces `cause` on a terminal, if it has a line of its own.
+        awaits_decision: `fencepost recover` asks about it.
         is_restored: `restored_runs` counts all of its runs too.
     """
 
@@ -108,6 +112,9 @@ class Finding:
     upstream: str | None = None
     was_late: LateSpan | None = None
     is_restored: bool = False
+    at: str | None = None
+    summary: str = ""
+    awaits_decision: bool = False
     shorter_details: Callable[[], Iterable[str]] = field(default=tuple, compare=False)
 
 

@@ -1,8 +1,10 @@
 """Conditions of schedules and jobs that should have succeeded and did not. Causes explain them, and never hide them."""
 
+import re
 import shlex
 from collections.abc import Iterator
 from dataclasses import replace
+from datetime import datetime
 from functools import cache, partial
 from typing import Final
 from urllib.parse import urlencode
@@ -13,6 +15,7 @@ from fencepost.conditions.health import WorkerState
 from fencepost.models.cluster import StatusForm, TroubledForm
 from fencepost.models.common import ActionForm, BulkAction
 from fencepost.models.conditions import ConditionKey, PausedForm, UnsuccessfulJobsForm
+from fencepost.models.interruptions import describe_interruption
 from fencepost.models.marks import MARKS_SINCE, Mark
 from fencepost.models.wording import abbreviate, plural
 
@@ -31,6 +34,8 @@ _RUNS: Final = {
 }
 """What each problem of a schedule means for the run that it names."""
 _SEE_RESTORED: Final = "Nothing retries such work. `fencepost status` prints the next step."
+_PLAIN_JOB_ID: Final = re.compile(r"[\w-]+([:/][\w-]+)*", re.ASCII)
+"""Callers choose job IDs freely. One that could be an address, a link or markup stays out of pages."""
 _PAUSED: Final = "schedules?only=disabled"
 _ENABLE: Final = Link("with `fencepost enable NS/NAME`", "a paused schedule", _PAUSED)
 _SEE_SCHEDULES: Final = Message(
@@ -72,6 +77,8 @@ def _task_failing(status: StatusForm) -> Iterator[Finding]:
             run_id=each.run_id,
             exception=_exception(jobs[0]) if jobs[0].run_id == each.run_id else None,
             began=each.since,
+            at=_latest_end(jobs),
+            awaits_decision=True,
         )
 
 
@@ -96,6 +103,8 @@ def _jobs_failed(status: StatusForm) -> Iterator[Finding]:
                 count=sum(each.count for each in jobs),
                 explained_by=_outstanding_key(jobs),
                 run_id=jobs[0].run_id,
+                at=_latest_end(jobs),
+                awaits_decision=True,
             )
 
 
@@ -127,6 +136,9 @@ def _jobs_interrupted(status: StatusForm) -> Iterator[Finding]:
                 may_heal=each.is_under_review,
                 explained_by=_outstanding_key([each]),
                 began=each.ended_at,
+                at=each.ended_at,
+                summary=_summarize_interrupted(each),
+                awaits_decision=True,
                 size=each.count,
                 is_restored=is_restored,
             )
@@ -134,11 +146,41 @@ def _jobs_interrupted(status: StatusForm) -> Iterator[Finding]:
 
 def _describe_interrupted(jobs: UnsuccessfulJobsForm) -> str:
     subject = f"{_count_jobs([jobs])} {'was' if jobs.count == 1 else 'were'}"
+    if jobs.failed_later and jobs.count == 1:
+        return f"{_count_jobs([jobs])} {_describe_end(jobs)}."
     if not jobs.restored:
         return f"{subject} interrupted."
     if jobs.restored == jobs.count:
         return f"{subject} left without a result by a restore, and may never have run."
     return f"{subject} left without a result: {jobs.restored:,} by a restore, and the rest by an interruption."
+
+
+def _summarize_interrupted(jobs: UnsuccessfulJobsForm) -> str:
+    if jobs.restored:
+        return ""
+    if jobs.count == 1:
+        return f"In {jobs.namespace}, {_name_job(jobs)} of task {jobs.task} {_describe_end(jobs)}."
+    return f"{_describe_interrupted(jobs)} The latest, {_name_job(jobs)}, {_describe_end(jobs)}."
+
+
+def _name_job(jobs: UnsuccessfulJobsForm) -> str:
+    is_plain = jobs.job_id is not None and _PLAIN_JOB_ID.fullmatch(jobs.job_id)
+    return f"job {jobs.job_id}" if is_plain else f"run {jobs.run_id}"
+
+
+def _describe_end(work: TroubledForm | UnsuccessfulJobsForm) -> str:
+    """Say what happened to interrupted work, as the predicate of a sentence."""
+    if work.failed_later:
+        return f"lost an attempt, and then failed{_reason_suffix(work)}"
+    if work.never_launched:
+        return "never launched"
+    if work.state == "Unknown":  # it was released, and may still be running
+        return _RUNS["unknown"]
+    return describe_interruption(work.stop_cause)
+
+
+def _latest_end(jobs: list[UnsuccessfulJobsForm]) -> str | None:
+    return max((each.ended_at for each in jobs if each.ended_at), key=datetime.fromisoformat, default=None)
 
 
 def _outstanding_key(jobs: list[UnsuccessfulJobsForm]) -> list[ConditionKey]:
@@ -167,6 +209,8 @@ def _describe_jobs(jobs: list[UnsuccessfulJobsForm]) -> str:
 
 def _describe_latest(jobs: UnsuccessfulJobsForm) -> str:
     success = f"Last success: {jobs.last_success or 'none recorded'}."
+    if jobs.outcome == "interrupted" and not jobs.restored:
+        return f"The latest, {_name_job(jobs)}, {_describe_end(jobs)}. {success}"
     return f"The latest is {jobs.state}{_reason_suffix(jobs)}. {success}"
 
 
@@ -178,7 +222,7 @@ def _exception(work: TroubledForm | UnsuccessfulJobsForm) -> str | None:
 def _reason_suffix(work: TroubledForm | UnsuccessfulJobsForm) -> str:
     if exception := _exception(work):
         return f" (raised {exception})"
-    if work.reason == "exit" and work.exit_code is not None:
+    if (work.reason == "exit" or work.failed_later) and work.exit_code is not None:
         return f" (exit code {work.exit_code})"
     if work.http_status is not None:
         return f" (HTTP status {work.http_status})"
@@ -264,6 +308,9 @@ def _unhealthy_schedules(status: StatusForm) -> Iterator[Finding]:
             may_heal=each.may_heal,
             names=each.name,
             is_restored=each.is_restored,
+            at=each.ended_at,
+            summary=_describe_run(each) if each.run_id else "",
+            awaits_decision=each.problem in {"failed", "interrupted", "unknown"},
         )
     if "troubled" in status.truncated:
         yield Finding(f"More than these {plural(len(status.troubled), 'schedule')} are unhealthy.", "*")
@@ -299,6 +346,13 @@ def _faults(schedule: TroubledForm, namespace: str, name: str, status: StatusFor
     return [endpoint, *_failing_worker(schedule.worker, namespace, work, status)] if schedule.state == "Failed" else []
 
 
+def _describe_run(schedule: TroubledForm) -> str:
+    problem = _problem_of(schedule) or ""
+    if problem == "interrupted" and (schedule.stop_cause or schedule.failed_later):
+        return f"A run of {schedule.name} {_describe_end(schedule)}."
+    return f"A run of {schedule.name} {_RUNS.get(problem, 'did not succeed')}{_reason_suffix(schedule)}."
+
+
 def _describe_schedule(each: TroubledForm) -> str:
     success = f"Last success: {each.last_success or 'none recorded'}."
     if each.run_id is None:
@@ -307,9 +361,8 @@ def _describe_schedule(each: TroubledForm) -> str:
             Link(f"`fencepost why {each.name}`", "Its page", f"schedules/{each.name}"),
             " explains each occurrence.",
         )
-    what = f"A run of {each.name} {_RUNS.get(_problem_of(each) or '', 'did not succeed')}{_reason_suffix(each)}."
     advice = f" {_NEVER_LAUNCHED if each.never_launched else _CHECK_EFFECTS}." if each.problem == "interrupted" else ""
-    return Message(f"{what} {success}{advice} Start with ", show_run(each.run_id), ".")
+    return Message(f"{_describe_run(each)} {success}{advice} Start with ", show_run(each.run_id), ".")
 
 
 @catalog.define(

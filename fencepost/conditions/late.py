@@ -47,6 +47,7 @@ def _late(status: StatusForm) -> Iterator[Finding]:
             run_id=group.run_id,
             schedule_id=group.schedule_id,
             upstream=group.upstream,
+            at=group.latest,
             # The count would miss an occurrence that replaces a finished one.
             size=round(datetime.fromisoformat(group.latest).timestamp() * 1000),
         )
@@ -91,6 +92,7 @@ def unknown_work(status: StatusForm) -> Iterator[Finding]:
             detail=f"The latest is run {group.run_id}.",
             run_id=group.run_id,
             began=group.claimed_at,
+            awaits_decision=True,
             size=group.count,
             is_restored=are_restored,
         )

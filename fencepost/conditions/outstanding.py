@@ -60,6 +60,8 @@ def _outstanding(status: StatusForm) -> Iterator[Finding]:
             run_id=group.latest.run_id,
             schedule_id=group.schedule_id,
             upstream=group.upstream,
+            at=None if group.latest.run_id else group.latest.until or group.latest.at,  # a run's failure has its own
+            awaits_decision=not is_running,
             # One stage's cause must not silence the work at another.
             part=group.stage,
             may_heal=is_running or group.is_under_review,

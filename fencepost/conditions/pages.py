@@ -1,10 +1,11 @@
 """Words the page for conditions of one type that are announced together."""
 
 from collections.abc import Iterator, Sequence
+from datetime import datetime
 from typing import Final
 
 from fencepost.conditions import TYPES
-from fencepost.conditions.definition import Condition
+from fencepost.conditions.definition import RUN_RECOVER, Condition
 from fencepost.conditions.titles import title_of
 from fencepost.models.conditions import ConditionKey
 from fencepost.models.wording import abbreviate
@@ -58,10 +59,14 @@ def _versions(found: Sequence[Condition]) -> Iterator[tuple[str, ...]]:
     if len(found) > 1:
         only_first = first.cause.replace("{}", first.label) if labels else first.cause
         subjects.append((only_first, f"Also affected: {len(found) - 1} more."))
+    # The action comes early, because a phone shows only the start of a page.
+    action = RUN_RECOVER if any(each.finding.awaits_decision for each in found) else ""
+    when = f"It last happened at {datetime.fromisoformat(first.at):%Y-%m-%dT%H:%M:%SZ}." if first.at else ""
     for subject in subjects:
-        yield *subject, first.detail, found[0].next_step
+        yield *subject, when, action, first.detail, found[0].next_step
+        yield *subject, action, first.detail, found[0].next_step
         for detail in first.shorter_details():
-            yield *subject, detail  # which says where to read on
+            yield *subject, action, detail  # which says where to read on
 
 
 def _shortened(text: str) -> str:

@@ -37,6 +37,7 @@ def _retries_failing(status: StatusForm) -> Iterator[Finding]:
                 count=each.count,
                 explained_by=[*health.halts(status), ConditionKey("no_workers")],
                 run_id=each.run_id,
+                at=each.ended_at,
                 exception=_exception(each),
             )
 
@@ -61,6 +62,7 @@ def _work_retrying(status: StatusForm) -> Iterator[Finding]:
                 next_step=Message("See ", show_run(each.run_id), "."),
                 count=each.count,
                 run_id=each.run_id,
+                at=each.ended_at,
             )
 
 

@@ -148,6 +148,8 @@ def _unresolved(status: StatusForm) -> Iterator[Finding]:
             detail=f"The latest is run {each.run_id}." + (workers and f" Workers: {workers}."),
             names=work and f"{work}{on_place}",
             began=each.claimed_at,
+            at=each.since,
+            awaits_decision=True,
             is_restored=each.restored == each.attempts,
             size=each.attempts,
         )

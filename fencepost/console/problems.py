@@ -1,14 +1,13 @@
-"""Folds conditions into the overview's rows: one for each cause, with its symptoms."""
+"""The overview's rows: one for each cause, with its symptoms."""
 
-from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
 from urllib.parse import urlencode
 
 from fencepost.conditions import summarize, voters, workers
 from fencepost.conditions.definition import Condition, Link, join, parts_of
-from fencepost.models.conditions import ConditionKey
+from fencepost.conditions.incidents import Incident, group_incidents
 
 MAX_ROWS_PER_TYPE: Final = 10
 """Further causes share a row, so that they cannot push another type off the screen."""
@@ -25,19 +24,8 @@ _PAGES: Final = {
 
 
 @dataclass(frozen=True, slots=True)
-class Problem:
-    """Conditions of one type that no other explains, and all that they explain."""
-
-    causes: list[Condition]
-    symptoms: list[Condition]
-
-    @property
-    def name(self) -> str:
-        return self.causes[0].name
-
-    @property
-    def is_critical(self) -> bool:
-        return any(each.type.severity == "critical" for each in (*self.causes, *self.symptoms))
+class Problem(Incident):
+    """An incident, with its text and links."""
 
     @property
     def message(self) -> Sequence[str | Link]:
@@ -71,32 +59,5 @@ class Problem:
 
 
 def fold_conditions(conditions: Sequence[Condition]) -> list[Problem]:
-    """Put each condition in exactly one row. Critical rows come first."""
-    # Schedules of one task share a key. If any of them is unexplained, the key stands for that one.
-    by_key = {each.key: each for each in sorted(conditions, key=lambda each: not each.is_symptom)}
-    rows, ranks, counts = dict[tuple[str, int], Problem](), dict[tuple[str, ...], int](), Counter[str]()
-    for each in conditions:
-        root = _root_cause(each, by_key)
-        if (group := _group_key(root)) not in ranks:
-            ranks[group] = min(counts[root.name], MAX_ROWS_PER_TYPE)
-            counts[root.name] += 1
-        row = rows.setdefault((root.name, ranks[group]), Problem([], []))
-        (row.causes if root is each else row.symptoms).append(each)
-    return sorted(rows.values(), key=lambda row: not row.is_critical)
-
-
-def _root_cause(condition: Condition, by_key: Mapping[ConditionKey, Condition]) -> Condition:
-    """Follow the causes to the last one that is listed. A condition whose causes form a cycle is its own."""
-    root = condition
-    for _ in range(len(by_key) + 1):
-        if root.caused_by is None or root.caused_by not in by_key:
-            return root
-        root = by_key[root.caused_by]
-    return condition
-
-
-def _group_key(cause: Condition) -> tuple[str, ...]:
-    """Merge a pool's or task's waiting work across namespaces, and hosts that have the same fault."""
-    if cause.name in {"stranded", "long_wait"}:
-        return cause.name, cause.finding.subject
-    return (cause.name, cause.finding.cause) if cause.finding.label and not cause.type.is_failed_work else cause.key
+    """Put each condition in exactly one row."""
+    return [Problem(each.causes, each.symptoms) for each in group_incidents(conditions, MAX_ROWS_PER_TYPE)]

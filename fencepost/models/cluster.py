@@ -160,6 +160,9 @@ class TroubledForm(Struct, frozen=True):
         never_launched: the ledger of its lost worker shows that the run never launched.
         is_outstanding: the occurrence that shows the problem is outstanding.
         is_restored: the problem is a run that a restore left without a result.
+        ended_at: of the run, which the remaining fields describe too.
+        stop_cause: why its attempt has no result: `timeout`, `shutdown`, `kill` or `lost`; null if that is not known.
+        failed_later: its last attempt failed, after an earlier one was lost.
     """
 
     name: str
@@ -183,6 +186,9 @@ class TroubledForm(Struct, frozen=True):
     never_launched: bool = False
     is_outstanding: bool = False
     is_restored: bool = False
+    ended_at: str | None = None
+    stop_cause: str | None = None
+    failed_later: bool = False
 
 
 class HeldUpForm(Struct, frozen=True):

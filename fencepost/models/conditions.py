@@ -94,6 +94,9 @@ class UnsuccessfulJobsForm(Struct, frozen=True):
         is_outstanding: the latest is outstanding.
         needs_single_rerun: the latest is not idempotent and may have had an effect, so a bulk rerun passes over it.
         restored: how many of `count` a restore left without a result. They may never have started.
+        job_id: of the latest, which the remaining fields describe too.
+        stop_cause: why its attempt has no result: `timeout`, `shutdown`, `kill` or `lost`; null if that is not known.
+        failed_later: its last attempt failed, after an earlier one was lost.
     """
 
     namespace: str
@@ -115,6 +118,9 @@ class UnsuccessfulJobsForm(Struct, frozen=True):
     is_outstanding: bool = False
     needs_single_rerun: bool = False
     restored: int = 0
+    job_id: str | None = None
+    stop_cause: str | None = None
+    failed_later: bool = False
 
 
 class KilledProcessesForm(Struct, frozen=True, kw_only=True):
@@ -154,6 +160,7 @@ class RetryingForm(Struct, frozen=True, kw_only=True):
     exit_code: int | None
     exception: str | None
     error: str | None
+    ended_at: str | None = None
 
 
 class ContradictedForm(Struct, frozen=True, kw_only=True):
@@ -216,6 +223,7 @@ class UnresolvedHostForm(Struct, frozen=True):
         work: the first of their schedules, and of the tasks of one-off jobs, as `NAMESPACE/NAME`.
         more_work: how many others there are.
         worker_pods: the Kubernetes pods of their workers, as `NAMESPACE/NAME`.
+        since: when the attempt that was claimed last became unconfirmed; null if its events were pruned.
         restored: how many of `attempts` a restore left without a result.
     """
 
@@ -229,6 +237,7 @@ class UnresolvedHostForm(Struct, frozen=True):
     more_work: int = 0
     worker_pods: list[str] = []
     restored: int = 0
+    since: str | None = None
 
 
 class PastTimeoutForm(Struct, frozen=True):

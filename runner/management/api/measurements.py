@@ -27,16 +27,17 @@ from fencepost.runner.checkpoint.ops.job_ops import JobQuota
 from fencepost.runner.checkpoint.records import Attempt, Run, SkipRange
 from fencepost.runner.checkpoint.states.evidence import ALIVE, exception_class
 from fencepost.runner.checkpoint.states.outstanding import is_outstanding
-from fencepost.runner.checkpoint.tables import jobs, queries, resolved
+from fencepost.runner.checkpoint.tables import attestable, jobs, queries, resolved
 from fencepost.runner.checkpoint.tables.attestable import RUN_NAMESPACE
 from fencepost.runner.checkpoint.tables.failures import Failures, find_failures
 from fencepost.runner.checkpoint.tables.open_attempts import AttemptsByWorker, all_attempts
 from fencepost.runner.checkpoint.tables.restored import PREDATES_RESTORE
 from fencepost.runner.checkpoint.tables.schema import ATTESTABLE, JOB_RUN, RUN_TASK
 from fencepost.runner.checkpoint.tables.transaction import Commit
-from fencepost.runner.ids import format_timestamp
+from fencepost.runner.ids import format_timestamp, job_id
 from fencepost.runner.management.advice.repeat_evidence import needs_single_rerun
 from fencepost.runner.management.api.permissions import may_access, may_read_output, visible_error
+from fencepost.runner.management.forms.interruptions import failed_after_loss, stop_cause_of
 from fencepost.runner.management.forms.leftover_work import describe_leftovers
 from fencepost.runner.management.forms.lost_work import is_under_review, never_launched
 from fencepost.runner.management.forms.resolutions import resolution_form
@@ -136,6 +137,9 @@ def unsuccessful_job_forms(
                 needs_single_rerun=run is not None and needs_single_rerun(commit, run),
                 has_more=each.has_more,
                 restored=each.restored,
+                job_id=job_id(run.schedule) if run else None,
+                stop_cause=stop_cause_of(last),
+                failed_later=failed_after_loss(run, last),
                 last_success=None if success_ms is None else format_timestamp(success_ms // 1000 * 1000),
             )
 
@@ -156,15 +160,16 @@ def unresolved_forms(db: sqlite3.Connection, principal: Principal) -> list[Unres
     for row in map(_UnresolvedRow._make, db.execute(_UNRESOLVED)):
         if may_access(principal, row.namespace):
             groups.setdefault((row.host or row.worker, row.host is not None), []).append(row)
-    return [_unresolved_form(groups[key]) for key in sorted(groups)]
+    return [_unresolved_form(db, groups[key]) for key in sorted(groups)]
 
 
-def _unresolved_form(rows: list[_UnresolvedRow]) -> UnresolvedHostForm:
+def _unresolved_form(db: sqlite3.Connection, rows: list[_UnresolvedRow]) -> UnresolvedHostForm:
     latest = max(rows, key=lambda row: (row.claimed_ms, row.run_id))
     others = {name for row in rows for name in row.all_work.split(",")} - {latest.work}
     # The latest goes first, because it is the reason for a repeated page.
     work = [latest.work, *sorted(others)]
     pods = {WorkerPod.decode(each).label for row in rows if row.all_pods for each in row.all_pods.split(",")}
+    since_ms = attestable.last_transition_ms(db, queries.attempts(db, latest.run_id)[-1])
     return UnresolvedHostForm(
         host=latest.host,
         workers=sorted({row.worker for row in rows}),
@@ -175,6 +180,7 @@ def _unresolved_form(rows: list[_UnresolvedRow]) -> UnresolvedHostForm:
         work=work[:MAX_NAMED],
         more_work=len(work[MAX_NAMED:]),
         worker_pods=sorted(pods),
+        since=None if since_ms is None else format_timestamp(since_ms),
         restored=sum(row.restored for row in rows),
     )
 

@@ -11,6 +11,7 @@ from fencepost.models.common import MAX_LISTED
 from fencepost.models.conditions import RetryingForm, plain_reason
 from fencepost.runner.checkpoint.states.evidence import exception_class
 from fencepost.runner.checkpoint.tables import queries, retrying
+from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.api.permissions import visible_error_of
 
 
@@ -43,4 +44,5 @@ def _retrying_form(db: sqlite3.Connection, principal: Principal, group: str, now
         exit_code=attempt.exit_code,
         exception=exception_class(attempt),
         error=visible_error_of(principal, run, attempt),
+        ended_at=None if attempt.ended_ms is None else format_timestamp(attempt.ended_ms),
     )

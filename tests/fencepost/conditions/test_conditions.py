@@ -1,5 +1,6 @@
 import pytest
 
+from fencepost.cli.output import plain
 from fencepost.cli.status_text import headline
 from fencepost.cluster.storage import disk_space
 from fencepost.conditions import find_conditions, health, summarize
@@ -192,7 +193,7 @@ def test_a_notification_cannot_mention_anyone():
 def test_status_gives_no_all_clear_above_failed_jobs():
     assert headline(status())[1] == "No action needed."
     jobs = {"namespace": "shop", "task": "mail", "outcome": "failed", "count": 2, "run_id": "r1"}
-    assert headline(status(unsuccessful_jobs=[jobs]))[1:] == [
+    assert plain(headline(status(unsuccessful_jobs=[jobs]))).splitlines()[1:] == [
         "Some jobs did not succeed, but too few for an alert.",
         "2 jobs of task mail in shop failed in the last 24 hours. See `fencepost show r1`.",
     ]

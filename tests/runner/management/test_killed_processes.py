@@ -3,6 +3,7 @@
 import pytest
 from msgspec import UNSET, structs
 
+from fencepost.cli.output import plain
 from fencepost.cli.status_text import headline
 from fencepost.cluster.http.auth import Principal
 from fencepost.runner.checkpoint.ops.management_ops import Rerun
@@ -30,7 +31,7 @@ def test_it_is_information_with_the_fix_and_pages_nobody():
     async def scenario(one, worker, run_id):
         assert await serve(worker, 400) == []
         assert [(each.name, each.severity) for each in status(one).conditions] == [("killed_processes", "info")]
-        _, verdict, note = headline(status(one))
+        _, verdict, note = plain(headline(status(one))).splitlines()
         assert verdict == "Some required work succeeded, but may be incomplete."
         assert all(part in note for part in ("demo/tick", "2 background processes", '"wait"', run_id))
         assert status(one, Principal("other", "operator", frozenset({"dem"}))).killed_processes == []

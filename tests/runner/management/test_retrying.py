@@ -3,6 +3,7 @@
 import pytest
 from msgspec import structs
 
+from fencepost.cli.output import plain
 from fencepost.cli.status_text import headline
 from fencepost.cluster.http.auth import Principal
 from fencepost.runner.checkpoint.ops.job_ops import SubmitJob
@@ -59,7 +60,7 @@ def test_an_outage_is_listed_at_once_pages_once_and_ends_with_a_success():
     async def scenario(one, worker):
         await submit(one, 10)
         await serve(worker, 1, failing(worker))
-        _, verdict, note = headline(status(one))
+        _, verdict, note = plain(headline(status(one))).splitlines()
         assert verdict == "Some work is being retried after an error."
         assert "10 jobs of task charge in demo are being retried. Latest error: OSError: 's3cret' expired." in note
         assert "s3cret" not in str(status(one, Principal("vic", "viewer")))
@@ -76,7 +77,7 @@ def test_an_outage_is_listed_at_once_pages_once_and_ends_with_a_success():
         (end,) = await serve(worker, 240)
         assert alerts([end]) == [("resolve", ALERT)]
         assert "payload" not in end  # any other ending would be explained there
-        assert headline(status(one))[1:] == ["No action needed."]
+        assert plain(headline(status(one))).splitlines()[1:] == ["No action needed."]
 
     run(scenario)
 
@@ -113,9 +114,9 @@ def test_a_held_cluster_says_that_it_cannot_see_retries():
     async def scenario(one, worker):
         await submit(one, 1)
         await serve(worker, 1, failing(worker))
-        assert "not reported before cluster version 9" in headline(status(one))[1]
+        assert "not reported before cluster version 9" in plain(headline(status(one))).splitlines()[1]
         await serve(worker, 130)
-        assert headline(status(one))[1] == "No action needed."
+        assert plain(headline(status(one))).splitlines()[1] == "No action needed."
 
     run(scenario, version=8)
 

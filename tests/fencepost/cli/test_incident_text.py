@@ -1,0 +1,111 @@
+"""On a terminal and in pages, an incident is one problem, with its cause and what to do."""
+
+import asyncio
+
+import pytest
+
+from fencepost.client import api
+from fencepost.conditions import find_conditions
+from fencepost.conditions.pages import page_text
+from fencepost.worker.protocol import Accept, Interruption, Quiet
+from tests.support.idempotent import Payouts, payout, started
+from tests.support.incident import cli_output, client
+from tests.support.screens import screen
+
+MAX_WORDS = 150
+
+
+def prose(site, *words):
+    return " ".join(screen(site.voter, list(words)).split())
+
+
+def problems(site):
+    return [line for line in screen(site.voter, ["status"], 1_000).splitlines() if line.startswith("- ")]
+
+
+def pages(site):
+    status = client(site.voter).read(api.status()).value
+    return {each.name: page_text(each.key, [each]) for each in find_conditions(status)}
+
+
+def killed_payout():
+    site = asyncio.run(started(idempotent=False, required_within_s=60))
+    site.report(site.run_id, Accept, execution_id="process 4242", started_ms=site.clock.now_ms)
+    site.exits()
+    site.clock.now_ms += 180_000
+    return site
+
+
+def started_job(job_id="order-7", **settings):
+    site = Payouts()
+    body = {"namespace": "demo", "id": job_id, "call": {"task": "pay"}, **settings}
+    site.run_id = asyncio.run(site.post("/v1/jobs", body))["run_id"]
+    site.start()
+    return site
+
+
+@pytest.mark.parametrize("is_attested", [False, True])
+def test_a_killed_payout_is_one_short_problem(is_attested):
+    site = killed_payout()
+    if is_attested:
+        asyncio.run(site.attest())
+        site.clock.now_ms += 180_000
+    (problem,) = [each for each in problems(site) if "payout" in each]
+    assert problem.startswith("- 3 min ago: ")
+    shown = prose(site, "show", site.run_id)
+    assert len(shown.split()) <= MAX_WORDS
+    for text in (shown, prose(site, "status")):
+        assert "`fencepost recover`" in text
+        assert not [word for word in ("permit", "token", "INCARNATION", "is alive") if word in text]
+    assert "`fencepost recover`" in pages(site)["outstanding" if is_attested else "unresolved"]
+
+
+def test_a_pipe_keeps_every_condition_and_detail():
+    site = killed_payout()
+    status = cli_output(site.voter, ["status"])
+    assert len([line for line in status.splitlines() if line.startswith("- ") and "payout" in line]) == 4
+    shown = cli_output(site.voter, ["show", site.run_id])
+    assert shown.startswith("schedule")
+    assert [word for word in ("token", "INCARNATION", "process 4242", "fencepost attest") if word not in shown] == []
+
+
+def test_the_newest_failure_comes_first():
+    site = started_job(idempotent=False)
+    site.is_cut_off()
+    asyncio.run(site.define(payout(idempotent=True, required=False)))
+    site.run_id = site.due(15)
+    site.start()
+    site.fails()
+    retried, interrupted = [each for each in problems(site) if " ago: " in each]
+    assert "demo/payout is being retried" in retried
+    assert "order-7" in interrupted
+
+
+@pytest.mark.parametrize("cause", ["timeout", "shutdown", "kill"])
+@pytest.mark.parametrize("has_returned", [False, True])
+def test_an_interruption_names_its_job_and_only_its_cause(cause, has_returned):
+    site = started_job(idempotent=False)
+    if has_returned:
+        site.report(site.run_id, Quiet, interrupted=Interruption("succeeded", site.clock.now_ms), stop_cause=cause)
+    else:
+        site.fails(failure_kind="cut_off", stop_cause=cause)
+    views = [prose(site, "status"), prose(site, "show", site.run_id), prose(site, "why", "demo/order-7")]
+    for text in (*views, pages(site)["jobs_interrupted"]):
+        assert "order-7" in text
+        assert [each for each in ("timeout", "shutdown", "kill") if each in text] == [cause], text
+
+
+def test_a_page_leaves_out_a_job_id_that_could_be_an_address():
+    site = started_job("ann@example.org", idempotent=False)
+    site.is_cut_off()
+    assert "example" not in pages(site)["jobs_interrupted"]
+
+
+def test_a_job_that_was_killed_and_then_failed_shows_its_failure():
+    site = started_job(idempotent=True, retry={"attempts": 2})
+    site.exits()
+    site.start()
+    site.fails(evidence="raised KeyError: 'iban'")
+    assert site.states == ("Quiesced", "Quiesced", "Failed")
+    for text in (prose(site, "status"), pages(site)["jobs_interrupted"]):
+        assert "and then failed (raised KeyError)" in text
