@@ -2,17 +2,17 @@
 
 import json
 from collections.abc import Sequence
-from typing import Final
+
+from msgspec.structs import replace
 
 from fencepost.client.records import may_be_complete
 from fencepost.client.rerun_dependants import describe_starts, describe_warnings
 from fencepost.models.bulk import RerunBatchBody
 from fencepost.models.jobs import JobForm
-from fencepost.models.resolutions import outcome_text
+from fencepost.models.reason_codes import CODES
+from fencepost.models.reason_text import describe_reasons
+from fencepost.models.reasons import ReasonForm
 from fencepost.models.runs import ShowForm
-
-NOT_DONE: Final = "not_done"
-"""The answer that runs the work again. The other answers that change something are the outcomes of a resolution."""
 
 
 def version_of(run: ShowForm) -> str:
@@ -45,21 +45,21 @@ def describe_doubts(run: ShowForm) -> list[str]:
     return [sentence for sentence, is_true in applies.items() if is_true]
 
 
-def describe_rerun(run: ShowForm) -> list[str]:
+def describe_rerun(run: ShowForm, *, in_group: bool = False) -> list[str]:
     """Return sentences on what a rerun would do that the person may not expect, beginning with its caution."""
     dependants = run.dependants or ()
     sentences = list(map(as_sentence, [*describe_starts(dependants), *describe_warnings(dependants)]))
-    reasons = [each.text for each in run.reasons or () if each.text]
+    reasons = [text for each in run.reasons or () if (text := _word_for_group(each) if in_group else each.text)]
     if run.caution and not reasons:  # from an older voter
         reasons = [run.caution]
     return [*reasons, *sentences]
 
 
-def describe_settled(run: ShowForm) -> str:
-    """Return a sentence on a run that no longer needs an answer."""
-    if run.resolution:
-        return f"Already resolved as {outcome_text(run.resolution.outcome)}, by {run.resolution.by}."
-    return f"It has changed since you were asked, and is now {run.state}."
+def _word_for_group(reason: ReasonForm) -> str | None:
+    """Leave out how long an attempt ran, so that hundreds of runs can share one sentence."""
+    if reason.attempt is None or reason.duration_s is None or reason.code not in CODES:
+        return reason.text
+    return describe_reasons([replace(reason, duration_s=None, text=None)])
 
 
 def rerun_body(run_ids: Sequence[str], mark: str | None, *, current: bool = False) -> RerunBatchBody:

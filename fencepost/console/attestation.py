@@ -8,52 +8,17 @@ from fencepost.client import api
 from fencepost.client.formatting import plural
 from fencepost.client.lost_hosts import attested_rows, format_row, preview_host
 from fencepost.client.queued_runs import distinct_queues, preview_pools
+from fencepost.client.stop_checks import GROUNDS, GROUNDS_BY_KIND, HOST_GROUNDS, NODE_GROUNDS, WORKER_POD_GROUNDS
 from fencepost.conditions import health
 from fencepost.console.context import PageContext
 from fencepost.models.common import MAX_ATTESTED
 from fencepost.models.recovery import AttestBody, Attested, AttestedBody, AttestHostBody, HostAttested
-from fencepost.models.recovery_advice import IN_PROCESS
 from fencepost.models.runs import ShowForm, UnknownForm
 from fencepost.models.wording import abbreviate
 
 STATEMENT: Final = "this run has stopped"
 HOST_STATEMENT: Final = "these runs have stopped"
 """An attester must type one of these, which prevents accidents."""
-
-GROUNDS: Final = (
-    "its host has rebooted since",
-    "its host is destroyed, or off and fenced",
-    "its process has exited, and I found no other process of the run",
-)
-"""Sufficient grounds for an attestation, from docs/recovery.md."""
-WORKER_POD_GROUNDS: Final = (
-    "the worker's container has exited",
-    "the node is destroyed, or off and fenced",
-    "the node has rebooted since",
-)
-GROUNDS_BY_KIND: Final[Mapping[str | None, tuple[str, ...]]] = {
-    IN_PROCESS: (
-        "its worker's container has exited",
-        "its worker's process has exited, and so has everything that it started",
-        *GROUNDS[:2],
-    ),
-    "worker_pod": WORKER_POD_GROUNDS,
-    "pod": (
-        "the kubelet confirmed that the pod has stopped",
-        "the pod is deleted, and had no node",
-        "the pod is deleted, and its node is destroyed, or off and fenced",
-        "the pod is deleted, and its node is Ready and has no container or sandbox of it",
-    ),
-    "remote": ("the service that received the job confirms that it has stopped and cannot start",),
-}
-"""The grounds for work that a search for the run's processes cannot find, by `UnknownForm.engine` or `worker_pod`."""
-HOST_GROUNDS: Final = (
-    "the host is destroyed, or off and fenced",
-    "the host has rebooted since",
-    "these workers have exited, and I found no process of their runs on the host",
-)
-NODE_GROUNDS: Final = ("the pods are deleted, and the node is destroyed, or off and fenced",)
-"""A rebooted node can start its pods again."""
 
 
 async def load_attempt(ctx: PageContext) -> Mapping[str, object]:

@@ -5,22 +5,22 @@ never reruns work that has had another attempt since, and never replaces a resol
 """
 
 import asyncio
-import json
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any, Final
 
-from fencepost.client import api
-from fencepost.client.records import may_be_complete, schedule_of
-from fencepost.client.rerun_dependants import describe_starts, describe_warnings
+from fencepost.client import api, review
+from fencepost.client.records import schedule_of
+from fencepost.client.review import version_of
+from fencepost.console import resolving
 from fencepost.console.account import Account, Fetched
-from fencepost.console.actions import RERUN_RUN, RESOLVE_RUN, Action
+from fencepost.console.actions import RERUN_RUN, Action
 from fencepost.console.form_keys import FormKey
 from fencepost.console.jobs import split_job_name
 from fencepost.console.outcome import CONCURRENCY, Outcome, not_sent, perform
 from fencepost.console.sign_in import UNRECOGNIZED
 from fencepost.errors import Unauthenticated
-from fencepost.models.bulk import RERUN_BATCH, BatchResult, RerunBatchBody
+from fencepost.models.bulk import RERUN_BATCH, RESOLVE_BATCH, BatchResult, RerunBatchBody, ResolveBatchBody
 from fencepost.models.calls import Read
 from fencepost.models.jobs import JobForm
 from fencepost.models.resolutions import DONE, NOT_NEEDED
@@ -66,26 +66,26 @@ class Question:
     @property
     def call(self) -> str:
         """The job's task, with its arguments if the user may read them; empty for other work."""
-        if self.job is None or self.job.call is None:
-            return (self.job and self.job.task) or ""
-        return f"{self.job.task} {json.dumps(self.job.call.args, ensure_ascii=False)}"
+        return review.describe_call(self.job)
+
+    @property
+    def doubts(self) -> list[str]:
+        return [] if self.run is None else review.describe_doubts(self.run)
 
     @property
     def needs_override(self) -> bool:
         """Whether a rerun needs a confirmation that only the run's own page asks for."""
-        return self.run is not None and bool(self.run.restored or self.run.endpoint or may_be_complete(self.run))
+        return self.run is not None and bool(self.run.endpoint or review.needed_override(self.run))
 
     @property
     def rerun_effects(self) -> list[str]:
         """Sentences on what a rerun would do that the person may not expect."""
         if self.run is None:
             return []
-        dependants = self.run.dependants or ()
-        effects = [*describe_starts(dependants), *describe_warnings(dependants)]
+        effects = review.describe_rerun(self.run)
         if self.run.definition_changed:
-            effects.append("it keeps its earlier definition; to use the current one, open the run")
-        sentences = [f"{each[0].upper()}{each[1:]}." for each in effects]
-        return [self.run.caution, *sentences] if self.run.caution else sentences
+            effects.append("It keeps its earlier definition; to use the current one, open the run.")
+        return effects
 
 
 async def with_job(question: Question, fetch: Callable[[Read[JobForm]], Awaitable[Fetched[JobForm]]]) -> Question:
@@ -99,14 +99,16 @@ def is_open(run: ShowForm) -> bool:
     return run.state == "Quiesced" and not run.resolution
 
 
-def version_of(run: ShowForm) -> str:
-    """Identify what an answer is about. A rerun that launches changes it, even if the run is Quiesced again."""
-    return str(max((attempt.n for attempt in run.attempts), default=0))
-
-
 def _batch_of_one(form: Mapping[str, str]) -> RerunBatchBody:
-    """The person has answered for this very run, so it is included as in a single rerun."""
-    return RerunBatchBody([form["run_id"]], permanent=True, may_have_run=True, mark=form["mark"])
+    return review.rerun_body([form["run_id"]], form["mark"])
+
+
+def _resolution_of_one(form: Mapping[str, str]) -> ResolveBatchBody:
+    return ResolveBatchBody([form["run_id"]], resolving.decision(form))
+
+
+def _describe_dependants(batch: BatchResult) -> str:
+    return resolving.describe_dependants([offer for each in batch.results for offer in resolving.offer_backfills(each)])
 
 
 def _describe_refusal(batch: BatchResult) -> str:
@@ -121,6 +123,10 @@ _MARKED_RERUN: Final = Action(
     "rerun", RERUN_BATCH, _batch_of_one, describe=_describe_warning, not_run=_describe_refusal
 )
 """The reruns of a form are one bulk action. As single ones, that of a manual run would outdate the others."""
+_FIRST_RESOLUTION: Final = Action(
+    "resolve", RESOLVE_BATCH, _resolution_of_one, describe=_describe_dependants, not_run=_describe_refusal
+)
+"""Unlike a single resolution, a batch keeps one that a colleague made after the run was read."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -174,7 +180,7 @@ class Submission:
 
     async def _act(self, run_id: str, answer: str, key: FormKey) -> Outcome:
         """Resolve or rerun one run, without any override."""
-        action: Action[Any, Any] = RERUN_RUN if answer == NOT_DONE else RESOLVE_RUN
+        action: Action[Any, Any] = RERUN_RUN if answer == NOT_DONE else _FIRST_RESOLUTION
         account = self.operator if answer == NOT_DONE else self.account
         if account is None:
             return not_sent(key, NEEDS_OPERATOR)

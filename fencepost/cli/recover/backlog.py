@@ -11,7 +11,15 @@ from fencepost.cli.output import parse_time
 from fencepost.cli.recover.session import Session
 from fencepost.client import api
 from fencepost.client.lost_hosts import UNKNOWN_PAGE
-from fencepost.client.records import blocking_run, first_due, last_attempt, last_due, occurrence_count, schedule_of
+from fencepost.client.records import (
+    IN_PROGRESS,
+    blocking_run,
+    first_due,
+    last_attempt,
+    last_due,
+    occurrence_count,
+    schedule_of,
+)
 from fencepost.errors import Failure
 from fencepost.models.cluster import StatusForm
 from fencepost.models.jobs import ALL_JOBS, JobForm
@@ -76,7 +84,7 @@ def find_backlog(session: Session, *, with_skips: bool) -> Backlog:
     """Fetch the work that is outstanding, was stopped without a result, or is a failure in `status`.
 
     Args:
-        with_skips: add the occurrences that were skipped because of a lost run, even if they are not required.
+        with_skips: also list skipped ranges, and what was skipped because of a lost run even if it is not required.
     """
     status = session.read(api.status())
     stopped = list(_list_scheduled(session, state="Quiesced"))
@@ -91,7 +99,7 @@ def find_backlog(session: Session, *, with_skips: bool) -> Backlog:
     ranges = {
         (parse_time(row.scheduled_for), row.schedule_id): row
         for row in rows
-        if isinstance(row, RangeForm) and not _follows_running_upstream(row)
+        if with_skips and isinstance(row, RangeForm) and not awaits_upstream(session, row)
     }
     return Backlog([runs[each] for each in sorted(runs)], [ranges[each] for each in sorted(ranges)])
 
@@ -121,10 +129,32 @@ def _of_job(job: JobForm, run_id: str) -> ListedRun:
     return ListedRun(run_id, f"{target} in {job.namespace}", job.state, job.reason, error or "", filters)
 
 
-def _follows_running_upstream(row: RangeForm) -> bool:
-    if not row.outstanding or row.reason != NOT_SUCCEEDED:
+def awaits_upstream(session: Session, skip: RangeForm) -> bool:
+    """Return whether an unfinished run up the chain starts this work if it succeeds. That needs no decision.
+
+    A dependant's skip is split off as soon as its upstream has a run, so the first time stands for all.
+    """
+    if skip.reason != NOT_SUCCEEDED:
         return False
-    return row.outstanding.resolve_command is None
+    for upstream in _upstreams_of(session, skip):
+        at = skip.scheduled_for
+        for row in _list_scheduled(session, schedule=upstream, since=at, until=at):
+            if row.resolution:
+                return False
+            if isinstance(row, RunForm) and row.scheduled_for is not None:
+                return row.state in IN_PROGRESS
+    return False
+
+
+def _upstreams_of(session: Session, skip: RangeForm) -> Iterator[str]:
+    name = schedule_of(skip)
+    try:
+        while (found := session.read(api.schedules(schedule=name))) and found[0].after is not None:
+            name = f"{skip.namespace}/{found[0].after}"
+            yield name
+    except Failure as error:
+        if error.code not in {"no_such_schedule", "schedule_deleted"}:
+            raise
 
 
 def _list_scheduled(session: Session, **filters: str | int) -> Iterator[RunOrRange]:

@@ -11,7 +11,7 @@ from fencepost.models.resolutions import DONE, NOT_NEEDED, Outcome, outcome_text
 
 T = TypeVar("T")
 
-MAX_PREVIEWED: Final = 20
+MAX_PREVIEWED: Final = 10
 """A longer list is printed in full only when the person chooses from it, or answers for all of it."""
 RUN: Final = "run"
 EACH: Final = "each"

@@ -43,7 +43,7 @@ def describe_run(session: Session, run: ShowForm, arguments: str) -> Iterator[Pa
         "run": run.run_id,
         "triggered" if is_manual(run) else "due": first_due(run),
         "started": last and last.started_at and f"{last.started_at} on {last.host or last.worker}",
-        "runs": Verbatim(shorten(_fetch_target(session, run))),
+        "executes": Verbatim(shorten(_fetch_target(session, run))),
         "call" if is_of_job(run) else "parameters": Verbatim(shorten(arguments)),
     }
     yield Table((), [(f"  {name}", value) for name, value in properties.items() if value])
@@ -57,7 +57,8 @@ def describe_output(session: Session, run: ShowForm, title: str) -> Iterator[Par
         return
     text = launched[-1].tail or _fetch_output(session, run.run_id, launched[-1])
     if not text.strip():
-        yield from ("", "No output is available. That does not mean that it did nothing.")
+        yield ""
+        yield "No output is available here, which does not mean that it did nothing. Its worker's log may have some."
         return
     yield from ("", title)
     # The bar keeps a job's text from passing for one of these questions.

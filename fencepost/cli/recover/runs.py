@@ -1,6 +1,5 @@
 """The second step: asks whether the work of finished runs was done, and resolves or reruns them as answered."""
 
-import shlex
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 
@@ -16,18 +15,18 @@ from fencepost.cli.recover.session import Session
 from fencepost.cli.recover.wording import OVERRIDES, RESTORE_GUIDE, describe_answer, describe_skip, equivalent_command
 from fencepost.client import review
 from fencepost.client.formatting import plural
-from fencepost.client.records import first_due, is_of_job, printed_name, schedule_of
+from fencepost.client.records import describe_withdrawal, first_due, is_of_job, printed_name, schedule_of
 from fencepost.errors import Failure, NoResponse
 from fencepost.manual import cite
 from fencepost.models.bulk import MAX_BATCH, RERUN_BATCH, RESOLVE_BATCH, ItemResult, RefusalForm, ResolveBatchBody
-from fencepost.models.common import ActionForm
+from fencepost.models.common import ActionForm, BulkAction
 from fencepost.models.deliveries import REDELIVER, RedeliverBody
 from fencepost.models.marks import OUTDATED, Mark
 from fencepost.models.resolutions import RESOLVABLE
 from fencepost.models.runs import ShowForm
 from fencepost.models.wording import abbreviate, failure_line
 from fencepost.runner.ids import job_id
-from fencepost.worker.protocol import PERMANENT
+from fencepost.worker.protocol import INTERRUPTED, PERMANENT
 
 _TOO_LATE: Final = frozenset({OUTDATED, "resolved", "not_ended", "already_succeeded", "needs_attestation", "uncertain"})
 """The refusals of an answer that another change has overtaken."""
@@ -68,8 +67,8 @@ class RunTopic:
                 )
             else:
                 runs[number] = run
-        for alike in group_by(settled, review.describe_settled):
-            self._session.dialog.show(f"{self._name(alike)}: {review.describe_settled(alike[0])}")
+        for alike in group_by(settled, _describe_settled):
+            self._session.dialog.show(f"{self._name(alike)}: {_describe_settled(alike[0])}")
         results = {(_describe_result(run), _error_of(run)) for run in runs.values()}
         return [self._item(number, run, with_result=len(results) > 1) for number, run in runs.items()]
 
@@ -79,7 +78,7 @@ class RunTopic:
         label = job_id(run.schedule) if is_of_job(run) else f"due {first_due(run)}"
         result = (_error_of(run) or _describe_result(run)) if with_result else ""
         texts = (label, self._arguments[run.run_id], result)
-        cautions = [*review.describe_doubts(run), *review.describe_rerun(run)]
+        cautions = [*review.describe_doubts(run), *review.describe_rerun(run, in_group=len(self._listed) > 1)]
         if run.definition_changed:
             cautions.append(f"The schedule has been edited since; `fencepost show {schedule_of(run)}` prints it.")
         return Item(
@@ -102,6 +101,8 @@ class RunTopic:
         runs, first = [each.work for each in items], items[0].work
         if len(runs) == 1:
             yield Bad(f"{printed_name(first)} {_describe_result(first)}.")
+            yield from (f"It {last.interruption}." for last in first.attempts[-1:] if last.reason == INTERRUPTED)
+            yield from filter(None, [describe_withdrawal(first)])
             yield from describe_run(self._session, first, self._arguments[first.run_id])
         else:
             yield Bad(f"{self._name(runs)} {' or '.join(dict.fromkeys(map(_describe_result, runs)))}.")
@@ -115,7 +116,8 @@ class RunTopic:
             yield "The task raised PermanentError, so it expects to fail again."
         if items[0].runs_alone and len(runs) > 1:
             yield f"Run these again one at a time, or with --permanent; see {OVERRIDES}. To preview that:"
-            yield ShellCommand(f"  fencepost rerun {shlex.join(self._listed[0].filters)} --permanent --dry-run")
+            rerun = BulkAction(verb="rerun", filters=(*self._listed[0].filters, "--permanent"))
+            yield ShellCommand(f"  {rerun.preview_command}")
         elif first.state == "Failed":
             yield "Fix the cause before you run the work again."
 
@@ -180,13 +182,18 @@ class RunTopic:
                 by_refusal.setdefault(each.refusal, []).append(each.run_id)
         too_late: set[str] = set()
         for refusal, run_ids in by_refusal.items():
-            notice = Warn(f"Your answer was not used for {abbreviate(run_ids)}: {refusal.message.removesuffix('.')}.")
+            why = "another change came first" if refusal.code in _TOO_LATE else refusal.message.removesuffix(".")
+            notice = Warn(f"Your answer was not used for {abbreviate(run_ids)}: {why}.")
             self._session.dialog.show(notice)
             if refusal.code in _TOO_LATE:
                 too_late.update(run_ids)
             else:
                 self._session.refer(notice, f"Start with `fencepost show {run_ids[0]}`, and see {OVERRIDES}.")
         return too_late
+
+
+def _describe_settled(run: ShowForm) -> str:
+    return f"already {run.resolution.summary}." if run.resolution else f"run again meanwhile, and now {run.state}."
 
 
 def _action(run: ShowForm, *, current: bool = False) -> ActionForm:

@@ -8,7 +8,7 @@ from msgspec import UNSET
 
 from fencepost.cli.output import Bad, Part, ShellCommand, Warn, parse_time
 from fencepost.cli.recover import questions
-from fencepost.cli.recover.backlog import NOT_SUCCEEDED, list_unconfirmed
+from fencepost.cli.recover.backlog import NOT_SUCCEEDED, awaits_upstream, list_unconfirmed
 from fencepost.cli.recover.questions import Answer, Item
 from fencepost.cli.recover.run_groups import group_by
 from fencepost.cli.recover.session import Session
@@ -86,7 +86,8 @@ def ask_about_skips(session: Session, ranges: Sequence[RangeForm]) -> None:
     blocking = {row.run_id for row in list_unconfirmed(session) if not row.released}
     ready = sorted((each for each in ranges if each.blocked_by not in blocking), key=_waits_for_upstream)
     for group in group_by(ready, lambda each: (each.schedule_id, each.reason)):
-        spans = [span for each in group for span in _divide(session, each)]
+        undecided = (each for each in group if not awaits_upstream(session, each))  # an earlier answer may run it
+        spans = [span for each in undecided for span in _divide(session, each)]
         questions.ask(session, SkipTopic(session, spans), range(1, len(spans) + 1))
 
 
@@ -155,8 +156,7 @@ class SkipTopic:
         except NoResponse:
             raise
         except Failure as refusal:
-            if refusal.code != "awaits_upstream":  # then the upstream's success runs it
-                self._session.refer(f"{span.label}, cannot be decided now: {refusal}")
+            self._session.refer(f"{span.label}, cannot be decided now: {refusal}")
             return []
         parts = [each for each in preview.changed if each.replaces is None]
         found = [n for n in numbers if any(self._spans[n].is_within(each.first, each.last) for each in parts)]
@@ -167,8 +167,8 @@ class SkipTopic:
     def _items(self, span: Span, numbers: Sequence[int]) -> Iterator[Item[Span]]:
         preview, obstacle = self._preview(span)
         cautions = [as_sentence(each) for each in preview.warnings or ()]
-        if obstacle and span.skip.outstanding and span.skip.outstanding.note:
-            cautions.append(span.skip.outstanding.note)
+        if obstacle:  # a backfill that runs nothing has no caution
+            cautions += self._fetch_notes(span)
         if 0 < len(preview.creates) < span.size:
             cautions.append(f"Only {len(preview.creates)} of the {span.size} can be run: {', '.join(preview.creates)}.")
         for number in numbers:
@@ -182,6 +182,11 @@ class SkipTopic:
                 cautions=cautions,
                 obstacle=obstacle,
             )
+
+    def _fetch_notes(self, span: Span) -> list[str]:
+        call = api.runs(schedule=schedule_of(span.skip), since=span.first, until=span.last, outstanding=True)
+        rows = self._session.client.read_history(call)
+        return [row.outstanding.note for row in rows if row.run_id is None and row.outstanding and row.outstanding.note]
 
     def _preview(self, span: Span) -> tuple[BackfillForm, Sequence[Part]]:
         """Return what a backfill would do, and what keeps it from running anything."""

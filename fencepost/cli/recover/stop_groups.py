@@ -27,6 +27,7 @@ class Situation(NamedTuple):
         place: identifies the host or node, the worker process, or a remote job's schedule.
         kind: see `kind_of_check`.
         is_in_contact: the worker process that started them still polls.
+        was_examined: a worker has looked for their outcome, so a restart would add nothing.
     """
 
     place: tuple[str | None, ...]
@@ -34,6 +35,7 @@ class Situation(NamedTuple):
     never_launched: bool
     is_proved: bool
     is_in_contact: bool
+    was_examined: bool
 
 
 class Testimony(NamedTuple):
@@ -63,6 +65,7 @@ def group_attempts(rows: Iterable[UnknownForm], status: StatusForm) -> dict[Situ
             never_launched=bool(row.never_launched),
             is_proved=is_proved_stopped(row),
             is_in_contact=_process_of(row) in in_contact,
+            was_examined=any(each.reason == "cannot_tell" for each in row.reports),
         )
         groups.setdefault(situation, []).append(row)
     return groups

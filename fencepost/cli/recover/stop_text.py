@@ -13,7 +13,7 @@ from fencepost.client.queued_runs import preview_queues
 from fencepost.client.records import printed_name
 from fencepost.client.stop_checks import GROUNDS_BY_KIND, WORKER_POD, node_searches, pod_deletion, process_search
 from fencepost.models.recovery_advice import COMMAND, IN_PROCESS, pod_checks
-from fencepost.models.runs import AttemptInFull, UnknownForm
+from fencepost.models.runs import AttemptInFull, ShowForm, UnknownForm
 from fencepost.models.wording import abbreviate
 
 _NOUNS: Final = {IN_PROCESS: "Python task", "task": "Python task", "pod": "pod", "remote": "remote job"}
@@ -23,16 +23,19 @@ _POD_ID: Final = re.compile(r"[^/]+/([^/]+)/[^/]+")
 
 
 def describe_group(
-    situation: Situation, rows: Sequence[UnknownForm], attempts: Mapping[str, AttemptInFull], live_hosts: set[str]
+    situation: Situation, rows: Sequence[UnknownForm], runs: Sequence[ShowForm], live_hosts: set[str]
 ) -> Iterator[Part]:
     """Yield the screen.
 
     Args:
-        attempts: the details of `rows`, by run ID.
+        runs: the details of `rows`.
         live_hosts: the hosts from which some worker is in contact.
     """
     subject = f"{plural(len(rows), _NOUNS.get(situation.kind, 'job'))} {_describe_place(rows)}"
-    if situation.never_launched or situation.is_proved:
+    listed = {(row.run_id, row.attempt) for row in rows}
+    attempts = {run.run_id: each for run in runs for each in run.attempts if (run.run_id, each.n) in listed}
+    have_exited = listed == {(run.run_id, run.attempts[-1].n) for run in runs if run.process_exited}
+    if situation.never_launched or situation.is_proved or have_exited:
         yield Bad(f"{subject} ended without a result.")
     else:
         yield Bad(f"{subject} may have stopped, or may still be running.")
@@ -44,6 +47,13 @@ def describe_group(
         yield "Proved: the worker's own record shows that it never launched this work. Check that it has restarted."
     elif situation.is_proved:
         yield "Proved: its processes have stopped. Check that nothing which it started on another system still runs."
+    elif have_exited and situation.kind != WORKER_POD:
+        yield "Known: the worker process that ran this work is dead."
+        yield (
+            "Not known: whether a program or request that it started is still running. Look for such programs on"
+            f" {rows[0].host or 'its host'}, and for unfinished requests in the systems that it calls:"
+        )
+        yield ShellCommand("  ps -ef --forest")
     else:
         yield "Nothing proves that all of this work has stopped. Silence and elapsed time do not."
         yield from _describe_check(situation, rows, attempts, is_host_up=rows[0].host in live_hosts)
@@ -57,16 +67,12 @@ def statement_for(rows: Sequence[UnknownForm]) -> str:
 
 
 def may_settle_by_restart(situation: Situation, rows: Sequence[UnknownForm]) -> bool:
-    if situation.is_in_contact or situation.is_proved or situation.never_launched:
+    if situation.is_in_contact or situation.was_examined or situation.is_proved or situation.never_launched:
         return False
     # A task whose start was not reported may be isolated. A restarted worker also confirms the exit of idempotent work.
     is_recoverable = recovery_advice(rows[0]).restart_resolves or situation.kind == "task"
-    return any(_awaits_worker(row) and (is_recoverable or row.will_retry) for row in rows)
-
-
-def _awaits_worker(row: UnknownForm) -> bool:
-    has_returned = any(each.reason == "cannot_tell" for each in row.reports)
-    return row.reason in {"worker_out_of_contact", "stop_deadline"} and not has_returned
+    silent = [row for row in rows if row.reason != "incarnation_replaced"]
+    return any(is_recoverable or row.will_retry for row in silent)
 
 
 def _name_workers(rows: Sequence[UnknownForm]) -> str:
@@ -98,7 +104,8 @@ def _describe_events(rows: Sequence[UnknownForm]) -> Iterator[Part]:
     for row in rows:
         cause = f"it was cancelled, but {row.why}" if row.state == "Cancelling" else row.why
         runs_by_line.setdefault(("What happened", cause), []).append(row.run_id)
-        if row.reports and (report := row.reports[-1].message or row.reports[-1].text):
+        reports = [each for each in row.reports if each.polled is None]  # a last poll may predate the launch
+        if reports and (report := reports[-1].message or reports[-1].text):
             # Backticks would present a job's text as a suggested command.
             runs_by_line.setdefault(("Last report", report.replace("`", "'")), []).append(row.run_id)
     for (label, text), run_ids in runs_by_line.items():
@@ -133,37 +140,34 @@ def _describe_check(
         yield f"{recovery_advice(rows[0]).fate} Answer yes only if {GROUNDS_BY_KIND['remote'][0]}."
         yield from (Verbatim(f"  {cell(each)}") for each in execution_ids)
     else:
+        yield "Answer yes only if one of these is true:"
         if not is_host_up:
-            yield (
-                "It is enough that the host has rebooted since, is destroyed, or is off and will stay off."
-                " Unreachable is not enough."
-            )
+            yield "- The host is destroyed, or is off and will stay off. Unreachable is not enough."
+        if not situation.is_in_contact:
+            yield "- The host has rebooted since, or the worker ran in a container that has exited."
         yield from _check_host(situation, rows, execution_ids)
 
 
 def _check_host(situation: Situation, rows: Sequence[UnknownForm], execution_ids: Sequence[str]) -> Iterator[Part]:
-    yield "If the worker ran in a container, it is enough that this container has exited."
-    yield f"Otherwise, check as root on {rows[0].host or 'its host'}:"
+    yield f"- All of these hold, as root on {rows[0].host or 'its host'} (inside the worker's container, if it has one):"
     # A worker that is in contact would report a command that it can still start or observe.
     if situation.kind != COMMAND or not situation.is_in_contact:
         yield (
-            f"- The process of {_name_workers(rows)} that started this work must be dead. A hung one can resume, so"
-            " kill it; that also kills all Python tasks inside it."
+            f"  - The process of {_name_workers(rows)} that started this work is dead. A hung one can resume, so kill"
+            " it; that also kills all Python tasks inside it. Leave a newer process alone."
         )
     if situation.is_in_contact and situation.kind != COMMAND:
-        yield Warn("  That process is still in contact.")
+        yield Warn("    That process is still in contact.")
     if pids := sorted({match[1] for each in execution_ids if (match := _IN_PROCESS_ID.fullmatch(each))}):
-        yield from ("  This must list no process:", ShellCommand(f"    ps -p {','.join(pids)}"))
+        yield from ("    This must not list it:", ShellCommand(f"      ps -fp {','.join(pids)}"))
     if situation.kind != IN_PROCESS:
         yield (
-            '- A command or isolated task outlives its worker. This must print only "none". If it prints'
-            " /proc/PID/environ, let that process finish, or kill it:"
+            '  - This prints only "none". A command or isolated task outlives its worker: if you see'
+            " /proc/PID/environ, let that process finish, or kill it."
         )
-        yield Verbatim(f"    {cell(process_search([row.run_id for row in rows]))}")
-    yield from (
-        "- No program that the work started may be left. Look for them in:",
-        ShellCommand("    ps -ef --forest"),
-    )
+        yield Verbatim(f"      {cell(process_search([row.run_id for row in rows]))}")
+    yield "  - This lists no program that the work started:"
+    yield ShellCommand("      ps -ef --forest")
 
 
 def _check_pods(rows: Sequence[UnknownForm], execution_ids: Sequence[str]) -> Iterator[Part]:

@@ -25,7 +25,7 @@ from fencepost.conditions import health
 from fencepost.errors import Failure, NoResponse
 from fencepost.manual import cite
 from fencepost.models.cluster import StatusForm
-from fencepost.models.runs import AttemptInFull, UnknownForm
+from fencepost.models.runs import UnknownForm
 from fencepost.models.wording import abbreviate
 
 YES: Final = "yes"
@@ -78,14 +78,9 @@ def _refresh(session: Session, rows: Sequence[UnknownForm]) -> list[UnknownForm]
 def _describe(
     session: Session, situation: Situation, rows: Sequence[UnknownForm], status: StatusForm
 ) -> Iterator[Part]:
-    attempts: dict[str, AttemptInFull] = {}
-    for row in rows:
-        run = fetch_run(session, row.run_id)
-        for attempt in run.attempts if run else ():
-            if attempt.n == row.attempt:
-                attempts[row.run_id] = attempt
+    runs = [run for row in rows if (run := fetch_run(session, row.run_id))]
     hosts = {each.host for each in status.workers or () if each.host and not health.is_out_of_contact(each, status)}
-    return stop_text.describe_group(situation, rows, attempts, hosts)
+    return stop_text.describe_group(situation, rows, runs, hosts)
 
 
 def _ask_about_group(

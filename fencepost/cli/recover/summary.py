@@ -74,6 +74,8 @@ def describe_rest(session: Session, status: StatusForm, remaining: list[str]) ->
         yield f"To continue, run `{session.scope.command}` again."
     else:
         yield Good(f"Nothing{session.scope.name and f' in {session.scope.name}'} awaits a decision.")
+    if not remaining and not session.changes and status.runs.get("Active"):
+        yield "If a worker has only just died, its runs appear here once `fencepost status` shows it as out of contact."
     for paragraph in session.referrals:
         yield from ("", *paragraph)
     yield from describe_restore(session, status)

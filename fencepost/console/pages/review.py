@@ -6,12 +6,13 @@ from typing import Final
 from urllib.parse import urlencode
 
 from fencepost.client import api
+from fencepost.client.review import version_of
 from fencepost.console.account import Fetched
 from fencepost.console.context import MAX_PAGES, PageContext
 from fencepost.console.filters import selection_filter
 from fencepost.console.jobs import work_name
 from fencepost.console.pages.page import PageData
-from fencepost.console.review import ANSWERS, MAX_QUESTIONS, Question, is_open, version_of, with_job
+from fencepost.console.review import ANSWERS, MAX_QUESTIONS, Question, is_open, with_job
 from fencepost.models.runs import RunForm
 
 MAX_SORTED: Final = 1_000

@@ -5,7 +5,7 @@ from collections.abc import Mapping
 from datetime import timedelta
 from typing import Final
 
-from fencepost.client import api
+from fencepost.client import api, stop_checks
 from fencepost.client.lost_hosts import (
     cause_checks,
     group_by_pod_worker,
@@ -50,6 +50,7 @@ async def unknown(ctx: PageContext) -> Mapping[str, object]:
         "lost_hosts": _lost_hosts(blocking, pod_workers),
         "pod_workers": pod_workers,
         "pod": pod,
+        "checks": stop_checks,
         "pod_checks": pod_checks(pod, chosen.host) if chosen and pod and not is_proved_stopped(chosen) else [],
         "cause_checks": cause_checks([chosen] if chosen else []),
         "has_questions": await _has_questions(ctx, status),

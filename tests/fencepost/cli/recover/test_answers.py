@@ -1,0 +1,333 @@
+"""`fencepost recover` asks what to do with finished runs and skipped occurrences. The tests count launches."""
+
+import asyncio
+
+import pytest
+
+from fencepost.client.messages import ResponseLost
+from fencepost.errors import Failure, InputError
+from fencepost.runner.checkpoint.ops.attempt_ops import LoseOp
+from fencepost.runner.checkpoint.tables import queries
+from fencepost.worker.protocol import Accept
+from tests.support.recovering import (
+    ATTEST,
+    DONE,
+    RUN,
+    UNNEEDED,
+    Person,
+    before_first_change,
+    is_change,
+    press_ctrl_c,
+    problems_of_work,
+)
+from tests.support.required import BANK, attest, chain, schedule, site_with
+
+
+def new_site(*schedules, **more):
+    return asyncio.run(site_with(*schedules, **more))
+
+
+def lost_payout(**settings):
+    """The run of minute 1 is Unknown, and minutes 2 to 4 were skipped for it."""
+    site = new_site(schedule(overlap="skip", **settings))
+    run_id = site.launch(site.due(1))
+    site.live.commit(LoseOp(run_id=run_id, attempt=1, why="worker_out_of_contact"))
+    for minute in (2, 3, 4):
+        site.due(minute)
+    return site, run_id
+
+
+def failed_mails(errors, reason="raised"):
+    site = new_site()
+    for n, error in enumerate(errors):
+        job = {"namespace": "demo", "id": f"m{n}", "call": {"task": "mail", "args": {"to": n}}, "idempotent": False}
+        run_id = asyncio.run(site.post("/v1/jobs", job))["run_id"]
+        site.report(site.launch(run_id), Accept, execution_id="process 1", started_ms=site.clock.now_ms)
+        site.clock.now_ms += 1_000 + 100 * n
+        site.report(run_id, succeeded=False, reason=reason, exit_code=None, ended_ms=site.clock.now_ms, tail=error)
+    return site
+
+
+def minutes(site):
+    return sorted(minute for _, minute in site.work())
+
+
+def mails(site):
+    return sorted(int(name.removeprefix("job:m")) for name, _ in site.work())
+
+
+def outcomes(site):
+    return [row["resolution"]["outcome"] for row in asyncio.run(site.get("/v1/runs")) if "resolution" in row]
+
+
+def race(site, colleague, answers, *more, is_last_moment):
+    """Answer while a colleague acts: when the question is on the screen, or just before the request arrives."""
+    if is_last_moment:
+        return Person(site.voter, *answers, *more, intercept=before_first_change(colleague))
+    return Person(site.voter, colleague, *answers, *more)
+
+
+at_either_moment = pytest.mark.parametrize("is_last_moment", [False, True])
+
+
+@pytest.mark.parametrize("required", [True, False])
+@pytest.mark.parametrize(("answer", "launched"), [(RUN, [1, 2, 3, 4]), (DONE, [2, 3, 4]), (UNNEEDED, [2, 3, 4])])
+def test_a_lost_run_and_its_skips_reach_a_clean_status(required, answer, launched):
+    site, _ = lost_payout(required=required)
+    assert Person(site.voter, *ATTEST, *answer, *RUN, "3").code == 0
+    assert Person(site.voter).code == 0
+    assert minutes(site) == launched
+    assert not problems_of_work(site)
+
+
+def test_the_equivalent_commands_have_the_same_effect():
+    (site, run_id), (twin, _) = lost_payout(), lost_payout()
+    for each in (site, twin):
+        attest(each, run_id)
+    person = Person(site.voter, *RUN, "s", "2", "u", "it's $HOME", *RUN, "2")
+    assert [asyncio.run(twin.cli(command)).code for command in person.commands] == [0] * 4
+    assert minutes(site) == minutes(twin) == [1, 2, 4]
+    assert outcomes(site) == outcomes(twin) == ["not_needed"]
+
+
+STEPS = (ATTEST, RUN, (*RUN, "3"))
+
+
+def answers_of(steps):
+    return [answer for step in steps for answer in step]
+
+
+@pytest.mark.parametrize("required", [True, False])
+@pytest.mark.parametrize("step", range(len(STEPS)))
+@pytest.mark.parametrize("fault", ["ctrl-c at the question", "ctrl-c after sending", "lost request", "lost reply"])
+def test_the_next_call_continues_after_any_interruption(required, step, fault):
+    site, _ = lost_payout(required=required)
+    changes = []
+
+    def intercept(request, send):
+        changes.extend(filter(is_change, [request]))
+        if len(changes) <= step:
+            return send(request)
+        if fault != "lost request":
+            send(request)
+        raise KeyboardInterrupt if fault == "ctrl-c after sending" else ResponseLost("connection reset")
+
+    answers = answers_of(STEPS[: step + 1])
+    if fault == "ctrl-c at the question":
+        answers[-1] = press_ctrl_c
+    first = Person(site.voter, *answers, intercept=intercept)
+    assert first.code == (130 if "ctrl-c" in fault else 3)
+    assert ("may have taken effect" in first.summary) == (fault != "ctrl-c at the question")
+    launched = minutes(site)
+    took_effect = fault in {"ctrl-c after sending", "lost reply"}
+    assert Person(site.voter, *answers_of(STEPS[step + took_effect :])).code == 0
+    assert launched + minutes(site) == [1, 2, 3, 4]
+
+
+def test_skips_wait_until_their_blocker_is_confirmed_as_stopped():
+    site, _ = lost_payout()
+    assert "3 occurrences skipped" in Person(site.voter, "").summary
+
+
+def test_skips_are_offered_after_a_restarted_worker_settled_the_run():
+    site, run_id = lost_payout(required=False)
+    site.finish(run_id, succeeded=True)
+    Person(site.voter, *RUN, "3")
+    assert minutes(site) == [2, 3, 4]
+
+
+def test_ordinary_overlaps_and_failures_before_a_success_are_no_questions():
+    site = new_site(schedule(required=False, overlap="skip"))
+    site.fail(site.due(1))
+    slow = site.launch(site.due(2))
+    site.due(3)
+    site.finish(slow, succeeded=True)
+    assert Person(site.voter).code == 0
+
+
+def test_a_failure_behind_a_successful_rerun_is_still_asked_about():
+    site = new_site(schedule(required=False))
+    site.fail(site.due(1))
+    site.fail(site.due(2))
+    assert Person(site.voter, "", *RUN).code == 1
+    assert minutes(site) == [2]
+    assert Person(site.voter, *DONE).code == 0
+    assert not problems_of_work(site)
+
+
+def test_no_is_not_taken_for_not_needed():
+    site = new_site()
+    site.fail(site.due(1))
+    Person(site.voter, "n", "no", "")
+    assert (minutes(site), outcomes(site)) == ([], [])
+
+
+@pytest.mark.parametrize(("answer", "is_last_moment"), [(RUN, False), (RUN, True), (DONE, False)])
+def test_an_answer_is_not_used_for_a_later_attempt(answer, is_last_moment):
+    site = new_site(schedule(idempotent=True, retry={"attempts": 1}))  # so that no caution shows the change
+    run_id = site.fail(site.due(1))
+
+    def colleague():
+        Person(site.voter, *RUN)
+        site.fail(run_id)
+
+    assert "Your answer was not used" in race(site, colleague, answer, "", is_last_moment=is_last_moment).screen
+    assert (minutes(site), outcomes(site)) == ([], [])
+
+
+@at_either_moment
+@pytest.mark.parametrize("answer", [RUN, UNNEEDED])
+@pytest.mark.parametrize("is_skipped", [False, True])
+def test_the_outcome_that_a_colleague_recorded_stays(is_last_moment, answer, is_skipped):
+    site = new_site()
+    site.skip(1, 1) if is_skipped else site.fail(site.due(1))
+    person = race(site, lambda: Person(site.voter, *DONE), answer, is_last_moment=is_last_moment)
+    assert "Your answer was not used" in person.screen
+    assert (minutes(site), outcomes(site)) == ([], ["done"])
+
+
+@at_either_moment
+@pytest.mark.parametrize("is_skipped", [False, True])
+def test_a_manual_run_during_the_question_is_shown_before_anything_runs(is_last_moment, is_skipped):
+    site = new_site()
+    site.skip(1, 1) if is_skipped else site.fail(site.due(1))
+
+    def colleague():
+        site.succeed(asyncio.run(site.named("/v1/trigger"))["run_id"])
+
+    person = race(site, colleague, RUN, "", is_last_moment=is_last_moment)
+    assert "succeeded at" in person.screen.partition("Your answer was not used")[2]
+    assert minutes(site) == []
+
+
+def test_hundreds_of_failures_take_one_question_for_each_error():
+    site = failed_mails([*(f"SMTPError: 451 try <u{n}@example.org> later" for n in range(210)), "SMTPError: no user"])
+    person = Person(site.voter, *RUN, "yes", "21", "210", *UNNEEDED)
+    before_count = person.screen.partition("Type 210")[0]
+    assert all(f'mail {{"to": {n}}}' in before_count for n in range(210))
+    assert before_count.count("may have had effects") == 2
+    assert mails(site) == list(range(210))
+    assert not problems_of_work(site)
+
+
+def test_unrelated_errors_do_not_take_a_question_each():
+    site = failed_mails([f"Error: {'x' * n}" for n in range(30)])
+    assert "30 runs failed" in Person(site.voter, *[""] * 6).summary
+
+
+def test_a_group_is_not_rerun_without_its_count():
+    site = failed_mails(["down"] * 5)
+    Person(site.voter, *RUN, "")
+    assert mails(site) == []
+
+
+def test_numbers_stay_the_same_while_others_are_answered():
+    site = failed_mails(["down"] * 6)
+    Person(site.voter, "s", "1-2", *DONE, "2", "s", "1", "3,5", *RUN, "2", "e", "", *RUN)
+    assert mails(site) == [2, 4, 5]
+
+
+def test_a_failure_that_was_not_listed_is_not_rerun():
+    site = new_site()
+    for minute in range(1, 5):
+        site.fail(site.due(minute))
+    assert Person(site.voter, lambda: site.fail(site.due(5)), *RUN, "4").code == 1
+    assert minutes(site) == [1, 2, 3, 4]
+
+
+def test_permanent_errors_are_rerun_only_one_at_a_time():
+    site = failed_mails(["PermanentError: bounced"] * 4, reason="permanent")
+    person = Person(site.voter, "r", "e", *RUN, "q")
+    assert "--permanent" in person.commands[0]
+    assert asyncio.run(site.cli(person.commands[0])).code == 0
+    assert mails(site) == [0]
+
+
+def test_output_cannot_control_the_terminal_or_forge_a_question():
+    screen = Person(failed_mails(["\x1b[2J\x9b1A\u202eok\rWas it done? [d]\x07"]).voter, "").screen
+    assert screen.replace("\n", "").isprintable()
+    assert "  | Was it done? [d]" in screen
+
+
+def test_work_that_reported_success_gets_the_override_as_a_command():
+    site, run_id = lost_payout()
+    attest(site, run_id)
+    site.finish(run_id, succeeded=True)
+    person = Person(site.voter, "r", "", "q")
+    assert "--succeeded" in person.commands[-1]
+    assert "reference/overrides" in person.summary
+    assert minutes(site) == []
+
+
+@pytest.mark.parametrize(("choice", "program"), [("o", "payout"), ("c", "repaired")])
+def test_the_person_chooses_the_definition_after_an_edit(choice, program):
+    site = new_site()
+    run_id = site.fail(site.due(1))
+    asyncio.run(site.apply(schedule(command={"argv": ["repaired"]})))
+    Person(site.voter, "r", "")
+    Person(site.voter, "r", choice, "checked")
+    run = queries.run(site.db, run_id)
+    assert list(queries.verified_target(site.db, run.schedule_id, run.digest).argv) == [program]
+    assert minutes(site) == [1]
+
+
+@pytest.mark.parametrize(
+    ("answers", "launched"), [(RUN, ["load", "check", "payout"]), ((*DONE, *RUN), ["check", "payout"])]
+)
+def test_each_link_of_a_chain_runs_once(answers, launched):
+    site = new_site(*chain())
+    site.fail(site.due(1, "load"))
+    assert Person(site.voter, *answers).code == 0
+    assert [name for name, _ in site.work()] == launched
+    assert not problems_of_work(site)
+
+
+def test_a_backfill_covers_nothing_between_the_listed_ranges():
+    site = new_site()
+    site.skip(1, 2)
+    site.succeed(site.due(4))
+    site.skip(6, 7)
+    Person(site.voter, *RUN, "4")
+    assert minutes(site) == [1, 2, 6, 7]
+
+
+def test_a_range_that_is_too_long_for_one_backfill_takes_two_questions():
+    site = new_site()
+    site.skip(1, 5_000)
+    assert Person(site.voter, "s", "500", *RUN, *UNNEEDED, "499", *UNNEEDED, "4500").code == 0
+    assert minutes(site) == [500]
+
+
+def test_a_frozen_cluster_explains_why_skips_cannot_run():
+    site = new_site()
+    site.skip(1, 2)
+    asyncio.run(site.post("/v1/freeze", {}))
+    assert "cannot be run from here" in Person(site.voter, "r", "").summary
+
+
+def test_a_webhook_is_redelivered():
+    site = new_site(schedule(webhook={"endpoint": "bank"}, retry={"attempts": 1}), endpoints=[BANK])
+    run_id = site.fail(site.due(1))
+    assert Person(site.voter, *RUN).commands[0].startswith(f"fencepost redeliver {run_id} --as-of")
+    assert minutes(site) == [1]
+
+
+def test_a_released_run_is_asked_about_while_it_is_outstanding():
+    site = new_site(schedule(on_unknown="release"))
+    site.live.commit(LoseOp(run_id=site.launch(site.due(1)), attempt=1, why="worker_out_of_contact"))
+    site.succeed(site.due(3))
+    assert Person(site.voter, *ATTEST, *DONE).code == 0
+    assert not problems_of_work(site)
+
+
+def test_a_cluster_without_marks_is_recovered_too():
+    site, _ = lost_payout()
+    site.live.version = 8
+    assert "--as-of" not in Person(site.voter, *answers_of(STEPS)).summary
+    assert minutes(site) == [1, 2, 3, 4]
+
+
+@pytest.mark.parametrize("scope", ["dmeo", "demo/pyout", "demo/m0", "Demo", "", "demo/", "demo/job:m0"])
+def test_a_mistyped_scope_is_an_error_and_not_an_empty_list(scope):
+    with pytest.raises((Failure, InputError)):
+        Person(failed_mails(["down"]).voter, scope=scope)

@@ -1,0 +1,88 @@
+"""A scripted person who answers `fencepost recover`, against the real API and state machine in memory."""
+
+import asyncio
+from dataclasses import replace
+from itertools import count
+from pathlib import Path
+
+from fencepost.cli.output import ShellCommand, plain
+from fencepost.cli.recover.accounts import Account
+from fencepost.cli.recover.dialog import Dialog
+from fencepost.cli.recover.session import Scope, Session
+from fencepost.cli.recover.steps import recover
+from tests.support import incident
+from tests.support.management import OPERATOR, RECOVERY
+
+ATTEST = ("y", "Ada", "searched the host", "yes")
+ATTEST_AGAIN = ("y", "searched the host", "yes")
+"""The name is asked only once."""
+RUN = ("r", "the bank has no file")
+DONE = ("d", "the bank has the file")
+UNNEEDED = ("u", "withdrawn")
+_keys = count(1)
+
+
+class Person:
+    """Runs the command once. Every answer must be used, and there must be one for every question.
+
+    A function among the answers runs while the question is on the screen. `intercept(request, send)` carries requests.
+    """
+
+    def __init__(self, voter, *answers, own=OPERATOR, recovery=RECOVERY, scope=None, intercept=None):
+        self._voter, self._answers, self._intercept = voter, list(answers), intercept
+        self._lines, self.commands = [], []
+        accounts = self._account(own), recovery and self._account(recovery)
+        session = Session(Dialog(self._write, self._read), Scope.parse(scope), *accounts, self._key)
+        try:
+            self.code = recover(session)
+        except KeyboardInterrupt:
+            self.code = 130
+        self.screen = "\n".join(self._lines)
+        self.summary = self.screen.partition("=== Summary ===")[2]
+        assert not self._answers, self.screen
+
+    def _account(self, principal):
+        client = incident.client(self._voter, principal)
+        if self._intercept is not None:
+            client = replace(client, send=lambda request, send=client.send: self._intercept(request, send))
+        return Account.identify(client, Path(f"{principal.role}.toml"))
+
+    def _key(self):
+        stamp = f"{self._voter.clock.now_ms:012x}"
+        return f"{stamp[:8]}-{stamp[8:]}-7000-9000-{next(_keys):012x}"
+
+    def _write(self, page):
+        self._lines.append(plain(page))
+        self.commands += [each.strip() for each in page if isinstance(each, ShellCommand)]
+
+    def _read(self, prompt):
+        while self._answers and callable(self._answers[0]):
+            self._answers.pop(0)()
+        assert self._answers, "\n".join(["unexpected question:", *self._lines, prompt])
+        self._lines.append(f"{prompt}{self._answers[0]}")
+        return self._answers.pop(0)
+
+
+def press_ctrl_c():
+    raise KeyboardInterrupt
+
+
+def is_change(request):
+    return request.method == "POST" and b'"dry_run":true' not in request.body
+
+
+def before_first_change(action):
+    """Return an `intercept` under which `action` happens after the last read, just before the first change arrives."""
+    pending = [action]
+
+    def intercept(request, send):
+        if pending and is_change(request):
+            pending.pop()()
+        return send(request)
+
+    return intercept
+
+
+def problems_of_work(site):
+    status = asyncio.run(site.get("/v1/status"))
+    return {key: status[key] for key in ("unresolved", "troubled", "outstanding", "unsuccessful_jobs") if status[key]}
