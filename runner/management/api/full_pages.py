@@ -2,7 +2,7 @@
 
 import sqlite3
 from collections.abc import Callable, Iterable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from itertools import chain
 from typing import Final, Generic, TypeVar
@@ -38,5 +38,7 @@ class PageSearch(Generic[R, C]):
         rows, reached = self.find(db, self.selection, cursor, limit)
         parts = [*parts, self.to_forms(db, rows)]
         if reached is None or len(rows) == limit or (len(parts) == MAX_SEARCHES and not self.must_fill):
-            return Page(chain(*parts), None if reached is None else str(reached), CHEAP_ROWS_PER_STEP)
+            page = Page(chain(*parts), None if reached is None else str(reached))
+            # The advice for an outstanding row takes milliseconds.
+            return page if self.selection.outstanding else replace(page, rows_per_step=CHEAP_ROWS_PER_STEP)
         return after_yield(Read(partial(self.read, cursor=reached, limit=limit - len(rows), parts=parts)))
