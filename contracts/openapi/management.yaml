@@ -6675,8 +6675,8 @@ components:
           - string
           - 'null'
         skipped:
-          description: '`dst_gap`, `excluded` or a `BlockedForm` reason; null if it will run. With `frozen` and
-            `no_task` it waits and may run later.'
+          description: '`dst_gap`, `excluded`, `earlier_definition` or a `BlockedForm` reason; null if it will run.
+            With `frozen` and `no_task` it waits and may run later.'
           type:
           - string
           - 'null'
@@ -9632,6 +9632,7 @@ components:
       - exit_code
       - exception
       - error
+      - ended_at
       properties:
         namespace:
           type: string
@@ -9671,6 +9672,10 @@ components:
           - 'null'
         error:
           description: its exception or last line of output; null if there is none or the caller may not read it.
+          type:
+          - string
+          - 'null'
+        ended_at:
           type:
           - string
           - 'null'
@@ -11527,6 +11532,9 @@ components:
       - never_launched
       - is_outstanding
       - is_restored
+      - ended_at
+      - stop_cause
+      - failed_later
       properties:
         name:
           type: string
@@ -11605,6 +11613,20 @@ components:
           type: boolean
         is_restored:
           description: the problem is a run that a restore left without a result.
+          type: boolean
+        ended_at:
+          description: of the run, which the remaining fields describe too.
+          type:
+          - string
+          - 'null'
+        stop_cause:
+          description: 'why its attempt has no result: `timeout`, `shutdown`, `kill` or `lost`; null if that is
+            not known.'
+          type:
+          - string
+          - 'null'
+        failed_later:
+          description: its last attempt failed, after an earlier one was lost.
           type: boolean
     UncalledForm:
       description: An enabled schedule or Pending job (`NAMESPACE/NAME`) whose task no worker can currently run,
@@ -11834,6 +11856,7 @@ components:
       - more_work
       - worker_pods
       - restored
+      - since
       properties:
         host:
           type:
@@ -11876,6 +11899,11 @@ components:
         restored:
           description: how many of `attempts` a restore left without a result.
           type: integer
+        since:
+          description: when the attempt that was claimed last became unconfirmed; null if its events were pruned.
+          type:
+          - string
+          - 'null'
     UnsuccessfulJobsForm:
       description: The one-off jobs of a task that had one outcome in the last 24 hours, and were not rerun.
       type: object
@@ -11899,6 +11927,9 @@ components:
       - is_outstanding
       - needs_single_rerun
       - restored
+      - job_id
+      - stop_cause
+      - failed_later
       properties:
         namespace:
           type: string
@@ -11963,6 +11994,20 @@ components:
         restored:
           description: how many of `count` a restore left without a result. They may never have started.
           type: integer
+        job_id:
+          description: of the latest, which the remaining fields describe too.
+          type:
+          - string
+          - 'null'
+        stop_cause:
+          description: 'why its attempt has no result: `timeout`, `shutdown`, `kill` or `lost`; null if that is
+            not known.'
+          type:
+          - string
+          - 'null'
+        failed_later:
+          description: its last attempt failed, after an earlier one was lost.
+          type: boolean
     UntrackedPodForm:
       description: A job's pod whose attempt the cluster has no record of.
       type: object
