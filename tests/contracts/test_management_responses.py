@@ -450,7 +450,7 @@ async def cautions():
     """Apply definitions that provoke every field of a caution; return the rig."""
     site = occurrences.ScheduleDriver()
     before = [hourly("later"), hourly("earlier", cron="59 * * * *"), hourly("old", "pay")]
-    after = [hourly("later", cron="45 * * * *"), hourly("earlier"), hourly("new", "pay")]
+    after = [hourly("later", cron="45 * * * *", idempotent=False), hourly("earlier"), hourly("new", "pay")]
     await site.apply(*before, source="file")
     await site.apply(hourly("theirs"), source="file", set="other")
     site.advance(1.5)
@@ -511,6 +511,10 @@ async def required_work() -> Rig:
     """Fail a required run, list it, and ask to make an existing job required."""
     site = ScheduleDriver()
     await site.apply(HOURLY | {"required": True, "required_within_s": 600, "idempotent": False})
+    interval = {"every_s": 3_600, "origin": "2047-01-01T00:00:00Z"}
+    await site.apply(
+        hourly("one", cron=None, **interval), hourly("two", cron=None, triggers=[interval, {"cron": "@daily"}])
+    )
     site.finish(site.block(2), succeeded=False)
     job = {"namespace": "demo", "id": "j", "call": {"task": "pay"}}
     async with serving(site.owner) as at:

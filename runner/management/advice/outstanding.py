@@ -62,8 +62,8 @@ FIRST_BACKFILLED: Final = 100
 _RESOLVE: Final = "--done --because TEXT"
 _OVERRIDES: Final = "If it was not done, `fencepost docs reference/overrides` explains how to run it."
 _SURPLUS: Final = (
-    "This occurrence did not start, because the new time would have repeated its period."
-    " If that period is done, resolve it as not needed. If it was meant as a further run, backfill it with --force."
+    "It was skipped because the new time would have repeated its period."
+    " If it was meant as a further run, backfill it with --force; otherwise resolve it."
 )
 _ASK_OWNER: Final = (
     "Only the owner knows whether it is still running: run `fencepost show {}` when the owner is reachable."

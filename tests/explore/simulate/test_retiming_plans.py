@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from tests.explore.simulate.pairs.plans import pair_plan
+from tests.explore.simulate.pairs.plans import REQUIRED, pair_plan
 from tests.explore.simulate.plan import Action
 from tests.explore.simulate.quiet import logs_silenced
 from tests.explore.simulate.retimings.plans import draw_retimings
@@ -31,3 +31,9 @@ def test_a_surplus_occurrence_in_a_pair_plan_is_outstanding_and_is_not_pasted(in
     assert result.violations == []
     assert result.oracle.counts["periods with an effect"] == 1
     assert result.oracle.counts["periods with an effect that rule 4 excuses"] == 0
+
+
+@pytest.mark.parametrize("required", [(), REQUIRED])
+def test_a_pair_plan_can_end_with_a_surplus_occurrence(required):
+    plan = pair_plan("succeeded today", "retime later", "restore", "rename", idempotent=False, required=required)
+    assert result_of(plan).violations == []

@@ -29,15 +29,15 @@ def payments():
     return paid
 
 
-def test_a_schedule_that_is_moved_to_a_later_hour_logs_that_it_repeats_the_day(payments, logged):
+def test_a_schedule_that_is_moved_to_a_later_hour_pays_once_and_logs_the_skip(payments, logged):
     client = Client(now=START)
     client.put_schedule("shop/pay", task="pay", cron="0 6 * * *")
     client.advance(timedelta(hours=7))
     assert logged() == []
     moved = client.put_schedule("shop/pay", task="pay", cron="0 9 * * *")
     client.advance(timedelta(hours=7))
-    assert (len(payments), logged()) == (2, moved.warnings)
-    assert "will run again in the same period" in logged()[0]
+    assert (len(payments), logged()) == (1, moved.warnings)
+    assert "shop/pay will skip" in logged()[0]
 
 
 async def test_the_asyncio_client_logs_the_warning_of_each_apply(logged):

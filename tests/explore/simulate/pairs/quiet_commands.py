@@ -179,6 +179,7 @@ class QuietCommands:
                 must_queue = succeeded[run_id]["caught_up"] and not self._oracle.has_had_doubt
                 is_queued = launch.is_requested or (must_queue and row.get("blocked_by") in succeeded)
                 may_skip = row.get("reason") == "overlap" and not is_queued
+                may_skip |= self._oracle.required.is_surplus(row)
                 violation = f"rule 4: the dependant did not follow: {launch.work}"
                 self._oracle.require(row.get("run_id") or may_skip, violation)
 

@@ -159,6 +159,13 @@ class RequiredWork:
         released |= {DEPENDANT} if before.follows and not after.follows else set()
         accounts.due = {each for each in accounts.due if occurrence_of(each)[0] not in released}
 
+    def is_surplus(self, row):
+        """Return whether a row may be the skip of a repeat. Retiming plans check that such a skip is needed."""
+        is_held_back = row.get("reason") == "earlier_definition" and bool(
+            row.get("outstanding") or row.get("resolution")
+        )
+        return is_held_back and self._has_retimed and self._has_declared_false
+
     def _count_day_left_out(self, before, after):
         """Count today's occurrence as due if a retiming has moved it from the future to the past."""
         old, new, now_s = before.timetable, after.timetable, self._true_s()
@@ -297,7 +304,7 @@ class RequiredWork:
         accounts, executions = self._accounts, self._executions.get(work, ())
         is_new = work not in accounts.outstanding
         is_cancelled = is_new and work in accounts.cancelled and row["state"] == "Cancelled"
-        if row["reason"] == "earlier_definition" and self._has_retimed and self._has_declared_false:
+        if self.is_surplus(row):
             self._surplus.add(work)
         reasons = {
             "succeeded": row["state"] == "Succeeded",

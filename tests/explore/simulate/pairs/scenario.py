@@ -447,9 +447,12 @@ class PairScenario(Deployment):
             return  # a wrong clock had made it look past, and a rewind plans no resolved occurrence
         await asyncio.sleep(until_next_s + 3)
         if oracle.expects_occurrences() and not await self._wait_until(has_run, PERIOD_S + 4):
-            await self._inspect()
+            skips = (await self._inspect()).skips
+            due = timestamp(round(since_s + until_next_s))
+            is_surplus = any(oracle.required.is_surplus(row) for row in skips if row["scheduled_for"] == due)
+            waits_a_day = is_surplus and oracle.intent.timetable.is_daily
             oracle.require(
-                has_run() or not oracle.expects_occurrences(),
+                has_run() or waits_a_day or not oracle.expects_occurrences(),
                 "rule 3: the schedule has stopped running as it is defined",
             )
         if not oracle.expects_occurrences() and self.is_waiting_for_workers():
