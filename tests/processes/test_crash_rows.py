@@ -87,16 +87,8 @@ JOBS = (
     Row("job-engine", "a remote engine killed while its job runs", "what it says: Failed, tried again", job.engine_is_killed),
     Row("job-silent", "a remote engine stands still, and its job is cancelled", "Unknown; stopped once it answers", job.cancelled_while_its_engine_is_silent),
 )  # fmt: skip
-if host.machine() is not None and os.geteuid() == 0:  # what a new boot takes here: the rights to look like one
-    reboot = Row(
-        "reboot", "worker's host started again", "Quiesced, where a proof counts", worker_stories.host_is_started_again
-    )
-    WORKERS = (*WORKERS, reboot)
-if CAN_CREATE_CGROUPS and host.machine() is not None:
-    service = Row(
-        "service", "worker, keeper and command killed at once", "Unknown", worker_stories.all_of_a_service_is_killed
-    )
-    WORKERS = (*WORKERS, service)
+REBOOT = Row("reboot", "worker's host started again", "Quiesced, where a proof counts", worker_stories.host_is_started_again)  # fmt: skip
+SERVICE = Row("service", "worker, keeper and command killed at once", "Unknown", worker_stories.all_of_a_service_is_killed)  # fmt: skip
 OWNERS = (
     Row("commit-1", "before commit 1", "still due; the next owner materialises it", owner.owner_dies_before_commit_1),
     Row("takeover", "owner dies, permit's reply lost", "the permit stays valid", owner.owner_dies_with_a_permit_s_reply),
@@ -124,6 +116,22 @@ def test_each_worker_crash_has_its_documented_outcome(tmp_path: Path) -> None:
         futures = [(row, pool.submit(shown, row, harness.workers[row.name])) for row in rows]
         wrong = [f"{row.crash} -> {row.left}: {fault!r}" for row, story in futures if (fault := story.exception())]
         assert not wrong, "\n".join(wrong)
+
+
+@pytest.mark.host
+@pytest.mark.gate
+@pytest.mark.skipif(not host.is_in_host_pid_namespace(), reason="needs the host's PID namespace")
+@pytest.mark.parametrize(
+    "row",
+    [
+        pytest.param(REBOOT, marks=pytest.mark.skipif(os.geteuid() != 0, reason="needs root to replace the boot ID")),
+        pytest.param(SERVICE, marks=pytest.mark.skipif(not CAN_CREATE_CGROUPS, reason="needs root and cgroup v2")),
+    ],
+    ids=lambda row: row.name,
+)
+def test_the_crash_of_a_host_or_service_has_its_documented_outcome(tmp_path, row):
+    with crash_cluster(tmp_path, [row.name], voters=1) as harness:
+        shown(row, harness.workers[row.name])
 
 
 @pytest.mark.host  # it keeps both cores busy for most of a minute

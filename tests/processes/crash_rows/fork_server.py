@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import Any
 
 from fencepost.main import main
+from fencepost.worker.engine import host
 from fencepost.worker.engine.engines import Engines
 from fencepost.worker.engine.keeper_pool import OwnKeeper
 from fencepost.worker.engine.webhook import Delivery
@@ -59,6 +60,9 @@ def _run(role: str, config: Path, log: Path, hook: str | None, mark: Path | None
     out = os.open(log, os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o600)
     for stream in (1, 2):
         os.dup2(out, stream)
+    if host.is_in_host_pid_namespace() and host.machine() is None:
+        # A CI container has no network card, and a worker proves a reboot only on a machine that it can identify.
+        host.machine = lambda: "a machine without a network card"
     if hook is not None and mark is not None:
         HOOKS[hook](mark)
     sys.exit(main([role, "--config", str(config), *options]))
