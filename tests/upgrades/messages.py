@@ -90,6 +90,9 @@ def with_workers() -> Iterator[Any]:
             **of, succeeded=False, reason="timeout", ended_ms=2, failure_kind="cut_off", forbids_repeat=True
         ),
         workers.CannotTell(**of, process_exited=True),
+        workers.Finish(
+            **of, succeeded=False, reason="raised", ended_ms=2, failure_kind="retry_requested", retry_request="listed"
+        ),
     ]
     assert {*map(type, reports)} == {*get_args(workers.AnyReport)}
     claims = [

@@ -55,6 +55,8 @@ SUITES = (
     *(f"tests/runner/owner/test_{name}.py" for name in ("idempotent", "retry_now")),
     *(f"tests/runner/management/test_{name}.py" for name in ("idempotent", "late_alerts", "stopped_work")),
     *(f"tests/fencepost/commands/test_{name}.py" for name in ("held_back_dependants", "retry_now", "safe_advice")),
+    *(f"tests/fencepost/commands/test_{name}.py" for name in ("apply_past_times", "marks", "restored")),
+    *(f"tests/runner/management/test_{name}.py" for name in ("recovering_schedules", "retrying")),
     "--ignore=tests/runner/checkpoint/test_bounded_apply.py",
 )
 MAX_LOG_BYTES = 60_000
@@ -104,6 +106,10 @@ def wait():
 @fencepost.task("shop.pay", idempotent=False)
 def pay(is_busy: bool):
     raise fencepost.RetryLater(3_600) if is_busy else ConnectionError("the reply was lost")
+
+@fencepost.task("shop.sync", idempotent=True)
+def sync():
+    raise ConnectionError("the catalog is down")
 """
 OFFERED_RUN_ID = "01900000-0000-7000-8000-00000000000f"
 KEPT = {"namespace": "demo", "retention": timedelta(days=3650)}
@@ -224,6 +230,14 @@ required_within = "30d"
 retention = "3650d"
 retry = { attempts = 3, backoff = "1h", max = "1h", on_exit_codes = [75] }
 command.shell = '[ "$FENCEPOST_ATTEMPT" != 1 ] || exit 75'
+"""
+MARKED = """
+[[schedule]]
+namespace = "demo"
+name = "{name}"
+manual = true
+retention = "3650d"
+command.shell = "echo {name} >> marked; exit 1"
 """
 LEAP_DAY = ("--from", "2024-02-29T00:00:00Z", "--to", "2024-02-29T00:00:00Z")
 
@@ -359,6 +373,28 @@ def leave_declared_work(cluster):
     return {name: cluster.json("show", run_id) for name, run_id in runs.items()}
 
 
+def leave_marks(cluster):
+    """Return the arguments of two marked reruns: one that is still valid, and one that was already used."""
+    reruns = {}
+    for name in ("unused-mark", "used-mark"):
+        cluster.apply(MARKED.format(name=name))
+        run_id = trigger(cluster, name, "Failed")
+        reruns[name] = ["rerun", run_id, "--as-of", cluster.json("show", run_id)["mark"]]
+    done = cluster.cli(*reruns["used-mark"])
+    assert done.returncode == 0, done.stderr
+    wait_for("the rerun", lambda: cluster.json("show", run_id)["state"] == "Failed")
+    return reruns
+
+
+def leave_retrying_job(cluster):
+    """Leave a job that waits a day for its retry after an error; return what `status` reports of such work."""
+    retry = {"attempts": 3, "backoff": "1d", "max": "1d"}
+    with fencepost.Client.from_config(cluster.dir / "operator.toml") as client:
+        client.submit("shop.sync", id="Retrying", idempotent=True, retry=retry, **KEPT)
+    wait_for("the error", lambda: "shop.sync" in str(cluster.json("status").get("retrying")))
+    return cluster.json("status")["retrying"]
+
+
 def store_refusal(cluster):
     """Return the arguments of a request for an unknown schedule, whose refusal is stored under its key."""
     words = ["backfill", "demo/absent", *LEAP_DAY, "--key", fencepost.new_key()]
@@ -405,6 +441,8 @@ def record_cluster(folder, out):
         write_json(out / "required.json", leave_required_work(cluster))
         write_json(out / "refusal.json", store_refusal(cluster))
         write_json(out / "declared.json", leave_declared_work(cluster))
+        write_json(out / "marks.json", leave_marks(cluster))
+        write_json(out / "retrying.json", leave_retrying_job(cluster))
         runs = [
             trigger(cluster, "succeeds", "Succeeded"),
             trigger(cluster, "fails", "Failed"),

@@ -128,6 +128,31 @@ def assert_requested_retries_run(cluster, release):
     assert (cluster.folder / "payments").read_text() == "asked\n"
 
 
+def marked_reruns(release):
+    return json.loads((fixtures_of(release) / "marks.json").read_text())
+
+
+def assert_outdated(cluster, rerun):
+    done = cluster.cli(*rerun)
+    assert (done.returncode, "out of date" in done.stderr) == (1, True), done.stderr
+
+
+def assert_version_9_features_kept(cluster, release):
+    """A rerun that was printed before the upgrade works once, and a job that awaits its retry is still reported."""
+    reruns = marked_reruns(release)
+    assert_outdated(cluster, reruns["used-mark"])
+    done = cluster.cli(*reruns["unused-mark"])
+    assert done.returncode == 0, done.stderr
+    wait_for("the rerun", lambda: cluster.runs("--schedule", "demo/unused-mark")[0]["state"] == "Failed")
+    assert_outdated(cluster, reruns["unused-mark"])
+    assert (cluster.folder / "marked").read_text() == "unused-mark\n"
+
+    saved = json.loads((fixtures_of(release) / "retrying.json").read_text())
+    (then,) = (each for each in saved if each["task"] == "shop.sync")
+    (now,) = (each for each in cluster.json("status")["retrying"] if each["task"] == "shop.sync")
+    assert now.items() >= then.items()
+
+
 def declared_runs(release):
     return json.loads((fixtures_of(release) / "declared.json").read_text())
 
@@ -261,6 +286,8 @@ def test_a_cluster_continues_from_the_data_folders(tmp_path, monkeypatch, releas
         if CLUSTER_VERSIONS[release] >= 8:
             assert_requested_retries_run(cluster, release)
             assert_version_8_features_kept(cluster, release)
+        if CLUSTER_VERSIONS[release] >= 9:
+            assert_version_9_features_kept(cluster, release)
 
 
 @pytest.mark.parametrize("release", CLUSTER_VERSIONS)
@@ -286,3 +313,5 @@ def test_a_cluster_is_restored_from_the_backup(tmp_path, monkeypatch, release):
             assert_version_7_features_kept(cluster, release, saved)
         if CLUSTER_VERSIONS[release] >= 8:
             assert_version_8_features_kept(cluster, release)
+        if CLUSTER_VERSIONS[release] >= 9:  # the rerun may have been used after the backup
+            assert_outdated(cluster, [*marked_reruns(release)["unused-mark"], "--force"])

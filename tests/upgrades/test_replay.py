@@ -188,6 +188,23 @@ def test_replay_detects_a_behavior_missing_from_version_8(monkeypatch, feature, 
 
 
 @pytest.mark.parametrize(
+    ("feature", "scenario"),
+    [
+        (Feature.CHAINED_FAILURES, "unsuccessful_backfill_before_a_chain"),
+        (Feature.CONFIRMED_EXITS, "exit_of_a_main_process"),
+        (Feature.DECLARED_RETRIES, "listed_exit_around_an_edit_to_false"),
+        (Feature.MARKS, "change_that_outdates_a_mark"),
+        (Feature.RESTORED_RECHECKS, "rerun_of_restored_work_before_an_edit_to_false"),
+        (Feature.RETRYING_WORK, "listed_exit_around_an_edit_to_false"),
+    ],
+)
+def test_replay_detects_a_behavior_missing_from_version_9(monkeypatch, feature, scenario):
+    monkeypatch.setattr(feature, "since", 10)
+    with pytest.raises(AssertionError, match=r": (result|rows) of"):
+        assert_same_replay(logs_of("0.9.0"), f"scenarios::{scenario}")
+
+
+@pytest.mark.parametrize(
     ("release", "count"),
     [
         ("0.1.0", 34),
@@ -198,6 +215,7 @@ def test_replay_detects_a_behavior_missing_from_version_8(monkeypatch, feature, 
         ("0.6.0", 49),
         ("0.7.0", 53),
         ("0.8.0", 55),
+        ("0.9.0", 55),
     ],
 )
 def test_the_logs_cover_every_operation_type(release, count):
