@@ -10695,7 +10695,7 @@ components:
           description: present if the last attempt awaits an attestation, but its own process is known to be dead.
           type: boolean
         uncertainty_summary:
-          description: '`uncertainty` without the details that only an audit needs; omitted if that is empty.'
+          description: '`uncertainty` without permits, routine reports and the next step; omitted if that is empty.'
           type: array
           items:
             type: string

@@ -195,8 +195,9 @@ def run(details: ShowForm, recovery_config: str | None = None, job: JobForm | No
             page += pod_check_text(attempt.worker_pod or None, attempt.host)
         command = attest_command(details.run_id, attempt.n, attempt.row_revision, recovery_config)
         steps = ["", f"After verifying that attempt {attempt.n} has stopped:", command]
-        # `recover` attests all but restored attempts.
-        page.append(ByDestination(terminal=steps if attempt.reason == "restored" else (), pipe=steps))
+        # `recover` attests no restored attempt, and the messages of older voters send people here for the command.
+        is_guided = attempt.reason != "restored" and bool(details.uncertainty_summary)
+        page.append(ByDestination(terminal=() if is_guided else steps, pipe=steps))
     return [*page, "", f"History: `fencepost events --run {cell(details.run_id)}`"]
 
 

@@ -30,6 +30,8 @@ def status(view: StatusForm, unfinished: UnfinishedForm | None = None, recovery_
     runs = ", ".join(
         f"{'at least ' * (count == cap)}{count} {state}" for state, count in sorted(view.runs.items()) if count
     )
+    footer = [f"Recorded runs: {runs or 'none'}.", _describe_backup(view), _describe_reporter(view)]
+    short_footer = [f"Last backup: {view.backup or 'none'}. Cluster version: {view.cluster_version}."]
     return [
         *headline(view),
         *_attestation_section(view, recovery_config),
@@ -42,10 +44,13 @@ def status(view: StatusForm, unfinished: UnfinishedForm | None = None, recovery_
         "",
         *_workers_section(view),
         "",
-        f"Recorded runs: {runs or 'none'}.",
-        _describe_backup(view),
-        _describe_reporter(view),
+        ByDestination(terminal=short_footer if _is_recovering(view) else footer, pipe=footer),
     ]
+
+
+def _is_recovering(view: StatusForm) -> bool:
+    """Return whether the reader has work to recover in a running cluster. A terminal then leaves out routine details."""
+    return view.owner is not None and bool(view.unresolved or view.outstanding)
 
 
 def headline(view: StatusForm) -> list[Part]:
@@ -144,7 +149,8 @@ def _workers_section(view: StatusForm) -> Iterator[Part]:
             rows.append((f"{credential}/…", f"{len(workers) - MAX_INSTANCES} more", None, "", ""))
     headings = ("WORKER", "LAST CONTACT", "DRAINED SINCE", "INCARNATION", "SLOTS USED")
     yield Table(headings, rows, empty="No workers.", hidden=("INCARNATION",))
-    yield from _worker_scopes(view)
+    scopes = list(_worker_scopes(view))
+    yield ByDestination(terminal=() if _is_recovering(view) else scopes, pipe=scopes)
     if unseen := health.unseen_workers(view):
         fix = (
             "Start it, or run `fencepost doctor` on its host. If it is retired, use `fencepost credential revoke`,"

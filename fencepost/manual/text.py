@@ -54,6 +54,9 @@ def _format_table(table: str, width: int) -> str:
 
 
 def _wrap(text: str, width: int, first: str, rest: str) -> str:
-    return textwrap.fill(
-        text, width, initial_indent=first, subsequent_indent=rest, break_long_words=False, break_on_hyphens=False
+    # A command that is broken across lines cannot be pasted.
+    glued = re.sub(r"`fencepost [^`]+`", lambda command: command[0].replace(" ", "\N{NO-BREAK SPACE}"), text)
+    wrapped = textwrap.fill(
+        glued, width, initial_indent=first, subsequent_indent=rest, break_long_words=False, break_on_hyphens=False
     )
+    return wrapped.replace("\N{NO-BREAK SPACE}", " ")

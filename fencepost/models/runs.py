@@ -347,7 +347,7 @@ class ShowForm(RunFields, frozen=True, kw_only=True):
         waiting: `waits_for` as a code and fields.
         uncertainty: `unknown_because` as paragraphs, without the attest command.
         process_exited: present if the last attempt awaits an attestation, but its own process is known to be dead.
-        uncertainty_summary: `uncertainty` without the details that only an audit needs; omitted if that is empty.
+        uncertainty_summary: `uncertainty` without permits, routine reports and the next step; omitted if that is empty.
         restored: present if its result comes from a backup, so that a later rerun may be missing.
         never_launched: present if it is Unknown or Quiesced, but its worker's ledger shows that no attempt launched.
         maybe_delivered: a webhook run is not Succeeded, but its receiver may have accepted it, because an attempt got no

@@ -48,7 +48,7 @@ _NEVER_LAUNCHED: Final = "Its worker's ledger shows that it never launched."
 
 
 class _Detail(str):
-    """A paragraph for an audit. A person who recovers the run does not need it."""
+    """A paragraph that the summary leaves out."""
 
     __slots__ = ()
 
@@ -62,7 +62,7 @@ def explain_uncertainty(
 
     Args:
         will_retry: an attestation would be followed by a retry.
-        is_summary: leave out permits, execution IDs, and reports that add nothing to the stated cause.
+        is_summary: leave out permits, reports that add nothing to the stated cause, and the check that `recover` gives.
     """
     paragraphs = _describe_uncertainty(run, attempts, will_retry=will_retry)
     return [str(each) for each in paragraphs if not (is_summary and isinstance(each, _Detail))]
@@ -88,10 +88,11 @@ def _describe_uncertainty(run: Run, attempts: Sequence[Attempt], *, will_retry: 
         impact = f"Until its stop is confirmed, the run keeps its slot in pool {run.pool}{slot}, and is not retried."
         if will_retry:
             impact += " It is idempotent, so it is retried once the attempt is attested."
+    next_step = _describe_next_step(run, uncertain)
     return [
         *(text for attempt in uncertain for text in _describe_attempt(run, attempt)),
         impact,
-        _describe_next_step(run, uncertain),
+        next_step if uncertain[-1].reason == RESTORED else _Detail(next_step),  # `recover` leaves restored runs alone
     ]
 
 
