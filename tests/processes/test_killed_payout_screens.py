@@ -64,7 +64,6 @@ def test_each_stage_of_the_incident_fits(tmp_path):
         read_screens()
     finally:
         cluster.stop()
-    print(*(f"{len(each.split())} words:\n{each}" for each in screens), sep="\n")
     for text in screens:
         assert "`fencepost recover`" in text
         assert len(text.split()) <= 150, text
