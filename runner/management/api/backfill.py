@@ -40,6 +40,7 @@ from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.advice.offers import requested_mark
 from fencepost.runner.management.advice.ports import UNSENT
 from fencepost.runner.management.advice.repeat_evidence import backfill_action
+from fencepost.runner.management.advice.restored_work import retry_after_s
 from fencepost.runner.management.api import calendar_evidence, held_back
 from fencepost.runner.management.api.calendar_evidence import STEP
 from fencepost.runner.management.api.dry_run import dry_run
@@ -53,7 +54,6 @@ from fencepost.runner.management.api.request_kinds import (
     Steps,
     after_yield,
 )
-from fencepost.runner.management.api.restore_wait import retry_after_s
 from fencepost.runner.management.api.stored_refusals import RangeInFuture
 from fencepost.runner.workers.fleet import Fleet
 
