@@ -212,7 +212,7 @@ class Worker:
 
     def _start_parts(self, group: asyncio.TaskGroup) -> None:
         loops = [self._run_and_free_slot(active) for active in self._live.values()]
-        loops += [self._poller.run(), self._permits.run(), self._reporter.run()]
+        loops += [self._poll(), self._permits.run(), self._reporter.run()]
         if self._adopted_by is None:
             loops += [self._pruner.run(), self._lost_work.run()]
         else:  # `UnusedInstances` prunes it later, by a rule that keeps the evidence of a rollback
@@ -222,6 +222,16 @@ class Worker:
             self._track_task(group.create_task(loop))
         if self._siblings is not None:
             group.create_task(self._siblings.run(self))  # not cancelled at shutdown: it drains by the same plan
+
+    async def _poll(self) -> None:
+        """Poll, once the reattached work that has already ended is stored as such.
+
+        Its observers start before this, and find that out without waiting. A poll that listed such work as running
+        would contradict the resolution of a person who saw it stop, and page them.
+        """
+        if self._live:
+            await self._ledger.sync()
+        await self._poller.run()
 
     async def run_adopted(self, adopter: "Worker") -> None:
         """Like `run`, for the ledger of an exited instance: launch nothing, and return once all is reported.

@@ -66,6 +66,18 @@ def test_work_that_finished_while_unobserved_is_reported(loop: VirtualLoop, worl
     check_invariants(world)
 
 
+@pytest.mark.parametrize("unknown_reason", [None, "its supervisor died"])
+def test_work_that_ended_while_unobserved_is_never_listed_as_running(loop, world, unknown_reason):
+    remote(world, work_s=5.0)
+    crash_when_accepted(loop, world)
+    loop.run_until_complete(world.wait_until(lambda: loop.time() > world.ends_at_s[RUN] + 60))
+    world.unknown_reason = unknown_reason
+    world.sent.clear()
+    assert loop.run_until_complete(world.run_incarnation())
+    first_poll = next(message for message in world.sent if isinstance(message, Poll))
+    assert ("accepted", True) not in [(row.phase, row.observable) for row in first_poll.held]
+
+
 def test_the_next_incarnation_stops_cancelled_work(loop: VirtualLoop, world: World) -> None:
     remote(world, work_s=1e6)
     crash_when_accepted(loop, world)
