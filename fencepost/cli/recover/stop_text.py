@@ -149,7 +149,7 @@ def _describe_check(
 
 
 def _check_host(situation: Situation, rows: Sequence[UnknownForm], execution_ids: Sequence[str]) -> Iterator[Part]:
-    yield f"- All of these hold, as root on {rows[0].host or 'its host'} (inside the worker's container, if it has one):"
+    yield f"- All of these hold, as root on {rows[0].host or 'its host'} (in the same container, if it ran in one):"
     # A worker that is in contact would report a command that it can still start or observe.
     if situation.kind != COMMAND or not situation.is_in_contact:
         yield (

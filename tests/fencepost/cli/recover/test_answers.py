@@ -6,9 +6,12 @@ import pytest
 
 from fencepost.client.messages import ResponseLost
 from fencepost.errors import Failure, InputError
+from fencepost.runner.checkpoint.apply.restore import Restore, restore
+from fencepost.runner.checkpoint.ops import Acquire
 from fencepost.runner.checkpoint.ops.attempt_ops import LoseOp
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.worker.protocol import Accept
+from tests.support.management import TENANT
 from tests.support.recovering import (
     ATTEST,
     DONE,
@@ -27,9 +30,9 @@ def new_site(*schedules, **more):
     return asyncio.run(site_with(*schedules, **more))
 
 
-def lost_payout(**settings):
+def lost_payout(overlap="skip", **settings):
     """The run of minute 1 is Unknown, and minutes 2 to 4 were skipped for it."""
-    site = new_site(schedule(overlap="skip", **settings))
+    site = new_site(schedule(overlap=overlap, **settings))
     run_id = site.launch(site.due(1))
     site.live.commit(LoseOp(run_id=run_id, attempt=1, why="worker_out_of_contact"))
     for minute in (2, 3, 4):
@@ -331,3 +334,48 @@ def test_a_cluster_without_marks_is_recovered_too():
 def test_a_mistyped_scope_is_an_error_and_not_an_empty_list(scope):
     with pytest.raises((Failure, InputError)):
         Person(failed_mails(["down"]).voter, scope=scope)
+
+
+def test_what_a_full_queue_dropped_behind_a_lost_run_is_offered():
+    site, _ = lost_payout(required=False, overlap="queue_one")
+    assert Person(site.voter, *ATTEST, *DONE, *RUN, "2").code == 0
+    assert minutes(site) == [2, 3, 4]
+
+
+def test_manual_runs_of_one_schedule_are_rerun_together_with_their_parameters():
+    site = new_site(schedule(params={"region": {"type": "string", "default": "eu"}}))
+    for region in "abcd":
+        site.fail(asyncio.run(site.named("/v1/trigger", params={"region": region}))["run_id"])
+        site.clock.now_ms += 1_000
+    assert 'region="c"' in Person(site.voter, *RUN, "4").screen
+    assert [row["state"] for row in asyncio.run(site.get("/v1/runs"))] == ["Pending"] * 4
+
+
+def test_work_from_before_a_restore_gets_the_override_as_a_command():
+    site = new_site()
+    site.fail(site.due(1))
+    site.skip(2, 3)
+    restore(site.db, Restore(2, site.clock.now_ms + 1_000, "olga", "the voters are gone", site.live.version))
+    site.live.machine.clear_caches()
+    site.clock.now_ms += 2_000
+    site.live.commit(Acquire("node1"))
+    person = Person(site.voter, "r", "", "r", "")
+    assert [each.split()[1] for each in person.commands[-2:] if "--force" in each] == ["rerun", "backfill"]
+    assert "disaster-recovery" in person.summary
+    assert minutes(site) == []
+
+
+def test_a_credential_for_one_namespace_recovers_its_work():
+    site, _ = lost_payout()
+    assert Person(site.voter, *answers_of(STEPS), own=TENANT).code == 0
+    assert minutes(site) == [1, 2, 3, 4]
+
+
+def test_work_of_a_deleted_schedule_can_be_resolved_but_not_run():
+    site = new_site()
+    site.fail(site.due(1))
+    site.skip(2, 3)
+    asyncio.run(site.named("/v1/delete"))
+    assert "the schedule was deleted" in Person(site.voter, *RUN, "r", "").summary
+    assert Person(site.voter, *UNNEEDED, *UNNEEDED, "2").code == 0
+    assert not problems_of_work(site)
