@@ -11,7 +11,7 @@ from tests.support.kube_api import shared_api_server
 from tests.support.pods import MARKS
 from tests.support.processes import ROOT
 from tests.support.production import example
-from tests.support.releases import COMMITS, export_source
+from tests.support.releases import COMMITS, PREVIOUS, export_source
 
 pytestmark = [*MARKS, pytest.mark.timeout(600)]
 
@@ -87,7 +87,7 @@ def test_the_guides_meet_the_restricted_standard():
 
 
 @pytest.mark.parametrize("options", [[], ["--reuse-values"]], ids=["new defaults", "reused values"])
-@pytest.mark.parametrize("release", ["0.6.0", "0.7.0"])
+@pytest.mark.parametrize("release", ["0.6.0", "0.7.0", PREVIOUS])
 def test_a_released_installation_upgrades_and_then_accepts_every_option(tmp_path, release, options):
     api = shared_api_server()
     namespace = f"--namespace={api.new_namespace()}"

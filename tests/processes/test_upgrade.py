@@ -15,14 +15,15 @@ import pytest
 from fencepost import Client
 from fencepost.runner.checkpoint.ops import VERSION
 from tests.support.processes import ENVIRON, HANG_S, ROOT, Cluster, events, running_cluster, wait_for
-from tests.support.releases import CLUSTER_VERSIONS, PREVIOUS, release_build, run_python
+from tests.support.releases import CLUSTER_VERSIONS, GATE_RELEASES, PREVIOUS, release_build, run_python
 from tests.support.side_effects import RECORD_LAUNCH, command_schedule, launches, timestamps_between
 from tests.upgrades.replay import rows_of
 
 pytestmark = [pytest.mark.host, pytest.mark.processes, pytest.mark.timeout(600)]
 
 each_release = pytest.mark.parametrize(
-    "release", [pytest.param(each, marks=pytest.mark.gate if each == PREVIOUS else ()) for each in CLUSTER_VERSIONS]
+    "release",
+    [pytest.param(each, marks=pytest.mark.gate if each in GATE_RELEASES else ()) for each in CLUSTER_VERSIONS],
 )
 
 CLIENT, TASKS = (ROOT / "tests" / "upgrades" / name for name in ("shop_client.py", "shop_tasks.py"))
@@ -303,8 +304,9 @@ def test_rolling_upgrade_with_the_worker_first(tmp_path, release):
 
 
 @pytest.mark.gate
-def test_rolling_upgrade_with_the_voters_first(tmp_path):
-    with under_load(tmp_path, PREVIOUS) as cluster:
+@pytest.mark.parametrize("release", GATE_RELEASES)
+def test_rolling_upgrade_with_the_voters_first(tmp_path, release):
+    with under_load(tmp_path, release) as cluster:
         cluster.run_beside(ROOT)
         upgrade_voters(cluster)
         cluster.restart("worker", ROOT)
@@ -364,6 +366,7 @@ CHARGES = {
     "use_additions_of_0_6": ["-13", "13"],
     "use_additions_of_0_7": ["-14", "-15"],
     "use_additions_of_0_8": ["-16", "-16", "-17", "-17"],
+    "use_additions_of_0_9": ["-18", "-18"],
 }
 """The orders that each program of `shop_client.py` charges."""
 FIRST_PROGRAM, *OTHER_PROGRAMS, LAST_PROGRAM = CHARGES
@@ -373,6 +376,10 @@ FIRST_PROGRAM, *OTHER_PROGRAMS, LAST_PROGRAM = CHARGES
     ("program", "client", "server"),
     [
         *(pytest.param(program, PREVIOUS, "new", marks=pytest.mark.gate) for program in (FIRST_PROGRAM, LAST_PROGRAM)),
+        *(
+            pytest.param(program, GATE_RELEASES[0], "new", marks=pytest.mark.gate)
+            for program in (FIRST_PROGRAM, OTHER_PROGRAMS[-1])
+        ),
         *((program, PREVIOUS, "new") for program in OTHER_PROGRAMS),
         *((program, "new", server) for program in CHARGES for server in ("new", PREVIOUS)),
         ("use_everything", "0.2.0", "new"),

@@ -14,12 +14,14 @@ from fencepost.runner.checkpoint.ops import VERSION
 from tests.processes.test_upgrade import ATTESTATION, MANUAL, PAGE, under_load, use_existing_features
 from tests.processes.test_voter_invitations import join, new_host  # noqa: F401 - a fixture
 from tests.support.processes import ENVIRON, HANG_S, ROOT, Cluster, free_base_port, fresh_key, wait_for
-from tests.support.releases import CLUSTER_VERSIONS, PREVIOUS, release_build, run_python
+from tests.support.releases import CLUSTER_VERSIONS, GATE_RELEASES, PREVIOUS, release_build, run_python
 from tests.upgrades.replay import rows_of
 
 pytestmark = [pytest.mark.host, pytest.mark.gate, pytest.mark.processes, pytest.mark.timeout(900)]
 
 HELD = CLUSTER_VERSIONS[PREVIOUS]
+BEFORE_MARKS = 8
+"""A cluster that is held at this version refuses `--as-of`."""
 VARIABLE = "FENCEPOST_HOLD_CLUSTER_VERSION"
 HELLO = MANUAL.format(name="hello", target='command.argv = ["true"]')
 LEAP_DAY = MANUAL.format(name="leap", target='command.argv = ["true"]').replace("2096", "2024")
@@ -61,7 +63,7 @@ def settled_status(cluster):
     return json.loads(run(cluster, "status", "--json"))
 
 
-def refusal_of_new_feature(cluster, *options):
+def refusal_of_a_mark(cluster, *options):
     cluster.apply(LEAP_DAY)
     done = cluster.cli(*BACKFILL, "--as-of", "g1r1", *options, retry_for_s=HANG_S)
     assert done.returncode == 1, done.stdout + done.stderr
@@ -82,16 +84,18 @@ def filled_columns(path):
         return {(table, column) for table, rows in rows_of(db).items() for row in rows for column in row}
 
 
-def test_three_voters_return_to_the_previous_release_after_work_under_a_hold(tmp_path):
+@pytest.mark.parametrize("release", GATE_RELEASES)
+def test_three_voters_return_to_the_previous_release_after_work_under_a_hold(tmp_path, release):
     assert f"echo {VARIABLE}={HELD} >> /etc/default/fencepost" in PAGE
-    with under_load(tmp_path, PREVIOUS) as cluster:
+    held = CLUSTER_VERSIONS[release]
+    with under_load(tmp_path, release) as cluster:
         with closing(cluster.database("node1")) as db:
             query = "SELECT each.name, info.name FROM sqlite_schema AS each, pragma_table_info(each.name) AS info"
             old_columns = set(db.execute(query))
-        with holding():
+        with holding(held):
             for name in (*cluster.voters, "worker"):
                 cluster.restart(name, ROOT)
-        assert cluster.versions() == (HELD, [VERSION] * 3)
+        assert cluster.versions() == (held, [VERSION] * 3)
 
         # Leave an open alert, outstanding work, an Unknown run and a stored refusal to the previous release.
         cluster.apply(REQUIRED)
@@ -100,7 +104,8 @@ def test_three_voters_return_to_the_previous_release_after_work_under_a_hold(tmp
         use_existing_features(cluster, "held")
         refused = ("trigger", "test/hello", "--key", fresh_key())
         assert cluster.cli(*refused).returncode == 1
-        assert f"{VARIABLE}={HELD} on node1, node2, node3" in refusal_of_new_feature(cluster)
+        if held <= BEFORE_MARKS:
+            assert f"{VARIABLE}={held} on node1, node2, node3" in refusal_of_a_mark(cluster)
         wait_for("an Unknown attempt", lambda: cluster.json("unknown"))
         wait_for("the page", lambda: "test/owed" in " ".join(cluster.lines("pages")), 3 * HANG_S)
         before = history(cluster)
@@ -109,7 +114,7 @@ def test_three_voters_return_to_the_previous_release_after_work_under_a_hold(tmp
         cluster.run("backup", "--into", str(tmp_path / "backups"))
         assert filled_columns(cluster.dir / "data" / "node1" / "checkpoint.db") <= old_columns
 
-        with holding():  # the previous release ignores the variable
+        with holding(held):
             cluster.restart("worker", cluster.old)
             cluster.restart("node3", cluster.old, from_snapshot=True)  # sent by a holding leader
             cluster.restart("node2", cluster.old)
@@ -146,7 +151,7 @@ def hand_over_until(cluster, is_wanted):
             return True
         cluster.kill(owner)
         cluster.wait_for_owner()
-        with holding(HELD if owner == "node1" else ""):
+        with holding(BEFORE_MARKS if owner == "node1" else ""):
             cluster.start(owner)
         wait_for("its return", lambda: cluster.is_ready(owner))
         return False
@@ -155,14 +160,14 @@ def hand_over_until(cluster, is_wanted):
 
 
 def test_one_voter_holds_a_new_cluster_until_it_is_released(cluster):
-    with holding():
+    with holding(BEFORE_MARKS):
         cluster.start("node1")
     cluster.start("node2", "node3", "worker")
     for is_wanted in ("node1".__eq__, "node1".__ne__):
         hand_over_until(cluster, is_wanted)
-        assert settled_status(cluster)["cluster_version"] == HELD
+        assert settled_status(cluster)["cluster_version"] == BEFORE_MARKS
         for options in ((), ("--dry-run",)):
-            assert f"held by {VARIABLE}={HELD} on node1." in refusal_of_new_feature(cluster, *options)
+            assert f"held by {VARIABLE}={BEFORE_MARKS} on node1." in refusal_of_a_mark(cluster, *options)
 
     def conditions():
         return [(each["name"], each["severity"]) for each in settled_status(cluster)["conditions"]]
@@ -171,14 +176,14 @@ def test_one_voter_holds_a_new_cluster_until_it_is_released(cluster):
     run(cluster, "doctor", "--config", str(cluster.dir / "operator.toml"), "--strict")
 
     cluster.kill("node1")
-    assert "on node1." in refusal_of_new_feature(cluster)
+    assert "on node1." in refusal_of_a_mark(cluster)
     with holding(""):
         cluster.start("node1")
     wait_for("the new version", lambda: settled_status(cluster)["cluster_version"] == VERSION)
     assert VARIABLE not in run(cluster, "status")
 
     cluster.kill("node1")
-    with holding():
+    with holding(BEFORE_MARKS):
         cluster.start("node1")
     wait_for("the late hold", lambda: "cannot lower it" in " ".join(cluster.cli("status").stdout.split()))
     assert settled_status(cluster)["cluster_version"] == VERSION

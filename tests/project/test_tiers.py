@@ -11,16 +11,19 @@ import pytest
 
 from tests.project.durations import find_slow_functions, write_table
 from tests.release.journal import Entry
-from tests.support.releases import PREVIOUS
+from tests.support.releases import GATE_RELEASES
 from tests.support.tiers import EXTENDED, GATE, TIERS_BY_PATH, read_slow_functions, tier_of
 
 ROOT = Path(__file__).parents[2]
-PROMISES = (
+UPGRADES = (
     "tests/processes/test_upgrade.py::test_rolling_upgrade_with_the_voters_first",
-    f"tests/processes/test_upgrade.py::test_rolling_upgrade_with_the_worker_first[{PREVIOUS}]",
-    f"tests/processes/test_upgrade.py::test_rollback_before_the_last_voter[{PREVIOUS}]",
-    f"tests/processes/test_upgrade.py::test_the_old_cli_works_against_a_new_cluster[{PREVIOUS}]",
+    "tests/processes/test_upgrade.py::test_rolling_upgrade_with_the_worker_first",
+    "tests/processes/test_upgrade.py::test_rollback_before_the_last_voter",
+    "tests/processes/test_upgrade.py::test_the_old_cli_works_against_a_new_cluster",
     "tests/processes/test_version_hold.py::test_three_voters_return_to_the_previous_release_after_work_under_a_hold",
+)
+PROMISES = (
+    *(f"{test}[{release}]" for test in UPGRADES for release in GATE_RELEASES),
     "tests/upgrades/test_replay.py::test_scenarios_replay_as_the_previous_release_runs_them",
     "tests/processes/test_restore.py::test_workers_continue_after_a_restore_and_nothing_is_launched_twice",
 )

@@ -15,6 +15,8 @@ COMMITS = {release: commit for release, _, commit in _TABLE}
 CLUSTER_VERSIONS = {release: int(version) for release, version, _ in _TABLE if version.isdigit()}
 """The releases from which a rolling upgrade is supported, oldest first, and the highest cluster version of each."""
 PREVIOUS = [*CLUSTER_VERSIONS][-1]
+GATE_RELEASES = [*CLUSTER_VERSIONS][-2:]
+"""The releases whose upgrades, clients and examples the gate tests. The release check tests the older ones."""
 CACHE = ROOT / ".venv" / "releases"
 
 

@@ -6,6 +6,8 @@ Unless stated otherwise, that is 0.2.0. They run under it and every later releas
 import asyncio
 import itertools
 import select
+import shlex
+import subprocess
 import sys
 from datetime import UTC, datetime, timedelta
 
@@ -205,6 +207,20 @@ def use_additions_of_0_8(config):
         assert job.wait(WAIT_S).state == "Failed"
 
 
+def use_additions_of_0_9(config):
+    """Run an outstanding job's marked command twice, on a cluster as for `use_everything`."""
+    with fencepost.Client.from_config(config) as client:
+        job = client.submit("shop.charge", id="Marked", args={"order": -18}, required=True, **SHOP)
+        assert client.get_run(job.wait(WAIT_S).run_id).mark
+        (run,) = client.runs(outstanding=True, **SHOP)
+        action = run.outstanding.action
+        assert action.command == f"{run.outstanding.run_command} --as-of {action.mark}"
+        command = [sys.executable, "-P", "-m", *shlex.split(action.command), "--config", config]
+        for exit_code in (0, 1):
+            assert subprocess.run(command, check=False).returncode == exit_code
+            assert len(client.wait(run.run_id, WAIT_S).attempts) == 2
+
+
 def submit_orders(config):
     """Submit a few jobs each second until standard input is closed; wait for them, and print their number."""
     with fencepost.Client.from_config(config, timeout=WAIT_S) as client:
@@ -227,6 +243,7 @@ if __name__ == "__main__":
         use_additions_of_0_6,
         use_additions_of_0_7,
         use_additions_of_0_8,
+        use_additions_of_0_9,
     )
     programs = {each.__name__: each for each in (use_everything, *additions, submit_orders)}
     programs[sys.argv[1]](sys.argv[2])

@@ -1,4 +1,4 @@
-"""A copy of `examples/billing` from release 0.8.0 keeps passing its own tests and its guide's walkthrough."""
+"""A copy of `examples/billing` from any release keeps passing its own tests and its guide's walkthrough."""
 
 import json
 import re
@@ -8,40 +8,50 @@ from functools import partial
 import pytest
 
 from tests.support.processes import HANG_S, ROOT, free_base_port, wait_for
-from tests.support.releases import COMMITS, export_source, release_build
+from tests.support.releases import CLUSTER_VERSIONS, COMMITS, export_source, release_build
 from tests.upgrades.shipped import Shipped, Terminal
 
 pytestmark = [pytest.mark.host, pytest.mark.processes, pytest.mark.timeout(600)]
 
-RELEASE = "0.8.0"
-shipped = partial(Shipped, RELEASE)
+TEST_COUNTS = {"0.8.0": 46, "0.9.0": 72}
+STORED_ERRORS = {"0.8.0": [], "0.9.0": ["11"]}
+"""The customers for whom the provider stores an error. The walkthrough leaves their charges in doubt."""
 
 
-@pytest.fixture(params=[pytest.param("current", marks=pytest.mark.gate), RELEASE])
-def terminal(request, tmp_path):
-    export_source(f"{COMMITS[RELEASE]}:examples/billing", tmp_path / "project")
-    return Terminal(tmp_path / "project", ROOT if request.param == "current" else release_build(RELEASE))
+@pytest.fixture(params=[name for name, version in CLUSTER_VERSIONS.items() if version >= 8])
+def release(request):
+    return request.param
 
 
-def test_its_own_tests_pass(terminal):
-    assert "Found 46 test" in terminal.run("python -W error manage.py test", timeout_s=5 * HANG_S)
+@pytest.fixture(params=[pytest.param("current", marks=pytest.mark.gate), "released"])
+def terminal(request, tmp_path, release):
+    export_source(f"{COMMITS[release]}:examples/billing", tmp_path / "project")
+    return Terminal(tmp_path / "project", ROOT if request.param == "current" else release_build(release))
 
 
-def test_the_walkthrough_pays_each_customer_once(terminal):
+def test_its_own_tests_pass(terminal, release):
+    assert f"Found {TEST_COUNTS[release]} test" in terminal.run("python -W error manage.py test", timeout_s=5 * HANG_S)
+
+
+def test_the_walkthrough_pays_each_customer_once(terminal, release):
+    shipped = partial(Shipped, release)
     guide, port = shipped("docs/jobs/billing.md"), free_base_port(2) + 1
 
-    def run(words, day=""):
+    def run(words, day="", mark=""):
         (line,) = (each for each in guide.commands if words in each)
-        return terminal.run(line.replace(":8001", f":{port + 1}").replace("$DAY", day))
+        return terminal.run(line.replace(":8001", f":{port + 1}").replace("$DAY", day).replace("$MARK", mark))
 
     with terminal.background(f"{guide.commands[0]} --port {port}", until="billing/nightly", stop=signal.SIGTERM):
         terminal.env["FENCEPOST_CONFIG"] = ".fencepost/operator.toml"
         run("trigger")
         day = re.search(r"charge-([\d-]+)", wait_for("a charge", lambda: run("/statement")))[1]
-        wait_for("two doubts", lambda: set(re.findall(r"customer-(\d+)", run("--outstanding"))) == {"6", "8"})
+        doubted = {"6", "8", *STORED_ERRORS[release]}
+        wait_for("the doubts", lambda: set(re.findall(r"customer-(\d+)", run("--outstanding"))) == doubted)
         run("resolve", day)
-        run("rerun billing/", day)
-        declined = "customer-9 declined\ncustomer-10 declined\n"
-        wait_for("the sweep", lambda: run("not_charged", day) == declined, 2 * HANG_S)
+        marked = re.search(r"--as-of (\w+)", terminal.run(f"fencepost job show billing/customer-8/charge-{day}"))
+        run("rerun billing/", day, marked[1] if marked else "")  # 0.8.0 prints no mark
+        unpaid = ["customer-9 declined", "customer-10 declined"]
+        unpaid += [f"customer-{number} sent" for number in STORED_ERRORS[release]]
+        wait_for("the sweep", lambda: run("not_charged", day).splitlines() == unpaid, 2 * HANG_S)
         charged = [json.loads(line)["customer"] for line in run("/statement").splitlines()]
     assert sorted(charged) == list(range(1, 9))

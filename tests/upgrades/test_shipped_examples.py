@@ -18,7 +18,7 @@ import pytest
 
 from tests.support.processes import ROOT, Cluster, free_base_port, wait_for
 from tests.support.receiver import write_secret
-from tests.support.releases import CLUSTER_VERSIONS, release_build
+from tests.support.releases import CLUSTER_VERSIONS, GATE_RELEASES, release_build
 from tests.upgrades.shipped import Shipped, Terminal, pages_with_examples, write
 
 pytestmark = [pytest.mark.host, pytest.mark.processes]
@@ -46,9 +46,9 @@ DATABASES = {"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": "db"}}
 
 
 def pages_on_builds(releases):
-    """Yield the pages of each release with this build and with their own. The gate runs the newest on this build."""
+    """Yield the pages of each release with this build and with their own. The gate runs recent ones on this build."""
     for release in releases:
-        marks = pytest.mark.gate if release == releases[-1] else ()
+        marks = pytest.mark.gate if release in {releases[-1], *GATE_RELEASES} else ()
         yield pytest.param((release, "current"), id=f"{release}-on-current", marks=marks)
         yield pytest.param((release, release), id=release)
 
@@ -372,6 +372,42 @@ def test_an_urgent_job(tmp_path, build, shipped, versions):
     write(tmp_path / "urgent.py", "import fencepost\n" + URGENT.format(submit=submit, job_id=job_id_in(submit)))
     user = 42 if versions[0] == "0.6.0" else 7
     assert Terminal(tmp_path, build).run("python urgent.py") == f"mail to {user}\nSucceeded\n"
+
+
+ENQUEUE = """
+import django
+
+django.setup()
+
+import fencepost
+from django.db import transaction
+from shop.jobs import enqueue, get_client
+from shop.tasks import send_receipt
+
+with transaction.atomic():
+    enqueue(fencepost.call(send_receipt, 1))
+    transaction.set_rollback(True)
+with transaction.atomic():
+    for _ in range(2):
+        job_id = enqueue(fencepost.call(send_receipt, 2), id="receipt-2")
+print(get_client().job(job_id, namespace="shop").wait(60).state)
+"""
+
+
+@pytest.mark.parametrize("versions", list(pages_on_builds(RELEASES[5:])), indirect=True)
+@pytest.mark.usefixtures("with_secrets")
+def test_the_replacement_for_delay(cluster, terminal, shipped):
+    shipped("docs/jobs/one-server.md").write_files(terminal.folder)
+    write(terminal.folder / "shop" / "__init__.py", "")
+    write(terminal.folder / "shop" / "mail.py", f"{EFFECT}\nmail_receipt = effect\n")
+    write(terminal.folder / "settings.py", f"{SETTINGS}INSTALLED_APPS.append('fencepost.django')\n")
+    write(terminal.folder / "manage.py", MANAGE)
+    write(terminal.folder / "view.py", ENQUEUE)
+    terminal.env["DJANGO_SETTINGS_MODULE"] = "settings"
+    with terminal.background("python manage.py fencepost_worker --hand-over", stop=signal.SIGTERM):
+        assert terminal.run("python view.py") == "Succeeded\n"
+    assert effects(terminal) == ["2"]
+    assert [job["id"] for job in cluster.json("jobs")] == ["receipt-2"]
 
 
 SYNC = f"""
