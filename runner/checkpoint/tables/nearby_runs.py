@@ -22,6 +22,12 @@ _MANUAL: Final = f"""
         {_SUMMARY} INDEXED BY runs_triggered WHERE schedule_id = :id AND trigger_id IS NOT NULL
         ORDER BY trigger_id DESC LIMIT {MAX_SUMMARIES}
     ) WHERE {_NOT_ENDED_BEFORE}"""
+_FIRST_OPEN_FAILURE: Final = f"""
+    SELECT MIN(created_ms) FROM (
+        SELECT created_ms, state, resolution FROM runs INDEXED BY runs_triggered
+        WHERE schedule_id = :id AND trigger_id IS NOT NULL ORDER BY trigger_id DESC LIMIT {MAX_SUMMARIES}
+    ) WHERE state IN ('Failed', 'Quiesced', 'Unknown') AND created_ms < :at
+        AND IFNULL(json_extract(resolution, '$.at_ms'), :at) >= :at"""
 _SCHEDULED: Final = "SELECT run_id, created_ms, ended_ms FROM runs WHERE schedule_id = :id AND scheduled_for_ms"
 _AROUND: Final = f"""
     SELECT run_id FROM (
@@ -64,6 +70,12 @@ class RunSummary(NamedTuple):
 def manual(db: sqlite3.Connection, schedule_id: str, since_ms: int) -> list[RunSummary]:
     """Return the latest manual runs that had not finished before a time, newest first."""
     return _summaries(db, _MANUAL, {"id": schedule_id, "since": since_ms})
+
+
+def first_open_failure_ms(db: sqlite3.Connection, schedule_id: str, at_ms: int) -> int | None:
+    """Return when the oldest unsuccessful manual run that was still unresolved at a time was triggered."""
+    found: int | None = db.execute(_FIRST_OPEN_FAILURE, {"id": schedule_id, "at": at_ms}).fetchone()[0]
+    return found
 
 
 def around(db: sqlite3.Connection, schedule_id: str, due_ms: tuple[int, int], open_ms: tuple[int, int]) -> list[str]:

@@ -210,6 +210,7 @@ def _evidence_for_manual_run(db: sqlite3.Connection, head: Head, schedule: Sched
     instant_ms = (run.created_ms, run.created_ms)
     rivals = [
         *_find_manual_runs(db, run.schedule_id, since_ms, besides=run.run_id),
+        *_find_earlier_successes(db, run, since_ms),
         *_rivals_among(db, "scheduled", scheduled),
         *_find_overlaps(db, run.schedule_id, instant_ms, [instant_ms]),
     ]
@@ -221,6 +222,15 @@ def _evidence_for_manual_run(db: sqlite3.Connection, head: Head, schedule: Sched
     has_later_run = any(each.run_id != run.run_id for each in nearby_runs.manual(db, run.schedule_id, run.created_ms))
     may_stand_in = has_later_run or not isinstance(schedule.spec.trigger, Manual)
     return replace(evidence, rivals=rivals, is_pruned=has_lost_runs, may_stand_in=may_stand_in)
+
+
+def _find_earlier_successes(db: sqlite3.Connection, run: Run, before_ms: int) -> list[Rival]:
+    """Return the manual runs that may already have made up for a failure that this run was meant to make up for."""
+    failure_ms = nearby_runs.first_open_failure_ms(db, run.schedule_id, run.created_ms)
+    if failure_ms is None:
+        return []
+    successes = (each for each in nearby_runs.manual(db, run.schedule_id, failure_ms) if each.is_success)
+    return [Rival("manual", each) for each in successes if each.ended_ms is not None and each.ended_ms < before_ms]
 
 
 def _evidence_of_schedule(
