@@ -27,7 +27,6 @@ from fencepost.runner.calendar.served_periods import surplus_times
 from fencepost.runner.calendar.tally import unmerged_tallies
 from fencepost.runner.calendar.zones import zone
 from fencepost.runner.checkpoint.records import Head, Schedule
-from fencepost.runner.checkpoint.states.occurrence import EARLIER_DEFINITION
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.schedule_spec import LATENESS_MS, Cron, Every, ScheduleSpec, ServedPeriod, max_lateness_ms
 
@@ -83,7 +82,7 @@ def occurrence_forms(
             return
         if occurrence.at_ms in surplus_ms and blocked is None:
             form = _explained_form(timing, occurrence, None)
-            yield occurrence.at_ms, replace(form, skipped=EARLIER_DEFINITION, because=_SURPLUS)
+            yield occurrence.at_ms, replace(form, skipped="earlier_definition", because=_SURPLUS)
             continue
         if occurrence.at_ms > planned_ms and occurrence.skipped is None and remaining is not None:
             remaining -= 1
