@@ -73,6 +73,8 @@ def _outstanding(status: StatusForm) -> Iterator[Finding]:
 
 
 def _cause_of(group: OutstandingGroupForm) -> str:
+    if group.latest.reason == "earlier_definition":  # a surplus occurrence is outstanding even if it is not required
+        return "Work is outstanding after an edit of its schedule: {}."
     if group.stage == "upstream" and group.upstream is None:
         return _CAUSES["ended"]  # the upstream may have succeeded or been resolved since
     return _CAUSES.get(group.stage, _CAUSES["ended"])
