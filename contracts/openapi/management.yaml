@@ -7818,6 +7818,20 @@ components:
         action:
           description: the rerun of this run alone, if a bulk rerun passes over it because it is not idempotent.
           $ref: '#/components/schemas/ActionForm'
+        error:
+          description: for a rerun, the line that explains the latest failure, if the caller may read it.
+          type: string
+        reasons:
+          description: why its rerun calls for caution; omitted if it has a refusal that `needs` would not lift.
+          type: array
+          items:
+            $ref: '#/components/schemas/ReasonForm'
+        needs:
+          description: which of `may_have_run` and `permanent` its bulk rerun needs, whether or not the selection
+            has them.
+          type: array
+          items:
+            type: string
       required:
       - run
       - job

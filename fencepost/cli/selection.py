@@ -7,7 +7,7 @@ from functools import partial
 from itertools import chain
 from typing import Final
 
-from fencepost.cli import output, resolution_text, restored_text, run_text, whole_days
+from fencepost.cli import output, rerun_preview_text, resolution_text, restored_text, run_text, whole_days
 from fencepost.cli.arguments import MARK_HELP, query_time, schedule_or_job_name
 from fencepost.cli.parser import Parser, text_argument
 from fencepost.cli.restore_wait import send_after_reports
@@ -142,18 +142,17 @@ def run_bulk_action(
     if arguments.dry_run:
         result.add(map(bulk.preview, found.matches))
         warn_of_refusals(result, shell)
-        _offer_single_reruns(found, shell, limit=None)
+        summary = _explain_reruns(found, result, arguments, shell) if action == "rerun" else []
         if result.outdated:
             reruns = plural(len(result.outdated), "rerun")
             shell.warn(f"{reruns} would keep a definition that has been edited; add --current to use the current one")
-        _warn_of_doubt(result, "for a reason, see", shell)
         _warn_of_outstanding(selection, result, shell)
         _warn_of_live_runs(found.matches, result, "would cancel", "add --backfilled to leave it", shell)
         _warn_of_dependants(result, shell)
         accepted = [each for each in found.matches if each.refusal is None]
         verb = "remove the resolution of" if decision == UNDO else _VERBS.get(action, action)
         starts = rerun_dependants.describe_starts(result.dependants)
-        page = [*_tables(accepted), *starts, f"would {verb} {plural(len(accepted), 'run')}"]
+        page = [*_tables(accepted), *summary, *starts, f"would {verb} {plural(len(accepted), 'run')}"]
         if options.get("restored"):
             page += restored_text.undecided([each.run for each in found.unselected if each.run], found.mark or None)
         return shell.show_local(arguments, [each.run or each.job for each in accepted], page)
@@ -293,6 +292,18 @@ def warn_of_refusals(result: BulkResult, shell: Shell) -> None:
     for refusal, count in result.refusals():
         first = next(each.run_id or each.job for each in result.left if each.refusal == refusal)
         shell.warn(f"left {f'run {first}' if count == 1 else f'{count:,} runs, such as {first}'}: {refusal.message}")
+
+
+def _explain_reruns(found: MatchesForm, result: BulkResult, arguments: Namespace, shell: Shell) -> list[output.Part]:
+    """Return a dry run's summary for a terminal. A script gets warnings instead, with a command for each run."""
+    if shell.streams and not arguments.json and not shell.pipes():
+        return list(rerun_preview_text.format_summary(found))
+    if not arguments.json:
+        for line in rerun_preview_text.describe_for_pipe(found):
+            shell.warn(line)
+    _offer_single_reruns(found, shell, limit=None)
+    _warn_of_doubt(result, "for a reason, see", shell)
+    return []
 
 
 def _offer_single_reruns(found: MatchesForm, shell: Shell, limit: int | None) -> None:

@@ -49,13 +49,13 @@ def describe_rerun(run: ShowForm, *, in_group: bool = False) -> list[str]:
     """Return sentences on what a rerun would do that the person may not expect, beginning with its caution."""
     dependants = run.dependants or ()
     sentences = list(map(as_sentence, [*describe_starts(dependants), *describe_warnings(dependants)]))
-    reasons = [text for each in run.reasons or () if (text := _word_for_group(each) if in_group else each.text)]
+    reasons = [text for each in run.reasons or () if (text := word_for_group(each) if in_group else each.text)]
     if run.caution and not reasons:  # from an older voter
         reasons = [run.caution]
     return [*reasons, *sentences]
 
 
-def _word_for_group(reason: ReasonForm) -> str | None:
+def word_for_group(reason: ReasonForm) -> str | None:
     """Leave out how long an attempt ran, so that hundreds of runs can share one sentence."""
     if reason.attempt is None or reason.duration_s is None or reason.code not in CODES:
         return reason.text

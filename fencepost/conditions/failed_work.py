@@ -243,19 +243,23 @@ def _recovery_step(jobs: list[UnsuccessfulJobsForm], status: StatusForm) -> Mess
     states = [word for state in sorted(each.state for each in jobs) for word in ("--state", state)]
     filters = ("--namespace", namespace, "--task", task, "--one-off", *states, "--ended-since", "24h")
     bulk = BulkAction(verb="rerun", filters=filters)
-    if passed_over := next((each for each in jobs if each.needs_single_rerun), None):
-        caution = "Some are not idempotent and may have had effects, so a bulk rerun passes over those."
-        preview = Link(
-            f"run `{bulk.preview_command}`", "see these jobs", _jobs_page(namespace, task, state=passed_over.state)
-        )
-        return Message(f"{caution} For each one's caution and command, ", preview, ".")
+    page = _rerun_page(jobs)
+    if any(each.needs_single_rerun for each in jobs):
+        examined = "The latest" if len(jobs) == 1 else "At least one"
+        caution = f"{examined} is not idempotent and may have had effects; a bulk rerun passes over such jobs."
+        preview = Link(f"run `{bulk.preview_command}`", "preview their rerun", page)
+        return Message(f"{caution} For the errors and cautions, ", preview, ".")
     if status.cluster_version >= MARKS_SINCE:
         bulk = bulk.offered(Mark(status.generation, status.revision))
-    if len(jobs) == 1:
-        rerun = Link(f"run `{bulk.command}`", "rerun these jobs", _jobs_page(namespace, task, state=jobs[0].state))
-    else:
-        rerun = Link(f"run `{bulk.command}`", "rerun the Failed and the Skipped jobs", _jobs_page(namespace, task))
+    rerun = Link(f"run `{bulk.command}`", "rerun these jobs", page)
     return Message("Some may have had effects; the rerun's preview counts them. Once the cause is fixed, ", rerun, ".")
+
+
+def _rerun_page(jobs: list[UnsuccessfulJobsForm]) -> str:
+    """Return the list of these jobs, with the preview of their rerun open. A list can filter by only one state."""
+    states = ",".join(sorted(each.state for each in jobs))
+    listed = {"state": states} if len(jobs) == 1 else {}
+    return _jobs_page(jobs[0].namespace, jobs[0].task, **listed, rerun=states)
 
 
 def _list_jobs(jobs: UnsuccessfulJobsForm, label: str) -> Link:

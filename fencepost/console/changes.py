@@ -23,6 +23,7 @@ _VERBS: Final = MappingProxyType(
         "attest": "attested",
         "backfill": "backfilled",
         "cancel": "cancelled",
+        "cancel_job": "cancelled",
         "delete": "deleted",
         "disable": "disabled",
         "drain": "drained",
@@ -86,9 +87,11 @@ def _summarize_change(group: Sequence[EventForm]) -> Change:
     """Summarize a group of related audit events as one row."""
     first, count = group[0], len(group)
     op, is_about_runs = first.op, first.op in _RUN_OPERATIONS
-    what = (_work_of(first) or "a run") if is_about_runs else (first.why or "")
+    what = (_work_of(first) or "a run") if is_about_runs else (_object_of(first) or "")
     if op == "acquire":
         what = f"from {first.from_state}" if first.from_state and first.from_state != first.to_state else ""
+    elif op == "cancel_job" and count > 1:
+        what = plural(count, "job")
     elif count > 1:
         what = _count_applied(group) if op == "apply" else f"{count} {'runs' if is_about_runs else 'objects'}"
     verb = (
@@ -99,7 +102,7 @@ def _summarize_change(group: Sequence[EventForm]) -> Change:
     if op == "resolve" and first.fact:
         verb, what = _describe_resolution(first.fact, what)
     reasons = (row.evidence for row in reversed(group) if count == 1 or _object_kind(row) != "pools")
-    named = (_work_of(row) if is_about_runs else row.why for row in reversed(group))
+    named = (_work_of(row) if is_about_runs else _object_of(row) for row in reversed(group))
     return Change(
         revision=first.revision,
         at=first.at,
@@ -118,8 +121,19 @@ def _summarize_change(group: Sequence[EventForm]) -> Change:
 
 def _work_of(event: EventForm) -> str | None:
     """Return the schedule that an event of a run concerns, or its job with the ID as it was submitted."""
-    job = split_job_name(event.schedule) if event.schedule else None
-    return f"{job['namespace']}/job:{job['id']}" if job else event.schedule
+    return _with_job_id(event.schedule) if event.schedule else None
+
+
+def _object_of(event: EventForm) -> str | None:
+    """Return the name of what an event changed, if that is not a run."""
+    if event.op == "cancel_job" and event.fact:
+        return _with_job_id(f"{event.fact.namespace}/{event.fact.name}")
+    return event.why
+
+
+def _with_job_id(name: str) -> str:
+    job = split_job_name(name)
+    return f"{job['namespace']}/job:{job['id']}" if job else name
 
 
 def _describe_resolution(fact: Fact, runs: str) -> tuple[str, str]:

@@ -10,8 +10,9 @@ from fencepost.client.bulk import describe_doubt, describe_not_cancelled
 from fencepost.console.account import Account
 from fencepost.console.actions import Action, AnyAction, SelectionAction
 from fencepost.console.attestation import review_query
-from fencepost.console.bulk import BulkRun
+from fencepost.console.bulk import CHANGED_SINCE_PREVIEW, BulkRun
 from fencepost.console.form_keys import FormKey
+from fencepost.console.rerun_choices import check_confirmation
 from fencepost.console.resolving import describe_dependants
 from fencepost.errors import Failure, Unauthenticated, Uncertain
 from fencepost.models.marks import OUTDATED
@@ -62,6 +63,8 @@ async def perform(action: AnyAction, fields: Mapping[str, str], key: FormKey, ac
         Unauthenticated: the credential is no longer valid.
     """
     if isinstance(action, SelectionAction):
+        if problem := check_confirmation(fields):
+            return replace(not_sent(key, problem), is_final=True)
         return await _perform_batch(action, fields, key, account)
     if action.bulk_field is None:
         return await _perform_one(action, fields, key, account)
@@ -102,14 +105,17 @@ async def _perform_batch(action: SelectionAction, fields: Mapping[str, str], key
         return Outcome("unknown", title, str(error), is_final=error.is_final, fields=run.fields)
     if has_more:
         return Outcome("running", f"{progress()} …", "Keep this dialog open until it finishes.", fields=run.fields)
-    return _finished_batches(action, run, progress())
+    return _finished_batches(action, run, progress(), key)
 
 
-def _finished_batches(action: SelectionAction, run: BulkRun, progress: str) -> Outcome:
+def _finished_batches(action: SelectionAction, run: BulkRun, progress: str, key: FormKey) -> Outcome:
     warnings = [f"Warning: {count} cannot start: {reason}." for reason, count in run.warnings.most_common()]
     warnings += [f"Warning: {describe_doubt(run.in_doubt)}."] if run.in_doubt else []
     left = [f"{count} left: {reason}." for reason, count in run.left.most_common()]
     detail = " ".join([*warnings, *left, describe_dependants(list(run.commands))]).rstrip()
+    if key.sent_before and CHANGED_SINCE_PREVIEW in run.left and not run.states:
+        # An earlier submission of this form may be what changed them.
+        return Outcome("unknown", "These runs may already have been rerun.", detail, is_final=True)
     if run.left and not run.states:
         return Outcome("not_done", f"Nothing was {_PARTICIPLES[action.verb]}.", detail)
     return Outcome("done", f"{progress}.", detail, awaits_stop="Cancelling" in run.states)

@@ -9,6 +9,7 @@ from fencepost.models.calls import Mutation
 from fencepost.models.common import ActionForm, JobStateName, RunId
 from fencepost.models.jobs import SCHEDULED, JobForm, JobName
 from fencepost.models.marks import MarkText
+from fencepost.models.reasons import ReasonForm
 from fencepost.models.resolutions import RESOLVABLE, Decision
 from fencepost.models.runs import DependantForm, RunForm, RunTimeoutMs
 
@@ -55,6 +56,9 @@ class MatchForm(Struct, frozen=True, kw_only=True):
         dependants: the schedules that the success of its rerun concerns; omitted if there are none.
         in_doubt: present if its rerun may repeat an effect. The run's details have the reason, as `caution`.
         action: the rerun of this run alone, if a bulk rerun passes over it because it is not idempotent.
+        error: for a rerun, the line that explains the latest failure, if the caller may read it.
+        reasons: why its rerun calls for caution; omitted if it has a refusal that `needs` would not lift.
+        needs: which of `may_have_run` and `permanent` its bulk rerun needs, whether or not the selection has them.
     """
 
     run: RunForm | None = None
@@ -65,6 +69,9 @@ class MatchForm(Struct, frozen=True, kw_only=True):
     dependants: list[DependantForm] | UnsetType = UNSET
     in_doubt: bool | UnsetType = UNSET
     action: ActionForm | UnsetType = UNSET
+    error: str | UnsetType = UNSET
+    reasons: tuple[ReasonForm, ...] | UnsetType = UNSET
+    needs: tuple[str, ...] | UnsetType = UNSET
 
 
 class MatchesForm(Struct, frozen=True):
@@ -106,7 +113,7 @@ def without_unselected(page: MatchesForm, action: BulkAction) -> MatchesForm:
     for each in page.matches:
         is_resolved = each.refusal is not None and each.refusal.code == "resolved"  # selecting it would not help
         if each.run is not None and each.run.state in COUNTED_STATES[action] and not is_resolved:
-            unselected.append(MatchForm(run=each.run, refusal=NOT_SELECTED, action=each.action))
+            unselected.append(replace(each, refusal=NOT_SELECTED, dependants=UNSET, in_doubt=UNSET, needs=UNSET))
         else:
             matches.append(each)
     return replace(page, matches=matches, unselected=unselected)

@@ -10,11 +10,12 @@ from fencepost.cli.recover import questions
 from fencepost.cli.recover.backlog import ListedRun, fetch_run
 from fencepost.cli.recover.questions import Answer, Item
 from fencepost.cli.recover.run_details import describe_output, describe_run, fetch_arguments, shorten
-from fencepost.cli.recover.run_groups import group_by, group_runs
+from fencepost.cli.recover.run_groups import group_runs
 from fencepost.cli.recover.session import Session
 from fencepost.cli.recover.wording import OVERRIDES, RESTORE_GUIDE, describe_answer, describe_skip, equivalent_command
 from fencepost.client import review
 from fencepost.client.formatting import plural
+from fencepost.client.grouping import group_by
 from fencepost.client.records import describe_withdrawal, first_due, is_of_job, printed_name, schedule_of
 from fencepost.errors import Failure, NoResponse
 from fencepost.manual import cite

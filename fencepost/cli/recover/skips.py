@@ -10,11 +10,11 @@ from fencepost.cli.output import Bad, Part, ShellCommand, Warn, parse_time
 from fencepost.cli.recover import questions
 from fencepost.cli.recover.backlog import NOT_SUCCEEDED, awaits_upstream, list_unconfirmed
 from fencepost.cli.recover.questions import Answer, Item
-from fencepost.cli.recover.run_groups import group_by
 from fencepost.cli.recover.session import Session
 from fencepost.cli.recover.wording import OVERRIDES, RESTORE_GUIDE, describe_answer, describe_skip, equivalent_command
 from fencepost.client import api
 from fencepost.client.formatting import plural
+from fencepost.client.grouping import group_by
 from fencepost.client.records import schedule_of
 from fencepost.client.review import as_sentence
 from fencepost.errors import Failure, NoResponse

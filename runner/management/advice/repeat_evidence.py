@@ -45,6 +45,13 @@ def doubt_of_run(db: sqlite3.Connection, run: Run) -> Doubt:
     return _decide(db, _evidence_of_run(db, run))
 
 
+def doubt_of_cached_run(commit: Commit, run: Run) -> Doubt:
+    """Return `doubt_of_run` without reading the run's rows again, for the thousands of runs of a bulk rerun."""
+    cache = commit.cache  # not `commit.tables`: its flush would evict the finished runs
+    evidence = _evidence_of_rows(cache.db, commit.head, cache.schedule_of(run), run, cache.attempts(run.run_id))
+    return _decide(cache.db, evidence)
+
+
 def doubt_besides_attempts(db: sqlite3.Connection, run: Run) -> Doubt:
     """Decide about a rerun without regard to the run's own attempts."""
     return _decide(db, replace(_evidence_of_run(db, run), effects=(), may_be_delivered=False))
@@ -71,6 +78,12 @@ def _with_rewinds(db: sqlite3.Connection, evidence: Evidence) -> Evidence:
 
 def _evidence_of_run(db: sqlite3.Connection, run: Run) -> Evidence:
     head, schedule, attempts = queries.head(db), _schedule(db, run.schedule_id), queries.attempts(db, run.run_id)
+    return _evidence_of_rows(db, head, schedule, run, attempts)
+
+
+def _evidence_of_rows(
+    db: sqlite3.Connection, head: Head, schedule: Schedule, run: Run, attempts: Sequence[Attempt]
+) -> Evidence:
     if run.is_job or run.is_notification:  # it has no period, and no other run
         evidence = Evidence(restored_ms=_if_since(head.restored_ms, run.created_ms))
     elif run.scheduled_for_ms is None:

@@ -62,7 +62,7 @@ async def test_each_match_is_rerun_once_although_it_fails_again_and_a_response_i
         await site.sign_in()
         text = await site.get("act/rerun-all?state=Failed&namespace=shop&task=charge")
         assert "Rerun 5 matching runs?" in text
-        assert "Leaves 1 run: the task raised PermanentError" in text
+        assert "Include 1 run that failed permanently" in text
         titles = []
         while not titles or "…" in titles[-1] or "unconfirmed" in titles[-1]:
             text = await submit(site, "rerun-all", **hidden_fields(text) | {"because": "fixed"})

@@ -35,7 +35,8 @@ from fencepost.runner.checkpoint.apply.follow_edit import has_earlier_definition
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.job_ops import CancelJob
 from fencepost.runner.checkpoint.ops.management_ops import CancelOp, Rerun, RetryNow
-from fencepost.runner.checkpoint.records import RunState
+from fencepost.runner.checkpoint.records import Run, RunState
+from fencepost.runner.checkpoint.states.completion import is_declared_permanent
 from fencepost.runner.checkpoint.tables import jobs, queries
 from fencepost.runner.checkpoint.tables.schedule_zones import timezones
 from fencepost.runner.checkpoint.tables.selection import Selection, page_of_jobs, page_of_oldest_runs, page_of_runs
@@ -44,20 +45,21 @@ from fencepost.runner.ids import job_name
 from fencepost.runner.management.advice import restored_work
 from fencepost.runner.management.advice.offers import requested_mark
 from fencepost.runner.management.advice.ports import UNSENT
-from fencepost.runner.management.advice.repeat_evidence import is_in_doubt
+from fencepost.runner.management.advice.repeat_evidence import doubt_of_cached_run, needs_single_rerun
 from fencepost.runner.management.advice.rerun_advice import rerun_action
 from fencepost.runner.management.advice.rerun_dependants import dependants_of_rerun
 from fencepost.runner.management.api import restore_wait
 from fencepost.runner.management.api.batches import Includes, Item, predict_refusal, refusal_form, submit_batch
 from fencepost.runner.management.api.filters import selection_of
 from fencepost.runner.management.api.parameters import bad_request, body_without_query, check_mark, name_parts
-from fencepost.runner.management.api.permissions import require_access, visible_schedule
+from fencepost.runner.management.api.permissions import require_access, visible_error_of, visible_schedule
 from fencepost.runner.management.api.request_kinds import OwnerRequest, ParsedRequest, Read
 from fencepost.runner.management.api.resources.jobs import job_form
 from fencepost.runner.management.api.resources.resolutions import resolve_op
 from fencepost.runner.management.api.router import Router
 from fencepost.runner.management.forms.runs import run_form
 from fencepost.runner.workers.fleet import Fleet
+from fencepost.worker.protocol import PERMANENT
 
 router: Final = Router()
 
@@ -250,15 +252,31 @@ def _run_matches(
         match = MatchForm(
             run=form, refusal=refusal, definition_changed=is_outdated or UNSET, delayed=is_delayed or UNSET
         )
-        if is_rerun and refusal is None:
-            match = structs.replace(
-                match, dependants=dependants_of_rerun(commit, run) or UNSET, in_doubt=is_in_doubt(commit, run) or UNSET
-            )
-        # The suggested rerun has no override, so it would be refused if the selection needed one.
-        if refusal == NOT_IDEMPOTENT and not (query.succeeded or query.force):
-            match = structs.replace(match, action=rerun_action(commit.cache.db, run, commit.version).action)
-        matches.append(match)
+        matches.append(_with_rerun_advice(match, commit, query, principal, run) if is_rerun else match)
     return matches, following
+
+
+def _with_rerun_advice(
+    match: MatchForm, commit: Commit, query: MatchesQuery, principal: Principal, run: Run
+) -> MatchForm:
+    """Add what a person needs to decide on a rerun: its error, its reasons for caution and its overrides."""
+    attempts, refusal = commit.cache.attempts(run.run_id), match.refusal
+    if attempts and run.state is not RunState.SUCCEEDED:
+        match = structs.replace(match, error=visible_error_of(principal, run, attempts[-1]) or UNSET)
+    if refusal is not None and refusal != NOT_IDEMPOTENT and refusal.code != PERMANENT:
+        return match
+    # The suggested rerun has no override, so it would be refused if the selection needed one.
+    if refusal == NOT_IDEMPOTENT and not (query.succeeded or query.force):
+        action, doubt, _ = rerun_action(commit.cache.db, run, commit.version)
+        match = structs.replace(match, action=action)
+    else:
+        doubt = doubt_of_cached_run(commit, run)
+    if refusal is None:
+        dependants = dependants_of_rerun(commit, run)
+        match = structs.replace(match, dependants=dependants or UNSET, in_doubt=bool(doubt.caution) or UNSET)
+    is_needed = {"may_have_run": needs_single_rerun(commit, run), "permanent": is_declared_permanent(run, attempts)}
+    needs = tuple(name for name, applies in is_needed.items() if applies)
+    return structs.replace(match, reasons=doubt.reasons or UNSET, needs=needs or UNSET)
 
 
 def _previewed_op(query: MatchesQuery, principal: Principal, run_id: str) -> Item:
