@@ -3,6 +3,8 @@
 surface-declared.txt lists what the build and its OpenAPI files declare. surface-observed.txt lists the exit codes, JSON
 fields, stdin replies, metrics and job environment variables that a running cluster of that build produced. Its lines
 quote the scenario below, so add to the scenario but do not reword it.
+
+Since 0.9.0, `chart_surface.py` and `output_surface.py` add surface-chart.txt, surface-columns.txt and surface-mcp.txt.
 """
 
 import json
@@ -12,7 +14,6 @@ import subprocess
 import sys
 import tempfile
 import urllib.request
-from contextlib import chdir
 from pathlib import Path
 
 import yaml
@@ -21,7 +22,10 @@ from prometheus_client.parser import text_string_to_metric_families
 from fencepost import Client
 from tests.support.processes import ENVIRON, FENCEPOST, ROOT, wait_for
 from tests.support.releases import COMMITS, export_source, fixtures_of, release_build, run_python
+from tests.upgrades.chart_surface import chart_values
 from tests.upgrades.freeze import MANIFEST, checksums
+from tests.upgrades.observing import fields, run_command
+from tests.upgrades.output_surface import outputs
 from tests.upgrades.record_052dd86 import HANG, STATEMENT, OldCluster, schedule
 
 LOST = ("a", "b", "c")
@@ -115,6 +119,12 @@ VERSION_8_COMMANDS = (
     *("rerun $unpaid --state Pending", "rerun --schedule ops/transfer --state Pending --dry-run --json"),
     *("rerun $unpaid", "backup --into backups --unrecorded"),
 )
+VERSION_9_COMMANDS = (
+    *("show $marked --json", "rerun $marked --as-of $mark", "rerun --as-of $mark $marked"),  # the second is outdated
+    f"backfill ops/refund {LEAP_DAY} --as-of $mark",
+    *("rerun --restored --dry-run --json", "rerun --restored"),
+    f"attest --restored {shlex.join(STATEMENT)} --config cluster/recovery.toml",
+)
 CORRECTED_DEFAULTS = {
     "rerun --namespace ops --ended-since 1d --dry-run --json": " --state Failed --state Quiesced",
 }
@@ -179,18 +189,6 @@ def _members(document, node, path):
     yield from _members(document, [*map(node.get, nested), *node.get("content", {}).values()], path)
 
 
-def fields(value, path):
-    yield path.rstrip()
-    if path.endswith((".fact", ".reports")):  # their optional fields depend on timing; the OpenAPI files declare them
-        return
-    if isinstance(value, list):
-        for each in value:
-            yield from fields(each, f"{path}[]")
-    elif isinstance(value, dict):
-        for name, each in value.items():
-            yield from fields(each, f"{path}.{name}")
-
-
 def observed(build, folder):
     """Run one voter and one worker of a build through a fixed scenario, and yield what they produce."""
     cluster = OldCluster(folder, build, voters=1)
@@ -253,19 +251,17 @@ def observed(build, folder):
                 cluster.cli("trigger", "ops/transfer")
                 names["unpaid"] = cluster.wait_state("transfer", "Failed")
                 yield from _commands(cluster, VERSION_8_COMMANDS, expand)
-
-
-def _run_command(cluster, words):
-    if cluster.build != ROOT:
-        return cluster.call(*words, program=cluster.build)
-    # Starting an interpreter for each command would take most of the scenario's time.
-    with chdir(cluster.folder):
-        return cluster.cli(*words)
+            if version >= 9:
+                cluster.define(schedule("refund", '["false", "refund"]', more="required = true"))
+                cluster.cli("trigger", "ops/refund")
+                names["marked"] = cluster.wait_state("refund", "Failed")
+                names["mark"] = cluster.json("show", names["marked"])["mark"]
+                yield from _commands(cluster, VERSION_9_COMMANDS, expand)
 
 
 def _commands(cluster, lines, expand):
     for line in lines:
-        done = _run_command(cluster, shlex.split(expand(line) + CORRECTED_DEFAULTS.get(line, "")))
+        done = run_command(cluster, shlex.split(expand(line) + CORRECTED_DEFAULTS.get(line, "")))
         if done.returncode == 0 and "--json" in line:
             yield from fields(json.loads(done.stdout), f"cli {line} -> ")
         elif done.returncode != 2 and "--json" not in line:  # otherwise this build lacks the command
@@ -321,7 +317,10 @@ def record(release):
         found = {
             "declared": {*done.stdout.splitlines(), *documented(source)},
             "observed": {*observed(build, Path(scratch))},
+            "chart": {*chart_values(source)},
         }
+    with tempfile.TemporaryDirectory() as scratch:
+        found |= outputs(build, Path(scratch))
     for kind, lines in found.items():
         with (folder / f"surface-{kind}.txt").open("x") as file:
             file.writelines(f"{line}\n" for line in sorted(lines))

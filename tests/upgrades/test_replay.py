@@ -34,6 +34,7 @@ PINNED = {
     "releases/c7c48549": "60e2602993dc9c6c191d2d5741251e1641600d4fdf2e5cda518f9a02757989b6",
     "releases/511af674": "0ebcea39d46f2aa1473708d31931fa9ff25a112baa22426ed857f631e1ceb437",
     "releases/fdecfd0a": "3fdbe1ee1540243b375a3a72985129f592db5e344030dab95091f2ffeed7e354",
+    "releases/1670b361": "185773ec7f1188993977452b19c6220e267a12d820a9f3d72a7a81f1c4fdcac0",
 }
 """The SHA-256 of each folder's checksum list. Add a line for a new release; never change one."""
 
