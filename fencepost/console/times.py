@@ -87,10 +87,9 @@ class Times:
         tooltip = f"{at:%Y-%m-%d %H:%M:%S} {at.tzname()}"
         return Markup('<time datetime="{}" title="{}">{}</time>').format(timestamp, tooltip, text)
 
-    def hour(self, timestamp: str) -> str:
-        """Format a chart axis label in the display zone: `HH`, or `HH:MM` if it is not on the hour."""
-        at = parse_time(timestamp).astimezone(self._display_zone(None))
-        return f"{at:%H:%M}" if at.minute else f"{at:%H}"
+    def clock(self, timestamp: str) -> str:
+        """Format a chart's label as `HH:MM` in the display zone."""
+        return f"{parse_time(timestamp).astimezone(self._display_zone(None)):%H:%M}"
 
     def is_future(self, timestamp: str) -> bool:
         return parse_time(timestamp) > self.now

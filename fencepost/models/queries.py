@@ -263,11 +263,15 @@ class HistoryQuery(Struct, kw_only=True):
         until: Excludes later occurrences.
         span_s: Bucket width in seconds.
         limit: Number of time buckets.
+        namespace: Filter by namespace.
+        task: Only the one-off jobs of this task, or of `endpoint:NAME` for webhooks.
     """
 
     until: Time | None = None
     span_s: Annotated[int, Meta(ge=1, le=86_400)] = 600
     limit: Annotated[int, Meta(ge=1, le=200)] = 72
+    namespace: str | None = None
+    task: str | None = None
 
 
 class NextQuery(Struct, kw_only=True):

@@ -159,13 +159,15 @@ class SpanForm(Struct, frozen=True):
 
     Attributes:
         at: start of the bucket.
-        states: occurrences per run state, capped at 200; omits empty states and intentional skips.
-        capped: the states whose count is a lower bound.
+        states: retained occurrences that were due in it, per run state; omits empty states and intentional skips.
+        capped: the states whose count is a lower bound, and `retried` if those counts are.
+        retried: how many of the Pending, Active and Succeeded runs have a failed attempt; absent before 0.10.0.
     """
 
     at: str
     states: dict[str, int]
     capped: list[str] = []
+    retried: dict[str, int] | UnsetType = UNSET
 
 
 class EventForm(Struct, frozen=True, kw_only=True, rename={"from_state": "from", "to_state": "to"}):

@@ -9,6 +9,7 @@ from urllib.parse import urlencode
 from fencepost.client import api
 from fencepost.console.context import PageContext
 from fencepost.console.filters import CANCELLABLE, RERUNNABLE, TIME_FILTERS, selection_filter
+from fencepost.console.run_chart import Chart, load_chart
 from fencepost.console.tasks import load_tasks
 from fencepost.models.common import RUN_STATES
 from fencepost.models.jobs import SCHEDULED
@@ -32,12 +33,16 @@ async def jobs(ctx: PageContext) -> Mapping[str, object]:
     else:
         newest_first = call.with_query(order="newest")
     unfinished = await ctx.count_unfinished(call, only_jobs=True) if "outstanding" in filters else ""
-    newest, table = await asyncio.gather(
-        ctx.search(newest_first, "after", fresh_s=FRESH_S), _load_task_table(ctx, filters)
+    newest, table, chart = await asyncio.gather(
+        ctx.search(newest_first, "after", fresh_s=FRESH_S),
+        _load_task_table(ctx, filters),
+        _load_task_chart(ctx),
     )
+    kept = {**filters, "range": ctx.param("range")}
     is_by_id = newest.code == "bad_request"
     return {
         **table,
+        "chart": chart,
         "fetched": await ctx.search(call, "after", fresh_s=FRESH_S) if is_by_id else newest,
         "unfinished": unfinished,
         "order": "by ID" if is_by_id else "newest first",
@@ -47,7 +52,7 @@ async def jobs(ctx: PageContext) -> Mapping[str, object]:
         "may_be_open": filters.get("state") in {None, SCHEDULED, *CANCELLABLE},
         "may_run_again": filters.get("state") in RERUNNABLE,
         "states": [SCHEDULED, *RUN_STATES],
-        "address": lambda **more: urlencode({name: value for name, value in (filters | more).items() if value}),
+        "address": lambda **more: urlencode({name: value for name, value in (kept | more).items() if value}),
     }
 
 
@@ -59,6 +64,13 @@ async def _load_task_table(ctx: PageContext, filters: Mapping[str, str]) -> Mapp
     rows = [each for each in tasks.rows if each.task == filters.get("task", each.task)]
     shown = rows if "tasks" in ctx.params else rows[:MAX_TASKS]
     return {"tasks": tasks, "task_rows": shown, "task_count": len(rows)}
+
+
+async def _load_task_chart(ctx: PageContext) -> Chart | None:
+    task = ctx.param("task")
+    if task is None or ctx.param("after"):
+        return None
+    return await load_chart(ctx, ctx.param("namespace"), task)
 
 
 async def job(ctx: PageContext) -> Mapping[str, object]:

@@ -12,7 +12,6 @@ from fencepost.client.records import schedule_of
 from fencepost.conditions import find_of_type, needing_action, summarize
 from fencepost.conditions.definition import parts_of
 from fencepost.conditions.retrying import WORK_RETRYING, describe_unreported_retries
-from fencepost.console import fence
 from fencepost.console.account import Fetched
 from fencepost.console.causes import Cause, count_intentional, group_by_cause, is_followed_by
 from fencepost.console.changes import group_changes
@@ -23,6 +22,7 @@ from fencepost.console.members import worker_rows
 from fencepost.console.output import fetch_failure_lines
 from fencepost.console.pages.page import PageData
 from fencepost.console.problems import fold_conditions
+from fencepost.console.run_chart import load_chart
 from fencepost.console.run_rows import is_interrupted, run_rows
 from fencepost.console.tasks import load_tasks
 from fencepost.models.cluster import StatusForm
@@ -32,7 +32,6 @@ from fencepost.models.queries import RunOrRange
 from fencepost.models.runs import AttemptInFull, RunForm, ShowForm, UnknownForm
 
 HOURS: Final = 12
-BUCKETS_PER_HOUR: Final = 6
 ROWS: Final = 100
 MAX_CASES: Final = 5
 """Unknown runs shown in detail; each costs a request."""
@@ -54,7 +53,7 @@ async def now(ctx: PageContext) -> PageData:
     sections = await asyncio.gather(
         _load_failures(ctx, since),
         _load_successes(ctx, since),
-        _load_history(ctx, hour),
+        _load_history(ctx),
         _load_activity(ctx),
     )
     return {name: value for section in sections for name, value in section.items()}
@@ -188,16 +187,8 @@ async def _load_successes(ctx: PageContext, since: str) -> PageData:
     return {"succeeded": fetched, "ran": ran, "newest": next(iter(newest.rows), None)}
 
 
-async def _load_history(ctx: PageContext, hour: datetime) -> PageData:
-    """Fetch the run counts up to the end of `hour` and lay out the history chart."""
-    call = api.history(until=_timestamp(hour + timedelta(minutes=59)), limit=BUCKETS_PER_HOUR * (HOURS + 1))
-    history = await ctx.read(call, fresh_s=HISTORY_REFRESH_S)
-    return {
-        "history": history,
-        "posts": fence.history_posts(history.rows),
-        "history_text": fence.describe_counts(history.rows),
-        "now_x": round(fence.POST_PITCH * BUCKETS_PER_HOUR * (HOURS + ctx.now.minute / 60)),
-    }
+async def _load_history(ctx: PageContext) -> PageData:
+    return {"chart": await load_chart(ctx)}
 
 
 async def _load_activity(ctx: PageContext) -> PageData:

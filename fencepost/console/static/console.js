@@ -48,12 +48,23 @@
     lost.querySelector("time").textContent = WORDS.ago(length(silent / 1000));
   }
 
+  // The chart is one tab stop, so that the keyboard reaches the problems below it quickly.
+  function moveInChart(event) {
+    const bars = [...document.querySelectorAll(".periods a")];
+    const at = bars.indexOf(event.target);
+    const to = { ArrowLeft: at - 1, ArrowRight: at + 1, Home: 0, End: bars.length - 1 }[event.key];
+    if (at < 0 || to === undefined) return;
+    event.preventDefault();
+    bars[to]?.focus();
+  }
+
   function onKey(event) {
     const typing = event.target.closest("input, textarea, select, dialog[open]");
     if (typing || event.ctrlKey || event.metaKey || event.altKey) return;
     if (event.key === "?") find("#keys")?.showModal();
     else if (event.key === "z") find("#zone")?.togglePopover();
     else if (/^[1-9]$/.test(event.key)) find(`nav [data-key="${event.key}"]`)?.click();
+    else moveInChart(event);
   }
 
   document.addEventListener("DOMContentLoaded", () => {

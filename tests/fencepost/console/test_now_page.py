@@ -3,8 +3,7 @@
 import re
 
 from fencepost.console.causes import group_by_cause
-from fencepost.console.fence import history_posts as drawn
-from fencepost.models.runs import RangeForm, RunForm, SpanForm
+from fencepost.models.runs import RangeForm, RunForm
 from tests.support import incident, payouts
 from tests.support.console import console
 from tests.support.jobs import submit
@@ -30,11 +29,6 @@ def test_frequent_skips_do_not_hide_a_failed_run() -> None:
     failed, skipped = group_by_cause([*build(list[RangeForm], skips), *build(list[RunForm], exits)])
     assert (failed.schedules, failed.count, failed.why, failed.run_id) == (("ops/backup",), 2, "exit 1", "b2")
     assert (skipped.schedules, skipped.count, skipped.blocked_by) == (("ops/ping",), 40, None)
-
-
-def test_a_timeline_span_shows_both_unknown_and_failed_runs() -> None:
-    (both,) = [{post.kind for post in drawn([SpanForm("", {"Unknown": 1, "Failed": 3, "Succeeded": 9})])}]
-    assert both == {"unknown", "failed"}
 
 
 async def test_active_runs_appear_on_all_relevant_pages() -> None:

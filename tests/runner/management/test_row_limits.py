@@ -6,7 +6,7 @@ import msgspec
 import pytest
 
 from fencepost.cli import status_text
-from fencepost.console.fence import describe_counts
+from fencepost.console.run_chart import count_outcomes
 from fencepost.models.cluster import StatusForm
 from fencepost.models.runs import SpanForm
 from fencepost.runner.checkpoint.tables import history
@@ -42,14 +42,14 @@ async def test_next_states_when_it_is_too_far_ahead_to_count(monkeypatch):
 
 async def test_capped_counts_are_shown_as_lower_bounds(monkeypatch):
     monkeypatch.setattr(run_totals, "MAX_COUNTED", 2)
-    monkeypatch.setattr(history, "MAX_COUNT", 2)
+    monkeypatch.setattr(history, "RUN_LIMITS", history.Limits(per_query=2, total=2, per_bucket=0))
     voter, _ = cluster()
     for n, state in enumerate(["Failed"] * 3 + ["Succeeded"]):
         insert_run(voter.db, run_id(CLUSTER, "s", str(n), NOW_MS), spec(min(TENANT.namespaces)), NOW_MS + n, state)
     status = msgspec.convert(decoded(await voter.ask("GET", "/v1/status", principal=TENANT)), StatusForm)
     assert "Recorded runs: at least 2 Failed, 1 Succeeded." in status_text.status(status)
     spans = msgspec.convert(decoded(await voter.ask("GET", "/v1/history", until=in_minutes(1))), list[SpanForm])
-    assert describe_counts(spans) == "at least 2 Failed, 1 Succeeded"
+    assert [str(each) for each in count_outcomes(spans)] == ["1 succeeded", "at least 2 failed"]
 
 
 @pytest.mark.parametrize("events", [2, 3])

@@ -2,7 +2,7 @@
 
 import dataclasses
 import sqlite3
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from functools import partial
 from typing import Final
 
@@ -18,6 +18,7 @@ from fencepost.models.queries import (
     LIST_RUNS,
     MAX_ROWS,
     READ_OUTPUT,
+    FilterQuery,
     HistoryQuery,
     NoQuery,
     OutputQuery,
@@ -49,7 +50,7 @@ from fencepost.runner.checkpoint.tables import queries, slot_queue
 from fencepost.runner.checkpoint.tables.coverage import is_from_backup
 from fencepost.runner.checkpoint.tables.cursors import RunCursor
 from fencepost.runner.checkpoint.tables.deliveries import may_have_been_delivered
-from fencepost.runner.checkpoint.tables.history import count_buckets
+from fencepost.runner.checkpoint.tables.history import Bucket, HistoryCount, Statement
 from fencepost.runner.checkpoint.tables.planned import scopes_with_work
 from fencepost.runner.checkpoint.tables.run_lists import page_of_history, page_of_outstanding
 from fencepost.runner.checkpoint.tables.schedule_zones import timezones
@@ -149,8 +150,8 @@ def get_output(request: Request, query: OutputQuery) -> ParsedRequest:
 
 @router.get(COUNT_HISTORY)
 def get_history(request: Request, query: HistoryQuery) -> ParsedRequest:
-    until_ms, span_s, spans = time_ms(query.until), query.span_s, query.limit
-    return Read(partial(count_history, principal=request.principal, until_ms=until_ms, span_s=span_s, spans=spans))
+    namespaces = selection_of(FilterQuery(namespace=query.namespace), request.principal).namespaces
+    return Read(partial(count_history, query=query, namespaces=namespaces, until_ms=time_ms(query.until)))
 
 
 def _known_rerun_refusal(db: sqlite3.Connection, op: Rerun, version: int) -> OpResult | None:
@@ -273,13 +274,29 @@ def _history_forms(
 
 
 def count_history(
-    db: sqlite3.Connection, principal: Principal, until_ms: int | None, span_s: int, spans: int
-) -> list[SpanForm]:
-    """Count occurrences per state in equal time buckets. The last bucket contains `until_ms`, by default now."""
-    span_ms, last_ms = span_s * 1_000, queries.head(db).now_ms if until_ms is None else until_ms
-    first_ms = max(0, last_ms // span_ms - spans + 1) * span_ms
-    found = count_buckets(db, first_ms, span_ms, spans, principal.namespaces)
-    return [SpanForm(format_timestamp(first_ms + n * span_ms), *bucket) for n, bucket in enumerate(found)]
+    db: sqlite3.Connection, query: HistoryQuery, namespaces: Collection[str] | None, until_ms: int | None
+) -> Read:
+    """Count occurrences per state in equal time buckets. The last bucket contains `until_ms`, by default now.
+
+    Each statement is a read of its own, so that the voter starts jobs in between.
+    """
+    span_ms = query.span_s * 1_000
+    last_ms = queries.head(db).now_ms if until_ms is None else until_ms
+    first_ms = max(0, last_ms // span_ms - query.limit + 1) * span_ms
+    statements = HistoryCount(first_ms, span_ms, query.limit, namespaces, query.task).queries()
+
+    def execute(db: sqlite3.Connection, statement: Statement) -> list[SpanForm] | Steps[Read]:
+        try:
+            following = statements.send(db.execute(*statement).fetchall())
+        except StopIteration as end:
+            return [_span_form(first_ms + n * span_ms, bucket) for n, bucket in enumerate(end.value)]
+        return after_yield(Read(partial(execute, statement=following)))
+
+    return Read(partial(execute, statement=next(statements)))
+
+
+def _span_form(at_ms: int, bucket: Bucket) -> SpanForm:
+    return SpanForm(format_timestamp(at_ms), dict(bucket.states), sorted(bucket.capped), dict(bucket.retried))
 
 
 def show_run(
