@@ -1332,6 +1332,18 @@ paths:
           minimum: 1
           maximum: 200
           default: 72
+      - name: namespace
+        in: query
+        required: false
+        description: Filter by namespace.
+        schema:
+          type: string
+      - name: task
+        in: query
+        required: false
+        description: Only the one-off jobs of this task, or of `endpoint:NAME` for webhooks.
+        schema:
+          type: string
       responses:
         '200':
           description: Success.
@@ -10802,15 +10814,21 @@ components:
           description: start of the bucket.
           type: string
         states:
-          description: occurrences per run state, capped at 200; omits empty states and intentional skips.
+          description: retained occurrences that were due in it, per run state; omits empty states and intentional
+            skips.
           type: object
           additionalProperties:
             type: integer
         capped:
-          description: the states whose count is a lower bound.
+          description: the states whose count is a lower bound, and `retried` if those counts are.
           type: array
           items:
             type: string
+        retried:
+          description: how many of the Pending, Active and Succeeded runs have a failed attempt; absent before 0.10.0.
+          type: object
+          additionalProperties:
+            type: integer
     StatusForm:
       description: Cluster status as seen by the responding voter.
       type: object
