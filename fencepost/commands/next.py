@@ -30,7 +30,7 @@ _CRON_OPTIONS: Final = ("tz", "dst_gap", "dst_fold", "exclude", "origin")
 
 
 def register(commands: Commands) -> None:
-    description = "List the next occurrences of a schedule, or offline those of a cron expression or interval."
+    description = "List the next occurrences of a schedule. Works offline for a cron expression or an interval."
     upcoming = add_read(commands, "next", description, _list_next_occurrences)
     upcoming.add_argument(
         "schedule",

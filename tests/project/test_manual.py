@@ -6,6 +6,7 @@ import shlex
 import subprocess
 import sys
 import tomllib
+from string import Template
 
 import pytest
 
@@ -32,7 +33,13 @@ def commands(text):
 
 
 def test_example_commands_parse():
-    examples, cli = commands(GUIDES.replace("$CLUSTER_ID", "7a6e2f3c-0000-4000-8000-000000000001")), parser()
+    values = {
+        "CLUSTER_ID": "7a6e2f3c-0000-4000-8000-000000000001",
+        "LOST_HOST": "app-2",
+        "REVISION": "41",
+        "ROWS": "--row 44518eb0:1:41",
+    }
+    examples, cli = commands(Template(GUIDES).safe_substitute(values)), parser()
     assert examples
     for arguments in examples:
         assert cli.parse_words(arguments).command.split()[0] == arguments[0]
