@@ -4,15 +4,18 @@ import html
 import re
 
 import pytest
+from msgspec import UNSET
+from msgspec.structs import replace
 
 from fencepost.console.run_chart import HEIGHT, count_outcomes, round_scale, stack_segments
 from fencepost.models.common import RUN_STATES
 from fencepost.models.runs import SpanForm
 from fencepost.runner.checkpoint.tables import history
+from fencepost.runner.management.api.resources import runs
 from tests.fencepost.console.test_pages_in_browser import signed_in
 from tests.support.browser import accessibility_violations, browser, page
 from tests.support.console import console
-from tests.support.job_history import JobHistory
+from tests.support.job_history import MINUTE_MS, JobHistory
 
 PAGES = ["?", "jobs?namespace=demo&task=payout&"]
 
@@ -96,6 +99,26 @@ async def test_a_task_without_records_has_no_bars_and_its_name_stays_text():
     assert "<i>'x" not in text
 
 
+async def test_an_outage_keeps_the_last_counts_and_adds_no_periods():
+    voters = outage().voters()
+    async with console(voters) as site:
+        await site.sign_in()
+        before = await site.get("?range=1h")
+        site.voters.unreachable.update(site.voters.handlers)
+        voters[0].clock.now_ms += 30 * MINUTE_MS
+        after = await site.get("?range=1h")
+    assert bars(after) == bars(before) != []
+    assert "These counts may be outdated" in after
+
+
+async def test_counts_of_an_older_voter_are_drawn_with_a_note_on_retries(monkeypatch):
+    span_form = runs._span_form
+    monkeypatch.setattr(runs, "_span_form", lambda *args: replace(span_form(*args), retried=UNSET))
+    text = await load(outage(), "?range=1h")
+    assert bars(text)[-1][0] == "41 waiting or running"
+    assert "Retries are not marked" in text
+
+
 @pytest.mark.parametrize("retried", [{}, {"Succeeded": 1, "Pending": 2, "Active": 3}])
 def test_every_run_counts_once(retried):
     figures = list(count_outcomes([SpanForm("", dict.fromkeys(RUN_STATES, 3), [], retried)]))
@@ -112,8 +135,9 @@ def test_the_scale_is_round_and_has_a_whole_half():
 @pytest.mark.parametrize(("path", "width", "dark"), [(PAGES[0], 1280, False), (PAGES[1], 390, True)])
 async def test_counts_appear_on_hover_and_on_focus_which_survives_an_update(path, width, dark):
     jobs = outage()
+    voters = jobs.voters()
     async with (
-        console(jobs.voters()) as site,
+        console(voters) as site,
         browser() as chromium,
         page(chromium, site.url, width=width, dark=dark) as window,
     ):
@@ -131,6 +155,7 @@ async def test_counts_appear_on_hover_and_on_focus_which_survives_an_update(path
         await window.keyboard.press("Tab")
         assert "41 being retried" in await tip.inner_text()
         await window.keyboard.press("ArrowLeft")
+        voters[0].clock.now_ms += MINUTE_MS  # moves every bar
         jobs.add("failed")
         await window.wait_for_selector(".totals >> text=24 failed")
         assert "22 failed" in await tip.inner_text()

@@ -6,6 +6,7 @@ import msgspec
 import pytest
 
 from fencepost.cli import status_text
+from fencepost.cli.output import plain
 from fencepost.console.run_chart import count_outcomes
 from fencepost.models.cluster import StatusForm
 from fencepost.models.runs import SpanForm
@@ -47,7 +48,7 @@ async def test_capped_counts_are_shown_as_lower_bounds(monkeypatch):
     for n, state in enumerate(["Failed"] * 3 + ["Succeeded"]):
         insert_run(voter.db, run_id(CLUSTER, "s", str(n), NOW_MS), spec(min(TENANT.namespaces)), NOW_MS + n, state)
     status = msgspec.convert(decoded(await voter.ask("GET", "/v1/status", principal=TENANT)), StatusForm)
-    assert "Recorded runs: at least 2 Failed, 1 Succeeded." in status_text.status(status)
+    assert "Recorded runs: at least 2 Failed, 1 Succeeded." in plain(status_text.status(status))
     spans = msgspec.convert(decoded(await voter.ask("GET", "/v1/history", until=in_minutes(1))), list[SpanForm])
     assert [str(each) for each in count_outcomes(spans)] == ["1 succeeded", "at least 2 failed"]
 
