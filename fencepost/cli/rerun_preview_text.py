@@ -20,7 +20,7 @@ def format_summary(found: MatchesForm) -> Iterator[Part]:
     left = [each for each in matches if each.refusal is not None and (each.action or needed_overrides(each))]
     if left:
         rows = [(printed_name(each.run), each.run.run_id, _quote(error_of(each))) for each in left if each.run]
-        yield from ("", Table(("LEFT", "RUN", "ERROR"), rows))
+        yield from ("", Table(("LEFT OUT", "RUN", "ERROR"), rows))
     yield from ("", "Errors:")
     yield from (f"- {_describe_error(group)}" for group in count_errors(matches))
     if cautions := count_cautions(matches):
@@ -42,7 +42,7 @@ def describe_for_pipe(found: MatchesForm) -> Iterator[str]:
 
 def _offer_single_rerun(left: Sequence[MatchForm], found: MatchesForm) -> Iterator[str]:
     rerun = ActionForm(verb="rerun", run_id="RUN").offered(Mark.parse(found.mark) if found.mark else None)
-    yield LabeledCommand("if the work of a run that is left was not done", rerun.command)
+    yield LabeledCommand("to rerun one whose work was not done", rerun.command)
     if any(each.definition_changed for each in left):
         yield "that keeps a definition that has been edited; add --current to use the current one"
 

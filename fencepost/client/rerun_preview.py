@@ -25,9 +25,9 @@ class Group(NamedTuple):
 
     @property
     def tally(self) -> str:
-        """Such as `3 to rerun, 1 left`."""
+        """Such as `3 to rerun, 1 left out`."""
         left = sum(each.refusal is not None for each in self.matches)
-        counts = {"to rerun": len(self.matches) - left, "left": left}
+        counts = {"to rerun": len(self.matches) - left, "left out": left}
         return ", ".join(f"{count:,} {label}" for label, count in counts.items() if count)
 
 

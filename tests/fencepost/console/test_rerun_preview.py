@@ -1,0 +1,258 @@
+"""The previews of a bulk rerun, and the console's overrides. A mail server counts what each rerun sends."""
+
+import asyncio
+import html
+import re
+import shlex
+from collections import Counter
+
+import msgspec
+import pytest
+
+from fencepost.client.rerun_preview import count_cautions, count_errors, needed_overrides
+from fencepost.console import bulk
+from fencepost.models.bulk import MatchesForm
+from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.management.api.resources import bulk as routes
+from fencepost.worker.protocol import Accept
+from tests.fencepost.commands.test_marks import trigger
+from tests.fencepost.console.test_bulk_actions import hidden_fields
+from tests.fencepost.console.test_job_pages import browser_sign_in
+from tests.support import incident
+from tests.support.browser import accessibility_violations, browser, page
+from tests.support.console import console
+from tests.support.management import OPERATOR, TENANT, VIEWER, decoded
+from tests.support.required import site_with
+
+BUSY = "SMTPDataError: 451 try again later"
+BOUNCE = "PermanentError: 550 no mailbox <b>@example.org"
+DIALOG = "act/rerun-all?namespace=demo&state=Failed"
+TEMPORARY = [f"mail-{n}" for n in range(15)]
+
+
+class Mail:
+    def __init__(self, work):
+        self.work, self.runs, self.sent = work, {}, Counter()
+
+    async def add_failure(self, job_id, error=BUSY, **result):
+        job = {"namespace": "demo", "id": job_id, "call": {"task": "mail"}, "retry": {"attempts": 1}}
+        self.runs[job_id] = (await self.work.post("/v1/jobs", job | {"idempotent": False}))["run_id"]
+        self.fail(job_id, error, **result)
+
+    def fail(self, job_id, error=BUSY, **result):
+        work, run_id = self.work, self.runs[job_id]
+        work.report(work.launch(run_id), Accept, execution_id="x", started_ms=work.clock.now_ms)
+        work.clock.now_ms += 1_000 * len(self.runs)  # so that no two cautions have the same text
+        work.report(run_id, succeeded=False, reason="raised", tail=error, ended_ms=work.clock.now_ms, **result)
+
+    def deliver(self):
+        for job_id, run_id in self.runs.items():
+            if queries.run(self.work.db, run_id).state.value == "Pending":
+                self.work.succeed(run_id)
+                self.sent[job_id] += 1
+        return self.sent
+
+
+async def outage():
+    mail = Mail(await site_with())
+    for job_id in TEMPORARY:
+        await mail.add_failure(job_id)
+    await mail.add_failure("bounce", BOUNCE, permanent=True)
+    return mail
+
+
+def serve(work):
+    return console((work.voter, work.follower))
+
+
+def words(text):
+    return " ".join(html.unescape(re.sub(r"<[^>]+>", " ", text)).split())
+
+
+async def on_terminal(work, line):
+    return await asyncio.to_thread(incident.cli_output, work.voter, shlex.split(line), 120, streams=True)
+
+
+async def tick(site, dialog, *names):
+    for name in names:
+        dialog = await site.get(html.unescape(re.search(f'name="{name}"[^>]*hx-get="[./]*([^"]*)"', dialog)[1]))
+    return dialog
+
+
+async def confirm(site, dialog, **typed):
+    ticked = dict.fromkeys(re.findall(r'name="(\w+)" value="true" checked', dialog), "true")
+    text = await (await site.post("act/rerun-all", **hidden_fields(dialog) | ticked | typed)).text()
+    while "data-step" in text:
+        text = await (await site.post("act/rerun-all", **hidden_fields(text))).text()
+    return words(text)
+
+
+async def test_a_terminal_counts_the_errors_and_gives_the_caution_once():
+    mail = await outage()
+    text = await on_terminal(mail.work, "rerun --namespace demo --dry-run")
+    assert f"15 left out (needs --may-have-run): {BUSY}" in text
+    assert f"1 left out (needs --may-have-run and --permanent): {BOUNCE}" in text
+    assert text.count("it may have had effects") == 1
+    (command,) = re.findall(r"fencepost rerun RUN --as-of \S+", text)
+    await mail.work.cli(command.replace("RUN", re.search(r"job:mail-3 +(\S+)", text)[1]))
+    assert mail.deliver() == {"mail-3": 1}
+
+
+async def test_a_pipe_keeps_its_output_and_a_command_for_each_run():
+    mail = await outage()
+    await mail.add_failure("odd", "Error: run `fencepost freeze`", permanent=True)
+    printed = await mail.work.cli("rerun --namespace demo --dry-run")
+    assert printed.out.strip() == "would rerun 0 runs"
+    assert f"15 left out (needs --may-have-run): {BUSY}" in printed.err
+    commands = re.findall(r"`(fencepost [^`]*)`", printed.err)
+    assert [each.split()[2:3] for each in commands] == [[mail.runs[each]] for each in TEMPORARY]
+
+
+async def test_both_previews_begin_their_cautions_with_a_run_that_succeeded():
+    work = (await outage()).work
+    work.fail(work.due(5))
+    paid = work.succeed(await trigger(work))
+    async with serve(work) as site:
+        await site.sign_in()
+        dialog = words(await site.get(DIALOG))
+    for text in (dialog, words(await on_terminal(work, "rerun --namespace demo --dry-run"))):
+        assert text.index("A manual run succeeded") < text.index("it may have had effects")
+        assert paid[-8:] in text
+
+
+async def test_a_rare_permanent_error_is_not_lost_among_many_messages():
+    mail = await outage()
+    for n in range(9):
+        await mail.add_failure(f"slow-{n}", f"TimeoutError: user{n}@example.org")
+    text = await on_terminal(mail.work, "rerun --namespace demo --may-have-run --permanent --dry-run")
+    assert "9 to rerun: TimeoutError: user0@example.org (and 8 other messages)" in text
+    assert f"1 to rerun: {BOUNCE}" in text
+
+
+async def test_the_matches_of_an_older_voter_keep_their_cautions_and_choices():
+    body = decoded(await (await outage()).work.voter.ask("GET", "/v1/matches", action="rerun"))
+    for match in body["matches"]:
+        del match["error"], match["reasons"], match["needs"]
+    matches = msgspec.convert(body, MatchesForm).matches
+    assert [each.tally for each in count_errors(matches)] == ["15 left out", "1 left out"]
+    assert sum(len(each.matches) for each in count_cautions(matches)) == 15
+    assert Counter(map(needed_overrides, matches)) == {("may_have_run",): 15, ("permanent",): 1}
+
+
+@pytest.mark.parametrize(
+    ("choices", "sent"),
+    [
+        ((), []),
+        (("permanent",), []),
+        (("may_have_run",), TEMPORARY),
+        (("may_have_run", "permanent"), [*TEMPORARY, "bounce"]),
+        (("may_have_run", "permanent", "permanent"), TEMPORARY),
+    ],
+)
+async def test_only_the_ticked_choices_are_rerun(choices, sent, monkeypatch):
+    monkeypatch.setattr(routes, "MAX_BATCH", 6)
+    mail = await outage()
+    async with serve(mail.work) as site:
+        await site.sign_in()
+        dialog = await site.get(DIALOG)
+        assert f"15 left out {BUSY}" in words(dialog)
+        assert f"1 left out {BOUNCE}" in words(dialog)
+        assert (dialog.count("it may have had effects"), " checked" in dialog, "--" in dialog) == (1, False, False)
+        await confirm(site, await tick(site, dialog, *choices), typed_count=str(len(sent)))
+    assert mail.deliver() == dict.fromkeys(sent, 1)
+
+
+@pytest.mark.parametrize("typed", [{}, {"typed_count": ""}, {"typed_count": "16"}])
+async def test_an_override_needs_the_previewed_count(typed):
+    mail = await outage()
+    async with serve(mail.work) as site:
+        await site.sign_in()
+        outcome = await confirm(site, await tick(site, await site.get(DIALOG), "may_have_run"), **typed)
+    assert ("Not done." in outcome, mail.deliver()) == (True, {})
+
+
+async def test_only_previewed_runs_in_their_previewed_state_are_rerun():
+    mail = await outage()
+    async with serve(mail.work) as site:
+        await site.sign_in()
+        dialog = await tick(site, await site.get(DIALOG), "may_have_run")
+        await mail.add_failure("later")
+        await mail.work.post("/v1/rerun", {"run_id": mail.runs["mail-0"]})
+        mail.fail("mail-0")
+        await mail.work.post("/v1/resolve", {"run_id": mail.runs["mail-1"], "outcome": "done"})
+        # The second box was ticked, but its preview had not arrived.
+        outcome = await confirm(site, dialog, typed_count="15", permanent="true")
+    assert "Queued 13 of 15" in outcome
+    assert "the run changed after the preview" in outcome
+    assert mail.deliver() == dict.fromkeys(TEMPORARY[2:], 1)
+
+
+async def test_a_form_that_is_sent_twice_reruns_nothing_twice_and_does_not_deny_the_first():
+    mail = await outage()
+    async with serve(mail.work) as site:
+        await site.sign_in()
+        dialog = await tick(site, await site.get(DIALOG), "may_have_run")
+        await confirm(site, dialog, typed_count="15")
+        mail.fail("mail-0")
+        assert "may already have been rerun" in await confirm(site, dialog, typed_count="15")
+    assert mail.deliver() == dict.fromkeys(TEMPORARY[1:], 1)
+
+
+async def test_an_override_covers_no_more_runs_than_its_form_can_name(monkeypatch):
+    monkeypatch.setattr(bulk, "MAX_PREVIEWED", 4)
+    mail = await outage()
+    async with serve(mail.work) as site:
+        await site.sign_in()
+        dialog = await tick(site, await site.get(DIALOG), "may_have_run")
+        assert "only the first 4" in dialog
+        await confirm(site, dialog, typed_count="4")
+    assert mail.deliver() == dict.fromkeys(TEMPORARY[:4], 1)
+
+
+async def test_a_viewer_gets_the_caution_of_each_job_but_not_its_error():
+    mail = await outage()
+    async with serve(mail.work) as site:
+        await site.sign_in(VIEWER)
+        assert "it may have had effects" in await site.get(f"runs/{mail.runs['mail-0']}")
+        assert "SMTP" not in await site.get(DIALOG)
+
+
+@pytest.mark.parametrize(("reader", "namespaces"), [(OPERATOR, ["other", "demo"]), (TENANT, ["demo"])])
+async def test_the_changes_include_a_job_that_was_cancelled_before_it_was_due(reader, namespaces):
+    work = await site_with()
+    for namespace in ("demo", "other"):
+        job = {"namespace": namespace, "id": "mail/7"}
+        await work.post("/v1/jobs", job | {"call": {"task": "mail"}, "delay_ms": 60_000})
+        await work.post("/v1/jobs/cancel", job)
+    async with serve(work) as site:
+        site.voters.unreachable.add("node2")  # its tables are empty
+        await site.sign_in(reader)
+        assert re.findall(r"cancelled (\w+)/job:mail/7", await site.get("changes")) == namespaces
+
+
+@pytest.mark.host
+@pytest.mark.timeout(240)
+@pytest.mark.parametrize(("width", "dark"), [(1280, False), (390, True)])
+async def test_the_overview_leads_to_a_confirmed_rerun_in_a_browser(width, dark):
+    mail = await outage()
+    async with (
+        serve(mail.work) as site,
+        browser() as chromium,
+        page(chromium, site.url, width=width, dark=dark) as window,
+    ):
+        site.voters.unreachable.add("node2")
+        await browser_sign_in(window, site.url)
+        await window.click("text=preview their rerun")
+        await window.wait_for_selector("text=Choose which runs to rerun")
+        for choice, count in (("may_have_run", 15), ("permanent", 16), ("permanent", 15)):
+            await window.click(f"#{choice}")
+            await window.wait_for_selector(f"text=Type {count} to confirm")
+        assert await window.evaluate("document.activeElement.id") == "permanent"
+        assert await window.locator("#question").evaluate("(each) => each.scrollWidth <= each.clientWidth")
+        assert await accessibility_violations(window) == []
+        await window.fill("[name=because]", "the server is back")
+        for typed in ("16", "15"):
+            await window.fill("[name=typed_count]", typed)
+            await window.keyboard.press("Enter")
+        await window.wait_for_selector("text=Queued 15 of 15 for rerun.")
+    assert mail.deliver() == dict.fromkeys(TEMPORARY, 1)
