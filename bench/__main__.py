@@ -107,6 +107,7 @@ OPTIONAL_SCENARIOS = (
     "stalls",
     "tls",
     "consoles",
+    "console-retained",
     "commands",
     "webhooks",
     "idle",
@@ -146,7 +147,7 @@ def parse_arguments() -> Namespace:
     parser.add_argument("--questions", type=int, default=100, help="calendar: lookups per expression")
     parser.add_argument("--pulses", type=int, default=200, help="schedules: turns per size")
     parser.add_argument("--minutes", type=float, default=10.0, help="soak, each-second: duration")
-    parser.add_argument("--retained", type=int, default=1_000_000, help="retained: number of stored runs")
+    parser.add_argument("--retained", type=int, default=1_000_000, help="retained, console-retained: stored runs")
     parser.add_argument("--admissions", type=int, default=1_000, help="retained: admissions per round")
     parser.add_argument("--rounds", type=int, default=3, help="rounds of path and other comparisons, within --budget")
     parser.add_argument("--burst", type=int, default=3_000, help="path, tls, *-burst: jobs due at once")
@@ -154,7 +155,7 @@ def parse_arguments() -> Namespace:
     parser.add_argument("--late", type=int, default=10, help="path, webhooks: seconds per latency measurement")
     parser.add_argument("--load", type=int, default=800, help="consoles, each-second: jobs per second")
     parser.add_argument("--loads", type=int, nargs="+", default=[500, 1_000, 3_000], help="overload: schedule counts")
-    parser.add_argument("--duration", type=int, default=40, help="overload: seconds measured per load")
+    parser.add_argument("--duration", type=int, default=40, help="overload, console-retained: seconds per measurement")
     parser.add_argument(
         "--slots",
         type=int,
@@ -363,6 +364,9 @@ def _measure_scaling(options: Namespace, folder: Path) -> None:
     if "million-jobs" in options.scenarios:
         print_line("\n## Loading delayed jobs beside a one-second schedule\n")
         stored_jobs.run_large_load(folder, options.delayed)
+    if "console-retained" in options.scenarios:
+        print_line(f"\n## Job starts beside an open console: median (min-max) of {rounds} rounds\n")
+        consoles.run_retained(folder, rounds, options.retained, options.duration)
     if "voter-memory" in options.scenarios:
         print_line("\n## Voter memory by the number of finished jobs\n")
         voter_memory.run(folder, _builds(options), options.finished)

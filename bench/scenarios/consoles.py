@@ -1,21 +1,30 @@
-"""Console overhead: throughput with and without ten viewers of the live overview page."""
+"""Console overhead: throughput and start delays with and without ten viewers of the live overview page."""
 
 import http.client
+import math
 import sys
 import threading
-from collections.abc import Iterator
+import time
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
+from itertools import cycle, islice
 from pathlib import Path
+from statistics import median
 from typing import Final
 from urllib.parse import urlencode
 
+from bench.scenarios.cold_start import seed
 from bench.support import product, runners
 from bench.support.budget import remaining_s, repeat
-from bench.support.figures import ratio, spread
+from bench.support.canary import Canary
+from bench.support.figures import MS, ratio, spread
 from bench.support.jobs import STEP_S, Steady
+from bench.support.member import leader_of
 from bench.support.processes import Failed
+from bench.support.rounds import Figures, alternate
 from bench.support.table import print_line, table
 from fencepost.config.console_file import load_console
+from fencepost.console.run_chart import RANGES
 
 VIEWERS: Final = 10
 TARGET: Final = "at least 0.95 x"
@@ -27,9 +36,7 @@ def run(folder: Path, rounds: int, jobs_per_s: int) -> None:
     by_viewers: dict[bool, list[Steady]] = {False: [], True: []}
     with runners.running(folder / "consoles") as voters:
         cluster = product.Product(voters, slots=1_000, worker=product.STUB_WORKER)
-        voters.processes.start(
-            "console", [sys.executable, "-m", "fencepost", "console", "--config", str(voters.cluster / "console.toml")]
-        )
+        _start_console(voters)
         cluster.steady(jobs_per_s, STEP_S)  # warm-up
 
         def run_round() -> None:
@@ -58,13 +65,83 @@ def run(folder: Path, rounds: int, jobs_per_s: int) -> None:
     )
 
 
+def run_retained(folder: Path, rounds: int, runs: int, seconds: int) -> None:
+    """Print a one-second schedule's start delays in a cluster with `runs` retained runs, with and without viewers."""
+    home = folder / "console-retained"
+    home.mkdir()
+    voters = runners.Runners(home, runners.Setup(with_canary=True))
+    seed(voters, runs)
+    try:
+        for name in voters.ports:
+            voters.start(name)
+        voters.processes.wait_for("the first start", voters.settled, product.TIMEOUT_S, product.POLL_S)
+        _start_console(voters)
+        canary = Canary(voters)
+        owner = leader_of(voters)
+        counts: list[tuple[int, float]] = []
+
+        def idle() -> Figures:
+            return _measure_starts(canary, seconds, lambda: time.sleep(product.POLL_S))
+
+        def viewed() -> Figures:
+            with _open_pages(voters):
+                return idle()
+
+        def counted() -> Figures:
+            """A chart's refresh rarely coincides with a start, so make every start meet one."""
+            return _measure_starts(canary, seconds, lambda: counts.append(_count_day(voters, owner)))
+
+        results = alternate(rounds, {"no viewers": idle, f"{VIEWERS} viewers": viewed, "counting nonstop": counted})
+        retained = voters.get_json(owner, "/v1/status")["runs"]["Succeeded"]
+    finally:
+        voters.processes.stop()
+    rows = [
+        [metric, *(spread([each[metric] for each in figures], 0) for figures in results.values())]
+        for metric in results["no viewers"][0]
+    ]
+    table([f"{retained:,} runs retained at the end", *results], rows)
+    totals, durations_ms = zip(*counts, strict=True)
+    print_line(f"\nCounting the last day's {totals[-1]:,} runs took {spread(durations_ms, 0)} ms.")
+
+
+def _measure_starts(canary: Canary, seconds: int, meanwhile: Callable[[], None]) -> Figures:
+    """Call `meanwhile` repeatedly, and return the start delays of the runs that fall due in the next `seconds`."""
+    first_s = math.ceil(time.time())
+    due = range(first_s, first_s + seconds)
+    while time.time() < due.stop + 1:
+        meanwhile()
+    delays_ms = canary.delays_ms(due)
+    if not delays_ms:
+        raise Failed("no run of the canary started")
+    return {
+        "median start delay, ms": round(median(delays_ms)),
+        "longest start delay, ms": round(max(delays_ms)),
+        "runs not started": seconds - len(delays_ms),
+    }
+
+
+def _count_day(voters: runners.Runners, owner: str) -> tuple[int, float]:
+    """Request the counts of the longest chart; return their total and the milliseconds that the request took."""
+    day = RANGES["24h"]
+    start_s = time.perf_counter()
+    spans = voters.get_json(owner, f"/v1/history?span_s={day.bar_s}&limit={day.bars}")
+    if spans is None:
+        raise Failed("the owner did not count its history")
+    return sum(sum(span["states"].values()) for span in spans), MS * (time.perf_counter() - start_s)
+
+
+def _start_console(voters: runners.Runners) -> None:
+    config = voters.cluster / "console.toml"
+    voters.processes.start("console", [sys.executable, "-m", "fencepost", "console", "--config", str(config)])
+
+
 @contextmanager
 def _open_pages(voters: runners.Runners) -> Iterator[None]:
     """Sign in `VIEWERS` sessions and drain their event streams in threads during the block; may raise `Failed`."""
     listen = load_console(voters.cluster / "console.toml").listen
     token = (voters.cluster / "credentials" / "operator.token").read_text(encoding="ascii").strip()
     with ExitStack() as stack:
-        for _ in range(VIEWERS):
+        for chart_range in islice(cycle(RANGES), VIEWERS):
             voters.processes.wait_for("the console to start", lambda: _is_serving(listen.host, listen.port))
             connection = http.client.HTTPConnection(listen.host, listen.port, timeout=60)
             stack.callback(connection.close)
@@ -74,7 +151,7 @@ def _open_pages(voters: runners.Runners) -> Iterator[None]:
             cookie = response.headers.get("Set-Cookie", "").partition(";")[0]
             if not cookie:
                 raise Failed("console sign-in failed")
-            connection.request("GET", "/?live=1", headers={"Cookie": cookie})
+            connection.request("GET", f"/?range={chart_range}&live=1", headers={"Cookie": cookie})
             stream = connection.getresponse()
             if stream.headers.get("Content-Type") != "text/event-stream":
                 raise Failed("the console did not return an event stream")
