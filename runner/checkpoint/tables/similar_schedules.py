@@ -14,10 +14,10 @@ _SIMILAR: Final = f"""
     WHERE {IS_SCHEDULE} AND {LAST_DIGEST} IN (SELECT value FROM json_each(:digests)) AND deleted_ms IS NULL
         AND namespace IN (SELECT value FROM json_each(:namespaces))
         AND namespace || '/' || name NOT IN (SELECT value FROM json_each(:ignored))
-        AND json_array(
+        AND (:any_times AND set_name = :set_name OR json_array(
             namespace, digest, json_extract(spec, '$.pool'), json_extract(spec, '$.timezone'),
             json(IIF({RUNS_AFTER} IS NULL, json_extract(spec, '$.trigger'), NULL))
-        ) IN (SELECT value FROM json_each(:identities))
+        ) IN (SELECT value FROM json_each(:identities)))
     ORDER BY json_extract(spec, '$.idempotent') IS 0 DESC, set_name IS :set_name DESC, name LIMIT :limit
 """  # noqa: S608 -- constants
 
@@ -29,12 +29,14 @@ def find_similar_ids(
     *,
     set_name: str | None,
     limit: int,
+    any_times: bool = False,
 ) -> list[str]:
     """Return the schedules with a definition's namespace, target, pool, time zone and trigger. Any `after` matches.
 
     Args:
         wanted: definitions, each with a digest of its target.
         set_name: schedules that are not idempotent come first, and among equals those of this set.
+        any_times: within that set, the namespace and target are enough.
     """
     lists = {
         "digests": [digest for _, digest in wanted],
@@ -46,4 +48,5 @@ def find_similar_ids(
         ],
     }
     values = {name: json.encode(each).decode() for name, each in lists.items()}
-    return [row[0] for row in db.execute(_SIMILAR, {**values, "set_name": set_name, "limit": limit})]
+    options = {"set_name": set_name, "limit": limit, "any_times": any_times}
+    return [row[0] for row in db.execute(_SIMILAR, values | options)]

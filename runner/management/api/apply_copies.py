@@ -69,8 +69,10 @@ def review_copies(
     copies = Copies()
     finder = _CopyFinder(db, op, plan, now_ms)
     existing = {spec.full_name for spec in op.schedules}.difference(created)
+    unmatched = set(created)
     # Two searches, so that existing pairs cannot use up the limit on rows and hide a new one.
     for spec, row in finder.find(created):
+        unmatched.discard(spec.full_name)
         severity = _severity_of(spec, row, finder.set_name)
         caution = _caution_of(spec, row)
         if severity is _Severity.NOTE:
@@ -83,7 +85,17 @@ def review_copies(
                 copies.refused.append(caution)
     for spec, row in finder.find(existing):
         copies.notes.append(describe_caution(_caution_of(spec, row), offer=None))
+    copies.notes += [_describe_retimed(spec, row) for spec, row in finder.find_retimed(unmatched)]
     return copies
+
+
+def _describe_retimed(new: ScheduleSpec, old: Schedule) -> str:
+    name = old.spec.qualified_name
+    return (
+        f"{new.qualified_name}: has the same target as {name}, which has other times, and which this apply neither"
+        f" declares nor removes; unless both should run, run `fencepost delete {name}`, and set start so that"
+        " the new schedule does not repeat the current period"
+    )
 
 
 def _severity_of(new: ScheduleSpec, old: Schedule, set_name: str | None) -> _Severity:
@@ -135,15 +147,37 @@ class _CopyFinder:
                     yield spec, row
                     break
 
-    def _read_omitted(self, specs: Sequence[ScheduleSpec]) -> Mapping[Hashable, Sequence[Schedule]]:
-        """Return the omitted schedules that resemble these definitions and can still run, by their chain's identity."""
+    def find_retimed(self, names: Collection[FullName]) -> Iterator[tuple[ScheduleSpec, Schedule]]:
+        """Yield each of these definitions that may be both a rename and a retiming of a payment in its named set."""
+        specs = [spec for spec in self._specs if spec.full_name in names and spec.idempotent is False]
+        if self.set_name is None or not specs:
+            return
+        by_target = defaultdict[Hashable, list[Schedule]](list)
+        for row in self._read_similar(specs, any_times=True):
+            if row.set_name == self.set_name:
+                by_target[row.spec.namespace, row.spec.pool, self._current_digests.get(row.digest)].append(row)
+        for spec in specs:
+            chain = self._chain_of(spec.full_name)
+            for row in by_target[spec.namespace, spec.pool, self._digests[spec.full_name][0]][:_MAX_COMPARED]:
+                if isinstance(spec.trigger, After) and isinstance(row.spec.trigger, After):
+                    continue  # they follow different work
+                if self._can_run(chain) and self._can_run(self._chain_of(row.spec.full_name), beside=chain):
+                    yield spec, row
+                    break
+
+    def _read_similar(self, specs: Sequence[ScheduleSpec], *, any_times: bool = False) -> list[Schedule]:
         wanted = [(spec, digest) for spec in specs for digest in self._digests[spec.full_name]]
-        ids = find_similar_ids(self._db, wanted, self._handled, set_name=self.set_name, limit=MAX_ROWS)
+        ids = find_similar_ids(
+            self._db, wanted, self._handled, set_name=self.set_name, limit=MAX_ROWS, any_times=any_times
+        )
         rows = {row.schedule_id: row for row in schedule_lists.by_id(self._db, ids)}
         self._links |= {row.spec.full_name: _Link(row.spec, row.digest, row) for row in rows.values()}
+        return [rows[schedule_id] for schedule_id in ids]
+
+    def _read_omitted(self, specs: Sequence[ScheduleSpec]) -> Mapping[Hashable, Sequence[Schedule]]:
+        """Return the omitted schedules that resemble these definitions and can still run, by their chain's identity."""
         found = defaultdict[Hashable, list[Schedule]](list)
-        for schedule_id in ids:
-            row = rows[schedule_id]
+        for row in self._read_similar(specs):
             chain = self._chain_of(row.spec.full_name)
             if self._can_run(chain):
                 found[self._identity_of(chain)].append(row)

@@ -89,8 +89,7 @@ def test_a_paused_schedule_is_a_copy_with_any_trigger(site, settings):
 @pytest.mark.parametrize(
     ("old", "new"),
     [
-        ({}, {"cron": "5 * * * *"}),
-        ({}, {"timezone": "Asia/Tokyo"}),
+        ({}, {"cron": "5 * * * *", "idempotent": True}),
         ({}, {"namespace": "other"}),
         ({}, {"command": {"argv": ["pay", "eu"]}}),
         ({}, {"shadow": True}),
@@ -104,6 +103,17 @@ def test_work_that_differs_or_cannot_run_alongside_is_no_copy(site, old, new):
     site.deploy(file=[payment("old") | old], options=SHOP)
     site.advance(1, work=True)
     assert "demo/old" not in site.deploy(file=[payment("new") | new], options=f"{SHOP} --strict")
+
+
+@pytest.mark.parametrize("times", [{"cron": "0 1 * * *"}, {"timezone": "Asia/Tokyo"}])
+def test_a_payment_with_a_new_name_and_new_times_is_noted_within_its_set(site, times):
+    site.deploy(file=[payment("old")], options=SHOP)
+    moved = payment("new", **times)
+    assert "demo/old" not in site.deploy(file=[moved], options="--set other --strict --dry-run", status=10)
+    output = site.deploy(file=[moved], options=f"{SHOP} --strict")
+    assert "note: demo/new: has the same target as demo/old" in output
+    site.follow(output, "delete")
+    assert payments_at(site, 1) == 1
 
 
 def test_a_deleted_schedule_is_no_copy_until_it_returns(site):
