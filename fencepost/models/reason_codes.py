@@ -157,6 +157,11 @@ _NO_COMMAND: Final = {
         "A restore may have lost the work's run, so running it needs an override.",
         "It may have run after the backup from which the cluster was restored: check its effects.",
     ),
+    "repeats_period": Code(
+        "A new time would have added a run to the occurrence's period, so a backfill needs an override.",
+        "It was skipped because the new time would have repeated its period; its work may have run at the old time,"
+        " under another idempotency key.",
+    ),
     "possibly_launched": Code(
         "The records cannot rule out that a skipped occurrence ran, so a backfill needs an override.",
         "It may have run: check its effects.",

@@ -208,7 +208,10 @@ class SkipTopic:
             return preview, (f"{cannot_run} For the reason:", ShellCommand(f"  {why}"))
         guide = RESTORE_GUIDE if "restored" in reasons else OVERRIDES
         forced = span._replace(mark=preview.mark or None).action(force=True)
-        advice = f"{cannot_run} It may already have run; see {guide}. If its effects are missing, preview the override:"
+        check = f"It may already have run; see {guide}. If its effects are missing"
+        if reasons == {"earlier_definition"}:  # a search for this occurrence's own time or key would find nothing
+            check = f"Its work may have run at another time; see {guide}. If its period needs one more run"
+        advice = f"{cannot_run} {check}, preview the override:"
         return preview, (advice, ShellCommand(f"  {forced.command} --dry-run"))
 
     def introduce(self, items: Sequence[Item[Span]]) -> Iterator[Part]:

@@ -4,7 +4,8 @@ One list of changes, each with its revision, serves both sides. An offer's mark 
 refused if any is later than its mark. So a fresh mark always passes, and it stays the same until something changes.
 
 The list leaves out the schedule's other occurrences. They are other work, so neither ordinary later runs nor the
-other commands of the same advice outdate a mark. Nothing here writes.
+other commands of the same advice outdate a mark. The exception is an occurrence that a retiming has made the same
+work. Nothing here writes.
 """
 
 import sqlite3
@@ -16,7 +17,7 @@ from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.records import Head, Run, RunState, Schedule, SkipRange
 from fencepost.runner.checkpoint.states.occurrence import is_pruned
 from fencepost.runner.checkpoint.states.resolution import is_resolved
-from fencepost.runner.checkpoint.tables import coverage, nearby_runs, queries, revisions
+from fencepost.runner.checkpoint.tables import coverage, nearby_runs, queries, revisions, surplus
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import format_timestamp
 
@@ -27,7 +28,7 @@ class Change(NamedTuple):
     """The latest change of one kind in one schedule."""
 
     revision: int
-    kind: Literal["attempt", "resolution", "edit", "removal", "manual_run", "pruned"]
+    kind: Literal["attempt", "resolution", "edit", "removal", "manual_run", "same_period", "pruned"]
     schedule: Schedule
 
 
@@ -95,6 +96,7 @@ def _changes_of_run(commit: Commit, run: Run, bulk_key: str | None) -> Iterator[
     if run.scheduled_for_ms is not None:  # a manual run neither follows an upstream nor starts a dependant
         yield from _edits_upstream(db, schedule)
         yield from _changes_downstream(db, schedule, (run.scheduled_for_ms, run.scheduled_for_ms), bulk_key)
+        yield from _changes_of_period(db, schedule, (run.scheduled_for_ms, run.scheduled_for_ms))
 
 
 def _changes_of_span(db: sqlite3.Connection, schedule: Schedule, span_ms: Span, *, has_gaps: bool) -> Iterator[Change]:
@@ -105,6 +107,15 @@ def _changes_of_span(db: sqlite3.Connection, schedule: Schedule, span_ms: Span, 
     yield from _changes_of_schedule(db, schedule, bulk_key=None)
     yield from _edits_upstream(db, schedule)
     yield from _changes_downstream(db, schedule, span_ms, bulk_key=None)
+    yield from _changes_of_period(db, schedule, span_ms)
+
+
+def _changes_of_period(db: sqlite3.Connection, schedule: Schedule, span_ms: Span) -> Iterator[Change]:
+    """Yield the starts of the same work at its old or new time. Only `Feature.SERVED_PERIODS` stores such a period."""
+    if schedule.spec.idempotent is not False:
+        return
+    for schedule_id, first_ms, last_ms in surplus.counterparts(db, schedule, *span_ms):
+        yield Change(revisions.of_starts(db, schedule_id, first_ms, last_ms), "same_period", schedule)
 
 
 def _changes_of_schedule(db: sqlite3.Connection, schedule: Schedule, bulk_key: str | None) -> Iterator[Change]:
@@ -138,6 +149,7 @@ def _changes_downstream(
         # If it was resolved at the time of the offer, nothing examined whether it is safe to start.
         yield Change(revisions.of_resolutions(db, schedule_id, *span_ms), "resolution", dependant)
         yield from _changes_of_schedule(db, dependant, bulk_key)
+        yield from _changes_of_period(db, dependant, span_ms)
         yield from _changes_downstream(db, dependant, span_ms, bulk_key)
 
 

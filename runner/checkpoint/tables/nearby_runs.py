@@ -9,6 +9,7 @@ from typing import Final, NamedTuple
 from fencepost.models.resolutions import DONE
 from fencepost.runner.checkpoint.records import RunState
 from fencepost.runner.checkpoint.tables.schema import RUNS_AFTER
+from fencepost.runner.ids import MAX_TIMESTAMP_MS
 
 MAX_NEARBY: Final = 10
 MAX_SUMMARIES: Final = 100
@@ -35,7 +36,8 @@ _AROUND: Final = f"""
         UNION ALL SELECT * FROM ({_SCHEDULED} > :last ORDER BY scheduled_for_ms LIMIT {MAX_NEARBY})
     ) WHERE {_NOT_ENDED_BEFORE} AND created_ms <= :until"""
 _FROM: Final = f"""
-    {_SUMMARY} WHERE schedule_id = :id AND scheduled_for_ms >= :first ORDER BY scheduled_for_ms LIMIT {MAX_SUMMARIES}"""
+    {_SUMMARY} WHERE schedule_id = :id AND scheduled_for_ms BETWEEN :first AND :last
+    ORDER BY scheduled_for_ms LIMIT {MAX_SUMMARIES}"""
 _CREATED_REVISIONS: Final = f"""
     SELECT created_revision FROM runs WHERE schedule_id = ? AND scheduled_for_ms BETWEEN ? AND ?
     ORDER BY scheduled_for_ms LIMIT {MAX_NEARBY}"""
@@ -84,9 +86,11 @@ def around(db: sqlite3.Connection, schedule_id: str, due_ms: tuple[int, int], op
     return [run_id for (run_id,) in db.execute(_AROUND, values)]
 
 
-def scheduled_from(db: sqlite3.Connection, schedule_id: str, first_ms: int) -> list[RunSummary]:
-    """Return the first scheduled runs at or after a time."""
-    return _summaries(db, _FROM, {"id": schedule_id, "first": first_ms})
+def scheduled_from(
+    db: sqlite3.Connection, schedule_id: str, first_ms: int, last_ms: int = MAX_TIMESTAMP_MS
+) -> list[RunSummary]:
+    """Return the first scheduled runs of an inclusive span."""
+    return _summaries(db, _FROM, {"id": schedule_id, "first": first_ms, "last": last_ms})
 
 
 def _summaries(db: sqlite3.Connection, query: str, values: Mapping[str, object]) -> list[RunSummary]:

@@ -53,6 +53,31 @@ def is_surplus(db: sqlite3.Connection, head: Head, schedule: Schedule, at_ms: in
     return any(_may_have_run_in(db, head, schedule, period) for period in covering)
 
 
+def has_served_period(db: sqlite3.Connection, head: Head, schedule: Schedule, at_ms: int) -> bool:
+    """Return whether a dependant's occurrence would be surplus once its skipped upstream can no longer be forced."""
+    if not may_be_surplus(schedule, at_ms):
+        return False
+    periods = _periods_of(schedule, list(_upstreams_of(db, schedule)))
+    return any(period.covers(at_ms) and _may_have_run_in(db, head, schedule, period) for period in periods)
+
+
+def counterparts(
+    db: sqlite3.Connection, schedule: Schedule, first_ms: int, last_ms: int
+) -> Iterator[tuple[str, int, int]]:
+    """Yield the schedule ID and inclusive span of the occurrences that a retiming has made the same work as these.
+
+    After a move from 06:00 to 07:00, each of that day's two occurrences is the other's counterpart.
+    """
+    for period in _periods_of(schedule, list(_upstreams_of(db, schedule))):
+        if period.until_ms <= period.from_ms:
+            continue  # the edit added no occurrence
+        if period.start_ms <= last_ms and first_ms < period.from_ms:
+            yield schedule.schedule_id, period.from_ms, period.until_ms - 1
+        if period.from_ms <= last_ms and first_ms < period.until_ms:
+            for schedule_id in (schedule.schedule_id, *period.former_ids):
+                yield schedule_id, period.start_ms, period.from_ms - 1
+
+
 def periods_to_skip(db: sqlite3.Connection, head: Head, chain: Sequence[Schedule]) -> list[ServedPeriod]:
     """Return the periods whose coming occurrences a schedule, or one of the upstreams after it in `chain`, would skip."""
     found = []

@@ -7,9 +7,9 @@ from msgspec import to_builtins
 from fencepost.models.common import ActionForm, Launch
 from fencepost.models.resolutions import DONE
 from fencepost.runner.checkpoint.ops.resolution_ops import Resolve
-from fencepost.runner.checkpoint.records import Schedule
-from fencepost.runner.checkpoint.states.occurrence import NOT_SUCCEEDED
-from fencepost.runner.checkpoint.tables import coverage
+from fencepost.runner.checkpoint.records import Schedule, SkipRange
+from fencepost.runner.checkpoint.states.occurrence import EARLIER_DEFINITION, NOT_SUCCEEDED
+from fencepost.runner.checkpoint.tables import coverage, queries, surplus
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.management.advice.offers import offer
 from fencepost.runner.management.advice.repeat_evidence import backfill_action
@@ -29,7 +29,8 @@ def backfills_after(commit: Commit, upstream: Schedule, times_ms: Sequence[int])
     for schedule_id in commit.cache.dependants(upstream.spec.namespace, upstream.spec.name):
         dependant = commit.cache.schedule(schedule_id)
         assert dependant is not None, "it was listed a moment ago"
-        if not dependant.spec.shadow and any(_never_ran(commit, dependant, at_ms) for at_ms in times_ms):
+        wanted_ms = (at_ms for at_ms in times_ms if not _becomes_surplus(commit, upstream, dependant, at_ms))
+        if not dependant.spec.shadow and any(_never_ran(commit, dependant, at_ms) for at_ms in wanted_ms):
             actions.append(offer(commit, backfill_action(commit.tables, dependant, times_ms[0], times_ms[-1])))
     return actions
 
@@ -37,6 +38,14 @@ def backfills_after(commit: Commit, upstream: Schedule, times_ms: Sequence[int])
 def response_fields(actions: Sequence[ActionForm]) -> dict[str, object]:
     """Return the fields with which a resolution's response offers these backfills."""
     return {"commands": [each.unmarked_command for each in actions], "actions": to_builtins(actions)}
+
+
+def _becomes_surplus(commit: Commit, upstream: Schedule, dependant: Schedule, at_ms: int) -> bool:
+    """Return whether resolving the upstream's surplus skip leaves an occurrence that only `--force` runs."""
+    if not surplus.has_served_period(commit.tables, commit.head, dependant, at_ms):
+        return False
+    record = queries.run_or_skip_at(commit.tables, upstream.schedule_id, at_ms)
+    return isinstance(record, SkipRange) and record.reason == EARLIER_DEFINITION
 
 
 def _never_ran(commit: Commit, dependant: Schedule, at_ms: int) -> bool:

@@ -61,10 +61,7 @@ FIRST_BACKFILLED: Final = 100
 
 _RESOLVE: Final = "--done --because TEXT"
 _OVERRIDES: Final = "If it was not done, `fencepost docs reference/overrides` explains how to run it."
-_SURPLUS: Final = (
-    "It was skipped because the new time would have repeated its period."
-    " If it was meant as a further run, backfill it with --force; otherwise resolve it."
-)
+_SURPLUS: Final = "If it was meant as a further run, backfill it with --force; otherwise resolve it as not needed."
 _ASK_OWNER: Final = (
     "Only the owner knows whether it is still running: run `fencepost show {}` when the owner is reachable."
 )
@@ -246,11 +243,7 @@ def _advise_backfill(
     if isinstance(verdict.record, Run):
         return _Advice("The schedule's times have changed since, so those of these occurrences are unknown.")
     if verdict.launch is Launch.POSSIBLE:
-        code = "after_backup" if verdict.reason == RESTORED else "possibly_launched"
-        is_surplus = verdict.reason == skip.reason == EARLIER_DEFINITION and surplus.is_surplus(
-            db, head, schedule, skip.first_ms
-        )
-        return _Advice(_SURPLUS if is_surplus else _OVERRIDES, None, _doubt_for(code))
+        return _advise_override(db, schedule, skip, verdict.reason)
     obstacles = {
         _DELETED: schedule.deleted_ms is not None,
         "A clock rewind left it in the future. It can be run or resolved after its time.": skip.last_ms > head.now_ms,
@@ -265,6 +258,14 @@ def _advise_backfill(
     if verdict.forbidden:
         return _advise_upstream(db, schedule, skip, is_running, version)
     return _backfill(db, schedule, skip, version)
+
+
+def _advise_override(db: sqlite3.Connection, schedule: Schedule, skip: SkipRange, reason: str | None) -> _Advice:
+    """Return the advice for a range that only a forced backfill runs."""
+    is_covered = reason == EARLIER_DEFINITION and skip.reason in {EARLIER_DEFINITION, NOT_SUCCEEDED}
+    if is_covered and surplus.is_surplus(db, queries.head(db), schedule, skip.first_ms):
+        return _Advice(_SURPLUS, None, _doubt_for("repeats_period"))
+    return _Advice(_OVERRIDES, None, _doubt_for("after_backup" if reason == RESTORED else "possibly_launched"))
 
 
 def _backfill(db: sqlite3.Connection, schedule: Schedule, skip: SkipRange, version: int) -> _Advice:

@@ -22,7 +22,7 @@ from fencepost.runner.checkpoint.states.occurrence import RESTORED, coverage_of
 from fencepost.runner.checkpoint.states.repeats import may_have_had_effect
 from fencepost.runner.checkpoint.states.resolution import is_done
 from fencepost.runner.checkpoint.states.run import TERMINAL
-from fencepost.runner.checkpoint.tables import coverage, nearby_runs, queries, time_jumps
+from fencepost.runner.checkpoint.tables import coverage, nearby_runs, queries, surplus, time_jumps
 from fencepost.runner.checkpoint.tables.deliveries import may_have_been_delivered
 from fencepost.runner.checkpoint.tables.nearby_runs import MAX_NEARBY, MAX_SUMMARIES, RunSummary
 from fencepost.runner.checkpoint.tables.transaction import Commit
@@ -174,7 +174,7 @@ def _evidence_for_period(
     started, has_more = _find_started_dependants(db, schedule, due_ms)
     return replace(
         evidence,
-        rivals=_find_manual_runs(db, schedule.schedule_id, since_ms) + overlaps,
+        rivals=_find_manual_runs(db, schedule.schedule_id, since_ms) + overlaps + _find_retimed(db, schedule, due_ms),
         removed_ms=removal_ms(db, schedule, *due_ms),
         dependants={
             each.spec.qualified_name: _evidence_of_dependant(db, head, each, since_ms, due_ms) for each in started
@@ -188,9 +188,10 @@ def _evidence_of_dependant(
 ) -> Evidence:
     """Return the evidence for the occurrences that an upstream's success would start. They share its period."""
     schedule_id = dependant.schedule_id
+    overlaps = _find_overlaps(db, schedule_id, due_ms, [due_ms])
     return replace(
         _evidence_of_schedule(db, head, dependant, since_ms, due_ms[0]),
-        rivals=_find_manual_runs(db, schedule_id, since_ms) + _find_overlaps(db, schedule_id, due_ms, [due_ms]),
+        rivals=_find_manual_runs(db, schedule_id, since_ms) + overlaps + _find_retimed(db, dependant, due_ms),
         removed_ms=removal_ms(db, dependant, *due_ms),
         edits=edits_since(db, dependant, due_ms[0], head.now_ms),
     )
@@ -276,6 +277,14 @@ def _period_start_ms(db: sqlite3.Connection, schedule: Schedule, at_ms: int) -> 
 def _find_manual_runs(db: sqlite3.Connection, schedule_id: str, since_ms: int, besides: str = "") -> list[Rival]:
     rivals = _rivals_among(db, "manual", nearby_runs.manual(db, schedule_id, since_ms))
     return [each for each in rivals if each.run is None or each.run.run_id != besides]
+
+
+def _find_retimed(db: sqlite3.Connection, schedule: Schedule, due_ms: Span) -> list[Rival]:
+    """Return the runs of the same period under the schedule's earlier or later times."""
+    rivals = []
+    for schedule_id, first_ms, last_ms in surplus.counterparts(db, schedule, *due_ms):
+        rivals += _rivals_among(db, "scheduled", nearby_runs.scheduled_from(db, schedule_id, first_ms, last_ms))
+    return rivals
 
 
 def _rivals_among(db: sqlite3.Connection, kind: caution.RivalKind, runs: Sequence[RunSummary]) -> list[Rival]:

@@ -26,7 +26,12 @@ from fencepost.runner.checkpoint.states.resolution import is_done
 from fencepost.runner.checkpoint.tables import coverage, queries, schedule_lists
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import format_timestamp
-from fencepost.runner.management.api.apply_surplus import GuardedWork, caution_of_surplus, read_guarded_work
+from fencepost.runner.management.api.apply_surplus import (
+    GuardedWork,
+    caution_of_surplus,
+    describe_stand_in,
+    read_guarded_work,
+)
 from fencepost.runner.params import default_target
 from fencepost.runner.schedule_spec import (
     After,
@@ -166,6 +171,19 @@ def with_retiming(review: Review, retiming: Retiming, head: Head) -> Review:
         return reviewed if due_ms is None else _with_commit_between(reviewed, retiming, head, due_ms, None)
     except BadExpression:  # the stored zone is not installed any more, and this apply may be the repair
         return review
+
+
+def stand_in_warnings(retiming: Retiming, head: Head) -> list[str]:
+    """Warn if a missed occurrence may have been made up for by hand, and would now run at its new time."""
+    if retiming.guarded is None or retiming.guarded.stand_in is None:
+        return []
+    try:
+        periods, surplus = _find_surplus(retiming, head, head.now_ms)
+        if surplus is not None:
+            return []  # that caution advises the same `start`
+        return list(describe_stand_in(retiming.spec, retiming.new, periods, retiming.guarded.stand_in))
+    except BadExpression:  # as in `with_retiming`
+        return []
 
 
 def gap_of_revival(retiming: Retiming, head: Head) -> Gap | None:

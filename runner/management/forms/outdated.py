@@ -10,6 +10,7 @@ _CHANGES: Final = {
     "resolution": "this work of {} has been resolved, or its resolution changed, since it was printed",
     "edit": "{} has been created, edited or revived since it was printed",
     "removal": "{} has been removed since it was printed",
+    "same_period": "since it was printed, {} has had a run for the same period at its old or new time",
     "manual_run": "a manual run of {} has been triggered, attempted or resolved since it was printed",
     "pruned": "history of {} has been deleted since it was printed, and may have included this work",
     "restore": "the cluster has been restored from a backup since it was printed",

@@ -419,7 +419,8 @@ async def test_a_missed_day_whose_schedule_is_moved_later():
     await site.post("/v1/apply", {"schedules": [daily(hour=9)]}, strict="true")
     site.succeed(bank.pay(site.due(9 * 60)))
     found = await advice(site)
-    assert (found.caution.startswith("The schedule's times changed at"), found.may_have_run) == (True, True)
+    assert (found.caution.startswith("A scheduled run succeeded at"), found.may_have_run) == (True, True)
+    assert "The schedule's times changed at" in found.caution
     assert await bank.paste(found.command) == {0: 2}
 
 

@@ -1,0 +1,135 @@
+"""The advice about a day that has two occurrences, because its payment was moved from 06:00 to 09:00."""
+
+import json
+import re
+
+import pytest
+
+from tests.support.deployments import Site, advised_keys, hourly
+from tests.support.occurrences import at
+from tests.support.recovering import Person
+
+NINE = f"--from {at(9)} --to {at(9)}"
+
+
+@pytest.fixture
+def site(tmp_path):
+    return Site(tmp_path)
+
+
+def payment(hour, name="tick"):
+    return hourly(name, "pay", cron=f"0 {hour} * * *", idempotent=False, required=True)
+
+
+def chain(hour):
+    load = hourly("load", cron=f"0 {hour} * * *", idempotent=True, retry={"attempts": 1})
+    return [load, hourly("tick", "pay", after="load", idempotent=False, required=True)]
+
+
+def run_next(site, *, succeeded=True):
+    attempt = site.start()
+    site.finish(attempt, succeeded=succeeded)
+    return attempt[0]
+
+
+def named_successes(site):
+    (row,) = json.loads(site.cli("runs --outstanding --json"))
+    return [each["run_id"] for each in row["outstanding"]["reasons"] if each.get("state") == "Succeeded"]
+
+
+def offered_command(site):
+    (command,) = re.findall(r"fencepost (.* --as-of \w+)", site.cli("runs --outstanding"))
+    return command
+
+
+@pytest.mark.parametrize("name", ["tick", "replacement"])
+def test_the_skip_names_only_the_run_that_paid_its_day(site, name):
+    site.deploy(file=[payment(6)])
+    site.advance(6, work=True)
+    site.advance(30)
+    paid = run_next(site)
+    site.deploy(file=[payment(9, name)])
+    site.advance(33, 57, work=True)
+    assert named_successes(site) == [paid]
+    assert "It may have run" not in site.cli("runs --outstanding")
+    assert paid in site.cli(f"backfill demo/{name} --from {at(33)} --to {at(33)} --force --dry-run")
+
+
+def test_a_failed_payment_that_was_forced_at_the_new_time(site):
+    site.deploy(file=[payment(6)])
+    site.advance(6)
+    run_next(site, succeeded=False)
+    site.deploy(file=[payment(9)])
+    site.advance(9)
+    kept = offered_command(site)
+    site.cli(f"backfill demo/tick {NINE} --force")
+    paid = run_next(site)
+    assert "out of date" in site.cli(kept, status=1)
+    assert (site.drain(), named_successes(site)) == ([6, 9], [paid])
+
+
+def test_a_missed_payment_that_was_made_at_the_new_time(site):
+    site.deploy(file=[payment(6)])
+    site.advance(8)
+    site.deploy(file=[payment(9)])
+    kept = offered_command(site)
+    site.advance(9)
+    paid = run_next(site)
+    assert "out of date" in site.cli(kept, status=1)
+    assert (site.drain(), named_successes(site)) == ([9], [paid])
+
+    fresh = offered_command(site)
+    site.advance(33, work=True)
+    site.cli(fresh)
+    assert site.drain() == [9, 33, 6]
+
+
+def test_a_failed_load_whose_payout_was_made_at_the_new_time(site):
+    site.deploy(file=chain(6))
+    site.advance(6)
+    run_next(site, succeeded=False)
+    site.deploy(file=chain(9))
+    kept = offered_command(site)
+    site.advance(9)
+    loaded = run_next(site)
+    paid = run_next(site)
+    assert "out of date" in site.cli(kept, status=1)
+    assert (site.drain(), named_successes(site)) == ([9], [loaded, paid])
+
+
+@pytest.mark.parametrize("is_idempotent", [True, False])
+def test_resolving_the_skip_offers_only_a_backfill_that_runs(site, is_idempotent):
+    mail = hourly("mail", after="tick", idempotent=is_idempotent)
+    site.deploy(file=[payment(6), mail])
+    site.advance(6, work=True)
+    site.deploy(file=[payment(9), mail])
+    site.advance(9)
+    offered = re.findall(r"fencepost (backfill .*)", site.cli(f"resolve demo/tick {NINE} --done --because paid"))
+    for command in offered:
+        site.cli(command)
+    site.drain()
+    assert (len(offered), site.launched["mail"]) == ((1, [6, 9]) if is_idempotent else (0, [6]))
+
+
+def test_recover_asks_about_the_period_of_a_skipped_dependant(site):
+    mail = hourly("mail", after="tick", idempotent=False, required=True)
+    site.deploy(file=[payment(6), mail])
+    site.advance(6, work=True)
+    site.deploy(file=[payment(9), mail])
+    site.advance(9)
+    site.cli(f"resolve demo/tick {NINE} --not-needed --because paid")
+    assert "would have repeated its period" in site.cli("runs --outstanding")
+    assert "If its period needs one more run" in " ".join(Person(site.owner, "").summary.split())
+
+
+def test_a_move_warns_of_the_manual_run_that_makes_up_for_a_missed_payment(site):
+    site.deploy(file=[payment(6)])
+    site.advance(8)
+    assert "manual run" not in site.deploy(file=[payment(9)], options="--dry-run", status=10)
+    (run_id,) = re.findall(r"run_id: (\S+)", site.cli("trigger demo/tick"))
+    assert run_id not in site.deploy(file=[payment(5)], options="--dry-run", status=10)
+    warning = site.deploy(file=[payment(9)])
+    assert run_id in warning
+    site.deploy(file=[payment(9) | advised_keys(warning)], options="--strict")
+    (following,) = json.loads(site.cli("next demo/tick -n 1 --json"))
+    assert following["at"] == at(33)
