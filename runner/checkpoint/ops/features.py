@@ -259,3 +259,5 @@ class Feature(Enum):
     """An interrupted attempt records whether a timeout, a shutdown or a kill stopped it."""
     UNLAUNCHED_REPORTS = 10
     """A report of lost work records in a field, and not only in its message, that the work never launched."""
+    CONFIRMED_OUTCOMES = 10
+    """A run that ends as Cancelled or Skipped no longer counts as an unknown outcome of its schedule."""
