@@ -5,7 +5,14 @@ from collections.abc import Awaitable, Callable
 from typing import Final, Protocol, cast
 
 from fencepost.log import get_logger
-from fencepost.worker.engine.base import InterruptibleWork, KillableWork, OutcomeUnknown, StillRunning, Work
+from fencepost.worker.engine.base import (
+    ExternalWork,
+    InterruptibleWork,
+    KillableWork,
+    OutcomeUnknown,
+    StillRunning,
+    Work,
+)
 from fencepost.worker.ledger.ledger import Key, Ledger
 from fencepost.worker.ledger.row import (
     LedgerRow,
@@ -135,6 +142,11 @@ class ResumedAttempt:
         self._stopping = row.stop_noted_ms is not None
         if self._stopping:
             work.stop()  # the earlier incarnation may have died before forwarding the stop
+
+    @property
+    def is_unverified(self) -> bool:
+        """Whether the work may have ended long ago, because its engine has yet to report it as running."""
+        return isinstance(self._work, ExternalWork) and not self._work.was_seen_running
 
     async def run(self) -> None:
         """Wait for the work, store and report its result, then release the engine's resources."""

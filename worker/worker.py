@@ -373,6 +373,11 @@ class Worker:
         self._track_task(self._group.create_task(self._run_and_free_slot(resumed)))
         return resumed
 
+    def is_unverified(self, key: Key) -> bool:
+        """Return whether an attempt was reattached, and its work has not been seen running since."""
+        active = self._live.get(key)
+        return isinstance(active, ResumedAttempt) and active.is_unverified
+
     def report_leftovers(self, key: Key, evidence: str) -> None:
         """Tell the cluster that a task's function has finished, and what its attempt still waits for."""
         self._reporter.report_leftovers(key, evidence)

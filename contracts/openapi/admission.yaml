@@ -1263,6 +1263,10 @@ components:
         observable:
           description: this process can still observe the work or its recorded result.
           type: boolean
+        unverified:
+          description: this process has reattached to a pod or remote job, and has not yet seen it running.
+          type: boolean
+          default: false
     HistoryMark:
       description: An owner's signed statement that the fencing token had reached `token` during its epoch.
       type: object

@@ -153,6 +153,8 @@ def read_listing(
     for key, attempt in _held_but_not_open(db, worker, held, worker_attempts):
         if attempt.state is AttemptState.QUIESCED and attempt.cancelling_ms:
             stops.append(Stop(*key))
+        if attempt.state is AttemptState.QUIESCED and held[key].unverified:
+            continue  # only work that was seen running contradicts the person who saw it stop
         if _is_monitored_by_worker(held[key]) and _should_record_monitoring(db, memory, attempt, ledger):
             resumed.append(key)
     oldest = sorted(claims, key=itemgetter(0))[:MAX_ITEMS]

@@ -12,7 +12,7 @@ from fencepost.worker.ledger.ledger import Key
 from fencepost.worker.ledger.lineage import Host
 from fencepost.worker.protocol import Accept, CannotTell, ConfirmStopped, Finish, HandOver, Poll, Quiet
 from tests.support.clock import VirtualLoop
-from tests.support.worker import CrashInjector, World, check_invariants
+from tests.support.worker import CrashInjector, FakeWork, World, check_invariants
 
 RUN: Key = ("r1", 1)
 
@@ -76,6 +76,17 @@ def test_work_that_ended_while_unobserved_is_never_listed_as_running(loop, world
     assert loop.run_until_complete(world.run_incarnation())
     first_poll = next(message for message in world.sent if isinstance(message, Poll))
     assert ("accepted", True) not in [(row.phase, row.observable) for row in first_poll.held]
+
+
+def test_external_work_is_listed_as_unverified_until_it_is_seen_running(loop, world, monkeypatch):
+    remote(world, work_s=300.0)
+    crash_when_accepted(loop, world)
+    seen_s = loop.time() + 60
+    monkeypatch.setattr(FakeWork, "was_seen_running", property(lambda _: loop.time() > seen_s), raising=False)
+    world.sent.clear()
+    assert loop.run_until_complete(world.run_incarnation())
+    rows = [row for poll in world.sent if isinstance(poll, Poll) for row in poll.held if row.phase == "accepted"]
+    assert (rows[0].unverified, rows[-1].unverified) == (True, False)
 
 
 def test_the_next_incarnation_stops_cancelled_work(loop: VirtualLoop, world: World) -> None:

@@ -25,6 +25,7 @@ class HeldListing:
         self._due: dict[Key, None] = {}
         self._sent: list[Key] = []  # in the last poll
         self._listed: set[Key] = set()  # rows that the owner may believe are held
+        self._unverified: set[Key] = set()  # rows that were listed as such
         self.since = 0
         self.restart()
 
@@ -51,11 +52,20 @@ class HeldListing:
             return None
         return row
 
+    def _note_verified(self) -> None:
+        """List work again once it was seen running, which changes nothing in the ledger."""
+        for key in tuple(self._unverified):
+            row = self._held_row(key)
+            if row is None or not self._to_entry(row).unverified:
+                self._unverified.remove(key)
+                self._changed.add(key)
+
     def next_entries(self) -> list[Held]:
         """Return the attempts changed since the last acknowledged poll, and remember them for `acknowledge`.
 
         A listed attempt whose final report was acknowledged has the phase `gone`. At `MAX_ITEMS`, more may remain.
         """
+        self._note_verified()
         self._due.update(dict.fromkeys(sorted(self._changed)))
         self._changed.clear()
         self._sent.clear()
@@ -63,7 +73,10 @@ class HeldListing:
         for key in tuple(self._due):
             row = self._held_row(key)
             if row is not None:
-                found.append(self._to_entry(row))
+                entry = self._to_entry(row)
+                found.append(entry)
+                if entry.unverified:
+                    self._unverified.add(key)
                 self._listed.add(key)
             elif key in self._listed:
                 found.append(Held(*key, phase="gone", observable=False))

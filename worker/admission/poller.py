@@ -55,6 +55,10 @@ HEAD_START_S: Final = 0.002
 class ClaimHandler(Protocol):
     """Acts on an owner's reply."""
 
+    def is_unverified(self, key: Key) -> bool:
+        """Return whether an attempt was reattached, and its work has not been seen running since."""
+        ...
+
     @property
     def live(self) -> Collection[Key]:
         """The attempts that this incarnation is handling."""
@@ -435,8 +439,9 @@ class Poller:
 
     def _poll_entry(self, row: LedgerRow) -> Held:
         """Describe a ledger row for a poll, including whether this process is observing the attempt."""
-        live = (row.binding.run_id, row.binding.attempt) in self._handler.live
-        return poll_entry(row, self._incarnation.id, resumed=live)
+        key = (row.binding.run_id, row.binding.attempt)
+        live = key in self._handler.live
+        return poll_entry(row, self._incarnation.id, resumed=live, unverified=live and self._handler.is_unverified(key))
 
     async def _send_poll(self, message: Poll) -> PollReply | None:
         """Send one poll; return None if it was interrupted because its content became outdated."""

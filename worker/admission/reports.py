@@ -130,17 +130,18 @@ def command_for_answer(report: PendingReport, answer: Answer) -> Command | None:
     return None
 
 
-def poll_entry(row: LedgerRow, incarnation: str, *, resumed: bool = False) -> Held:
+def poll_entry(row: LedgerRow, incarnation: str, *, resumed: bool = False, unverified: bool = False) -> Held:
     """Return a row's poll entry: its phase, and whether this incarnation can observe the work or its result.
 
     Args:
         resumed: this incarnation has reattached to work that an earlier one launched.
+        unverified: it has not seen that work running.
     """
     phase: Phase = _launch_phase(row) if row.outcome is None else "ended"
     observable = (phase == "ended" or row.state is RowState.FENCED) or (
         row.state is not RowState.LOST and (resumed or row.binding.incarnation == incarnation)
     )
-    return Held(run_id=row.binding.run_id, attempt=row.binding.attempt, phase=phase, observable=observable)
+    return Held(row.binding.run_id, row.binding.attempt, phase=phase, observable=observable, unverified=unverified)
 
 
 class _ReportIdentity(TypedDict):

@@ -115,6 +115,13 @@ class InterruptibleWork(Work, Protocol):
 
 
 @runtime_checkable
+class ExternalWork(Protocol):
+    """Work in another system. Having a handle to it does not show that it still exists."""
+
+    was_seen_running: bool
+
+
+@runtime_checkable
 class KillableWork(Protocol):
     """Work in processes of this host."""
 

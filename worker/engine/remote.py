@@ -321,6 +321,7 @@ class RemoteJob:
             delay_s: the delay before the first poll.
         """
         self.receipt = receipt
+        self.was_seen_running = False
         self._engine = engine
         self._claim = claim
         self._began_ms = began_ms
@@ -367,6 +368,7 @@ class RemoteJob:
             else:
                 if job.state != "running":
                     return self._outcome_from_status(job)
+                self.was_seen_running = True
                 failures = PollFailures(polling, self._now_s())
                 delay_s = (
                     delay_s if requested_s is None else max(requested_s, polling.first_s, self._engine.poll_cycle_s)

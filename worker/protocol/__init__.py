@@ -76,18 +76,20 @@ HostName = Annotated[str, Meta(max_length=253, pattern=rf"^{HOST_PATTERN}$(?!\n)
 Phase = Literal["reserved", "consumed", "accepted", "ended", "gone"]
 
 
-class Held(Struct, frozen=True):
+class Held(Struct, frozen=True, omit_defaults=True):
     """An attempt in the worker's ledger whose final report is not yet acknowledged.
 
     Attributes:
         phase: its ledger phase, or `gone` if an earlier poll listed it and it is no longer held.
         observable: this process can still observe the work or its recorded result.
+        unverified: this process has reattached to a pod or remote job, and has not yet seen it running.
     """
 
     run_id: Id
     attempt: Ordinal
     phase: Word
     observable: bool
+    unverified: bool = False
 
 
 class Poll(Struct, frozen=True):

@@ -211,8 +211,11 @@ def test_thousands_of_jobs_are_polled_in_turn(folder: Path, is_new: bool) -> Non
         else:
             traces = [WorkRef("r1", n, f"/{n}", "remote", claim=claim, consumed_ms=0) for n in range(4_000)]
             jobs = [found for each in traces if (found := engine.reattach(each)) is not None]
+        assert not jobs[0].was_seen_running
         observers = [asyncio.ensure_future(each.observe()) for each in jobs]
         await asyncio.sleep(600)
+        assert jobs[0].was_seen_running
+        assert jobs[-1].was_seen_running is is_new, "when reattached, it has ended before its first poll"
         a_second = Counter(int(at_s) for asked in engine.asked_s.values() for at_s in asked)
         assert sum(a_second[at_s] for at_s in range(300, 600)) / 300 < 150
         assert min(len(asked) for place, asked in engine.asked_s.items() if place not in engine.ends_at_s) > 10

@@ -311,6 +311,15 @@ async def test_a_clean_exit_does_not_hide_an_eviction_by_the_kubelet(engine, sta
     assert outcome.is_interrupted is not succeeded
 
 
+@pytest.mark.parametrize("is_reachable", [True, False])
+async def test_a_reattached_pod_counts_as_running_only_once_it_was_read(engine, is_reachable):
+    job = engine.reattach(ref_of(await submit(engine, TARGET)))
+    engine.api.get.return_value = bound("Running", {"running": {}})
+    engine.api.get.side_effect = None if is_reachable else ApiError("unavailable", 503)
+    await observe_one_step(job)
+    assert job.was_seen_running is is_reachable
+
+
 async def test_no_receipt_and_no_pod_means_not_started(engine):
     assert (await observe_one_step(engine.reattach(WorkRef(*KEY, None, "pod")))).reason == "not_started"
 

@@ -83,6 +83,7 @@ class PodJob:
         self._began_s = self._now_s() - max(0, context.clock.wall_ms() - began_ms) / 1000
         self._execution_id, self._lift_until_s = execution_id, lift_until_s
         self._last_seen: Pod | None = None
+        self.was_seen_running = False
         self._stop_requested = False
         self._lift_rejection: str | None = None
         self._unproven_since_s = inf
@@ -125,6 +126,8 @@ class PodJob:
                 verdict = assess(pod)
                 if isinstance(verdict, Exited | Stopped | NeverStarted):
                     return await self._collect_outcome(pod, verdict)
+                if verdict is None and not pod.is_gated:
+                    self.was_seen_running = True
                 await self._lift_or_delete(pod)
             except ApiError as error:
                 failing_since_s = min(failing_since_s, self._now_s())
