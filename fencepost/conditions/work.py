@@ -40,6 +40,16 @@ def _describe_work(group: StrandedForm) -> tuple[str, int]:
     return f"{'An estimated ' if group.is_estimate else ''}{work} in {group.namespace}{example}", total
 
 
+def _describe_obstacle(group: StrandedForm) -> str:
+    """Lead with any absent workers, because `says` considers only those that are connected."""
+    if not group.absent_workers:
+        return group.says
+    names = abbreviate(group.absent_workers)
+    if len(group.absent_workers) == 1:
+        return f"worker {names} is absent. Start or replace it. Meanwhile, {group.says}"
+    return f"workers {names} are absent. Start or replace them. Meanwhile, {group.says}"
+
+
 def _causes_in_pool(cause: str, pool: str, status: StatusForm) -> list[ConditionKey]:
     """Return the conditions that would explain why work of a pool is stranded for this cause."""
     is_drained = cause in {"pool", "drained"} and health.drained_workers(pool, status)
@@ -62,7 +72,7 @@ def _stranded(status: StatusForm) -> Iterator[Finding]:
             work, count = _describe_work(each)
             absent = f"; absent workers: {abbreviate(each.absent_workers)}" if each.absent_workers else ""
             yield Finding(
-                f"{work} cannot start: {each.says}{absent}.",
+                f"{work} cannot start: {_describe_obstacle(each)}.",
                 f"{each.cause}/{each.subject}",
                 each.namespace,
                 next_step="",

@@ -251,7 +251,7 @@ def _pool_stalled(status: StatusForm) -> Iterator[Finding]:
         if not workers and not any(pool in worker.denied_pools for worker in status.workers or ()):
             if pool in stranded[:MAX_NAMED] and not health.unseen_workers(status):
                 continue  # `stranded` gives the same fix, with counts
-            fix = f"To serve the pool, {SERVE_POOL_HINT}. {_unseen_hint(status)}".rstrip()
+            fix = f"{_unseen_hint(status)} To serve the pool, {SERVE_POOL_HINT}.".lstrip()
         elif drained:
             fix = Message(f"Drained: {abbreviate(drained)}. Resume ", on_cluster_page(f"undrain {drained[0]}"), ".")
         causes = health.worker_faults(pool, status)
