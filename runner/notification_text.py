@@ -44,6 +44,7 @@ _TEXTS: Final = {
         "It will not be retried automatically. See `fencepost show {run_id}`.",
     ),
     "recovered": ("{name} recovered: the run scheduled for {at} succeeded", ""),
+    "recovered:confirmed": ("{name} recovered: the run scheduled for {at} is confirmed as cancelled or skipped", ""),
     "recovered:resolved": ("{name} recovered: the work scheduled for {at} was resolved by a person", ""),
     "succeeded": ("{name} succeeded: run scheduled for {at}", ""),
     "unknown": (
@@ -269,14 +270,22 @@ def _ending(event: NotificationEvent) -> str | None:
     return ((event.detail and event.detail.ending) or "resolved") if event.is_over else None
 
 
+def _urgency(entry: Entry) -> tuple[int, int]:
+    """Rank an event by its severity, and then by how much work it affects. Good news comes last."""
+    event = entry.event
+    if event.is_over or event.kind in {"succeeded", "recovered", "endpoint_recovered"}:
+        return 0, 0
+    return {"critical": 4, "error": 3, "warning": 2}.get(_severity(event), 1), event.count
+
+
 def _command_env(draft: Draft) -> dict[str, str]:
-    """Return FENCEPOST_SUBJECT (first headline) and FENCEPOST_NOTICE (events with job output) for a command rule.
+    """Return FENCEPOST_SUBJECT (most urgent headline) and FENCEPOST_NOTICE (events with job output) for a command rule.
 
     Control characters below the space are removed, except newline and tab.
     """
     parts = [f"{_entry_text(each)}\n\n{each.event.output.strip()}".rstrip() for each in draft.entries]
     others = _count_covered(draft) - 1
-    subject = _headline(draft.entries[0]) + (f", and {others} more" if others else "")
+    subject = _headline(max(draft.entries, key=_urgency)) + (f", and {others} more" if others else "")
     env = {"FENCEPOST_SUBJECT": subject, "FENCEPOST_NOTICE": "\n\n".join([*parts, *_overflow_lines(draft)])}
     return {name: "".join(char for char in text if char >= " " or char in "\n\t") for name, text in env.items()}
 

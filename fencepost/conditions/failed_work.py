@@ -78,7 +78,7 @@ def _task_failing(status: StatusForm) -> Iterator[Finding]:
             exception=_exception(jobs[0]) if jobs[0].run_id == each.run_id else None,
             began=each.since,
             at=_latest_end(jobs),
-            awaits_decision=True,
+            awaits_decision=(each.namespace, each.task) in by_task or "unsuccessful_jobs" in status.truncated,
         )
 
 
@@ -314,13 +314,22 @@ def _unhealthy_schedules(status: StatusForm) -> Iterator[Finding]:
             is_restored=each.is_restored,
             at=each.ended_at,
             summary=_describe_run(each) if each.run_id else "",
-            awaits_decision=each.problem in {"failed", "interrupted", "unknown"},
+            awaits_decision=_awaits_decision(each),
         )
     if "troubled" in status.truncated:
         yield Finding(f"More than these {plural(len(status.troubled), 'schedule')} are unhealthy.", "*")
 
 
+def _awaits_decision(schedule: TroubledForm) -> bool:
+    """The problem alone does not show that: its run may since have been rerun, cancelled or pruned."""
+    if schedule.state == "Cancelling":
+        return schedule.reason == "unresolved"
+    return schedule.state in {"Failed", "Quiesced", "Unknown"}
+
+
 def _problem_of(schedule: TroubledForm) -> str | None:
+    if schedule.state == "Cancelled" and schedule.problem in {"failed", "unknown"}:
+        return "cancelled"
     return "restored" if schedule.is_restored and schedule.problem == "interrupted" else schedule.problem
 
 
@@ -352,6 +361,9 @@ def _faults(schedule: TroubledForm, namespace: str, name: str, status: StatusFor
 
 def _describe_run(schedule: TroubledForm) -> str:
     problem = _problem_of(schedule) or ""
+    if problem == "cancelled":
+        resolve = f"fencepost resolve {schedule.run_id} --not-needed --because cancelled"
+        return f"A run of {schedule.name} was cancelled. If its work is not needed, record that with `{resolve}`."
     if problem == "interrupted" and (schedule.stop_cause or schedule.failed_later):
         return f"A run of {schedule.name} {_describe_end(schedule)}."
     return f"A run of {schedule.name} {_RUNS.get(problem, 'did not succeed')}{_reason_suffix(schedule)}."

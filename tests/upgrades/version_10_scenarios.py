@@ -7,6 +7,7 @@ from fencepost.runner.checkpoint.ops.management_ops import Rerun
 from fencepost.runner.checkpoint.ops.resolution_ops import ResolveRange
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.schedule_spec import After, Retry
+from fencepost.worker.protocol import ConfirmStopped
 from tests.support.checkpoint import spec, webhook_checkpoint
 from tests.upgrades.scenario_steps import launch
 
@@ -43,7 +44,16 @@ def resolution_of_a_waiting_dependant(is_rerun):
         driver.do(ResolveRange(driver.operation(), "demo", "payout", outcome, 1_000, 1_000, revision, (1_000,)))
 
 
+def confirmed_cancellation_of_a_lost_run():
+    driver = webhook_checkpoint(spec())
+    run_id = driver.admitted()
+    driver.lose(run_id)
+    driver.cancel(run_id)
+    driver.report(ConfirmStopped, run_id, consumed=True, exit_code=None, ended_ms=driver.now_ms)
+
+
 SCENARIOS = {
+    confirmed_cancellation_of_a_lost_run: [()],
     bulk_rerun_before_an_edit_to_false: [()],
     resolution_of_a_waiting_dependant: [(False,), (True,)],
     edit_of_a_time_zone: [()],

@@ -31,6 +31,7 @@ from fencepost.runner.checkpoint.ops.schedule_ops import (
 from fencepost.runner.checkpoint.records import (
     BACKFILLED,
     Attempt,
+    AttemptState,
     Endpoint,
     Run,
     RunState,
@@ -53,6 +54,8 @@ UNTOLD: Final = "untold"
 """The problem of a schedule that has failed, and whose next failure is notified nonetheless."""
 RESOLVED: Final = "resolved"
 """The reason of a `recovered` event that a resolution caused."""
+CONFIRMED: Final = "confirmed"
+"""The reason of a `recovered` event for a run whose outcome was unknown, and that ended as Cancelled or Skipped."""
 
 _KINDS: Final[dict[RunState, tuple[EventType, str | None]]] = {
     RunState.SUCCEEDED: ("succeeded", None),
@@ -88,6 +91,33 @@ def on_run_changed(commit: Commit, run: Run, attempts: Sequence[Attempt], before
         on_success(commit, run)
     elif kind is not None and not is_resolved(run):  # a rerun that never launched returns to its resolved result
         _mark_unhealthy(commit, commit.cache.schedule_of(run), _run_event(commit, run, attempts, kind))
+    if attempts and run.state in {RunState.CANCELLED, RunState.SKIPPED} and commit.has(Feature.CONFIRMED_OUTCOMES):
+        _on_outcome_confirmed(commit, run, attempts)
+
+
+def _on_outcome_confirmed(commit: Commit, run: Run, attempts: Sequence[Attempt]) -> None:
+    """Withdraw the problem `unknown`, if this run raised it. That is no success, so the `expect` deadline stays."""
+    schedule = commit.cache.schedule_of(run)
+    is_unknown = (schedule.problem or schedule.unlisted_problem) == "unknown"
+    repeats_failure = any(each.n == run.reopened_after and each.state is AttemptState.FAILED for each in attempts)
+    remaining = None
+    if _lists_failures(commit, schedule):
+        if not open_failures.remove_unknown(commit.cache.db, schedule.schedule_id, run.run_id):
+            return
+        if repeats_failure and not is_unknown:  # the rerun's row had replaced that of the failure
+            open_failures.add(commit.cache.db, schedule.schedule_id, run.run_id, FAILED)
+        remaining = open_failures.remaining_problem(commit.tables, schedule.schedule_id)
+    elif repeats_failure or schedule.spec.is_rule:
+        return
+    if not is_unknown:
+        return
+    if remaining is not None:
+        _keep_unhealthy(commit, schedule, remaining)
+    elif schedule.enabled and schedule.spec.expect_s is not None and schedule.overdue_ms is None:
+        _keep_unhealthy(commit, schedule, "overdue")
+    else:
+        _update_schedule(commit, schedule, problem=None, unlisted_problem=None)
+        _emit_and_notify(commit, schedule, replace(_recovery_event(commit, run), reason=CONFIRMED))
 
 
 def _is_unreported_stop(run: Run, attempts: Sequence[Attempt], before: RunState) -> bool:

@@ -49,11 +49,19 @@ def _of_schedule(db: sqlite3.Connection, schedule_id: str, member: AlertMember, 
         has_since = newest.at_ms >= member.seen_ms or named is None or named.state is RunState.SUCCEEDED
         is_fixed = newest.state is RunState.SUCCEEDED and has_since
     is_fixed |= is_resolved(named) or (newest is not None and is_resolved(queries.run(db, newest.run_id)))
+    was_cancelled = named is not None and named.state is RunState.CANCELLED
+    if was_cancelled and not is_fixed and not row.problem and _was_unknown(db, member.example):
+        return _inactivity(row) or "removed"  # a manual schedule may never have the success that would end it
     if _inactivity(row) or not is_fixed or row.problem:
         return _inactivity(row)
     recent = db.execute(_RECENT, (schedule_id, now_ms - 2 * SOON_MS, now_ms, STABLE_SUCCESSES)).fetchall()
     is_frequent = len(recent) > 1 and recent[0][1] - recent[1][1] <= SOON_MS
     return None if is_frequent and any(state in {"Failed", "Quiesced"} for state, _ in recent) else "resolved"
+
+
+def _was_unknown(db: sqlite3.Connection, run_id: str) -> bool:
+    query = "SELECT 1 FROM events WHERE run_id = ? AND to_state IN ('Unknown', 'Cancelling unresolved') LIMIT 1"
+    return db.execute(query, (run_id,)).fetchone() is not None
 
 
 def _of_jobs(

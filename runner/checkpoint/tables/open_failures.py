@@ -2,7 +2,7 @@
 
 A run is listed when it fails or becomes Unknown. It leaves when it succeeds or is resolved, and all leave with the
 schedule's next live success. The runs' states cannot replace this list: a failed run is Pending during its rerun, and
-stays Failed after a live success has cleared its problem.
+stays Failed after a live success has cleared its problem. An Unknown run also leaves when it ends as Cancelled or Skipped.
 
 The table is not cached, so writing it needs no flush.
 """
@@ -51,6 +51,12 @@ def add(db: sqlite3.Connection, schedule_id: str, run_id: str, kind: str) -> Non
 def remove(db: sqlite3.Connection, schedule_id: str, run_id: str) -> bool:
     """Remove a run, and return whether it was listed."""
     return db.execute(f"DELETE {_LISTED} AND run_id = :run", {"id": schedule_id, "run": run_id}).rowcount > 0
+
+
+def remove_unknown(db: sqlite3.Connection, schedule_id: str, run_id: str) -> bool:
+    """Remove a run if it is listed for an unknown outcome, and return whether it was."""
+    delete = f"DELETE {_LISTED} AND run_id = :run AND kind = 'unknown'"
+    return db.execute(delete, {"id": schedule_id, "run": run_id}).rowcount > 0
 
 
 def clear(db: sqlite3.Connection, schedule_id: str) -> None:

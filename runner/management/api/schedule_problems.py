@@ -142,6 +142,8 @@ class _Review:
             may_heal = not is_overdue
             if self._is_recent_retry(run):
                 stall = None  # it would count the time for which the run was Unknown, which had its own page
+        if run is None and by in {"failed", "unknown"}:
+            run = self._cancelled_run()
         if stall is not None:
             if problem != "unknown" and (may_heal or not failed):
                 problem, run = stall.kind, queries.run(db, stall.run_id)
@@ -192,6 +194,12 @@ class _Review:
         runs = [queries.run(self.db, each) for each in listed]
         are_under_way = all(run is not None and run.state in {RunState.PENDING, RunState.ACTIVE} for run in runs)
         return runs[-1] if runs and are_under_way else None
+
+    def _cancelled_run(self) -> Run | None:
+        """Return a cancelled run that is still listed: the rerun of a failure, or one from before cluster version 10."""
+        listed = sorted(open_failures.first_and_last(self.db, self.row.schedule_id))
+        runs = (queries.run(self.db, each) for each in listed)
+        return next((run for run in runs if run is not None and run.state is RunState.CANCELLED), None)
 
     def _is_recent_retry(self, run: Run) -> bool:
         """Return whether a run has not yet had the time to succeed since its first lost attempt was confirmed stopped."""

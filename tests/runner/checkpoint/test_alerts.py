@@ -9,7 +9,7 @@ import pytest
 from fencepost.cluster.http.problem import Problem
 from fencepost.models.definitions import ApplyBody, NotifyBody
 from fencepost.runner.checkpoint import ops
-from fencepost.runner.checkpoint.ops.results import NotificationEvent
+from fencepost.runner.checkpoint.ops.results import ConditionDetail, NotificationEvent
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, ClusterTrouble, Delete, SetEnabled
 from fencepost.runner.checkpoint.ops.versions import required_version
 from fencepost.runner.checkpoint.states.endpoint import health_of
@@ -274,3 +274,13 @@ async def test_metrics_report_a_failing_endpoint(failures, is_reported):
         attempt(driver, run_id, n, 500)
     reply = await incident.voters(driver.db)[0].ask("GET", "/metrics")
     assert (b'fencepost_endpoint_unhealthy{endpoint="demo/ledger"} 1.0' in reply.body) is is_reported
+
+
+def test_a_subject_leads_with_the_most_severe_event_and_then_the_largest():
+    def entry(severity, count, **fields):
+        detail = ConditionDetail(severity, f"{count} runs.")
+        return Entry(NotificationEvent("condition", "demo", "unresolved/vm", 0, count=count, detail=detail, **fields))
+
+    entries = [entry("critical", 99, is_over=True), entry("warning", 50), entry("critical", 2), entry("critical", 7)]
+    draft = Draft("ops/all", rule_spec(body(body="text")).trigger, False, entries, 4)
+    assert render(draft).env["FENCEPOST_SUBJECT"] == "Critical: 7 runs, and 3 more"
