@@ -9453,6 +9453,11 @@ components:
           description: report the effect without changing anything.
           type: boolean
           default: false
+        unless_resolved:
+          description: keep any existing resolution instead of replacing it. It needs cluster version 10, and does
+            not affect `undo`.
+          type: boolean
+          default: false
     Resolved:
       description: The run's resolution.
       type: object

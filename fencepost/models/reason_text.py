@@ -50,7 +50,7 @@ def _describe_result(reason: ReasonForm) -> str:
         return f"succeeded at {reason.at}"
     result = f"ended as {reason.state} at {reason.at}"
     if reason.state == "Quiesced":  # an attestation or proof can come long after the work stopped
-        result = f"ended as Quiesced, as recorded at {reason.at}"
+        result = f"stopped without a result, as recorded at {reason.at}"
     return f"{result}, and is resolved as done" if reason.is_resolved_done else result
 
 

@@ -105,12 +105,15 @@ class ResolveRangeBody(
         last: end of the range, inclusive.
         outcome: as for a single run.
         dry_run: report the effect without changing anything.
+        unless_resolved: keep any existing resolution instead of replacing it. It needs cluster version 10, and does not
+            affect `undo`.
     """
 
     first: str
     last: str
     outcome: Decision
     dry_run: bool = False
+    unless_resolved: bool = False
 
 
 class OccurrencesForm(Struct, frozen=True, rename={"first": "from", "last": "to"}):
@@ -160,4 +163,6 @@ class RangeResolved(Decided):
 
 
 RESOLVE: Final = Mutation("/v1/resolve", ResolveBody, Resolved, Subject.RUN)
+UNLESS_RESOLVED_SINCE: Final = 10
+"""The cluster version from which a range accepts `unless_resolved`."""
 RESOLVE_RANGE: Final = Mutation("/v1/resolve/range", ResolveRangeBody, RangeResolved, Subject.SCHEDULE)

@@ -45,6 +45,7 @@ class ListedRun(NamedTuple):
         work: its schedule or task, with the namespace.
         error: a job's exception, or a scheduled run's exit code or HTTP status.
         filters: the options of a bulk command that select `work`.
+        label: a job's ID, or a scheduled run's time, by which lists are sorted.
     """
 
     run_id: str
@@ -53,6 +54,7 @@ class ListedRun(NamedTuple):
     reason: str | None
     error: str
     filters: Sequence[str]
+    label: str
 
 
 @dataclass(frozen=True, slots=True)
@@ -118,7 +120,13 @@ def _of_schedule(run: RunForm) -> ListedRun:
     last = last_attempt(run)
     code = last and (last.exit_code or last.http_status)
     return ListedRun(
-        run.run_id, schedule_of(run), run.state, run.reason, str(code or ""), ("--schedule", schedule_of(run))
+        run.run_id,
+        schedule_of(run),
+        run.state,
+        run.reason,
+        str(code or ""),
+        ("--schedule", schedule_of(run)),
+        first_due(run),
     )
 
 
@@ -126,7 +134,7 @@ def _of_job(job: JobForm, run_id: str) -> ListedRun:
     target = f"task {job.task}" if job.task else f"endpoint {job.endpoint}"
     error = job.error if job.state == "Failed" else None
     filters = ("--namespace", job.namespace, "--task", job.task or f"endpoint:{job.endpoint}", "--one-off")
-    return ListedRun(run_id, f"{target} in {job.namespace}", job.state, job.reason, error or "", filters)
+    return ListedRun(run_id, f"{target} in {job.namespace}", job.state, job.reason, error or "", filters, job.id)
 
 
 def awaits_upstream(session: Session, skip: RangeForm) -> bool:

@@ -37,10 +37,16 @@ class Dialog:
     def show(self, *parts: Part) -> None:
         self.write(parts)
 
-    def choose(self, question: str, choices: Mapping[str, str]) -> str:
-        """Return `LATER` or a key of `choices`, which maps words with distinct initials to their explanations."""
+    def choose(self, question: str, choices: Mapping[str, str], subject: Part | None = None) -> str:
+        """Return `LATER` or a key of `choices`, which maps words with distinct initials to their explanations.
+
+        Args:
+            subject: printed directly above the prompt, because the top of a long question scrolls away.
+        """
         offered = {**choices, LATER: "change nothing now (or press Enter)", QUIT: "go to the summary"}
         self.show("", *(f"  {word[0]}  {word}: {explanation}" for word, explanation in offered.items()))
+        if subject is not None:
+            self.show("", subject)
         initials = ",".join(word[0] for word in offered)
         while typed := self._ask(f"{question} [{initials}] ").lower():
             # No other prefix counts: "no" must not be taken for "not needed".
@@ -51,6 +57,7 @@ class Dialog:
 
     def ask_text(self, prompt: str) -> str | None:
         """Return a line for the audit log; None for later."""
+        self.show("This is required: an empty line discards your answer.")
         while typed := self._ask(f"{prompt} "):
             if typed.lower() in _NOT_TEXT:
                 self.show(Warn("This goes into the audit log, so use your own words. Enter leaves it for later."))

@@ -72,7 +72,7 @@ class Topic(Protocol[T]):
         """Read those that still need an answer, and report what became of the others."""
 
     def introduce(self, items: Sequence[Item[T]]) -> Iterator[Part]:
-        """Yield what precedes the list, or replaces a list of one."""
+        """Yield a headline, and then what precedes the list, or replaces a list of one."""
 
     def describe_change(self, old: Item[T], new: Item[T]) -> str:
         """Return a sentence on why their versions differ."""
@@ -96,9 +96,10 @@ def _choices_key(item: Item[T]) -> Hashable:
 def _ask_once(session: Session, topic: Topic[T], items: Sequence[Item[T]]) -> list[int]:
     """Return the numbers about which to ask again."""
     dialog, numbers = session.dialog, [each.number for each in items]
-    session.present(*topic.introduce(items), *_list(topic, items, MAX_PREVIEWED), *_describe_obstacles(items))
+    headline, *details = topic.introduce(items)
+    session.present(headline, *details, *_list(topic, items, MAX_PREVIEWED), *_describe_obstacles(items))
     question = "Was it done?" if len(items) == 1 else f"Were these {_count(items)} done?"
-    choice = dialog.choose(question, _choices(session, topic, items))
+    choice = dialog.choose(question, _choices(session, topic, items), headline)
     if choice == EACH:
         for number in numbers:
             ask(session, topic, [number])
@@ -157,6 +158,8 @@ def _choices(session: Session, topic: Topic[T], items: Sequence[Item[T]]) -> dic
     choices[UNNEEDED] = "it is not needed; record that, and run nothing"
     if is_group:
         choices |= {SOME: "answer for only some of them", EACH: "see them one at a time"}
+    if RUN in choices and len(items) > MAX_PREVIEWED:
+        choices[SOME] += ", such as one to try before you run all"
     return choices
 
 

@@ -9,6 +9,7 @@ from dataclasses import replace
 from typing import Final
 
 from fencepost.cli.output import Part, Table, Verbatim
+from fencepost.cli.recover.backlog import fetch_run
 from fencepost.cli.recover.session import Session
 from fencepost.client import api
 from fencepost.client.formatting import printable
@@ -47,8 +48,20 @@ def describe_run(session: Session, run: ShowForm, arguments: str) -> Iterator[Pa
         "call" if is_of_job(run) else "parameters": Verbatim(shorten(arguments)),
     }
     yield Table((), [(f"  {name}", value) for name, value in properties.items() if value])
-    yield Verbatim(f"  idempotency key {printable(run.idempotency_key)}")
+    yield "  idempotency key"
+    yield Verbatim(f"    {printable(run.idempotency_key)}")  # with its label, it would not fit in 80 columns
     yield from describe_output(session, run, "The end of its output:")
+
+
+def explain_overlap(session: Session, run_id: str) -> Iterator[str]:
+    """Yield when an overlapping run covers skipped work. A manual run may have been meant for that very work."""
+    run = fetch_run(session, run_id)
+    if run is not None and not is_manual(run):
+        yield (
+            f"Run {run_id} was for another time, {first_due(run)}. It covers the skipped work only if the job"
+            " processes everything that is waiting, and this work was waiting when it ran. If each run handles only"
+            " its own time, that run did not do this work."
+        )
 
 
 def describe_output(session: Session, run: ShowForm, title: str) -> Iterator[Part]:

@@ -9,7 +9,7 @@ from fencepost.cli.output import Bad, Part, ShellCommand, Verbatim, Warn
 from fencepost.cli.recover import questions
 from fencepost.cli.recover.backlog import ListedRun, fetch_run
 from fencepost.cli.recover.questions import Answer, Item
-from fencepost.cli.recover.run_details import describe_output, describe_run, fetch_arguments, shorten
+from fencepost.cli.recover.run_details import describe_output, describe_run, explain_overlap, fetch_arguments, shorten
 from fencepost.cli.recover.run_groups import group_runs
 from fencepost.cli.recover.session import Session
 from fencepost.cli.recover.wording import OVERRIDES, RESTORE_GUIDE, describe_answer, describe_skip, equivalent_command
@@ -54,6 +54,8 @@ class RunTopic:
         self._arguments: dict[str, str] = {}
 
     def fetch(self, numbers: Sequence[int]) -> list[Item[ShowForm]]:
+        if len(numbers) > questions.MAX_PREVIEWED:
+            self._session.dialog.show(f"Reading {len(numbers)} runs of {self._listed[0].work}...")
         runs: dict[int, ShowForm] = {}
         settled: list[ShowForm] = []
         for number in numbers:
@@ -80,6 +82,9 @@ class RunTopic:
         result = (_error_of(run) or _describe_result(run)) if with_result else ""
         texts = (label, self._arguments[run.run_id], result)
         cautions = [*review.describe_doubts(run), *review.describe_rerun(run, in_group=len(self._listed) > 1)]
+        for reason in run.reasons or ():
+            if run.state == "Skipped" and reason.kind == "overlapping" and reason.run_id:
+                cautions += explain_overlap(self._session, reason.run_id)
         if run.definition_changed:
             cautions.append(f"The schedule has been edited since; `fencepost show {schedule_of(run)}` prints it.")
         return Item(
@@ -173,7 +178,9 @@ class RunTopic:
         if runs:
             commands = [equivalent_command(_action(run, current=answer.current), answer) for run in runs]
             self._session.record(f"{describe_answer(answer)}: {self._name(runs)}.", commands)
-            self._session.has_queued_work |= answer.outcome is None
+            if answer.outcome is None:
+                self._session.has_queued_work = True
+                self._session.rerun_failures.update(run.run_id for run in runs if run.state == "Failed")
 
     def _report_refusals(self, results: Iterable[ItemResult]) -> set[str]:
         """Return the IDs of the runs for which the answer came too late."""

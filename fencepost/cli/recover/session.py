@@ -68,6 +68,8 @@ class Session:
         recovery: attests, and does nothing else unless it is also `own`.
         attester: the person's name, once they have given it.
         attested: the IDs of the runs that this call attested.
+        attested_places: where those ran; see `Situation.place`.
+        rerun_failures: the IDs of the Failed runs that this call ran again.
         unconfirmed: the changes that may or may not have been committed.
         referrals: paragraphs on what these questions cannot settle, each with its next command.
         heading: of the current step, until its first question has printed it.
@@ -80,6 +82,8 @@ class Session:
     new_key: Callable[[], str]
     attester: str | None = None
     attested: set[str] = field(default_factory=set)
+    attested_places: set[tuple[str | None, ...]] = field(default_factory=set)
+    rerun_failures: set[str] = field(default_factory=set)
     changes: list[Change] = field(default_factory=list)
     unconfirmed: list[str] = field(default_factory=list)
     referrals: list[Sequence[Part]] = field(default_factory=list)

@@ -10,6 +10,7 @@ from fencepost.cli.output import Bad, Part, ShellCommand, Warn, parse_time
 from fencepost.cli.recover import questions
 from fencepost.cli.recover.backlog import NOT_SUCCEEDED, awaits_upstream, list_unconfirmed
 from fencepost.cli.recover.questions import Answer, Item
+from fencepost.cli.recover.run_details import explain_overlap
 from fencepost.cli.recover.session import Session
 from fencepost.cli.recover.wording import OVERRIDES, RESTORE_GUIDE, describe_answer, describe_skip, equivalent_command
 from fencepost.client import api
@@ -22,9 +23,8 @@ from fencepost.models.common import ActionForm
 from fencepost.models.marks import OUTDATED
 from fencepost.models.resolutions import (
     DONE,
-    NOT_NEEDED,
     RESOLVE_RANGE,
-    OccurrencesForm,
+    UNLESS_RESOLVED_SINCE,
     Outcome,
     ResolveRangeBody,
     outcome_text,
@@ -57,9 +57,11 @@ class Span(NamedTuple):
         name = self.skip.namespace, self.skip.schedule
         return BackfillBody(*name, first=self.first, last=self.last, include_skipped=True, mark=self.mark)
 
-    def resolution(self, outcome: Outcome) -> ResolveRangeBody:
+    def resolution(self, outcome: Outcome, *, unless_resolved: bool = False) -> ResolveRangeBody:
         name = self.skip.namespace, self.skip.schedule
-        return ResolveRangeBody(*name, first=self.first, last=self.last, outcome=outcome)
+        return ResolveRangeBody(
+            *name, first=self.first, last=self.last, outcome=outcome, unless_resolved=unless_resolved
+        )
 
     def action(self, *, force: bool = False) -> ActionForm:
         return ActionForm(
@@ -169,6 +171,8 @@ class SkipTopic:
         cautions = [as_sentence(each) for each in preview.warnings or ()]
         if obstacle:  # a backfill that runs nothing has no caution
             cautions += self._fetch_notes(span)
+        if (blocker := span.skip.blocked_by) and any(blocker in each for each in cautions):
+            cautions += explain_overlap(self._session, blocker)
         if 0 < len(preview.creates) < span.size:
             cautions.append(f"Only {len(preview.creates)} of the {span.size} can be run: {', '.join(preview.creates)}.")
         for number in numbers:
@@ -246,38 +250,35 @@ class SkipTopic:
         return too_late
 
     def _send_span(self, span: Span, answer: Answer) -> None:
-        session, overwritten = self._session, []
+        session = self._session
         if answer.outcome is None:
             call = BACKFILL_SCHEDULE.call(span.backfill())
             backfilled = session.client.change(call, session.new_key(), answer.because).value
             count, warnings = len(backfilled.runs), backfilled.warnings
             session.has_queued_work |= count > 0
         else:
-            resolve = RESOLVE_RANGE.call(span.resolution(answer.outcome))
+            can_keep = session.read(api.status()).cluster_version >= UNLESS_RESOLVED_SINCE
+            resolve = RESOLVE_RANGE.call(span.resolution(answer.outcome, unless_resolved=can_keep))
             resolved = session.client.change(resolve, session.new_key(), answer.because).value
-            overwritten = [each for each in resolved.changed if each.replaces not in {None, answer.outcome}]
-            count = sum(each.count for each in resolved.changed if each not in overwritten)
-            warnings = resolved.warnings
+            count, warnings = sum(each.count for each in resolved.changed), resolved.warnings
+            for part in resolved.changed:
+                if part.replaces is not None:
+                    self._report_replaced(Span(span.skip, part.first, part.last, part.count), part.replaces)
         if count:
             work = span.label if count == span.size else f"{count} of the {span.label}"
             session.record(f"{describe_answer(answer)}: {work}.", [equivalent_command(span.action(), answer)])
         if count < span.size:
-            session.dialog.show(Warn(f"Your answer was not used for {span.size - count} of the {span.label}."))
-        for part in overwritten:
-            self._reinstate(span.skip, part)
+            unused = f"Your answer was not used for {span.size - count} of the {span.label}."
+            session.dialog.show(
+                Warn(unused), f"`fencepost runs --schedule {schedule_of(span.skip)}` shows what is recorded."
+            )
         for warning in warnings or ():
             session.dialog.show(Warn(as_sentence(warning)))
 
-    def _reinstate(self, skip: RangeForm, part: OccurrencesForm) -> None:
-        """Put back the outcome that a colleague recorded after the last read. A range's route cannot keep it."""
-        span = Span(skip, part.first, part.last, part.count)
-        outcome: Outcome = DONE if part.replaces == DONE else NOT_NEEDED
-        notice = Warn(f"A colleague resolved {span.label}, as {outcome_text(outcome)} just before your answer.")
+    def _report_replaced(self, span: Span, earlier: str) -> None:
+        notice = Warn(
+            f"A colleague resolved {span.label}, as {outcome_text(earlier)} just before you. Your answer replaced"
+            f" theirs, which cannot be prevented before cluster version {UNLESS_RESOLVED_SINCE}."
+        )
+        self._session.dialog.show(notice)
         self._session.refer(notice, "Compare your findings with theirs; `fencepost events` has both.")
-        answer = Answer(outcome, "reinstates the earlier of two simultaneous resolutions")
-        self._session.client.change(
-            RESOLVE_RANGE.call(span.resolution(outcome)), self._session.new_key(), answer.because
-        )
-        self._session.record(
-            f"Put back your colleague's outcome: {span.label}.", [equivalent_command(span.action(), answer)]
-        )

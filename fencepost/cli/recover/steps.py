@@ -22,11 +22,13 @@ def recover(session: Session) -> Exit:
     """Return DONE if nothing awaits a decision, UNKNOWN if a change got no reply, and otherwise REFUSED."""
     _check_scope(session)
     session.dialog.show(*_introduce(session))
+    session.dialog.show("Reading what awaits a decision...")
     try:
         with suppress(Quit):
             _ask_everything(session)
         status = session.client.full_status().value
         remaining = summary.list_remaining(session, status)
+        rest = list(summary.describe_rest(session, status, remaining))
     except (KeyboardInterrupt, Failure, Uncertain) as error:
         resume = f"Run `{session.scope.command}` again. It continues from what the cluster has recorded."
         session.dialog.show("", *summary.describe_changes(session), "", resume)
@@ -34,7 +36,7 @@ def recover(session: Session) -> Exit:
             raise
         session.dialog.show(Bad(as_sentence(str(error))))  # `main` would advise --key, which this command does not need
         return Exit.UNKNOWN
-    session.dialog.show(*summary.describe_changes(session), *summary.describe_rest(session, status, remaining))
+    session.dialog.show(*summary.describe_changes(session), *rest)
     return Exit.REFUSED if remaining else Exit.DONE
 
 

@@ -31,7 +31,7 @@ def describe_group(
         runs: the details of `rows`.
         live_hosts: the hosts from which some worker is in contact.
     """
-    subject = f"{plural(len(rows), _NOUNS.get(situation.kind, 'job'))} {_describe_place(rows)}"
+    subject = _name_group(situation, rows)
     listed = {(row.run_id, row.attempt) for row in rows}
     attempts = {run.run_id: each for run in runs for each in run.attempts if (run.run_id, each.n) in listed}
     have_exited = listed == {(run.run_id, run.attempts[-1].n) for run in runs if run.process_exited}
@@ -59,6 +59,23 @@ def describe_group(
         yield from _describe_check(situation, rows, attempts, is_host_up=rows[0].host in live_hosts)
     if starts := list(preview_queues(rows)):
         yield from ("", *map(Warn, starts))
+
+
+def _name_group(situation: Situation, rows: Sequence[UnknownForm]) -> str:
+    return f"{plural(len(rows), _NOUNS.get(situation.kind, 'job'))} {_describe_place(rows)}"
+
+
+def describe_subject(situation: Situation, rows: Sequence[UnknownForm]) -> Part:
+    names = list(dict.fromkeys(map(printed_name, rows)))
+    return Bad(f"{_name_group(situation, rows)}: {abbreviate(names)}.")
+
+
+def explain_further_question(situation: Situation, rows: Sequence[UnknownForm]) -> str:
+    why = "a command can outlive its worker" if situation.kind == COMMAND else "its check can differ"
+    return (
+        f"You have attested other work {_describe_place(rows)}. This work needs its own answer, because {why}."
+        " If your evidence also covers it, as a destroyed host does for its processes, give that evidence again."
+    )
 
 
 def statement_for(rows: Sequence[UnknownForm]) -> str:
@@ -114,11 +131,13 @@ def _describe_events(rows: Sequence[UnknownForm]) -> Iterator[Part]:
 
 
 def _advise_restart(situation: Situation, rows: Sequence[UnknownForm]) -> Iterator[Part]:
-    other = ", or another pod worker of its pool" if situation.kind == "pod" else ""
-    yield (
-        f"If you can, first start {_name_workers(rows)} again{other}. Its report usually settles this without you."
-        ' Wait a minute, and choose "check again".'
-    )
+    if situation.kind == "pod":
+        advice = f"If you can, first start {_name_workers(rows)} again, or another pod worker of its pool."
+    else:
+        advice = (
+            f"If the worker's host is gone, skip to the checks. Otherwise, first start {_name_workers(rows)} again."
+        )
+    yield f'{advice} Its report usually settles this without you. Wait a minute, and choose "check again".'
     yield Warn(
         "Warning: starting a worker kills any surviving job whose supervisor process has died, and restarting one"
         " that is still up interrupts its Python tasks. If a job must not be interrupted, look for its processes"
@@ -154,8 +173,10 @@ def _check_host(situation: Situation, rows: Sequence[UnknownForm], execution_ids
     if situation.kind != COMMAND or not situation.is_in_contact:
         yield (
             f"  - The process of {_name_workers(rows)} that started this work is dead. A hung one can resume, so kill"
-            " it; that also kills all Python tasks inside it. Leave a newer process alone."
+            " it; that also kills all Python tasks inside it. Leave a newer process alone. To find it, look"
+            " for the worker's command with a start time before this work's:"
         )
+        yield ShellCommand("      ps -eww -o pid,lstart,args")
     if situation.is_in_contact and situation.kind != COMMAND:
         yield Warn("    That process is still in contact.")
     if pids := sorted({match[1] for each in execution_ids if (match := _IN_PROCESS_ID.fullmatch(each))}):

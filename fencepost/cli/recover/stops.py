@@ -1,5 +1,6 @@
 """The first step: asks whether unconfirmed attempts have stopped, and attests them in the person's name."""
 
+import re
 import shlex
 from collections.abc import Iterator, Sequence
 from typing import Final
@@ -9,6 +10,7 @@ from fencepost.cli.recover import stop_text
 from fencepost.cli.recover.accounts import Account
 from fencepost.cli.recover.backlog import fetch_run, find_unconfirmed, list_unconfirmed
 from fencepost.cli.recover.dialog import LATER, SOME
+from fencepost.cli.recover.run_groups import natural_key
 from fencepost.cli.recover.session import Session
 from fencepost.cli.recover.stop_groups import (
     Attestation,
@@ -33,6 +35,8 @@ NO: Final = "no"
 CHECK_AGAIN: Final = "check again"
 TRY_AGAIN: Final = "try again"
 _GUIDE: Final = cite("docs/incidents/attestation-rejected.md")
+_AWAITED_POLL: Final = re.compile(r"last report: worker (\S+) has not polled the new owner yet; .* within ([0-9]+) s")
+"""The refusal after a failover. It shares its codes with the refusals for a worker that is known to be running."""
 
 
 def ask_about_stops(session: Session) -> None:
@@ -56,8 +60,10 @@ def _ask_about_all(session: Session, account: Account, rows: Sequence[UnknownFor
         groups = group_attempts(rows, status)
         # A restart comes first: its report may also settle the worker's other groups, or add to their evidence.
         situation = max(groups, key=lambda each: stop_text.may_settle_by_restart(each, groups[each]))
-        group = groups[situation]
+        group = sorted(groups[situation], key=lambda row: natural_key(printed_name(row)))
         session.present(*_describe(session, situation, group, status))
+        if situation.place in session.attested_places:
+            session.dialog.show("", stop_text.explain_further_question(situation, group))
         answered = set(map(_identify, _ask_about_group(session, account, situation, group)))
         rows = [row for row in rows if _identify(row) not in answered]
 
@@ -91,7 +97,8 @@ def _ask_about_group(
     if len(rows) > 1:
         choices[SOME] = "answer for only some of them"
     choices[CHECK_AGAIN] = "see whether a worker has reported"
-    answer = session.dialog.choose("Has it stopped?" if len(rows) == 1 else f"Have all {len(rows)} stopped?", choices)
+    question = "Has it stopped?" if len(rows) == 1 else f"Have all {len(rows)} stopped?"
+    answer = session.dialog.choose(question, choices, stop_text.describe_subject(situation, rows))
     if answer == CHECK_AGAIN:
         return []
     if answer == SOME:
@@ -149,6 +156,7 @@ def _attest(
                 refusals.append((request, refusal))
             else:
                 attested += request.rows
+                session.attested_places.add(situation.place)
     return shown
 
 
@@ -193,6 +201,15 @@ def _ask_to_retry(
     paragraphs: list[list[Part]] = []
     for request, refusal in refusals:
         runs = abbreviate([row.run_id for row in request.rows])
+        if awaited := _AWAITED_POLL.search(refusal.summary):
+            worker, seconds = awaited.groups()
+            notice = (
+                f"Not attested yet ({runs}): wait {seconds} s, and try again. After a failover or a restart, the"
+                f" cluster gives every worker time to reconnect. Worker {worker} has not done so."
+            )
+            session.dialog.show(notice)
+            paragraphs.append([notice])
+            continue
         paragraph: list[Part] = [Warn(f"Not attested ({runs}): {refusal.summary.removesuffix('.')}.")]
         session.dialog.show(*paragraph)
         if refusal.code == "still_alive":
@@ -202,7 +219,8 @@ def _ask_to_retry(
                 ShellCommand(f"  {override}"),
             ]
         paragraphs.append([*paragraph, f"See {_GUIDE}."])
-    session.dialog.show("If the work has only just stopped, Fencepost can take a minute to accept that.")
+    if not all(_AWAITED_POLL.search(refusal.summary) for _, refusal in refusals):
+        session.dialog.show("If the work has only just stopped, Fencepost can take a minute to accept that.")
     if session.dialog.choose("What now?", {TRY_AGAIN: "send the same attestation"}) != LATER:
         return True
     for paragraph in paragraphs:

@@ -3,6 +3,7 @@
 import shlex
 from collections import Counter
 from collections.abc import Iterator
+from itertools import islice
 from typing import Final
 
 from fencepost.cli.output import Bad, Good, Part, ShellCommand, Warn
@@ -11,10 +12,11 @@ from fencepost.cli.recover.session import Session
 from fencepost.cli.recover.wording import RESTORE_GUIDE
 from fencepost.client import api
 from fencepost.client.formatting import plural
-from fencepost.client.records import printed_name, schedule_of
+from fencepost.client.records import is_of_job, printed_name, schedule_of
 from fencepost.conditions import needing_action
 from fencepost.conditions.definition import Condition
 from fencepost.models.cluster import StatusForm
+from fencepost.models.queries import MAX_ROWS
 from fencepost.models.resolutions import RESOLVABLE
 from fencepost.models.restored import LIST_COMMAND, attest_restored_command
 
@@ -56,9 +58,10 @@ def list_remaining(session: Session, status: StatusForm) -> list[str]:
             counts[printed_name(run), "run", "being cancelled; give the worker a minute to confirm that"] += 1
     backlog = find_backlog(session, with_skips=True)
     for listed in backlog.runs_in(*RESOLVABLE):
-        counts[
-            listed.work, "run", "stopped without a result" if listed.state == "Quiesced" else listed.state.lower()
-        ] += 1
+        result = "stopped without a result" if listed.state == "Quiesced" else listed.state.lower()
+        if listed.state == "Failed" and listed.run_id in session.rerun_failures:
+            result = "failed again after your rerun"
+        counts[listed.work, "run", result] += 1
     for skip in backlog.ranges:
         counts[schedule_of(skip), "occurrence", "skipped"] += skip.count
     for each in status.contradicted:
@@ -74,6 +77,10 @@ def describe_rest(session: Session, status: StatusForm, remaining: list[str]) ->
         yield f"To continue, run `{session.scope.command}` again."
     else:
         yield Good(f"Nothing{session.scope.name and f' in {session.scope.name}'} awaits a decision.")
+    is_reported = any(each.name in _ASKED_ABOUT or each.finding.awaits_decision for each in needing_action(status))
+    if (session.has_queued_work or is_reported) and (unfinished := list(_list_unfinished(session))):
+        yield from ("Still unfinished, with no answer needed:", *_first_lines(unfinished))
+        yield "`fencepost status` can report work until its rerun succeeds, and shows why a run cannot start."
     if not remaining and not session.changes and status.runs.get("Active"):
         yield "If a worker has only just died, its runs appear here once `fencepost status` shows it as out of contact."
     for paragraph in session.referrals:
@@ -90,6 +97,16 @@ def describe_rest(session: Session, status: StatusForm, remaining: list[str]) ->
         yield from ("", "`fencepost status` also reports:", *_first_lines(lines))
     if session.has_queued_work:
         yield from ("", "Queued work can still fail. Check `fencepost status` once it has had time to run.")
+
+
+def _list_unfinished(session: Session) -> Iterator[str]:
+    scope = session.scope
+    for state, activity in (("Pending", "waiting to start"), ("Active", "in progress")):
+        call = api.runs(namespace=scope.namespace, schedule=scope.schedule, state=state, limit=MAX_ROWS)
+        runs = list(islice(session.client.read_history(call), MAX_ROWS))
+        bound = "at least " if len(runs) == MAX_ROWS else ""
+        counts = Counter(f"one-off jobs in {run.namespace}" if is_of_job(run) else schedule_of(run) for run in runs)
+        yield from (f"- {work}: {bound}{plural(count, 'run')} {activity}." for work, count in sorted(counts.items()))
 
 
 def _is_in_scope(session: Session, condition: Condition) -> bool:

@@ -207,6 +207,8 @@ def _select_skip(selection: RangeSelection, op: ResolveRange, skip: SkipRange) -
         why = NOT_RESOLVED
     elif earlier is not None and earlier.outcome == op.outcome and earlier.contradiction is None:
         why = RESOLVED  # the first decision keeps its name and reason
+    elif earlier is not None and op.unless_resolved and op.outcome != UNDO:
+        why = RESOLVED
     elif selected is None:
         why = INDIVISIBLE
     else:

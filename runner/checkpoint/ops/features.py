@@ -261,3 +261,5 @@ class Feature(Enum):
     """A report of lost work records in a field, and not only in its message, that the work never launched."""
     CONFIRMED_OUTCOMES = 10
     """A run that ends as Cancelled or Skipped no longer counts as an unknown outcome of its schedule."""
+    KEPT_RESOLUTIONS = 10
+    """The resolution of a range can leave the occurrences that someone has already resolved."""

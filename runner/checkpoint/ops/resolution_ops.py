@@ -1,6 +1,6 @@
 """Operations that resolve work. See `states.resolution`."""
 
-from msgspec import Struct
+from msgspec import UNSET, Struct, UnsetType
 
 from fencepost.models.resolutions import Decision
 from fencepost.runner.checkpoint.ops.management_ops import Operation
@@ -48,6 +48,7 @@ class ResolveRange(Struct, frozen=True, tag="resolve_range"):
         instants: the times in the range that no skip range spans, ascending.
         cuts: for the skip ranges at its two ends, if the calendar reproduces them.
         unplanned_after_ms: the watermark of a paused schedule, if `instants` has every time from there to its last.
+        unless_resolved: replace no resolution. It does not affect a removal.
     """
 
     operation: Operation
@@ -60,6 +61,7 @@ class ResolveRange(Struct, frozen=True, tag="resolve_range"):
     instants: tuple[int, ...] = ()
     cuts: tuple[SkipCut, ...] = ()
     unplanned_after_ms: int | None = None
+    unless_resolved: bool | UnsetType = UNSET
 
 
 ResolutionChange = Resolve | ResolveRange

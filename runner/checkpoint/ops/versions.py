@@ -189,6 +189,7 @@ SINCE: Final[Mapping[type[Struct] | tuple[type[Struct], str], Feature]] = {
     (Review, "served"): Feature.SERVED_PERIODS,
     (Caution, "skipped"): Feature.SERVED_PERIODS,
     (Caution, "last_skipped"): Feature.SERVED_PERIODS,
+    (ResolveRange, "unless_resolved"): Feature.KEPT_RESOLUTIONS,
     (Every, "origin_ms"): Feature.INTERVAL_ORIGINS,
     (ClaimOp, "utc_offset_s"): Feature.LOCAL_TIMES,
     (Finish, "stop_cause"): Feature.STOP_CAUSES,

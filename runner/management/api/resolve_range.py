@@ -45,6 +45,8 @@ def parse(body: ResolveRangeBody, principal: Principal) -> ParsedRequest:
     """
     span = parse_range(body.namespace, body.name, body.first, body.last)
     op = ResolveRange(UNSENT, span.namespace, span.name, body.outcome, span.first_ms, span.last_ms)
+    if body.unless_resolved:
+        op = replace(op, unless_resolved=True)
     plan = partial(_read_records, op=op, span=span, principal=principal, is_dry_run=body.dry_run)
     read = Read(plan, needs_commit=True)
     if body.dry_run:

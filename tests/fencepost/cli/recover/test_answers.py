@@ -6,9 +6,11 @@ import pytest
 
 from fencepost.client.messages import ResponseLost
 from fencepost.errors import Failure, InputError
+from fencepost.models.resolutions import UNLESS_RESOLVED_SINCE
 from fencepost.runner.checkpoint.apply.restore import Restore, restore
 from fencepost.runner.checkpoint.ops import Acquire
 from fencepost.runner.checkpoint.ops.attempt_ops import LoseOp
+from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.worker.protocol import Accept
 from tests.support.management import TENANT
@@ -379,3 +381,60 @@ def test_work_of_a_deleted_schedule_can_be_resolved_but_not_run():
     assert "the schedule was deleted" in Person(site.voter, *RUN, "r", "").summary
     assert Person(site.voter, *UNNEEDED, *UNNEEDED, "2").code == 0
     assert not problems_of_work(site)
+
+
+@pytest.mark.parametrize(("version", "expected"), [(9, {"not_needed"}), (10, {"done", "not_needed"})])
+def test_a_colleagues_part_of_a_range_is_kept_or_reported_as_replaced(version, expected):
+    assert Feature.KEPT_RESOLUTIONS.since == UNLESS_RESOLVED_SINCE
+    site = new_site()
+    site.live.version = version
+    site.skip(1, 3)
+    person = race(site, lambda: Person(site.voter, "s", "2", *DONE, ""), (*UNNEEDED, "3"), is_last_moment=True)
+    assert set(outcomes(site)) == expected
+    assert ("Your answer replaced theirs" in person.summary) == (version == 9)
+
+
+def test_the_run_that_caused_skips_is_described_as_work_for_another_time():
+    site, run_id = lost_payout()
+    question = Person(site.voter, *ATTEST, *DONE, "").screen.partition("What was skipped")[2]
+    assert question.index("it may have done this work") < question.index(f"Run {run_id} was for another time")
+    assert "Quiesced" not in question
+
+
+def test_a_large_group_is_announced_and_sorted_and_offers_a_trial():
+    site = new_site()
+    for n in range(12, 0, -1):
+        job = {"namespace": "demo", "id": f"m{n}", "call": {"task": "mail"}, "retry": {"attempts": 1}}
+        site.fail(asyncio.run(site.post("/v1/jobs", job))["run_id"])
+        site.clock.now_ms += 1_000
+    screen = Person(site.voter, "s", "2", *RUN, "").screen
+    assert screen.index("Reading 12 runs") < screen.index("one to try") < screen.index("Were these 12")
+    assert mails(site) == [2]
+
+
+def test_the_summary_tells_a_failed_rerun_from_an_unanswered_failure():
+    site = new_site()
+    first = site.fail(site.due(1))
+    site.fail(site.due(2))
+    summary = Person(site.voter, *RUN, lambda: site.fail(first), "").summary
+    assert "1 run failed again after your rerun." in summary
+    assert "1 run failed." in summary
+
+
+def test_a_question_fits_the_key_on_a_line_and_warns_about_an_empty_reason():
+    site = new_site()
+    run = asyncio.run(site.get(f"/v1/runs/{site.fail(site.due(1))}"))
+    screen = Person(site.voter, "d", "").screen
+    assert f"    {run['idempotency_key']}" in screen.splitlines()
+    assert "an empty line discards your answer.\nHow do you know" in screen
+
+
+@pytest.mark.parametrize("required", [True, False])
+def test_a_waiting_rerun_is_listed_although_nothing_awaits_a_decision(required):
+    site = new_site(schedule(required=required))
+    site.fail(site.due(1))
+    for person in (Person(site.voter, *RUN), Person(site.voter)):
+        assert person.code == 0
+        assert "demo/payout: 1 run waiting to start.\n`fencepost status`" in person.summary
+    site.work()
+    assert "unfinished" not in Person(site.voter).summary

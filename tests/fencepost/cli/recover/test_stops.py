@@ -1,11 +1,15 @@
 """`fencepost recover` asks whether work has stopped, once for each place and kind of check."""
 
 import shlex
+from unittest.mock import patch
 
 import pytest
 
 from fencepost.commands import parser
 from fencepost.runner.checkpoint.ops.attempt_ops import ReportOp
+from fencepost.runner.checkpoint.ops.results import OpResult
+from fencepost.runner.settings import Timing
+from fencepost.runner.workers.liveness import _describe_awaited_poll
 from fencepost.runner.workers.registry import WorkerContact
 from fencepost.worker.protocol import Accept, CannotTell, Finish, Quiet, TaskTarget
 from tests.support.checkpoint import owned_checkpoint, spec
@@ -81,8 +85,7 @@ def test_each_pod_of_a_node_has_its_own_check():
 def test_some_of_a_group_are_attested_attempt_by_attempt():
     owner, runs = serve(lost_worker(a={}, b={}, c={}))
     Person(owner, "s", "1,4", "1 3", *ATTEST, "q")
-    first, _, third = sorted(runs, key=runs.get)
-    assert (quiesced(owner, runs), retired(owner)) == ({first, third}, set())
+    assert (quiesced(owner, runs), retired(owner)) == ({"a", "c"}, set())
 
 
 def test_a_worker_that_is_in_contact_is_not_retired():
@@ -190,3 +193,24 @@ def test_after_a_restore_it_prints_the_next_command_and_the_guide():
     assert person.commands[-1].startswith("fencepost attest --restored --config recovery.toml")
     assert "disaster-recovery" in person.summary
     assert person.code == 1
+
+
+def test_a_second_question_on_a_host_says_why_and_each_prompt_names_its_work():
+    owner, _ = serve(lost_worker(export={}, refund=TASK, pay=TASK))
+    first, second = Person(owner, *ATTEST, "q").screen.split("Type yes")
+    assert "If the worker's host is gone" in first
+    assert "pid,lstart,args" in first
+    assert "You have attested" not in first
+    assert "You have attested other work on host web-1" in second
+    assert "2 Python tasks on host web-1: demo/pay, demo/refund.\nHave all 2 stopped?" in second
+
+
+@pytest.mark.parametrize("code", ["in_contact", "still_alive"])
+def test_a_refusal_after_a_failover_asks_only_for_a_wait(code):
+    owner, _ = serve(lost_worker(a={}, b={}))
+    heard = _describe_awaited_poll("fleet/a", Timing().contact_s - 12, Timing())
+    with patch.object(owner.owner, "submit", return_value=OpResult("refused", code, detail={"heard": heard})):
+        reply = Person(owner, *ATTEST, "").screen.partition("Type yes")[2]
+    assert "wait 12 s, and try again" in reply
+    assert "may still be running" not in reply
+    assert "--despite-evidence" not in reply
