@@ -1,6 +1,5 @@
 """The first step: asks whether unconfirmed attempts have stopped, and attests them in the person's name."""
 
-import re
 import shlex
 from collections.abc import Iterator, Sequence
 from typing import Final
@@ -35,8 +34,10 @@ NO: Final = "no"
 CHECK_AGAIN: Final = "check again"
 TRY_AGAIN: Final = "try again"
 _GUIDE: Final = cite("docs/incidents/attestation-rejected.md")
-_AWAITED_POLL: Final = re.compile(r"last report: worker (\S+) has not polled the new owner yet; .* within ([0-9]+) s")
-"""The refusal after a failover. It shares its codes with the refusals for a worker that is known to be running."""
+_AWAITS_WORKERS: Final = (
+    "After a failover or a restart, the cluster gives every worker time to reconnect, even one whose host is gone."
+    " This one has not done so. Wait for that time to pass, and try again."
+)
 
 
 def ask_about_stops(session: Session) -> None:
@@ -195,32 +196,35 @@ def _send(session: Session, account: Account, request: Attestation, testimony: T
     return None
 
 
+def _are_workers_unseen(session: Session, request: Attestation) -> bool:
+    """Return whether the workers of these attempts have neither reported on them nor polled the current owner."""
+    if any(report.reason == "cannot_tell" for row in request.rows for report in row.reports):
+        return False  # that report may say that the job is alive, which no wait changes
+    workers = session.client.full_status().value.workers
+    if workers is None:
+        return False
+    return {row.worker for row in request.rows}.isdisjoint(each.name for each in workers)
+
+
 def _ask_to_retry(
     session: Session, account: Account, refusals: Sequence[tuple[Attestation, Failure]], testimony: Testimony
 ) -> bool:
     paragraphs: list[list[Part]] = []
     for request, refusal in refusals:
         runs = abbreviate([row.run_id for row in request.rows])
-        if awaited := _AWAITED_POLL.search(refusal.summary):
-            worker, seconds = awaited.groups()
-            notice = (
-                f"Not attested yet ({runs}): wait {seconds} s, and try again. After a failover or a restart, the"
-                f" cluster gives every worker time to reconnect. Worker {worker} has not done so."
-            )
-            session.dialog.show(notice)
-            paragraphs.append([notice])
-            continue
         paragraph: list[Part] = [Warn(f"Not attested ({runs}): {refusal.summary.removesuffix('.')}.")]
+        is_awaited = refusal.code in {"still_alive", "in_contact"} and _are_workers_unseen(session, request)
+        if is_awaited:
+            paragraph.append(_AWAITS_WORKERS)
         session.dialog.show(*paragraph)
-        if refusal.code == "still_alive":
+        if refusal.code == "still_alive" and not is_awaited:
             override = f"{_command(account, request, testimony)} --despite-evidence TEXT"
             paragraph += [
                 "If you know that this report is wrong, say why in place of TEXT:",
                 ShellCommand(f"  {override}"),
             ]
         paragraphs.append([*paragraph, f"See {_GUIDE}."])
-    if not all(_AWAITED_POLL.search(refusal.summary) for _, refusal in refusals):
-        session.dialog.show("If the work has only just stopped, Fencepost can take a minute to accept that.")
+    session.dialog.show("If the work has only just stopped, Fencepost can take a minute to accept that.")
     if session.dialog.choose("What now?", {TRY_AGAIN: "send the same attestation"}) != LATER:
         return True
     for paragraph in paragraphs:

@@ -211,6 +211,6 @@ def test_a_refusal_after_a_failover_asks_only_for_a_wait(code):
     heard = _describe_awaited_poll("fleet/a", Timing().contact_s - 12, Timing())
     with patch.object(owner.owner, "submit", return_value=OpResult("refused", code, detail={"heard": heard})):
         reply = Person(owner, *ATTEST, "").screen.partition("Type yes")[2]
-    assert "wait 12 s, and try again" in reply
-    assert "may still be running" not in reply
-    assert "--despite-evidence" not in reply
+    assert "within 12 s" in reply
+    assert "even one whose host is gone" in reply
+    assert "fencepost attest" not in reply, "no override is offered"
