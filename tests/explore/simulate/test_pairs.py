@@ -62,6 +62,7 @@ NOT_PAIRED = {
         ),
     ),
     "works on a stopped voter's files; the plans call its function on the tables": ("fencepost restore",),
+    "sends the requests of attest, resolve, rerun and backfill, which are paired": ("fencepost recover",),
     "starts a server": tuple(f"fencepost {each}" for each in ("dev", "up", "runner", "worker", "console", "mcp")),
     "uses only local files": (
         *(f"fencepost {each}" for each in ("import", "validate", "schema", "completion", "docs", "doctor")),
