@@ -55,7 +55,8 @@ def _no_workers(status: StatusForm) -> Iterator[Finding]:
     "warning",
     subject="worker credential",
     cause="Every worker of a credential stopped polling without shutting down, and none is drained.",
-    next_step=f"Restart the worker. If its host is lost, see {cite('docs/recovery.md')}.",
+    next_step="Restart the worker. If it is gone for good, retire it with `fencepost drain NAME`, and see"
+    f" {cite('docs/incidents/host-lost.md')}.",
 )
 def _worker_out_of_contact(status: StatusForm) -> Iterator[Finding]:
     cut_off, next_step = health.cut_off_workers(status), None

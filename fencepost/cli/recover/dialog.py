@@ -57,7 +57,7 @@ class Dialog:
 
     def ask_text(self, prompt: str) -> str | None:
         """Return a line for the audit log; None for later."""
-        self.show("This is required: an empty line discards your answer.")
+        self.show("At the next question, an empty line discards your answer.")
         while typed := self._ask(f"{prompt} "):
             if typed.lower() in _NOT_TEXT:
                 self.show(Warn("This goes into the audit log, so use your own words. Enter leaves it for later."))

@@ -52,7 +52,7 @@ _MAY_HAVE_RUN: Final = MappingProxyType(
     {
         RESTORED: "it may have run before the cluster was restored",
         PRUNED: "it may have run: its history was pruned; see `retention` and `keep` in `fencepost show {name}`",
-        EARLIER_DEFINITION: "it may have run: an earlier definition, or other time zone data, covered this period",
+        EARLIER_DEFINITION: "its work may have run: an earlier definition, or other time zone data, covered this period",
     }
 )
 
