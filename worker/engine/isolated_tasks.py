@@ -231,8 +231,9 @@ class IsolatedWork:
 
     def stop(self) -> None:
         """Ask the keeper to terminate the task's process tree, without waiting."""
-        with suppress(OSError):  # an earlier request has renamed it
-            (self._folder / UNSTOPPED).rename(self._folder / CANCELLED)
+        # Only the keeper removes `UNSTOPPED`, or the task could give up before the keeper has recorded why.
+        with suppress(OSError):  # the stop must not depend on the disk
+            (self._folder / CANCELLED).touch()
         self._command.stop()
 
     def interrupt(self) -> None:

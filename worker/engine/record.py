@@ -24,7 +24,7 @@ UNSTOPPED: Final = "unstopped"
 Python cannot see who sent a signal, and a rename works on a full disk.
 """
 CANCELLED: Final = "cancelled"
-"""The worker renames `UNSTOPPED` to this before it cancels a task, because the keeper cannot tell that from a shutdown."""
+"""The worker creates this file before it cancels a task, because the keeper cannot tell that from a shutdown."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -8,6 +8,7 @@ import sys
 from contextlib import nullcontext
 from importlib import import_module
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 
@@ -345,6 +346,16 @@ async def test_a_platforms_sigterm_leaves_the_task_its_drain_time(folder, name, 
         work.stop()
     outcome = await work.observe()
     assert (outcome.reason, outcome.before_stop) == (reason, then != "cancel")
+
+
+async def test_a_task_sees_no_cancellation_before_its_keeper_has_recorded_it(folder):
+    work = await submit(engine(folder, drain_s=3600), "patient", folder.name, place=str(folder))
+    process = await started(folder)
+    with patch.object(work._command, "stop"):  # the keeper has yet to receive it
+        work.stop()
+    host.send_signal(process, signal.SIGTERM)
+    (folder / "release").touch()
+    assert (await work.observe()).succeeded
 
 
 @pytest.mark.parametrize(
