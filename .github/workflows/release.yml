@@ -1,4 +1,4 @@
-# Publishes a tag. "Releasing" in CONTRIBUTING.md lists what the repository's owner must set up first.
+# Publishes a tag. docs/internals/releasing.md lists what the repository's owner must set up first.
 # The two jobs that can publish run no code from the repository or its dependencies.
 name: Release
 

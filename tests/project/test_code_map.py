@@ -1,4 +1,4 @@
-"""The code map and the recipes in CONTRIBUTING.md refer to existing definitions."""
+"""The code map and the pages for contributors refer to existing definitions."""
 
 import ast
 import re
@@ -23,10 +23,18 @@ def definitions_in(body: list[ast.stmt], above: str = "") -> dict[str, ast.stmt]
     return found
 
 
-@pytest.mark.parametrize("page", ["docs/internals/code-map.md", "CONTRIBUTING.md"])
-def test_every_entry_point_is_defined_in_its_file(page) -> None:
+@pytest.mark.parametrize(
+    ("page", "at_least"),
+    [
+        ("CONTRIBUTING.md", 1),
+        ("docs/internals/adding-a-feature.md", 20),
+        ("docs/internals/code-map.md", 20),
+        ("docs/internals/releasing.md", 1),
+    ],
+)
+def test_every_entry_point_is_defined_in_its_file(page, at_least) -> None:
     named = re.findall(r"`([\w/]+\.py)::([\w.]+)`", (ROOT / page).read_text())
-    assert len(named) >= 20
+    assert len(named) >= at_least
     assert not [
         f"{path}::{name}"
         for path, name in named
