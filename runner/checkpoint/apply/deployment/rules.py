@@ -1,4 +1,4 @@
-"""The rules of a deployment (docs/reference/schedule-file.md, Pruning and renaming)."""
+"""The rules of a deployment (docs/reference/pruning-and-renaming.md)."""
 
 from collections.abc import Iterator
 
