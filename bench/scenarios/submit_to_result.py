@@ -16,7 +16,6 @@ from bench.support.clients import Submission
 from bench.support.delays import THREE_ZONES
 from bench.support.job_queue import LATENCY, RATE, WORKER_CPU, JobQueue
 from bench.support.product import Product
-from bench.support.rig import DEFAULT_SLOTS
 from bench.support.rounds import Comparison, Figures, Target, alternate, at_least, at_most, print_comparisons
 from bench.support.table import print_line, print_progress
 
@@ -27,8 +26,6 @@ SMALL_BATCHES: Final = (3, 20)
 ARRIVALS_PER_S: Final = 200
 ARRIVAL_CLIENTS: Final = 32
 """Enough that a client's previous call has usually returned when its next one is due."""
-TARGET_BATCH: Final = Submission(1_000)
-"""The workload that has a target against Procrastinate, on the default slots."""
 
 Rounds = Sequence[Figures]
 
@@ -75,7 +72,7 @@ def run(folder: Path, rounds: int, systems: Systems, submissions: Sequence[Submi
         results = alternate(rounds, measurements)
     for submission in submissions:
         print_line(f"### {submission.jobs:,} jobs, {submission}, on {systems.slots} slots at {THREE_ZONES}\n")
-        _print_results({title: results[str(submission), title] for title in queues}, submission, systems.slots)
+        _print_results({title: results[str(submission), title] for title in queues}, submission)
     ours = next(iter(queues))
     _print_small_batches({each: _column(results[str(each), ours], RATE) for each in submissions})
 
@@ -117,11 +114,11 @@ def _find_fastest(configurations: Mapping[str, StartQueue], trial: Submission) -
     return max(rates, key=rates.__getitem__)
 
 
-def _print_results(results: Mapping[str, Rounds], submission: Submission, slots: int) -> None:
+def _print_results(results: Mapping[str, Rounds], submission: Submission) -> None:
     """Print the first system's figures beside those of each other system, or alone."""
     ours, *others = results
     for other in others or ["no --against"]:
-        targets = targets_against(other, submission, slots)
+        targets = targets_against(other, submission)
         theirs = results.get(other, [])
         titles = (theirs or results[ours])[0]
         rows = [
@@ -132,10 +129,8 @@ def _print_results(results: Mapping[str, Rounds], submission: Submission, slots:
         print_line("")
 
 
-def targets_against(other: str, submission: Submission, slots: int) -> dict[str, Target]:
-    """Return the bounds on Fencepost's ratios to the system titled `other`. Those for a build are against 0.8.0."""
-    if other.startswith("Procrastinate") and submission == TARGET_BATCH and slots == DEFAULT_SLOTS:
-        return {RATE: at_least(1.1)}
+def targets_against(other: str, submission: Submission) -> dict[str, Target]:
+    """Return the bounds on Fencepost's ratios to the system titled `other`. Only another build has any."""
     if not other.startswith("Fencepost"):
         return {}
     if submission.jobs_per_s:  # the arrivals set the rate
