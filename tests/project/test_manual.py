@@ -7,11 +7,17 @@ import subprocess
 import sys
 import tomllib
 from string import Template
+from typing import get_args, get_type_hints
 
 import pytest
 
 from fencepost.commands import parser
+from fencepost.models.resolutions import UNRECORDED
+from fencepost.models.schedules import REPLAYABLE
 from fencepost.runner.checkpoint.records import AttemptState, RunState
+from fencepost.runner.checkpoint.states import occurrence
+from fencepost.runner.checkpoint.states.run import WITHDRAWN
+from fencepost.runner.schedule_spec import Missed
 from fencepost.worker.engine.command import INHERITED_VARIABLES
 from tests.support.examples import write_python_examples
 from tests.support.one_machine import dev
@@ -66,6 +72,23 @@ def test_every_state_is_documented(heading, states):
     section = page.partition(f"## States of {heading}\n")[2].partition("\n## ")[0]
     _, *cells = re.findall(r"(?m)^\| (.*?) \|", section)
     assert set(", ".join(cells).split(", ")) == {state.value for state in states}
+
+
+def test_every_skip_reason_is_documented():
+    planned = get_args(get_type_hints(Missed)["reason"])
+    verdicts = {value for name, value in vars(occurrence).items() if name.isupper() and isinstance(value, str)}
+    not_skips = {
+        occurrence.HAS_RUN,
+        occurrence.BEFORE_CREATION,
+        occurrence.UNPLANNED,
+        occurrence.SUCCEEDED,
+        occurrence.RESOLVED_DONE,
+        occurrence.RESOLVED_NOT_NEEDED,
+    }
+    page = (DOCS / "reference" / "run-states.md").read_text()
+    section = page.partition("## Skip reasons\n")[2].partition("\n## ")[0]
+    documented = set(re.findall(r"(?m)^\| `(\w+)` \|", section))
+    assert documented == {*planned, *REPLAYABLE, *verdicts, WITHDRAWN, UNRECORDED} - not_skips
 
 
 @pytest.mark.processes
