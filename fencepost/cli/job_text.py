@@ -7,7 +7,7 @@ from typing import Final
 from msgspec import UNSET
 from msgspec.structs import asdict
 
-from fencepost.cli import output, outstanding_text, run_text
+from fencepost.cli import output, outstanding_text, run_details_text
 from fencepost.client.formatting import cell
 from fencepost.client.records import describe_idempotent
 from fencepost.models.jobs import JobForm
@@ -79,10 +79,10 @@ def _explain(job: JobForm, run: ShowForm | None) -> Iterator[output.Part]:
     if run is not None:
         if run.waits_for:
             yield f"It waits for {run.waits_for}."
-        yield from run_text.summarize_uncertainty(run)
+        yield from run_details_text.summarize_uncertainty(run)
         if run.caution:
             yield f"Before you run it again: {run.caution}"
-        yield from run_text.point_to_recover(run)
+        yield from run_details_text.point_to_recover(run)
     if job.run_id is not None:
         yield f"For its attempts, see `fencepost show {job.run_id}`."
 

@@ -3,7 +3,7 @@
 from argparse import Namespace
 from functools import partial
 
-from fencepost.cli import run_text
+from fencepost.cli import run_details_text
 from fencepost.cli.job_text import job_fields
 from fencepost.cli.parser import Commands, text_argument
 from fencepost.cli.run_lookup import read_job
@@ -54,7 +54,7 @@ def _show(arguments: Namespace, shell: Shell) -> Exit:
                 raise no_run from None  # it also mentions jobs
             raise
     job = None if arguments.json else _read_job_of(run.value, shell)
-    return shell.show(arguments, run, partial(run_text.run, recovery_config=shell.recovery_config(), job=job))
+    return shell.show(arguments, run, partial(run_details_text.run, recovery_config=shell.recovery_config(), job=job))
 
 
 def _read_job_of(run: ShowForm, shell: Shell) -> JobForm | None:

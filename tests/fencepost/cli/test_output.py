@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from fencepost.cli import change_text, run_text, status_text
+from fencepost.cli import change_text, run_details_text, run_text, status_text
 from fencepost.cli.output import Bad, Page, Table, plain
 from fencepost.client.formatting import format_duration
 from fencepost.client.results import Result
@@ -58,7 +58,7 @@ FULL = ATTEMPT | {
 
 
 def shown(**changes: Any) -> str:
-    return plain(run_text.run(build(ShowForm, RUN | {"attempts": [], "unknown_because": None} | changes)))
+    return plain(run_details_text.run(build(ShowForm, RUN | {"attempts": [], "unknown_because": None} | changes)))
 
 
 def test_the_runs_table_shows_runs_skip_ranges_and_triggered_runs() -> None:

@@ -5,7 +5,7 @@ import tomllib
 import msgspec
 import pytest
 
-from fencepost.cli import change_text, run_text
+from fencepost.cli import change_text, run_details_text
 from fencepost.cli.output import plain
 from fencepost.client.queued_runs import preview_queues
 from fencepost.client.results import Result
@@ -85,7 +85,7 @@ async def test_a_repeated_submission_warns_if_its_setting_does_not_apply():
 
 
 async def shown(site):
-    return plain(run_text.run(msgspec.convert(await site.show(), ShowForm)))
+    return plain(run_details_text.run(msgspec.convert(await site.show(), ShowForm)))
 
 
 @pytest.mark.parametrize(

@@ -3,7 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from fencepost.cli import run_text, unknown_text
+from fencepost.cli import run_details_text, unknown_text
 from fencepost.cli.output import plain
 from fencepost.client import api
 from fencepost.conditions import find_conditions
@@ -52,7 +52,7 @@ def attest(driver, run_id):
 def screens(driver, run_id):
     client = incident.client(served(driver)[0])
     rows, details = client.read(api.unknown()).value, client.read(api.run(run_id)).value
-    return details, plain(run_text.run(details)), plain(unknown_text.unknown(rows))
+    return details, plain(run_details_text.run(details)), plain(unknown_text.unknown(rows))
 
 
 def test_a_job_that_never_launched_stays_unknown_and_has_no_effects_to_check():

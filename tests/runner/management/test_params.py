@@ -7,7 +7,7 @@ import tomllib
 import jsonschema
 import pytest
 
-from fencepost.cli import output, run_text
+from fencepost.cli import output, run_details_text
 from fencepost.client.decoding import decode
 from fencepost.models.params import Param
 from fencepost.models.runs import ShowForm
@@ -184,7 +184,7 @@ async def test_show_prints_the_values_except_to_viewers():
     path = f"/v1/runs/{(await trigger(owner, path='a b'))['run_id']}"
 
     async def shown(**caller):
-        page = run_text.run(decode(decoded(await owner.ask("GET", path, **caller)), ShowForm))
+        page = run_details_text.run(decode(decoded(await owner.ask("GET", path, **caller)), ShowForm))
         return [line.split(maxsplit=1)[1] for line in output.plain(page).splitlines() if line.startswith("parameter")]
 
     assert await shown() == ["days=7", "dry=false", 'path="a b"', 'zone="eu"']

@@ -49,7 +49,8 @@ from fencepost.runner.management.advice.repeat_evidence import doubt_of_cached_r
 from fencepost.runner.management.advice.rerun_advice import rerun_action
 from fencepost.runner.management.advice.rerun_dependants import dependants_of_rerun
 from fencepost.runner.management.api import restore_wait
-from fencepost.runner.management.api.batches import Includes, Item, predict_refusal, refusal_form, submit_batch
+from fencepost.runner.management.api.batch_refusals import Includes, Item, predict_refusal, refusal_form
+from fencepost.runner.management.api.batches import submit_batch
 from fencepost.runner.management.api.filters import selection_of
 from fencepost.runner.management.api.parameters import bad_request, body_without_query, check_mark, name_parts
 from fencepost.runner.management.api.permissions import require_access, visible_error_of, visible_schedule

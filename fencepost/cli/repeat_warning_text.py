@@ -1,0 +1,76 @@
+"""The warnings of `show` about running a run's work again."""
+
+from collections.abc import Iterator
+
+from fencepost.client.records import (
+    describe_earlier_effects,
+    describe_unrequested_failure,
+    describe_withdrawal,
+    may_be_complete,
+)
+from fencepost.models.reason_codes import DEFINITIONS, EDITED_SINCE
+from fencepost.models.reason_text import describe_reasons
+from fencepost.models.resolutions import DONE, RESOLVABLE
+from fencepost.models.runs import ShowForm
+
+
+def repeat_warnings(details: ShowForm) -> Iterator[str]:
+    """Yield a paragraph for each fact that matters for a rerun and that the run's state does not show."""
+    if withdrawal := describe_withdrawal(details):
+        yield withdrawal
+    if earlier_effects := describe_earlier_effects(details):
+        yield earlier_effects
+    if details.resolution:
+        yield from _resolved_warnings(details, is_done=details.resolution.outcome == DONE)
+    else:
+        yield from _unresolved_warnings(details)
+
+
+def _resolved_warnings(details: ShowForm, *, is_done: bool) -> Iterator[str]:
+    # A person has checked this run's effects, but another run may have done the work since.
+    about_other_runs = [each for each in details.reasons or () if each.is_about_other_runs]
+    if warning := describe_reasons(about_other_runs):
+        yield warning
+    if is_done or may_be_complete(details):
+        command = "redeliver --delivered" if details.endpoint else "rerun --succeeded"
+        yield f"The work is or may be complete, so only `fencepost {command}` repeats it."
+
+
+def _unresolved_warnings(details: ShowForm) -> Iterator[str]:
+    if not_retried := describe_unrequested_failure(details):
+        yield not_retried
+    yield from _cautions(details)
+    if details.definition_changed and details.state in RESOLVABLE and not _has_advice_on_edit(details):
+        yield f"{EDITED_SINCE}. `fencepost rerun --current` uses its current definition."
+    if dependants := [each.schedule for each in details.dependants or () if each.starts]:
+        yield f"A successful rerun also starts {', '.join(dependants)}."
+
+
+def _cautions(details: ShowForm) -> list[str]:
+    """Return the reasons for which an unresolved run's work may already be done."""
+    is_webhook = bool(details.endpoint)
+    cautions = []
+    if details.restored:
+        cautions.append("This result comes from a backup; the job may have run between that backup and the restore.")
+    if details.maybe_delivered:
+        cautions.append("This webhook may have been delivered. Check the receiver for its idempotency key.")
+    if may_be_complete(details) and not is_webhook:
+        cautions.append("The work may be complete. Check its effects before `fencepost rerun --succeeded` repeats it.")
+    if details.outstanding:  # `show` prints the voter's caution later, in the note of outstanding work
+        return cautions
+    if details.caution:
+        return [f"Before you run it again: {details.caution}", *cautions]
+    # Voters before 0.8.0 send no caution, so derive the one for a run that was cancelled without a result.
+    may_have_started = details.started is not False
+    is_unreported = details.state == "Cancelled" and may_have_started and not details.reported_result
+    if is_unreported and not is_webhook and not cautions:
+        return ["No result was reported, so the work may be complete. Check its effects before a rerun."]
+    return cautions
+
+
+def _has_advice_on_edit(details: ShowForm) -> bool:
+    """Return whether the note of outstanding work already says which definition a rerun uses."""
+    if not (work := details.outstanding):
+        return False
+    uses_current = bool(work.action and work.action.current)
+    return uses_current or any(each.code in DEFINITIONS for each in work.reasons)
