@@ -70,7 +70,8 @@ def test_every_environment_variable_is_documented():
 def test_every_state_is_documented(heading, states):
     page = (DOCS / "reference" / "run-states.md").read_text()
     section = page.partition(f"## States of {heading}\n")[2].partition("\n## ")[0]
-    _, *cells = re.findall(r"(?m)^\| (.*?) \|", section)
+    table = section.partition("| State | Meaning |")[2]
+    cells = re.findall(r"(?m)^\| (.*?) \|", table)
     assert set(", ".join(cells).split(", ")) == {state.value for state in states}
 
 
