@@ -6,7 +6,7 @@ The transition tables decide which arrows exist. Their positions and labels are 
 from collections.abc import Mapping
 
 from fencepost.runner.checkpoint.records import AttemptState, RunState
-from fencepost.runner.checkpoint.states import attempt, run
+from fencepost.runner.checkpoint.states import attempt, attempt_commands, run
 from tests.project.drawing import Arrow, Box, Drawing
 
 Move = tuple[str, str]
@@ -74,7 +74,9 @@ def draw_run_states() -> str:
 def draw_attempt_path() -> str:
     """Return the diagram of an attempt's way to its result, and of a lost worker at each step."""
     moves = set()
-    for (state, _command), rule in attempt.MOVES.items():
+    for (state, command), rule in attempt.MOVES.items():
+        if command is attempt_commands.Restore:
+            continue  # it connects some of the same states, but no arrow stands for it
         if state is not None and isinstance(rule, attempt.Transition):
             moves |= {(_box_of_attempt(state), _box_of_attempt(each)) for each in rule.to}
     return _draw(ATTEMPT_BOXES, ATTEMPT_ARROWS, moves)
