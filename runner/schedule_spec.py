@@ -300,6 +300,7 @@ class ServedPeriod(Struct, frozen=True):
         last_ms: the schedule's last occurrence before the edit, if that is known.
         from_ms: an occurrence from here to `until_ms` would be one too many.
         former_ids: removed schedules that did this work earlier, without a rename.
+        is_merged: it spans older periods that were too many to keep apart, and counts as having run.
     """
 
     start_ms: int
@@ -309,6 +310,7 @@ class ServedPeriod(Struct, frozen=True):
     from_ms: int
     until_ms: int
     former_ids: tuple[str, ...] = ()
+    is_merged: bool = False
 
     def covers(self, at_ms: int) -> bool:
         return self.from_ms <= at_ms < self.until_ms

@@ -13,6 +13,7 @@ from fencepost.runner.calendar.retiming import (
     Period,
     count_passed,
     half_interval_ms,
+    last_occurrence_ms,
     shared_periods,
     times_within,
     unbounded,
@@ -46,7 +47,7 @@ def find_served_periods(
     if isinstance(new.trigger, At) or counts_from_apply(new.trigger):
         served = []
     elif isinstance(new.trigger, Every):
-        served = list(_served_interval(new, last_ms, now_ms))
+        served = list(_served_interval(unbounded(old), new, last_ms, now_ms))
     else:
         current = [each for each in earlier if each.start_ms <= now_ms < each.end_ms]
         history = history._replace(last_ms=last_ms)
@@ -66,16 +67,20 @@ def _without_listed_times(timing: Timing) -> Timing:
     if not isinstance(timing.trigger, AnyOf):
         return timing
     recurring = tuple(part for part in timing.trigger.triggers if not isinstance(part, At))
-    return replace(timing, trigger=AnyOf(recurring))
+    return replace(timing, trigger=recurring[0] if len(recurring) == 1 else AnyOf(recurring))
 
 
-def _served_interval(new: Timing, last_ms: int | None, now_ms: int) -> Iterator[ServedPeriod]:
+def _served_interval(old: Timing, new: Timing, last_ms: int | None, now_ms: int) -> Iterator[ServedPeriod]:
     """Yield the period that lasts until half an interval after the last occurrence, unless it is over."""
     assert isinstance(new.trigger, Every)
     first = next_run(replace(new, start_ms=None, end_ms=None), now_ms)
+    half_ms = half_interval_ms(new.trigger)
+    # A pause or a restore leaves an occurrence without a record, although its work may be done.
+    unrecorded = next_run(old, max(last_ms or 0, now_ms - half_ms))
+    if unrecorded is not None and unrecorded.at_ms <= now_ms:
+        last_ms = last_occurrence_ms(old, unrecorded.at_ms, now_ms)
     if last_ms is None or first is None:
         return
-    half_ms = half_interval_ms(new.trigger)
     end_ms = last_ms + half_ms + 1
     if now_ms < end_ms:
         # The last occurrence may have been skipped, and one shortly before it have run.
@@ -93,6 +98,8 @@ def _served_calendar_units(
         if (known := latest.get((period.start_ms, period.end_ms))) is not None:
             passed_since = sum(known.until_ms <= at_ms <= now_ms for at_ms in period.old)
             passed = max(passed, known.passed + passed_since)
+        if any(at_ms <= now_ms for at_ms in period.old):
+            passed = max(passed, 1)  # a pause left no record of it, but a manual run may have made up for it
         if passed == 0:
             continue
         # A shorter period decides its own times: an hourly job whose hour was missed has still run today.

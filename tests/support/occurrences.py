@@ -106,7 +106,8 @@ class ScheduleDriver:
         assert self.live.commit(AdmitOp("w1", binding_of(queries.head(self.db), run, attempt), "x")).kind == "granted"
         assert (run_id, n) not in self.permits, "a worker's ledger would refuse it"
         self.permits.add((run_id, n))
-        self.launched.setdefault(run.schedule, []).append(hour_of(run.occurrence))
+        due_ms = run.triggered_ms if run.scheduled_for_ms is None else run.scheduled_for_ms
+        self.launched.setdefault(run.schedule, []).append(hour_of(format_timestamp(due_ms)))
         self.commands.append(queries.target(self.db, run.digest).argv[0])
         return run_id, n
 

@@ -116,6 +116,9 @@ def _changes_of_period(db: sqlite3.Connection, schedule: Schedule, span_ms: Span
         return
     for schedule_id, first_ms, last_ms in surplus.counterparts(db, schedule, *span_ms):
         yield Change(revisions.of_starts(db, schedule_id, first_ms, last_ms), "same_period", schedule)
+        counterpart = queries.schedule(db, schedule_id)
+        if counterpart is not None and is_pruned(counterpart, first_ms):  # the run that paid may be among the pruned
+            yield Change(revisions.of_deleted(db, schedule_id).pruned, "pruned", counterpart)
 
 
 def _changes_of_schedule(db: sqlite3.Connection, schedule: Schedule, bulk_key: str | None) -> Iterator[Change]:

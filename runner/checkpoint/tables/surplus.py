@@ -21,11 +21,17 @@ from fencepost.runner.schedule_spec import After, ServedPeriod, at_times
 
 MAX_RECORDS: Final = 200
 """How many runs, and how many skips, a search reads. A period that is compared has half as many occurrences."""
+MAX_FORMER_IDS: Final = 8
+"""How many removed schedules a period names. A full list may lack the one that ran."""
 
 _RUN_TIMES: Final = """
     SELECT scheduled_for_ms FROM runs WHERE schedule_id = ? AND scheduled_for_ms < ?
     ORDER BY scheduled_for_ms DESC LIMIT ?"""
 _SKIP_TIMES: Final = "SELECT first_ms FROM skips WHERE schedule_id = ? AND first_ms < ? ORDER BY first_ms DESC LIMIT ?"
+# A trigger's ID is its idempotency key, which sorts by time.
+_MANUAL_RUNS: Final = """
+    SELECT triggered_ms, run_id FROM runs INDEXED BY runs_triggered
+    WHERE schedule_id = ? AND trigger_id IS NOT NULL ORDER BY trigger_id DESC LIMIT ?"""
 _LAST_IN_STATE: Final = """
     SELECT scheduled_for_ms FROM runs INDEXED BY runs_of_schedule
     WHERE schedule_id = ? AND state = ? AND scheduled_for_ms < ? ORDER BY run_id DESC LIMIT 1"""
@@ -96,7 +102,31 @@ def _periods_of(schedule: Schedule, upstreams: Sequence[Schedule]) -> Iterator[S
 
 
 def _may_have_run_in(db: sqlite3.Connection, head: Head, schedule: Schedule, period: ServedPeriod) -> bool:
-    return last_possible_run_ms(db, head, schedule, period.former_ids, period.from_ms) >= period.start_ms
+    if period.is_merged:
+        return True
+    if last_possible_run_ms(db, head, schedule, period.former_ids, period.from_ms) >= period.start_ms:
+        return True
+    # A person may have made up for the missed occurrence, before or after the edit.
+    return last_manual_run_ms(db, head, schedule, period.former_ids, period.end_ms) >= period.start_ms
+
+
+def last_manual_run_ms(
+    db: sqlite3.Connection, head: Head, schedule: Schedule, former_ids: Sequence[str], before_ms: int
+) -> int:
+    """Like `last_possible_run_ms`, for the times at which manual runs were triggered.
+
+    As for marks, parameters are ignored: a run with a corrected value, or an earlier default, can be the same work.
+    """
+    times_ms = [-1]
+    for schedule_id in (schedule.schedule_id, *former_ids):
+        rows = sorted(db.execute(_MANUAL_RUNS, (schedule_id, MAX_RECORDS)), reverse=True)
+        for count, (at_ms, run_id) in enumerate(rows, 1):
+            run = queries.run(db, run_id) if at_ms < before_ms else None
+            has_unread_runs = count == MAX_RECORDS
+            if has_unread_runs or (run is not None and _may_have_run(db, head, run)):
+                times_ms.append(at_ms)
+                break
+    return min(max(times_ms), before_ms - 1)
 
 
 def last_possible_run_ms(
@@ -109,6 +139,8 @@ def last_possible_run_ms(
     Args:
         former_ids: removed schedules whose work this one continues.
     """
+    if len(former_ids) >= MAX_FORMER_IDS:
+        return before_ms - 1
     times_ms = [head.restored_ms, *_possible_run_times(db, head, schedule, before_ms)]
     for schedule_id in former_ids:
         former = queries.schedule(db, schedule_id)

@@ -39,8 +39,8 @@ from fencepost.runner.management.api.apply_past_times import find_repeated_times
 from fencepost.runner.management.api.apply_preview import check_state, preview
 from fencepost.runner.management.api.apply_review import (
     find_other_namespaces,
+    manual_run_warnings,
     read_retiming,
-    stand_in_warnings,
     with_retiming,
 )
 from fencepost.runner.management.api.apply_revivals import repeated_revival_warnings, revival_warnings
@@ -415,7 +415,7 @@ def _check_slice(
             found.extend(_past_warnings(spec, row, first_watermark.new_past_times(spec, row, commit.head)))
             if retiming is not None:
                 review = with_retiming(review, retiming, commit.head)
-                found.extend(stand_in_warnings(retiming, commit.head))
+                found.extend(manual_run_warnings(retiming, commit.head))
             yield
         done = checks._replace(op=op, warnings=found, review=review)
         return _slice_read(done, start + SLICE) if op.schedules[start + SLICE :] else _conclude(done, commit)

@@ -26,12 +26,8 @@ from fencepost.runner.checkpoint.states.resolution import is_done
 from fencepost.runner.checkpoint.tables import coverage, queries, schedule_lists
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import format_timestamp
-from fencepost.runner.management.api.apply_surplus import (
-    GuardedWork,
-    caution_of_surplus,
-    describe_stand_in,
-    read_guarded_work,
-)
+from fencepost.runner.management.api.apply_surplus import GuardedWork, caution_of_surplus, read_guarded_work
+from fencepost.runner.management.forms.deployment_text import describe_caution
 from fencepost.runner.params import default_target
 from fencepost.runner.schedule_spec import (
     After,
@@ -173,17 +169,21 @@ def with_retiming(review: Review, retiming: Retiming, head: Head) -> Review:
         return review
 
 
-def stand_in_warnings(retiming: Retiming, head: Head) -> list[str]:
-    """Warn if a missed occurrence may have been made up for by hand, and would now run at its new time."""
-    if retiming.guarded is None or retiming.guarded.stand_in is None:
+def manual_run_warnings(retiming: Retiming, head: Head) -> list[str]:
+    """Warn of the skips that only a manual run causes. They are no finding, because `strict` has always accepted them."""
+    if retiming.guarded is None or all(at_ms < 0 for at_ms in retiming.guarded.manual_runs_ms.values()):
         return []
     try:
         periods, surplus = _find_surplus(retiming, head, head.now_ms)
-        if surplus is not None:
-            return []  # that caution advises the same `start`
-        return list(describe_stand_in(retiming.spec, retiming.new, periods, retiming.guarded.stand_in))
+        reported = (surplus.skipped or ()) if surplus else ()
+        runs_ms = {name: at_ms for name, at_ms in retiming.guarded.manual_runs_ms.items() if name not in reported}
+        caution = caution_of_surplus(retiming.spec, retiming.new, periods, runs_ms)
     except BadExpression:  # as in `with_retiming`
         return []
+    if caution is None:
+        return []
+    triggered = format_timestamp(max(runs_ms.values()))
+    return [describe_caution(replace(caution, old_time=triggered), offer=None)]
 
 
 def gap_of_revival(retiming: Retiming, head: Head) -> Gap | None:

@@ -1,7 +1,7 @@
 """Predicts the occurrences that a retiming will skip, for the apply's warning."""
 
 from collections.abc import Iterator, Mapping, Sequence
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
 from fencepost.models.definitions import Caution
 from fencepost.runner.calendar import Timing
@@ -9,21 +9,10 @@ from fencepost.runner.calendar.retiming import start_after
 from fencepost.runner.calendar.served_periods import surplus_times
 from fencepost.runner.checkpoint.apply.deployment.plan import Deployment
 from fencepost.runner.checkpoint.records import Schedule
-from fencepost.runner.checkpoint.states.run import TERMINAL
-from fencepost.runner.checkpoint.tables import nearby_runs
-from fencepost.runner.checkpoint.tables.surplus import last_possible_run_ms
+from fencepost.runner.checkpoint.tables.surplus import MAX_FORMER_IDS, last_manual_run_ms, last_possible_run_ms
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.schedule_spec import After, FullName, ScheduleSpec, ServedPeriod
-
-MAX_FORMER_IDS: Final = 8
-
-
-class StandIn(NamedTuple):
-    """A manual run that may do the work of the schedule's latest occurrence."""
-
-    run_id: str
-    due_ms: int
 
 
 class GuardedWork(NamedTuple):
@@ -31,13 +20,13 @@ class GuardedWork(NamedTuple):
 
     Attributes:
         last_runs_ms: the `last_possible_run_ms` of each such schedule, by NAMESPACE/NAME.
+        manual_runs_ms: likewise, their `last_manual_run_ms`.
         former_ids: see `ServedPeriod`.
-        stand_in: of the retimed schedule itself.
     """
 
     last_runs_ms: Mapping[str, int]
+    manual_runs_ms: Mapping[str, int]
     former_ids: tuple[str, ...]
-    stand_in: StandIn | None
 
 
 def read_guarded_work(
@@ -49,35 +38,14 @@ def read_guarded_work(
         ids.append(row.schedule_id)
     former_ids = tuple(dict.fromkeys(ids))[-MAX_FORMER_IDS:]
     last_runs_ms = {}
+    manual_runs_ms = {}
     for definition, link in _chain_after_apply(commit, spec, row, plan, declared):
         if definition.idempotent is False and not definition.shadow:
             own_ids = former_ids if link is row else ()
-            last_ms = last_possible_run_ms(commit.tables, commit.head, link, own_ids, commit.now_ms + 1)
-            last_runs_ms[definition.qualified_name] = last_ms
-    return GuardedWork(last_runs_ms, former_ids, _find_stand_in(commit, row) if spec.idempotent is False else None)
-
-
-def _find_stand_in(commit: Commit, row: Schedule) -> StandIn | None:
-    due_ms = nearby_runs.previous_occurrence_ms(commit.tables, row.schedule_id, commit.now_ms + 1)
-    if due_ms is None:
-        return None
-    runs = nearby_runs.manual(commit.tables, row.schedule_id, due_ms)
-    return next((StandIn(run.run_id, due_ms) for run in runs if run.is_success or run.state not in TERMINAL), None)
-
-
-def describe_stand_in(
-    spec: ScheduleSpec, new: Timing, periods: Sequence[ServedPeriod], stand_in: StandIn
-) -> Iterator[str]:
-    """Yield a warning if the new time repeats a period that only a manual run has served, which skips nothing."""
-    same_periods = [period for period in periods if period.start_ms <= stand_in.due_ms]
-    times_ms = [at_ms for period in same_periods for at_ms in surplus_times(new, period)]
-    if times_ms:
-        start = format_timestamp(start_after(new, max(times_ms)))
-        yield (
-            f"{spec.qualified_name}: will run at {format_timestamp(min(times_ms))}, in place of"
-            f" {format_timestamp(stand_in.due_ms)}; if manual run {stand_in.run_id} does that work,"
-            f' apply the schedule with start = "{start}" before then'
-        )
+            name = definition.qualified_name
+            last_runs_ms[name] = last_possible_run_ms(commit.tables, commit.head, link, own_ids, commit.now_ms + 1)
+            manual_runs_ms[name] = last_manual_run_ms(commit.tables, commit.head, link, own_ids, commit.now_ms + 1)
+    return GuardedWork(last_runs_ms, manual_runs_ms, former_ids)
 
 
 def _chain_after_apply(

@@ -91,10 +91,12 @@ class DeferredChange:
         query: returns the change, or the steps to it or to a further query; all of them may raise a Problem.
         retry: given a key's stored result, returns a placeholder change or the steps to one. It raises a Problem
             only for a hidden namespace, because a retry must get that result.
+        locked_namespaces: held from the query until the commit; see `namespace_locks`.
     """
 
     query: Callable[[sqlite3.Connection], Change | Read | Steps[Change] | Steps[Read]]
     retry: Callable[[OpResult], Change | Steps[Change | Read]]
+    locked_namespaces: frozenset[str] = frozenset()
 
 
 @dataclass(frozen=True, slots=True)

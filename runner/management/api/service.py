@@ -6,7 +6,7 @@ Other voters relay a request once, with the caller's bearer token. The outcome o
 import asyncio
 import sqlite3
 from collections.abc import Callable, Mapping
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
 from http import HTTPStatus
@@ -45,6 +45,7 @@ from fencepost.runner.management.api.idempotency_key import (
     reject_lost_key,
 )
 from fencepost.runner.management.api.measurements import FailureCache
+from fencepost.runner.management.api.namespace_locks import NamespaceLocks
 from fencepost.runner.management.api.parameters import decode_query, resolve_relative_times
 from fencepost.runner.management.api.partial_apply import reject_partial_apply
 from fencepost.runner.management.api.permissions import LOCAL
@@ -128,6 +129,7 @@ class Management:
     job_quotas: JobQuotas = field(default_factory=JobQuotas)
     failures: FailureCache = field(default_factory=FailureCache)
     batch_budget: BatchBudget = field(default_factory=BatchBudget)
+    namespace_locks: NamespaceLocks = field(default_factory=NamespaceLocks)
     dropped_log_lines: Callable[[], int] = int
 
     async def answer(self, endpoint: Endpoint, request: Request) -> Reply:
@@ -250,7 +252,10 @@ class Management:
         """
         with naming_hold(self):
             if not isinstance(parsed, OwnerRequest):
-                return await self._submit_change(endpoint, parsed, request)
+                operation = await self._check_key_and_rate(request)
+                locked = parsed.locked_namespaces if isinstance(parsed, DeferredChange) else None
+                async with self.namespace_locks.hold(locked) if locked else nullcontext():
+                    return await self._submit_change(endpoint, parsed, operation, request)
             if parsed.is_change:
                 await self._check_key_and_rate(request)
             answer = await parsed.answer(self)
@@ -265,12 +270,13 @@ class Management:
             self.enforce_rate_limit(request.principal, jobs=int(request.path == SUBMIT_JOB.path))
         return operation
 
-    async def _submit_change(self, endpoint: Endpoint, parsed: Change | DeferredChange, request: Request) -> Reply:
+    async def _submit_change(
+        self, endpoint: Endpoint, parsed: Change | DeferredChange, operation: Operation, request: Request
+    ) -> Reply:
         """Submit a change and return its result, or raise a `Problem` that says whether it may have taken effect.
 
-        This charges the rate limit. A refusal that the endpoint's `known_refusal` predicts is returned without a log entry.
+        A refusal that the endpoint's `known_refusal` predicts is returned without a log entry.
         """
-        operation = await self._check_key_and_rate(request)
         model = endpoint.responses[0]  # any other is that of a dry run
         built = await self._build_or_refuse(endpoint, parsed, operation, request)
         if isinstance(built, OpResult):

@@ -1,5 +1,7 @@
 """Moving a daily job to another hour, with the advice that `apply` and `why` print. Hour 24 is the second midnight."""
 
+from contextlib import nullcontext
+
 import pytest
 
 from tests.support.deployments import Site, advised_keys, hourly
@@ -151,7 +153,7 @@ def test_a_warning_covers_the_time_between_the_check_and_the_commit(site, monkey
     ("other", "strict", "code", "kinds"),
     [(5, "false", None, ["concurrent_retiming"]), (5, "true", "stale_plan", []), (6, "false", None, [])],
 )
-async def test_times_that_another_apply_changes_after_the_check(site, monkeypatch, other, strict, code, kinds):
+async def test_times_that_another_owner_changes_after_the_check(site, monkeypatch, other, strict, code, kinds):
     site.advance(28.999)
 
     async def submit_second(op):
@@ -160,6 +162,7 @@ async def test_times_that_another_apply_changes_after_the_check(site, monkeypatc
         site.advance(29, work=True)
         return await site.live.submit(op)
 
+    monkeypatch.setattr(site.owner.management.namespace_locks, "hold", nullcontext)  # owners share no lock
     monkeypatch.setattr(site.live, "submit", submit_second)
     reply = await site.post("apply", {"schedules": [daily(6)]}, strict=strict)
     assert reply.get("code") == code

@@ -5,7 +5,7 @@ import re
 
 import pytest
 
-from tests.support.deployments import Site, advised_keys, hourly
+from tests.support.deployments import Site, hourly
 from tests.support.occurrences import at
 from tests.support.recovering import Person
 
@@ -122,14 +122,19 @@ def test_recover_asks_about_the_period_of_a_skipped_dependant(site):
     assert "If its period needs one more run" in " ".join(Person(site.owner, "").summary.split())
 
 
-def test_a_move_warns_of_the_manual_run_that_makes_up_for_a_missed_payment(site):
-    site.deploy(file=[payment(6)])
+@pytest.mark.parametrize("has_load", [False, True])
+def test_a_command_stays_outdated_once_the_run_that_paid_is_pruned(site, has_load):
+    def deploy(hour):
+        site.deploy(file=[each | {"retention": "1m"} for each in (chain(hour) if has_load else [payment(hour)])])
+
+    deploy(6)
+    if has_load:
+        site.advance(6)
+        run_next(site, succeeded=False)
     site.advance(8)
-    assert "manual run" not in site.deploy(file=[payment(9)], options="--dry-run", status=10)
-    (run_id,) = re.findall(r"run_id: (\S+)", site.cli("trigger demo/tick"))
-    assert run_id not in site.deploy(file=[payment(5)], options="--dry-run", status=10)
-    warning = site.deploy(file=[payment(9)])
-    assert run_id in warning
-    site.deploy(file=[payment(9) | advised_keys(warning)], options="--strict")
-    (following,) = json.loads(site.cli("next demo/tick -n 1 --json"))
-    assert following["at"] == at(33)
+    deploy(9)
+    kept = offered_command(site)
+    site.advance(9, work=True)
+    site.prune(10)
+    assert "out of date" in site.cli(kept, status=1)
+    assert site.drain() == [9]

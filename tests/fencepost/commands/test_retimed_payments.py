@@ -1,9 +1,13 @@
 """Counts the payments of a schedule under `idempotent = false` whose time is changed. Hour 24 is the second midnight."""
 
+import asyncio
 import json
+from contextlib import nullcontext
 
 import pytest
 
+from fencepost.runner.checkpoint.apply.deployment.served_periods import MAX_PERIODS
+from fencepost.runner.checkpoint.tables.surplus import MAX_FORMER_IDS
 from tests.support.deployments import Site, advised_keys, hourly
 from tests.support.management import NOW_MS
 from tests.support.occurrences import HOUR_MS, at, hour_of
@@ -99,6 +103,7 @@ def test_only_a_forced_backfill_runs_it(paid, cause):
         [payment(8, "tick-2", renamed_from="tick")],
         [payment(8, "tick-2")],
         [payment(7, "tick-2"), payment(8, "tick-3")],
+        [payment(8 - n % 2, f"tick-{n}") for n in range(MAX_FORMER_IDS + 1)],
     ],
 )
 def test_further_edits_and_renames_keep_the_skip(paid, edits, is_pruned):
@@ -157,9 +162,74 @@ async def test_an_old_replica_that_applies_between_the_check_and_the_commit(site
         await site.apply(payment(6))
         return await site.live.submit(op)
 
+    monkeypatch.setattr(site.owner.management.namespace_locks, "hold", nullcontext)  # as if it reached another owner
     monkeypatch.setattr(site.live, "submit", submit_second)
     await site.apply(payment(7))
     assert paid_until(site, 31) == [6, 31]
+
+
+def delay_commits(site, monkeypatch, after_each=lambda: None):
+    """Give other requests time to be checked while an operation is being replicated."""
+    submit = site.live.submit
+
+    async def replicate(op):
+        for _ in range(200):
+            await asyncio.sleep(0)
+        result = await submit(op)
+        after_each()
+        return result
+
+    monkeypatch.setattr(site.live, "submit", replicate)
+
+
+async def test_a_payment_between_two_simultaneous_applies(site, monkeypatch):
+    await site.apply(payment(7))
+    site.advance(5.999)
+    delay_commits(site, monkeypatch, lambda: site.advance(6, work=True))
+    await asyncio.gather(site.apply(payment(6)), site.apply(payment(7)))
+    assert paid_until(site, 31) == [6, 31]
+
+
+async def test_two_simultaneous_applies_do_not_each_create_a_copy(site, monkeypatch):
+    delay_commits(site, monkeypatch)
+    bodies = [{"schedules": [payment(6, name)]} for name in ("tick", "tick-2")]
+    replies = await asyncio.gather(*(site.post("apply", body, source="file", set="billing") for body in bodies))
+    assert [reply.get("code") for reply in replies] == [None, "possible_duplicate"]
+    assert paid_until(site, 6) == [6]
+
+
+async def test_an_apply_waits_only_for_its_own_namespaces(site):
+    async with site.owner.management.namespace_locks.hold(frozenset({"a", "b"})):
+        orders = (["a/x", "b/x"], ["b/y", "a/y"])
+        waiting = asyncio.gather(*(site.apply(*map(hourly, names)) for names in orders))
+        await site.apply(payment(6))
+        assert site.names() == {"tick"}
+    await waiting
+    assert site.names() == {"tick", "a/x", "b/x", "a/y", "b/y"}
+
+
+@pytest.mark.parametrize("moved", [payment(7), payment(6, timezone="Atlantic/Cape_Verde")], ids=["cron", "zone"])
+def test_old_and_new_replicas_that_take_turns_all_day(paid, moved):
+    for turn in range(1, MAX_PERIODS + 2):
+        paid.send(payment(6))
+        paid.send(moved)
+        paid.advance(6 + turn / 4, work=True)
+    assert (paid_until(paid, 31), outstanding(paid)) == ([6, 31], surplus(7))
+
+
+@pytest.mark.parametrize("failed_hour", [7, 8])
+def test_a_load_that_is_rerun_after_more_moves_than_a_schedule_keeps(site, monkeypatch, failed_hour):
+    monkeypatch.setattr("fencepost.runner.checkpoint.apply.deployment.served_periods.MAX_PERIODS", 3)
+    site.send(load(6), payout())
+    site.advance(6, work=True)
+    loads = {}
+    for hour in range(7, 14):
+        site.send(load(hour) | {"retry": {"attempts": 1}})
+        site.advance(hour)
+        loads[hour] = site.start()
+        site.finish(loads[hour], succeeded=hour != failed_hour)
+    site.cli(f"rerun {loads[failed_hour][0]}")
+    assert (paid_until(site, 37), outstanding(site)) == ([6, 37], surplus(*range(7, 14)))
 
 
 def test_a_payment_between_the_check_and_the_commit(paid, monkeypatch):
@@ -348,6 +418,79 @@ def test_a_first_run_within_half_an_interval_is_skipped(paid, origins, payments,
     warnings = [paid.deploy(file=[interval(origin)]) for origin in origins]
     assert ("will skip" in warnings[-1]) is bool(skipped)
     assert (paid_until(paid, 20), outstanding(paid)) == (payments, surplus(*skipped))
+
+
+@pytest.mark.parametrize("moved", [payment(9), payment(9, "tick-2"), interval(9)], ids=["cron", "replaced", "origin"])
+@pytest.mark.parametrize("cause", ["outage", "pause"])
+@pytest.mark.parametrize("is_triggered_first", [True, False])
+def test_a_missed_payment_that_was_triggered_is_not_made_again(site, moved, cause, is_triggered_first):
+    site.deploy(file=[payment(6)])
+    if cause == "pause":
+        site.cli(f"disable demo/tick --until {at(8)}")
+    site.advance(8)
+    if is_triggered_first:
+        site.cli("trigger demo/tick")
+        site.drain()
+    assert (f"will skip {at(9)}" in site.deploy(file=[moved])) is is_triggered_first
+    if not is_triggered_first:
+        site.advance(8.5)
+        site.cli(f"trigger demo/{moved['name']}")
+        site.drain()
+    assert (len(paid_until(site, 10)), outstanding(site)) == (1, surplus(9, name=moved["name"]))
+
+
+def test_strict_accepts_a_move_after_a_manual_run_and_its_start_avoids_the_page(site):
+    site.deploy(file=[payment(6)])
+    site.advance(8)
+    site.cli("trigger demo/tick")
+    site.drain()
+    warning = site.deploy(file=[payment(9)], options="--strict")
+    assert f"may have run at {at(8)}" in warning
+    site.deploy(file=[payment(9) | advised_keys(warning)], options="--strict")
+    assert (paid_until(site, 33), outstanding(site)) == ([8, 33], [])
+
+
+def test_a_manual_run_of_another_day_or_without_a_launch_does_not_count(paid):
+    paid.advance(23)
+    paid.cli("trigger demo/tick")
+    paid.drain()
+    paid.advance(32)
+    paid.cli(f"cancel {json.loads(paid.cli('trigger demo/tick --json'))['run_id']}")
+    assert "will skip" not in paid.deploy(file=[payment(9)])
+    assert paid_until(paid, 33) == [6, 23, 33]
+
+
+def test_more_manual_runs_than_are_searched_count_as_a_payment(site, monkeypatch):
+    monkeypatch.setattr("fencepost.runner.checkpoint.tables.surplus.MAX_RECORDS", 2)
+    site.deploy(file=[payment(6)])
+    site.advance(8)
+    site.cli("trigger demo/tick")
+    site.drain()
+    for hour in (8.1, 8.2):
+        site.advance(hour)
+        site.cli(f"cancel {json.loads(site.cli('trigger demo/tick --json'))['run_id']}")
+    site.deploy(file=[payment(9)])
+    assert paid_until(site, 10) == [8]
+
+
+def test_a_payout_that_was_triggered_after_its_load_failed(site):
+    site.deploy(file=[load(6) | {"retry": {"attempts": 1}}, payout()])
+    site.advance(6)
+    site.finish(site.start(), succeeded=False)
+    site.cli("trigger demo/tick")
+    site.drain()
+    assert f"demo/tick will skip {at(7)}" in site.deploy(file=[load(7), payout()])
+    assert (paid_until(site, 8), outstanding(site)) == ([6], surplus(7))
+
+
+def test_an_origin_beside_listed_times_keeps_the_rule_of_half_an_interval(site):
+    def deploy(origin):
+        site.send(payment(0, cron=None, triggers=[{"every": "24h", "origin": at(origin)}, {"at": [at(26)]}]))
+
+    deploy(23)
+    site.advance(23, work=True)
+    deploy(25)
+    assert (paid_until(site, 27), outstanding(site)) == ([23, 26], surplus(25))
 
 
 def test_a_new_origin_of_other_work_is_only_reported(paid):

@@ -1,5 +1,6 @@
 """Updates the periods that earlier definitions of a schedule have served; `tables.surplus` reads them."""
 
+from collections.abc import Sequence
 from typing import Final
 
 from msgspec import json
@@ -14,7 +15,7 @@ from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.schedule_spec import ScheduleSpec, ServedPeriod
 
 MAX_PERIODS: Final = 32
-"""Per schedule. The oldest are dropped."""
+"""Per schedule. The oldest are merged."""
 
 
 def served_after(
@@ -25,14 +26,23 @@ def served_after(
     kept: list[ServedPeriod] = []
     if stored is not None:
         is_retimed = bool(found) or not has_same_times(spec, stored)
-        # If another apply came between, as when two replicas start at once, the owner counted with an outdated
-        # calendar. What that other apply stored then stays in force.
+        # Applies take turns at one owner, but another owner's may have come between the check and the commit. The
+        # count then used an outdated calendar, so what that other apply stored stays in force.
         is_checked = review is not None and stored.definition_revision <= review.revision
         kept = _past_parts(commit, stored) if is_retimed and is_checked else list(stored.served_periods)
     # Occurrences up to the commit belong to the old definition.
     added = [replace(each, from_ms=max(each.from_ms, commit.now_ms + 1)) for each in found]
-    periods = [*kept, *added][-MAX_PERIODS:]
+    periods = [*kept, *added]
+    if (excess := len(periods) - MAX_PERIODS) > 0:
+        periods = [_merge(periods[: excess + 1]), *periods[excess + 1 :]]
     return json.encode(periods).decode() if periods else None
+
+
+def _merge(periods: Sequence[ServedPeriod]) -> ServedPeriod:
+    """Return one period that covers these. If one were dropped, a late rerun of its upstream could pay again."""
+    from_ms = min(each.from_ms for each in periods)
+    until_ms = max(each.until_ms for each in periods)
+    return replace(periods[0], end_ms=until_ms, from_ms=from_ms, until_ms=until_ms, is_merged=True)
 
 
 def _past_parts(commit: Commit, stored: Schedule) -> list[ServedPeriod]:

@@ -114,7 +114,8 @@ def post_apply(request: Request) -> ParsedRequest:
     check_request(body, request.principal, may_be_empty=options.namespaces is not None)
     query = partial(prepare, body=body, principal=request.principal, options=options)
     retry = partial(prepare_retry, body, request.principal, options)
-    return Read(query) if options.dry_run else DeferredChange(query, retry=retry)
+    namespaces = frozenset(each.namespace for each in body.schedules)
+    return Read(query) if options.dry_run else DeferredChange(query, retry=retry, locked_namespaces=namespaces)
 
 
 @router.post(TRIGGER_SCHEDULE)
