@@ -7,7 +7,7 @@ import pytest
 from tests.explore.simulate.pairs.plans import REQUIRED, pair_plan
 from tests.explore.simulate.plan import Action
 from tests.explore.simulate.quiet import logs_silenced
-from tests.explore.simulate.retimings.plans import draw_retimings
+from tests.explore.simulate.retimings.plans import SHAPE_ODDS, draw_retimings, missed_payment, retiming_plan
 from tests.explore.simulate.scenario import run_plan
 
 
@@ -21,6 +21,29 @@ def test_a_period_is_paid_twice_only_under_cluster_version_9(seed):
     plan = draw_retimings(seed)
     assert result_of(plan).violations == []
     assert "paid twice" in str(result_of(replace(plan, version=9)).violations)
+
+
+def define(minute, *traits):
+    return ("define", minute, {key: key in traits for key in SHAPE_ODDS})
+
+
+@pytest.mark.parametrize("traits", [(), ("has_load",), ("has_origin",)])
+def test_a_manual_payment_is_not_repeated_at_the_new_time(traits):
+    result = result_of(retiming_plan([define(5, *traits), *missed_payment(5), ("make_up",), ("retime", 33, "UTC")]))
+    assert (result.violations, result.oracle.counts["manual payments"]) == ([], 1)
+
+
+def test_a_kept_backfill_does_not_repeat_a_pruned_payment():
+    steps = [*missed_payment(5), ("retime", 33, "UTC"), ("read_advice",), ("until", 58), ("paste",)]
+    result = result_of(retiming_plan([define(5, "is_required", "is_pruned"), *steps]))
+    assert (result.violations, result.oracle.counts["kept backfills"]) == ([], 1)
+
+
+def test_a_restore_that_loses_an_earlier_time_pays_once_if_it_stays_frozen_until_the_deployment():
+    lost = [define(50), ("backup",), ("retime", 15, "UTC"), ("restore",)]
+    deployed = [("until", 55), ("redeploy",)]
+    assert result_of(retiming_plan([*lost, *deployed])).violations == []
+    assert "paid twice" in str(result_of(retiming_plan([*lost, ("unfreeze",), *deployed])).violations)
 
 
 @pytest.mark.parametrize("interface", ["cli", "python"])

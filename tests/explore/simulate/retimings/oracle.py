@@ -17,25 +17,43 @@ class Launch(NamedTuple):
     started_s: float
 
 
+def seconds_of(at):
+    return datetime.fromisoformat(at).timestamp()
+
+
 def hour_of(at):
-    return int(datetime.fromisoformat(at).timestamp() // HOUR_S)
+    return int(seconds_of(at) // HOUR_S)
 
 
 class Oracle:
-    """A bank that takes the money at every launch of the payment, whatever it then reports. No restore rolls it back."""
+    """A bank that takes the money at every launch of the payment, whatever it then reports. No restore rolls it back.
+
+    Attributes:
+        has_origin: two payments are the same if they are at most half an hour apart, rather than in one clock hour.
+        is_pruned: retention keeps deleting the history, so any period may have been paid for all the cluster knows.
+        made_up: the missed time that each manual run pays for, by run ID.
+    """
 
     def __init__(self, now_s, report):
         self.counts, self._now_s, self._report = Counter(), now_s, report
-        self._launches, self._paid, self._excused, self._restored = [], set(), set(), set()
+        self._launches, self._paid, self._excused, self._restored = [], [], set(), set()
+        self.has_origin = self.is_pruned = False
+        self.made_up = {}
 
     def launches(self):
         return self._launches
 
+    def is_paid(self, at):
+        if self.has_origin:
+            return any(abs(seconds_of(at) - seconds_of(each)) <= HOUR_S / 2 for each in self._paid)
+        return hour_of(at) in map(hour_of, self._paid)
+
     def launched(self, name, at, _key, run_id, _argv):
+        at = self.made_up.get(run_id, at)
         if name.startswith(PAYMENT):
-            if hour_of(at) in self._paid:
+            if self.is_paid(at):
                 self._report(f"a period was paid twice, the second time for {at}")
-            self._paid.add(hour_of(at))
+            self._paid.append(at)
             self.counts["paid periods"] += 1
         self._launches.append(Launch(name, at, run_id, self._now_s()))
         return self._launches[-1]
@@ -45,7 +63,7 @@ class Oracle:
             self._excused.add(hour_of(launch.at))
 
     def left_out(self, at):
-        """Record that an apply has named an occurrence that it leaves out."""
+        """Record that an apply has named an occurrence that it leaves out, or that the operator let one pass."""
         self._excused.add(hour_of(at))
 
     def restored(self):
@@ -53,13 +71,18 @@ class Oracle:
 
     def check(self, hours, rows):
         """Account for these hours, given the API's list of runs and skips."""
-        outstanding = {hour_of(row["scheduled_for"]) for row in rows if row.get("outstanding")}
+        paid = set(map(hour_of, self._paid))
+        outstanding = {hour_of(row["scheduled_for"]) for row in rows if row.get("outstanding") and row["scheduled_for"]}
         for row in (each for each in rows if each["reason"] == "earlier_definition"):
             at = row["scheduled_for"]
             self.counts["surplus occurrences"] += 1
             if not row.get("outstanding"):
                 self._report(f"the surplus occurrence of {at} is not outstanding")
-            if hour_of(at) not in self._paid | self._restored:
+            if not self.is_pruned and hour_of(at) not in self._served_by(paid | self._restored):
                 self._report(f"the occurrence of {at} was skipped, although nothing had paid its period")
-        for hour in sorted(set(hours) - self._paid - self._excused - outstanding):
+        for hour in sorted(set(hours) - self._served_by(paid | self._excused | outstanding)):
             self._report(f"the period from {timestamp(hour * HOUR_S)} is neither paid nor outstanding")
+
+    def _served_by(self, hours):
+        """An interval begins at its occurrence, so it reaches into the next clock hour."""
+        return hours | {hour + 1 for hour in hours} if self.has_origin else hours

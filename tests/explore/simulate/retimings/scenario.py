@@ -5,6 +5,7 @@ import asyncio
 from tests.explore.simulate.jobs.deployment import Deployment
 from tests.explore.simulate.operations.cluster import SLOTS, TIMING, Worker
 from tests.explore.simulate.operations.scenario import NAMESPACE
+from tests.explore.simulate.operations.timetable import START_S, timestamp
 from tests.explore.simulate.retimings.oracle import HOUR_S, PAYMENT, Oracle
 
 
@@ -25,6 +26,8 @@ class RetimingScenario(Deployment):
 
     async def _set_up(self):
         self._first_hour = self._hour() + 1
+        self._frozen_hour = None
+        self._kept_backfills = []
         self._start_worker()
 
     def _start_worker(self):
@@ -35,24 +38,35 @@ class RetimingScenario(Deployment):
         return int(self.cluster.now_s() // HOUR_S)
 
     async def _finish(self):
+        await self.do_unfreeze()  # a shrunk plan may lack that step
         await asyncio.sleep(2 * HOUR_S)
         self.oracle.check(range(self._first_hour, self._hour()), await self.cluster.list_runs())
         self._working.cancel()
 
     async def _apply(self, *dependants):
-        reply = await self._require("apply", {"schedules": [self._root | self._times, *dependants]})
+        reply = await self._require("apply", {"schedules": [self._root | self._trigger(), *dependants]})
         for caution in reply.get("cautions", ()):
             if caution["kind"] == "skipped_period":
                 self.oracle.left_out(caution["old_time"])
 
+    def _trigger(self):
+        minute, zone = self._times
+        if self.oracle.has_origin:
+            return {"every": "1h", "origin": timestamp(START_S + minute * 60), "timezone": zone}
+        return {"cron": f"{minute} * * * *", "timezone": zone}
+
     async def do_define(self, minute, shape):
-        payment = _schedule(PAYMENT, idempotent=False, required=shape["is_required"])
-        self._times = self._previous_times = {"cron": f"{minute} * * * *"}
-        self._root = _schedule("load") if shape["has_load"] else payment
+        self._shape = shape
+        self.oracle.has_origin = shape["has_origin"]
+        self.oracle.is_pruned = shape["is_pruned"]
+        retention = "1m" if shape["is_pruned"] else "7d"
+        payment = _schedule(PAYMENT, idempotent=False, required=shape["is_required"], retention=retention)
+        self._times = self._previous_times = (minute, "UTC")
+        self._root = (_schedule("load") if shape["has_load"] else payment) | {"catch_up": {"policy": "none"}}
         await self._apply(*[payment | {"after": "load"}] * shape["has_load"])
 
     async def do_retime(self, minute, zone):
-        self._previous_times, self._times = self._times, {"cron": f"{minute} * * * *", "timezone": zone}
+        self._previous_times, self._times = self._times, (minute, zone)
         await self._apply()
 
     async def do_roll_back(self):
@@ -71,10 +85,51 @@ class RetimingScenario(Deployment):
         self._backup = self.cluster.log.db.serialize()
 
     async def do_restore(self):
-        """Restore the backup, and deploy the current definition again."""
+        """Restore the backup with `--freeze`, as docs/incidents/disaster-recovery.md does."""
         self._working.cancel()
-        self.cluster.restore(self._backup)
+        self.cluster.restore(self._backup, freeze=True)
+        self._frozen_hour = self._hour()
         self.oracle.restored()
         await self.cluster.start()
         self._start_worker()
+
+    async def do_redeploy(self):
+        """Take that page's later steps."""
         await self._apply()
+        await self.do_unfreeze()
+
+    async def do_freeze(self):
+        await self._require("freeze", {})
+        self._frozen_hour = self._hour()
+
+    async def do_unfreeze(self):
+        if self._frozen_hour is None:
+            return
+        await self._require("unfreeze", {})
+        if not self._shape["is_required"]:
+            for hour in range(self._frozen_hour, self._hour() + 1):
+                self.oracle.left_out(timestamp(hour * HOUR_S))
+        self._frozen_hour = None
+        self._missed = timestamp(self._hour() * HOUR_S + self._times[0] * 60)
+
+    async def do_make_up(self):
+        """Trigger the payment that the freeze missed, unless the bank has it."""
+        if not self.oracle.is_paid(self._missed):
+            name = PAYMENT if self._shape["has_load"] else self._root["name"]
+            reply = await self._require("trigger", {"namespace": NAMESPACE, "name": name})
+            self.oracle.made_up[reply["run_id"]] = self._missed
+            self.oracle.counts["manual payments"] += 1
+
+    async def do_read_advice(self):
+        """Keep the backfill that is offered for that payment, unless the bank has it."""
+        rows = [] if self.oracle.is_paid(self._missed) else await self.cluster.list_runs(outstanding="true")
+        actions = filter(None, (row["outstanding"]["action"] for row in rows))
+        self._kept_backfills = [each for each in actions if each["from"] == each["to"] == self._missed]
+
+    async def do_paste(self):
+        for action in self._kept_backfills:
+            body = {key: action[key] for key in ("from", "to", "include_skipped", "force", "mark")}
+            name = action["schedule"].partition("/")[2]
+            accepted, reply = await self._post("backfill", body | {"namespace": NAMESPACE, "name": name})
+            assert accepted or reply["code"] == "outdated", reply
+            self.oracle.counts["kept backfills"] += 1
