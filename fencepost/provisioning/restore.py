@@ -54,6 +54,10 @@ _RECONNECT_WORKERS: Final = (
     "  fencepost credential rotate WORKER | ssh HOST fencepost join /etc/fencepost-worker --start"
     "   # for each worker that knows none of the new addresses"
 )
+_MOVED_EARLIER: Final = (
+    "  a schedule that has since run at an earlier time runs again at its old time,"
+    " unless you apply its current definition first"
+)
 _RESOLVE_ALERTS: Final = (
     "  first resolve this cluster's open alerts in PagerDuty:"
     " the restored cluster cannot close those that opened after the backup"
@@ -389,6 +393,7 @@ def next_steps(restored: Restored, started: Sequence[str] = ()) -> str:
         f"  unfinished runs: {runs}",
         f"  occurrences due between the backup and {restored_at} may have run, and are skipped unless they are webhooks",
         *([definitions + freeze_hint] if restored.schedules else []),
+        *([_MOVED_EARLIER] if restored.schedules else []),
         *([jobs + freeze_hint] if restored.scheduled_jobs else []),
         *([paused] if restored.paused_required else []),
         *(f"  moved aside: {old}" for old in restored.aside),

@@ -305,7 +305,12 @@ def restore(shop):
     check_the_restored_runs(shop)
 
 
+def unfreeze(shop):
+    wait_for("the end of the restore's freeze", lambda: shop.cli("unfreeze"), LONG_S)
+
+
 def check_the_restored_runs(shop):
+    unfreeze(shop)
     shop.wait_for_ticks()
     assert "restored" in shop.cli("runs --schedule shop/tick --state Skipped")
     assert shop.read("runs --schedule shop/invoices")[0]["state"] == "Succeeded"
@@ -406,6 +411,7 @@ def test_a_restore_of_22_runs_takes_eight_commands_in_a_voters_pod(images, tmp_p
         shop.run_documented("BACKUP=", "fencepost restore")
         shop.run_documented("helm install", "generic fencepost-credentials", "generic ops-secrets")
         shop.load_voters()
+        unfreeze(shop)
         restore_trial.wait_for_a_blocked_occurrence(shop)
         assert len(restore_trial.follow_the_printed_commands(shop)) <= 8
     restore_trial.check_the_effects(shop)

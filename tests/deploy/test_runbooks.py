@@ -20,6 +20,7 @@ pytestmark = [
 ]
 
 REPLACE, RESTORE = "operate/hosts.md", "incidents/disaster-recovery.md"
+UNFREEZE = "Apply the current definitions and unfreeze"
 BILLING = b"""
 [[schedule]]
 namespace = "billing"
@@ -59,6 +60,7 @@ def test_the_tutorials_cluster_survives_a_lost_disk_a_restore_and_a_power_cut(si
     back_up(site)
     site.follow(1, commands(RESTORE, "Restore on the original hosts"))
     assert site.status(2)["generation"] == 2
+    site.follow(1, commands(RESTORE, UNFREEZE))
     site.await_launches()
 
     number = int(site.status(1)["owner"].removeprefix("node"))
@@ -189,7 +191,7 @@ def test_a_cluster_is_restored_on_new_hosts_at_new_addresses(site):
     site.follow(4, [unpack])
     refused = first.run(f"{choose}; {re.sub(r' --host [^ ]+', '', restore)}", check=False)
     assert "10.0.0.1, which is not an address of this host" in refused.stderr
-    site.follow(4, [choose, restore, *rest])
+    site.follow(4, [choose, restore, *rest, *commands(RESTORE, UNFREEZE)])
     site.follow(4, ["fencepost credential rotate worker7 | ssh 10.0.0.7 fencepost join /etc/fencepost-worker --start"])
     site.await_launches()
     assert "restored" in site.follow(4, commands(RESTORE, "After the restore"))

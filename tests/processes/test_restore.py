@@ -97,6 +97,8 @@ def test_workers_continue_after_a_restore_and_nothing_is_launched_twice(tmp_path
         for line in lines_of("Restore on one host"):
             follow(cluster, line, backup)
         cluster.wait_for_owner()
+        for line in lines_of("Apply the current definitions and unfreeze"):
+            follow(cluster, line, backup)
 
         again = cluster.cli("trigger", "test/asked", "--key", key)
         assert (again.returncode, "predates a restore" in again.stderr) == (3, True), again.stderr

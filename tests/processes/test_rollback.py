@@ -90,6 +90,7 @@ def test_a_reverted_voter_halts_until_the_documented_recovery(tmp_path, later_ep
         follow_the_runbook(cluster)
         cluster.start_voters()
         cluster.wait_for_owner()
+        assert cluster.cli("unfreeze").returncode == 0
         wait_for_state(cluster, trigger(cluster, "other"), "Succeeded")
         status = cluster.json("status")
         assert (status["rollback"], status["rollback_reports"], status["frozen"]) == (None, [], None)

@@ -140,6 +140,7 @@ def test_lost_edits_of_schedules_are_pointed_out_before_the_voters_start(
     assert restore(backup, cluster, *["--freeze"] * freeze) == 0
     before_start, after_start = capsys.readouterr().out.split("start all voters")
     assert "schedules run as the backup defines them, even if they were edited" in before_start
+    assert "runs again at its old time, unless you apply its current definition first" in before_start
     assert ("stop any running voter and repeat the restore with --freeze" in before_start) != freeze
     assert f"export FENCEPOST_CONFIG={cluster}/operator.toml" in before_start
     assert "apply your schedule files again" in after_start.partition("fencepost unfreeze")[0]
