@@ -40,7 +40,7 @@ def test_a_kept_backfill_does_not_repeat_a_pruned_payment():
 
 
 def test_a_restore_that_loses_an_earlier_time_pays_once_if_it_stays_frozen_until_the_deployment():
-    lost = [define(50), ("backup",), ("retime", 15, "UTC"), ("restore",)]
+    lost = [define(50), ("backup",), ("retime", 38, "UTC"), ("restore",)]
     deployed = [("until", 55), ("redeploy",)]
     assert result_of(retiming_plan([*lost, *deployed])).violations == []
     assert "paid twice" in str(result_of(retiming_plan([*lost, ("unfreeze",), *deployed])).violations)

@@ -450,12 +450,17 @@ def test_strict_accepts_a_move_after_a_manual_run_and_its_start_avoids_the_page(
     assert (paid_until(site, 33), outstanding(site)) == ([8, 33], [])
 
 
+def trigger_and_cancel(site):
+    run_id = asyncio.run(site.post("trigger"))["run_id"]
+    site.cli(f"cancel {run_id}")
+
+
 def test_a_manual_run_of_another_day_or_without_a_launch_does_not_count(paid):
     paid.advance(23)
     paid.cli("trigger demo/tick")
     paid.drain()
     paid.advance(32)
-    paid.cli(f"cancel {json.loads(paid.cli('trigger demo/tick --json'))['run_id']}")
+    trigger_and_cancel(paid)
     assert "will skip" not in paid.deploy(file=[payment(9)])
     assert paid_until(paid, 33) == [6, 23, 33]
 
@@ -468,7 +473,7 @@ def test_more_manual_runs_than_are_searched_count_as_a_payment(site, monkeypatch
     site.drain()
     for hour in (8.1, 8.2):
         site.advance(hour)
-        site.cli(f"cancel {json.loads(site.cli('trigger demo/tick --json'))['run_id']}")
+        trigger_and_cancel(site)
     site.deploy(file=[payment(9)])
     assert paid_until(site, 10) == [8]
 

@@ -2,6 +2,7 @@
 
 from random import Random
 
+from tests.explore.simulate.operations.timetable import START_S
 from tests.explore.simulate.plan import Action, Plan
 
 STEP_MINUTES = 7
@@ -45,7 +46,7 @@ def retiming_plan(steps, seed=0):
     minutes = 0
     for kind, *args in steps:
         if kind == "until":
-            minutes += (args[0] - minutes) % 60
+            minutes += (args[0] - START_S // 60 - minutes) % 60
             continue
         # Half a minute keeps the actions apart from the occurrences.
         actions.append(Action(minutes * 60 + 30, kind, tuple(args)))

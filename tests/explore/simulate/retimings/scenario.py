@@ -5,7 +5,7 @@ import asyncio
 from tests.explore.simulate.jobs.deployment import Deployment
 from tests.explore.simulate.operations.cluster import SLOTS, TIMING, Worker
 from tests.explore.simulate.operations.scenario import NAMESPACE
-from tests.explore.simulate.operations.timetable import START_S, timestamp
+from tests.explore.simulate.operations.timetable import timestamp
 from tests.explore.simulate.retimings.oracle import HOUR_S, PAYMENT, Oracle
 
 
@@ -52,7 +52,7 @@ class RetimingScenario(Deployment):
     def _trigger(self):
         minute, zone = self._times
         if self.oracle.has_origin:
-            return {"every": "1h", "origin": timestamp(START_S + minute * 60), "timezone": zone}
+            return {"every": "1h", "origin": timestamp((self._first_hour - 1) * HOUR_S + minute * 60), "timezone": zone}
         return {"cron": f"{minute} * * * *", "timezone": zone}
 
     async def do_define(self, minute, shape):
@@ -123,7 +123,7 @@ class RetimingScenario(Deployment):
     async def do_read_advice(self):
         """Keep the backfill that is offered for that payment, unless the bank has it."""
         rows = [] if self.oracle.is_paid(self._missed) else await self.cluster.list_runs(outstanding="true")
-        actions = filter(None, (row["outstanding"]["action"] for row in rows))
+        actions = filter(None, (row["outstanding"].get("action") for row in rows))
         self._kept_backfills = [each for each in actions if each["from"] == each["to"] == self._missed]
 
     async def do_paste(self):
