@@ -178,7 +178,12 @@ def _find_interval_gap(old: Timing, new: Timing, history: History, now_ms: int, 
     dropped = next_run(old, now_ms)
     if dropped is None or history.last_ms is None or (new.start_ms or 0) > now_ms:
         return None
-    period_ms = max(dropped.at_ms - history.last_ms, new.trigger.interval_s * 1000)
+    old_period_ms = dropped.at_ms - history.last_ms
+    is_postponed_again = next_ms > dropped.at_ms and next_run(old, history.old_since_ms) == dropped
+    if is_postponed_again and new.trigger.origin_ms is not UNSET and (following := next_run(old, dropped.at_ms)):
+        # Otherwise each edit would take the delay of the one before for the length of a period.
+        old_period_ms = min(old_period_ms, following.at_ms - dropped.at_ms)
+    period_ms = max(old_period_ms, new.trigger.interval_s * 1000)
     return Gap(dropped.at_ms, next_ms) if next_ms - history.last_ms > LONG_GAP * period_ms else None
 
 

@@ -16,7 +16,7 @@ def result_of(plan):
         return run_plan(plan)
 
 
-@pytest.mark.parametrize("seed", [0, 1, 3])
+@pytest.mark.parametrize("seed", [0, 1])  # their trigger is cron; version 9 has no origin
 def test_a_period_is_paid_twice_only_under_cluster_version_9(seed):
     plan = draw_retimings(seed)
     assert result_of(plan).violations == []

@@ -498,6 +498,13 @@ def test_an_origin_beside_listed_times_keeps_the_rule_of_half_an_interval(site):
     assert (paid_until(site, 27), outstanding(site)) == ([23, 26], surplus(25))
 
 
+def test_origins_that_postpone_a_payment_step_by_step_warn_of_the_gap(site):
+    site.deploy(file=[interval(6)])
+    site.advance(6, work=True)
+    assert "left out" not in site.deploy(file=[interval(21)])
+    assert "left out" in site.deploy(file=[interval(26)])
+
+
 def test_a_new_origin_of_other_work_is_only_reported(paid):
     assert "will run again" in paid.refused(file=[interval(8, idempotent=True)], options="--strict")
     paid.deploy(file=[interval(8, idempotent=True)])

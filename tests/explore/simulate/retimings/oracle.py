@@ -25,6 +25,12 @@ def hour_of(at):
     return int(seconds_of(at) // HOUR_S)
 
 
+def _hours_of(row):
+    """Return the hours of a run or a skip range."""
+    first = row["scheduled_for"] or row["triggered_at"]
+    return range(hour_of(first), hour_of(row.get("scheduled_until", first)) + 1)
+
+
 class Oracle:
     """A bank that takes the money at every launch of the payment, whatever it then reports. No restore rolls it back.
 
@@ -72,7 +78,7 @@ class Oracle:
     def check(self, hours, rows):
         """Account for these hours, given the API's list of runs and skips."""
         paid = set(map(hour_of, self._paid))
-        outstanding = {hour_of(row["scheduled_for"]) for row in rows if row.get("outstanding") and row["scheduled_for"]}
+        outstanding = {hour for row in rows if row.get("outstanding") for hour in _hours_of(row)}
         for row in (each for each in rows if each["reason"] == "earlier_definition"):
             at = row["scheduled_for"]
             self.counts["surplus occurrences"] += 1
