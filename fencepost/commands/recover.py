@@ -41,6 +41,6 @@ def _recover(arguments: Namespace) -> Exit:
     from fencepost.cli.recover.steps import recover
 
     scope = Scope.parse(arguments.scope)
-    dialog = Dialog(lambda page: write_stdout(render_page(page, local=False)), ask_line)
+    dialog = Dialog(lambda page: write_stdout(render_page(page, local=False)), ask_line, time.sleep)
     own, recovery = open_accounts(arguments, os.environ, dialog)
     return recover(Session(dialog, scope, own, recovery, lambda: uuid7(time.time_ns() // 1_000_000, SystemRandom())))

@@ -26,13 +26,17 @@ class Person:
     """Runs the command once. Every answer must be used, and there must be one for every question.
 
     A function among the answers runs while the question is on the screen. `intercept(request, send)` carries requests.
+    `meanwhile` runs in place of each pause.
     """
 
-    def __init__(self, voter, *answers, own=OPERATOR, recovery=RECOVERY, scope=None, intercept=None):
+    def __init__(
+        self, voter, *answers, own=OPERATOR, recovery=RECOVERY, scope=None, intercept=None, meanwhile=lambda: None
+    ):
         self._voter, self._answers, self._intercept = voter, list(answers), intercept
         self._lines, self.commands = [], []
         accounts = self._account(own), recovery and self._account(recovery)
-        session = Session(Dialog(self._write, self._read), Scope.parse(scope), *accounts, self._key)
+        dialog = Dialog(self._write, self._read, lambda _: meanwhile())
+        session = Session(dialog, Scope.parse(scope), *accounts, self._key)
         try:
             self.code = recover(session)
         except KeyboardInterrupt:

@@ -29,10 +29,12 @@ class Dialog:
 
     Attributes:
         read_line: prints a prompt, and returns a line that was typed after it; None at the end of the input.
+        pause: waits for a number of seconds.
     """
 
     write: Callable[[Sequence[Part]], None]
     read_line: Callable[[str], str | None]
+    pause: Callable[[float], None]
 
     def show(self, *parts: Part) -> None:
         self.write(parts)

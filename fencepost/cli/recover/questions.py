@@ -6,8 +6,10 @@ from typing import Final, Generic, NamedTuple, Protocol, TypeVar
 
 from fencepost.cli.output import Part, Table, Warn
 from fencepost.cli.recover.dialog import LATER, SOME, format_numbers
+from fencepost.cli.recover.queued_work import await_trial, describe_trial, is_unfinished, warn_of_missing_workers
 from fencepost.cli.recover.session import Session
 from fencepost.models.resolutions import DONE, NOT_NEEDED, Outcome, outcome_text
+from fencepost.models.runs import ShowForm
 
 T = TypeVar("T")
 
@@ -15,6 +17,7 @@ MAX_PREVIEWED: Final = 10
 """A longer list is printed in full only when the person chooses from it, or answers for all of it."""
 RUN: Final = "run"
 EACH: Final = "each"
+WAIT: Final = "wait"
 UNNEEDED: Final = "unneeded"
 """Not "not needed": an "n" for "no, it was not done" would then drop the work."""
 _OUTCOMES: Final[Mapping[str, Outcome]] = {DONE: DONE, UNNEEDED: NOT_NEEDED}
@@ -74,6 +77,9 @@ class Topic(Protocol[T]):
     def introduce(self, items: Sequence[Item[T]]) -> Iterator[Part]:
         """Yield a headline, and then what precedes the list, or replaces a list of one."""
 
+    def pools_of(self, items: Sequence[Item[T]]) -> list[str]:
+        """Return the pools in which these would run."""
+
     def describe_change(self, old: Item[T], new: Item[T]) -> str:
         """Return a sentence on why their versions differ."""
 
@@ -83,23 +89,29 @@ class Topic(Protocol[T]):
 
 def ask(session: Session, topic: Topic[T], numbers: Sequence[int]) -> None:
     """Ask until each of these is answered, left for later or settled by someone else."""
-    while numbers and (items := topic.fetch(numbers)):
+    trial_ids: Sequence[str] = ()
+    while numbers:
+        trial = await_trial(session, trial_ids)  # first, because its result can change the advice for the others
+        if not (items := topic.fetch(numbers)):
+            return
         alike = [each for each in items if _choices_key(each) == _choices_key(items[0])]
         others = [each.number for each in items if _choices_key(each) != _choices_key(items[0])]
-        numbers = sorted([*_ask_once(session, topic, alike), *others])
+        queued_before = len(session.queued_runs)
+        numbers = sorted([*_ask_once(session, topic, alike, trial), *others])
+        if queued := session.queued_runs[queued_before:]:
+            trial_ids = queued if len(queued) <= MAX_PREVIEWED else ()
 
 
 def _choices_key(item: Item[T]) -> Hashable:
     return bool(item.obstacle), item.is_edited, item.runs_alone
 
 
-def _ask_once(session: Session, topic: Topic[T], items: Sequence[Item[T]]) -> list[int]:
-    """Return the numbers about which to ask again."""
+def _ask_once(session: Session, topic: Topic[T], items: Sequence[Item[T]], trial: Sequence[ShowForm]) -> list[int]:
+    """Return the numbers about which to ask again. `trial` has the runs that the person queued before the rest."""
     dialog, numbers = session.dialog, [each.number for each in items]
-    headline, *details = topic.introduce(items)
-    session.present(headline, *details, *_list(topic, items, MAX_PREVIEWED), *_describe_obstacles(items))
-    question = "Was it done?" if len(items) == 1 else f"Were these {_count(items)} done?"
-    choice = dialog.choose(question, _choices(session, topic, items), headline)
+    choice = _choose(session, topic, items, trial)
+    if choice == WAIT:
+        return numbers
     if choice == EACH:
         for number in numbers:
             ask(session, topic, [number])
@@ -117,6 +129,22 @@ def _ask_once(session: Session, topic: Topic[T], items: Sequence[Item[T]]) -> li
     if items[0].obstacle:
         session.refer(*items[0].cautions, *items[0].obstacle)
     return []
+
+
+def _choose(session: Session, topic: Topic[T], items: Sequence[Item[T]], trial: Sequence[ShowForm]) -> str:
+    """Show the work, and return the answer to the first question."""
+    headline, *details = topic.introduce(items)
+    session.present(headline, *details, *_list(topic, items, MAX_PREVIEWED), *_describe_obstacles(items))
+    question = "Was it done?" if len(items) == 1 else f"Were these {_count(items)} done?"
+    choices = _choices(session, topic, items)
+    notices = list(describe_trial(session, trial))
+    if RUN in choices:
+        notices += warn_of_missing_workers(session, topic.pools_of(items))
+    if notices:
+        session.dialog.show("", *notices)
+    if is_unfinished(trial):
+        choices[WAIT] = "wait longer for the work that you have just queued"
+    return session.dialog.choose(question, choices, headline)
 
 
 def _count(items: Sequence[Item[T]]) -> int:

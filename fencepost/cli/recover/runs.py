@@ -55,7 +55,9 @@ class RunTopic:
 
     def fetch(self, numbers: Sequence[int]) -> list[Item[ShowForm]]:
         if len(numbers) > questions.MAX_PREVIEWED:
-            self._session.dialog.show(f"Reading {len(numbers)} runs of {self._listed[0].work}...")
+            subject = f"{len(numbers)} runs of {self._listed[0].work}"
+            was_read = bool(self._arguments)
+            self._session.dialog.show(f"Checking {subject} for changes..." if was_read else f"Reading {subject}...")
         runs: dict[int, ShowForm] = {}
         settled: list[ShowForm] = []
         for number in numbers:
@@ -127,6 +129,9 @@ class RunTopic:
         elif first.state == "Failed":
             yield "Fix the cause before you run the work again."
 
+    def pools_of(self, items: Sequence[Item[ShowForm]]) -> list[str]:
+        return [each.work.pool for each in items]
+
     def describe_change(self, old: Item[ShowForm], new: Item[ShowForm]) -> str:
         if review.version_of(new.work) != review.version_of(old.work):
             return f"Run {new.work.run_id} was run again, and {_describe_result(new.work)}."
@@ -180,6 +185,7 @@ class RunTopic:
             self._session.record(f"{describe_answer(answer)}: {self._name(runs)}.", commands)
             if answer.outcome is None:
                 self._session.has_queued_work = True
+                self._session.queued_runs += [run.run_id for run in runs]
                 self._session.rerun_failures.update(run.run_id for run in runs if run.state == "Failed")
 
     def _report_refusals(self, results: Iterable[ItemResult]) -> set[str]:

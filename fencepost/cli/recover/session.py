@@ -70,6 +70,7 @@ class Session:
         attested: the IDs of the runs that this call attested.
         attested_places: where those ran; see `Situation.place`.
         rerun_failures: the IDs of the Failed runs that this call ran again.
+        queued_runs: the IDs of the runs that this call reran or backfilled, in that order.
         unconfirmed: the changes that may or may not have been committed.
         referrals: paragraphs on what these questions cannot settle, each with its next command.
         heading: of the current step, until its first question has printed it.
@@ -84,6 +85,7 @@ class Session:
     attested: set[str] = field(default_factory=set)
     attested_places: set[tuple[str | None, ...]] = field(default_factory=set)
     rerun_failures: set[str] = field(default_factory=set)
+    queued_runs: list[str] = field(default_factory=list)
     changes: list[Change] = field(default_factory=list)
     unconfirmed: list[str] = field(default_factory=list)
     referrals: list[Sequence[Part]] = field(default_factory=list)

@@ -226,6 +226,14 @@ class SkipTopic:
         if not items[0].obstacle:
             yield 'Fencepost did not launch this work. Answer "done" only if a person or another run did it.'
 
+    def pools_of(self, items: Sequence[Item[Span]]) -> list[str]:
+        try:
+            return [each.pool for each in self._session.read(api.schedules(schedule=schedule_of(items[0].work.skip)))]
+        except NoResponse:
+            raise
+        except Failure:  # it has just been deleted, which the answer will show
+            return []
+
     def describe_change(self, old: Item[Span], new: Item[Span]) -> str:
         if new.obstacle and not old.obstacle:
             return "The work can no longer be run."
@@ -256,6 +264,7 @@ class SkipTopic:
             backfilled = session.client.change(call, session.new_key(), answer.because).value
             count, warnings = len(backfilled.runs), backfilled.warnings
             session.has_queued_work |= count > 0
+            session.queued_runs += backfilled.runs
         else:
             can_keep = session.read(api.status()).cluster_version >= UNLESS_RESOLVED_SINCE
             resolve = RESOLVE_RANGE.call(span.resolution(answer.outcome, unless_resolved=can_keep))

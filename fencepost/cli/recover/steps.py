@@ -22,7 +22,7 @@ def recover(session: Session) -> Exit:
     """Return DONE if nothing awaits a decision, UNKNOWN if a change got no reply, and otherwise REFUSED."""
     _check_scope(session)
     session.dialog.show(*_introduce(session))
-    session.dialog.show("Reading what awaits a decision...")
+    session.dialog.show("Looking for work that awaits a decision...")
     try:
         with suppress(Quit):
             _ask_everything(session)

@@ -132,12 +132,12 @@ def _describe_events(rows: Sequence[UnknownForm]) -> Iterator[Part]:
 
 def _advise_restart(situation: Situation, rows: Sequence[UnknownForm]) -> Iterator[Part]:
     if situation.kind == "pod":
-        advice = f"If you can, first start {_name_workers(rows)} again, or another pod worker of its pool."
+        advice = f"If you can, first start {_name_workers(rows)} again, or another pod worker of the same pool."
     else:
-        advice = (
-            f"If the worker's host is gone, skip to the checks. Otherwise, first start {_name_workers(rows)} again."
-        )
-    yield f'{advice} Its report usually settles this without you. Wait a minute, and choose "check again".'
+        advice = f"If the host is gone, skip to the checks. Otherwise, first start {_name_workers(rows)} again."
+    has_one_worker = len({row.worker for row in rows}) == 1
+    reports = "Its report usually settles" if has_one_worker else "Their reports usually settle"
+    yield f'{advice} {reports} this without you. Wait a minute, and choose "check again".'
     yield Warn(
         "Warning: starting a worker kills any surviving job whose supervisor process has died, and restarting one"
         " that is still up interrupts its Python tasks. If a job must not be interrupted, look for its processes"

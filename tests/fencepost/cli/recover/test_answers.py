@@ -12,6 +12,7 @@ from fencepost.runner.checkpoint.ops import Acquire
 from fencepost.runner.checkpoint.ops.attempt_ops import LoseOp
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.workers.registry import WorkerContact
 from fencepost.worker.protocol import Accept
 from tests.support.management import TENANT
 from tests.support.recovering import (
@@ -438,3 +439,37 @@ def test_a_waiting_rerun_is_listed_although_nothing_awaits_a_decision(required):
         assert "demo/payout: 1 run waiting to start.\n`fencepost status`" in person.summary
     site.work()
     assert "unfinished" not in Person(site.voter).summary
+
+
+@pytest.mark.parametrize("is_skipped", [False, True])
+@pytest.mark.parametrize(("succeeds", "result"), [(True, "succeeded."), (False, "did not succeed, and is Failed.")])
+def test_the_result_of_a_trial_precedes_the_question_about_the_rest(is_skipped, succeeds, result):
+    site = new_site() if is_skipped else failed_mails(["SMTPError"] * 4)
+    if is_skipped:
+        site.skip(1, 4)
+
+    def finish_trial():
+        ((run_id,),) = site.db.execute("SELECT run_id FROM runs WHERE state = 'Pending'")
+        site.finish(site.launch(run_id), succeeded=succeeds)
+
+    screen = Person(site.voter, "s", "1", *RUN, "", meanwhile=finish_trial).screen
+    assert screen.index("Queued to run") < screen.index(result) < screen.index("Were these 3 done?")
+
+
+def test_a_person_can_wait_for_a_slow_trial():
+    site = failed_mails(["SMTPError"] * 12)
+    screen = Person(site.voter, "s", "1", *RUN, site.work, "w", *RUN, "11").screen
+    assert screen.index("has no result yet") < screen.index("succeeded.") < screen.index("Type 11")
+    assert screen.count("Reading") == 1
+    assert mails(site) == list(range(1, 12))
+
+
+@pytest.mark.parametrize("is_skipped", [False, True])
+@pytest.mark.parametrize(("silences_s", "is_warned"), [([], True), ([3_600], True), ([1], False)])
+def test_a_missing_worker_is_reported_before_the_question(monkeypatch, is_skipped, silences_s, is_warned):
+    site = new_site()
+    site.skip(1, 1) if is_skipped else site.fail(site.due(1))
+    site.voter.management.timing["contact_s"] = 30.0
+    monkeypatch.setattr(site.live, "workers", lambda: [WorkerContact("w1", "a", each) for each in silences_s])
+    before_prompt = Person(site.voter, "").screen.partition("Was it done? [")[0]
+    assert ("No worker in pool default is ready" in before_prompt) == is_warned

@@ -66,6 +66,7 @@ def test_a_lost_host_takes_one_attestation_that_covers_no_pod_remote_job_or_othe
     groups = [{name for name, run_id in runs.items() if run_id in screen} for screen in screens]
     on_host = {"close", "report", "sync"}
     assert sorted(map(len, groups)) == [1, 1, 1, 1, 3]
+    assert "Their reports usually settle this" in screens[groups.index(on_host)]
     assert "kubectl delete pods" in screens[groups.index({"pod-here"})]
     assert "the service that received the job" in screens[groups.index({"remote"})]
     assert not quiesced(owner, runs)
@@ -198,7 +199,7 @@ def test_after_a_restore_it_prints_the_next_command_and_the_guide():
 def test_a_second_question_on_a_host_says_why_and_each_prompt_names_its_work():
     owner, _ = serve(lost_worker(export={}, refund=TASK, pay=TASK))
     first, second = Person(owner, *ATTEST, "q").screen.split("Type yes")
-    assert "If the worker's host is gone" in first
+    assert "If the host is gone" in first
     assert "pid,lstart,args" in first
     assert "You have attested" not in first
     assert "You have attested other work on host web-1" in second
