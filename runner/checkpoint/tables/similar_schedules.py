@@ -14,7 +14,7 @@ _SIMILAR: Final = f"""
     WHERE {IS_SCHEDULE} AND {LAST_DIGEST} IN (SELECT value FROM json_each(:digests)) AND deleted_ms IS NULL
         AND namespace IN (SELECT value FROM json_each(:namespaces))
         AND namespace || '/' || name NOT IN (SELECT value FROM json_each(:ignored))
-        AND (:any_times AND set_name = :set_name OR json_array(
+        AND (:any_times OR json_array(
             namespace, digest, json_extract(spec, '$.pool'), json_extract(spec, '$.timezone'),
             json(IIF({RUNS_AFTER} IS NULL, json_extract(spec, '$.trigger'), NULL))
         ) IN (SELECT value FROM json_each(:identities)))
@@ -36,7 +36,7 @@ def find_similar_ids(
     Args:
         wanted: definitions, each with a digest of its target.
         set_name: schedules that are not idempotent come first, and among equals those of this set.
-        any_times: within that set, the namespace and target are enough.
+        any_times: the namespace and target are enough.
     """
     lists = {
         "digests": [digest for _, digest in wanted],

@@ -148,27 +148,35 @@ class _CopyFinder:
                     break
 
     def find_retimed(self, names: Collection[FullName]) -> Iterator[tuple[ScheduleSpec, Schedule]]:
-        """Yield each of these definitions that may be both a rename and a retiming of a payment in its named set."""
+        """Yield each of these definitions that may be both a rename and a retiming of a payment."""
         specs = [spec for spec in self._specs if spec.full_name in names and spec.idempotent is False]
-        if self.set_name is None or not specs:
+        if not specs:
             return
         by_target = defaultdict[Hashable, list[Schedule]](list)
         for row in self._read_similar(specs, any_times=True):
-            if row.set_name == self.set_name:
-                by_target[row.spec.namespace, row.spec.pool, self._current_digests.get(row.digest)].append(row)
+            by_target[row.spec.namespace, row.spec.pool, self._current_digests.get(row.digest)].append(row)
         for spec in specs:
-            chain = self._chain_of(spec.full_name)
-            for row in by_target[spec.namespace, spec.pool, self._digests[spec.full_name][0]][:_MAX_COMPARED]:
-                if isinstance(spec.trigger, After) and isinstance(row.spec.trigger, After):
-                    continue  # they follow different work
-                if self._can_run(chain) and self._can_run(self._chain_of(row.spec.full_name), beside=chain):
-                    yield spec, row
-                    break
+            similar = by_target[spec.namespace, spec.pool, self._digests[spec.full_name][0]][:_MAX_COMPARED]
+            running = [row for row in similar if self._runs_beside(spec, row)]
+            of_set = [row for row in running if self.set_name is not None and row.set_name == self.set_name]
+            if of_set:
+                yield spec, of_set[0]
+            # Outside a set, omitting a schedule is normal. Several with one target show that they are meant to coexist.
+            elif len(running) == 1 and running[0].spec.params == spec.params:
+                yield spec, running[0]
+
+    def _runs_beside(self, spec: ScheduleSpec, row: Schedule) -> bool:
+        if isinstance(spec.trigger, After) and isinstance(row.spec.trigger, After):
+            return False  # they follow different work
+        chain = self._chain_of(spec.full_name)
+        return self._can_run(chain) and self._can_run(self._chain_of(row.spec.full_name), beside=chain)
 
     def _read_similar(self, specs: Sequence[ScheduleSpec], *, any_times: bool = False) -> list[Schedule]:
         wanted = [(spec, digest) for spec in specs for digest in self._digests[spec.full_name]]
+        # Many schedules can share a target, and a note is not worth decoding them all at each apply.
+        limit = min(MAX_ROWS, _MAX_COMPARED * len(specs)) if any_times else MAX_ROWS
         ids = find_similar_ids(
-            self._db, wanted, self._handled, set_name=self.set_name, limit=MAX_ROWS, any_times=any_times
+            self._db, wanted, self._handled, set_name=self.set_name, limit=limit, any_times=any_times
         )
         rows = {row.schedule_id: row for row in schedule_lists.by_id(self._db, ids)}
         self._links |= {row.spec.full_name: _Link(row.spec, row.digest, row) for row in rows.values()}
