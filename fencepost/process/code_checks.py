@@ -35,11 +35,6 @@ def code_warnings(body: ApplyBody) -> Iterator[str]:
             yield f"{name}: {describe_unresolved(names)}"
 
 
-def parameter_names() -> dict[str, set[str]]:
-    """Return the names of the arguments that each imported task takes."""
-    return {name: set(task.decoders) for name, task in signatures(registered()).items()}
-
-
 def _check_calls(body: ApplyBody, tasks: Mapping[str, Signature]) -> Iterator[tuple[str, TaskTarget, str | None]]:
     """Yield each schedule that calls one of these tasks, with its call and why the owner or a worker would reject it."""
     calendars = Calendars.of(body.calendars)

@@ -4,10 +4,11 @@ from collections.abc import Collection
 
 import msgspec
 
+from fencepost.models.file_keys import FILE_KEYS
 from fencepost.models.jobs import JobBody
 from fencepost.runner.management.definitions.job import job_spec
 from fencepost.runner.management.definitions.policies import InvalidDefinition
-from fencepost.runner.management.definitions.spelling import FILE_KEYS, Normalizer
+from fencepost.runner.management.definitions.spelling import Normalizer
 from fencepost.worker.task_policy import with_task_defaults
 from fencepost.worker.task_warnings import current_names
 

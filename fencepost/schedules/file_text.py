@@ -9,7 +9,7 @@ import msgspec
 
 from fencepost.duration import MS_PER, format_duration
 from fencepost.models.definitions import ApplyBody
-from fencepost.runner.management.definitions.spelling import DURATION_KEYS, FILE_KEYS
+from fencepost.models.file_keys import DURATION_KEYS, FILE_KEYS
 
 LINE_CHARS: Final = 100
 _fields_of: Final[Callable[[type], tuple[msgspec.structs.FieldInfo, ...]]] = cache(msgspec.structs.fields)

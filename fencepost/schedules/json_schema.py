@@ -11,10 +11,10 @@ import msgspec
 
 from fencepost.duration import MS_PER, format_duration
 from fencepost.models.definitions import EndpointBody, NotifyBody, PoolBody, ScheduleBody, ScheduleSettings
+from fencepost.models.file_keys import DURATION_KEYS, FILE_KEYS, TRIGGER_KEYS
 from fencepost.runner.calendar import zones
-from fencepost.runner.management.definitions.spelling import DURATION_KEYS, FILE_KEYS, STRING_MAPS
+from fencepost.runner.management.definitions.spelling import STRING_MAPS
 from fencepost.schedules.calendar_files import CalendarForm
-from fencepost.schedules.schedule_file import TRIGGER_KEYS
 from fencepost.worker.protocol.kinds import TARGET_KEYS
 
 Schema = dict[str, Any]

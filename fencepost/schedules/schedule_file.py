@@ -16,19 +16,19 @@ from fencepost.config.toml_types import TypeContext
 from fencepost.errors import InputErrors
 from fencepost.models.common import MAX_ENDPOINTS, MAX_POOLS, MAX_RULES, MAX_SCHEDULES
 from fencepost.models.definitions import ApplyBody, EndpointBody, NotifyBody, PoolBody, ScheduleBody
+from fencepost.models.file_keys import FILE_KEYS, TRIGGER_KEYS
 from fencepost.runner.ids import NAME
 from fencepost.runner.management.definitions.endpoint import endpoint_spec
 from fencepost.runner.management.definitions.notify import rule_spec
 from fencepost.runner.management.definitions.policies import MAX_INTEGER, InvalidDefinition
 from fencepost.runner.management.definitions.schedule import spec_of
-from fencepost.runner.management.definitions.spelling import FILE_KEYS, Normalizer
+from fencepost.runner.management.definitions.spelling import Normalizer
 from fencepost.runner.management.definitions.triggers import Calendars
 from fencepost.schedules.calendar_files import load_calendars
 from fencepost.worker.task_policy import with_task_defaults
 
 MAX_ERRORS: Final = 20
 MAX_ENTRIES: Final = {"pool": MAX_POOLS, "schedule": MAX_SCHEDULES, "endpoint": MAX_ENDPOINTS, "notify": MAX_RULES}
-TRIGGER_KEYS: Final = ("cron", "every", "at", "trigger", "after", "manual")
 
 B = TypeVar("B", bound=Struct)
 

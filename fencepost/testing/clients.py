@@ -16,17 +16,20 @@ from fencepost.client import aio, api, sync
 from fencepost.client.application import asynchronous, blocking
 from fencepost.client.application.arguments import Duration, to_seconds, to_timestamp, to_whole_units
 from fencepost.client.application.base import DEFAULT_TIMEOUT_S, BaseClient
+from fencepost.client.application.change_warnings import log_notes
 from fencepost.client.application.connection_pool import ConnectionPool
 from fencepost.client.application.declared_schedules import declared_entries
 from fencepost.client.application.errors import WaitTimeout
 from fencepost.client.application.operations import Operations, Status
 from fencepost.client.application.retries import Retrier
 from fencepost.client.application.session_pool import SessionPool
+from fencepost.client.application.task_notes import called_tasks
 from fencepost.client.application.unit_tests import current_test_cluster, running_task
 from fencepost.client.messages import Request, Response, Steps
 from fencepost.errors import InputError
-from fencepost.models.calls import Read
+from fencepost.models.calls import Change, Read
 from fencepost.models.definitions import Applied
+from fencepost.process.task_settings import invalid_setting_notes
 from fencepost.schedules.schedule_set import load_schedule_files
 from fencepost.testing.inline_worker import Calls, InlineWorker, Webhook
 from fencepost.testing.memory_voter import TOKEN
@@ -51,6 +54,13 @@ class _SkippingOperations(Operations):
     """Waits by skipping to the next event, and fails instead of waiting forever."""
 
     worker: InlineWorker
+
+    @staticmethod
+    def with_task_notes(call: Change[Applied], steps: Steps[Applied]) -> Steps[Applied]:
+        """Also check the tasks' defaults. That takes a voter's code, which the real clients do not load."""
+        applied = yield from Operations.with_task_notes(call, steps)
+        log_notes(invalid_setting_notes(called_tasks(call.body)))
+        return applied
 
     def _poll(
         self, call: Read[Status], subject: str, timeout: Duration | None, *, existed: bool = False

@@ -22,10 +22,11 @@ from fencepost.config.toml_file import TomlFile
 from fencepost.duration import BadDuration, format_duration, parse_duration_ms
 from fencepost.errors import InputError
 from fencepost.models.definitions import ScheduleBody
+from fencepost.models.file_keys import FILE_KEYS
 from fencepost.runner.calendar import BadExpression, parse_timestamp_ms
 from fencepost.runner.calendar.expression import parse
 from fencepost.runner.ids import format_timestamp
-from fencepost.runner.management.definitions.spelling import FILE_KEYS, decode_apply
+from fencepost.runner.management.definitions.spelling import decode_apply
 from fencepost.schedules.schedule_file import MAX_ERRORS, load_schedules
 
 SCHEDULE = '[[schedule]]\nnamespace = "a"\nname = "b"\nevery = "1h"\ncommand.shell = "true"\n'

@@ -1,15 +1,17 @@
-"""The notes on `idempotent` that need the application's code. The owner, which lacks it, returns the other notes."""
+"""The notes that need the application's code. The owner, which lacks it, returns the other notes."""
 
 from collections.abc import Collection, Iterator, Sequence
 
-from msgspec import Struct, json
+from msgspec import Raw, Struct, json
 
+from fencepost.client.application.argument_notes import misplaced_setting_notes
 from fencepost.worker.task_policy import listed_failures, policy_of
 from fencepost.worker.task_warnings import DECLARE_IDEMPOTENT, current_names, undeclared_tasks
 
 
 class _Call(Struct):
     task: str
+    args: dict[str, Raw] = {}
     retry_on: list[str] | None = None
 
 
@@ -26,10 +28,15 @@ class _Definitions(Struct):
     schedules: list[_Schedule] = []
 
 
+def called_tasks(body: bytes) -> set[str]:
+    """Return the names of the tasks that a valid apply's schedules call."""
+    return {each.call.task for each in json.decode(body, type=_Definitions).schedules if each.call}
+
+
 def task_notes(body: bytes, other_tasks: Collection[str] = ()) -> Iterator[str]:
     """Yield the notes on a valid apply's schedules, and on the imported tasks that they call or `other_tasks` names."""
     schedules = json.decode(body, type=_Definitions).schedules
-    tasks = {*other_tasks, *(each.call.task for each in schedules if each.call)}
+    tasks = {*other_tasks, *called_tasks(body)}
     if names := undeclared_tasks(tasks):
         subject = "tasks" if names[1:] else "task"
         yield f"idempotent is not declared by the {subject} {', '.join(names)}; {DECLARE_IDEMPOTENT}"
@@ -45,6 +52,9 @@ def task_notes(body: bytes, other_tasks: Collection[str] = ()) -> Iterator[str]:
             yield from _describe_listed(name, listed_failures(each.call.retry_on))
         elif policy.idempotent is not False:  # otherwise the task has its own note
             yield from _describe_listed(name, listed_failures(policy.retry_on or ()))
+    for each in schedules:
+        if each.call is not None:
+            yield from misplaced_setting_notes(f"{each.namespace}/{each.name}", each.call.task, each.call.args)
 
 
 def _describe_listed(subject: str, exceptions: Sequence[str]) -> Iterator[str]:

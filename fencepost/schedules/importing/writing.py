@@ -14,10 +14,10 @@ from fencepost.config.toml_file import MAX_BYTES
 from fencepost.errors import InputError
 from fencepost.models.common import MAX_SCHEDULES
 from fencepost.models.definitions import ScheduleBody
+from fencepost.models.file_keys import FILE_KEYS
 from fencepost.runner.calendar import BadExpression, check_timing, next_run, timing_of
 from fencepost.runner.management.definitions.policies import InvalidDefinition
 from fencepost.runner.management.definitions.schedule import spec_of
-from fencepost.runner.management.definitions.spelling import FILE_KEYS
 from fencepost.runner.management.definitions.triggers import Calendars
 from fencepost.schedules.file_text import entry_text
 from fencepost.schedules.importing.encoding import guess_legacy_bytes

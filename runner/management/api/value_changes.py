@@ -4,7 +4,7 @@ from typing import Final
 
 from fencepost.duration import format_duration
 from fencepost.models.facts import Fact, ValueChange
-from fencepost.runner.management.definitions.spelling import DURATION_KEYS, FILE_KEYS
+from fencepost.models.file_keys import DURATION_KEYS, FILE_KEYS
 from fencepost.worker.protocol.kinds import TARGET_KINDS
 
 _TARGETS: Final = frozenset(kind.file_key for kind in TARGET_KINDS.values())

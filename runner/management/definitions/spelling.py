@@ -16,6 +16,7 @@ from msgspec import Struct, inspect
 from fencepost.duration import MS_PER, BadDuration, parse_duration_ms
 from fencepost.models.common import MAX_SCHEDULES
 from fencepost.models.definitions import ApplyBody, RetryBody
+from fencepost.models.file_keys import DURATION_KEYS, FILE_KEYS
 from fencepost.models.params import ParamType
 from fencepost.runner.calendar.errors import abbreviate
 from fencepost.runner.calendar.trigger import MAX_TRIGGERS
@@ -23,22 +24,6 @@ from fencepost.runner.calendar.zones import canonical_name
 from fencepost.runner.management.definitions.policies import InvalidDefinition
 from fencepost.worker.protocol.targets import CommandTarget
 
-DURATION_KEYS: Final = {
-    "backoff_ms": "backoff",
-    "cpu_s": "cpu",
-    "deadline_s": "deadline",
-    "every_s": "every",
-    "expect_s": "expect",
-    "jitter_ms": "jitter",
-    "max_ms": "max",
-    "required_within_s": "required_within",
-    "retention_s": "retention",
-    "timeout_ms": "timeout",
-    "window_s": "window",
-}
-"""Each numeric field, and the key that sets it from a duration string."""
-FILE_KEYS: Final = {**DURATION_KEYS, "triggers": "trigger"}
-"""The schedule file key of each field whose name differs there."""
 STRING_MAPS: Final = frozenset({"env", "headers"})
 SHELL: Final = ("sh", "-c")
 

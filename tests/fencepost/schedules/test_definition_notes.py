@@ -140,6 +140,7 @@ def test_every_interface_gives_the_same_notes(tmp_path, capsys, caplog):
         hourly("undeclared", required=True),
         hourly("catch-up", catch_up={"policy": "all"}),
         {"namespace": "demo", "name": "listed", "cron": "@daily", "call": charge, "idempotent": False},
+        {"namespace": "demo", "name": "slipped", "cron": "@daily", "call": {"task": "bill", "args": {"keep": 3}}},
     ]
     rules = [rule("mail", command={"argv": ["mail", "-s", "$FENCEPOST_SUBJECT"]})]
     site, path, followed = Site(tmp_path), tmp_path / "all.toml", []

@@ -18,6 +18,7 @@ from fencepost.models.definitions import (
     ScheduleBody,
     TriggerBody,
 )
+from fencepost.models.file_keys import FILE_KEYS
 from fencepost.runner.calendar.exclusions import MAX_DATES, MAX_ENTRIES
 from fencepost.runner.calendar.trigger import MAX_TIMESTAMPS, MAX_TRIGGERS
 from fencepost.runner.checkpoint.apply.dependencies import MAX_DEPENDANTS
@@ -32,7 +33,6 @@ from fencepost.runner.checkpoint.tables.queries import MAX_CHAIN
 from fencepost.runner.management.definitions.endpoint import endpoint_spec
 from fencepost.runner.management.definitions.policies import DEFAULT_CONCURRENT, DEFAULT_QUEUED
 from fencepost.runner.management.definitions.schedule import spec_of
-from fencepost.runner.management.definitions.spelling import FILE_KEYS
 from fencepost.runner.management.definitions.triggers import MAX_COPIED_DATES, Calendars
 from fencepost.schedules.calendar_files import CalendarForm
 from fencepost.schedules.schedule_file import load_schedules

@@ -84,3 +84,12 @@ def test_a_module_with_neither_tasks_nor_schedules_is_invalid(tmp_path, capsys):
     (tmp_path / "mailer.py").touch()
     assert main(VALIDATE) == 2
     assert "no tasks or schedules" in capsys.readouterr().err
+
+
+def test_a_client_logs_the_note_if_its_schedule_overrides_the_invalid_default(write_task, capsys, caplog):
+    write_task(timeout="30d")
+    assert main(VALIDATE) == 0
+    printed = capsys.readouterr().err
+    fencepost.testing.Client().put_schedule("shop/mail", task="mail", every=60, run_timeout=60)
+    (note,) = caplog.messages
+    assert note in printed

@@ -27,8 +27,9 @@ from fencepost.client.application.operations import JobOptions, Operations
 from fencepost.client.application.retries import Retrier
 from fencepost.client.application.submissions import CallOptions, NewJob
 from fencepost.client.messages import Response, ResponseLost
+from fencepost.models.file_keys import DURATION_KEYS
 from fencepost.models.jobs import JobBody, JobChanged, JobForm
-from fencepost.runner.management.definitions.spelling import DURATION_KEYS, decode_any_spelling, decode_apply
+from fencepost.runner.management.definitions.spelling import decode_any_spelling, decode_apply
 from fencepost.worker.engine.task_hooks import call_blocking
 from tests.support.responses import complete
 

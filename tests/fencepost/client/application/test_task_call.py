@@ -14,7 +14,7 @@ from fencepost.client.application.operations import JobOptions, Operations
 from fencepost.client.application.retries import Retrier
 from fencepost.client.application.schedule_options import PutScheduleOptions
 from fencepost.models.definitions import ScheduleBody
-from fencepost.runner.management.definitions.spelling import FILE_KEYS
+from fencepost.models.file_keys import FILE_KEYS
 from tests.support.processes import ENVIRON, ROOT
 
 OPERATIONS = Operations(Retrier("a", 30.0, lambda: 0.0, max))
