@@ -8259,7 +8259,8 @@ components:
           - string
           - 'null'
         resolve_command:
-          description: records that it was done; null while it cannot be resolved, or its upstream is running.
+          description: records that it was done or, with the reason `repeats_period`, that it is not needed; null
+            while it cannot be resolved, or its upstream is running.
           type:
           - string
           - 'null'
@@ -11572,6 +11573,7 @@ components:
       - ended_at
       - stop_cause
       - failed_later
+      - rerun_withdrawn
       properties:
         name:
           type: string
@@ -11664,6 +11666,9 @@ components:
           - 'null'
         failed_later:
           description: its last attempt failed, after an earlier one was lost.
+          type: boolean
+        rerun_withdrawn:
+          description: its latest rerun was withdrawn before it started.
           type: boolean
     UncalledForm:
       description: An enabled schedule or Pending job (`NAMESPACE/NAME`) whose task no worker can currently run,
@@ -11967,6 +11972,7 @@ components:
       - job_id
       - stop_cause
       - failed_later
+      - rerun_withdrawn
       properties:
         namespace:
           type: string
@@ -12044,6 +12050,9 @@ components:
           - 'null'
         failed_later:
           description: its last attempt failed, after an earlier one was lost.
+          type: boolean
+        rerun_withdrawn:
+          description: its latest rerun was withdrawn before it started.
           type: boolean
     UntrackedPodForm:
       description: A job's pod whose attempt the cluster has no record of.

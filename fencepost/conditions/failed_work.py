@@ -65,7 +65,7 @@ def _task_failing(status: StatusForm) -> Iterator[Finding]:
         error = f", the latest with: {each.error.removesuffix('.')}".replace("`", "'") if each.error else ""
         causes = [ConditionKey("endpoint", each.namespace, each.task.partition(":")[2])]
         yield Finding(
-            f"{_describe_jobs(jobs)}{error}.",
+            f"{_describe_jobs(jobs)}{error}.{_withdrawal_suffix(jobs[0])}",
             each.task,
             each.namespace,
             next_step=Message("See ", show_run(each.run_id), ". ", _recovery_step(jobs, status)),
@@ -96,7 +96,7 @@ def _jobs_failed(status: StatusForm) -> Iterator[Finding]:
     for (namespace, task), jobs in _failed_jobs_by_task(status).items():
         if (namespace, task) not in failing:
             yield Finding(
-                f"{_describe_jobs(jobs)} in the last 24 hours.",
+                f"{_describe_jobs(jobs)} in the last 24 hours.{_withdrawal_suffix(jobs[0])}",
                 task,
                 namespace,
                 next_step=Message("See ", show_run(jobs[0].run_id), "."),
@@ -126,7 +126,7 @@ def _jobs_interrupted(status: StatusForm) -> Iterator[Finding]:
             next_step = Message(f"{advice}. See ", show_run(each.run_id), others, ".")
             is_restored = each.restored == each.count and not each.has_more
             yield Finding(
-                _describe_interrupted(each),
+                _describe_interrupted(each) + _withdrawal_suffix(each),
                 each.task,
                 each.namespace,
                 next_step=_SEE_RESTORED if is_restored else next_step,
@@ -158,9 +158,10 @@ def _describe_interrupted(jobs: UnsuccessfulJobsForm) -> str:
 def _summarize_interrupted(jobs: UnsuccessfulJobsForm) -> str:
     if jobs.restored:
         return ""
+    end = f"{_describe_end(jobs)}.{_withdrawal_suffix(jobs)}"
     if jobs.count == 1:
-        return f"In {jobs.namespace}, {_name_job(jobs)} of task {jobs.task} {_describe_end(jobs)}."
-    return f"{_describe_interrupted(jobs)} The latest, {_name_job(jobs)}, {_describe_end(jobs)}."
+        return f"In {jobs.namespace}, {_name_job(jobs)} of task {jobs.task} {end}"
+    return f"{_describe_interrupted(jobs)} The latest, {_name_job(jobs)}, {end}"
 
 
 def _name_job(jobs: UnsuccessfulJobsForm) -> str:
@@ -177,6 +178,10 @@ def _describe_end(work: TroubledForm | UnsuccessfulJobsForm) -> str:
     if work.state == "Unknown":  # it was released, and may still be running
         return _RUNS["unknown"]
     return describe_interruption(work.stop_cause)
+
+
+def _withdrawal_suffix(work: TroubledForm | UnsuccessfulJobsForm) -> str:
+    return " The latest rerun was withdrawn before it started." if work.rerun_withdrawn else ""
 
 
 def _latest_end(jobs: list[UnsuccessfulJobsForm]) -> str | None:
@@ -299,11 +304,12 @@ def _unhealthy_schedules(status: StatusForm) -> Iterator[Finding]:
             causes = [*late.keys_of(namespace, name), *causes]
         if each.is_outstanding:
             causes = [outstanding.key_of(namespace, name), *causes]
+        withdrawn = ", rerun withdrawn" if each.rerun_withdrawn else ""
         yield Finding(
             "Unhealthy schedules: {}.",
             each.task or name,
             namespace,
-            label=f"{each.name} ({_problem_of(each) or each.by})",
+            label=f"{each.name} ({_problem_of(each) or each.by}{withdrawn})",
             explained_by=[ConditionKey("notification", namespace, name), *causes],
             detail=_describe_schedule(each),
             run_id=each.run_id,
@@ -365,8 +371,10 @@ def _describe_run(schedule: TroubledForm) -> str:
         resolve = f"fencepost resolve {schedule.run_id} --not-needed --because cancelled"
         return f"A run of {schedule.name} was cancelled. If its work is not needed, record that with `{resolve}`."
     if problem == "interrupted" and (schedule.stop_cause or schedule.failed_later):
-        return f"A run of {schedule.name} {_describe_end(schedule)}."
-    return f"A run of {schedule.name} {_RUNS.get(problem, 'did not succeed')}{_reason_suffix(schedule)}."
+        end = _describe_end(schedule)
+    else:
+        end = _RUNS.get(problem, "did not succeed") + _reason_suffix(schedule)
+    return f"A run of {schedule.name} {end}.{_withdrawal_suffix(schedule)}"
 
 
 def _describe_schedule(each: TroubledForm) -> str:

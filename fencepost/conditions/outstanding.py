@@ -107,10 +107,14 @@ def _describe_latest(group: OutstandingGroupForm) -> str:
     latest = group.latest
     reason = f" ({latest.reason.replace('_', ' ')})" if latest.reason else ""
     due = latest.at if latest.until is None else f"{latest.at} to {latest.until}"
+    has_command = bool(latest.offered_command or latest.resolve_command)
+    is_partial = has_command and latest.count < group.count
+    condition = "If it is not needed" if latest.is_surplus else "If it was done"
     parts = (
         f"The latest of {group.namespace}/{group.name}, due {due}, is {latest.state}{reason}.",
+        f"This page has commands for only {latest.count:,} of the {group.count:,}." if is_partial else "",
         latest.full_note,
         latest.offered_command and f"To run it: `{latest.offered_command}`.",
-        latest.resolve_command and f"If it was done: `{latest.resolve_command}`.",
+        latest.resolve_command and f"{condition}: `{latest.resolve_command}`.",
     )
     return " ".join(filter(None, parts))

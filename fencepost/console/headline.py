@@ -68,8 +68,8 @@ def findings(
         title = f"{plural(count, f'{noun} needs', f'{noun}s need')} attention"
         yield Finding("human", title, " ".join([*note, *others[:1]]))
     if outstanding := sum(status.outstanding_counts.values()):
-        title = f"{plural(outstanding, 'required run is', 'required runs are')} outstanding"
-        detail = "Required work stays listed until it succeeds or is resolved."
+        title = f"{plural(outstanding, 'run is', 'runs are')} outstanding"
+        detail = "Outstanding work stays listed until it succeeds or is resolved."
         yield Finding("human", title, detail, "runs?outstanding=true", "Show all")
     if interrupted_jobs and "jobs_interrupted" not in names:
         title = f"{plural(interrupted_jobs, 'job was', 'jobs were')} interrupted"

@@ -163,6 +163,7 @@ class TroubledForm(Struct, frozen=True):
         ended_at: of the run, which the remaining fields describe too.
         stop_cause: why its attempt has no result: `timeout`, `shutdown`, `kill` or `lost`; null if that is not known.
         failed_later: its last attempt failed, after an earlier one was lost.
+        rerun_withdrawn: its latest rerun was withdrawn before it started.
     """
 
     name: str
@@ -189,6 +190,7 @@ class TroubledForm(Struct, frozen=True):
     ended_at: str | None = None
     stop_cause: str | None = None
     failed_later: bool = False
+    rerun_withdrawn: bool = False
 
 
 class HeldUpForm(Struct, frozen=True):

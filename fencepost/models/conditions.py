@@ -97,6 +97,7 @@ class UnsuccessfulJobsForm(Struct, frozen=True):
         job_id: of the latest, which the remaining fields describe too.
         stop_cause: why its attempt has no result: `timeout`, `shutdown`, `kill` or `lost`; null if that is not known.
         failed_later: its last attempt failed, after an earlier one was lost.
+        rerun_withdrawn: its latest rerun was withdrawn before it started.
     """
 
     namespace: str
@@ -121,6 +122,7 @@ class UnsuccessfulJobsForm(Struct, frozen=True):
     job_id: str | None = None
     stop_cause: str | None = None
     failed_later: bool = False
+    rerun_withdrawn: bool = False
 
 
 class KilledProcessesForm(Struct, frozen=True, kw_only=True):

@@ -34,7 +34,8 @@ class OutstandingForm(Struct, frozen=True, kw_only=True):
         note: what to know or do first, in full sentences, including the caution of `action`; may be empty.
         run_command: runs it, without the mark of `action.command`; null if it cannot run now, needs an override or a
             choice between two definitions, or another item of the list has the same command.
-        resolve_command: records that it was done; null while it cannot be resolved, or its upstream is running.
+        resolve_command: records that it was done or, with the reason `repeats_period`, that it is not needed; null
+            while it cannot be resolved, or its upstream is running.
         action: `run_command` as fields, with its caution and mark; present if there is one.
         reasons: for caution, as codes and facts, also if there is no `action`. `may_have_run` derives from them.
         guidance: `note` without the reasons.
@@ -70,6 +71,11 @@ class OutstandingForm(Struct, frozen=True, kw_only=True):
         """Return it with other guidance in place of the command that runs it."""
         form = replace(self, run_command=None, action=UNSET, guidance=guidance)
         return form.with_note(describe_reasons(self.reasons))
+
+    @property
+    def is_surplus(self) -> bool:
+        """Whether a new time added it to a period that had its run. It is then outstanding even if it is not required."""
+        return any(each.code == "repeats_period" for each in self.reasons)
 
     @property
     def offered_command(self) -> str | None:

@@ -63,6 +63,11 @@ _HISTORY: Final = {
         "A success would start too many dependants to search.",
         "Its success starts its dependants, whose work a manual run may have done.",
     ),
+    "upstream_manual_run": Code(
+        "The upstream is resolved as done, but a manual run that may be meant to do its work has not succeeded.",
+        "A manual run of its upstream {result} (run {run_id}); if this work needs that run, wait until it has succeeded.",
+        may_have_run=False,
+    ),
     "stands_in": Code(
         "The work is a manual run, and its schedule has a calendar, an upstream or a later manual run.",
         "It is a manual run, so another run of its schedule may be for the same work; if so, run only one of them.",

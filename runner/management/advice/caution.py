@@ -6,6 +6,7 @@ A caution is the default. It is omitted only if all of these hold:
 2. The work is idempotent, or none of its own attempts can have had an effect. Failed does not show that.
 3. It runs no occurrence under a definition whose work has been edited since.
 4. The same holds for each dependant that its success would start.
+5. It does not follow an upstream that was resolved as done before its manual run had succeeded.
 
 This is only advice: it refuses nothing and changes no state. `advice.repeat_evidence` reads the evidence.
 """
@@ -76,6 +77,7 @@ class Evidence(Struct, frozen=True, kw_only=True):
         dependants: by name, the evidence of each schedule that the work's success would start.
         has_more_dependants: the search for those stopped early.
         may_stand_in: it is a manual run, and another run of its schedule may be advised for the same work.
+        upstream_run: an unsuccessful or unfinished manual run, on which the resolution of its upstream may rest.
     """
 
     rivals: Sequence[Rival] = ()
@@ -93,6 +95,7 @@ class Evidence(Struct, frozen=True, kw_only=True):
     dependants: Mapping[str, "Evidence"] = {}
     has_more_dependants: bool = False
     may_stand_in: bool = False
+    upstream_run: RunSummary | None = None
 
 
 class Doubt(Struct, frozen=True):
@@ -122,6 +125,7 @@ def decide(evidence: Evidence) -> Doubt:
     return Doubt.of(
         [
             *_other_runs(evidence),
+            *_upstream_run(evidence.upstream_run),
             *_history(evidence),
             *_own_attempts(evidence),
             *_edits(evidence.edits),
@@ -170,6 +174,11 @@ def _name_run(other: _OtherRun) -> ReasonForm:
         at=None if ended_ms is None else _format_time(ended_ms),
         dependants=other.dependants,
     )
+
+
+def _upstream_run(manual: RunSummary | None) -> Iterator[ReasonForm]:
+    if manual is not None:
+        yield replace(_name_run(_OtherRun("manual", manual, ())), code="upstream_manual_run")
 
 
 def _count_runs(others: Sequence[_OtherRun]) -> ReasonForm:

@@ -31,7 +31,8 @@ def backfills_after(commit: Commit, upstream: Schedule, times_ms: Sequence[int])
         assert dependant is not None, "it was listed a moment ago"
         wanted_ms = (at_ms for at_ms in times_ms if not _becomes_surplus(commit, upstream, dependant, at_ms))
         if not dependant.spec.shadow and any(_never_ran(commit, dependant, at_ms) for at_ms in wanted_ms):
-            actions.append(offer(commit, backfill_action(commit.tables, dependant, times_ms[0], times_ms[-1])))
+            action = backfill_action(commit.tables, dependant, times_ms[0], times_ms[-1], resolves_upstream=True)
+            actions.append(offer(commit, action))
     return actions
 
 

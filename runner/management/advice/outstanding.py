@@ -52,6 +52,7 @@ from fencepost.runner.management.advice.repeat_evidence import (
 )
 from fencepost.runner.management.advice.rerun_advice import EDITED, rerun_action
 from fencepost.runner.management.forms import lost_work
+from fencepost.runner.management.forms.interruptions import was_rerun_withdrawn
 from fencepost.worker.protocol import TaskTarget
 
 MAX_ITEMS: Final = 20
@@ -59,9 +60,9 @@ MAX_GROUPS: Final = 100
 FIRST_BACKFILLED: Final = 100
 """How many occurrences the printed backfill covers, if the range is too long for one."""
 
-_RESOLVE: Final = "--done --because TEXT"
 _OVERRIDES: Final = "If it was not done, `fencepost docs reference/overrides` explains how to run it."
 _SURPLUS: Final = "If it was meant as a further run, backfill it with --force; otherwise resolve it as not needed."
+_WITHDRAWN: Final = "Its rerun was withdrawn before it started."
 _ASK_OWNER: Final = (
     "Only the owner knows whether it is still running: run `fencepost show {}` when the owner is reachable."
 )
@@ -152,6 +153,7 @@ def describe(
     spec, advice = schedule.spec, _advise(db, schedule, record, is_running, version)
     action = advice.action
     is_range = isinstance(record, SkipRange) and record.first_ms < record.last_ms
+    is_withdrawn = isinstance(record, Run) and was_rerun_withdrawn(db, record)
     form = OutstandingForm(
         namespace=spec.namespace,
         schedule=None if spec.is_job else spec.name,
@@ -165,22 +167,23 @@ def describe(
         reason=plain_reason(record.reason),
         may_have_run=advice.doubt.may_have_run,
         reasons=advice.doubt.reasons,
-        guidance=advice.note,
+        guidance=_sentences(_WITHDRAWN if is_withdrawn else None, advice.note),
         run_command=action.unmarked_command if action else None,
-        resolve_command=resolve_command(db, record),
         action=action or UNSET,
     )
-    return form.with_note(advice.doubt.caution)
+    command = resolve_command(db, record, "--not-needed" if form.is_surplus else "--done")
+    return replace(form, resolve_command=command).with_note(advice.doubt.caution)
 
 
-def resolve_command(db: sqlite3.Connection, record: Run | SkipRange) -> str | None:
-    """Return the command that resolves a record as done; None if that would be refused, or it may still run."""
+def resolve_command(db: sqlite3.Connection, record: Run | SkipRange, outcome: str = "--done") -> str | None:
+    """Return the command that resolves a record; None if that would be refused, or it may still run."""
+    options = f"{outcome} --because TEXT"
     if isinstance(record, Run):
-        return f"fencepost resolve {record.run_id} {_RESOLVE}" if record.state in TERMINAL else None
+        return f"fencepost resolve {record.run_id} {options}" if record.state in TERMINAL else None
     schedule = _schedule_of(db, record)
     if record.last_ms > queries.head(db).now_ms or coverage.is_upstream_running(db, schedule, record.first_ms):
         return None
-    return f"fencepost resolve {schedule.spec.qualified_name} {_span(record.first_ms, record.last_ms)} {_RESOLVE}"
+    return f"fencepost resolve {schedule.spec.qualified_name} {_span(record.first_ms, record.last_ms)} {options}"
 
 
 def _advise(

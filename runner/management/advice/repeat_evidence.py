@@ -13,6 +13,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from fencepost.models.common import ActionForm
+from fencepost.models.resolutions import DONE
 from fencepost.runner.checkpoint.apply.marks import is_settled
 from fencepost.runner.checkpoint.apply.new_runs.new_run import repeat_policy
 from fencepost.runner.checkpoint.apply.retry_lists import was_list_shortened
@@ -20,7 +21,7 @@ from fencepost.runner.checkpoint.apply.write_run import effective_idempotent
 from fencepost.runner.checkpoint.records import Attempt, Head, Run, Schedule
 from fencepost.runner.checkpoint.states.occurrence import RESTORED, coverage_of
 from fencepost.runner.checkpoint.states.repeats import may_have_had_effect
-from fencepost.runner.checkpoint.states.resolution import is_done
+from fencepost.runner.checkpoint.states.resolution import is_done, resolution_of
 from fencepost.runner.checkpoint.states.run import TERMINAL
 from fencepost.runner.checkpoint.tables import coverage, nearby_runs, queries, surplus, time_jumps
 from fencepost.runner.checkpoint.tables.deliveries import may_have_been_delivered
@@ -105,17 +106,52 @@ def _evidence_of_rows(
     )
 
 
-def doubt_of_occurrences(db: sqlite3.Connection, schedule: Schedule, first_ms: int, last_ms: int) -> Doubt:
-    """Decide about a backfill of the occurrences in an inclusive span that never launched."""
+def doubt_of_occurrences(
+    db: sqlite3.Connection, schedule: Schedule, first_ms: int, last_ms: int, *, resolves_upstream: bool = False
+) -> Doubt:
+    """Decide about a backfill of the occurrences in an inclusive span that never launched.
+
+    Args:
+        resolves_upstream: the request is about to resolve their upstream as done.
+    """
     due_ms = (first_ms, last_ms)
     overlaps = _find_blockers(db, schedule, due_ms) + _find_overlaps(db, schedule.schedule_id, due_ms, [due_ms])
     head = queries.head(db)
     evidence = _evidence_for_period(db, head, schedule, due_ms, overlaps)
-    return _decide(db, replace(evidence, edits=edits_since(db, schedule, first_ms, head.now_ms)))
+    edits = edits_since(db, schedule, first_ms, head.now_ms)
+    upstream_run = _find_upstream_run(db, schedule, due_ms, is_resolving=resolves_upstream)
+    return _decide(db, replace(evidence, edits=edits, upstream_run=upstream_run))
+
+
+def _find_upstream_run(
+    db: sqlite3.Connection, dependant: Schedule, due_ms: Span, *, is_resolving: bool
+) -> RunSummary | None:
+    """Return a manual run of the upstream that finished after its resolution or has yet to, unless one succeeded.
+
+    `trigger` advises resolving a waiting occurrence at once, so "done" can come before the work.
+    """
+    if (upstream := coverage.upstream_of(db, dependant)) is None:
+        return None
+    resolved_ms = [MAX_TIMESTAMP_MS] if is_resolving else []  # only unfinished runs can finish after this request
+    for at_ms in set(due_ms):
+        record = queries.run_or_skip_at(db, upstream.schedule_id, at_ms)
+        resolution = None if record is None else resolution_of(record)
+        if resolution is not None and resolution.outcome == DONE:
+            resolved_ms.append(resolution.at_ms)
+    if not resolved_ms:
+        return None
+    runs = nearby_runs.manual(db, upstream.schedule_id, max(resolved_ms))
+    return None if any(each.is_success for each in runs) else next(iter(runs), None)
 
 
 def backfill_action(
-    db: sqlite3.Connection, schedule: Schedule, first_ms: int, last_ms: int, *, include_skipped: bool = True
+    db: sqlite3.Connection,
+    schedule: Schedule,
+    first_ms: int,
+    last_ms: int,
+    *,
+    include_skipped: bool = True,
+    resolves_upstream: bool = False,
 ) -> ActionForm:
     """Return the backfill of an inclusive span, with its caution."""
     action = ActionForm(
@@ -125,7 +161,8 @@ def backfill_action(
         last=format_timestamp(last_ms),
         include_skipped=include_skipped,
     )
-    return action.with_reasons(doubt_of_occurrences(db, schedule, first_ms, last_ms).reasons)
+    doubt = doubt_of_occurrences(db, schedule, first_ms, last_ms, resolves_upstream=resolves_upstream)
+    return action.with_reasons(doubt.reasons)
 
 
 def is_in_doubt(commit: Commit, run: Run) -> bool:

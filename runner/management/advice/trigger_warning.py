@@ -7,6 +7,7 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from fencepost.models.common import retry_now_command
+from fencepost.runner.calendar.timestamps import parse_utc_ms
 from fencepost.runner.checkpoint.apply.retry_now import check_retry_now
 from fencepost.runner.checkpoint.ops import VERSION
 from fencepost.runner.checkpoint.ops.features import Feature
@@ -26,10 +27,15 @@ _OTHER_PARAMS: Final = "this run has other parameters, so check whether it is th
 
 
 class _Undone(NamedTuple):
-    """Work that the manual run may do. `remedy` keeps one occurrence of it from being done again."""
+    """Work that the manual run may do. `remedy` keeps one occurrence of it from being done again.
+
+    Attributes:
+        due_ms: of that occurrence.
+    """
 
     problem: str
     remedy: str | None = None
+    due_ms: int | None = None
 
 
 def trigger_warnings(commit: Commit, run: Run) -> list[str]:
@@ -52,7 +58,28 @@ def _warn_of_undone(commit: Commit, schedule: Schedule, run: Run) -> list[str]:
     )
     undone = list(filter(None, kinds))
     chosen = next((each for each in undone if each.remedy is not None), None)
-    return [f"{each.problem}; {each.remedy}" if each is chosen else each.problem for each in undone]
+    warnings = [f"{each.problem}; {each.remedy}" if each is chosen else each.problem for each in undone]
+    if chosen is None or chosen.due_ms is None:
+        return warnings
+    # A repeat comes first, because there is little time to withdraw this run.
+    repeat = _warn_of_earlier_manual_run(commit.tables, schedule, run, chosen.due_ms)
+    return warnings if repeat is None else [repeat, *warnings]
+
+
+def _warn_of_earlier_manual_run(db: sqlite3.Connection, schedule: Schedule, run: Run, due_ms: int) -> str | None:
+    """The occurrence may look undone only because nobody resolved it after an earlier manual run."""
+    for summary in nearby_runs.manual(db, run.schedule_id, due_ms):
+        if not summary.is_success or summary.run_id == run.run_id:
+            continue
+        other = queries.run(db, summary.run_id)
+        if other is not None and has_same_params(db, schedule, run, other):
+            result = "is resolved as done" if summary.is_resolved_done else "has succeeded"
+            return (
+                f"manual run {other.run_id}, triggered at {format_timestamp(other.created_ms)}, {result}, and may"
+                f" already have done the work due {format_timestamp(due_ms)}; if so, withdraw this run before it"
+                f" starts with `fencepost cancel {run.run_id} --pending`, and resolve that occurrence"
+            )
+    return None
 
 
 def _other_runs(db: sqlite3.Connection, run: Run, state: RunState) -> Iterator[Run]:
@@ -110,17 +137,18 @@ def _find_waiting(commit: Commit, schedule: Schedule, run: Run) -> _Undone | Non
     if not has_default_params(commit.tables, schedule, run):
         return _Undone(f"{problem}; {_OTHER_PARAMS}, and if so resolve that occurrence before the upstream finishes")
     name = schedule.spec.qualified_name
+    due_ms = parse_utc_ms(waiting.latest)
     if not commit.has(Feature.WAITING_RESOLUTIONS):
         remedy = (
             "it cannot be resolved before cluster version 10, so if this run does its work,"
             f" run `fencepost disable {name}` now, and enable the schedule once that occurrence has been skipped"
         )
-        return _Undone(problem, remedy)
+        return _Undone(problem, remedy, due_ms)
     command = f"fencepost resolve {name} --from {waiting.latest} --to {waiting.latest} --done --because TEXT"
     remedy = f"if this run does its work, resolve it now, before the upstream finishes: `{command}`"
     if commit.cache.dependants(*schedule.spec.full_name):  # the resolution offers their backfills at once
         remedy += "; backfill its dependants only once this run has succeeded"
-    return _Undone(problem, remedy)
+    return _Undone(problem, remedy, due_ms)
 
 
 def _find_latest_failure(db: sqlite3.Connection, schedule: Schedule, run: Run) -> _Undone | None:
@@ -134,7 +162,7 @@ def _find_latest_failure(db: sqlite3.Connection, schedule: Schedule, run: Run) -
     problem = f"the latest occurrence, due {format_timestamp(due_ms)}, is {latest.state.value}, and can still be rerun"
     if not has_same_params(db, schedule, run, latest):
         return _Undone(f"{problem}; {_OTHER_PARAMS}")
-    return _Undone(problem, f"once this run has done its work, run `{resolve_command(db, latest)}`")
+    return _Undone(problem, f"once this run has done its work, run `{resolve_command(db, latest)}`", due_ms)
 
 
 def _find_outstanding(db: sqlite3.Connection, schedule: Schedule, run: Run) -> _Undone | None:
@@ -152,8 +180,8 @@ def _find_outstanding(db: sqlite3.Connection, schedule: Schedule, run: Run) -> _
     record = None if same_work is None else _last_occurrence(db, same_work)
     if record is None or (command := resolve_command(db, record)) is None:
         return _Undone(problem)
-    due = format_timestamp(outstanding.key_of(record).at_ms)
-    return _Undone(problem, f"once this run has done the work due {due}, run `{command}`")
+    due_ms = outstanding.key_of(record).at_ms
+    return _Undone(problem, f"once this run has done the work due {format_timestamp(due_ms)}, run `{command}`", due_ms)
 
 
 def _outstanding_records(db: sqlite3.Connection, run: Run) -> Iterator[Run | SkipRange]:

@@ -37,7 +37,7 @@ from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import format_timestamp, job_id
 from fencepost.runner.management.advice.repeat_evidence import needs_single_rerun
 from fencepost.runner.management.api.permissions import may_access, may_read_output, visible_error
-from fencepost.runner.management.forms.interruptions import failed_after_loss, stop_cause_of
+from fencepost.runner.management.forms.interruptions import failed_after_loss, stop_cause_of, was_rerun_withdrawn
 from fencepost.runner.management.forms.leftover_work import describe_leftovers
 from fencepost.runner.management.forms.lost_work import is_under_review, never_launched
 from fencepost.runner.management.forms.resolutions import resolution_form
@@ -140,6 +140,7 @@ def unsuccessful_job_forms(
                 job_id=job_id(run.schedule) if run else None,
                 stop_cause=stop_cause_of(last),
                 failed_later=failed_after_loss(run, last),
+                rerun_withdrawn=was_rerun_withdrawn(db, run),
                 last_success=None if success_ms is None else format_timestamp(success_ms // 1000 * 1000),
             )
 

@@ -25,7 +25,7 @@ from fencepost.runner.checkpoint.tables.stalls import SLOWER, SOON_MS, Stall
 from fencepost.runner.checkpoint.tables.time_jumps import BEFORE_NOW
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.api.dependency_chains import DependencyChains
-from fencepost.runner.management.forms.interruptions import failed_after_loss, stop_cause_of
+from fencepost.runner.management.forms.interruptions import failed_after_loss, stop_cause_of, was_rerun_withdrawn
 from fencepost.runner.management.forms.lost_work import is_under_review, never_launched
 from fencepost.runner.schedule_spec import After, Manual, OnEvents
 from fencepost.worker.protocol import TaskTarget
@@ -178,6 +178,7 @@ class _Review:
             ended_at=format_timestamp(run.ended_ms) if run and run.ended_ms is not None else None,
             stop_cause=stop_cause_of(last),
             failed_later=failed_after_loss(run, last),
+            rerun_withdrawn=was_rerun_withdrawn(db, run),
         )
 
     def _unsuccessful_runs(self, after_id: str) -> list[Run]:

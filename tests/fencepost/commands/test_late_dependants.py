@@ -232,3 +232,39 @@ async def test_the_console_warns_before_the_trigger_and_resolves_the_occurrence(
         await browser.post("act/resolve-range", **hidden_fields(dialog) | {"because": "triggered"})
     chain.work()
     assert chain.finish_load() == (1, 0)
+
+
+@pytest.mark.parametrize("succeeds", [False, True])
+async def test_the_backfill_of_the_receipt_has_a_caution_until_the_manual_payout_has_succeeded(succeeds):
+    chain = await Chain().start()
+    manual = (await chain.site.named("/v1/trigger"))["run_id"]
+    assert f"upstream is Pending (run {manual})" in await chain.resolve("--done")
+    chain.site.launch(manual)
+    assert f"upstream is Active (run {manual})" in (await chain.outstanding())["receipt"]["note"]
+    chain.site.clock.now_ms += 1_000
+    chain.site.finish(manual, succeeded=succeeds)
+    assert ((await chain.outstanding())["receipt"]["action"]["caution"] is None) == succeeds
+
+
+@pytest.mark.parametrize("undone", ["waiting", "outstanding", "failed"])
+async def test_a_second_trigger_names_the_manual_run_that_paid_and_can_be_withdrawn(undone):
+    chain = await Chain().start(required=undone == "outstanding")
+    if undone != "waiting":
+        chain.site.finish(chain.load, succeeded=True)
+        chain.site.succeed(chain.site.row("check").slot_run_id)
+        chain.site.fail(chain.site.row().slot_run_id)
+    first = await chain.site.named("/v1/trigger")
+    assert "fencepost cancel" not in str(first)
+    chain.work()
+    printed = await chain.paste("trigger demo/payout")
+    assert f"manual run {first['run_id']}" in printed
+    for command in re.findall("`(fencepost (?:cancel|resolve) .*?)`", printed):
+        await chain.paste(command)
+    assert (chain.finish_load() if undone == "waiting" else chain.work()) == (1, 0)
+
+
+async def test_a_manual_run_for_an_earlier_period_is_not_named():
+    site = await site_with()
+    site.succeed((await site.named("/v1/trigger"))["run_id"])
+    site.fail(site.due(1))
+    assert "fencepost cancel" not in str(await site.named("/v1/trigger"))

@@ -5,7 +5,7 @@ from collections import Counter
 import pytest
 
 from fencepost.errors import Exit
-from tests.support.required import schedule, site_with
+from tests.support.required import JOB, schedule, site_with
 
 BULK = "rerun --namespace demo"
 
@@ -78,3 +78,18 @@ async def test_work_that_never_launched_is_rerun():
     payouts = await Payouts().start()
     await payouts.site.post("/v1/cancel", {"run_id": payouts.site.due(3)})
     assert await payouts.paste(f"{BULK} --state Cancelled", idempotent=False) == [1, 1, 1]
+
+
+@pytest.mark.parametrize("required", [False, True])
+@pytest.mark.parametrize("is_job", [False, True])
+async def test_status_reports_the_withdrawal_until_the_work_runs_again(is_job, required):
+    settings = {"retry": {"attempts": 1}, "idempotent": True, "required": required}
+    site = await site_with(schedule(**settings))
+    run_id = site.fail((await site.post("/v1/jobs", JOB | settings))["run_id"] if is_job else site.due(1))
+    await site.cli(BULK)
+    assert site.request_permit(run_id, idempotent=False) == "denied"
+    assert "withdrawn" in (await site.cli("status")).out
+    await site.cli(f"rerun {run_id}")
+    assert site.request_permit(run_id, idempotent=False) == "granted"
+    site.finish(run_id, succeeded=False)
+    assert "withdrawn" not in (await site.cli("status")).out

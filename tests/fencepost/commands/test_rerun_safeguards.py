@@ -81,6 +81,7 @@ def test_the_client_leaves_the_quiesced_runs_that_an_older_voter_lists(shop):
 
 def test_the_console_counts_quiesced_runs_and_asks_before_it_repeats_a_success(shop):
     paid = interrupt(shop, "shop/paid", "succeeded")
+    interrupt(shop, "shop/paid-too", "succeeded")
     shop.run(shop.submit("shop/failed"))
 
     async def dialogs():
@@ -90,7 +91,7 @@ def test_the_console_counts_quiesced_runs_and_asks_before_it_repeats_a_success(s
 
     many, one = asyncio.run(dialogs())
     assert "Rerun 1 matching run" in many
-    assert "Leaves 1 run: Quiesced work may be complete" in many
+    assert "Leaves 2 runs, each because Quiesced work may be complete" in many
     assert 'name="succeeded"' in one
 
 

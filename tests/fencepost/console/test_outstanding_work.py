@@ -42,7 +42,7 @@ async def test_a_later_success_does_not_hide_it_and_its_buttons_close_it(work):
     async with serve(work) as site:
         await site.sign_in()
         text = await site.get()
-        assert ("3 required runs are outstanding" in text, "Has succeeded since" in text) == (True, False)
+        assert ("3 runs are outstanding" in text, "Has succeeded since" in text) == (True, False)
         assert [name for name, _ in buttons(text)] == ["rerun", "resolve", "backfill", "resolve-range"]
         for path in ("runs?outstanding=true", "schedules/demo/payout"):
             assert buttons(await site.get(path)) == buttons(text), path

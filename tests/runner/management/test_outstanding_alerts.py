@@ -141,3 +141,14 @@ async def test_below_cluster_version_8_a_dependant_pages_once_its_upstream_is_he
     assert alerts(await serve(worker, 150, failing(worker))) == [("trigger", "demo/unhealthy_schedules/load")]
     await trigger_run(one, name="load")
     assert ("trigger", "demo/outstanding/payout") in alerts(await serve(worker, 120))
+
+
+@scenario
+async def test_a_page_for_two_jobs_says_that_it_has_the_commands_of_one_and_ends_a_minute_after_both(one, worker):
+    run_ids = await submit(one, "a", "b")
+    (page,) = await serve(worker, 200, failing(worker))
+    assert sum(f"fencepost resolve {each}" in str(page) for each in run_ids) == 1
+    assert "commands for only 1 of the 2" in str(page)
+    await resolve(one, *run_ids)
+    assert await serve(worker, 45) == []
+    assert alerts(await serve(worker, 30)) == [("resolve", "demo/outstanding/pay")]

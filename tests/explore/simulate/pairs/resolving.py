@@ -84,11 +84,12 @@ class Resolver:
             self._oracle.require(outcome.succeeded, f"invariant 29: a printed resolve failed: {line}")
             if not outcome.succeeded:
                 break
+            decision = "not_needed" if "--not-needed" in line else "done"
             if row["run_id"]:
-                self._record_run(work, "done")
+                self._record_run(work, decision)
             else:
                 span = row["scheduled_for"], row["scheduled_until"]
-                self._record_range(work.partition(" ")[0], *span, "done", history)
+                self._record_range(work.partition(" ")[0], *span, decision, history)
             self._oracle.counts["printed commands"] += 1
         return False
 
