@@ -34,7 +34,7 @@ from fencepost.client.application.values import (
 from fencepost.worker.task import Function, registered
 
 if TYPE_CHECKING:
-    from fencepost.worker.engine.signature import Decoder
+    from fencepost.worker.engine.decoders import Decoder
 
 # ruff: noqa: ANN401 - pydantic is optional, so its types cannot be named
 _BYTES: Final = (bytes, bytearray, memoryview)
@@ -371,7 +371,7 @@ def _instance_decoder(value: object) -> "Decoder | None":
 @lru_cache(maxsize=1_024)
 def _class_decoder(kind: type) -> "Decoder | None":
     """Return the decoder of a class that only pydantic can read; None for any other."""
-    from fencepost.worker.engine.signature import build_decoder  # noqa: PLC0415 - plain arguments do not need it
+    from fencepost.worker.engine.decoders import build_decoder  # noqa: PLC0415 - plain arguments do not need it
 
     with suppress(Exception):  # no parameter can have this type, so a task reads the value as plain JSON
         decoder = build_decoder(kind)

@@ -1,4 +1,14 @@
-"""The open alerts: lasting problems whose start was notified and whose end was not."""
+"""Queries on the open alerts: lasting problems whose start was notified and whose end was not.
+
+The notification that opens an alert is its *page*, and the problems that it announced are its *members*. For example,
+one alert about a namespace's failing schedules has a member for each schedule.
+
+The table `troubles` has a row for each open alert, and `alert_members` one for each member. Both identify the alert by
+the columns `kind` and `of`:
+
+- For a condition, they are `condition:RULE_ID` and `NAME/NAMESPACE/SUBJECT`, so each rule has an alert of its own.
+- For a problem that has its own event type, they are that type and the event's subject.
+"""
 
 import sqlite3
 from collections.abc import Collection, Mapping
@@ -14,12 +24,15 @@ from fencepost.runner.checkpoint.tables.schema import IS_GLOBAL_RULE, IS_RULE, T
 from fencepost.runner.schedule_spec import CONDITION
 
 LOG: Final = ""
-"""Stands for the owner's log where a rule's ID is expected."""
+"""The rule ID under which the owner tracks the conditions that it has written to its own log."""
 MEMBER_COLUMNS: Final = "kind, of, problem, seen_ms, size, example, ending"
 Members = dict[tuple[str, str], list[AlertMember]]
-"""By `stored_key`."""
+"""The members of each open alert, by its `stored_key`."""
+
+_CONDITION_PREFIX: Final = f"{CONDITION}:"
+_NEVER_MS: Final = -1
 _MEMBERS_PER_READ: Final = 400
-_MEMBERS: Final = (
+_MEMBERS_AFTER: Final = (
     f"SELECT {MEMBER_COLUMNS} FROM alert_members WHERE (kind, of, problem) > (?, ?, ?)"  # noqa: S608 -- constants only
     f" ORDER BY kind, of, problem LIMIT {_MEMBERS_PER_READ}"
 )
@@ -28,21 +41,25 @@ _SUBSCRIBERS: Final = (
     " FROM schedules INDEXED BY schedules_listening, json_each(CAST(spec AS TEXT), '$.trigger.kinds')"
     f" WHERE {IS_RULE} AND deleted_ms IS NULL AND value = '{CONDITION}' ORDER BY schedule_id"
 )
-_OPEN: Final = "SELECT kind, of, since_ms, names, needs_resend FROM troubles ORDER BY kind, of"
+"""Each rule for conditions: its ID, the namespace that it watches (NULL for all), and whether it is enabled."""
+_OPEN_ALERTS: Final = "SELECT kind, of, since_ms, names, needs_resend FROM troubles ORDER BY kind, of"
 _RULES_OF_ENDPOINT: Final = (
     "SELECT schedule_id FROM schedules INDEXED BY schedules_listening"  # noqa: S608 -- constants only
     f" WHERE {IS_RULE} AND deleted_ms IS NULL AND namespace = ? AND {TARGET_ENDPOINT} = ? ORDER BY schedule_id"
 )
 _UNDELIVERED_STATES: Final = ("Failed", "Unknown", "Quiesced")
-_FIRST_CLAIM: Final = "SELECT IFNULL(MIN(claimed_ms), -1) FROM attempts WHERE run_id = ?"
-_HIGHEST_ID: Final = "SELECT MAX(run_id) FROM runs WHERE schedule_id = :rule AND state = :state"
-_LATEST_RUNS: Final = f"SELECT ({_HIGHEST_ID}), ({_HIGHEST_ID} AND run_id < {time_jumps.BEFORE_NOW})"
+_FIRST_CLAIM_MS: Final = f"SELECT IFNULL(MIN(claimed_ms), {_NEVER_MS}) FROM attempts WHERE run_id = ?"  # noqa: S608 -- constants only
+_HIGHEST_RUN_ID: Final = "SELECT MAX(run_id) FROM runs WHERE schedule_id = :rule AND state = :state"
+_LATEST_RUNS: Final = f"SELECT ({_HIGHEST_RUN_ID}), ({_HIGHEST_RUN_ID} AND run_id < {time_jumps.BEFORE_NOW})"
 
 
 class OpenAlert(NamedTuple):
-    """A condition's alert, with the time of its last page. One from before cluster version 5 has no members.
+    """One rule's open alert for a condition.
 
     Attributes:
+        sent_ms: the time of its latest page.
+        members: empty for an alert from before cluster version 5.
+        names: what its page named, which the notification of its end repeats.
         may_be_lost: a notification that may have held the page did not succeed, and is not retried.
         needs_resend: its rule's destination has changed since the page, or the cluster was restored.
     """
@@ -59,7 +76,7 @@ class OpenAlerts(NamedTuple):
 
     Attributes:
         events: the kind and subject of each problem that has an event type of its own.
-        conditions: by rule ID.
+        conditions: the alerts for conditions, by rule ID and then by condition.
         subscribers: the namespace that each enabled rule watches; None for all.
         disabled: rules whose alerts stay open until they are enabled again.
         pagerduty: rules whose receiver ignores a page while its key is open.
@@ -74,46 +91,60 @@ class OpenAlerts(NamedTuple):
 
 def stored_key(rule: str, key: ConditionKey) -> tuple[str, str]:
     """Return the `kind` and `of` of a condition's row in `troubles`."""
-    return f"{CONDITION}:{rule}", "/".join(key)
+    return _CONDITION_PREFIX + rule, "/".join(key)
+
+
+def _parse_condition_key(of: str) -> ConditionKey:
+    return ConditionKey(*of.split("/", 2))  # only the subject, which comes last, can contain a slash
 
 
 def read_members(db: sqlite3.Connection, members: Members) -> bool:
     """Add the next slice of the open alerts' members to those read so far; return whether more may follow."""
-    last = next(reversed(members), None)
-    rows = db.execute(_MEMBERS, ("", "", "") if last is None else (*last, members[last][-1].problem)).fetchall()
+    cursor = ("", "", "")
+    if members:  # they were inserted in the query's order, so continue after the last one
+        last_alert = next(reversed(members))
+        cursor = (*last_alert, members[last_alert][-1].problem)
+    rows = db.execute(_MEMBERS_AFTER, cursor).fetchall()
     for kind, of, *member in rows:
         members.setdefault((kind, of), []).append(AlertMember(*member))
     return len(rows) == _MEMBERS_PER_READ
 
 
 def open_alerts(db: sqlite3.Connection, members: Members) -> OpenAlerts:
-    rules = db.execute(_SUBSCRIBERS).fetchall()
-    last_lost_ms = cache(partial(_last_lost_ms, db))
-    events, conditions = set(), dict[str, dict[ConditionKey, OpenAlert]]()
-    for kind, of, sent_ms, names, needs_resend in db.execute(_OPEN):
-        if kind.startswith(f"{CONDITION}:"):
-            rule = kind.partition(":")[2]
-            may_be_lost = last_lost_ms(rule) >= sent_ms
-            alert = OpenAlert(sent_ms, members.get((kind, of), []), names, may_be_lost, bool(needs_resend))
-            conditions.setdefault(rule, {})[ConditionKey(*of.split("/", 2))] = alert
-        else:
+    """Read the open alerts and the rules for conditions. `members` is what `read_members` has collected."""
+    last_lost_ms = cache(partial(_last_lost_ms, db))  # once for each rule
+    events: set[tuple[str, str]] = set()
+    conditions: dict[str, dict[ConditionKey, OpenAlert]] = {}
+    for kind, of, sent_ms, names, needs_resend in db.execute(_OPEN_ALERTS):
+        if not kind.startswith(_CONDITION_PREFIX):
             events.add((kind, of))
+            continue
+        rule = kind.removeprefix(_CONDITION_PREFIX)
+        may_be_lost = last_lost_ms(rule) >= sent_ms
+        alert = OpenAlert(sent_ms, members.get((kind, of), []), names, may_be_lost, bool(needs_resend))
+        conditions.setdefault(rule, {})[_parse_condition_key(of)] = alert
+    rules = db.execute(_SUBSCRIBERS).fetchall()
     subscribers = {rule: namespace for rule, namespace, enabled in rules if enabled}
     disabled = {rule for rule, _, enabled in rules if not enabled}
     return OpenAlerts(events, conditions, subscribers, disabled, pagerduty_rule_ids(db))
 
 
 def _last_lost_ms(db: sqlite3.Connection, rule: str) -> int:
-    """Return when the text of a rule's latest undelivered notification was fixed; -1 if it has none."""
+    """Return when a rule's latest undelivered notification got its final text, or `_NEVER_MS` if it has none.
+
+    A notification is a run of its rule. It can collect events until its first attempt is claimed, so any page up to
+    that time may have been lost with it.
+    """
     undelivered = [run_id for state in _UNDELIVERED_STATES for run_id in _latest_runs(db, rule, state)]
-    fixed_ms = [db.execute(_FIRST_CLAIM, (run_id,)).fetchone()[0] for run_id in undelivered]
+    fixed_ms = [db.execute(_FIRST_CLAIM_MS, (run_id,)).fetchone()[0] for run_id in undelivered]
     for run_id in _latest_runs(db, rule, "Skipped"):
         expired = queries.run(db, run_id)
-        # A batch that expires passes its conditions on. An unbatched notification has held its event from the start.
+        # A skipped notification expired unsent. A batch then passes its conditions to the next, and loses nothing.
+        # An unbatched one loses the event that it was created with.
         if expired is not None and is_alert(expired):
             fixed_ms.append(expired.created_ms)
-    # A time in the future would make every later page look lost.
-    return max((time_jumps.happened_ms(db, each) for each in fixed_ms), default=-1)
+    # A clock rewind can leave one of these times in the future, which would make every later page look lost.
+    return max((time_jumps.happened_ms(db, each) for each in fixed_ms), default=_NEVER_MS)
 
 
 def _latest_runs(db: sqlite3.Connection, rule: str, state: str) -> set[str]:
@@ -123,21 +154,22 @@ def _latest_runs(db: sqlite3.Connection, rule: str, state: str) -> set[str]:
 
 
 def event_subject(key: ConditionKey) -> str:
-    """Return the `of` of a condition's events."""
+    """Return the subject of a condition's events, which is stored as `NotificationEvent.of`."""
     return f"{key.name}/{key.subject}" if key.subject else key.name
 
 
 def mark_for_resend(db: sqlite3.Connection, rule: str) -> None:
     """Have the owner send a rule's open alerts again, except those whose page is still in the rule's queue."""
-    kind = f"{CONDITION}:{rule}"
+    kind = _CONDITION_PREFIX + rule
     for (of,) in db.execute("SELECT of FROM troubles WHERE kind = ?", (kind,)).fetchall():
-        key = ConditionKey(*of.split("/", 2))
-        if not event_queue.has_topic(db, rule, NotificationEvent(CONDITION, key.namespace, event_subject(key), 0)):
+        key = _parse_condition_key(of)
+        page = NotificationEvent(CONDITION, key.namespace, event_subject(key), 0)
+        if not event_queue.has_topic(db, rule, page):
             db.execute("UPDATE troubles SET needs_resend = 1 WHERE kind = ? AND of = ?", (kind, of))
 
 
 def mark_all_for_resend(db: sqlite3.Connection) -> None:
-    """Do the same for every rule that subscribes to conditions."""
+    """Call `mark_for_resend` for every rule that subscribes to conditions."""
     for rule, *_ in db.execute(_SUBSCRIBERS).fetchall():
         mark_for_resend(db, rule)
 
@@ -148,7 +180,7 @@ def rules_of_endpoint(db: sqlite3.Connection, namespace: str, name: str) -> list
 
 
 def paged_names(db: sqlite3.Connection, key: tuple[str, str]) -> str | None:
-    """Return the names in an open alert's page, by its `stored_key`. None are stored before cluster version 6."""
+    """Return `OpenAlert.names` for a `stored_key`; None if the alert is not open or predates cluster version 6."""
     row = db.execute("SELECT names FROM troubles WHERE kind = ? AND of = ?", key).fetchone()
     return None if row is None else row[0]
 
