@@ -13,7 +13,7 @@ import pytest
 
 from contracts.generator.management_operations import OPERATIONS
 from fencepost.client.decoding import decode
-from tests.contracts import test_management_responses as scenario
+from tests.contracts import incident_requests, recovery_scenarios
 from tests.contracts.management_rig import Rig, served, serving
 from tests.support.incident import build_incident
 
@@ -31,14 +31,19 @@ async def successes(monkeypatch):
     monkeypatch.setattr(Rig, "hold", record)
     incident = build_incident()
     async with serving(served(incident)[0]) as rig:
-        for step in (scenario.reads, scenario.changes, scenario.endings, scenario.attestations):
+        for step in (
+            incident_requests.reads,
+            incident_requests.changes,
+            incident_requests.deletions,
+            incident_requests.attestations,
+        ):
             await step(rig, incident)
-        await scenario.invitations(rig)
-        await scenario.oddities(rig, incident)
+        await incident_requests.invitations(rig)
+        await incident_requests.rare_states(rig, incident)
     for attestation in ("attest/incarnation", "attest/host"):
-        await scenario.replays(attestation)
-    await scenario.resolutions()
-    await scenario.waiting_retry()
+        await recovery_scenarios.replays(attestation)
+    await recovery_scenarios.resolutions()
+    await recovery_scenarios.waiting_retry()
     assert {operation.name for operation, _ in found} == {operation.name for operation in OPERATIONS.values()}
     return found
 

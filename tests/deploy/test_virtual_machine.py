@@ -1,4 +1,13 @@
-"""The Debian package and the unit of "Go to production" on an emulated machine, through a reboot and a power cut."""
+"""The Debian package and the unit of "Go to production" on an emulated machine, through a reboot and a power cut.
+
+Each job appends its run ID to NAME.started, waits for the file NAME.release, and appends the ID to NAME.finished. The
+test compares these files with the states that the cluster reports. It uses four schedules:
+
+- `tick` runs every two seconds throughout.
+- `command` is a command that is running at the reboot, and again at the power cut.
+- `plain` is a Python task of `install_shop`, which is running at the same moments.
+- `last` is triggered just before the power cut, to show that an acknowledged request is on disk.
+"""
 
 import shutil
 from functools import partial
@@ -25,7 +34,7 @@ pytestmark = [
 VOTER = "fencepost-runner@node1"
 WORKERS = ("fencepost-worker", "shop-worker")
 STOP_TIMEOUT_S = 5
-"""Replaces the minute of the workers' units, which the jobs must outlast at the reboot."""
+"""The workers' `TimeoutStopSec`, shortened from a minute so that the jobs can outlast it at the reboot."""
 JOB = f"""
 cd {EFFECTS}
 record() {{ echo "$2" >> "$1" && sync "$1"; }}
@@ -59,11 +68,12 @@ command.argv = ["sh", "/srv/job", "last"]
 
 @pytest.fixture
 def machine(package, tmp_path):
+    """Install everything on a container host, which is much faster, and convert its disk to a virtual machine."""
     with running_host(tmp_path, "vm") as host:
         install_shop(host, package)
         host.put("job", JOB.encode())
         host.put("commands.toml", SCHEDULES.encode())
-        host.run(f"install job /srv && touch {EFFECTS}/{{tick,last}}.release")
+        host.run(f"install job /srv && touch {EFFECTS}/{{tick,last}}.release")  # these two never wait
         host.run(f"systemctl stop {' '.join(WORKERS)}")
         host.put("stop.conf", f"[Service]\nTimeoutStopSec={STOP_TIMEOUT_S}\n".encode())
         for unit in WORKERS:
@@ -89,13 +99,14 @@ def reboot_during_jobs(machine):
     machine.run("systemctl reboot")
     for unit in WORKERS:
         wait_until(machine, f"test -d /run/{unit}/host-shutdown")
+    # The workers have seen the shutdown. They must delay it beyond their stop timeout, and the voter must stay up.
     machine.run(f"sleep {2 * STOP_TIMEOUT_S} && systemctl is-active {VOTER}")
     machine.finish_shutdown(f"touch {EFFECTS}/{{command,plain}}.release")
     boot(machine)
     return runs
 
 
-def verify(folder):
+def run_startup_check(folder):
     """Run a voter's startup check; return whether it finds the database corrupt, and what it logs."""
     path = folder / "checkpoint.db"
     with open_unmodified(folder / "raft.db") as log:
@@ -112,32 +123,45 @@ def check_that_the_database_is_verified(machine, folder):
     with open_unmodified(path) as db:  # no commit writes to this table, so the WAL cannot repair its page
         (page,) = db.execute("SELECT rootpage FROM sqlite_schema WHERE name = 'cluster_disk'").fetchone()
     content = bytearray(path.read_bytes())
-    content[page * PAGE_BYTES - PAGE_BYTES // 2] ^= 1
+    middle_of_page = page * PAGE_BYTES - PAGE_BYTES // 2  # pages are numbered from 1
+    content[middle_of_page] ^= 1
     path.write_bytes(content)
-    assert [verify(folder / "node1"), verify(changed)] == [(False, []), (True, [])]
+    assert run_startup_check(folder / "node1") == (False, [])
+    assert run_startup_check(changed) == (True, [])
 
 
 def test_no_work_is_repeated_or_lost_in_a_reboot_and_a_power_cut(machine, tmp_path):
     boot(machine)
-    awaited = reboot_during_jobs(machine)
+    rebooted_runs = reboot_during_jobs(machine)
 
-    held, proved = start_job(machine, "command"), start_job(machine, "plain")
+    cut_command = start_job(machine, "command")
+    cut_task = start_job(machine, "plain")
     acknowledged = trigger(machine, "last")
     machine.cut_power()
     check_that_the_database_is_verified(machine, tmp_path)
     boot(machine)
-    wait_until(machine, f"fencepost runs --state Quiesced --json | grep {proved}")
+    wait_until(machine, f"fencepost runs --state Quiesced --json | grep {cut_task}")
 
     # The schedule continues, so read launches before the states, and results after them.
-    started, occurrences = effects(machine, "*.started"), effects(machine, "occurrences")
+    started = effects(machine, "*.started")
+    occurrences = effects(machine, "occurrences")
     states = run_states(machine)
-    assert [states[run] for run in (*awaited, held, proved)] == ["Succeeded", "Succeeded", "Unknown", "Quiesced"]
-    assert acknowledged in states
     finished = set(effects(machine, "*.finished"))
+
+    # The reboot waited for its jobs, but the power cut killed its own.
+    assert [states[run] for run in rebooted_runs] == ["Succeeded", "Succeeded"]
+    assert finished.isdisjoint({cut_command, cut_task})
+    assert states[cut_command] == "Unknown"
+    assert states[cut_task] == "Quiesced"  # its `on_unknown = "prove"` accepts the new boot as proof that it stopped
+
+    # No run was lost, and no success is false.
+    assert acknowledged in states
+    assert set(started) <= states.keys()
     assert finished >= {run for run, state in states.items() if state == "Succeeded"}
-    assert finished.isdisjoint({held, proved})
+
+    # No run or occurrence started twice.
     assert len(started) == len(set(started))
     assert len(occurrences) == len(set(occurrences))
-    assert set(started) <= states.keys()
+
     assert "its host rebooted" in machine.run("fencepost unknown").stdout
     assert "corrupt" not in machine.run(f"journalctl --unit {VOTER}").stdout

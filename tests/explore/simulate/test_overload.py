@@ -1,3 +1,9 @@
+"""Simulated overloads. Busy namespaces, `load0` and so on, ask for more runs than the cluster can start.
+
+`OverloadScenario` makes the checks, and lists those that fail in `violations`. Its `overloaded` has two entries: the
+namespaces that the owner reports as overloaded under the load, and those after recovery.
+"""
+
 from fencepost.runner.owner import op_queue
 from tests.explore.simulate.overload import Load, OverloadScenario
 
@@ -19,6 +25,7 @@ def test_concurrent_large_applies_never_risk_an_election():
 
 
 def test_the_stall_check_fails_if_operations_are_not_weighed(monkeypatch):
+    """If each apply counts as one row, many share a command, which delays the owner's heartbeats for too long."""
     monkeypatch.setattr(op_queue, "rows_of", lambda _: 1)
     (violation,) = OverloadScenario(Load(schedules=0, large_applies=6).as_plan()).run().violations
     assert violation.startswith("stall:")

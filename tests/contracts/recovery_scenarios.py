@@ -1,0 +1,283 @@
+"""Scenarios for the responses that the shared incident cannot provoke.
+
+Each builds its own state, and returns the `Rig` that checked and recorded its responses.
+"""
+
+from unittest.mock import patch
+
+import msgspec
+
+from contracts.generator.management_examples import STATEMENT
+from fencepost.cluster.errors import NotApplied, NotAppliedReason
+from fencepost.runner.checkpoint.ops.attempt_ops import LoseOp
+from fencepost.runner.checkpoint.ops.management_ops import Operation, RewindClock
+from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.workers.fleet import Fleet
+from tests.contracts.management_rig import (
+    Rig,
+    serving,
+)
+from tests.support import occurrences
+from tests.support.deployments import hourly
+from tests.support.occurrences import FIXED, HOURLY, ScheduleDriver
+from tests.support.required import JOB, schedule, site_with
+
+
+async def replays(attestation):
+    """Attest a run that caused skips and holds up a backfill, change the trigger, backfill and pause; return the rig."""
+    site, name = occurrences.ScheduleDriver(), {"namespace": "demo", "name": "tick"}
+    await site.apply(occurrences.HOURLY)
+    run_id, _ = site.block(5)
+    await site.backfill(-3, -3)
+    site.live.commit(LoseOp(run_id, 1, "worker_out_of_contact"))
+    await site.apply(occurrences.HOURLY | {"cron": "30 * * * *"})
+    await site.post("apply", {"pools": [{"name": "default", "limit": 1}]})
+    row = {"run_id": run_id, "attempt": 1, "row_revision": queries.attempts(site.db, run_id)[0].revision}
+    statement = dict.fromkeys(("attester", "statement", "evidence"), "checked")
+    covered = {
+        "attest": row,
+        "attest/incarnation": {"worker": "w1", "incarnation": "a", "attempts": [row]},
+        "attest/host": {"host": "web-1", "attempts": [row]},
+    }
+    span = {"from": occurrences.at(-2), "to": occurrences.at(5), "include_skipped": True}
+    async with serving(site.owner) as at:
+        for path, body in (
+            (attestation, statement | covered[attestation]),
+            ("backfill", name | span),
+            ("backfill", name | span | {"force": True}),
+            ("disable", name | {"until": occurrences.at(9), "hold": True}),
+        ):
+            await at.ask(200, f"POST /v1/{path}", body, key=site.key())
+        await at.ask(200, "GET /v1/schedules")
+    return at
+
+
+async def refused_reruns():
+    """Attest two runs of a deleted schedule, which cannot be rerun; return the rig."""
+    site = ScheduleDriver()
+    await site.apply(HOURLY | {"overlap": "allow", "max_concurrent": 2})
+    rows = []
+    for hour in (1, 2):
+        site.advance(hour)
+        run_id, _ = site.start()
+        site.live.commit(LoseOp(run_id, 1, "worker_out_of_contact"))
+        rows.append({"run_id": run_id, "attempt": 1, "row_revision": queries.attempts(site.db, run_id)[0].revision})
+    site.advance(2.5)
+    await site.post("delete", {"namespace": "demo", "name": "tick"})
+    async with serving(site.owner) as at:
+        await at.ask(200, "POST /v1/attest", STATEMENT | rows[0], key=site.key())
+        await at.ask(200, "POST /v1/attest/host", STATEMENT | {"host": "web-1", "attempts": rows[1:]}, key=site.key())
+    return at
+
+
+async def wait_after_restore():
+    """Rerun a restored run while workers may still report; return the rig."""
+    site = occurrences.ScheduleDriver()
+    await site.apply(occurrences.HOURLY)
+    run_id, _ = site.block(1)
+    site.restore(2)
+    site.owner.management.owner.fleet = lambda _drained=(): Fleet((), complete=False, polls_due_in_s=12.5)
+    async with serving(site.owner) as at:
+        assert (await at.ask(409, "POST /v1/rerun", {"run_id": run_id}, key=site.key()))["retry_after_s"] == 13
+    return at
+
+
+async def cautions():
+    """Apply definitions that provoke every field of a caution; return the rig."""
+    site = occurrences.ScheduleDriver()
+    before = [hourly("later"), hourly("earlier", cron="59 * * * *"), hourly("old", "pay")]
+    after = [hourly("later", cron="45 * * * *", idempotent=False), hourly("earlier"), hourly("new", "pay")]
+    await site.apply(*before, source="file")
+    await site.apply(hourly("theirs"), source="file", set="other")
+    site.advance(1.5)
+    deploy = "POST /v1/apply?source=file&prune=true"
+    async with serving(site.owner) as at:
+        for status, query in ((409, "&strict=true"), (200, "&dry_run=true"), (200, "")):
+            await at.ask(status, deploy + query, {"schedules": after}, key=site.key())
+        for query in ("&dry_run=true", ""):
+            edit = {"schedules": [hourly("theirs", "ours")]}
+            await at.ask(200, f"POST /v1/apply?source=client{query}", edit, key=site.key())
+    return at
+
+
+async def outdated_rerun() -> Rig:
+    """Rerun runs whose schedule has since been edited and has a dependant, and end a pause of that dependant."""
+    site, report = ScheduleDriver(), {"namespace": "demo", "name": "report"}
+    await site.apply(HOURLY)
+    run_ids = []
+    for hour in (1, 2):
+        site.advance(hour)
+        attempt = site.start()
+        site.finish(attempt, succeeded=False)
+        run_ids.append(attempt[0])
+    await site.apply(HOURLY | FIXED, occurrences.REPORT)
+    await site.post("disable", report)
+    site.advance(3, work=True)
+    async with serving(site.owner) as at:
+        await at.ask(200, "POST /v1/enable", report, key=site.key())
+        await at.ask(200, "POST /v1/rerun/batch", {"run_ids": run_ids[:1]}, key=site.key())
+        await at.ask(200, "POST /v1/rerun", {"run_id": run_ids[1]}, key=site.key())
+    return at
+
+
+async def waiting_retry() -> Rig:
+    """Fail a run that has attempts left, and end its wait."""
+    site = ScheduleDriver()
+    await site.apply(HOURLY | {"retry": {"attempts": 2, "backoff": "1m"}})
+    site.advance(1)
+    attempt = site.start()
+    site.finish(attempt, succeeded=False)
+    run, runs = {"run_id": attempt[0]}, {"run_ids": [attempt[0]]}
+    async with serving(site.owner) as at:
+        with patch.object(at.voter.owner, "submit", side_effect=NotApplied(NotAppliedReason.STORE_LOW)):
+            await at.ask(409, "POST /v1/retry-now/batch", runs, key=site.key())
+        for status, path, body in (
+            (409, "rerun", run),
+            (200, "retry-now", run),
+            (409, "retry-now", run),
+            (404, "retry-now", {"run_id": "none"}),
+            (200, "retry-now/batch", runs),
+            (404, "retry-now/batch", {"run_ids": [], "schedule": "no/such"}),
+        ):
+            await at.ask(status, f"POST /v1/{path}", body, key=site.key())
+    return at
+
+
+async def required_work() -> Rig:
+    """Fail a required run, list it, and ask to make an existing job required."""
+    site = ScheduleDriver()
+    await site.apply(HOURLY | {"required": True, "required_within_s": 600, "idempotent": False})
+    interval = {"every_s": 3_600, "origin": "2047-01-01T00:00:00Z"}
+    await site.apply(
+        hourly("one", cron=None, **interval), hourly("two", cron=None, triggers=[interval, {"cron": "@daily"}])
+    )
+    site.finish(site.block(2), succeeded=False)
+    job = {"namespace": "demo", "id": "j", "call": {"task": "pay"}}
+    async with serving(site.owner) as at:
+        for path in ("schedules", "status", "runs?outstanding=true"):
+            await at.ask(200, f"GET /v1/{path}")
+        for body in (job, job | {"required": True, "idempotent": False}):
+            await at.ask(200, "POST /v1/jobs", body, key=site.key())
+        await at.ask(200, "POST /v1/trigger", {name: HOURLY[name] for name in ("namespace", "name")}, key=site.key())
+    return at
+
+
+async def stopped_payouts() -> Rig:
+    """Stop required work by a pause, a deletion, a prune and a rewind."""
+    site = await site_with(schedule(), schedule("fees"))
+    true_ms, fees = site.clock.now_ms, {"namespace": "demo", "name": "fees"}
+    site.due(30)
+    site.work()
+    async with serving(site.voter) as at:
+        await at.ask(200, "POST /v1/disable", fees, key=site.key())
+        await at.ask(200, "POST /v1/delete", fees, key=site.key())
+        for names in (("rent", "tax"), ("rent",)):
+            body = {"schedules": [schedule(each) for each in names]}
+            await at.ask(200, "POST /v1/apply?source=file&set=rent&prune=true", body, key=site.key())
+
+        async def rewind(op):
+            return site.live.commit(msgspec.structs.replace(op, to_ms=true_ms))
+
+        with patch.object(site.live, "submit", rewind):
+            await at.ask(200, "POST /v1/clock/rewind", {}, key=site.key())
+    return at
+
+
+async def reasons_for_caution() -> Rig:
+    """Fail a payout, and then give it and its dependant reasons with every kind of fact."""
+    site = await site_with(schedule(idempotent=False), schedule("mail", after="payout"))
+    failed = site.launch(site.due(1))
+    async with serving(site.voter) as at:
+        await at.ask(200, "GET /v1/schedules?schedule=demo/mail")
+        site.finish(failed, succeeded=False)
+        for _ in range(6):
+            manual = site.fail((await site.named("/v1/trigger", "mail"))["run_id"])
+            await site.post("/v1/resolve", {"run_id": manual, "outcome": "done"})
+        site.clock.now_ms = site.at_ms(60)
+        await site.apply(schedule(idempotent=False, cron="0 9 * * *", command={"argv": ["payout", "2"]}))
+        site.clock.now_ms = site.at_ms(2)
+        site.live.commit(RewindClock(Operation("rita", site.key(), "d"), site.clock.now_ms))
+        await at.ask(200, "GET /v1/runs?outstanding=true")
+        await at.ask(200, "GET /v1/matches?action=rerun&schedule=demo/payout")
+    return at
+
+
+async def attested_charges() -> Rig:
+    """Attest two jobs that are not idempotent, which a bulk rerun would pass over."""
+    site, rows = await site_with(), []
+    for job_id in ("a", "b"):
+        run_id = (await site.post("/v1/jobs", JOB | {"id": job_id, "idempotent": False}))["run_id"]
+        site.live.commit(LoseOp(site.launch(run_id, host="web-1"), 1, "worker_out_of_contact"))
+        rows.append({"run_id": run_id, "attempt": 1, "row_revision": queries.attempts(site.db, run_id)[0].revision})
+    site.clock.now_ms += 120_000
+    async with serving(site.voter) as at:
+        await at.ask(200, "POST /v1/attest", STATEMENT | rows[0], key=site.key())
+        await at.ask(200, "POST /v1/attest/host", STATEMENT | {"host": "web-1", "attempts": rows[1:]}, key=site.key())
+    return at
+
+
+async def recovering_schedule() -> Rig:
+    """List a schedule whose lost run awaits its retry."""
+    site = await site_with(schedule(idempotent=True, retry={"attempts": 2}))
+    run_id = site.launch(site.due(1))
+    site.live.commit(LoseOp(run_id, 1, "worker_out_of_contact"))
+    site.clock.now_ms += 120_000
+    row = {"run_id": run_id, "attempt": 1, "row_revision": queries.attempts(site.db, run_id)[0].revision}
+    async with serving(site.voter) as at:
+        await at.ask(200, "POST /v1/attest", STATEMENT | row, key=site.key())
+        await at.ask(200, "GET /v1/schedules")
+    return at
+
+
+async def resolved_instalment() -> Rig:
+    """Resolve a skip that `max_runs` does not count, which outdates the backfill that was offered for it."""
+    site = await site_with(schedule(max_runs=3))
+    site.skip(1, 1)
+    span = {"namespace": "demo", "name": schedule()["name"], "from": site.at(1), "to": site.at(1)}
+    backfill = span | {"include_skipped": True}
+    async with serving(site.voter) as at:
+        offer = await at.ask(200, "POST /v1/backfill", backfill | {"dry_run": True}, key=site.key())
+        await at.ask(200, "POST /v1/resolve/range?because=paid", span | {"outcome": "done"}, key=site.key())
+        await at.ask(409, "POST /v1/backfill", backfill | {"mark": offer["mark"]}, key=site.key())
+    return at
+
+
+async def resolved_webhooks(site: ScheduleDriver) -> None:
+    """Miss the webhooks of hours 4 and 5, and resolve the first."""
+    name = {"namespace": "demo", "name": "hook"}
+    hook = name | {"cron": "0 * * * *", "webhook": {"endpoint": "hook"}, "deadline_s": 60}
+    endpoint = name | {"url": "https://example.org/hook", "sign_with": []}
+    await site.post("apply", {"endpoints": [endpoint], "schedules": [hook]})
+    site.advance(5.5)
+    first = {"from": occurrences.at(4), "to": occurrences.at(4), "outcome": "done"}
+    await site.post("resolve/range", name | first, because="checked")
+
+
+async def resolutions() -> Rig:
+    """Resolve a failed run that has a dependant, and a range of skipped occurrences."""
+    site = ScheduleDriver()
+    await site.apply(HOURLY, occurrences.REPORT)
+    attempt = site.block(3)
+    site.finish(attempt, succeeded=False)
+    run, runs = {"run_id": attempt[0], "outcome": "done"}, {"run_ids": [attempt[0]], "outcome": "done"}
+    span = {"namespace": "demo", "name": "tick", "from": occurrences.at(1), "to": occurrences.at(3), "outcome": "done"}
+    async with serving(site.owner) as at:
+        for status, path, body in (
+            (409, "resolve", run | {"outcome": "undo"}),
+            (404, "resolve", run | {"run_id": "none"}),
+            (200, "resolve/range", span | {"dry_run": True}),
+            (200, "resolve/range", span),
+            (404, "resolve/range", span | {"name": "none"}),
+            (422, "resolve/range", span | {"to": occurrences.at(9)}),
+            (200, "resolve/batch", runs),
+            (200, "resolve", run),
+        ):
+            await at.ask(status, f"POST /v1/{path}?because=checked", body, key=site.key())
+        await resolved_webhooks(site)
+        for dry_run in (True, False):
+            since = {"endpoint": "demo/hook", "since": occurrences.at(3), "dry_run": dry_run}
+            await at.ask(200, "POST /v1/redeliver", since, key=site.key())
+        site.live.version = 6
+        for path, body in (("batch", runs | {"outcome": "undo"}), ("range", span)):
+            await at.ask(409, f"POST /v1/resolve/{path}?because=checked", body, key=site.key())
+    return at
