@@ -41,16 +41,11 @@ class TaskParameters(NamedTuple):
 
 
 def task_parameters(name: str, function: Function) -> TaskParameters:
-    """Read a task's parameters, and log any ambiguity once. A wrapper that names them all overrides what it wraps.
+    """Read a task's parameters, and log any ambiguity once.
 
     Raises TypeError if the run is not the first parameter, or an argument cannot be passed by name.
     """
-    code = getattr(function, "__code__", None)
-    forwards = code is None or bool(code.co_flags & (inspect.CO_VARARGS | inspect.CO_VARKEYWORDS))
-    try:
-        parameters = list(inspect.signature(function, follow_wrapped=forwards, **_LAZY).parameters.values())
-    except (ValueError, TypeError) as fault:
-        raise TypeError(f"task {name}: cannot read its signature: {fault}") from fault
+    parameters = declared_parameters(name, function)
     namespace = getattr(unwrap_function(function), "__globals__", {})
     takes_run, ambiguity = False, ""
     if parameters and parameters[0].kind in _POSITIONAL:
@@ -70,6 +65,19 @@ def task_parameters(name: str, function: Function) -> TaskParameters:
     if ambiguity:
         _warn_once(name, ambiguity)
     return TaskParameters(takes_run, arguments, ambiguity)
+
+
+def declared_parameters(name: str, function: Function) -> list[inspect.Parameter]:
+    """Return all parameters, without evaluating quoted annotations. A wrapper that names them overrides what it wraps.
+
+    Raises TypeError if the function has no signature.
+    """
+    code = getattr(function, "__code__", None)
+    forwards = code is None or bool(code.co_flags & (inspect.CO_VARARGS | inspect.CO_VARKEYWORDS))
+    try:
+        return list(inspect.signature(function, follow_wrapped=forwards, **_LAZY).parameters.values())
+    except (ValueError, TypeError) as fault:
+        raise TypeError(f"task {name}: cannot read its signature: {fault}") from fault
 
 
 def unwrap_function(function: Function) -> Function:

@@ -7,7 +7,7 @@ from typing import Final
 from fencepost.config.toml_types import TypeContext
 from fencepost.models.definitions import ScheduleBody
 from fencepost.models.file_keys import FILE_KEYS, TRIGGER_KEYS
-from fencepost.worker.run_parameter import task_parameters
+from fencepost.worker.run_parameter import declared_parameters
 from fencepost.worker.task import Function, behind_async_to_sync, registered
 
 _CANNOT_SLIP: Final = frozenset({"namespace", "name", "task", "command", "webhook", "remote", "pod", *TRIGGER_KEYS})
@@ -38,7 +38,7 @@ def _setting_locations() -> Mapping[str, str]:
 
 def _takes(task: str, function: Function, argument: str) -> bool:
     try:
-        parameters = task_parameters(task, behind_async_to_sync(function))
+        parameters = declared_parameters(task, behind_async_to_sync(function))
     except TypeError:  # no worker starts with such a task, but the apply is committed and must not raise
         return False
-    return any(each.name == argument for each in parameters.arguments)
+    return any(each.name == argument and each.kind is not each.VAR_KEYWORD for each in parameters)
