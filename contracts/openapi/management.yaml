@@ -5013,8 +5013,12 @@ components:
           items:
             $ref: '#/components/schemas/Caution'
         notes:
-          description: likely mistakes in the definitions, and the required work that the pruning stops, in sentences.
-            `strict` ignores them.
+          description: the required work that the pruning stops, in sentences. `strict` ignores them.
+          type: array
+          items:
+            type: string
+        definition_notes:
+          description: likely mistakes in the definitions, in sentences. `strict` ignores these too.
           type: array
           items:
             type: string
@@ -8733,8 +8737,12 @@ components:
           items:
             $ref: '#/components/schemas/Caution'
         notes:
-          description: likely mistakes in the definitions, and the required work that the pruning would stop, in
-            sentences.
+          description: the required work that the pruning would stop, in sentences.
+          type: array
+          items:
+            type: string
+        definition_notes:
+          description: likely mistakes in the definitions, in sentences.
           type: array
           items:
             type: string

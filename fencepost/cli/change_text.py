@@ -57,6 +57,7 @@ _UNLISTED: Final = (
     "before_creation",
     "cautions",
     "created",
+    "definition_notes",
     "dependants",
     "freed_pools",
     "may_have_run",

@@ -101,9 +101,14 @@ def _note_older_voters(error: Failure | Uncertain, shell: Shell) -> None:
 def _load_and_note(arguments: Namespace, shell: Shell) -> bytes:
     """Return the definitions as JSON, after printing the notes that the cluster cannot give."""
     body = load_sources(arguments.file, arguments.tasks, allow_empty=bool(arguments.namespace))
-    for note in source_notes(body, has_modules=bool(arguments.tasks)):
-        shell.warn(f"note: {note}")
+    _print_notes(source_notes(body, has_modules=bool(arguments.tasks)), shell)
     return msgspec.json.encode(body)
+
+
+def _print_notes(notes: Sequence[str], shell: Shell) -> None:
+    """Print on standard error, because scripts read the list of changes from standard output."""
+    for note in notes:
+        shell.warn(f"note: {note}")
 
 
 def _source_options(arguments: Namespace) -> dict[str, str | int | None]:
@@ -146,9 +151,7 @@ def _send(
     if arguments.prune and not arguments.yes:
         previewed = shell.client.read(preview, key).value
         deletes = previewed.deletes or []
-        if deletes:  # otherwise nothing is asked, and the result has the same notes
-            for note in previewed.notes or ():
-                shell.warn(f"note: {note}")
+        _print_notes(previewed.notes or (), shell)
         _confirm_prune(deletes, shell)
         change = change.with_query(max_deletions=len(deletes))
     _submit(change, key, arguments.because, shell)
@@ -156,9 +159,12 @@ def _send(
 
 
 def _submit(change: Change[Applied], key: str, because: str | None, shell: Shell) -> None:
-    """Send an apply, and print its result and the unfinished runs of what it pruned."""
+    """Send an apply, and print its result, its notes and the unfinished runs of what it pruned."""
     applied = shell.submit(Namespace(key=key, because=because), change)[1].value_or_none
-    for each in (applied and applied.deleted) or ():
+    if applied is None:
+        return
+    _print_notes(applied.definition_notes or (), shell)
+    for each in applied.deleted or ():
         for line in describe_unfinished_runs(f"{each.namespace}/{each.name}", each):
             shell.warn(line)
 
@@ -185,6 +191,7 @@ def _print_preview(result: Result[PreviewForm], body: msgspec.Raw, shell: Shell,
     preview = msgspec.structs.replace(result.value, deletes=[*(result.value.deletes or ()), *deletes])
     page = [*change_text.apply_preview(preview), *differences(preview, _decode_definitions(body), shell.client)]
     shell.write(shell.render(page, False), result.json)  # noqa: FBT003 -- signature of `Render`
+    _print_notes(preview.definition_notes or (), shell)
     changes = (preview.creates, preview.changes, preview.revives, preview.pools, preview.endpoints, preview.deletes)
     return Exit.CHANGES if any(changes) else Exit.DONE
 

@@ -329,7 +329,8 @@ class PreviewForm(Struct, frozen=True, kw_only=True):
         renames: the old name of each schedule that would be renamed, by its new one; it is also changed or revived.
         deletes: schedules and rules that would be pruned.
         warnings: the `cautions` as sentences, and other problems, such as targets that no worker can run.
-        notes: likely mistakes in the definitions, and the required work that the pruning would stop, in sentences.
+        notes: the required work that the pruning would stop, in sentences.
+        definition_notes: likely mistakes in the definitions, in sentences.
     """
 
     dry_run: Literal[True] = True
@@ -347,6 +348,7 @@ class PreviewForm(Struct, frozen=True, kw_only=True):
     deletes: list[str] | UnsetType = UNSET
     cautions: list[Caution] | UnsetType = UNSET
     notes: list[str] | UnsetType = UNSET
+    definition_notes: list[str] | UnsetType = UNSET
 
 
 class AppliedSchedule(Struct):
@@ -390,8 +392,8 @@ class Applied(Decided):
     Attributes:
         warnings: the `cautions` as sentences, and other problems, such as targets that no worker can run.
         deleted: what was pruned.
-        notes: likely mistakes in the definitions, and the required work that the pruning stops, in sentences.
-            `strict` ignores them.
+        notes: the required work that the pruning stops, in sentences. `strict` ignores them.
+        definition_notes: likely mistakes in the definitions, in sentences. `strict` ignores these too.
     """
 
     pools: list[str]
@@ -401,6 +403,7 @@ class Applied(Decided):
     deleted: list[PrunedSchedule] | UnsetType = UNSET
     cautions: list[Caution] | UnsetType = UNSET
     notes: list[str] | UnsetType = UNSET
+    definition_notes: list[str] | UnsetType = UNSET
 
 
 APPLY: Final = Mutation("/v1/apply", ApplyBody, Applied)

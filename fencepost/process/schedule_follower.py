@@ -255,7 +255,7 @@ class ScheduleFollower:
         self._write(f"{self._label}: {', '.join(map(cell, summary)) or 'no changes'}")
         for warning in (done and done.warnings) or ():
             self._write(cell(warning))
-        return (done and done.notes) or []
+        return (done and done.definition_notes) or []
 
     def _send_definitions(
         self, body: ApplyBody, withdrawn: Collection[str], source: Mapping[str, str | int | None]

@@ -37,6 +37,7 @@ def log_warnings(result: object) -> None:
         else:
             _logger.warning("%s", warning)
     log_notes(getattr(result, "notes", None) or ())
+    log_notes(getattr(result, "definition_notes", None) or ())
 
 
 def log_notes(notes: Iterable[str]) -> None:

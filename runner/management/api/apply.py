@@ -482,7 +482,7 @@ def _change(
         stopped = notes_on_stop(
             commit.tables, [(each["namespace"], each["name"]) for each in result.get("deleted", ())]
         )
-        fields = {"warnings": sentences, "cautions": to_builtins(merged), "notes": [*stopped, *notes]}
+        fields = {"warnings": sentences, "cautions": to_builtins(merged), "notes": stopped, "definition_notes": notes}
         return {name: value for name, value in fields.items() if value}
 
     return Change(partial(_with_ids, op), advise=advise)

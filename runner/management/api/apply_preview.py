@@ -68,7 +68,8 @@ def preview(
             cautions=cautions or UNSET,
             renames={name: _full_name(row.spec) for name, row in renames.items() if row} or UNSET,
             deletes=sorted(map("/".join, plan.deployment.pruned_names)) or UNSET,
-            notes=[*notes_on_stop(db, plan.deployment.pruned_names), *notes] or UNSET,
+            notes=notes_on_stop(db, plan.deployment.pruned_names) or UNSET,
+            definition_notes=list(notes) or UNSET,
         )
 
     return Read(query, needs_commit=True, needs_clock=True, is_long=is_long_check(op, principal.targets))

@@ -5,6 +5,7 @@ import pytest
 from fencepost.errors import Exit
 from fencepost.runner.checkpoint.ops.management_ops import Operation, RewindClock
 from fencepost.runner.management.advice.stopped_work import notes_on
+from tests.support.deployments import Site, hourly
 from tests.support.required import MINUTE_MS, chain, schedule, site_with
 
 
@@ -69,4 +70,23 @@ async def test_a_strict_apply_notes_an_expect_that_is_shorter_than_a_gap(tmp_pat
     file.write_text(f'[[schedule]]\nnamespace = "demo"\nname = "report"\ncommand.argv = ["report"]\n{settings}\n')
     printed = await (await site_with()).cli(f"apply -f {file} --strict")
     assert printed.code is Exit.DONE
-    assert ("longer than expect" in printed.out) is is_noted
+    assert ("longer than expect" in printed.err) is is_noted
+
+
+@pytest.mark.parametrize("options", ["", "--dry-run"])
+async def test_a_note_on_a_definition_stays_out_of_the_list_of_changes(tmp_path, options):
+    file = tmp_path / "schedules.toml"
+    file.write_text('[[schedule]]\nnamespace = "demo"\nname = "report"\ncommand.argv = ["report"]\ncron = "* 3 * * *"')
+    site = await site_with()
+
+    printed = await site.cli(f"apply -f {file} {options}")
+    assert "note" not in printed.out
+    assert "note: demo/report: cron" in printed.err
+
+
+@pytest.mark.parametrize("dry_run", ["true", "false"])
+def test_a_program_cannot_take_a_note_on_a_definition_for_stopped_work(tmp_path, dry_run):
+    response = Site(tmp_path).send(hourly("report", cron="* 3 * * *"), dry_run=dry_run)
+    assert "notes" not in response
+    (note,) = response["definition_notes"]
+    assert note.startswith("demo/report: cron")
