@@ -86,6 +86,9 @@ class Oracle:
                 self._report(f"the surplus occurrence of {at} is not outstanding")
             if not self.is_pruned and hour_of(at) not in self._served_by(paid | self._restored):
                 self._report(f"the occurrence of {at} was skipped, although nothing had paid its period")
+        if self.has_origin:
+            # An interval's gap counts from its last run, so there is none before the first or once that is pruned.
+            hours = [] if self.is_pruned else [hour for hour in hours if hour >= min(paid, default=0)]
         for hour in sorted(set(hours) - self._served_by(paid | self._excused | outstanding)):
             self._report(f"the period from {timestamp(hour * HOUR_S)} is neither paid nor outstanding")
 
