@@ -1,6 +1,8 @@
 """The errors and cautions in the dry run of a bulk rerun."""
 
+from collections import defaultdict
 from collections.abc import Iterator, Sequence
+from typing import Final
 
 from fencepost.cli.output import Bad, LabeledCommand, Part, Table
 from fencepost.client.formatting import cell
@@ -10,6 +12,8 @@ from fencepost.models.bulk import MatchesForm, MatchForm
 from fencepost.models.common import ActionForm
 from fencepost.models.marks import Mark
 from fencepost.models.wording import abbreviate
+
+IF_NOT_DONE: Final = "if its work was not done"
 
 
 def format_summary(found: MatchesForm) -> Iterator[Part]:
@@ -32,12 +36,24 @@ def format_summary(found: MatchesForm) -> Iterator[Part]:
 
 
 def describe_for_pipe(found: MatchesForm) -> Iterator[str]:
-    """Yield the warnings that a pipe gets besides the released ones, which have the caution of each offered command."""
+    """Yield the warnings for a pipe: the counts, each caution once, and a command for each run that is passed over."""
     matches = [*found.matches, *found.unselected]
     for group in count_errors(matches):
         yield _describe_error(group)
-    for group in count_cautions([each for each in matches if not each.action]):
-        yield f"caution for {_describe_caution(group, len(matches))}"
+    numbers_by_run = defaultdict[str, list[str]](list)
+    for number, group in enumerate(count_cautions(matches), 1):
+        yield f"caution {number}, for {_describe_caution(group, len(matches))}"
+        for run in group.runs:
+            numbers_by_run[run.run_id].append(f"caution {number}")
+    for each in matches:
+        if not each.run or not each.action:
+            continue
+        numbers = numbers_by_run[each.run.run_id]
+        if each.definition_changed or not numbers:  # after an edit, the caution has a second command for this run
+            advice = each.action.advise_in_clause(IF_NOT_DONE)
+        else:
+            advice = f"see {' and '.join(numbers)}; {IF_NOT_DONE}, run `{each.action.command}`"
+        yield f"{printed_name(each.run)}: {advice}"
 
 
 def _offer_single_rerun(left: Sequence[MatchForm], found: MatchesForm) -> Iterator[str]:
@@ -51,14 +67,14 @@ def _describe_error(group: Group) -> str:
     first = group.matches[0]
     flags = [f"--{name.replace('_', '-')}" for name in needed_overrides(first)]
     needs = f" (needs {' and '.join(flags)})" if flags and first.refusal is not None else ""
-    return f"{group.tally}{needs}: {_quote(group.text)}"
+    return f"{group.tally()}{needs}: {_quote(group.text)}"
 
 
 def _describe_caution(group: Group, total: int) -> str:
     if len(group.matches) == total:
-        return f"{group.tally}: {cell(group.text)}"
+        return f"{group.tally()}: {cell(group.text)}"
     names = [printed_name(run) if is_of_job(run) else f"run {run.run_id}" for run in group.runs]
-    return f"{group.tally} ({abbreviate(names)}): {cell(group.text)}"
+    return f"{group.tally()} ({abbreviate(names)}): {cell(group.text)}"
 
 
 def _quote(error: str) -> str:

@@ -298,10 +298,11 @@ def _explain_reruns(found: MatchesForm, result: BulkResult, arguments: Namespace
     """Return a dry run's summary for a terminal. A script gets warnings instead, with a command for each run."""
     if shell.streams and not arguments.json and not shell.pipes():
         return list(rerun_preview_text.format_summary(found))
-    if not arguments.json:
+    if arguments.json:
+        _offer_single_reruns(found, shell, limit=None)
+    else:
         for line in rerun_preview_text.describe_for_pipe(found):
             shell.warn(line)
-    _offer_single_reruns(found, shell, limit=None)
     _warn_of_doubt(result, "for a reason, see", shell)
     return []
 
@@ -310,7 +311,7 @@ def _offer_single_reruns(found: MatchesForm, shell: Shell, limit: int | None) ->
     """Print the caution and command of each run that a bulk rerun passes over because it is not idempotent."""
     offers = [(each.run, each.action) for each in (*found.matches, *found.unselected) if each.run and each.action]
     for run, action in offers[:limit]:
-        shell.warn(f"{printed_name(run)}: {action.advise_in_clause('if its work was not done')}")
+        shell.warn(f"{printed_name(run)}: {action.advise_in_clause(rerun_preview_text.IF_NOT_DONE)}")
     if limit is not None and len(offers) > limit:
         shell.warn(f"--dry-run also prints the command for {plural(len(offers) - limit, 'more such run')}")
 

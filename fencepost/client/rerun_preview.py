@@ -24,10 +24,14 @@ class Group(NamedTuple):
         return [each.run for each in self.matches if each.run is not None]
 
     @property
-    def tally(self) -> str:
-        """Such as `3 to rerun, 1 left out`."""
+    def errors(self) -> list[str]:
+        """The distinct messages."""
+        return list(dict.fromkeys(map(error_of, self.matches)))
+
+    def tally(self, verb: str = "rerun") -> str:
+        """Return a text such as `3 to rerun, 1 left out`."""
         left = sum(each.refusal is not None for each in self.matches)
-        counts = {"to rerun": len(self.matches) - left, "left out": left}
+        counts = {f"to {verb}": len(self.matches) - left, "left out": left}
         return ", ".join(f"{count:,} {label}" for label, count in counts.items() if count)
 
 
@@ -48,7 +52,7 @@ def error_of(match: MatchForm) -> str:
     """Return a run's error, or how it ended if it has none that the caller may read."""
     if match.error:
         return match.error
-    assert match.run is not None, "a rerun matches only runs"
+    assert match.run is not None, "a rerun or resolution matches only runs"
     run, last = match.run, last_attempt(match.run)
     if run.state == "Failed" and run.reason == "exit" and last and last.exit_code is not None:
         return f"exit code {last.exit_code}"

@@ -10,7 +10,7 @@ from msgspec import UNSET, UnsetType
 from fencepost.client import api
 from fencepost.client.formatting import plural
 from fencepost.client.records import describe_cancel_reply, may_be_complete
-from fencepost.console import attestation, bulk, resolving
+from fencepost.console import attestation, bulk_preview, resolving
 from fencepost.console.bulk import dependants_data, run_timeout_ms
 from fencepost.console.context import PageContext
 from fencepost.console.filters import since_presets, to_utc
@@ -92,7 +92,7 @@ class SelectionAction:
     verb: BulkAction
 
     async def load(self, ctx: PageContext) -> DialogData:
-        return await bulk.load_dialog(self.verb, ctx)
+        return await bulk_preview.load_dialog(self.verb, ctx)
 
 
 AnyAction: TypeAlias = Action[Any, Any] | SelectionAction

@@ -5,19 +5,17 @@ from collections import Counter
 from collections.abc import Mapping, Sequence
 from typing import Final
 
-from msgspec.structs import replace
-
 from fencepost.client import api, bulk, rerun_dependants, rerun_preview
 from fencepost.console.account import Account
-from fencepost.console.context import PageContext
+from fencepost.console.bulk_choices import OVERRIDES
 from fencepost.console.filters import selection_filter
 from fencepost.console.form_keys import FormKey
-from fencepost.console.rerun_choices import OVERRIDES, offer_choices, ticked_overrides
 from fencepost.console.resolving import decision, offer_backfills
 from fencepost.duration import parse_duration_ms
 from fencepost.errors import Failure
 from fencepost.models.bulk import (
     CANCEL_BATCH,
+    NOT_SELECTED,
     RERUN_BATCH,
     RESOLVE_BATCH,
     RETRY_NOW_BATCH,
@@ -25,15 +23,12 @@ from fencepost.models.bulk import (
     BulkAction,
     MatchesForm,
     MatchForm,
+    RefusalForm,
 )
 from fencepost.models.calls import Change, Read
 from fencepost.models.runs import DependantForm
 
-MAX_COUNTED_PAGES: Final = 100
-"""The dialog counts no further. The action itself has no limit."""
-MAX_PREVIEWED: Final = 5_000
-"""How many run IDs a rerun's form carries. A rerun with an override covers no more than these."""
-MAX_NAMED: Final = 10
+NOT_PREVIEWED: Final = RefusalForm(NOT_SELECTED.code, "not included in the preview that you confirmed")
 CHANGED_SINCE_PREVIEW: Final = "the run changed after the preview"
 _BATCHES: Final = {
     "rerun": RERUN_BATCH.path,
@@ -43,7 +38,7 @@ _BATCHES: Final = {
 }
 
 
-def _selection(action: BulkAction, form: Mapping[str, str]) -> Read[MatchesForm]:
+def selection_of(action: BulkAction, form: Mapping[str, str]) -> Read[MatchesForm]:
     call = api.matches(action=action, one_off=form.get("one_off") == "true", as_of=form.get("as_of") or None)
     options = {name: form.get(name) == "true" for name in ("current", "backfilled", *OVERRIDES)}
     return call.with_query(mark=form.get("mark"), **options, **selection_filter(form))
@@ -61,67 +56,6 @@ def dependants_data(dependants: Sequence[DependantForm]) -> dict[str, list[str]]
         "dependant_starts": rerun_dependants.describe_starts(dependants),
         "dependant_warnings": rerun_dependants.describe_warnings(dependants),
     }
-
-
-async def load_dialog(action: BulkAction, ctx: PageContext) -> Mapping[str, object]:
-    """Count the matches and the refusals. The form keeps `as_of` and the mark, so the action affects nothing newer."""
-    listing = bulk.Listing(_selection(action, ctx.params))
-    for _ in range(MAX_COUNTED_PAGES):
-        if (call := listing.next_call()) is None:
-            break
-        fetched = await ctx.fetch(call)
-        if fetched.value is None or fetched.stale:
-            return {"count": 0, "error": fetched.error or "No owner is reachable."}
-        listing.add(fetched.value)
-    found = listing.result()
-    more = found.next is not None
-    if ticked_overrides(ctx.params):
-        first = _first_matches(found.matches)
-        more = more or len(first) < len(found.matches)
-        found = replace(found, matches=first)
-    result = bulk.start_result("", found)
-    result.add(map(bulk.preview, found.matches))
-    filters = selection_filter(ctx.params) | ({"one_off": "true"} if ctx.param("one_off") == "true" else {})
-    mark = ctx.param("mark") or found.mark  # ticking a choice must not vouch for later changes
-    query = filters | ({"mark": mark} if mark else {}) | {"as_of": found.as_of}
-    data: dict[str, object] = {
-        "fields": query | {"total": "" if more else str(len(result.changed))},
-        "filters": filters,
-        "count": len(result.changed),
-        "first_matches": [each for each in found.matches if each.refusal is None][:MAX_NAMED],
-        "delayed": sum(each.delayed is True for each in found.matches),
-        "outdated": len(result.outdated),
-        "more": more,
-        "refusals": result.refusals(),
-        "error": None,
-        **dependants_data(result.dependants),
-    }
-    if action == "rerun":
-        data |= _rerun_data(found, query, ticked_overrides(ctx.params), has_more=more)
-    return data
-
-
-def _first_matches(matches: list[MatchForm]) -> list[MatchForm]:
-    """Cut the matches off after `MAX_PREVIEWED` that would be rerun."""
-    accepted = [index for index, each in enumerate(matches) if each.refusal is None]
-    return matches[: accepted[MAX_PREVIEWED]] if len(accepted) > MAX_PREVIEWED else matches
-
-
-def _rerun_data(found: MatchesForm, query: dict[str, str], ticked: set[str], *, has_more: bool) -> dict[str, object]:
-    """Return the values of `rerun_preview.html`, and the fields that bind the form to the previewed runs."""
-    matches = [*found.matches, *found.unselected]
-    without_choice = (each for each in matches if not rerun_preview.needed_overrides(each))
-    data: dict[str, object] = {
-        "errors": rerun_preview.count_errors(matches),
-        "cautions": rerun_preview.count_cautions(matches),
-        "choices": list(offer_choices(matches, ticked, query)),
-        "refusals": Counter(each.refusal for each in without_choice if each.refusal is not None).most_common(),
-        "has_override": bool(ticked),
-    }
-    run_ids = [each.run.run_id for each in found.matches if each.run is not None and each.refusal is None]
-    if ticked or (not has_more and len(run_ids) <= MAX_PREVIEWED):
-        data["fields"] = query | {"total": str(len(run_ids)), "previewed": " ".join(run_ids)}
-    return data
 
 
 def _counts(text: str) -> Counter[str]:
@@ -163,7 +97,7 @@ class BulkRun:
     async def advance(self, key: FormKey, account: Account) -> bool:
         """Send the unconfirmed batch or the next page, and return whether more follow. Raises Failure or Uncertain."""
         if not self._batch:
-            selection = _selection(self._action, self._form)
+            selection = selection_of(self._action, self._form)
             fetched = await account.fetch(selection.with_query(after=self._after))
             if fetched.value is None or fetched.stale:
                 raise Failure(fetched.error or "No owner is reachable.")
@@ -205,5 +139,5 @@ class BulkRun:
 
 def _describe_omission(match: MatchForm) -> str:
     if match.refusal is None or rerun_preview.needed_overrides(match):  # that refusal names a flag of the CLI
-        return "not included in the preview that you confirmed"
+        return NOT_PREVIEWED.message
     return match.refusal.message

@@ -34,6 +34,7 @@ _VERBS: Final = MappingProxyType(
         "replace": "changed the pools of",
         "replace_voter": "replaced",
         "rerun": "reran",
+        "reschedule_job": "postponed",
         "restore": "restored",
         "retry_now": "ended the wait of",
         "revoke": "revoked",
@@ -43,6 +44,7 @@ _VERBS: Final = MappingProxyType(
         "unfreeze": "unfroze the cluster",
     }
 )
+_JOB_OPERATIONS: Final = frozenset({"cancel_job", "reschedule_job"})
 _RUN_OPERATIONS: Final = frozenset(
     {"attest", "backfill", "cancel", "redeliver", "rerun", "resolve", "retry_now", "trigger"}
 )
@@ -90,7 +92,7 @@ def _summarize_change(group: Sequence[EventForm]) -> Change:
     what = (_work_of(first) or "a run") if is_about_runs else (_object_of(first) or "")
     if op == "acquire":
         what = f"from {first.from_state}" if first.from_state and first.from_state != first.to_state else ""
-    elif op == "cancel_job" and count > 1:
+    elif op in _JOB_OPERATIONS and count > 1:
         what = plural(count, "job")
     elif count > 1:
         what = _count_applied(group) if op == "apply" else f"{count} {'runs' if is_about_runs else 'objects'}"
@@ -126,7 +128,7 @@ def _work_of(event: EventForm) -> str | None:
 
 def _object_of(event: EventForm) -> str | None:
     """Return the name of what an event changed, if that is not a run."""
-    if event.op == "cancel_job" and event.fact:
+    if event.op in _JOB_OPERATIONS and event.fact:
         return _with_job_id(f"{event.fact.namespace}/{event.fact.name}")
     return event.why
 

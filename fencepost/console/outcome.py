@@ -12,7 +12,7 @@ from fencepost.console.actions import Action, AnyAction, SelectionAction
 from fencepost.console.attestation import review_query
 from fencepost.console.bulk import CHANGED_SINCE_PREVIEW, BulkRun
 from fencepost.console.form_keys import FormKey
-from fencepost.console.rerun_choices import check_confirmation
+from fencepost.console.bulk_choices import check_confirmation
 from fencepost.console.resolving import describe_dependants
 from fencepost.errors import Failure, Unauthenticated, Uncertain
 from fencepost.models.marks import OUTDATED
@@ -115,7 +115,8 @@ def _finished_batches(action: SelectionAction, run: BulkRun, progress: str, key:
     detail = " ".join([*warnings, *left, describe_dependants(list(run.commands))]).rstrip()
     if key.sent_before and CHANGED_SINCE_PREVIEW in run.left and not run.states:
         # An earlier submission of this form may be what changed them.
-        return Outcome("unknown", "These runs may already have been rerun.", detail, is_final=True)
+        title = f"These runs may already have been {_PARTICIPLES[action.verb]}."
+        return Outcome("unknown", title, detail, is_final=True)
     if run.left and not run.states:
         return Outcome("not_done", f"Nothing was {_PARTICIPLES[action.verb]}.", detail)
     return Outcome("done", f"{progress}.", detail, awaits_stop="Cancelling" in run.states)

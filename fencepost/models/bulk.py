@@ -56,7 +56,7 @@ class MatchForm(Struct, frozen=True, kw_only=True):
         dependants: the schedules that the success of its rerun concerns; omitted if there are none.
         in_doubt: present if its rerun may repeat an effect. The run's details have the reason, as `caution`.
         action: the rerun of this run alone, if a bulk rerun passes over it because it is not idempotent.
-        error: for a rerun, the line that explains the latest failure, if the caller may read it.
+        error: for a rerun or resolution, the line that explains the latest failure, if the caller may read it.
         reasons: why its rerun calls for caution; omitted if it has a refusal that `needs` would not lift.
         needs: which of `may_have_run` and `permanent` its bulk rerun needs, whether or not the selection has them.
     """

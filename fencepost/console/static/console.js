@@ -67,8 +67,32 @@
     else moveInChart(event);
   }
 
+  // Each tick in a bulk dialog replaces its form. The typed count is not kept, because it confirmed other runs.
+  const keptInputs = new Map();
+
+  function restoreInputs() {
+    for (const input of document.querySelectorAll("#choices ~ * [data-keep]")) {
+      const kept = keptInputs.get(input.name);
+      if (!kept || kept === input) continue;
+      if (input.type === "text") input.value = kept.value;
+      else input.checked = kept.checked && kept.value === input.value;
+    }
+  }
+
+  // A link with `rerun` opens the dialog once. Back and Reload then show only the list.
+  function forgetRerunLink() {
+    const url = new URL(location);
+    if (!url.searchParams.has("rerun")) return;
+    url.searchParams.delete("rerun");
+    history.replaceState(history.state, "", url);
+  }
+
+  document.addEventListener("input", (event) => {
+    if (event.target.matches("[data-keep]")) keptInputs.set(event.target.name, event.target);
+  });
   document.addEventListener("DOMContentLoaded", () => {
     takeClock();
+    if (find("#question")) forgetRerunLink();
     const zone = find("input[data-browser-zone]");
     if (zone) zone.value = Intl.DateTimeFormat().resolvedOptions().timeZone;
     for (const each of document.querySelectorAll("nav [aria-current]")) {
@@ -87,14 +111,18 @@
     if (event.detail.status === 401) location.reload(); // the session expired
   });
   document.addEventListener("htmx:before:swap", (event) => {
-    const form = event.detail.ctx?.sourceElement;
-    if (form?.dataset.step !== undefined && !form.isConnected) event.preventDefault(); // a bulk action was stopped
+    // A late response must not reopen a closed dialog, continue a stopped bulk action or replace an outcome.
+    const source = event.detail.ctx?.sourceElement;
+    if (source?.matches("[data-step], #choices") && !source.isConnected) event.preventDefault();
   });
   document.addEventListener("htmx:after:swap", () => {
     const question = find("#question");
     if (question?.childElementCount && !question.open) question.showModal();
+    restoreInputs();
   });
   document.addEventListener("close", (event) => {
-    if (event.target.id === "question") event.target.replaceChildren();
+    if (event.target.id !== "question") return;
+    event.target.replaceChildren();
+    keptInputs.clear();
   }, true);
 })();

@@ -47,7 +47,7 @@ from fencepost.runner.checkpoint.tables.schema import (
     IS_NAMESPACE_RULE,
     IS_RULE,
     IS_SCHEDULE,
-    JOB_CANCELLATIONS,
+    JOB_CHANGES,
     NOT_JOB,
     OPEN,
     PENDING_BY_POOL,
@@ -62,7 +62,7 @@ from fencepost.runner.checkpoint.tables.time_jumps import BEFORE_NOW
 from fencepost.worker.protocol import Target
 from fencepost.worker.protocol.frozen_target import digest_of
 
-_LATER_CHANGES: Final = (REPLACEMENTS, RESOLUTIONS, RETRIES_NOW, JOB_CANCELLATIONS)
+_LATER_CHANGES: Final = (REPLACEMENTS, RESOLUTIONS, RETRIES_NOW, JOB_CHANGES)
 """The changes that `CHANGES` misses. Each has its own index."""
 _HEAD: Final = f"SELECT {', '.join(Head.__struct_fields__)} FROM head"
 _RUNS: Final = f"SELECT {RUN_COLUMNS} FROM runs JOIN schedules USING (schedule_id)"

@@ -349,8 +349,8 @@ RESOLUTIONS: Final = "op = 'resolve'"
 """SQL: the event records a resolution, which `CHANGES` misses too."""
 RETRIES_NOW: Final = "op = 'retry_now'"
 """SQL: the event records that an operator ended a retry's wait; likewise."""
-JOB_CANCELLATIONS: Final = "op = 'cancel_job'"
-"""SQL: the event records the cancellation of a job that had no run yet; likewise."""
+JOB_CHANGES: Final = "(op = 'cancel_job' OR op = 'reschedule_job')"
+"""SQL: the event records the cancellation or postponement of a job that had no run yet; likewise."""
 
 FACT_NAME: Final = "(json_extract(fact, '$.namespace') || '/' || json_extract(fact, '$.name'))"
 RESTORES: Final = "op = 'restore' AND run_id IS NULL"
@@ -512,7 +512,7 @@ _INDEXES: Final = (
     f"CREATE INDEX events_of_replacements ON events (revision, ordinal) WHERE {REPLACEMENTS}",
     f"CREATE INDEX events_of_resolutions ON events (revision, ordinal) WHERE {RESOLUTIONS}",
     f"CREATE INDEX events_of_retries_now ON events (revision, ordinal) WHERE {RETRIES_NOW}",
-    f"CREATE INDEX events_of_job_cancellations ON events (revision, ordinal) WHERE {JOB_CANCELLATIONS}",
+    f"CREATE INDEX events_of_job_changes ON events (revision, ordinal) WHERE {JOB_CHANGES}",
     f"CREATE INDEX events_of_restores ON events (at_ms) WHERE {RESTORES}",
     f"CREATE INDEX events_expiring ON events (at_ms) WHERE {EXPIRING}",
     "CREATE INDEX events_of_refusals ON events (revision, ordinal) WHERE op = 'refused'",

@@ -166,7 +166,7 @@ async def test_an_unfinished_search_is_not_shown_as_empty(monkeypatch):
         await site.sign_in()
         for limit, is_unfinished in ((1, True), (100, False)):
             monkeypatch.setattr("fencepost.console.context.MAX_PAGES", limit)
-            monkeypatch.setattr("fencepost.console.bulk.MAX_COUNTED_PAGES", limit)
+            monkeypatch.setattr("fencepost.console.bulk_preview.MAX_COUNTED_PAGES", limit)
             for path in searches:
                 page = await site.get(path)
                 assert ("The search is unfinished" in page) == is_unfinished, path

@@ -5,12 +5,13 @@ import html
 import re
 import shlex
 from collections import Counter
+from urllib.parse import urlencode
 
 import msgspec
 import pytest
 
 from fencepost.client.rerun_preview import count_cautions, count_errors, needed_overrides
-from fencepost.console import bulk
+from fencepost.console import bulk_preview
 from fencepost.models.bulk import MatchesForm
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.management.api.resources import bulk as routes
@@ -26,6 +27,8 @@ from tests.support.required import site_with
 
 BUSY = "SMTPDataError: 451 try again later"
 BOUNCE = "PermanentError: 550 no mailbox <b>@example.org"
+REFUSED = "ConnectionRefusedError: could not connect"
+AFTER_SENDING = "OperationalError: could not record the sent mail"
 DIALOG = "act/rerun-all?namespace=demo&state=Failed"
 TEMPORARY = [f"mail-{n}" for n in range(15)]
 
@@ -61,6 +64,16 @@ async def outage():
     return mail
 
 
+async def two_errors():
+    """Twelve mails that were not sent, and four that were."""
+    mail = Mail(await site_with())
+    for n in range(16):
+        was_sent = n % 4 == 0
+        await mail.add_failure(f"mail-{n}", AFTER_SENDING if was_sent else REFUSED)
+        mail.sent[f"mail-{n}"] += was_sent
+    return mail
+
+
 def serve(work):
     return console((work.voter, work.follower))
 
@@ -73,17 +86,25 @@ async def on_terminal(work, line):
     return await asyncio.to_thread(incident.cli_output, work.voter, shlex.split(line), 120, streams=True)
 
 
-async def tick(site, dialog, *names):
-    for name in names:
-        dialog = await site.get(html.unescape(re.search(f'name="{name}"[^>]*hx-get="[./]*([^"]*)"', dialog)[1]))
+def ticked(dialog):
+    return set(re.findall(r'name="(\w+)" value="true" checked', dialog))
+
+
+async def tick(site, dialog, *choices):
+    """Reverse each checkbox, which is given by its error or its override's name."""
+    for choice in choices:
+        names = {words(error): name for name, error in re.findall(r'<label for="(\w+)">(.*?)</label>', dialog)}
+        boxes = dict.fromkeys(ticked(dialog) ^ {names.get(choice, choice)}, "true")
+        url = html.unescape(re.search('id="choices" hx-get="[./]*([^"]*)"', dialog)[1])
+        dialog = await site.get(f"{url}&{urlencode(boxes)}")
     return dialog
 
 
 async def confirm(site, dialog, **typed):
-    ticked = dict.fromkeys(re.findall(r'name="(\w+)" value="true" checked', dialog), "true")
-    text = await (await site.post("act/rerun-all", **hidden_fields(dialog) | ticked | typed)).text()
+    path = re.search('hx-post="[./]*([^"]*)"', dialog)[1]
+    text = await (await site.post(path, **hidden_fields(dialog) | dict.fromkeys(ticked(dialog), "true") | typed)).text()
     while "data-step" in text:
-        text = await (await site.post("act/rerun-all", **hidden_fields(text))).text()
+        text = await (await site.post(path, **hidden_fields(text))).text()
     return words(text)
 
 
@@ -104,6 +125,8 @@ async def test_a_pipe_keeps_its_output_and_a_command_for_each_run():
     printed = await mail.work.cli("rerun --namespace demo --dry-run")
     assert printed.out.strip() == "would rerun 0 runs"
     assert f"15 left out (needs --may-have-run): {BUSY}" in printed.err
+    assert printed.err.count("it may have had effects") == 1
+    assert printed.err.count("see caution 1; if its work was not done") == 15
     commands = re.findall(r"`(fencepost [^`]*)`", printed.err)
     assert [each.split()[2:3] for each in commands] == [[mail.runs[each]] for each in TEMPORARY]
 
@@ -134,7 +157,7 @@ async def test_the_matches_of_an_older_voter_keep_their_cautions_and_choices():
     for match in body["matches"]:
         del match["error"], match["reasons"], match["needs"]
     matches = msgspec.convert(body, MatchesForm).matches
-    assert [each.tally for each in count_errors(matches)] == ["15 left out", "1 left out"]
+    assert [each.tally() for each in count_errors(matches)] == ["15 left out", "1 left out"]
     assert sum(len(each.matches) for each in count_cautions(matches)) == 15
     assert Counter(map(needed_overrides, matches)) == {("may_have_run",): 15, ("permanent",): 1}
 
@@ -158,8 +181,69 @@ async def test_only_the_ticked_choices_are_rerun(choices, sent, monkeypatch):
         assert f"15 left out {BUSY}" in words(dialog)
         assert f"1 left out {BOUNCE}" in words(dialog)
         assert (dialog.count("it may have had effects"), " checked" in dialog, "--" in dialog) == (1, False, False)
-        await confirm(site, await tick(site, dialog, *choices), typed_count=str(len(sent)))
+        await confirm(site, await tick(site, dialog, BUSY, BOUNCE, *choices), typed_count=str(len(sent)))
     assert mail.deliver() == dict.fromkeys(sent, 1)
+
+
+async def test_each_mail_is_sent_once_if_one_error_is_rerun_and_the_other_resolved(monkeypatch):
+    monkeypatch.setattr(routes, "MAX_BATCH", 6)
+    mail = await two_errors()
+    async with serve(mail.work) as site:
+        await site.sign_in()
+        rerun = await tick(site, await site.get(DIALOG), "may_have_run")
+        resolve = await site.get(DIALOG.replace("rerun", "resolve"))
+        assert "Choose which runs to rerun" in rerun
+        assert "Choose which runs to resolve" in resolve
+        rerun, resolve = await tick(site, rerun, REFUSED), await tick(site, resolve, AFTER_SENDING)
+        assert f"12 to rerun {REFUSED}" in words(rerun)
+        assert f"4 left out {AFTER_SENDING}" in words(rerun)
+        assert "Queued 12 of 12" in await confirm(site, rerun, typed_count="12")
+        assert "Resolved 4 of 4" in await confirm(site, resolve, outcome="done", because="they arrived")
+    assert mail.deliver() == dict.fromkeys(mail.runs, 1)
+
+
+async def test_resolving_one_error_leaves_the_runs_of_the_other():
+    mail = await two_errors()
+    async with serve(mail.work) as site:
+        await site.sign_in()
+        dialog = await tick(site, await site.get("act/resolve-all?state=Failed"), AFTER_SENDING)
+        await confirm(site, dialog, outcome="done", because="they arrived")
+    resolved = {job_id for job_id, run_id in mail.runs.items() if queries.run(mail.work.db, run_id).resolution}
+    assert resolved == set(+mail.sent)
+
+
+async def test_an_error_that_was_unticked_just_before_the_submission_is_not_rerun():
+    mail = await two_errors()
+    async with serve(mail.work) as site:
+        await site.sign_in()
+        dialog = await tick(site, await site.get(DIALOG), REFUSED, AFTER_SENDING, "may_have_run")
+        assert "Not done." in await confirm(site, dialog.replace(" checked", "", 1), typed_count="16")
+    assert mail.deliver().total() == 4
+
+
+async def test_a_tick_does_not_pass_to_the_error_that_remains():
+    mail = await outage()
+    async with serve(mail.work) as site:
+        await site.sign_in()
+        dialog = await tick(site, await site.get(DIALOG), BOUNCE)
+        await mail.work.post("/v1/rerun", {"run_id": mail.runs["bounce"]})
+        assert "Choose which runs to rerun" in await tick(site, dialog, "may_have_run")
+
+
+async def test_expired_jobs_are_rerun_without_an_override():
+    mail = await outage()
+    work = mail.work
+    for job_id in ("late-1", "late-2"):
+        job = {"namespace": "demo", "id": job_id, "call": {"task": "mail"}, "idempotent": False, "deadline_s": 60}
+        mail.runs[job_id] = (await work.post("/v1/jobs", job))["run_id"]
+        work.expire(mail.runs[job_id])
+    async with serve(work) as site:
+        await site.sign_in()
+        button = re.search(r'act/rerun-all[^"]+', await site.get("jobs?state=Skipped"))[0]
+        dialog = await site.get(html.unescape(button))
+        assert "2 to rerun Skipped (missed window)" in words(dialog)
+        assert "Queued 2 of 2" in await confirm(site, dialog)
+    assert mail.deliver() == {"late-1": 1, "late-2": 1}
 
 
 @pytest.mark.parametrize("typed", [{}, {"typed_count": ""}, {"typed_count": "16"}])
@@ -167,7 +251,7 @@ async def test_an_override_needs_the_previewed_count(typed):
     mail = await outage()
     async with serve(mail.work) as site:
         await site.sign_in()
-        outcome = await confirm(site, await tick(site, await site.get(DIALOG), "may_have_run"), **typed)
+        outcome = await confirm(site, await tick(site, await site.get(DIALOG), BUSY, BOUNCE, "may_have_run"), **typed)
     assert ("Not done." in outcome, mail.deliver()) == (True, {})
 
 
@@ -175,7 +259,7 @@ async def test_only_previewed_runs_in_their_previewed_state_are_rerun():
     mail = await outage()
     async with serve(mail.work) as site:
         await site.sign_in()
-        dialog = await tick(site, await site.get(DIALOG), "may_have_run")
+        dialog = await tick(site, await site.get(DIALOG), BUSY, BOUNCE, "may_have_run")
         await mail.add_failure("later")
         await mail.work.post("/v1/rerun", {"run_id": mail.runs["mail-0"]})
         mail.fail("mail-0")
@@ -191,7 +275,7 @@ async def test_a_form_that_is_sent_twice_reruns_nothing_twice_and_does_not_deny_
     mail = await outage()
     async with serve(mail.work) as site:
         await site.sign_in()
-        dialog = await tick(site, await site.get(DIALOG), "may_have_run")
+        dialog = await tick(site, await site.get(DIALOG), BUSY, BOUNCE, "may_have_run")
         await confirm(site, dialog, typed_count="15")
         mail.fail("mail-0")
         assert "may already have been rerun" in await confirm(site, dialog, typed_count="15")
@@ -199,11 +283,11 @@ async def test_a_form_that_is_sent_twice_reruns_nothing_twice_and_does_not_deny_
 
 
 async def test_an_override_covers_no_more_runs_than_its_form_can_name(monkeypatch):
-    monkeypatch.setattr(bulk, "MAX_PREVIEWED", 4)
+    monkeypatch.setattr(bulk_preview, "MAX_PREVIEWED", 4)
     mail = await outage()
     async with serve(mail.work) as site:
         await site.sign_in()
-        dialog = await tick(site, await site.get(DIALOG), "may_have_run")
+        dialog = await tick(site, await site.get(DIALOG), BUSY, BOUNCE, "may_have_run")
         assert "only the first 4" in dialog
         await confirm(site, dialog, typed_count="4")
     assert mail.deliver() == dict.fromkeys(TEMPORARY[:4], 1)
@@ -218,16 +302,18 @@ async def test_a_viewer_gets_the_caution_of_each_job_but_not_its_error():
 
 
 @pytest.mark.parametrize(("reader", "namespaces"), [(OPERATOR, ["other", "demo"]), (TENANT, ["demo"])])
-async def test_the_changes_include_a_job_that_was_cancelled_before_it_was_due(reader, namespaces):
+async def test_the_changes_include_a_job_that_was_postponed_or_cancelled_before_it_was_due(reader, namespaces):
     work = await site_with()
     for namespace in ("demo", "other"):
         job = {"namespace": namespace, "id": "mail/7"}
         await work.post("/v1/jobs", job | {"call": {"task": "mail"}, "delay_ms": 60_000})
+        await work.post("/v1/jobs/reschedule", job | {"delay_ms": 120_000})
         await work.post("/v1/jobs/cancel", job)
     async with serve(work) as site:
         site.voters.unreachable.add("node2")  # its tables are empty
         await site.sign_in(reader)
-        assert re.findall(r"cancelled (\w+)/job:mail/7", await site.get("changes")) == namespaces
+        for verb in ("postponed", "cancelled"):
+            assert re.findall(rf"{verb} (\w+)/job:mail/7", await site.get("changes")) == namespaces
 
 
 @pytest.mark.host
@@ -244,15 +330,25 @@ async def test_the_overview_leads_to_a_confirmed_rerun_in_a_browser(width, dark)
         await browser_sign_in(window, site.url)
         await window.click("text=preview their rerun")
         await window.wait_for_selector("text=Choose which runs to rerun")
-        for choice, count in (("may_have_run", 15), ("permanent", 16), ("permanent", 15)):
+        for choice in (f"text={BUSY}", f"text={BOUNCE}", "#may_have_run"):  # without waiting for their previews
+            await window.locator("#choices").locator(choice).click()
+        await window.fill("[name=because]", "the server is back")
+        await window.fill("[name=run_timeout]", "10m")
+        await window.fill("[name=typed_count]", "15")
+        for choice, count in (("may_have_run", 0), ("may_have_run", 15), ("permanent", 16), ("permanent", 15)):
             await window.click(f"#{choice}")
-            await window.wait_for_selector(f"text=Type {count} to confirm")
+            await window.wait_for_selector(f"text=Type {count} to confirm" if count else "text=Choose which runs")
+        kept = [await window.input_value(f"[name={name}]") for name in ("because", "run_timeout", "typed_count")]
+        assert kept == ["the server is back", "10m", ""]
         assert await window.evaluate("document.activeElement.id") == "permanent"
         assert await window.locator("#question").evaluate("(each) => each.scrollWidth <= each.clientWidth")
         assert await accessibility_violations(window) == []
-        await window.fill("[name=because]", "the server is back")
         for typed in ("16", "15"):
             await window.fill("[name=typed_count]", typed)
             await window.keyboard.press("Enter")
         await window.wait_for_selector("text=Queued 15 of 15 for rerun.")
+        await window.goto(f"{site.url}changes")
+        await window.go_back()
+        await window.wait_for_selector("#list")
+        assert await window.locator("dialog[open], [hx-trigger=load]").count() == 0
     assert mail.deliver() == dict.fromkeys(TEMPORARY, 1)

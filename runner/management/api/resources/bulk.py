@@ -247,23 +247,24 @@ def _run_matches(
     for run in runs:
         op = _previewed_op(query, principal, run.run_id)
         refusal = refusal_form(predict_refusal(commit, op, principal, Includes(query.permanent, query.may_have_run)))
-        form = run_form(run, commit.cache.attempts(run.run_id), zones[run.schedule_id])
+        attempts = commit.cache.attempts(run.run_id)
+        form = run_form(run, attempts, zones[run.schedule_id])
         is_outdated = is_rerun and not query.current and has_earlier_definition(commit, run)
         is_delayed = query.action == "cancel" and run.backlog == "delayed"
         match = MatchForm(
             run=form, refusal=refusal, definition_changed=is_outdated or UNSET, delayed=is_delayed or UNSET
         )
-        matches.append(_with_rerun_advice(match, commit, query, principal, run) if is_rerun else match)
+        if query.action in {"rerun", "resolve"} and attempts and run.state is not RunState.SUCCEEDED:
+            match = structs.replace(match, error=visible_error_of(principal, run, attempts[-1]) or UNSET)
+        matches.append(_with_rerun_advice(match, commit, query, run) if is_rerun else match)
     return matches, following
 
 
 def _with_rerun_advice(
-    match: MatchForm, commit: Commit, query: MatchesQuery, principal: Principal, run: Run
+    match: MatchForm, commit: Commit, query: MatchesQuery, run: Run
 ) -> MatchForm:
-    """Add what a person needs to decide on a rerun: its error, its reasons for caution and its overrides."""
+    """Add what a person needs to decide on a rerun: its reasons for caution and its overrides."""
     attempts, refusal = commit.cache.attempts(run.run_id), match.refusal
-    if attempts and run.state is not RunState.SUCCEEDED:
-        match = structs.replace(match, error=visible_error_of(principal, run, attempts[-1]) or UNSET)
     if refusal is not None and refusal != NOT_IDEMPOTENT and refusal.code != PERMANENT:
         return match
     # The suggested rerun has no override, so it would be refused if the selection needed one.

@@ -126,7 +126,7 @@ def _is_visible(principal: Principal, event: Event, schedule_by_run: Mapping[str
         return True
     if event.op == REFUSED:
         return event.actor == principal.name
-    if event.run_id is None or event.op == "cancel_job":  # that job never gets the run that its event names
+    if event.run_id is None or event.op in {"cancel_job", "reschedule_job"}:  # the job had no run, and may get none
         fact = fact_of(event)
         return fact is not None and fact.code in _OF_DEFINITIONS and fact.namespace in principal.namespaces
     owned_by = schedule_by_run.get(event.run_id or "")
