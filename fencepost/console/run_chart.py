@@ -1,18 +1,17 @@
-"""The stacked chart of runs by due time, on the overview and on each task's page."""
+"""The stacked chart of runs, on the overview and on each task's page."""
 
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime
-from typing import Final, NamedTuple
+from typing import Final, Literal, NamedTuple
 from urllib.parse import urlencode
-
-from msgspec import UNSET
 
 from fencepost.client import api
 from fencepost.console.account import Fetched
 from fencepost.console.context import PageContext
 from fencepost.console.times import parse_time
+from fencepost.models.resolutions import RESOLVABLE
 from fencepost.models.runs import SpanForm
 from fencepost.runner.ids import format_timestamp
 
@@ -43,12 +42,12 @@ DEFAULT_RANGE: Final = "12h"
 
 
 class Outcome(NamedTuple):
-    """A figure of the chart: the runs in `states` that were retried, or those that were not. `kind` is its pattern."""
+    """A figure of the chart: one `share` of the runs in `states`. `kind` is its pattern."""
 
     label: str
     kind: str
     states: tuple[str, ...]
-    is_retried: bool = False
+    share: Literal["retried", "resolved", "other"] = "other"
 
 
 OUTCOMES: Final = (
@@ -56,8 +55,9 @@ OUTCOMES: Final = (
     Outcome("waiting or running", "pending", ("Pending", "Active")),
     Outcome("skipped", "skipped", ("Skipped",)),
     Outcome("cancelled", "skipped", ("Cancelled",)),
-    Outcome("succeeded on retry", "recovered", ("Succeeded",), is_retried=True),
-    Outcome("being retried", "retried", ("Pending", "Active"), is_retried=True),
+    Outcome("resolved", "resolved", RESOLVABLE, "resolved"),
+    Outcome("succeeded on retry", "recovered", ("Succeeded",), "retried"),
+    Outcome("being retried", "retried", ("Pending", "Active"), "retried"),
     Outcome("cancelling", "unknown", ("Cancelling",)),
     Outcome("interrupted", "unknown", ("Quiesced",)),
     Outcome("Unknown", "unknown", ("Unknown",)),
@@ -97,6 +97,7 @@ class Bar:
     segments: list[Segment]
     failed: int
     is_capped: bool
+    may_be_pruned: bool
     has_tick: bool
 
 
@@ -110,7 +111,7 @@ class Chart:
     bars: list[Bar]
     scale: int
     totals: list[Figure]
-    counts_retries: bool
+    is_by_failure: bool
 
 
 async def load_chart(ctx: PageContext, namespace: str | None = None, task: str | None = None) -> Chart:
@@ -120,15 +121,18 @@ async def load_chart(ctx: PageContext, namespace: str | None = None, task: str |
     until = f"{ctx.now:%Y-%m-%dT%H}:59:59Z"
     limit = chosen.bars + HOUR_S // chosen.bar_s
     call = api.history(until=until, span_s=chosen.bar_s, limit=limit, namespace=namespace, task=task)
-    fetched = await ctx.read(call, fresh_s=chosen.refresh_s)
-    if task and fetched.code == "bad_request":
+    fetched = await ctx.read(call.with_query(by_failure=True), fresh_s=chosen.refresh_s)
+    is_by_failure = fetched.code != "bad_request"  # older voters reject the parameter
+    if not is_by_failure and task:
         fetched = replace(fetched, error=NEEDS_UPGRADE)
+    elif not is_by_failure:
+        fetched = await ctx.read(call, fresh_s=chosen.refresh_s)
     # A response says nothing about the periods that began after it.
     begun = [span for span in fetched.rows if _unix_ms(parse_time(span.at)) <= (fetched.at_ms or 0)]
     spans = begun[-chosen.bars :]
     scale = round_scale(max((sum(span.states.values()) for span in spans), default=0))
     scope = {"namespace": namespace, "task": task}
-    list_query = {**scope, "range": task and ctx.param("range")}
+    list_query = {**scope, "range": task and ctx.param("range"), "by_failure": "true" if is_by_failure else None}
     return Chart(
         fetched=fetched,
         range=chosen,
@@ -136,23 +140,24 @@ async def load_chart(ctx: PageContext, namespace: str | None = None, task: str |
         bars=[_build_bar(span, chosen, scale, "jobs" if task else "runs", list_query) for span in spans],
         scale=scale,
         totals=list(count_outcomes(spans)),
-        counts_retries=all(span.retried is not UNSET for span in spans),
+        is_by_failure=is_by_failure,
     )
 
 
 def count_outcomes(spans: Sequence[SpanForm]) -> Iterator[Figure]:
     """Total the spans by outcome, omitting zeros."""
-    runs, retried, capped = Counter[str](), Counter[str](), set[str]()
+    runs, retried, resolved, capped = Counter[str](), Counter[str](), Counter[str](), set[str]()
     for span in spans:
         runs.update(span.states)
         retried.update(span.retried or {})
+        resolved.update(span.resolved or {})
         capped.update(span.capped)
-    not_retried = runs - retried
+    shares = {"retried": retried, "resolved": resolved, "other": runs - retried - resolved}
     for outcome in OUTCOMES:
-        counts = retried if outcome.is_retried else not_retried
+        counts = shares[outcome.share]
         if total := sum(counts[state] for state in outcome.states):
             lacks_runs = not capped.isdisjoint(outcome.states)
-            lacks_retries = outcome.is_retried and "retried" in capped
+            lacks_retries = outcome.share == "retried" and "retried" in capped
             yield Figure(outcome, total, is_capped=lacks_runs or lacks_retries)
 
 
@@ -189,8 +194,9 @@ def _build_bar(span: SpanForm, chosen: Range, scale: int, path: str, query: Mapp
         url=f"{url}#list" if path == "jobs" else url,  # a task's list is below its chart
         figures=figures,
         segments=list(stack_segments(figures, scale)),
-        failed=span.states.get("Failed", 0),
+        failed=sum(each.runs for each in figures if each.outcome.kind == "failed"),
         is_capped=bool(span.capped),
+        may_be_pruned=span.may_be_pruned is True,
         has_tick=start_ms % (chosen.tick_s * 1_000) == 0,
     )
 

@@ -119,6 +119,7 @@ class FilterQuery(Struct, kw_only=True):
         host: Only work whose latest attempt was on this host.
         since: Excludes work that was due earlier.
         until: Excludes work that was due later.
+        by_failure: `since` and `until` select the runs that `/v1/history` counts in that period with `by_failure`.
         ended_since: Only work that finished at or after this time.
         outstanding: Only required work that has neither succeeded nor been resolved. Runs are then listed oldest first.
     """
@@ -129,6 +130,7 @@ class FilterQuery(Struct, kw_only=True):
     host: str | None = None
     since: PastTime | None = None
     until: Time | None = None
+    by_failure: bool = False
     ended_since: PastTime | None = None
     outstanding: bool = False
 
@@ -265,6 +267,8 @@ class HistoryQuery(Struct, kw_only=True):
         limit: Number of time buckets.
         namespace: Filter by namespace.
         task: Only the one-off jobs of this task, or of `endpoint:NAME` for webhooks.
+        by_failure: Count a run when it ended without success, became Unknown or Cancelling, or last had a failed or lost
+            attempt. Other runs count at their due time, as all do without this.
     """
 
     until: Time | None = None
@@ -272,6 +276,7 @@ class HistoryQuery(Struct, kw_only=True):
     limit: Annotated[int, Meta(ge=1, le=200)] = 72
     namespace: str | None = None
     task: str | None = None
+    by_failure: bool = False
 
 
 class NextQuery(Struct, kw_only=True):

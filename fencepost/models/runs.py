@@ -159,15 +159,19 @@ class SpanForm(Struct, frozen=True):
 
     Attributes:
         at: start of the bucket.
-        states: retained occurrences that were due in it, per run state; omits empty states and intentional skips.
-        capped: the states whose count is a lower bound, and `retried` if those counts are.
-        retried: how many of the Pending, Active and Succeeded runs have a failed attempt; absent before 0.10.0.
+        states: its retained occurrences, per run state; omits empty states and intentional skips.
+        capped: the states whose count is a lower bound. With `by_failure`, also `retried` if those counts are.
+        retried: with `by_failure`, how many of the Pending, Active and Succeeded runs have a failed or lost attempt.
+        resolved: with `by_failure`, how many in each state are resolved.
+        may_be_pruned: with `by_failure`, whether the bucket is past the retention of a schedule, or of a task's recent job.
     """
 
     at: str
     states: dict[str, int]
     capped: list[str] = []
     retried: dict[str, int] | UnsetType = UNSET
+    resolved: dict[str, int] | UnsetType = UNSET
+    may_be_pruned: bool | UnsetType = UNSET
 
 
 class EventForm(Struct, frozen=True, kw_only=True, rename={"from_state": "from", "to_state": "to"}):

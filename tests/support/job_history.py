@@ -23,14 +23,14 @@ class JobHistory:
     def voters(self):
         return incident.voters(self.db)
 
-    def add(self, outcome, count=1, *, minutes_ago=0):
+    def add(self, outcome, count=1, *, minutes_ago=0, **settings):
         """Add jobs that are succeeded, failed, retrying, recovered, unknown or waiting; return the last run's ID."""
         driver = self.driver
         self._advance(minutes_ago)
-        retry = RetryBody(attempts=3 if outcome in {"retrying", "recovered"} else 1, backoff_ms=1_000)
+        retry = RetryBody(attempts=3 if outcome in {"retrying", "recovered", "waiting"} else 1, backoff_ms=1_000)
         for _ in range(count):
             run_id = submit(
-                driver, f"{outcome}-{driver.keys}", namespace=self.namespace, call=PAYOUT, retry=retry
+                driver, f"{outcome}-{driver.keys}", namespace=self.namespace, call=PAYOUT, retry=retry, **settings
             ).detail["run_id"]
             if outcome == "waiting":
                 continue
@@ -44,6 +44,21 @@ class JobHistory:
                 self._start(run_id, 2)
                 driver.finish(run_id, 2)
         return run_id
+
+    def conclude(self, run_id, *outcomes, minutes_ago=0):
+        """Give a waiting job further attempts, which are succeeded, failed, unknown or lost (and then attested)."""
+        driver = self.driver
+        self._advance(minutes_ago)
+        for outcome in outcomes:
+            driver.now_ms = max(driver.now_ms, queries.run(self.db, run_id).not_before_ms)
+            n = len(queries.attempts(self.db, run_id)) + 1
+            self._start(run_id, n)
+            if outcome in {"succeeded", "failed"}:
+                driver.finish(run_id, n, succeeded=outcome == "succeeded")
+            else:
+                driver.lose(run_id, n)
+            if outcome == "lost":
+                driver.attest(run_id, n)
 
     def add_many(self, outcome, count, *, minutes_ago=0):
         """Add one job and copy its rows, which is much faster."""

@@ -17,7 +17,7 @@ from fencepost.models.jobs import SCHEDULED
 ROWS: Final = 100
 MAX_TASKS: Final = 15
 FRESH_S: Final = 2.0
-FILTERS: Final = ("prefix", "namespace", "task", "host", *TIME_FILTERS, "in", "state", "outstanding")
+FILTERS: Final = ("prefix", "namespace", "task", "host", *TIME_FILTERS, "in", "state", "outstanding", "by_failure")
 
 
 async def jobs(ctx: PageContext) -> Mapping[str, object]:

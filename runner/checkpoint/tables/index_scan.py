@@ -10,6 +10,7 @@ import sqlite3
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass
+from itertools import groupby
 from typing import Any, Final, TypeAlias
 
 FIRST_COUNTED: Final = 100
@@ -41,10 +42,13 @@ class IndexRange:
 
 @dataclass(frozen=True, slots=True)
 class Scan:
-    """Disjoint index ranges that together contain every match. Unless it `is_ordered`, each page reads them whole."""
+    """Index ranges that together contain every match. Unless it `is_ordered`, each page reads them whole."""
 
     ranges: Sequence[IndexRange]
     is_ordered: bool
+
+    def including(self, ranges: Sequence[IndexRange]) -> "Scan":
+        return Scan([*self.ranges, *ranges], self.is_ordered)
 
 
 def choose_scan(db: sqlite3.Connection, scans: Sequence[Scan]) -> Scan:
@@ -81,4 +85,4 @@ def reading_keys(
             rows = f"{each.source} {each.join} WHERE {each.seek} AND {each.rest}"
             cursor = db.execute(f"SELECT {', '.join(columns)} FROM {rows} ORDER BY {order}", each.values)
             cursors.append(stack.enter_context(closing(cursor)))
-        yield heapq.merge(*cursors, reverse=descending)
+        yield (key for key, _ in groupby(heapq.merge(*cursors, reverse=descending)))  # ranges may overlap

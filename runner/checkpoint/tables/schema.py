@@ -310,6 +310,8 @@ SPEC_TASK: Final = "IFNULL('endpoint:' || json_extract(spec, '$.target.endpoint'
 RESCHEDULED: Final = "triggered_ms != scheduled_for_ms"
 """SQL: the run is a one-off job that was due at `triggered_ms`, and not at the time in its ID."""
 FAILED_ATTEMPT: Final = "state = 'Failed'"
+LOST_ATTEMPT: Final = "(state = 'Quiesced' OR state = 'Unknown')"
+UNSUCCESSFUL: Final = "ended_ms IS NOT NULL AND state != 'Succeeded'"
 RETRYING: Final = "last_error_ms IS NOT NULL AND (state = 'Pending' OR state = 'Active')"
 """SQL: the run awaits or makes a retry after an error."""
 RETRY_GROUP: Final = (
@@ -429,6 +431,7 @@ _INDEXES: Final = (
     "CREATE INDEX runs_of_schedule ON runs (schedule_id, state, run_id)",
     "CREATE INDEX runs_of_namespace ON runs (namespace, state, run_id)",
     "CREATE INDEX runs_by_state ON runs (state, run_id)",
+    f"CREATE INDEX runs_unsuccessful ON runs (namespace, state, ended_ms) WHERE {UNSUCCESSFUL}",
     "CREATE INDEX runs_open ON runs (schedule_id, beside, apart, run_id) WHERE ended_ms IS NULL",
     f"CREATE INDEX runs_of_endpoint ON runs (namespace, endpoint, state, run_id) WHERE {IS_DELIVERY}",
     f"CREATE INDEX runs_by_lane ON runs ({LANE}, pool, namespace, endpoint, not_before_ms, run_id) WHERE {IN_LANE}",
@@ -498,6 +501,7 @@ _INDEXES: Final = (
     f"CREATE INDEX attempts_holding ON attempts (authority) WHERE {HOLDING}",
     f"CREATE INDEX attempts_exempt ON attempts (authority) WHERE {HOLDING} AND exempt = 1",
     f"CREATE INDEX attempts_failed ON attempts (ended_ms) WHERE {FAILED_ATTEMPT}",
+    f"CREATE INDEX attempts_lost ON attempts (IFNULL(ended_ms, claimed_ms)) WHERE {LOST_ATTEMPT}",
     "CREATE INDEX attempts_open ON attempts (worker, incarnation) WHERE ended_ms IS NULL",
     f"CREATE INDEX attempts_attestable ON attempts (worker, incarnation, run_id, n) WHERE {ATTESTABLE}",
     "CREATE INDEX queued_events_in_order ON queued_events (schedule_id, priority, turn, count)",

@@ -10,14 +10,15 @@ selection's namespaces or schedule. Pages follow an order that no change of stat
 import json
 import sqlite3
 from collections.abc import Collection, Iterator, Mapping, Sequence
-from dataclasses import dataclass, fields
+from dataclasses import dataclass, fields, replace
 from itertools import islice
 from typing import Final
 
 from fencepost.models.jobs import SCHEDULED
 from fencepost.runner.checkpoint.records import BACKFILLED, RunState
 from fencepost.runner.checkpoint.tables.cursors import DueCursor, RunCursor
-from fencepost.runner.checkpoint.tables.index_scan import IndexRange, Key, Scan, choose_scan, reading_keys
+from fencepost.runner.checkpoint.tables.failure_times import FAILURE_OR_DUE_MS, find_candidates
+from fencepost.runner.checkpoint.tables.index_scan import MAX_SORTED, IndexRange, Key, Scan, choose_scan, reading_keys
 from fencepost.runner.checkpoint.tables.restored import AWAITS_DECISION
 from fencepost.runner.checkpoint.tables.schema import (
     IS_JOB,
@@ -64,6 +65,11 @@ _FILTERS: Final[Mapping[str, str]] = {
     "restored": AWAITS_DECISION,
     "without_notifications": f"NOT {IS_RULE}",
 }
+_FILTERS_BY_FAILURE: Final[Mapping[str, str]] = {
+    **_FILTERS,
+    "since_ms": f"{FAILURE_OR_DUE_MS} >= :since_ms",
+    "until_ms": f"{FAILURE_OR_DUE_MS} <= :until_ms",
+}
 _ITS_SCHEDULE: Final = "CROSS JOIN schedules ON schedules.schedule_id = runs.schedule_id"
 _ITS_RUN: Final = "JOIN runs ON runs.schedule_id = schedules.schedule_id"
 _RUNS_JOB_TASK: Final = JOB_TASK.replace("namespace", "runs.namespace")
@@ -88,6 +94,7 @@ class Selection:
         task: a task's name, or `endpoint:NAME`.
         prefix: the start of a one-off job's ID; empty for all one-off jobs.
         since_ms: with `until_ms`, bounds the due time.
+        by_failure: they bound a run's latest failure instead, if it has one. A job without a run then has no time.
         host: of the latest attempt. An earlier attempt's host says nothing about a run's result.
         worker: of any attempt; a credential's name stands for all its instances.
         backfilled: the run was backfilled or rerun.
@@ -107,6 +114,7 @@ class Selection:
     states: Sequence[str] | None = None
     since_ms: int | None = None
     until_ms: int | None = None
+    by_failure: bool = False
     ended_since_ms: int | None = None
     host: str | None = None
     worker: str | None = None
@@ -127,7 +135,8 @@ class Selection:
     def sql(self) -> tuple[str, dict[str, object]]:
         """Return the condition and its values."""
         values = {each.name: getattr(self, each.name) for each in fields(self)}
-        condition = " AND ".join(sql for name, sql in _FILTERS.items() if values[name] is not None)
+        filters = _FILTERS_BY_FAILURE if self.by_failure else _FILTERS
+        condition = " AND ".join(sql for name, sql in filters.items() if values[name] is not None)
         values["created_by_revision"], values["created_by_ms"] = self.created_by or (None, None)
         values |= {name: json.dumps(list(values[name] or ())) for name in ("namespaces", "states", "without")}
         return condition or "TRUE", values | {"prefix": job_name(self.prefix or "")}
@@ -137,7 +146,8 @@ def page_of_runs(
     db: sqlite3.Connection, selection: Selection, before: str | None, limit: int
 ) -> tuple[list[str], str | None]:
     """Return the IDs of matching runs, newest first, and the next page's `before`."""
-    scan = choose_scan(db, _run_scans(db, selection, before=before or _LAST))
+    due, failed = _split_by_failure(db, selection, "runs.run_id < :before", before=before or _LAST)
+    scan = choose_scan(db, _run_scans(db, due, before=before or _LAST)).including(failed)
     with reading_keys(db, scan, ("runs.run_id",), descending=True) as keys:
         found, last = _take_matches(db, selection, _LISTED_RUNS, keys, limit)
     return found, None if last is None else last[0]
@@ -147,7 +157,8 @@ def page_of_oldest_runs(
     db: sqlite3.Connection, selection: Selection, after: str | None, limit: int
 ) -> tuple[list[str], str | None]:
     """Return the IDs of matching runs, oldest first, and the next page's `after`."""
-    scan = choose_scan(db, _run_scans(db, selection, after=after or ""))
+    due, failed = _split_by_failure(db, selection, "runs.run_id > :after", after=after or "")
+    scan = choose_scan(db, _run_scans(db, due, after=after or "")).including(failed)
     with reading_keys(db, scan, ("runs.run_id",), descending=False) as keys:
         found, last = _take_matches(db, selection, _LISTED_RUNS, keys, limit)
     return found, None if last is None else last[0]
@@ -157,7 +168,10 @@ def page_of_jobs(
     db: sqlite3.Connection, selection: Selection, after: str | None, limit: int
 ) -> tuple[list[str], str | None]:
     """Return the schedule IDs of matching one-off jobs by namespace and name, and the next `after`, NAMESPACE/NAME."""
-    scan = choose_scan(db, _job_scans(selection, _job_bounds(db, selection, after=after or ""), by_name=True))
+    namespace, _, name = (after or "").partition("/")
+    unread = f"{IS_JOB} AND (schedules.namespace, schedules.name) > (:namespace, :name)"
+    due, failed = _split_by_failure(db, selection, unread, namespace=namespace, name=name)
+    scan = choose_scan(db, _job_scans(due, _job_bounds(db, due, after=after or ""), by_name=True)).including(failed)
     columns = ("schedules.namespace", "schedules.name", "schedules.schedule_id")
     with reading_keys(db, scan, columns, descending=False) as keys:
         found, last = _take_matches(db, selection, _LISTED_JOBS, keys, limit)
@@ -168,7 +182,9 @@ def page_of_newest_jobs(
     db: sqlite3.Connection, selection: Selection, before: DueCursor | None, limit: int
 ) -> tuple[list[str], DueCursor | None]:
     """Return the schedule IDs of matching one-off jobs, latest due time first, and the next page's `before`."""
-    scan = choose_scan(db, _job_scans(selection, _job_bounds(db, selection, before=before), by_name=False))
+    end = before or DueCursor(MAX_TIMESTAMP_MS + 1, "")
+    due, failed = _split_by_failure(db, selection, _TIMES, first_ms=0, end_ms=end.due_ms, end_id=end.schedule_id)
+    scan = choose_scan(db, _job_scans(due, _job_bounds(db, due, before=before), by_name=False)).including(failed)
     with reading_keys(db, scan, ("watermark_ms", "schedules.schedule_id"), descending=True) as keys:
         found, last = _take_matches(db, selection, _LISTED_JOBS, keys, limit)
     return found, None if last is None else DueCursor(*last)
@@ -203,6 +219,21 @@ def _namespaces(db: sqlite3.Connection, selection: Selection) -> list[str]:
     if selection.namespaces is None:
         return [each for (each,) in db.execute("SELECT namespace FROM stored")]
     return sorted(selection.namespaces)
+
+
+def _split_by_failure(
+    db: sqlite3.Connection, selection: Selection, past_cursor: str, **cursor: object
+) -> tuple[Selection, list[IndexRange]]:
+    """Return the selection to scan by due time, and the further candidates that `by_failure` needs."""
+    if not selection.by_failure or selection.since_ms is None:
+        return selection, []
+    until_ms = MAX_TIMESTAMP_MS if selection.until_ms is None else selection.until_ms
+    run_ids = find_candidates(db, set(_namespaces(db, selection)), selection.since_ms, until_ms, MAX_SORTED)
+    if run_ids is None:  # too many to sort for each page, so the pages go on through all earlier work
+        return replace(selection, since_ms=None), []
+    source = f"json_each(:ids) AS listed CROSS JOIN {_LISTED_RUNS}"
+    # `IS TRUE` keeps SQLite from seeking by the cursor in place of the ID.
+    return selection, [IndexRange(source, f"({past_cursor}) IS TRUE", {**cursor, "ids": json.dumps(sorted(run_ids))})]
 
 
 def _run_scans(db: sqlite3.Connection, selection: Selection, *, after: str = "", before: str = _LAST) -> list[Scan]:

@@ -17,6 +17,7 @@ def selection_of(query: FilterQuery, principal: Principal) -> Selection:
         prefix=query.prefix,
         since_ms=time_ms(query.since),
         until_ms=time_ms(query.until),
+        by_failure=query.by_failure,
         ended_since_ms=time_ms(query.ended_since),
         host=query.host,
         outstanding=query.outstanding or None,

@@ -48,6 +48,7 @@ async def test_a_phone_shows_every_tab_and_six_problems_in_two_screens():
     async with console(voters) as site, browser() as chromium, page(chromium, site.url, width=390) as window:
         await signed_in(window, site.url)
         assert await window.locator(".problem:visible").count() == 6
+        assert await window.locator("#run-chart .plot").is_visible()
         assert await window.evaluate("document.documentElement.scrollHeight") <= 2 * SIZES[390]
         assert await accessibility_violations(window) == []
         await window.click("text=Show everything")

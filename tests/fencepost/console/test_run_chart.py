@@ -2,19 +2,18 @@
 
 import html
 import re
+from dataclasses import replace
 
 import pytest
-from msgspec import UNSET
-from msgspec.structs import replace
 
 from fencepost.console.run_chart import HEIGHT, count_outcomes, round_scale, stack_segments
 from fencepost.models.common import RUN_STATES
 from fencepost.models.runs import SpanForm
 from fencepost.runner.checkpoint.tables import history
-from fencepost.runner.management.api.resources import runs
 from tests.fencepost.console.test_pages_in_browser import signed_in
 from tests.support.browser import accessibility_violations, browser, page
-from tests.support.console import console
+from tests.fencepost.console.test_rerun_preview import serve, two_errors
+from tests.support.console import MemoryVoters, console
 from tests.support.job_history import MINUTE_MS, JobHistory
 
 PAGES = ["?", "jobs?namespace=demo&task=payout&"]
@@ -75,6 +74,34 @@ async def test_a_bar_links_to_the_runs_that_it_counts(path):
     assert [len(set(re.findall(r"(?:succeeded|failed|retrying)-[\d-]+", each))) for each in lists] == [31, 22, 41]
 
 
+@pytest.mark.parametrize("path", PAGES)
+async def test_the_last_hour_shows_and_links_to_an_older_job_that_fails_now(path):
+    jobs = JobHistory()
+    jobs.conclude(jobs.add("waiting", minutes_ago=180), "failed", "failed", "failed", minutes_ago=1)
+    ((counts, link, _),) = bars(await load(jobs, f"{path}range=1h"))
+    assert counts == "1 failed"
+    assert "waiting-" in (await load(jobs, link)).partition('id="states"')[2]
+
+
+async def test_a_resolved_failure_is_not_drawn_as_failed():
+    mail = await two_errors()
+    await mail.work.cli("resolve --prefix mail-1 --done --because arrived")
+    async with serve(mail.work) as site:
+        site.voters.unreachable.add("node2")  # its tables are empty
+        await site.sign_in()
+        text = await site.get("?range=24h")
+    assert (">9 failed<" in text, ">7 resolved<" in text) == (True, True)
+    assert sum(map(int, re.findall(r'<text class="count"[^>]*>(\w+)', text))) == 9
+
+
+async def test_a_bar_past_retention_says_that_it_may_be_incomplete():
+    jobs = JobHistory()
+    jobs.add("failed", minutes_ago=40)
+    jobs.add("succeeded", retention_s=600)
+    counts = [each[0] for each in bars(await load(jobs, "?range=1h"))]
+    assert counts == ["1 failed (some may have been deleted)", "1 succeeded"]
+
+
 async def test_one_failure_is_visible_among_10_000_successes():
     jobs = JobHistory()
     jobs.add("failed")
@@ -112,11 +139,16 @@ async def test_an_outage_keeps_the_last_counts_and_adds_no_periods():
 
 
 async def test_counts_of_an_older_voter_are_drawn_with_a_note_on_retries(monkeypatch):
-    span_form = runs._span_form
-    monkeypatch.setattr(runs, "_span_form", lambda *args: replace(span_form(*args), retried=UNSET))
+    send = MemoryVoters.send
+
+    def send_to_older_voter(voters, request):
+        return send(voters, replace(request, target=request.target.replace("by_failure", "unknown_parameter")))
+
+    monkeypatch.setattr(MemoryVoters, "send", send_to_older_voter)
     text = await load(outage(), "?range=1h")
     assert bars(text)[-1][0] == "41 waiting or running"
-    assert "Retries are not marked" in text
+    assert "Retries and resolutions are not marked" in text
+    assert "by_failure" not in text
 
 
 @pytest.mark.parametrize("retried", [{}, {"Succeeded": 1, "Pending": 2, "Active": 3}])

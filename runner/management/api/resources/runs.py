@@ -281,22 +281,27 @@ def count_history(
     Each statement is a read of its own, so that the voter starts jobs in between.
     """
     span_ms = query.span_s * 1_000
-    last_ms = queries.head(db).now_ms if until_ms is None else until_ms
+    now_ms = queries.head(db).now_ms
+    last_ms = now_ms if until_ms is None else until_ms
     first_ms = max(0, last_ms // span_ms - query.limit + 1) * span_ms
-    statements = HistoryCount(first_ms, span_ms, query.limit, namespaces, query.task).queries()
+    count = HistoryCount(first_ms, span_ms, query.limit, namespaces, query.task)
+    statements = count.by_failure(now_ms) if query.by_failure else count.by_due_time()
 
     def execute(db: sqlite3.Connection, statement: Statement) -> list[SpanForm] | Steps[Read]:
         try:
             following = statements.send(db.execute(*statement).fetchall())
         except StopIteration as end:
-            return [_span_form(first_ms + n * span_ms, bucket) for n, bucket in enumerate(end.value)]
+            return [_span_form(first_ms + n * span_ms, bucket, query) for n, bucket in enumerate(end.value)]
         return after_yield(Read(partial(execute, statement=following)))
 
     return Read(partial(execute, statement=next(statements)))
 
 
-def _span_form(at_ms: int, bucket: Bucket) -> SpanForm:
-    return SpanForm(format_timestamp(at_ms), dict(bucket.states), sorted(bucket.capped), dict(bucket.retried))
+def _span_form(at_ms: int, bucket: Bucket, query: HistoryQuery) -> SpanForm:
+    at, states = format_timestamp(at_ms), dict(bucket.states)
+    if not query.by_failure:  # released callers look up each capped state in `states`
+        return SpanForm(at, states, sorted(bucket.capped & states.keys()))
+    return SpanForm(at, states, sorted(bucket.capped), dict(bucket.retried), dict(bucket.resolved), bucket.may_be_pruned)
 
 
 def show_run(
