@@ -12,7 +12,17 @@ from fencepost.runner.ids import format_timestamp
 
 CANCELLABLE: Final = ("Pending", "Active")
 RERUNNABLE: Final = ("Failed", "Cancelled", "Quiesced")
-TEXT_FILTERS: Final = ("schedule", "namespace", "task", "prefix", "host", "worker", "state", "outstanding", "by_failure")
+TEXT_FILTERS: Final = (
+    "schedule",
+    "namespace",
+    "task",
+    "prefix",
+    "host",
+    "worker",
+    "state",
+    "outstanding",
+    "by_failure",
+)
 TIME_FILTERS: Final = ("since", "until", "ended_since")
 SINCE_H: Final = (1, 6, 24, 72)
 MAX_CANDIDATES: Final = 20

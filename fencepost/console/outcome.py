@@ -11,8 +11,8 @@ from fencepost.console.account import Account
 from fencepost.console.actions import Action, AnyAction, SelectionAction
 from fencepost.console.attestation import review_query
 from fencepost.console.bulk import CHANGED_SINCE_PREVIEW, BulkRun
-from fencepost.console.form_keys import FormKey
 from fencepost.console.bulk_choices import check_confirmation
+from fencepost.console.form_keys import FormKey
 from fencepost.console.resolving import describe_dependants
 from fencepost.errors import Failure, Unauthenticated, Uncertain
 from fencepost.models.marks import OUTDATED

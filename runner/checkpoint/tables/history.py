@@ -19,7 +19,16 @@ from typing import Any, Final, TypeAlias, TypeVar
 
 from fencepost.runner.checkpoint.records import RunState
 from fencepost.runner.checkpoint.tables.cursors import RunCursor
-from fencepost.runner.checkpoint.tables.failure_times import ATTEMPTS_BY_TIME, FAILURE_MS, FAILURE_OR_DUE_MS, RETRIED_STATES, RUNS_IN_STATE, UNCERTAIN_STATES, UNSUCCESSFUL_RUNS, UNSUCCESSFUL_STATES
+from fencepost.runner.checkpoint.tables.failure_times import (
+    ATTEMPTS_BY_TIME,
+    FAILURE_MS,
+    FAILURE_OR_DUE_MS,
+    RETRIED_STATES,
+    RUNS_IN_STATE,
+    UNCERTAIN_STATES,
+    UNSUCCESSFUL_RUNS,
+    UNSUCCESSFUL_STATES,
+)
 from fencepost.runner.checkpoint.tables.schema import JOB_RUN, JOB_TASK, RESCHEDULED, RESOLVED, RUN_TASK
 from fencepost.runner.ids import MAX_TIMESTAMP_MS
 

@@ -13,6 +13,7 @@ import pytest
 from fencepost.client.rerun_preview import count_cautions, count_errors, needed_overrides
 from fencepost.console import bulk_preview
 from fencepost.models.bulk import MatchesForm
+from fencepost.runner.checkpoint.ops.attempt_ops import CloseOp
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.management.api.resources import bulk as routes
 from fencepost.worker.protocol import Accept
@@ -236,7 +237,8 @@ async def test_expired_jobs_are_rerun_without_an_override():
     for job_id in ("late-1", "late-2"):
         job = {"namespace": "demo", "id": job_id, "call": {"task": "mail"}, "idempotent": False, "deadline_s": 60}
         mail.runs[job_id] = (await work.post("/v1/jobs", job))["run_id"]
-        work.expire(mail.runs[job_id])
+        work.clock.now_ms += 61_000
+        work.live.commit(CloseOp(mail.runs[job_id]))
     async with serve(work) as site:
         await site.sign_in()
         button = re.search(r'act/rerun-all[^"]+', await site.get("jobs?state=Skipped"))[0]

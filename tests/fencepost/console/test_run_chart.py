@@ -11,8 +11,8 @@ from fencepost.models.common import RUN_STATES
 from fencepost.models.runs import SpanForm
 from fencepost.runner.checkpoint.tables import history
 from tests.fencepost.console.test_pages_in_browser import signed_in
-from tests.support.browser import accessibility_violations, browser, page
 from tests.fencepost.console.test_rerun_preview import serve, two_errors
+from tests.support.browser import accessibility_violations, browser, page
 from tests.support.console import MemoryVoters, console
 from tests.support.job_history import MINUTE_MS, JobHistory
 

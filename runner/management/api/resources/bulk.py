@@ -260,9 +260,7 @@ def _run_matches(
     return matches, following
 
 
-def _with_rerun_advice(
-    match: MatchForm, commit: Commit, query: MatchesQuery, run: Run
-) -> MatchForm:
+def _with_rerun_advice(match: MatchForm, commit: Commit, query: MatchesQuery, run: Run) -> MatchForm:
     """Add what a person needs to decide on a rerun: its reasons for caution and its overrides."""
     attempts, refusal = commit.cache.attempts(run.run_id), match.refusal
     if refusal is not None and refusal != NOT_IDEMPOTENT and refusal.code != PERMANENT:

@@ -301,7 +301,9 @@ def _span_form(at_ms: int, bucket: Bucket, query: HistoryQuery) -> SpanForm:
     at, states = format_timestamp(at_ms), dict(bucket.states)
     if not query.by_failure:  # released callers look up each capped state in `states`
         return SpanForm(at, states, sorted(bucket.capped & states.keys()))
-    return SpanForm(at, states, sorted(bucket.capped), dict(bucket.retried), dict(bucket.resolved), bucket.may_be_pruned)
+    return SpanForm(
+        at, states, sorted(bucket.capped), dict(bucket.retried), dict(bucket.resolved), bucket.may_be_pruned
+    )
 
 
 def show_run(
