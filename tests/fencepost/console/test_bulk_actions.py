@@ -39,8 +39,14 @@ def states(shop, run_ids):
     return [queries.run(shop.owner.db, run_id).state.value for run_id in run_ids]
 
 
+def ticked(text):
+    return set(re.findall(r'name="(\w+)" value="true" checked', text))
+
+
 def hidden_fields(text):
-    return {name: html.unescape(value) for name, value in re.findall(r'hidden" name="(\w+)" value="([^"]*)"', text)}
+    """Return what an untouched form sends: its hidden fields and its ticked checkboxes."""
+    hidden = {name: html.unescape(value) for name, value in re.findall(r'hidden" name="(\w+)" value="([^"]*)"', text)}
+    return hidden | dict.fromkeys(ticked(text), "true")
 
 
 async def test_each_match_is_rerun_once_although_it_fails_again_and_a_response_is_lost(shop):
@@ -62,7 +68,7 @@ async def test_each_match_is_rerun_once_although_it_fails_again_and_a_response_i
         await site.sign_in()
         text = await site.get("act/rerun-all?state=Failed&namespace=shop&task=charge")
         assert "Rerun 5 matching runs?" in text
-        assert "Include 1 run that failed permanently" in text
+        assert "that failed permanently (1 of 1)" in text
         titles = []
         while not titles or "…" in titles[-1] or "unconfirmed" in titles[-1]:
             text = await submit(site, "rerun-all", **hidden_fields(text) | {"because": "fixed"})

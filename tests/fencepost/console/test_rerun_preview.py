@@ -18,7 +18,7 @@ from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.management.api.resources import bulk as routes
 from fencepost.worker.protocol import Accept
 from tests.fencepost.commands.test_marks import trigger
-from tests.fencepost.console.test_bulk_actions import hidden_fields
+from tests.fencepost.console.test_bulk_actions import hidden_fields, ticked
 from tests.fencepost.console.test_job_pages import browser_sign_in
 from tests.support import incident
 from tests.support.browser import accessibility_violations, browser, page
@@ -87,10 +87,6 @@ async def on_terminal(work, line):
     return await asyncio.to_thread(incident.cli_output, work.voter, shlex.split(line), 120, streams=True)
 
 
-def ticked(dialog):
-    return set(re.findall(r'name="(\w+)" value="true" checked', dialog))
-
-
 async def tick(site, dialog, *choices):
     """Reverse each checkbox, which is given by its error or its override's name."""
     for choice in choices:
@@ -103,7 +99,7 @@ async def tick(site, dialog, *choices):
 
 async def confirm(site, dialog, **typed):
     path = re.search('hx-post="[./]*([^"]*)"', dialog)[1]
-    text = await (await site.post(path, **hidden_fields(dialog) | dict.fromkeys(ticked(dialog), "true") | typed)).text()
+    text = await (await site.post(path, **hidden_fields(dialog) | typed)).text()
     while "data-step" in text:
         text = await (await site.post(path, **hidden_fields(text))).text()
     return words(text)

@@ -51,6 +51,8 @@ async def test_a_selection_is_previewed_and_keeps_an_earlier_resolution(shop):
         await site.sign_in()
         assert "act/resolve-all?" in await site.get(f"runs?{query}")
         await act(site, "resolve", f"run_id={shop.failed[0]}", outcome="done")
+        errors = re.findall(r'name="(error_\w+)"', await site.get(f"act/resolve-all?{query}"))
+        query += "".join(f"&{name}=true" for name in ("has_chosen", *errors))
         assert "Not done." in (await act(site, "resolve-all", query))[1], "the outcome has no default"
         dialog, text = await act(site, "resolve-all", query, outcome="not_needed")
     assert ("Resolve 5 matching runs?" in dialog, "shop/declined" in dialog) == (True, True)

@@ -128,7 +128,7 @@ def late_failures():
     jobs.add("failed", minutes_ago=170)
     jobs.conclude(retrying, "failed", minutes_ago=3)
     succeeded, recent = jobs.add("succeeded", minutes_ago=3), jobs.add("waiting", minutes_ago=3)
-    jobs.conclude(recovered, "lost", "succeeded", minutes_ago=2)
+    jobs.conclude(recovered, "lost", "succeeded", minutes_ago=3)  # it is attested a minute later
     jobs.conclude(failed, "failed", "failed", "failed", minutes_ago=1)
     jobs.conclude(retrying, "failed")
     jobs.conclude(recent, "failed")
