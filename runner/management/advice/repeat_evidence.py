@@ -175,7 +175,8 @@ def is_in_doubt(commit: Commit, run: Run) -> bool:
 
 def needs_single_rerun(commit: Commit, run: Run) -> bool:
     """Return whether a bulk rerun passes over a run, because it is not idempotent and may have had an effect."""
-    return bool(doubt_of_attempts(commit, run, commit.cache.attempts(run.run_id)).reasons)
+    is_not_idempotent = effective_idempotent(run, commit.cache.schedule_of(run).spec) is False
+    return is_not_idempotent and bool(_cached_effects(commit, run, commit.cache.attempts(run.run_id)))
 
 
 def _is_idempotent(run: Run, schedule: Schedule) -> bool:

@@ -19,7 +19,7 @@ from fencepost.runner.management.advice.caution import Doubt
 from fencepost.runner.management.advice.edit_history import edited_keys
 from fencepost.runner.management.advice.offers import offer
 from fencepost.runner.management.advice.ports import UNSENT
-from fencepost.runner.management.advice.repeat_evidence import doubt_of_run
+from fencepost.runner.management.advice.repeat_evidence import doubt_of_cached_run, doubt_of_run
 from fencepost.worker.protocol.kinds import kind_of
 
 EDITED: Final = f"{EDITED_SINCE}; --current runs the new definition in place of the old one."
@@ -43,7 +43,7 @@ def rerun_action(db: sqlite3.Connection, run: Run, version: int) -> RerunAdvice:
     """Return the rerun of a run. After an edit of limits alone it has `--current`, because they may be why it failed."""
     commit, doubt = Commit.read_only(db, 0, VERSION), doubt_of_run(db, run)
     cluster = Commit.read_only(db, 0, version)
-    action = offer(cluster, ActionForm(verb="rerun", run_id=run.run_id).with_reasons(doubt.reasons))
+    action = _offer_rerun(cluster, run, doubt)
     if not has_earlier_definition(commit, run):
         return RerunAdvice(action, doubt)
     with_current = offer(cluster, replace(action, current=True))
@@ -61,6 +61,18 @@ def rerun_action(db: sqlite3.Connection, run: Run, version: int) -> RerunAdvice:
     # Clients introduce an action with "if it was not done", which does not say which definition it runs.
     labelled = Doubt.of([*doubt.reasons, ReasonForm("old_definition", command=alternative)])
     return RerunAdvice(action.with_reasons(labelled.reasons), doubt, choice)
+
+
+def rerun_action_of_cached_run(commit: Commit, run: Run) -> RerunAdvice:
+    """Return `rerun_action`. A job is never edited, so the rows that a bulk rerun has cached are enough for it."""
+    if not run.is_job:
+        return rerun_action(commit.cache.db, run, commit.version)
+    doubt = doubt_of_cached_run(commit, run)
+    return RerunAdvice(_offer_rerun(commit, run, doubt), doubt)
+
+
+def _offer_rerun(cluster: Commit, run: Run, doubt: Doubt) -> ActionForm:
+    return offer(cluster, ActionForm(verb="rerun", run_id=run.run_id).with_reasons(doubt.reasons))
 
 
 def _edited_keys(db: sqlite3.Connection, run: Run, schedule: Schedule) -> list[str]:

@@ -46,7 +46,7 @@ from fencepost.runner.management.advice import restored_work
 from fencepost.runner.management.advice.offers import requested_mark
 from fencepost.runner.management.advice.ports import UNSENT
 from fencepost.runner.management.advice.repeat_evidence import doubt_of_cached_run, needs_single_rerun
-from fencepost.runner.management.advice.rerun_advice import rerun_action
+from fencepost.runner.management.advice.rerun_advice import rerun_action_of_cached_run
 from fencepost.runner.management.advice.rerun_dependants import dependants_of_rerun
 from fencepost.runner.management.api import restore_wait
 from fencepost.runner.management.api.batch_refusals import Includes, Item, predict_refusal, refusal_form
@@ -267,7 +267,7 @@ def _with_rerun_advice(match: MatchForm, commit: Commit, query: MatchesQuery, ru
         return match
     # The suggested rerun has no override, so it would be refused if the selection needed one.
     if refusal == NOT_IDEMPOTENT and not (query.succeeded or query.force):
-        action, doubt, _ = rerun_action(commit.cache.db, run, commit.version)
+        action, doubt, _ = rerun_action_of_cached_run(commit, run)
         match = structs.replace(match, action=action)
     else:
         doubt = doubt_of_cached_run(commit, run)
