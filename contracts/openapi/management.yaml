@@ -831,6 +831,13 @@ paths:
           Excludes work that was due later.
         schema:
           type: string
+      - name: by_failure
+        in: query
+        required: false
+        description: '`since` and `until` select the runs that `/v1/history` counts in that period with `by_failure`.'
+        schema:
+          type: boolean
+          default: false
       - name: ended_since
         in: query
         required: false
@@ -1344,6 +1351,14 @@ paths:
         description: Only the one-off jobs of this task, or of `endpoint:NAME` for webhooks.
         schema:
           type: string
+      - name: by_failure
+        in: query
+        required: false
+        description: Count a run when it ended without success, became Unknown or Cancelling, or last had a failed
+          or lost attempt. Other runs count at their due time, as all do without this.
+        schema:
+          type: boolean
+          default: false
       responses:
         '200':
           description: Success.
@@ -2206,6 +2221,13 @@ paths:
           Excludes work that was due later.
         schema:
           type: string
+      - name: by_failure
+        in: query
+        required: false
+        description: '`since` and `until` select the runs that `/v1/history` counts in that period with `by_failure`.'
+        schema:
+          type: boolean
+          default: false
       - name: ended_since
         in: query
         required: false
@@ -2486,6 +2508,13 @@ paths:
           Excludes work that was due later.
         schema:
           type: string
+      - name: by_failure
+        in: query
+        required: false
+        description: '`since` and `until` select the runs that `/v1/history` counts in that period with `by_failure`.'
+        schema:
+          type: boolean
+          default: false
       - name: ended_since
         in: query
         required: false
@@ -2956,6 +2985,13 @@ paths:
           Excludes work that was due later.
         schema:
           type: string
+      - name: by_failure
+        in: query
+        required: false
+        description: '`since` and `until` select the runs that `/v1/history` counts in that period with `by_failure`.'
+        schema:
+          type: boolean
+          default: false
       - name: ended_since
         in: query
         required: false
@@ -7835,7 +7871,8 @@ components:
           description: the rerun of this run alone, if a bulk rerun passes over it because it is not idempotent.
           $ref: '#/components/schemas/ActionForm'
         error:
-          description: for a rerun, the line that explains the latest failure, if the caller may read it.
+          description: for a rerun or resolution, the line that explains the latest failure, if the caller may read
+            it.
           type: string
         reasons:
           description: why its rerun calls for caution; omitted if it has a refusal that `needs` would not lift.
@@ -10828,21 +10865,31 @@ components:
           description: start of the bucket.
           type: string
         states:
-          description: retained occurrences that were due in it, per run state; omits empty states and intentional
-            skips.
+          description: its retained occurrences, per run state; omits empty states and intentional skips.
           type: object
           additionalProperties:
             type: integer
         capped:
-          description: the states whose count is a lower bound, and `retried` if those counts are.
+          description: the states whose count is a lower bound. With `by_failure`, also `retried` if those counts
+            are.
           type: array
           items:
             type: string
         retried:
-          description: how many of the Pending, Active and Succeeded runs have a failed attempt; absent before 0.10.0.
+          description: with `by_failure`, how many of the Pending, Active and Succeeded runs have a failed or lost
+            attempt.
           type: object
           additionalProperties:
             type: integer
+        resolved:
+          description: with `by_failure`, how many in each state are resolved.
+          type: object
+          additionalProperties:
+            type: integer
+        may_be_pruned:
+          description: with `by_failure`, whether the bucket is past the retention of a schedule, or of a task's
+            recent job.
+          type: boolean
     StatusForm:
       description: Cluster status as seen by the responding voter.
       type: object
