@@ -110,12 +110,21 @@ def _with_note(form: ExplainedForm, note: str) -> ExplainedForm:
     return replace(form, because="; ".join(filter(None, (form.because, note))))
 
 
-def next_form(row: Schedule, planned_ms: int) -> PlannedForm | None:
+def next_form(row: Schedule, planned_ms: int, served: Sequence[ServedPeriod] = ()) -> PlannedForm | None:
     """Describe a schedule's first run after `planned_ms`, or return None. Raises `BadExpression` for invalid timing.
 
     Plain cron schedules with the same expression and time zone share one calendar search per minute.
+
+    Args:
+        served: the chain's `periods_to_skip`, whose surplus occurrences are passed over.
     """
     spec = row.spec
+    if served:
+        timing = timing_of(spec, row.anchor_ms, offsets=row.zone_offsets)
+        surplus_ms = {at_ms for period in served for at_ms in surplus_times(timing, period)}
+        # Starting the search after them keeps them from counting toward `max_runs`.
+        while (due := next_run(timing, planned_ms)) is not None and due.at_ms in surplus_ms:
+            planned_ms = due.at_ms
     is_unbounded = spec.start_ms is None and spec.end_ms is None and spec.max_runs is None
     if isinstance(spec.trigger, Cron) and is_unbounded and not (spec.exclude or spec.jitter_ms or row.early_spans):
         rules = (spec.timezone, row.zone_offsets, zone(spec.timezone))

@@ -26,6 +26,7 @@ from fencepost.runner.schedule_spec import (
     OnEvents,
     Retry,
     ScheduleSpec,
+    ServedPeriod,
     TriggerSpec,
     counts_from_apply,
 )
@@ -88,11 +89,14 @@ def schedule_form(
     latest_results: Sequence[RunEnd],
     root: Schedule,
     recent: list[str] | UnsetType,
+    *,
+    served: Sequence[ServedPeriod],
 ) -> ScheduleForm:
     """Return a schedule's settings and status, without its target.
 
     Args:
         root: the schedule whose trigger applies: `row` itself, unless it runs after another schedule.
+        served: the chain's `periods_to_skip`.
     """
     spec, trigger = row.spec, row.spec.trigger
     parts = trigger.triggers if isinstance(trigger, AnyOf) else ()
@@ -121,7 +125,7 @@ def schedule_form(
         disabled_until=UNSET if row.resume_ms is None else format_timestamp(row.resume_ms),
         anchor=_timestamp(row.anchor_ms) if counts_from_apply(trigger) else simple.origin,
         attempts=spec.retry.attempts,
-        next=_next_occurrence_form(root, now_ms) if blocked is None else None,
+        next=_next_occurrence_form(root, now_ms, served) if blocked is None else None,
         blocked=blocked,
         last=None
         if last is None
@@ -165,9 +169,9 @@ def _trigger_body(trigger: TriggerSpec) -> TriggerBody:
             raise AssertionError("a union holds neither a union nor news, and a rule has a body of its own")
 
 
-def _next_occurrence_form(row: Schedule, now_ms: int) -> PlannedForm | None:
+def _next_occurrence_form(row: Schedule, now_ms: int, served: Sequence[ServedPeriod]) -> PlannedForm | None:
     """Return the next occurrence that runs; None if there is none or this voter cannot compute it."""
     try:
-        return next_form(row, max(row.watermark_ms, now_ms))
+        return next_form(row, max(row.watermark_ms, now_ms), served)
     except BadExpression:
         return None  # accepted under time zone data that this voter does not have; the owner's decides

@@ -38,6 +38,7 @@ from fencepost.runner.checkpoint.ops import VERSION
 from fencepost.runner.checkpoint.ops.schedule_ops import SetEnabled, Trigger
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.tables import events, queries, schedule_lists, stalls
+from fencepost.runner.checkpoint.tables.surplus import periods_to_skip
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import NAME, format_timestamp
 from fencepost.runner.management.advice.ports import DiagnoseTarget
@@ -169,7 +170,8 @@ def list_schedules(
     Raises:
         Problem: 404 or 409 if the named schedule is unknown, deleted, a job or a notification rule.
     """
-    wall_ms, now_ms, namespaces = now_ms, queries.head(db).now_ms, principal.namespaces
+    head = queries.head(db)
+    wall_ms, now_ms, namespaces = now_ms, head.now_ms, principal.namespaces
     if filters.named is not None:
         found = [live_schedule(db, principal, filters.named)]
         if found[0].spec.is_rule:
@@ -195,12 +197,16 @@ def list_schedules(
             chains.first_blocker(chain),
             results[chain[0].schedule_id],
             _recent_states(db, chain[0], filters.recent),
+            periods_to_skip(db, head, chain),
         )
         for chain in map(chains.chain_of, found)
     ]
     last = found[-1].spec if len(found) == limit and filters.named is None else None
     pauses = {row.schedule_id: _pause_form(db, principal, row) for row in found if not row.enabled}
-    forms = (schedule_form(chain[0], now_ms, blocked, ends, chain[-1], recent) for chain, blocked, ends, recent in rows)
+    forms = (
+        schedule_form(chain[0], now_ms, blocked, ends, chain[-1], recent, served=served)
+        for chain, blocked, ends, recent, served in rows
+    )
     forms = (
         replace(form, stalled=stalled[form.schedule_id]) if form.schedule_id in stalled else form for form in forms
     )

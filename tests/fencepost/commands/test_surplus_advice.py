@@ -1,0 +1,59 @@
+"""What a person is shown about a daily payment that was made at 06:00, and then moved to 07:00."""
+
+import asyncio
+import json
+import re
+
+import pytest
+
+from fencepost import conditions
+from fencepost.conditions.pages import page_text
+from tests.support import incident
+from tests.support.console import console
+from tests.support.deployments import Site, hourly
+from tests.support.occurrences import hour_of
+
+
+def moved_payment(tmp_path, **settings):
+    site = Site(tmp_path)
+    for hour in (6, 7):
+        payment = hourly("tick", "pay", cron=f"0 {hour} * * *", idempotent=False, **settings)
+        site.deploy(file=[payment, hourly("receipt", after="tick")])
+        site.advance(6, work=True)
+    return site
+
+
+@pytest.mark.parametrize("settings", [{}, {"max_runs": 2}])
+def test_the_list_of_schedules_has_the_time_that_runs_next(tmp_path, settings):
+    site = moved_payment(tmp_path, **settings)
+    listed = {row["name"]: [6, hour_of(row["next"]["at"])] for row in json.loads(site.cli("schedules --json"))}
+    site.advance(7, 31, work=True)
+    assert listed == site.launched
+
+
+def test_the_printed_command_records_the_advised_outcome(tmp_path):
+    site = moved_payment(tmp_path)
+    site.advance(7)
+    listed = site.cli("runs --outstanding")
+    assert "--done" not in listed
+    (command,) = re.findall("fencepost (resolve .*)", listed)
+    status = incident.client(site.owner).full_status().value
+    (problem,) = (each for each in conditions.needing_action(status) if each.name == "outstanding")
+    assert f"If it is not needed: `fencepost {command}`" in page_text(problem.key, [problem])
+    site.cli(command.replace("TEXT", "paid"))
+    rows = json.loads(site.cli("runs --json"))
+    assert [row["resolution"]["outcome"] for row in rows if "resolution" in row] == ["not_needed"]
+
+
+def test_the_console_does_not_call_it_required(tmp_path):
+    site = moved_payment(tmp_path)
+    site.advance(7)
+
+    async def overview():
+        async with console((site.owner, site.follower)) as browser:
+            await browser.sign_in()
+            return await browser.get()
+
+    text = asyncio.run(overview())
+    assert "1 run is outstanding" in text
+    assert "Required work" not in text
