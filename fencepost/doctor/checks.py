@@ -162,10 +162,11 @@ def _is_expected_to_run(facts: NodeFacts) -> bool:
 def _start_advice(role: Literal["runner", "worker"], file: Path) -> str:
     """Return how to get a stopped process running, judging by where it and its configuration file are.
 
-    That is `fencepost dev` for a development cluster, and otherwise the role's command and any packaged systemd unit.
+    That is `fencepost up` or `dev` for their cluster, and otherwise the role's command and any packaged systemd unit.
     """
     if file.parent.name == FOLDER:
-        return f"start it with `fencepost dev FILE`, as before, in {file.parent.parent.absolute()}"
+        project = file.parent.parent.absolute()
+        return f"start it as before: its `fencepost up` service, or `fencepost dev FILE` in {project}"
     if is_in_pod():
         return f"find the cause with {INSPECT_POD}"
     manual = f"`fencepost {role} --config {file}`"

@@ -16,9 +16,11 @@ from tests.support.cgroups import CAN_CREATE_CGROUPS, MOUNTS
 from tests.support.processes import wait_for
 
 ROOT: Final = Path(__file__).parents[2]
-PACKAGES: Final = "systemd-sysv,libpam-systemd,dbus,python3,adduser,libstdc++6,iproute2,openssh-server,sudo"
+PACKAGES: Final = (
+    "systemd-sysv,libpam-systemd,dbus,python3,python3-venv,adduser,libstdc++6,iproute2,openssh-server,sudo"
+)
 BASE: Final = ROOT / "build" / f"debian-{crc32(PACKAGES.encode()):08x}"
-"""Minimal Debian with ssh, sudo and the package's dependencies preinstalled, since the hosts cannot reach a mirror."""
+"""Minimal Debian with ssh, sudo, venv and the package's dependencies, since the hosts cannot reach a mirror."""
 _TOOLS: Final = ("mmdebstrap", "dpkg-buildpackage", "dh", "lintian", "ip", "ssh-keygen")
 _SHUTDOWN_S: Final = 240
 _OVERLAY_PROBE: Final = "cd $0 && mkdir a b c d && mount -t overlay overlay -o lowerdir=a,upperdir=b,workdir=c d"
@@ -136,7 +138,7 @@ class Host:
     def run(self, command: str, *, check: bool = True) -> subprocess.CompletedProcess[str]:
         """Run a shell command as root; with `check`, assert that it succeeds."""
         enter = ["nsenter", f"--target={self._init}", "--mount", "--uts", "--ipc", "--net", "--pid"]
-        environ = ["env", "-i", "PATH=/usr/sbin:/usr/bin", "HOME=/root", "USER=root"]
+        environ = ["env", "-i", "PATH=/usr/local/bin:/usr/sbin:/usr/bin", "HOME=/root", "USER=root"]
         argv = [*enter, *environ, "bash", "-c", f"cd; {command}"]
         done = subprocess.run(argv, capture_output=True, text=True, stdin=subprocess.DEVNULL, check=False)
         assert done.returncode == 0 or not check, f"{self.name}# {command}\n{done.stdout}{done.stderr}"

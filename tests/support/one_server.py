@@ -7,10 +7,12 @@ from importlib.util import find_spec
 from pathlib import Path
 
 from tests.support import production
+from tests.support.processes import ROOT
 from tests.support.production import commands, example
 from tests.support.shop_service import EFFECTS, UNIT, wait_until
 
 PAGE = "jobs/one-server.md"
+WITHOUT_PACKAGE = "Without the Debian package"
 
 MANAGE = """
 import sys
@@ -92,11 +94,16 @@ class Handler(BaseHTTPRequestHandler):
 
 TCPServer(("127.0.0.1", 8001), Handler).serve_forever()
 """
-# The host reaches no package index, so its virtual environment borrows the package's libraries.
-CREATE_APPLICATION = f"""
+START_TEST_SERVERS = "systemctl start shop-web.socket && systemd-run python3 /root/chat.py"
+PREPARE_HOST = f"""
 set -e
 adduser --system --group --home /srv/shop shop
 install -d -m 1777 {EFFECTS}
+{START_TEST_SERVERS}
+"""
+# The host reaches no package index, so its virtual environment borrows the package's libraries.
+CREATE_APPLICATION = """
+set -e
 printf DJANGO_SETTINGS_MODULE=shop.settings | install -m 600 /dev/stdin /etc/shop.env
 python3 -m venv --without-pip /srv/shop/venv
 cd /srv/shop/venv
@@ -104,17 +111,18 @@ libraries=$(echo lib/python3*/site-packages)
 tar --extract --file /root/libraries.tar --directory $libraries
 echo /usr/lib/fencepost/$libraries > $libraries/fencepost.pth
 chown -R shop /srv/shop
-systemctl start shop-web.socket
-systemd-run python3 /root/chat.py
 """
 ALLOW_CHAT = """
 sed -i '1i networks = ["127.0.0.1/32"]' /etc/fencepost-worker/worker.toml && systemctl restart fencepost-worker
 """
 
 
-def worker_unit():
+def worker_unit(program):
+    """Return the worker's unit, with the guide's replacement lines that start this program."""
+    blocks = re.findall(rf"(?s)```ini\n# {UNIT}\n(.*?)```", (ROOT / "docs" / PAGE).read_text())
+    (replacements,) = [block for block in blocks if program in block]
     unit = example(production.PAGE, UNIT)
-    for line in example(PAGE, UNIT).splitlines()[1:]:
+    for line in replacements.splitlines():
         unit, count = re.subn(rf"(?m)^{line.partition('=')[0]}=.*$", line, unit)
         assert count == 1, line
     return unit
@@ -128,11 +136,11 @@ def libraries():
     return archive.getvalue()
 
 
-def prepare_files(host, package):
-    """Create what the guide assumes, and the files of its first two steps."""
-    project = {"manage.py": MANAGE, "shop/settings.py": SETTINGS, "shop/mail.py": MAIL, "shop/web.py": WEB}
-    project |= {name: example(PAGE, name) for name in ("shop/tasks.py", "shop/jobs.py")}
-    units = {UNIT: worker_unit(), "shop-web.socket": WEB_SOCKET, "shop-web.service": WEB_SERVICE}
+def prepare_host(host, project, worker_program):
+    """Create what the guide assumes and the files of its first two steps, with a framework's `project` files."""
+    from_guide = {name: example(PAGE, name) for name in ("shop/tasks.py", "shop/jobs.py")}
+    project = from_guide | {"shop/mail.py": MAIL} | project
+    units = {UNIT: worker_unit(worker_program), "shop-web.socket": WEB_SOCKET, "shop-web.service": WEB_SERVICE}
     units |= {name: example(PAGE, name) for name in ("shop-backup.service", "shop-backup.timer")}
     alerts = example(production.HOSTS, "alerts.toml")
     home = {"alerts.toml": alerts, "slack-url": "http://127.0.0.1:8001/hook\n", "chat.py": CHAT}
@@ -140,16 +148,26 @@ def prepare_files(host, package):
         for name, text in files.items():
             host.put("upload", text.encode())
             host.run(f"install -D -m 644 upload {folder}/{name}")
+    host.run(PREPARE_HOST)
+
+
+def prepare_django(host, package):
+    prepare_host(host, {"manage.py": MANAGE, "shop/settings.py": SETTINGS, "shop/web.py": WEB}, "manage.py")
     host.put(package.name, package.read_bytes())
     host.put("libraries.tar", libraries())
     host.run(CREATE_APPLICATION)
 
 
 def follow(host, heading):
+    """Run a section's commands. Each gets a new shell, with the variables that the earlier ones exported."""
+    exports = ""
     for line in commands(PAGE, heading):
-        if "notify test" in line:  # unlike Slack, the test's chat server has a private address
+        if line.startswith("export "):
+            exports += f"{line}; "
+        # Unlike Slack, the test's chat server is on loopback, which only the worker of `fencepost up` allows by default.
+        if "notify test" in line and heading != WITHOUT_PACKAGE:
             host.run(ALLOW_CHAT)
-        host.run(f"set -o pipefail; {line}")
+        host.run(f"set -o pipefail; {exports}{line}")
 
 
 def request(host, path):

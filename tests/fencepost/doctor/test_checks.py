@@ -136,7 +136,7 @@ note   worker.toml: no voter is running: connection refused at http://10.0.0.1:7
     elsewhere = replace(service, file=Path("/srv/jobs/worker2.toml"))
     assert "start it with `fencepost worker --config /srv/jobs/worker2.toml`.\n" in render_report(elsewhere)
     developed = replace(service, file=Path("/home/anna/.fencepost/worker.toml"))
-    assert "start it with `fencepost dev FILE`, as before, in /home/anna.\n" in render_report(developed)
+    assert "its `fencepost up` service, or `fencepost dev FILE` in /home/anna.\n" in render_report(developed)
     grown = node(ALL | {"node1": REFUSED}, stopped=True, identity_error="/srv/node1: this voter has grown")
     assert "start it" not in render_report(grown)
 
