@@ -548,7 +548,10 @@ async def test_the_advice_for_a_mass_failure_leads_to_each_job_that_a_bulk_rerun
     assert command.endswith(" --dry-run") == (latest is False) == (" --as-of " not in command)
     printed = await site.cli(command)
     assert pending(site, runs) == [job for job in runs if settings[job] is None and latest is None]
-    offers = re.findall(f"job:(.+): it ran .* it may have had effects .*`({COMMAND})`", printed.err)
+    caution = "it ran .* it may have had effects "
+    if latest is False:  # a preview words it once, and each command cites it
+        caution = "see " + re.search(rf"(caution \d+), for .*: {caution}", printed.err, re.IGNORECASE)[1]
+    offers = re.findall(f"job:(.+): {caution}.*`({COMMAND})`", printed.err)
     commands = {job: offer.rpartition(" --as-of ")[0] for job, offer in offers}
     assert commands == {job: f"fencepost rerun {runs[job]}" for job in runs if settings[job] is False}
 
