@@ -124,7 +124,7 @@ def _count_day(voters: runners.Runners, owner: str) -> tuple[int, float]:
     """Request the counts of the longest chart; return their total and the milliseconds that the request took."""
     day = RANGES["24h"]
     start_s = time.perf_counter()
-    spans = voters.get_json(owner, f"/v1/history?span_s={day.bar_s}&limit={day.bars}")
+    spans = voters.get_json(owner, f"/v1/history?span_s={day.bar_s}&limit={day.bars}&by_failure=true")
     if spans is None:
         raise Failed("the owner did not count its history")
     return sum(sum(span["states"].values()) for span in spans), MS * (time.perf_counter() - start_s)
