@@ -92,6 +92,7 @@ class Handler(BaseHTTPRequestHandler):
         self.send_response(200)
         self.end_headers()
 
+TCPServer.allow_reuse_address = True  # the network namespace and its closed connections outlive a reboot
 TCPServer(("127.0.0.1", 8001), Handler).serve_forever()
 """
 START_TEST_SERVERS = "systemctl start shop-web.socket && systemd-run python3 /root/chat.py"
