@@ -1,6 +1,7 @@
 """Where a Django project's task modules are imported, and its schedules applied. These tests need no database."""
 
 import os
+import re
 import signal
 import subprocess
 import sys
@@ -63,6 +64,15 @@ print(sorted({"shop.tasks", "urls"} & sys.modules.keys()))
 fencepost.testing.Client().submit("purge", namespace="shop", id="a").wait()
 """
     assert python("-c", program) == "[]\npurged False 3\n"
+
+
+def test_the_apply_command_offers_only_options_that_it_can_pass_on(python):
+    def options(*command):
+        return set(re.findall(r"--[a-z-]+", python("-m", *command, "--help")))
+
+    common_to_django = options("django", "shell") | {"--skip-checks"}
+    offered = options("django", "fencepost_apply") - common_to_django
+    assert {"--prune"} <= offered <= options("fencepost", "apply")
 
 
 def test_management_commands_validate_apply_and_prune(python, tmp_path):

@@ -12,7 +12,6 @@ _FLAGS: Final = {
     "strict": "change nothing if the apply would infer a rename, or might repeat or drop work",
     "yes": "prune without asking for confirmation",
     "force": "allow a copy of an omitted schedule, or a past `at` at which another schedule ran the same target",
-    "json": "print JSON",
 }
 _VALUES: Final = {
     "set": "name of this deployment's definitions, which only an apply with the same name prunes",
