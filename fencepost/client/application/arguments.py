@@ -57,6 +57,11 @@ def _convert_member(key: str, value: object, *, allow_null: bool = False) -> obj
     if key in _UNITS_PER_SECOND and isinstance(value, timedelta | int | float):
         per_second = _UNITS_PER_SECOND[key]
         return f"{to_whole_units(key, value, per_second=per_second)}{'s' if per_second == 1 else 'ms'}"
+    if key == "call" and isinstance(value, TaskCall):
+        raise TypeError(
+            f"call must be a dictionary, such as {{'task': {value.task!r}}}, not fencepost.call(...);"
+            " in put_schedule or fencepost.schedule, write task=fencepost.call(...) instead"
+        )
     if key == "call" and isinstance(value, Mapping) and isinstance(value.get("args"), Mapping):
         call = {**value, "args": encode_arguments(str(value.get("task")), value["args"])}
         if names := base64_arguments(call["args"]):

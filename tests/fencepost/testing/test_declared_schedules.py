@@ -114,3 +114,13 @@ async def test_schedules_are_listed_by_namespace_across_pages(monkeypatch):
     await client.load_schedules()
     assert [each.name async for each in client.schedules(namespace="shop")] == ["a", "b"]
     assert [each.name async for each in client.schedules()] == ["a", "b", "c"]
+
+
+def test_a_call_under_the_wrong_keyword_gets_the_right_one():
+    call, client = fencepost.call(fencepost.task("slip")(lambda: None)), fencepost.testing.Client()
+    fix = r"task=fencepost\.call"
+    with pytest.raises(TypeError, match=fix):
+        client.put_schedule("shop/slip", call=call, every=60)
+    fencepost.schedule("shop/slip", call=call, every=60)
+    with pytest.raises(ValueError, match=fix):
+        client.load_schedules()
