@@ -171,25 +171,37 @@ class _CopyFinder:
         chain = self._chain_of(spec.full_name)
         return self._can_run(chain) and self._can_run(self._chain_of(row.spec.full_name), beside=chain)
 
-    def _read_similar(self, specs: Sequence[ScheduleSpec], *, any_times: bool = False) -> list[Schedule]:
+    def _read_similar(self, specs: Sequence[ScheduleSpec], *, any_times: bool = False) -> Iterator[Schedule]:
+        """Yield the rows in order of harm, and decode only as many as the caller takes."""
         wanted = [(spec, digest) for spec in specs for digest in self._digests[spec.full_name]]
         # Many schedules can share a target, and a note is not worth decoding them all at each apply.
         limit = min(MAX_ROWS, _MAX_COMPARED * len(specs)) if any_times else MAX_ROWS
         ids = find_similar_ids(
             self._db, wanted, self._handled, set_name=self.set_name, limit=limit, any_times=any_times
         )
-        rows = {row.schedule_id: row for row in schedule_lists.by_id(self._db, ids)}
-        self._links |= {row.spec.full_name: _Link(row.spec, row.digest, row) for row in rows.values()}
-        return [rows[schedule_id] for schedule_id in ids]
+        for start in range(0, len(ids), _MAX_COMPARED):
+            batch = ids[start : start + _MAX_COMPARED]
+            rows = {row.schedule_id: row for row in schedule_lists.by_id(self._db, batch)}
+            self._links |= {row.spec.full_name: _Link(row.spec, row.digest, row) for row in rows.values()}
+            yield from (rows[schedule_id] for schedule_id in batch)
 
     def _read_omitted(self, specs: Sequence[ScheduleSpec]) -> Mapping[Hashable, Sequence[Schedule]]:
         """Return the omitted schedules that resemble these definitions and can still run, by their chain's identity."""
         found = defaultdict[Hashable, list[Schedule]](list)
         for row in self._read_similar(specs):
             chain = self._chain_of(row.spec.full_name)
-            if self._can_run(chain):
-                found[self._identity_of(chain)].append(row)
+            if not self._can_run(chain):
+                continue
+            copies = found[self._identity_of(chain)]
+            copies.append(row)
+            if len(copies) == _MAX_COMPARED and self._has_enough(found, specs):
+                break
         return found
+
+    def _has_enough(self, found: Mapping[Hashable, Sequence[Schedule]], specs: Sequence[ScheduleSpec]) -> bool:
+        """Return whether each definition has as many copies as it is compared with."""
+        identities = (self._identity_of(self._chain_of(spec.full_name)) for spec in specs)
+        return all(len(found.get(each, ())) >= _MAX_COMPARED for each in identities)
 
     def _chain_of(self, name: FullName) -> list[_Link]:
         """Return a schedule and its upstreams. A broken or cyclic chain, which the state machine refuses, is empty."""

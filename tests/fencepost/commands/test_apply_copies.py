@@ -143,6 +143,12 @@ def test_dependants_of_one_upstream_or_of_its_copy_are_copies(site, upstream):
     assert payments_at(site, 1) == 1
 
 
+def test_many_copies_of_one_definition_do_not_hide_that_of_another(site):
+    crowd = [hourly(f"a{n}", "mail", idempotent=False) for n in range(25)]
+    site.deploy(file=[*crowd, payment("old")], options="")
+    assert COPY in site.deploy(file=[hourly("b", "mail", idempotent=False), payment("new")], options="")
+
+
 def test_dependants_of_different_work_are_no_copies(site):
     site.deploy(file=[hourly("eu"), payment("old", after="eu")], options=SHOP)
     assert "demo/old" not in site.deploy(file=[hourly("us"), payment("new", after="us")], options=f"{SHOP} --strict")
