@@ -4,6 +4,7 @@ A command is offered only if the check that it would meet accepts it. None has a
 gets a note instead, because only a person can check its effects. `advice.caution` decides what precedes a command.
 """
 
+import dataclasses
 import sqlite3
 from collections.abc import Collection, Iterable, Iterator
 from functools import partial
@@ -218,7 +219,7 @@ def _advise_rerun(db: sqlite3.Connection, run: Run, is_running: IsStillRunning, 
         # Only a deletion remains as a refusal of an outstanding run. Workers poll only the owner, which may refuse too.
         obstacle = _ASK_OWNER.format(run.run_id) if refusal is None else _DELETED
         return _Advice(obstacle, None, doubt_of_run(db, run))
-    action, doubt, choice = rerun_action(db, run, version)
+    action, doubt, choice = rerun_action(dataclasses.replace(commit, version=version), run)
     if choice is not None:
         return _Advice(choice, None, doubt, needs_choice=True)
     return _Advice(EDITED if action.current else "", action, doubt)

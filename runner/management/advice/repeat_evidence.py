@@ -47,7 +47,7 @@ def doubt_of_run(db: sqlite3.Connection, run: Run) -> Doubt:
 
 
 def doubt_of_cached_run(commit: Commit, run: Run) -> Doubt:
-    """Return `doubt_of_run` without reading the run's rows again, for the thousands of runs of a bulk rerun."""
+    """Return `doubt_of_run` without reading the run's rows again, since a list may have thousands of runs."""
     cache = commit.cache  # not `commit.tables`: its flush would evict the finished runs
     evidence = _evidence_of_rows(cache.db, commit.head, cache.schedule_of(run), run, cache.attempts(run.run_id))
     return _decide(cache.db, evidence)

@@ -1,5 +1,6 @@
 """Chooses the rerun to suggest for a finished run."""
 
+import dataclasses
 import sqlite3
 from typing import Final, NamedTuple
 
@@ -19,7 +20,7 @@ from fencepost.runner.management.advice.caution import Doubt
 from fencepost.runner.management.advice.edit_history import edited_keys
 from fencepost.runner.management.advice.offers import offer
 from fencepost.runner.management.advice.ports import UNSENT
-from fencepost.runner.management.advice.repeat_evidence import doubt_of_cached_run, doubt_of_run
+from fencepost.runner.management.advice.repeat_evidence import doubt_of_cached_run
 from fencepost.worker.protocol.kinds import kind_of
 
 EDITED: Final = f"{EDITED_SINCE}; --current runs the new definition in place of the old one."
@@ -39,15 +40,18 @@ class RerunAdvice(NamedTuple):
     choice: str | None = None
 
 
-def rerun_action(db: sqlite3.Connection, run: Run, version: int) -> RerunAdvice:
-    """Return the rerun of a run. After an edit of limits alone it has `--current`, because they may be why it failed."""
-    commit, doubt = Commit.read_only(db, 0, VERSION), doubt_of_run(db, run)
-    cluster = Commit.read_only(db, 0, version)
+def rerun_action(cluster: Commit, run: Run) -> RerunAdvice:
+    """Return the rerun of a run. After an edit of limits alone it has `--current`, because they may be why it failed.
+
+    Args:
+        cluster: from `Commit.read_only`, at the cluster's version.
+    """
+    commit, doubt = dataclasses.replace(cluster, version=VERSION), doubt_of_cached_run(cluster, run)
     action = _offer_rerun(cluster, run, doubt)
     if not has_earlier_definition(commit, run):
         return RerunAdvice(action, doubt)
     with_current = offer(cluster, replace(action, current=True))
-    keys = tuple(_edited_keys(db, run, commit.cache.schedule_of(run)))
+    keys = tuple(_edited_keys(commit.tables, run, commit.cache.schedule_of(run)))
     if not keys:
         return RerunAdvice(with_current, doubt)
     choice = f"To run the old definition: `{action.command}`."
@@ -66,7 +70,7 @@ def rerun_action(db: sqlite3.Connection, run: Run, version: int) -> RerunAdvice:
 def rerun_action_of_cached_run(commit: Commit, run: Run) -> RerunAdvice:
     """Return `rerun_action`. A job is never edited, so the rows that a bulk rerun has cached are enough for it."""
     if not run.is_job:
-        return rerun_action(commit.cache.db, run, commit.version)
+        return rerun_action(Commit.read_only(commit.cache.db, 0, commit.version), run)
     doubt = doubt_of_cached_run(commit, run)
     return RerunAdvice(_offer_rerun(commit, run, doubt), doubt)
 

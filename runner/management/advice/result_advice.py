@@ -50,7 +50,7 @@ def _rerun_fields(commit: Commit, attested: Fields) -> Fields:
     run = queries.run(commit.tables, attested["run_id"])
     if run is None or run.state is not RunState.QUIESCED or attested.get("rerun_refusal"):
         return {}
-    action = rerun_action(commit.tables, run, commit.version).action
+    action = rerun_action(Commit.read_only(commit.tables, 0, commit.version), run).action
     is_passed_over = needs_single_rerun(commit, run)
     return {"action": to_builtins(action), **({"needs_single_rerun": True} if is_passed_over else {})}
 
