@@ -20,14 +20,13 @@ from fencepost.client.results import Result
 from fencepost.client.stored_definitions import fetch_definitions
 from fencepost.client.sync import Client
 from fencepost.client.unfinished_runs import describe_unfinished_runs
-from fencepost.commands.validate import add_declarations_option, load_sources
+from fencepost.commands.validate import add_declarations_option, load_sources, notes_on_sources
 from fencepost.config.nearest import quoted
 from fencepost.errors import Exit, Failure, InputError, Uncertain, Unprocessable
 from fencepost.models.calls import Change
 from fencepost.models.common import NAME_FORM
 from fencepost.models.definitions import Applied, ApplyBody, EndpointBody, PreviewForm, ScheduleBody
 from fencepost.models.version_hold import HOLD_VARIABLE
-from fencepost.process.source_notes import source_notes
 from fencepost.runner.ids import NAME
 from fencepost.runner.management.definitions.schedule import spec_of
 from fencepost.runner.management.definitions.triggers import Calendars
@@ -101,7 +100,7 @@ def _note_older_voters(error: Failure | Uncertain, shell: Shell) -> None:
 def _load_and_note(arguments: Namespace, shell: Shell) -> bytes:
     """Return the definitions as JSON, after printing the notes that the cluster cannot give."""
     body = load_sources(arguments.file, arguments.tasks, allow_empty=bool(arguments.namespace))
-    _print_notes(source_notes(body, has_modules=bool(arguments.tasks)), shell)
+    _print_notes(notes_on_sources(body, arguments.tasks), shell)
     return msgspec.json.encode(body)
 
 

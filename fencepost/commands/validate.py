@@ -10,12 +10,12 @@ import msgspec
 from fencepost.cli.output import Table, as_json, plain
 from fencepost.cli.parser import Commands, Parser, add_command
 from fencepost.cli.stdio import warn, write_stdout
+from fencepost.client.application.task_notes import task_notes
 from fencepost.errors import Exit, InputError
 from fencepost.models.definitions import ApplyBody
-from fencepost.process.source_notes import source_notes
 from fencepost.schedules.json_schema import schedule_file_schema
 from fencepost.schedules.schedule_set import load_schedule_files
-from fencepost.schedules.validation import Report, definition_notes, validate
+from fencepost.schedules.validation import Report, validate
 from fencepost.worker.task import registered
 
 
@@ -54,6 +54,15 @@ def load_sources(files: Sequence[Path], modules: Sequence[str], *, allow_empty: 
     return load_schedule_files(files, allow_empty=allow_empty)
 
 
+def notes_on_sources(body: ApplyBody, modules: Sequence[str]) -> list[str]:
+    """Return the notes that a cluster cannot give. Files alone do not need `fencepost.process`, which loads slowly."""
+    if modules:
+        from fencepost.process.source_notes import source_notes
+
+        return source_notes(body, has_modules=True)
+    return list(task_notes(msgspec.json.encode(body)))
+
+
 def validate_files(arguments: Namespace) -> Exit:
     """Check schedule files offline, print each next occurrence and any warnings and notes; raise InputError if invalid."""
     files = [*arguments.file, *arguments.more_files]
@@ -63,8 +72,7 @@ def validate_files(arguments: Namespace) -> Exit:
             f"--tasks {', '.join(arguments.tasks)} declares no tasks or schedules; name the module that uses"
             " @fencepost.task or fencepost.schedule"
         )
-    now_ms = time.time_ns() // 1_000_000
-    report = validate(body, now_ms)
+    report, definition_notes = validate(body, time.time_ns() // 1_000_000)
     if arguments.tasks:
         from fencepost.process.code_checks import code_warnings
         from fencepost.process.definitions import compare_second_import
@@ -73,7 +81,7 @@ def validate_files(arguments: Namespace) -> Exit:
     write_stdout(format_report(report, json=arguments.json))
     for warning in report.warnings:
         warn(f"warning: {warning}")
-    for note in (*source_notes(body, has_modules=bool(arguments.tasks)), *definition_notes(body, now_ms)):
+    for note in (*notes_on_sources(body, arguments.tasks), *definition_notes):
         warn(f"note: {note}")
     return Exit.DONE
 

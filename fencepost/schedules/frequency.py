@@ -1,6 +1,7 @@
 """Says how often a schedule runs, so that its author can compare that with what they meant."""
 
 from datetime import date
+from itertools import chain
 from typing import Final
 
 from fencepost.duration import format_duration
@@ -40,16 +41,21 @@ def _describe_cron(cron: str, today: date) -> str:
     expression = parse(cron)
     per_day = len(expression.minutes_of_day) * len(expression.seconds)
     months = selected_months(cron, today, _MONTHS_PER_YEAR)
-    dates = [each for month in months for each in month.dates]
+    dates = list(chain.from_iterable(month.ordinals for month in months))
     if dates and len(months) == _MONTHS_PER_YEAR:
-        weekdays = {each.weekday() for each in dates}
-        year = map(date.fromordinal, range(months[0].first.toordinal(), months[-1].following.toordinal()))
-        if dates == [each for each in year if each.weekday() in weekdays]:
+        weekdays = {each % _DAYS_PER_WEEK for each in dates}
+        year = range(months[0].first.toordinal(), months[-1].following.toordinal())
+        if len(dates) == sum(_count_weekday(weekday, year) for weekday in weekdays):
             is_daily = len(weekdays) == _DAYS_PER_WEEK
             return f"{_times(per_day)} a day" if is_daily else f"{_times(per_day * len(weekdays))} a week"
-        if len({len(month.dates) for month in months}) == 1:
-            return f"{_times(per_day * len(months[0].dates))} a month"
+        if len({len(month.ordinals) for month in months}) == 1:
+            return f"{_times(per_day * len(months[0].ordinals))} a month"
     return f"{_times(per_day * len(dates))} a year" if dates else "not every year"
+
+
+def _count_weekday(weekday: int, ordinals: range) -> int:
+    days_until_first = (weekday - ordinals.start) % _DAYS_PER_WEEK
+    return len(ordinals[days_until_first::_DAYS_PER_WEEK])
 
 
 def _times(count: int) -> str:

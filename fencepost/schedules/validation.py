@@ -45,8 +45,8 @@ class Report(Struct, frozen=True):
     warnings: list[str]
 
 
-def validate(body: ApplyBody, now_ms: int) -> Report:
-    """Check loaded files without a cluster; return each schedule's next occurrence and any warnings.
+def validate(body: ApplyBody, now_ms: int) -> tuple[Report, list[str]]:
+    """Check loaded files without a cluster; return the report, and the notes on the definitions.
 
     Raises:
         InputError: dependencies form a cycle, a schedule could never run, or the files are too large together.
@@ -62,15 +62,12 @@ def validate(body: ApplyBody, now_ms: int) -> Report:
     undefined = [
         f"{name} is not defined in these files; it must exist in the cluster" for name in _undefined_references(body)
     ]
-    return Report(
-        rows, [*expired, *calendar_warnings(specs, now_ms), *filter(None, map(target_warning, specs)), *undefined]
-    )
+    warnings = [*expired, *calendar_warnings(specs, now_ms), *filter(None, map(target_warning, specs)), *undefined]
+    return Report(rows, warnings), _definition_notes([*specs, *map(rule_spec, body.notify)], now_ms)
 
 
-def definition_notes(body: ApplyBody, now_ms: int) -> list[str]:
+def _definition_notes(specs: Sequence[ScheduleSpec], now_ms: int) -> list[str]:
     """Return the notes that a cluster without schedules would give on valid definitions."""
-    calendars = Calendars.of(body.calendars)
-    specs = [*(spec_of(each, calendars, "") for each in body.schedules), *map(rule_spec, body.notify)]
     steps = collect_notes(specs, {}, now_ms)
     try:
         while True:

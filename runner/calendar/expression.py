@@ -158,4 +158,6 @@ def _expand_macro(text: str, parts: list[str]) -> str:
 def matches_either_day_field(text: str) -> bool:
     """Return whether a valid expression restricts both day fields, so that a day needs to match only one of them."""
     *_, day, _, weekday = split_fields(text)
+    if "*" in {day, weekday}:  # the usual case needs no parsing
+        return False
     return not (parse_days_of_month(day).starred or parse_days_of_week(weekday).starred)

@@ -10,11 +10,11 @@ from fencepost.runner.calendar.expression import parse, split_fields
 
 
 class Month(NamedTuple):
-    """A month that an expression's month field selects, and the matching dates in it."""
+    """A month that an expression's month field selects, and the matching dates in it, as from `date.toordinal`."""
 
     first: date
     following: date
-    dates: tuple[date, ...]
+    ordinals: tuple[int, ...]
 
 
 def selected_months(cron: str, since: date, count: int) -> tuple[Month, ...]:
@@ -33,6 +33,6 @@ def _list_months(cron: str, first: date, count: int) -> tuple[Month, ...]:
         following = first + timedelta(days=length)
         if first.month in expression.months:
             days = expression.days[month_kind_index(length, first.isoweekday() % 7)]
-            months.append(Month(first, following, tuple(first.replace(day=day) for day in days)))
+            months.append(Month(first, following, tuple(first.replace(day=day).toordinal() for day in days)))
         first = following
     return tuple(months)

@@ -48,6 +48,14 @@ def test_status_loads_no_other_command_and_no_server_code(tmp_path):
     assert not {"asyncio", "sqlite3", "importlib.metadata"} & set(loaded)
 
 
+def test_validating_a_file_loads_no_event_loop_or_logging(tmp_path):
+    path = tmp_path / "schedules.toml"
+    path.write_text('[[schedule]]\nnamespace = "shop"\nname = "pay"\nevery = "1h"\ncall.task = "pay"\n')
+    program = "import sys; from fencepost.main import main; assert main() == 0; print(*sys.modules)"
+    loaded = subprocess.check_output([sys.executable, "-c", program, "validate", path], text=True).split()
+    assert {"asyncio", "structlog"} & set(loaded) == set()
+
+
 def test_the_version_loads_no_command_and_no_api_client():
     program = "import sys; from fencepost.main import main; assert main() == 0; print(*sys.modules)"
     version, modules = subprocess.check_output([sys.executable, "-c", program, "--version"], text=True).splitlines()

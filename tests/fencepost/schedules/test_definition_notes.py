@@ -9,7 +9,7 @@ from fencepost import testing
 from fencepost.main import main
 from fencepost.models.definitions import ApplyBody
 from fencepost.process.schedule_follower import ScheduleFollower
-from fencepost.schedules.validation import definition_notes, validate
+from fencepost.schedules.validation import validate
 from tests.support import incident
 from tests.support.deployments import Site, hourly, rule, toml_file
 
@@ -23,7 +23,8 @@ def body_of(**settings):
 
 
 def notes(**settings):
-    return definition_notes(body_of(**settings), NOW_MS)
+    _, found = validate(body_of(**settings), NOW_MS)
+    return found
 
 
 @pytest.mark.parametrize(
@@ -125,7 +126,8 @@ def test_the_arguments_of_a_pod_are_literal_too():
     ],
 )
 def test_validate_says_how_often_a_schedule_runs(settings, text):
-    assert validate(body_of(**settings), NOW_MS).schedules[0].frequency == text
+    report, _ = validate(body_of(**settings), NOW_MS)
+    assert report.schedules[0].frequency == text
 
 
 def test_every_interface_gives_the_same_notes(tmp_path, capsys, caplog):

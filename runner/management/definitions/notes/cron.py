@@ -2,7 +2,7 @@
 
 from collections.abc import Collection, Iterator, Sequence
 from datetime import date, datetime, time
-from itertools import pairwise
+from itertools import chain, pairwise
 from typing import Final, NamedTuple
 
 from msgspec.structs import replace
@@ -44,14 +44,20 @@ def describe_mistakes(timing: Timing, now_ms: int) -> Iterator[str]:
     parts = timing.trigger.triggers if isinstance(timing.trigger, AnyOf) else (timing.trigger,)
     for cron in dict.fromkeys(part.expression for part in parts if isinstance(part, Cron)):
         months = selected_months(cron, datetime.fromtimestamp(from_ms // 1000, timing.zone).date(), _MONTHS)
-        fields = _fields_of(cron, months)
         problems = (
             *_describe_either_day(cron),
-            *_describe_burst(fields),
-            *_describe_uneven_steps(fields),
+            *_describe_frequency_mistakes(cron, months),
             *_describe_omitted_months(cron, months, timing, from_ms),
         )
         yield from (f"cron {cron!r} {problem}" for problem in problems)
+
+
+def _describe_frequency_mistakes(cron: str, months: Sequence[Month]) -> Iterator[str]:
+    second, minute, *_ = split_fields(cron)
+    if "*" in {second, minute} or "/" in cron:  # most expressions have neither, and need no closer look
+        fields = _fields_of(cron, months)
+        yield from _describe_burst(fields)
+        yield from _describe_uneven_steps(fields)
 
 
 def _fields_of(cron: str, months: Sequence[Month]) -> list[_Field]:
@@ -64,7 +70,7 @@ def _fields_of(cron: str, months: Sequence[Month]) -> list[_Field]:
         _Field("second", second, expression.seconds, 60),
         _Field("minute", minute, sorted({each % 60 for each in expression.minutes_of_day}), 60),
         _Field("hour", hour, sorted({each // 60 for each in expression.minutes_of_day}), 24),
-        _Field("day", day, [each.toordinal() for month in months for each in month.dates], None),
+        _Field("day", day, list(chain.from_iterable(month.ordinals for month in months)), None),
     ]
 
 
@@ -131,11 +137,11 @@ def _describe_omitted_months(cron: str, months: Sequence[Month], timing: Timing,
     # Whoever asks for a fifth Friday, or for 29 February alone, expects it to be rare.
     fits_long_months = all(expression.days[month_kind_index(31, weekday)] for weekday in range(7))
     if fits_long_months and len(expression.months) > 1:
-        short = [month for month in months if not month.dates and _is_wholly_omitted(month, timing)]
+        short = [month for month in months if not month.ordinals and _is_wholly_omitted(month, timing)]
         if short:
             yield f"has no run in {_format_months(short)}, for lack of that day; for a month's last day, write L"
     if timing.exclusions != NO_EXCLUSIONS:
-        excluded = [month for month in months if month.dates and _is_excluded(month, timing, from_ms)]
+        excluded = [month for month in months if month.ordinals and _is_excluded(month, timing, from_ms)]
         # Exclusions that remove most months select the others, as for Friday the 13th.
         if 0 < len(excluded) <= _MONTHS // 2:
             yield (
