@@ -57,6 +57,8 @@ def describe_trial(session: Session, trial: Sequence[ShowForm]) -> Iterator[Part
         elif run.state in IN_PROGRESS:
             waiting = f", and waits for {run.waiting.summary}" if run.waiting else ""
             yield Warn(f"- Run {run.run_id} has no result yet{waiting}.")
+        elif run.state in {"Unknown", "Quiesced"} and not run.never_launched:
+            yield Bad(f"- Run {run.run_id} is {run.state}, so its work may have been done.")
         else:
             yield Bad(f"- Run {run.run_id} did not succeed, and is {run.state}.")
             yield from describe_output(session, run, "The end of its output:")

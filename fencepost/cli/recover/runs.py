@@ -186,7 +186,7 @@ class RunTopic:
             if answer.outcome is None:
                 self._session.has_queued_work = True
                 self._session.queued_runs += [run.run_id for run in runs]
-                self._session.rerun_failures.update(run.run_id for run in runs if run.state == "Failed")
+                self._session.rerun_failures |= {run.run_id: run for run in runs if run.state == "Failed"}
 
     def _report_refusals(self, results: Iterable[ItemResult]) -> set[str]:
         """Return the IDs of the runs for which the answer came too late."""

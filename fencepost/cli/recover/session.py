@@ -14,6 +14,7 @@ from fencepost.config.nearest import quoted
 from fencepost.errors import InputError, Uncertain
 from fencepost.models.calls import Read
 from fencepost.models.common import NAME_FORM
+from fencepost.models.runs import ShowForm
 from fencepost.runner.ids import NAME
 
 T = TypeVar("T")
@@ -69,7 +70,7 @@ class Session:
         attester: the person's name, once they have given it.
         attested: the IDs of the runs that this call attested.
         attested_places: where those ran; see `Situation.place`.
-        rerun_failures: the IDs of the Failed runs that this call ran again.
+        rerun_failures: the Failed runs that this call ran again, as they were before, by ID.
         queued_runs: the IDs of the runs that this call reran or backfilled, in that order.
         unconfirmed: the changes that may or may not have been committed.
         referrals: paragraphs on what these questions cannot settle, each with its next command.
@@ -84,7 +85,7 @@ class Session:
     attester: str | None = None
     attested: set[str] = field(default_factory=set)
     attested_places: set[tuple[str | None, ...]] = field(default_factory=set)
-    rerun_failures: set[str] = field(default_factory=set)
+    rerun_failures: dict[str, ShowForm] = field(default_factory=dict)
     queued_runs: list[str] = field(default_factory=list)
     changes: list[Change] = field(default_factory=list)
     unconfirmed: list[str] = field(default_factory=list)

@@ -7,7 +7,7 @@ from itertools import islice
 from typing import Final
 
 from fencepost.cli.output import Bad, Good, Part, ShellCommand, Warn
-from fencepost.cli.recover.backlog import find_backlog, find_unconfirmed
+from fencepost.cli.recover.backlog import fetch_run, find_backlog, find_unconfirmed
 from fencepost.cli.recover.session import Session
 from fencepost.cli.recover.wording import RESTORE_GUIDE
 from fencepost.client import api
@@ -60,7 +60,7 @@ def list_remaining(session: Session, status: StatusForm) -> list[str]:
     for listed in backlog.runs_in(*RESOLVABLE):
         result = "stopped without a result" if listed.state == "Quiesced" else listed.state.lower()
         if listed.state == "Failed" and listed.run_id in session.rerun_failures:
-            result = "failed again after your rerun"
+            result = _describe_failed_rerun(session, listed.run_id)
         counts[listed.work, "run", result] += 1
     for skip in backlog.ranges:
         counts[schedule_of(skip), "occurrence", "skipped"] += skip.count
@@ -68,6 +68,15 @@ def list_remaining(session: Session, status: StatusForm) -> list[str]:
         if scope.includes(f"{each.namespace}/{each.schedule}"):
             counts[f"{each.namespace}/{each.schedule or each.task}", "resolution", "contradicted by a worker"] += 1
     return [f"- {work}: {plural(count, noun)} {what}." for (work, noun, what), count in counts.items()]
+
+
+def _describe_failed_rerun(session: Session, run_id: str) -> str:
+    """A run is also Failed again if its rerun was cancelled or withdrawn while it waited."""
+    if (run := fetch_run(session, run_id)) is None:
+        return "failed"
+    earlier = {each.n for each in session.rerun_failures[run_id].attempts}
+    has_new_permit = any(each.permit is not None and each.n not in earlier for each in run.attempts)
+    return "failed again after your rerun" if has_new_permit else "failed, and your rerun did not start"
 
 
 def describe_rest(session: Session, status: StatusForm, remaining: list[str]) -> Iterator[Part]:

@@ -422,6 +422,15 @@ def test_the_summary_tells_a_failed_rerun_from_an_unanswered_failure():
     assert "1 run failed." in summary
 
 
+def test_the_summary_does_not_report_a_failure_of_a_rerun_that_never_started():
+    site = new_site()
+    first = site.fail(site.due(1))
+    site.fail(site.due(2))
+    summary = Person(site.voter, *RUN, lambda: asyncio.run(site.post("/v1/cancel", {"run_id": first})), "").summary
+    assert len(queries.attempts(site.db, first)) == 1
+    assert "1 run failed, and your rerun did not start." in summary
+
+
 def test_a_question_fits_the_key_on_a_line_and_warns_about_an_empty_reason():
     site = new_site()
     run = asyncio.run(site.get(f"/v1/runs/{site.fail(site.due(1))}"))
@@ -454,6 +463,23 @@ def test_the_result_of_a_trial_precedes_the_question_about_the_rest(is_skipped, 
 
     screen = Person(site.voter, "s", "1", *RUN, "", meanwhile=finish_trial).screen
     assert screen.index("Queued to run") < screen.index(result) < screen.index("Were these 3 done?")
+
+
+@pytest.mark.parametrize("state", ["Unknown", "Quiesced"])
+def test_a_lost_trial_is_not_reported_as_unsuccessful(state):
+    site = new_site()
+    site.skip(1, 4)
+
+    def lose_trial():
+        ((run_id,),) = site.db.execute("SELECT run_id FROM runs WHERE state = 'Pending'")
+        site.live.commit(LoseOp(run_id=site.launch(run_id), attempt=1, why="worker_out_of_contact"))
+        if state == "Quiesced":
+            site.clock.now_ms = site.at_ms(6)  # its permit has expired
+            attest(site, run_id)
+
+    screen = Person(site.voter, "s", "1", *RUN, "", meanwhile=lose_trial).screen
+    assert "did not succeed" not in screen
+    assert f"is {state}, so its work may have been done." in " ".join(screen.split())
 
 
 def test_a_person_can_wait_for_a_slow_trial():
