@@ -49,7 +49,7 @@ def describe_for_pipe(found: MatchesForm) -> Iterator[str]:
         if not each.run or not each.action:
             continue
         numbers = numbers_by_run[each.run.run_id]
-        if each.definition_changed or not numbers:  # after an edit, the caution has a second command for this run
+        if _is_edited(each) or not numbers:  # after an edit, the caution has a second command for this run
             advice = each.action.advise_in_clause(IF_NOT_DONE)
         else:
             advice = f"see {' and '.join(numbers)}; {IF_NOT_DONE}, run `{each.action.command}`"
@@ -59,8 +59,17 @@ def describe_for_pipe(found: MatchesForm) -> Iterator[str]:
 def _offer_single_rerun(left: Sequence[MatchForm], found: MatchesForm) -> Iterator[str]:
     rerun = ActionForm(verb="rerun", run_id="RUN").offered(Mark.parse(found.mark) if found.mark else None)
     yield LabeledCommand("to rerun one whose work was not done", rerun.command)
-    if any(each.definition_changed for each in left):
+    if any(map(_is_edited, left)):
         yield "that keeps a definition that has been edited; add --current to use the current one"
+
+
+def _is_edited(match: MatchForm) -> bool:
+    """A preview with `--current` omits `definition_changed`, but the single reruns that it offers ignore that option."""
+    if match.definition_changed:
+        return True
+    if not match.action:
+        return False
+    return match.action.current or any(each.code == "old_definition" for each in match.action.reasons)
 
 
 def _describe_error(group: Group) -> str:

@@ -24,7 +24,7 @@ from tests.support import incident
 from tests.support.browser import accessibility_violations, browser, page
 from tests.support.console import console
 from tests.support.management import OPERATOR, TENANT, VIEWER, decoded
-from tests.support.required import site_with
+from tests.support.required import schedule, site_with
 
 BUSY = "SMTPDataError: 451 try again later"
 BOUNCE = "PermanentError: 550 no mailbox <b>@example.org"
@@ -128,6 +128,20 @@ async def test_a_pipe_keeps_its_output_and_a_command_for_each_run():
     assert [each.split()[2:3] for each in commands] == [[mail.runs[each]] for each in TEMPORARY]
 
 
+@pytest.mark.parametrize("option", ["", "--current"])
+@pytest.mark.parametrize("edit", [{"argv": ["pay-repaired"]}, {"timeout_ms": 5_000}])
+@pytest.mark.parametrize("is_piped", [False, True])
+async def test_the_offered_rerun_of_an_edited_schedule_mentions_its_current_definition(is_piped, edit, option):
+    work = await site_with(schedule(idempotent=False, command={"argv": ["pay"]}))
+    work.fail(work.due(1))
+    await work.apply(schedule(idempotent=False, command={"argv": ["pay"]} | edit))
+    line = f"rerun --namespace demo {option} --dry-run"
+    if is_piped:
+        assert re.search(r"`fencepost rerun \S+ --current", (await work.cli(line)).err)
+    else:
+        assert "add --current" in await on_terminal(work, line)
+
+
 async def test_both_previews_begin_their_cautions_with_a_run_that_succeeded():
     work = (await outage()).work
     work.fail(work.due(5))
@@ -196,6 +210,21 @@ async def test_each_mail_is_sent_once_if_one_error_is_rerun_and_the_other_resolv
         assert f"4 left out {AFTER_SENDING}" in words(rerun)
         assert "Queued 12 of 12" in await confirm(site, rerun, typed_count="12")
         assert "Resolved 4 of 4" in await confirm(site, resolve, outcome="done", because="they arrived")
+    assert mail.deliver() == dict.fromkeys(mail.runs, 1)
+
+
+async def test_messages_that_differ_in_their_status_code_are_separate_choices():
+    mail = Mail(await site_with())
+    for n in range(12):
+        was_sent = n % 4 == 3
+        await mail.add_failure(f"mail-{n}", f"ApiError: status {504 if was_sent else 429} for /mails/{400 + n}")
+        mail.sent[f"mail-{n}"] += was_sent
+    async with serve(mail.work) as site:
+        await site.sign_in()
+        dialog = await site.get(DIALOG)
+        refused = re.search(r"ApiError: status 429 .*?\)", dialog)[0]
+        dialog = await tick(site, dialog, refused, "may_have_run")
+        await confirm(site, dialog, typed_count=hidden_fields(dialog)["total"])
     assert mail.deliver() == dict.fromkeys(mail.runs, 1)
 
 
