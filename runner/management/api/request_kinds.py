@@ -10,6 +10,7 @@ from fencepost.runner.checkpoint.ops import Op
 from fencepost.runner.checkpoint.ops.management_ops import Operation
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.tables.transaction import Commit
+from fencepost.runner.management.api.namespace_locks import Footprint
 from fencepost.runner.management.api.ports import JoinConfig, Voter
 from fencepost.runner.workers.fleet import Fleet
 
@@ -92,11 +93,13 @@ class DeferredChange:
         retry: given a key's stored result, returns a placeholder change or the steps to one. It raises a Problem
             only for a hidden namespace, because a retry must get that result.
         locked_namespaces: held from the query until the commit; see `namespace_locks`.
+        footprint: narrows that to a part of them.
     """
 
     query: Callable[[sqlite3.Connection], Change | Read | Steps[Change] | Steps[Read]]
     retry: Callable[[OpResult], Change | Steps[Change | Read]]
     locked_namespaces: frozenset[str] = frozenset()
+    footprint: Callable[[sqlite3.Connection], Footprint] = lambda _: None
 
 
 @dataclass(frozen=True, slots=True)

@@ -6,7 +6,7 @@ Other voters relay a request once, with the caller's bearer token. The outcome o
 import asyncio
 import sqlite3
 from collections.abc import Callable, Mapping
-from contextlib import nullcontext, suppress
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
 from http import HTTPStatus
@@ -253,8 +253,10 @@ class Management:
         with naming_hold(self):
             if not isinstance(parsed, OwnerRequest):
                 operation = await self._check_key_and_rate(request)
-                locked = parsed.locked_namespaces if isinstance(parsed, DeferredChange) else None
-                async with self.namespace_locks.hold(locked) if locked else nullcontext():
+                if not (isinstance(parsed, DeferredChange) and parsed.locked_namespaces):
+                    return await self._submit_change(endpoint, parsed, operation, request)
+                read_footprint = partial(self.reader(request.principal).read, parsed.footprint)
+                async with self.namespace_locks.hold(parsed.locked_namespaces, read_footprint):
                     return await self._submit_change(endpoint, parsed, operation, request)
             if parsed.is_change:
                 await self._check_key_and_rate(request)

@@ -162,7 +162,7 @@ async def test_times_that_another_owner_changes_after_the_check(site, monkeypatc
         site.advance(29, work=True)
         return await site.live.submit(op)
 
-    monkeypatch.setattr(site.owner.management.namespace_locks, "hold", nullcontext)  # owners share no lock
+    monkeypatch.setattr(site.owner.management.namespace_locks, "hold", lambda *_: nullcontext())  # owners share no lock
     monkeypatch.setattr(site.live, "submit", submit_second)
     reply = await site.post("apply", {"schedules": [daily(6)]}, strict=strict)
     assert reply.get("code") == code

@@ -3,6 +3,7 @@
 import asyncio
 import json
 from contextlib import nullcontext
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -162,7 +163,7 @@ async def test_an_old_replica_that_applies_between_the_check_and_the_commit(site
         await site.apply(payment(6))
         return await site.live.submit(op)
 
-    monkeypatch.setattr(site.owner.management.namespace_locks, "hold", nullcontext)  # as if it reached another owner
+    monkeypatch.setattr(site.owner.management.namespace_locks, "hold", lambda *_: nullcontext())  # as at another owner
     monkeypatch.setattr(site.live, "submit", submit_second)
     await site.apply(payment(7))
     assert paid_until(site, 31) == [6, 31]
@@ -198,8 +199,47 @@ async def test_two_simultaneous_applies_do_not_each_create_a_copy(site, monkeypa
     assert paid_until(site, 6) == [6]
 
 
+def count_submissions(site, monkeypatch):
+    """Delay commits, and return a list that gets the number of operations submitted by the time of each."""
+    counts = []
+    delay_commits(site, monkeypatch, lambda: counts.append(submit.call_count))
+    submit = AsyncMock(wraps=site.live.submit)
+    monkeypatch.setattr(site.live, "submit", submit)
+    return counts
+
+
+async def test_an_apply_that_links_two_schedules_makes_their_waiting_applies_take_turns(site, monkeypatch):
+    await site.apply(load(6), payment(6))
+    submitted_at_commits = count_submissions(site, monkeypatch)
+    await asyncio.gather(site.apply(payout()), site.apply(load(7)), site.apply(payment(8)))
+    assert submitted_at_commits == [1, 2, 3]
+
+
+@pytest.mark.parametrize("order", [1, -1])
+@pytest.mark.parametrize(
+    ("other", "query", "is_independent"),
+    [
+        pytest.param(hourly("new"), {}, True, id="other work"),
+        pytest.param(hourly("tick", "refund"), {}, False, id="same name"),
+        pytest.param(payment(8, "new"), {}, False, id="same target"),
+        pytest.param(hourly("new", renamed_from="tick"), {}, False, id="rename"),
+        pytest.param(hourly("old"), {}, False, id="former name"),
+        pytest.param(hourly("new", after="tick"), {}, False, id="dependant"),
+        pytest.param(hourly("report"), {}, False, id="former dependant"),
+        pytest.param(hourly("new"), {"source": "file", "prune": "true"}, False, id="pruning"),
+    ],
+)
+async def test_only_independent_applies_are_replicated_together(site, monkeypatch, other, query, is_independent, order):
+    await site.apply(payment(6, "old"))
+    await site.apply(payment(6, renamed_from="old"), hourly("report", after="tick"))
+    submitted_at_commits = count_submissions(site, monkeypatch)
+    applies = [site.post("apply", {"schedules": [payment(7)]}), site.post("apply", {"schedules": [other]}, **query)]
+    await asyncio.gather(*applies[::order])
+    assert submitted_at_commits == ([2, 2] if is_independent else [1, 2])
+
+
 async def test_an_apply_waits_only_for_its_own_namespaces(site):
-    async with site.owner.management.namespace_locks.hold(frozenset({"a", "b"})):
+    async with site.owner.management.namespace_locks.hold(frozenset({"a", "b"}), AsyncMock(return_value=None)):
         orders = (["a/x", "b/x"], ["b/y", "a/y"])
         waiting = asyncio.gather(*(site.apply(*map(hourly, names)) for names in orders))
         await site.apply(payment(6))

@@ -45,6 +45,7 @@ from fencepost.runner.management.advice.ports import DiagnoseTarget
 from fencepost.runner.management.advice.waiting_occurrences import find_waiting
 from fencepost.runner.management.api import parameters
 from fencepost.runner.management.api.apply import check_request, prepare, prepare_retry
+from fencepost.runner.management.api.apply_footprint import read_footprint
 from fencepost.runner.management.api.apply_sources import check_options
 from fencepost.runner.management.api.dependency_chains import DependencyChains
 from fencepost.runner.management.api.parameters import (
@@ -116,7 +117,9 @@ def post_apply(request: Request) -> ParsedRequest:
     query = partial(prepare, body=body, principal=request.principal, options=options)
     retry = partial(prepare_retry, body, request.principal, options)
     namespaces = frozenset(each.namespace for each in body.schedules)
-    return Read(query) if options.dry_run else DeferredChange(query, retry=retry, locked_namespaces=namespaces)
+    footprint = partial(read_footprint, body=body, options=options)
+    change = DeferredChange(query, retry=retry, locked_namespaces=namespaces, footprint=footprint)
+    return Read(query) if options.dry_run else change
 
 
 @router.post(TRIGGER_SCHEDULE)

@@ -1,0 +1,37 @@
+"""Finds the applies that can be checked and committed alongside others of their namespace; see `namespace_locks`."""
+
+import sqlite3
+
+from fencepost.models.definitions import ApplyBody
+from fencepost.models.queries import ApplyQuery
+from fencepost.runner.checkpoint.apply.deployment.inventory import digests_of
+from fencepost.runner.checkpoint.tables import queries, schedule_lists
+from fencepost.runner.management.api.namespace_locks import Footprint
+from fencepost.runner.management.definitions.policies import InvalidDefinition
+from fencepost.runner.management.definitions.schedule import spec_of
+from fencepost.runner.management.definitions.triggers import Calendars
+from fencepost.runner.schedule_spec import After, ScheduleSpec
+
+
+def read_footprint(db: sqlite3.Connection, body: ApplyBody, options: ApplyQuery) -> Footprint:
+    """Return the name and target of an apply's only schedule, if its checks can involve no other name or target."""
+    if len(body.schedules) != 1 or options.prune or body.withdrawn:
+        return None
+    (schedule,) = body.schedules
+    if schedule.renamed_from:
+        return None
+    try:
+        spec = spec_of(schedule, Calendars(), "")
+    except InvalidDefinition:  # or it excludes a calendar, which may be too large to load here
+        return None
+    if isinstance(spec.trigger, After) or _was_linked(db, spec):
+        return None
+    return frozenset({spec.qualified_name, *digests_of(spec)})
+
+
+def _was_linked(db: sqlite3.Connection, spec: ScheduleSpec) -> bool:
+    """Return whether the stored state may tie this name to another: by a rename, a replacement or a dependency."""
+    row = queries.schedule_named(db, *spec.full_name)
+    if row is None:
+        return bool(schedule_lists.by_former_name(db, {spec.full_name}))
+    return row.deleted_ms is not None or isinstance(row.spec.trigger, After)
