@@ -58,8 +58,9 @@ class QuietCommands:
         current = self._period_of(self._now_s())
         if self._keeps_history:
             # The owner may be deferring its planning, so only a gap before the latest record shows a loss.
-            latest = max(self._recorded_periods(before), default=self._first_period)
-            self._check_dropped_periods(before, until=min(latest, current))
+            # A record in the future is from before a rewind, and says nothing about how far planning has come.
+            planned = (each for each in self._recorded_periods(before) if each <= current)
+            self._check_dropped_periods(before, until=max(planned, default=self._first_period))
         launches = self._by_period(self._scheduled_launches())
         earliest = min(self._first_period, current)  # the plan may have begun under a clock that was ahead
         for period in range(earliest - 1, current + 2):
