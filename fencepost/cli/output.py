@@ -21,7 +21,8 @@ CODE_SPAN: Final = re.compile(r"""`fencepost (?:'[^']*'|"'"|[^`'])*`|`[^`]+`(?!f
 
 A quoted argument can contain a backtick. So can a job's error, and that one must not pair with the start of a command.
 """
-_TIMESTAMP: Final = re.compile(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(?:\.\d+)?Z")
+_TIMESTAMP: Final = re.compile(r'(?<!")(?<!--from )(?<!--to )\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(?:\.\d+)?Z')
+"""A time in prose. One in quotes or after an option is a value to copy, which would be invalid if it were shortened."""
 
 
 class RelativeTime(str):
@@ -200,7 +201,7 @@ def reformat_prose(text: str, reformat: Callable[[str], str]) -> str:
 
 
 def replace_timestamps(text: str, format_time: Callable[[datetime], str]) -> str:
-    """Reformat every timestamp in a text."""
+    """Reformat the timestamps in a text, except those that are values to copy."""
 
     def replace_match(match: re.Match[str]) -> str:
         """Return the reformatted timestamp; leave an invalid one unchanged."""

@@ -3,10 +3,13 @@
 import os
 import subprocess
 import sys
+from datetime import UTC, datetime
 from pathlib import Path
 
 import pytest
+from rich.console import Console
 
+from fencepost.cli.terminal import Terminal
 from fencepost.models.runs import RunForm
 from tests.support.scripted_voter import ScriptedVoter, responds, write_operator_config
 
@@ -55,6 +58,15 @@ def test_a_terminal_gets_colours_and_short_ids_unless_disabled(tmp_path: Path) -
         assert "\x1b[31m" not in plain
         assert "Failed" in plain
         assert "\x1b" not in on_a_terminal(words, TERM="dumb")
+
+
+@pytest.mark.parametrize(
+    "value", ['start = "2027-01-04T07:00:00Z"', "--from 2027-01-01T06:00:00Z --to 2027-01-02T06:00:00Z"]
+)
+def test_a_time_that_the_reader_must_copy_is_not_shortened(value: str) -> None:
+    terminal = Terminal(Console(width=120), now=datetime(2027, 1, 3, tzinfo=UTC), local=False)
+    printed = terminal.render([f"it ran at 2027-01-03T06:00:00Z; write {value}"])
+    assert printed == f"it ran at Jan  3 06:00Z; write {value}"
 
 
 @pytest.mark.parametrize(
