@@ -13,6 +13,8 @@ from inspect import getattr_static
 from typing import Any, Final, TypeAlias, cast
 
 MAX_RETRY_IN_MS: Final = 7 * 86_400_000
+NOT_IDEMPOTENT: Final = "not_idempotent"
+"""The name of `idempotent=False` among the defaults that a worker advertises."""
 _RETRY_DURATIONS: Final = ("backoff", "max", "jitter")
 _RETRY_KEYS: Final = ("attempts", "factor", *_RETRY_DURATIONS)
 
@@ -63,10 +65,11 @@ class TaskPolicy:
 
     @property
     def defaults(self) -> tuple[str, ...]:
-        """The names of the defaults that it has for jobs and schedules. `idempotent=False` applies to them all."""
-        return tuple(
+        """The names of the defaults that it has for jobs and schedules."""
+        names = tuple(
             name for name in ("retry", "timeout", "required", "required_within", "idempotent") if getattr(self, name)
         )
+        return (*names, NOT_IDEMPOTENT) if self.idempotent is False else names
 
 
 _NO_POLICY: Final = TaskPolicy()

@@ -2455,8 +2455,7 @@ components:
           default: []
         defaults:
           description: the settings that it declares, such as `retry` or `required_within`, so that the owner can
-            warn of calls without them. `idempotent` is listed only if it is true, because the permit records a
-            false.
+            warn of calls without them. A true `idempotent` is listed by that name, and a false one as `not_idempotent`.
           type: array
           items:
             type: string

@@ -18,6 +18,7 @@ from fencepost.runner.workers.worker_groups import distinct_among
 from fencepost.worker.protocol import Target, TaskTarget
 from fencepost.worker.protocol.kinds import kind_of, required_capability, user_of
 from fencepost.worker.protocol.task_form import TaskForm
+from fencepost.worker.task_policy import NOT_IDEMPOTENT
 
 _MAX_LISTED: Final = 5
 
@@ -98,13 +99,7 @@ class Fleet:
             unset.append("required_within")
         if not unset:
             return None
-        key = (call.task, pool, namespace)
-        if key not in self._defaults:
-            serving = (
-                each for each in self._distinct if call.task in each.tasks and each.serves_scope(pool, namespace)
-            )
-            self._defaults[key] = {name for each in serving for name in each.tasks[call.task].defaults or ()}
-        declared = self._defaults[key] - (set() if retry == RetryBody() else {"retry"})
+        declared = self._task_defaults(call.task, pool, namespace) - (set() if retry == RetryBody() else {"retry"})
         missed = " and ".join(name for name in unset if name in declared)
         if not missed:
             return None
@@ -113,6 +108,27 @@ class Fleet:
             f"the {settings} that task {call.task} declares will not apply; import the task where you submit or apply it"
             f" (`--tasks MODULE`), or set {missed} there"
         )
+
+    def describe_unprotected_schedule(self, call: TaskTarget, body: ScheduleBody) -> str | None:
+        """Return a warning if only the workers know that a schedule's task is not idempotent.
+
+        A worker can prevent a retry. The checks of a new time or name read the stored schedule instead.
+        """
+        if body.manual or body.idempotent is not UNSET:
+            return None
+        if NOT_IDEMPOTENT not in self._task_defaults(call.task, body.pool, body.namespace):
+            return None
+        return (
+            f"task {call.task} declares idempotent=False, but the schedule does not, so a new time or name can repeat"
+            " its work; import the task where you apply it (`--tasks MODULE`), or set idempotent = false there"
+        )
+
+    def _task_defaults(self, task: str, pool: str, namespace: str) -> set[str]:
+        key = (task, pool, namespace)
+        if key not in self._defaults:
+            forms = self.task_forms(task, pool, namespace)
+            self._defaults[key] = {name for form in forms for name in form.defaults or ()}
+        return self._defaults[key]
 
     def _requirements(self, target: Target) -> Iterator[Hashable]:
         """Yield everything about a target, except its extensions, on which its diagnosis depends."""

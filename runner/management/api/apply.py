@@ -296,7 +296,10 @@ def _check_calls(body: ApplyBody, fleet: Fleet, base64_args: Collection[str] | N
     affected = defaultdict[str, list[str]](list)
     for each in body.schedules:
         if each.call is not None:
-            messages = [fleet.describe_missed_defaults(each.call, each)]
+            messages = [
+                fleet.describe_missed_defaults(each.call, each),
+                fleet.describe_unprotected_schedule(each.call, each),
+            ]
             if base64_args is not None:
                 messages.append(check_base64(fleet, each.call, each.pool, each.namespace, base64_args))
             for message in filter(None, messages):

@@ -77,6 +77,24 @@ def test_a_caller_that_has_not_imported_the_task_is_warned(client, monkeypatch):
     assert warning.startswith("shop/work: the timeout that task work declares will not apply")
 
 
+def test_a_schedule_that_lacks_the_idempotent_false_of_its_task_is_warned(client, monkeypatch):
+    payments = failing(client, OSError("reply lost"), idempotent=False)
+    client.advance()  # the worker advertises the task
+    monkeypatch.setattr(task_policy, "_policies", {})
+    (warning,) = client.put_schedule("shop/work", task="work", cron="0 6 * * *").warnings
+    assert "set idempotent = false" in warning
+
+    assert not client.put_schedule("shop/work", task="work", cron="0 6 * * *", idempotent=False).warnings
+    client.advance(6.5 * 3600)
+    client.put_schedule("shop/work", task="work", cron="0 7 * * *", idempotent=False)
+    client.advance(3600)
+    assert len(payments) == 1
+
+    # These have no time that could move.
+    assert not client.put_schedule("shop/by-hand", task="work", manual=True).warnings
+    assert not client.submit("work", **JOB).warnings
+
+
 @pytest.mark.parametrize(
     ("error", "count"),
     [
