@@ -127,7 +127,8 @@ def _ask_once(session: Session, topic: Topic[T], items: Sequence[Item[T]], trial
     if not session.is_operator:
         session.refer_to_operator()
     if items[0].obstacle:
-        session.refer(*items[0].cautions, *items[0].obstacle)
+        headline = next(iter(topic.introduce(items[:1])))  # the cautions do not name the work
+        session.refer(headline, *items[0].cautions, *items[0].obstacle)
     return []
 
 

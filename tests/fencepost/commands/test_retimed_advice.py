@@ -119,7 +119,9 @@ def test_recover_asks_about_the_period_of_a_skipped_dependant(site):
     site.advance(9)
     site.cli(f"resolve demo/tick {NINE} --not-needed --because paid")
     assert "would have repeated its period" in site.cli("runs --outstanding")
-    assert "If its period needs one more run" in " ".join(Person(site.owner, "").summary.split())
+    summary = " ".join(Person(site.owner, "").summary.split())
+    assert "If its period needs one more run" in summary
+    assert summary.index("demo/mail skipped 1 occurrence") < summary.index("would have repeated its period")
 
 
 @pytest.mark.parametrize("has_load", [False, True])
