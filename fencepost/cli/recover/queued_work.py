@@ -22,7 +22,7 @@ def warn_of_missing_workers(session: Session, pools: Iterable[str]) -> Iterator[
         return
     for pool in sorted(set(pools)):
         if not status.workers or health.pool_problem(pool, status):
-            yield Warn(f"No worker in pool {pool} is ready. Work that you run now waits until one is.")
+            yield Warn(f"No worker in pool {pool} is ready. Work that you run in that pool waits until one is.")
 
 
 def await_trial(session: Session, run_ids: Sequence[str]) -> list[ShowForm]:
