@@ -107,3 +107,15 @@ def test_rows_follow_their_jobs_and_doubt_stays_unknown(shop):
     assert shop.reconcile("attested") == others | {"killed": "unknown"}
     shop.client.resolve(run_id, "done", because="imported the rest by hand")
     assert shop.reconcile("resolved") == others | {"killed": "done"}
+
+
+def test_a_stopped_row_follows_a_later_resolution_or_rerun(shop):
+    by_hand, rerun = (shop.submit(job_id, ["new/file"] * 3_000).wait(HANG_S) for job_id in ("by-hand", "rerun"))
+    assert shop.reconcile("failed") == {"by-hand": "stopped", "rerun": "stopped"}
+
+    shop.db.execute("INSERT INTO imports (job_id, state) VALUES ('deleted', 'stopped')")
+    shop.client.resolve(by_hand.run_id, "done", because="imported it by hand")
+    (shop.cluster.folder / "new").mkdir()
+    shop.client.rerun(rerun.run_id)
+    assert shop.reconcile("decided") == {"by-hand": "done", "rerun": "in_progress", "deleted": "archived"}
+    shop.client.job("rerun", namespace="shop").cancel()
