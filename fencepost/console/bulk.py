@@ -5,7 +5,7 @@ from collections import Counter
 from collections.abc import Mapping, Sequence
 from typing import Final
 
-from fencepost.client import api, bulk, rerun_dependants, rerun_preview
+from fencepost.client import api, bulk, rerun_dependants
 from fencepost.console.account import Account
 from fencepost.console.bulk_choices import OVERRIDES
 from fencepost.console.filters import selection_filter
@@ -105,7 +105,6 @@ class BulkRun:
             self._after = page.next
             calls = bulk.batches(selection, self._take_previewed(page), self._timeout_ms, self._outcome)
             self._batch = next((call.body for call in calls), b"")
-            self.left.update(each.refusal.message for each in page.unselected if each.refusal is not None)
         if self._batch:
             path = _BATCHES[self._action]
             because = self._form.get("because", "").strip()
@@ -124,20 +123,16 @@ class BulkRun:
         A refusal can lapse without any change to its run, so `as_of` alone could admit a run that the preview left.
         """
         if self._previewed is None:
+            self.left.update(each.refusal.message for each in page.unselected if each.refusal is not None)
             return page.matches
+        self.left.update(NOT_PREVIEWED.message for _ in page.unselected)
         taken = []
         for each in page.matches:
             if each.run is not None and each.run.run_id in self._previewed:
                 self._previewed.remove(each.run.run_id)
                 taken.append(each)
             else:
-                self.left[_describe_omission(each)] += 1
+                self.left[NOT_PREVIEWED.message] += 1
         if page.next is None and self._previewed:  # `as_of` excludes a run that has changed
             self.left[CHANGED_SINCE_PREVIEW] += len(self._previewed)
         return taken
-
-
-def _describe_omission(match: MatchForm) -> str:
-    if match.refusal is None or rerun_preview.needed_overrides(match):  # that refusal names a flag of the CLI
-        return NOT_PREVIEWED.message
-    return match.refusal.message

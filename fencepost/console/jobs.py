@@ -9,9 +9,11 @@ from urllib.parse import urlencode
 from fencepost.client import api
 from fencepost.client.records import describe_cancellation
 from fencepost.console.context import SLOW_REFRESH_S, PageContext
+from fencepost.console.run_rows import NO_RETRY
 from fencepost.models.jobs import JobForm
 from fencepost.models.runs import RunFields, UnknownForm
 from fencepost.runner.ids import is_job, job_id
+from fencepost.worker.protocol import PERMANENT
 
 _NOTES: Final = {
     "Skipped": "missed its deadline",
@@ -48,6 +50,8 @@ def job_note(job: JobForm) -> str:
         note = describe_cancellation(started=job.started, reported_result=job.reported_result)
     elif job.state == "Quiesced" and job.resolution:
         note = "stopped"
+    elif job.reason == PERMANENT:
+        note = NO_RETRY
     else:
         note = _NOTES.get(job.state) or (job.reason or "").replace("_", " ")
     return "; ".join(filter(None, [note, "may have been delivered" if job.maybe_delivered else ""]))

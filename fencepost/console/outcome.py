@@ -10,7 +10,7 @@ from fencepost.client.bulk import describe_doubt, describe_not_cancelled
 from fencepost.console.account import Account
 from fencepost.console.actions import Action, AnyAction, SelectionAction
 from fencepost.console.attestation import review_query
-from fencepost.console.bulk import CHANGED_SINCE_PREVIEW, BulkRun
+from fencepost.console.bulk import CHANGED_SINCE_PREVIEW, NOT_PREVIEWED, BulkRun
 from fencepost.console.bulk_choices import check_confirmation
 from fencepost.console.form_keys import FormKey
 from fencepost.console.resolving import describe_dependants
@@ -19,6 +19,7 @@ from fencepost.models.marks import OUTDATED
 from fencepost.models.recovery import Attested, HostAttested, SkippedMeanwhile
 from fencepost.models.resolutions import RESOLVE_RANGE
 from fencepost.models.uuid7 import derive_key
+from fencepost.models.wording import plural
 
 CONCURRENCY: Final = 20
 MAX_NOTES: Final = 20
@@ -111,7 +112,9 @@ async def _perform_batch(action: SelectionAction, fields: Mapping[str, str], key
 def _finished_batches(action: SelectionAction, run: BulkRun, progress: str, key: FormKey) -> Outcome:
     warnings = [f"Warning: {count} cannot start: {reason}." for reason, count in run.warnings.most_common()]
     warnings += [f"Warning: {describe_doubt(run.in_doubt)}."] if run.in_doubt else []
-    left = [f"{count} left: {reason}." for reason, count in run.left.most_common()]
+    left = [f"{count} left: {reason}." for reason, count in run.left.most_common() if reason != NOT_PREVIEWED.message]
+    if others := run.left[NOT_PREVIEWED.message]:  # these are not part of the total in `progress`
+        left.append(f"The preview left out {plural(others, 'other run')}.")
     detail = " ".join([*warnings, *left, describe_dependants(list(run.commands))]).rstrip()
     if key.sent_before and CHANGED_SINCE_PREVIEW in run.left and not run.states:
         # An earlier submission of this form may be what changed them.

@@ -25,9 +25,12 @@ from fencepost.models.resolutions import ResolutionForm
 from fencepost.models.runs import RangeForm, RunForm
 from fencepost.models.schedules import WAITING, ExplainedForm
 from fencepost.runner.management.forms.fact_text import loss_reason
+from fencepost.worker.protocol import PERMANENT
 
 LATE_S: Final = 1.0
 """Smaller delays are not shown."""
+NO_RETRY: Final = "no automatic retry"
+"""For the reason `permanent`, which even a passing error has if the work is not idempotent."""
 SKIP_REASONS: Final = MappingProxyType(
     {
         "dst_gap": "skipped by a DST change",
@@ -212,6 +215,8 @@ def _notes(run: AnyRun, status: StatusForm | None) -> Iterator[str]:
         yield result
     elif run.state == "Quiesced":
         yield "confirmed stopped" if run.resolution else "confirmed stopped; result unknown"
+    elif run.reason == PERMANENT:
+        yield NO_RETRY
     elif run.reason:
         yield SKIP_REASONS.get(run.reason) or loss_reason(run.reason)
     if host := unconfirmed_host(run):

@@ -79,12 +79,14 @@
     }
   }
 
-  // A link with `rerun` opens the dialog once. Back and Reload then show only the list.
+  // A link with `rerun` opens the dialog once. Back, Reload and a change of time zone then show only the list.
   function forgetRerunLink() {
     const url = new URL(location);
     if (!url.searchParams.has("rerun")) return;
     url.searchParams.delete("rerun");
     history.replaceState(history.state, "", url);
+    const back = find("#zone [name=back]");
+    if (back) back.value = back.value.split("?")[0] + url.search;
   }
 
   document.addEventListener("input", (event) => {

@@ -137,7 +137,7 @@ async def test_rerun_all_covers_failed_runs_except_webhooks() -> None:
         await site.sign_in()
         text = await site.get("runs?state=Failed")
         assert "act/rerun-all?state=Failed" in text
-        assert "act/rerun-all" not in await site.get("runs"), "only where all that are listed have ended"
+        assert "Rerun all …" not in await site.get("runs"), "only where all that are listed have ended"
         assert "No matching run can be rerun" in await site.get("act/rerun-all?state=Cancelled")
         question = await site.get("act/rerun-all?state=Failed")
         assert "Rerun 2 matching runs?" in question

@@ -1,0 +1,81 @@
+"""The way from a list of failed jobs to the result of their rerun or resolution."""
+
+import html
+import re
+
+import pytest
+
+from tests.fencepost.console.test_job_pages import browser_sign_in
+from tests.fencepost.console.test_rerun_preview import (
+    AFTER_SENDING,
+    DIALOG,
+    REFUSED,
+    confirm,
+    outage,
+    serve,
+    tick,
+    two_errors,
+)
+from tests.support.browser import browser, page
+
+
+async def open_dialog(site, text, action):
+    (url,) = re.findall(rf'act/{action}\?[^"]+', text)
+    return await site.get(html.unescape(url))
+
+
+@pytest.mark.parametrize("path", ["runs?by_failure=true&until=2100-01-01T00:00:00Z", "jobs?task=mail"])
+async def test_a_list_of_all_states_settles_its_failures(path):
+    mail = await two_errors()
+    async with serve(mail.work) as site:
+        site.voters.unreachable.add("node2")  # its tables are empty
+        await site.sign_in()
+        assert "rerun-all" not in await site.get(f"{path}&namespace=other")
+        text = await site.get(path)
+        rerun = await tick(site, await open_dialog(site, text, "rerun-all"), REFUSED, "may_have_run")
+        resolve = await tick(site, await open_dialog(site, text, "resolve-all"), AFTER_SENDING)
+        await confirm(site, rerun, typed_count="12")
+        assert "Resolved 4 of 4" in await confirm(site, resolve, outcome="done", because="they arrived")
+    assert mail.deliver() == dict.fromkeys(mail.runs, 1)
+
+
+async def test_the_runs_that_were_left_add_up_to_the_confirmed_number():
+    mail = await two_errors()
+    async with serve(mail.work) as site:
+        await site.sign_in()
+        await mail.work.post("/v1/resolve", {"run_id": mail.runs["mail-0"], "outcome": "done"})
+        dialog = await tick(site, await site.get(DIALOG), REFUSED, "may_have_run")
+        await mail.work.post("/v1/resolve", {"run_id": mail.runs["mail-1"], "outcome": "done"})
+        await mail.work.post("/v1/rerun", {"run_id": mail.runs["mail-2"]})
+        outcome = await confirm(site, dialog, typed_count="12")
+    assert "Queued 10 of 12" in outcome
+    assert sum(map(int, re.findall(r"(\d+) left:", outcome))) == 2
+    assert "The preview left out 4 other runs." in outcome
+
+
+@pytest.mark.parametrize("path", ["runs", "jobs"])
+async def test_a_list_explains_the_reason_permanent(path):
+    async with serve((await outage()).work) as site:
+        site.voters.unreachable.add("node2")
+        await site.sign_in()
+        text = await site.get(f"{path}?state=Failed&until=2100-01-01T00:00:00Z")
+    assert "no automatic retry" in text
+    assert not re.search(r"\bpermanent\b", text)
+
+
+@pytest.mark.host
+@pytest.mark.timeout(240)
+async def test_changing_the_time_zone_does_not_reopen_a_closed_preview():
+    mail = await outage()
+    async with serve(mail.work) as site, browser() as chromium, page(chromium, site.url) as window:
+        site.voters.unreachable.add("node2")
+        await browser_sign_in(window, site.url)
+        await window.click("text=preview their rerun")
+        await window.wait_for_selector("text=Choose which runs to rerun")
+        await window.keyboard.press("Escape")
+        list_url = window.url
+        await window.click("button.zone")
+        async with window.expect_navigation():
+            await window.click("#zone [value=mine]")
+        assert await window.locator("dialog[open], [hx-trigger=load]").count() == 0
+        assert window.url == list_url
