@@ -37,6 +37,7 @@ from fencepost.runner.management.api import held_back
 from fencepost.runner.management.api.apply_copies import Copies, review_copies
 from fencepost.runner.management.api.apply_past_times import find_repeated_times
 from fencepost.runner.management.api.apply_preview import check_state, preview
+from fencepost.runner.management.api.apply_replacements import notes_on_replacements
 from fencepost.runner.management.api.apply_review import (
     find_other_namespaces,
     manual_run_warnings,
@@ -168,7 +169,8 @@ def prepare(_: sqlite3.Connection, body: ApplyBody, principal: Principal, option
     def start(db: sqlite3.Connection, fleet: Fleet, commit: Commit) -> Steps[Read]:
         matched, plan = _match(commit, op)
         created = {spec.full_name for spec in plan.created(matched.schedules)}
-        copies = review_copies(db, matched, plan, created, commit.now_ms)
+        copies = review_copies(db, matched, plan, created, commit.now_ms, is_dry_run=options.dry_run)
+        copies.notes += notes_on_replacements(commit, matched, plan, is_dry_run=options.dry_run)
         warnings = [
             *copies.warnings,
             *_check_calls(body, fleet, base64_args),

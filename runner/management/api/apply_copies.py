@@ -24,7 +24,7 @@ from fencepost.runner.checkpoint.ops.schedule_ops import Apply
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.tables import queries, schedule_lists
 from fencepost.runner.checkpoint.tables.similar_schedules import find_similar_ids
-from fencepost.runner.management.forms.deployment_text import describe_caution
+from fencepost.runner.management.forms.deployment_text import advise_rename, describe_caution
 from fencepost.runner.schedule_spec import After, Cron, Every, FullName, ScheduleSpec
 
 _MAX_COMPARED: Final = 10
@@ -63,7 +63,13 @@ class _Link(NamedTuple):
 
 
 def review_copies(
-    db: sqlite3.Connection, op: Apply, plan: Deployment, created: Collection[FullName], now_ms: int
+    db: sqlite3.Connection,
+    op: Apply,
+    plan: Deployment,
+    created: Collection[FullName],
+    now_ms: int,
+    *,
+    is_dry_run: bool = False,
 ) -> Copies:
     """Return what to report about each definition that has a copy. `created` names the new and revived ones."""
     copies = Copies()
@@ -76,25 +82,30 @@ def review_copies(
         severity = _severity_of(spec, row, finder.set_name)
         caution = _caution_of(spec, row)
         if severity is _Severity.NOTE:
-            copies.notes.append(describe_caution(caution, offer=None))
+            copies.notes.append(describe_caution(caution, offer=None, is_dry_run=is_dry_run))
         elif op.force:
-            copies.warnings.append(describe_caution(caution, offer=None))
+            copies.warnings.append(describe_caution(caution, offer=None, is_dry_run=is_dry_run))
         else:
             copies.cautions.append(caution)
             if severity is _Severity.REFUSAL:
                 copies.refused.append(caution)
     for spec, row in finder.find(existing):
         copies.notes.append(describe_caution(_caution_of(spec, row), offer=None))
-    copies.notes += [_describe_retimed(spec, row) for spec, row in finder.find_retimed(unmatched)]
+    copies.notes += [
+        _describe_retimed(spec, row, is_dry_run=is_dry_run) for spec, row in finder.find_retimed(unmatched)
+    ]
     return copies
 
 
-def _describe_retimed(new: ScheduleSpec, old: Schedule) -> str:
+def _describe_retimed(new: ScheduleSpec, old: Schedule, *, is_dry_run: bool) -> str:
     name = old.spec.qualified_name
+    repair = (
+        f"unless both should run, run `fencepost delete {name}`, and set start so that"
+        " the new schedule does not repeat the current period"
+    )
     return (
         f"{new.qualified_name}: has the same target as {name}, which has other times, and which this apply neither"
-        f" declares nor removes; unless both should run, run `fencepost delete {name}`, and set start so that"
-        " the new schedule does not repeat the current period"
+        f" declares nor removes; {advise_rename(name) if is_dry_run else repair}"
     )
 
 

@@ -196,6 +196,15 @@ def gap_of_revival(retiming: Retiming, head: Head) -> Gap | None:
     return found if isinstance(found, Gap) else None
 
 
+def find_repeat(retiming: Retiming, head: Head) -> Repeat | None:
+    """Return the period that the new times would run again if the apply committed now."""
+    try:
+        found = _compare(retiming, head, head.now_ms)
+    except BadExpression:  # as in `with_retiming`
+        return None
+    return found if isinstance(found, Repeat) else None
+
+
 def _with_commit_between(review: Review, retiming: Retiming, head: Head, from_ms: int, until_ms: int | None) -> Review:
     """Add to a review what holds if the apply commits between two times."""
     now_ms = max(head.now_ms, from_ms)

@@ -21,6 +21,7 @@ from fencepost.runner.checkpoint.tables import coverage
 from fencepost.runner.checkpoint.tables.transaction import MAX_DISPLACED, Commit
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.api.replies import TITLES
+from fencepost.runner.management.forms.deployment_text import advise_on_frozen_upstream
 from fencepost.runner.schedule_spec import After, FullName, ScheduleSpec, changed_keys
 
 
@@ -65,7 +66,7 @@ def check_frozen_upstreams(commit: Commit, op: Apply, plan: Deployment) -> list[
         if _leads_to_required(commit, row):
             detail = (
                 f"{name} has due occurrences that wait for the end of the freeze, and required work"
-                " would stop following them. Run `fencepost unfreeze` before you change its `after`."
+                f" would stop following them. To keep that work, {advise_on_frozen_upstream(name)}."
             )
             raise Problem(409, TITLES[409], detail, "not_done")
         if not (row.spec.shadow or row.reached_max_runs):  # it would not have run them anyway

@@ -42,13 +42,31 @@ ApplyWarning: TypeAlias = str | MissedWork
 def describe_warnings(warnings: Sequence[ApplyWarning], cautions: Sequence[Caution], offer: Offer | None) -> list[str]:
     """Return the `warnings` of an apply's response. A dry run has no `offer`."""
     sentences = [each if isinstance(each, str) else each.describe(offer) for each in warnings]
-    return sentences + [describe_caution(each, offer) for each in cautions]
+    return sentences + [describe_caution(each, offer, is_dry_run=offer is None) for each in cautions]
 
 
-def describe_caution(caution: Caution, offer: Offer | None) -> str:
+def describe_caution(caution: Caution, offer: Offer | None, *, is_dry_run: bool = False) -> str:
     """Return a caution as a warning, which advises how to repair what a refusal can still prevent."""
     wording = _word_caution(caution, offer)
-    return f"{caution.schedule}: {wording.problem}; {wording.after}"
+    fix = wording.after
+    if is_dry_run and caution.kind == "omitted_copy":
+        fix = advise_rename(caution.other or "")
+    elif is_dry_run and caution.kind in {"possible_copy", "frozen_upstream"}:
+        fix = wording.before
+    return f"{caution.schedule}: {wording.problem}; {fix}"
+
+
+def advise_rename(old: str) -> str:
+    """Return the advice of a dry run. Once both names exist, `renamed_from` can no longer link them."""
+    return f"if it is a rename, {_add_renamed_from(old)} before you apply"
+
+
+def advise_on_frozen_upstream(upstream: str) -> str:
+    """Return how to keep a dependant's work. Unfreezing first would start the stale definitions of a restored backup."""
+    return (
+        "first apply any other changes with the old `after`, then run `fencepost unfreeze`,"
+        f" and change `after` once {upstream} has finished"
+    )
 
 
 def explain_strict_refusal(cautions: Sequence[Caution], listed: Container[str] = ()) -> Advice:
@@ -187,7 +205,7 @@ def _word_redefined(caution: Caution, offer: Offer | None) -> _Wording:
         problem = (
             f"it leaves out the occurrences of {caution.other} from {caution.old_time} on, which the freeze holds back"
         )
-        before = f"to keep that work, run `fencepost unfreeze`, and apply after {caution.other} has finished"
+        before = f"to keep that work, {advise_on_frozen_upstream(caution.other or '')}"
         return _Wording(problem, before, after)
     is_single = caution.last_missed in {None, caution.old_time}
     times = caution.old_time if is_single else f"{caution.old_time} to {caution.last_missed}"

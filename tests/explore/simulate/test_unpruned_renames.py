@@ -35,6 +35,6 @@ def test_the_printed_advice_renames_it_and_nothing_is_paid_twice(interface, stat
 
 
 def test_the_bank_detects_a_copy_that_the_apply_overlooks(monkeypatch):
-    monkeypatch.setattr(apply, "review_copies", lambda *_: Copies())
+    monkeypatch.setattr(apply, "review_copies", lambda *_, **__: Copies())
     result = rename(set_name="payments", idempotent=False)
     assert any(each.startswith("invariant 32") for each in result.violations), result.violations

@@ -11,6 +11,7 @@ from tests.support.deployments import Site, advised_keys, hourly, toml_file
 from tests.support.occurrences import at
 
 SHOP = "--set shop"
+PRUNE = f"{SHOP} --prune --yes"
 COPY = "demo/new: has the same target and times as demo/old"
 
 
@@ -113,6 +114,66 @@ def test_a_payment_with_a_new_name_and_new_times_is_noted(site, times, first, se
     assert "note: demo/new: has the same target as demo/old" in output
     site.follow(output, "delete")
     assert payments_at(site, 1) == 1
+
+
+@pytest.mark.parametrize(("settings", "option"), [({}, ""), ({}, "--force"), ({"cron": "0 1 * * *"}, "")])
+def test_a_dry_run_advises_the_rename_that_is_still_possible(site, settings, option):
+    site.deploy(file=[payment("old")], options="")
+    new = payment("new", **settings)
+    output = site.deploy(file=[new], options=f"--dry-run {option}", status=10)
+    assert "fencepost delete" not in output
+    site.deploy(file=[new | advised_keys(output)], options="")
+    assert (site.names(), payments_at(site, 1)) == ({"new"}, 1)
+
+
+def tenant(name, **settings):
+    return payment(name, command={"argv": ["pay", name]}, **settings)
+
+
+@pytest.mark.parametrize("trigger", [{"cron": "0 3 * * *"}, {"after": "load"}])
+@pytest.mark.parametrize(("followed", "repeats"), [("dry run", 0), ("apply", 0), (None, 1)])
+def test_a_note_prevents_the_repeat_when_name_arguments_and_time_change(site, trigger, followed, repeats):
+    load = hourly("load", cron="0 3 * * *")
+    site.deploy(file=[load, tenant("old", cron="0 1 * * *")], options=PRUNE)
+    assert payments_at(site, 1) == 1
+    new = tenant("new", **trigger)
+    if followed == "dry run":
+        output = site.deploy(file=[load, new], options=f"{PRUNE} --strict --dry-run", status=10)
+        site.deploy(file=[load, new | advised_keys(output)], options=PRUNE)
+    else:
+        output = site.deploy(file=[load, new], options=f"{PRUNE} --strict")
+    assert "note: demo/new: may repeat the current period of demo/old" in output
+    if followed == "apply" and "after" in trigger:
+        site.follow(output, "disable")
+    elif followed == "apply":
+        site.deploy(file=[load, new | advised_keys(output)], options=PRUNE)
+    assert payments_at(site, 3) == repeats
+    site.cli("enable demo/new")
+    assert payments_at(site, 27) == 1
+
+
+@pytest.mark.parametrize(
+    "arrivals",
+    [
+        [tenant("new", cron="0 1 * * *")],
+        [tenant("new", cron="30 0 * * *")],
+        [hourly("refund", cron="0 3 * * *", idempotent=False)],
+        [tenant(f"new-{n}", cron="0 3 * * *") for n in range(5)],
+    ],
+    ids=["same time", "next period", "other program", "many tenants"],
+)
+def test_other_replacements_get_no_note(site, arrivals):
+    site.deploy(file=[tenant("old", cron="0 1 * * *")], options=PRUNE)
+    assert payments_at(site, 1) == 1
+    assert "may repeat" not in site.deploy(file=arrivals, options=f"{PRUNE} --strict")
+
+
+@pytest.mark.parametrize(("old", "new", "is_noted"), [(False, True, True), (True, False, True), (True, True, False)])
+def test_a_replacement_is_noted_if_either_schedule_is_not_idempotent(site, old, new, is_noted):
+    site.deploy(file=[tenant("old", cron="0 1 * * *", idempotent=old)], options=PRUNE)
+    assert payments_at(site, 1) == 1
+    output = site.deploy(file=[tenant("new", cron="0 3 * * *", idempotent=new)], options=PRUNE)
+    assert ("may repeat" in output) == is_noted
 
 
 def test_outside_a_set_a_target_with_several_times_is_noted_only_once(site):

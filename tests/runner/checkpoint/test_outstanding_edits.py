@@ -10,6 +10,8 @@ from tests.support.required import Site, operation_for, schedule, site_with
 
 READ_ONLY = Commit.read_only
 
+FREEZE_ADVICE = "with the old `after`, then run `fencepost unfreeze`"
+
 
 async def test_pruning_a_schedule_warns_that_its_outstanding_work_cannot_run():
     site = Site()
@@ -28,7 +30,7 @@ async def test_an_edit_of_after_in_a_freeze_warns_of_the_occurrences_that_it_lea
     await site.post("/v1/freeze", {})
     await site.post("/v1/apply", moved, strict="true", dry_run="true")
     site.clock.now_ms = site.at_ms(2)
-    assert "fencepost unfreeze" in decoded(await site.send("/v1/apply", moved, strict="true"))["detail"]
+    assert FREEZE_ADVICE in decoded(await site.send("/v1/apply", moved, strict="true"))["detail"]
     (warning,) = (await site.post("/v1/apply", moved))["warnings"]
     assert warning.startswith(f"demo/payout: it leaves out the occurrences of demo/load from {site.at(1)} on")
 
@@ -75,7 +77,7 @@ async def test_a_freeze_refuses_to_move_required_work_away_from_unplanned_occurr
     assert (await site.send("/v1/apply", moved, dry_run="true")).status == 200
     site.clock.now_ms = site.at_ms(1)
     reply = await site.send("/v1/apply", moved)
-    assert (reply.status, "fencepost unfreeze" in decoded(reply)["detail"]) == (409, True)
+    assert (reply.status, FREEZE_ADVICE in decoded(reply)["detail"]) == (409, True)
     await site.post("/v1/unfreeze", {})
     assert (await operation_for(site, "/v1/apply", moved)).affected == (("demo", "load"),)
 

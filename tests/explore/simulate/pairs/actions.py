@@ -108,7 +108,7 @@ class Operator:
 
     async def _preview_and_apply(self, command, *words):
         """Apply and, if that prunes, require its dry run to show the same refusal, or renames and deletions."""
-        if "--prune" not in command:
+        if "--prune" not in command or "--dry-run" in command:
             return await self._command(command, *words)
         preview = (await self._command(command, *words, "--dry-run")).value
         outcome = await self._command(command, *words)
@@ -134,7 +134,11 @@ class Operator:
         self.named.update((self._schedule, _DEPENDANT, f"{NAMESPACE}/{CHECK}", f"{NAMESPACE}/{PREDECESSOR}"))
         if release.required:
             await self._scenario.subscribe()
-        outcome = await self._apply(self._with_set(command), self.project.declarations(release), ALERTS)
+        declarations = self.project.declarations(release)
+        replaces_predecessor = intent.has_predecessor and _DEPENDANT in declarations
+        if replaces_predecessor and await self._should_rename_predecessor(command, declarations):
+            declarations[_DEPENDANT]["renamed_from"] = PREDECESSOR
+        outcome = await self._apply(self._with_set(command), declarations, ALERTS)
         if outcome.succeeded:
             self.project.deployed(release)
             self._oracle.was_warned_of_redefinition |= any("(redefined)" in each for each in outcome.warnings)
@@ -149,6 +153,15 @@ class Operator:
                 pruned_s = self._cluster.now_s() if intent.is_defined else intent.pruned_s
                 await self._stop_planning(is_defined=False, pruned_s=pruned_s)
         return outcome
+
+    async def _should_rename_predecessor(self, command, declarations):
+        """Return whether to give the dependant `renamed_from`. Under `false`, only the dry run's note prompts that."""
+        old, new = self._oracle.intent.idempotent, self.project.idempotent
+        if old is not False and new is not False:
+            return old != new and Precaution.STATE_AN_EDITED_RENAME in self._scenario.precautions
+        preview = await self._apply(self._with_set(f"{command} --dry-run"), declarations, ALERTS)
+        advice = rf'{_DEPENDANT}: may repeat the current period .* add renamed_from = "{PREDECESSOR}"'
+        return any(re.match(advice, note) for note in (preview.value or {}).get("definition_notes", ()))
 
     def _check_revival(self, before, outcome):
         """Require the deployment that brings back a pruned schedule to name an occurrence that it missed."""

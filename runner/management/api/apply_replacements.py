@@ -1,0 +1,89 @@
+"""Points out a new payment that may be a pruned one with another name, other arguments and other times.
+
+Nothing links the two, so the new one may repeat the current period. One tenant leaving as another arrives looks the same,
+which is why this is only a note.
+"""
+
+from collections import defaultdict
+from collections.abc import Hashable, Iterator, Mapping
+from itertools import islice, product
+from typing import Final
+
+from fencepost.runner.checkpoint.apply.deployment.plan import Deployment
+from fencepost.runner.checkpoint.ops.schedule_ops import Apply
+from fencepost.runner.checkpoint.records import Schedule
+from fencepost.runner.checkpoint.tables.transaction import Commit
+from fencepost.runner.ids import format_timestamp
+from fencepost.runner.management.api.apply_review import find_repeat, read_retiming
+from fencepost.runner.management.forms.deployment_text import advise_rename
+from fencepost.runner.params import default_target
+from fencepost.runner.schedule_spec import After, FullName, ScheduleSpec, program_of
+from fencepost.worker.protocol import CommandTarget
+
+_MAX_PAIRS_PER_PROGRAM: Final = 4
+"""More pairs of a new and a pruned schedule suggest that the program has a schedule for each tenant."""
+_MAX_PAIRS: Final = 20
+"""Bounds the calendars that one apply compares."""
+
+
+def notes_on_replacements(commit: Commit, op: Apply, plan: Deployment, *, is_dry_run: bool) -> Iterator[str]:
+    if not plan.removed:
+        return
+    declared = {spec.full_name: spec for spec in op.schedules}
+    for new, old in islice(_find_pairs(op, plan), _MAX_PAIRS):
+        repair = _advise_repair(commit, new, old, plan, declared)
+        if repair is None:
+            continue
+        name = old.spec.qualified_name
+        fix = advise_rename(name) if is_dry_run else f"if it is the same work, {repair}"
+        yield (
+            f"{new.qualified_name}: may repeat the current period of {name}, which this apply removes,"
+            f" and which runs the same job with other arguments; {fix}"
+        )
+
+
+def _find_pairs(op: Apply, plan: Deployment) -> Iterator[tuple[ScheduleSpec, Schedule]]:
+    """Pair new schedules with the pruned ones of their program, except those that an equal target already links."""
+    arriving = defaultdict[Hashable, list[ScheduleSpec]](list)
+    for spec in plan.created(op.schedules):
+        if spec.full_name not in plan.replaced:
+            arriving[spec.namespace, _program_of(spec)].append(spec)
+    if not arriving:
+        return
+    replaced_ids = {row.schedule_id for row in plan.replaced.values()}
+    leaving = defaultdict[Hashable, list[Schedule]](list)
+    for row in plan.removed:
+        if not (row.spec.is_rule or row.schedule_id in replaced_ids):
+            leaving[row.spec.namespace, _program_of(row.spec)].append(row)
+    for key, specs in arriving.items():
+        if len(specs) * len(leaving[key]) > _MAX_PAIRS_PER_PROGRAM:
+            continue
+        for new, old in product(specs, leaving[key]):
+            if new.idempotent is False or old.spec.idempotent is False:
+                yield new, old
+
+
+def _program_of(spec: ScheduleSpec) -> Hashable:
+    """Like `program_of`, but also ignore a command's arguments and a request's body."""
+    target = default_target(spec)
+    if isinstance(target, CommandTarget):
+        return target.argv[0]
+    return type(target), spec.endpoint or program_of(target)
+
+
+def _advise_repair(
+    commit: Commit, new: ScheduleSpec, old: Schedule, plan: Deployment, declared: Mapping[FullName, ScheduleSpec]
+) -> str | None:
+    """Return how to keep `new`, once it exists, from repeating a period of `old`; None if it would repeat none."""
+    as_replacement = Deployment(plan.rows, replaced={new.full_name: old})
+    retiming = read_retiming(commit, new, as_replacement, declared)
+    if retiming is None:
+        return None
+    if isinstance(new.trigger, After):
+        # No calendar rules a repeat out, because the upstream may yet succeed for a time in the past.
+        return (
+            f"run `fencepost disable {new.qualified_name}`, and enable it once"
+            f" {new.namespace}/{new.trigger.schedule} has finished its runs for that period"
+        )
+    repeat = find_repeat(retiming, commit.head)
+    return None if repeat is None else f'apply it with start = "{format_timestamp(repeat.start_ms)}"'
