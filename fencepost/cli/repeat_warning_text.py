@@ -2,12 +2,15 @@
 
 from collections.abc import Iterator
 
+from fencepost.cli.output import Part, ShellCommand
+from fencepost.client.formatting import cell
 from fencepost.client.records import (
     describe_earlier_effects,
     describe_unrequested_failure,
     describe_withdrawal,
     may_be_complete,
 )
+from fencepost.models.common import ActionForm
 from fencepost.models.reason_codes import DEFINITIONS, EDITED_SINCE
 from fencepost.models.reason_text import describe_reasons
 from fencepost.models.resolutions import DONE, RESOLVABLE
@@ -24,6 +27,24 @@ def repeat_warnings(details: ShowForm) -> Iterator[str]:
         yield from _resolved_warnings(details, is_done=details.resolution.outcome == DONE)
     else:
         yield from _unresolved_warnings(details)
+
+
+def offer_rerun(details: ShowForm) -> Iterator[Part]:
+    """Yield the marked rerun of an ordinary failure. Print it after `repeat_warnings`, which has its caution."""
+    if details.state != "Failed" or not details.mark or details.endpoint:
+        return
+    if details.outstanding or details.resolution:  # the voter has advice for it, or a person has decided
+        return
+    if details.restored or details.still_running or may_be_complete(details):  # it may need an override
+        return
+    purposes = {"run it again": False}
+    if details.definition_changed:
+        purposes = {"run the old definition": False, "run the new definition instead": True}
+    yield ""
+    for purpose, current in purposes.items():
+        action = ActionForm(verb="rerun", run_id=details.run_id, current=current, mark=details.mark)
+        yield f"If it was not done, to {purpose}:"
+        yield ShellCommand(f"  {cell(action.command)}")
 
 
 def _resolved_warnings(details: ShowForm, *, is_done: bool) -> Iterator[str]:

@@ -8,6 +8,8 @@ from fencepost.client.formatting import cell, plural
 from fencepost.models.common import cautioned_commands
 from fencepost.models.resolutions import OccurrencesForm, RangePreview, RangeResolved, Resolved, outcome_text
 
+# The upstream of such an occurrence may still be running, but the code reads as if it had failed.
+_CHANGED: Final = {"not_succeeded": "it was waiting for its upstream to succeed"}
 _LEFT: Final = {
     "has_run": "it has a run; give its ID, {run_id}",
     "resolved": "already resolved with this outcome",
@@ -44,7 +46,7 @@ def dependant_hints(commands: Iterable[tuple[str | None, str]]) -> list[Part]:
 def _range_lines(result: RangePreview | RangeResolved, changed: str, left: str) -> Iterator[Part]:
     for each in result.changed:
         earlier = f"; it was resolved as {outcome_text(each.replaces)}" if each.replaces else ""
-        yield f"{changed}: {_describe_times(each)} ({each.why}{earlier})"
+        yield f"{changed}: {_describe_times(each)} ({_CHANGED.get(each.why, each.why)}{earlier})"
     for each in result.left:
         yield f"{left}: {_describe_times(each)} ({_LEFT.get(each.why, '{why}').format(why=each.why, run_id=each.run_id)})"
     if not result.changed and not result.left:

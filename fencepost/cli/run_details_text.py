@@ -8,7 +8,7 @@ from msgspec import UNSET
 
 from fencepost.cli import outstanding_text
 from fencepost.cli.output import Bad, ByDestination, Page, Part, Table, Verbatim, state
-from fencepost.cli.repeat_warning_text import repeat_warnings
+from fencepost.cli.repeat_warning_text import offer_rerun, repeat_warnings
 from fencepost.cli.run_text import attempt_duration, state_notes, styled_state
 from fencepost.cli.unknown_text import attest_command, cause_check_text, pod_check_text
 from fencepost.client.formatting import cell, format_duration
@@ -46,6 +46,7 @@ def run(details: ShowForm, recovery_config: str | None = None, job: JobForm | No
         page += ["", f"Waiting for: {details.waits_for}"]
     for warning in repeat_warnings(details):
         page += ["", warning]
+    page += offer_rerun(details)
     page += _uncertainty_section(details)
     page += _attempts_section(details)
     if details.outstanding:

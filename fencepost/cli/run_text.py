@@ -13,6 +13,7 @@ from fencepost.client.records import (
     is_manual,
     last_attempt,
     printed_name,
+    restore_notes,
     unconfirmed_host,
     value_changes,
 )
@@ -63,6 +64,7 @@ def state_notes(row: AnyRun) -> Iterator[str]:
         yield "triggered"
     if row.outstanding:
         yield "outstanding"
+    yield from restore_notes(row)
     if row.resolution and not isinstance(row, ShowForm):  # `show` has rows for it
         yield row.resolution.summary
 

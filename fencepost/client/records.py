@@ -57,6 +57,18 @@ def occurrence_count(run: AnyRun) -> int:
     return run.count if isinstance(run, RangeForm) else 1
 
 
+def may_have_run_despite_skip(row: AnyRun) -> bool:
+    """Return whether a restore may have lost the run of outstanding work that is skipped for another reason."""
+    if row.state != "Skipped" or row.reason == "restored" or not row.outstanding:
+        return False
+    return any(each.code == "after_backup" for each in row.outstanding.reasons)
+
+
+def restore_notes(row: AnyRun) -> list[str]:
+    """Return what a list of runs adds to a skip's reason, so that it is not taken for work that never ran."""
+    return ["may have run before the restore"] if may_have_run_despite_skip(row) else []
+
+
 def blocking_run(run: AnyRun) -> str | None:
     """Return the ID of the run that caused a range to be skipped."""
     return run.blocked_by if isinstance(run, RangeForm) else None

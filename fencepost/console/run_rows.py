@@ -16,6 +16,7 @@ from fencepost.client.records import (
     last_attempt,
     last_due,
     occurrence_count,
+    restore_notes,
     schedule_of,
     unconfirmed_host,
 )
@@ -219,6 +220,7 @@ def _notes(run: AnyRun, status: StatusForm | None) -> Iterator[str]:
         yield NO_RETRY
     elif run.reason:
         yield SKIP_REASONS.get(run.reason) or loss_reason(run.reason)
+    yield from restore_notes(run)
     if host := unconfirmed_host(run):
         yield f"host {host}"
     if len(run.attempts) > 1:

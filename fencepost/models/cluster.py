@@ -31,7 +31,10 @@ ALLOW_POOL_HINT = (
     "run `fencepost worker pools NAME POOL,...` or, for a file-based credential, extend `pools` of its [[principal]] on"
     " every voter and reload them"
 )
-SERVE_POOL_HINT = "add it to a worker with `fencepost worker pools NAME POOL,...`"
+SERVE_POOL_HINT = (
+    "add it to a worker: if `init` created the worker, extend `pools` of its [[principal]] on every voter and reload"
+    " them; if it was invited, run `fencepost worker pools NAME POOL,...`"
+)
 UNLIST_POOLS_HINT = "delete `pools` from its worker.toml and restart it, so that it serves the pools of its credential"
 
 

@@ -16,10 +16,28 @@ def describe_reasons(reasons: Sequence[ReasonForm], limit: int | None = None) ->
         limit: how many to word. The others are counted, and so are the successful runs among them.
     """
     cautions = [(reason, sentence) for reason in reasons if (sentence := _describe_reason(reason))]
-    sentences = [sentence for _, sentence in cautions[:limit]]
-    if omitted := [reason for reason, _ in cautions[len(sentences) :]]:
+    shown = cautions[:limit]
+    sentences = _merge_retimings(shown)
+    if omitted := [reason for reason, _ in cautions[len(shown) :]]:
         sentences.append(_describe_omitted(omitted))
     return " ".join(sentences) or None
+
+
+def _merge_retimings(cautions: Sequence[tuple[ReasonForm, str]]) -> list[str]:
+    """Return the sentences, with only one for a change of times that a schedule shares with its dependants."""
+    sentences: list[str] = []
+    positions: dict[tuple[str | None, str | None], int] = {}
+    for reason, sentence in cautions:
+        change = (reason.upstream, reason.at)
+        if reason.code == "retimed" and not reason.dependants:
+            positions[change] = len(sentences)
+        elif reason.code == "retimed" and change in positions:
+            position = positions.pop(change)
+            own = sentences[position].removesuffix(".")
+            sentences[position] = f"{own}, or that of {abbreviate(reason.dependants)}, which its success starts."
+            continue
+        sentences.append(sentence)
+    return sentences
 
 
 def _describe_reason(reason: ReasonForm) -> str | None:

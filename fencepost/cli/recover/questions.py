@@ -39,6 +39,7 @@ class Item(Generic[T]):
         obstacle: why no answer can run it, and the next command.
         is_edited: it can run under either of two definitions.
         runs_alone: an answer for a group cannot run it.
+        is_surplus: it would have been an extra run in its period, after a change of the schedule's times.
     """
 
     number: int
@@ -50,6 +51,7 @@ class Item(Generic[T]):
     obstacle: Sequence[Part] = ()
     is_edited: bool = False
     runs_alone: bool = False
+    is_surplus: bool = False
 
 
 class Answer(NamedTuple):
@@ -103,7 +105,7 @@ def ask(session: Session, topic: Topic[T], numbers: Sequence[int]) -> None:
 
 
 def _choices_key(item: Item[T]) -> Hashable:
-    return bool(item.obstacle), item.is_edited, item.runs_alone
+    return bool(item.obstacle), item.is_edited, item.runs_alone, item.is_surplus
 
 
 def _ask_once(session: Session, topic: Topic[T], items: Sequence[Item[T]], trial: Sequence[ShowForm]) -> list[int]:
@@ -136,7 +138,6 @@ def _choose(session: Session, topic: Topic[T], items: Sequence[Item[T]], trial: 
     """Show the work, and return the answer to the first question."""
     headline, *details = topic.introduce(items)
     session.present(headline, *details, *_list(topic, items, MAX_PREVIEWED), *_describe_obstacles(items))
-    question = "Was it done?" if len(items) == 1 else f"Were these {_count(items)} done?"
     choices = _choices(session, topic, items)
     notices = list(describe_trial(session, trial))
     if RUN in choices:
@@ -145,7 +146,13 @@ def _choose(session: Session, topic: Topic[T], items: Sequence[Item[T]], trial: 
         session.dialog.show("", *notices)
     if is_unfinished(trial):
         choices[WAIT] = "wait longer for the work that you have just queued"
-    return session.dialog.choose(question, choices, headline)
+    return session.dialog.choose(_question(items), choices, headline)
+
+
+def _question(items: Sequence[Item[T]]) -> str:
+    if items[0].is_surplus:  # "Was it done?" would be answered for the run at the old time
+        return "Was this extra run needed?" if len(items) == 1 else f"Were these {_count(items)} extra runs needed?"
+    return "Was it done?" if len(items) == 1 else f"Were these {_count(items)} done?"
 
 
 def _count(items: Sequence[Item[T]]) -> int:
@@ -185,6 +192,9 @@ def _choices(session: Session, topic: Topic[T], items: Sequence[Item[T]]) -> dic
     elif not first.obstacle and not (first.runs_alone and is_group):
         choices[RUN] = topic.run_help
     choices[UNNEEDED] = "it is not needed; record that, and run nothing"
+    if first.is_surplus:
+        choices[DONE] = "yes, and it was done by other means; record that, and run nothing"
+        choices[UNNEEDED] = "no, the run at the old time is enough; record that, and run nothing"
     if is_group:
         choices |= {SOME: "answer for only some of them", EACH: "see them one at a time"}
     if RUN in choices and len(items) > MAX_PREVIEWED:

@@ -16,7 +16,7 @@ from fencepost.cli.recover.wording import OVERRIDES, RESTORE_GUIDE, describe_ans
 from fencepost.client import api
 from fencepost.client.formatting import plural
 from fencepost.client.grouping import group_by
-from fencepost.client.records import schedule_of
+from fencepost.client.records import may_have_run_despite_skip, schedule_of
 from fencepost.client.review import as_sentence
 from fencepost.errors import Failure, NoResponse
 from fencepost.models.common import ActionForm
@@ -185,6 +185,7 @@ class SkipTopic:
                 count=own.size,
                 cautions=cautions,
                 obstacle=obstacle,
+                is_surplus=bool(span.skip.outstanding and span.skip.outstanding.is_surplus),
             )
 
     def _fetch_notes(self, span: Span) -> list[str]:
@@ -220,7 +221,10 @@ class SkipTopic:
 
     def introduce(self, items: Sequence[Item[Span]]) -> Iterator[Part]:
         skip, count = items[0].work.skip, sum(each.count for each in items)
-        yield Bad(f"{schedule_of(skip)} skipped {plural(count, 'occurrence')}, because {describe_skip(skip.reason)}.")
+        cause = describe_skip(skip.reason)
+        if any(may_have_run_despite_skip(each.work.skip) for each in items):
+            cause += ", but the work may have run before the restore"
+        yield Bad(f"{schedule_of(skip)} skipped {plural(count, 'occurrence')}, because {cause}.")
         if len(items) == 1:
             yield f"  due {items[0].work.times}"
         if not items[0].obstacle:

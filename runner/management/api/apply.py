@@ -446,7 +446,8 @@ def _conclude(checks: _Checks, commit: Commit) -> Change | Read:
     if checks.review.is_strict and cautions:
         cautions += checks.copies.cautions  # or omitting `--strict` for another reason would accept these unseen
         listed = {spec.qualified_name for spec in op.schedules if isinstance(spec.trigger, At)}
-        raise refusal_problem(STRICT, strict_refusal(cautions).detail, explain_strict_refusal(cautions, listed))
+        advice = explain_strict_refusal(cautions, listed, commit.head.restored_ms)
+        raise refusal_problem(STRICT, strict_refusal(cautions).detail, advice)
     if checks.copies.refused or (checks.review.is_strict and checks.copies.cautions):
         is_long = is_long_check(op, checks.principal.targets)
         return Read(partial(_refuse_copies, checks=checks), needs_commit=True, is_long=is_long)
@@ -483,7 +484,7 @@ def _change(
     def advise(commit: Commit, result: Mapping[str, Any]) -> dict[str, object]:
         # The result lacks the cautions of a large apply's earlier steps, and all of them before cluster version 6.
         merged = list(dict.fromkeys([*cautions, *convert(result.get("cautions", ()), list[Caution])]))
-        sentences = describe_warnings(warnings, merged, partial(offer, commit))
+        sentences = describe_warnings(warnings, merged, partial(offer, commit), commit.head.restored_ms)
         stopped = notes_on_stop(
             commit.tables, [(each["namespace"], each["name"]) for each in result.get("deleted", ())]
         )

@@ -64,7 +64,7 @@ def preview(
             new_pools=[pool.name for pool in plan.pools if pool.name not in limits],
             endpoints=[_full_name(spec) for spec, _ in plan.endpoints],
             new_endpoints=[_full_name(spec) for spec, stored in plan.endpoints if stored is None],
-            warnings=describe_warnings(warnings, cautions, offer=None),
+            warnings=describe_warnings(warnings, cautions, offer=None, restored_ms=commit.head.restored_ms),
             cautions=cautions or UNSET,
             renames={name: _full_name(row.spec) for name, row in renames.items() if row} or UNSET,
             deletes=sorted(map("/".join, plan.deployment.pruned_names)) or UNSET,

@@ -8,6 +8,7 @@ import msgspec
 from fencepost.models.common import ActionForm
 from fencepost.models.definitions import Caution
 from fencepost.models.wording import MAX_NAMED
+from fencepost.runner.calendar.timestamps import parse_utc_ms
 from fencepost.runner.management.forms.advice import Advice, Offer
 
 _RESTRAINTS: Final[Mapping[str | None, str]] = {
@@ -39,15 +40,19 @@ class MissedWork(NamedTuple):
 ApplyWarning: TypeAlias = str | MissedWork
 
 
-def describe_warnings(warnings: Sequence[ApplyWarning], cautions: Sequence[Caution], offer: Offer | None) -> list[str]:
+def describe_warnings(
+    warnings: Sequence[ApplyWarning], cautions: Sequence[Caution], offer: Offer | None, restored_ms: int | None
+) -> list[str]:
     """Return the `warnings` of an apply's response. A dry run has no `offer`."""
     sentences = [each if isinstance(each, str) else each.describe(offer) for each in warnings]
-    return sentences + [describe_caution(each, offer, is_dry_run=offer is None) for each in cautions]
+    return sentences + [describe_caution(each, offer, restored_ms, is_dry_run=offer is None) for each in cautions]
 
 
-def describe_caution(caution: Caution, offer: Offer | None, *, is_dry_run: bool = False) -> str:
+def describe_caution(
+    caution: Caution, offer: Offer | None, restored_ms: int | None = None, *, is_dry_run: bool = False
+) -> str:
     """Return a caution as a warning, which advises how to repair what a refusal can still prevent."""
-    wording = _word_caution(caution, offer)
+    wording = _word_caution(caution, offer, restored_ms)
     fix = wording.after
     if is_dry_run and caution.kind == "omitted_copy":
         fix = advise_rename(caution.other or "")
@@ -69,9 +74,11 @@ def advise_on_frozen_upstream(upstream: str) -> str:
     )
 
 
-def explain_strict_refusal(cautions: Sequence[Caution], listed: Container[str] = ()) -> Advice:
+def explain_strict_refusal(
+    cautions: Sequence[Caution], listed: Container[str] = (), restored_ms: int | None = None
+) -> Advice:
     """Return the advice for a refusal by `--strict`. `listed` names the definitions whose trigger is `at`, if known."""
-    texts = [_describe_refused(each, is_listed=each.schedule in listed) for each in cautions[:MAX_NAMED]]
+    texts = [_describe_refused(each, restored_ms, is_listed=each.schedule in listed) for each in cautions[:MAX_NAMED]]
     if unlisted := len(cautions) - len(texts):
         texts.append(f"A dry run without --strict lists {unlisted} more")
     texts.append("If this is intended, apply once without --strict")
@@ -86,8 +93,8 @@ def explain_copies(cautions: Sequence[Caution]) -> Advice:
     return Advice(". ".join(["this set would run work twice that is not idempotent", *texts]))
 
 
-def _describe_refused(caution: Caution, *, is_listed: bool) -> str:
-    problem, fix, _ = _word_caution(caution, offer=None)  # only the unused part has a command
+def _describe_refused(caution: Caution, restored_ms: int | None = None, *, is_listed: bool) -> str:
+    problem, fix, _ = _word_caution(caution, None, restored_ms)  # only the unused part has a command to offer
     if is_listed and caution.kind == "repeated_period":
         # `start` would be refused if no later time is listed.
         fix = (
@@ -97,7 +104,7 @@ def _describe_refused(caution: Caution, *, is_listed: bool) -> str:
     return f"{caution.schedule}: {problem}; {fix}"
 
 
-def _word_caution(caution: Caution, offer: Offer | None) -> _Wording:
+def _word_caution(caution: Caution, offer: Offer | None, restored_ms: int | None) -> _Wording:
     new = caution.schedule
     old = caution.other or ""
     state = _RESTRAINTS.get(caution.restraint)
@@ -143,11 +150,11 @@ def _word_caution(caution: Caution, offer: Offer | None) -> _Wording:
             problem = "another apply changed it at the same time, so the new times may repeat or leave out a run"
             wording = _Wording(problem, "apply again", f"compare them with the runs in `fencepost why {new}`")
         case _:
-            wording = _word_occurrences(caution, offer)
+            wording = _word_occurrences(caution, offer, restored_ms)
     return wording
 
 
-def _word_occurrences(caution: Caution, offer: Offer | None) -> _Wording:
+def _word_occurrences(caution: Caution, offer: Offer | None, restored_ms: int | None) -> _Wording:
     """Word a caution about occurrences that are repeated or left out."""
     match caution.kind:
         case "repeated_period":
@@ -156,6 +163,8 @@ def _word_occurrences(caution: Caution, offer: Offer | None) -> _Wording:
             return _word_repeated_time(caution)
         case "redefined" | "frozen_upstream":
             return _word_redefined(caution, offer)
+        case "skipped_period" if _was_due_before_restore(caution, restored_ms):
+            return _word_restored_gap(caution, offer)
         case _:
             return _word_gap(caution, offer)
 
@@ -226,6 +235,21 @@ def _word_gap(caution: Caution, offer: Offer | None) -> _Wording:
         action = _backfill(caution, force=bool(caution.needs_force))
     after = _advise(action, "to make up for it", offer)
     return _Wording(problem, f"to keep that run, apply after {caution.old_time}", after)
+
+
+def _was_due_before_restore(caution: Caution, restored_ms: int | None) -> bool:
+    missed_ms = None if caution.first_missed is None else parse_utc_ms(caution.first_missed)
+    return missed_ms is not None and restored_ms is not None and missed_ms <= restored_ms
+
+
+def _word_restored_gap(caution: Caution, offer: Offer | None) -> _Wording:
+    """The lost cluster may already have had the new times. Keeping the run at the old time would then repeat the work."""
+    problem = (
+        f"it may have run at {caution.first_missed}, before the cluster was restored;"
+        f" it no longer runs at {caution.old_time}, and next runs at {caution.new_time}"
+    )
+    before = f"make this change before {caution.old_time}, or the old time may repeat that work"
+    return _Wording(problem, before, _advise(_backfill(caution, force=True), "only if it was not done", offer))
 
 
 def _advise(action: ActionForm, purpose: str, offer: Offer | None) -> str:

@@ -140,3 +140,37 @@ def test_a_command_stays_outdated_once_the_run_that_paid_is_pruned(site, has_loa
     site.prune(10)
     assert "out of date" in site.cli(kept, status=1)
     assert site.drain() == [9]
+
+
+@pytest.fixture
+def restored(site):
+    """A backup that pays at 09:00, restored at 07:00 on the second day. The lost cluster may have paid at 06:00."""
+    site.deploy(file=[payment(9)])
+    site.advance(9, work=True)
+    site.restore(31)
+    site.cli("freeze --because restored")
+    return site
+
+
+@pytest.mark.parametrize(("options", "status"), [("", 0), ("--dry-run", 10), ("--strict", 1)])
+def test_an_apply_does_not_call_a_time_before_a_restore_left_out(restored, options, status):
+    output = restored.deploy(file=[payment(6)], options=options, status=status)
+    assert f"may have run at {at(30)}, before the cluster was restored" in output
+    assert not re.search("left out|make up for|apply after", output)
+
+
+def test_a_time_after_a_restore_is_left_out(restored):
+    restored.cli("unfreeze --because checked")
+    restored.advance(32.5)
+    assert "a period is left out" in restored.deploy(file=[payment(8)])
+
+
+def test_a_retimed_skip_before_a_restore_may_have_run(restored):
+    restored.deploy(file=[payment(6)])
+    restored.cli("unfreeze --because checked")
+    span = f"demo/tick --from {at(30)} --to {at(30)}"
+    for command in ("runs", "status", f"why {span}", f"backfill {span}", f"backfill {span} --include-skipped"):
+        assert re.search("may have run.*restore|restore.*may have run", restored.cli(command)), command
+    assert "may have run before the restore.\nWas it done?" in Person(restored.owner, "").screen
+    restored.advance(33, 54, work=True)
+    assert restored.drain() == [9, 54]

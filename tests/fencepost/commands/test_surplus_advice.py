@@ -12,6 +12,7 @@ from tests.support import incident
 from tests.support.console import console
 from tests.support.deployments import Site, hourly
 from tests.support.occurrences import hour_of
+from tests.support.recovering import UNNEEDED, Person
 
 
 def moved_payment(tmp_path, **settings):
@@ -57,3 +58,21 @@ def test_the_console_does_not_call_it_required(tmp_path):
     text = asyncio.run(overview())
     assert "1 run is outstanding" in text
     assert "Required work" not in text
+
+
+def test_recover_asks_whether_the_extra_run_was_needed(tmp_path):
+    site = moved_payment(tmp_path)
+    site.advance(7)
+    screen = Person(site.owner, *UNNEEDED).screen
+    assert "Was this extra run needed?" in screen
+    assert "unneeded: no," in screen
+    assert json.loads(site.cli("runs --outstanding --json")) == []
+
+
+def test_the_change_of_times_is_stated_once_for_the_whole_chain(tmp_path):
+    site = moved_payment(tmp_path)
+    site.advance(7)
+    (sentence,) = re.findall(r"times changed[^.]*", site.cli("runs --outstanding"))
+    assert "demo/receipt" in sentence
+    (row,) = json.loads(site.cli("runs --outstanding --json"))
+    assert [each["code"] for each in row["outstanding"]["reasons"]].count("retimed") == 2

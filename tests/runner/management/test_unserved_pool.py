@@ -30,7 +30,8 @@ def test_show_reports_an_unserved_pool_after_the_startup_grace_period() -> None:
             await asyncio.sleep(11)  # of simulated time: for ten of these seconds the owner still expects others
             assert waits_for(one, run_id) == (
                 "a worker that can take it: no connected worker serves pool gpu for namespace demo: start one that does,"
-                " or add it to a worker with `fencepost worker pools NAME POOL,...`; see `fencepost status`"
+                " or add it to a worker: if `init` created the worker, extend `pools` of its [[principal]] on every voter"
+                " and reload them; if it was invited, run `fencepost worker pools NAME POOL,...`; see `fencepost status`"
             )
             full = FakeWorker(one, "w2", "i2", "l2", slots=0, pools=frozenset({"gpu"}))
             await full.poll()
