@@ -377,7 +377,7 @@ def _find_blocker(
 ) -> tuple[Schedule, Run | SkipRange] | None:
     """Return the nearest upstream record of a skip's first time that does not itself wait for its upstream."""
     record: Run | SkipRange | None = skip
-    while isinstance(record, SkipRange) and (record is skip or record.reason == NOT_SUCCEEDED):
+    while isinstance(record, SkipRange) and (record is skip or _still_waits(db, schedule, record, skip.first_ms)):
         if record.blocked_by is not None:
             record = queries.run(db, record.blocked_by)
         elif (upstream := coverage.upstream_of(db, schedule)) is not None:
@@ -389,6 +389,13 @@ def _find_blocker(
         if record is not None:
             schedule = _schedule_of(db, record)
     return None if record is None else (schedule, record)
+
+
+def _still_waits(db: sqlite3.Connection, schedule: Schedule, skip: SkipRange, at_ms: int) -> bool:
+    """Return whether a skipped occurrence needs its upstream. Once that work is done, it needs a backfill instead."""
+    if skip.reason != NOT_SUCCEEDED or skip.resolution is not None:
+        return False
+    return coverage.classify(db, queries.head(db), schedule, at_ms).launch is not Launch.NEVER
 
 
 def group_forms(

@@ -95,6 +95,21 @@ async def test_the_printed_commands_pay_once_and_send_one_receipt(upstream, requ
     assert (chain.work(), await chain.outstanding()) == ((1, 1), {})
 
 
+@pytest.mark.parametrize("by_hand", ["load", "check"])
+async def test_required_work_far_below_a_resolution_is_offered_the_backfill_that_reaches_it(by_hand):
+    chain = await Chain().start(required=False)
+    if by_hand == "check":
+        await chain.resolve("--done", "check")
+        chain.finish_load()
+    else:
+        chain.finish_load(succeeded=False)
+        await chain.paste(f"resolve {chain.load} --done --because TEXT")
+    receipt = (await chain.outstanding())["receipt"]
+    assert "demo/load" not in receipt["note"]
+    await chain.paste(receipt["action"]["command"])
+    assert (chain.work(), await chain.outstanding()) == ((1, 1), {})
+
+
 async def test_one_manual_run_resolves_one_of_several_waiting_occurrences():
     chain = await Chain().start({"overlap": "queue_all"}, overlap="queue_all")
     chain.site.due(2, "load")
