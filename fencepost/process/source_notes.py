@@ -4,7 +4,7 @@ import msgspec
 
 from fencepost.client.application.task_notes import task_notes
 from fencepost.models.definitions import ApplyBody
-from fencepost.process.task_settings import invalid_setting_notes
+from fencepost.schedules.task_settings import invalid_setting_notes
 from fencepost.worker.task import registered
 
 

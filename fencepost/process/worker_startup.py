@@ -23,8 +23,8 @@ from fencepost.process.certificates import open_admission
 from fencepost.process.host_shutdown import SHELL_WARNING, has_temporary_ledger, is_behind_shell
 from fencepost.process.other_systems import left_out
 from fencepost.process.system import SystemClock
-from fencepost.process.task_settings import invalid_setting_notes
 from fencepost.process.worker_health import HealthMonitor
+from fencepost.schedules.task_settings import invalid_setting_notes
 from fencepost.worker.admission.http_client import HttpAdmission
 from fencepost.worker.engine.base import Engine, HostEngine
 from fencepost.worker.engine.code_version import code_version

@@ -29,8 +29,8 @@ from fencepost.client.messages import Request, Response, Steps
 from fencepost.errors import InputError
 from fencepost.models.calls import Change, Read
 from fencepost.models.definitions import Applied
-from fencepost.process.task_settings import invalid_setting_notes
 from fencepost.schedules.schedule_set import load_schedule_files
+from fencepost.schedules.task_settings import invalid_setting_notes
 from fencepost.testing.inline_worker import Calls, InlineWorker, Webhook
 from fencepost.testing.memory_voter import TOKEN
 from fencepost.testing.prepared_call import PreparedCall, TaskLoop
