@@ -66,9 +66,8 @@ def test_a_voter_refuses_another_clusters_folder(tmp_path: Path) -> None:
 
 def test_a_port_in_use_prevents_startup(tmp_path: Path) -> None:
     cluster = Cluster(tmp_path)
-    with socket.socket() as taken:
-        taken.bind(("127.0.0.1", cluster.base + 1))
-        taken.listen()
+    # Unlike a plain bind, this succeeds while an earlier test's connections to the port are in TIME_WAIT.
+    with socket.create_server(("127.0.0.1", cluster.base + 1)):
         before = checksums(cluster.dir)
         assert str(cluster.base + 1) in refuses(cluster, "runner", "node1")
         assert checksums(cluster.dir) == before
