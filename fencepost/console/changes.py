@@ -1,13 +1,14 @@
 """Summarizes the audit log, one line per request."""
 
 from collections import Counter
-from collections.abc import Iterable, Sequence
+from collections.abc import Hashable, Iterable, Sequence
 from dataclasses import dataclass
 from itertools import groupby
 from types import MappingProxyType
 from typing import Final
 
 from fencepost.client.formatting import plural
+from fencepost.client.grouping import group_by
 from fencepost.client.records import value_changes
 from fencepost.console.jobs import split_job_name
 from fencepost.models.facts import Fact, ValueChange
@@ -77,7 +78,15 @@ class Change:
 def group_changes(rows: Iterable[EventForm]) -> list[Change]:
     """Return one display row per series of consecutive audit events with the same revision, actor and operation."""
     groups = groupby(rows, key=lambda row: (row.revision, actor_name(row), row.op))
-    return [_summarize_change(list(group)) for _, group in groups]
+    return [_summarize_change(part) for _, group in groups for part in group_by(group, _resolution_key)]
+
+
+def _resolution_key(event: EventForm) -> Hashable:
+    """Separate the resolutions that one row cannot describe. Concurrent requests can share a revision."""
+    if event.op != "resolve" or event.fact is None:
+        return None
+    is_range = bool(event.fact.name)
+    return id(event) if is_range else event.fact.reason
 
 
 def actor_name(event: EventForm) -> str:

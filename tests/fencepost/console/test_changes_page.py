@@ -48,6 +48,18 @@ def test_endpoints_are_counted_separately_from_schedules() -> None:
     assert [each.what for each in group_changes(rows[2:])] == ["endpoint a/z"]
 
 
+def test_resolutions_that_share_a_revision_keep_their_own_outcomes() -> None:
+    facts = [{"reason": each} for each in ("not_needed", "done", "not_needed", "done", "done")]
+    facts += [{"reason": "done", "namespace": "a", "name": "x", "count": count} for count in (4, 7)]
+    rows = [build(EventForm, {"op": "resolve", "fact": {"code": "resolved", **fact}}) for fact in facts]
+    assert [each.what for each in group_changes(rows)] == [
+        "2 runs as not needed",
+        "3 runs as done",
+        "4 occurrences of a/x as done",
+        "7 occurrences of a/x as done",
+    ]
+
+
 async def test_a_viewer_sees_the_same_changes_without_reasons(scenario: payouts.PayoutsDriver) -> None:
     pools, sent_to = (PoolSpec("gpu", 2), PoolSpec("web", 8)), (endpoint("pager", namespace="ops"),)
     jobs = [scenario.define_schedule(f"ops/new-{n}", Every(600)) for n in range(3)]
