@@ -7,10 +7,16 @@ from typing import Final
 from fencepost.models.common import BulkAction
 from fencepost.models.marks import Mark
 from fencepost.models.outstanding import OutstandingForm
+from fencepost.models.reason_codes import OWN_ATTEMPTS
 
 _CAUTION: Final = (
     "Rerunning one manual run of {name} outdates the commands of the others, because they may be the same work with a"
     " corrected parameter. Check each of these {count:,} first."
+)
+# The command itself has no override, so that nobody pastes one without checking.
+_OVERRIDE_NOTE: Final = (
+    " Under idempotent = false, the command leaves out the runs that may have had an effect;"
+    " if none of them had one, add --may-have-run."
 )
 
 
@@ -37,11 +43,12 @@ def _combine(items: Sequence[OutstandingForm]) -> BulkAction | None:
     filters = ["--schedule", runs[0].name, "--outstanding", "--since", runs[0].at, "--until", runs[-1].at]
     for state in states:
         filters += ["--state", state]
+    may_need_override = any(reason.code in OWN_ATTEMPTS for each in runs for reason in each.reasons)
     bulk = BulkAction(
         verb="rerun",
         filters=tuple(filters),
         current=any(each.current for each in actions),
-        caution=_CAUTION.format(name=runs[0].name, count=len(runs)),
+        caution=_CAUTION.format(name=runs[0].name, count=len(runs)) + (_OVERRIDE_NOTE if may_need_override else ""),
     )
     # They differ only if something changed while the list was read, which the earlier items have not examined.
     return bulk.offered(min((Mark.parse(each.mark) for each in actions if each.mark), default=None))

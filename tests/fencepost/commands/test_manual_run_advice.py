@@ -61,6 +61,20 @@ async def test_the_bulk_rerun_refunds_each_order_once(view):
         assert await shop.paste(command) == Counter("abc")
 
 
+async def test_the_advice_names_the_override_that_the_bulk_rerun_needs_after_ordinary_failures():
+    shop = await Shop().start("abc", retry={"attempts": 1})
+    printed = await shop.listing()
+    (command,) = re.findall(BULK, printed)
+    assert await shop.paste(command) == Counter()
+    (override,) = re.findall(r"add (--[a-z-]+)", printed)
+    assert await shop.paste(f"{command} {override}") == Counter("abc")
+
+
+@pytest.mark.parametrize("settings", [{}, {"idempotent": True}], ids=["listed exit code", "idempotent"])
+async def test_no_override_is_named_if_a_repeat_is_safe(settings):
+    assert "--may-have-run" not in await (await Shop().start("abc", **settings)).listing()
+
+
 async def test_the_bulk_rerun_covers_only_the_runs_that_were_shown():
     shop = await Shop().start("abcdefg")
     (command,) = re.findall(BULK, (await shop.site.cli("status")).out)
