@@ -30,21 +30,35 @@ def repeat_warnings(details: ShowForm) -> Iterator[str]:
 
 
 def offer_rerun(details: ShowForm) -> Iterator[Part]:
-    """Yield the marked rerun of an ordinary failure. Print it after `repeat_warnings`, which has its caution."""
-    if details.state != "Failed" or not details.mark or details.endpoint:
+    """Yield the marked rerun of an ordinary failure.
+
+    Its caution is in the paragraph that introduces it, because a person who looks for the command reads only that.
+    """
+    if not _offers_rerun(details):
         return
-    if details.outstanding or details.resolution:  # the voter has advice for it, or a person has decided
-        return
-    if details.restored or details.still_running or may_be_complete(details):  # it may need an override
-        return
-    purposes = {"run it again": False}
+    sentences = _cautions(details)
     if details.definition_changed:
-        purposes = {"run the old definition": False, "run the new definition instead": True}
+        sentences.append(f"{EDITED_SINCE}; check which definition is right for this work.")
+        sentences.append(f"To run the new one: `{_rerun_command(details, current=True)}`.")
+        sentences.append("To run the old one:")
+    else:
+        sentences.append("If it was not done, to run it again:")
     yield ""
-    for purpose, current in purposes.items():
-        action = ActionForm(verb="rerun", run_id=details.run_id, current=current, mark=details.mark)
-        yield f"If it was not done, to {purpose}:"
-        yield ShellCommand(f"  {cell(action.command)}")
+    yield " ".join(sentences)
+    yield ShellCommand(f"  {_rerun_command(details, current=False)}")
+
+
+def _offers_rerun(details: ShowForm) -> bool:
+    if details.state != "Failed" or not details.mark or details.endpoint:
+        return False
+    if details.outstanding or details.resolution:  # the voter has advice for it, or a person has decided
+        return False
+    may_need_override = details.restored or details.still_running or may_be_complete(details)
+    return not may_need_override
+
+
+def _rerun_command(details: ShowForm, *, current: bool) -> str:
+    return cell(ActionForm(verb="rerun", run_id=details.run_id, current=current, mark=details.mark).command)
 
 
 def _resolved_warnings(details: ShowForm, *, is_done: bool) -> Iterator[str]:
@@ -60,9 +74,10 @@ def _resolved_warnings(details: ShowForm, *, is_done: bool) -> Iterator[str]:
 def _unresolved_warnings(details: ShowForm) -> Iterator[str]:
     if not_retried := describe_unrequested_failure(details):
         yield not_retried
-    yield from _cautions(details)
-    if details.definition_changed and details.state in RESOLVABLE and not _has_advice_on_edit(details):
-        yield f"{EDITED_SINCE}. `fencepost rerun --current` uses its current definition."
+    if not _offers_rerun(details):  # `offer_rerun` prints these with its command
+        yield from _cautions(details)
+        if details.definition_changed and details.state in RESOLVABLE and not _has_advice_on_edit(details):
+            yield f"{EDITED_SINCE}. `fencepost rerun --current` uses its current definition."
     if dependants := [each.schedule for each in details.dependants or () if each.starts]:
         yield f"A successful rerun also starts {', '.join(dependants)}."
 

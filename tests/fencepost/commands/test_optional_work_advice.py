@@ -23,7 +23,10 @@ def fail_next(site):
 
 
 def reruns_after_caution(shown):
-    return re.findall(r"fencepost (rerun .* --as-of \w+)", shown.partition("Before you run it again")[2])
+    """Return the reruns in the caution's own paragraph, after checking that no other paragraph has one."""
+    (paragraph,) = [each for each in shown.split("\n\n") if "--as-of" in each]
+    assert paragraph.startswith("Before you run it again")
+    return re.findall(r"fencepost (rerun [^`\n]* --as-of \w+)", paragraph)
 
 
 def test_an_outdated_rerun_leads_to_a_current_one(site):
@@ -40,7 +43,9 @@ def test_an_outdated_rerun_leads_to_a_current_one(site):
 def test_an_edit_gives_a_choice_and_a_resolution_ends_it(site):
     run_id = fail_next(site)
     site.deploy(file=[hourly("tick", "pay-again", idempotent=False)])
-    assert ["--current" in each for each in reruns_after_caution(site.cli(f"show {run_id}"))] == [False, True]
+    shown = site.cli(f"show {run_id}")
+    assert ["--current" in each for each in reruns_after_caution(shown)] == [True, False]
+    assert "check which definition is right" in shown
     site.cli(f"resolve {run_id} --not-needed --because withdrawn")
     assert "--as-of" not in site.cli(f"show {run_id}")
 
