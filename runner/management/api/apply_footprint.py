@@ -5,6 +5,8 @@ import sqlite3
 from fencepost.models.definitions import ApplyBody
 from fencepost.models.queries import ApplyQuery
 from fencepost.runner.checkpoint.apply.deployment.inventory import digests_of
+from fencepost.runner.checkpoint.apply.deployment.pruning import identity_of
+from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.tables import queries, schedule_lists
 from fencepost.runner.management.api.namespace_locks import Footprint
 from fencepost.runner.management.definitions.policies import InvalidDefinition
@@ -13,8 +15,8 @@ from fencepost.runner.management.definitions.triggers import Calendars
 from fencepost.runner.schedule_spec import After, ScheduleSpec
 
 
-def read_footprint(db: sqlite3.Connection, body: ApplyBody, options: ApplyQuery) -> Footprint:
-    """Return the name and target of an apply's only schedule, if its checks can involve no other name or target."""
+def read_footprint(db: sqlite3.Connection, body: ApplyBody, options: ApplyQuery) -> Footprint | None:
+    """Return the name and work of an apply's only schedule, if its checks can involve no other name or work."""
     if len(body.schedules) != 1 or options.prune or body.withdrawn:
         return None
     (schedule,) = body.schedules
@@ -24,14 +26,20 @@ def read_footprint(db: sqlite3.Connection, body: ApplyBody, options: ApplyQuery)
         spec = spec_of(schedule, Calendars(), "")
     except InvalidDefinition:  # or it excludes a calendar, which may be too large to load here
         return None
-    if isinstance(spec.trigger, After) or _was_linked(db, spec):
-        return None
-    return frozenset({spec.qualified_name, *digests_of(spec)})
-
-
-def _was_linked(db: sqlite3.Connection, spec: ScheduleSpec) -> bool:
-    """Return whether the stored state may tie this name to another: by a rename, a replacement or a dependency."""
     row = queries.schedule_named(db, *spec.full_name)
+    if isinstance(spec.trigger, After) or _was_linked(db, spec, row):
+        return None
+    name = frozenset({spec.qualified_name})
+    work = frozenset(identity_of(spec, digest) for digest in digests_of(spec))
+    # A copy is refused or warned about only if it is new, and one of the two is not idempotent. Others get a note,
+    # which is not worth a wait, because the next apply of either prints it too.
+    if spec.idempotent is False and row is None:
+        return Footprint(exclusive=name | work)
+    return Footprint(exclusive=name, shared=work)
+
+
+def _was_linked(db: sqlite3.Connection, spec: ScheduleSpec, row: Schedule | None) -> bool:
+    """Return whether the stored state may tie this name to another: by a rename, a replacement or a dependency."""
     if row is None:
         return bool(schedule_lists.by_former_name(db, {spec.full_name}))
     return row.deleted_ms is not None or isinstance(row.spec.trigger, After)

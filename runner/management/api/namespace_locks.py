@@ -3,19 +3,26 @@
 The owner finds copies and served periods before it proposes an apply, because that needs a calendar. Two applies that
 were checked against the same state could each create one copy, or overlook a run at the other's time.
 
-An application may also put a schedule for each of its customers at once. Those applies have disjoint *footprints*, so
-they do not wait for each other, and share commits.
+An application may also put a schedule for each of its customers at once. The *footprints* of those applies do not
+conflict, so they do not wait for each other, and share commits.
 """
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable, Hashable
 from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass, field
-from typing import TypeAlias
 from weakref import WeakValueDictionary
 
-Footprint: TypeAlias = frozenset[str] | None
-"""The names and targets that an apply concerns; None if it may concern anything in its namespaces."""
+
+@dataclass(frozen=True, slots=True)
+class Footprint:
+    """What an apply concerns, as the keys of a readers-writer lock. An apply without one may concern anything."""
+
+    exclusive: frozenset[Hashable]
+    shared: frozenset[Hashable] = frozenset()
+
+    def conflicts_with(self, other: "Footprint") -> bool:
+        return bool(self.exclusive & other.exclusive or self.exclusive & other.shared or self.shared & other.exclusive)
 
 
 @dataclass
@@ -30,13 +37,15 @@ class _Namespace:
 
     lock: asyncio.Lock = field(default_factory=asyncio.Lock)
     exclusive_turns: int = 0
-    footprints: dict[asyncio.Event, frozenset[str]] = field(default_factory=dict)
+    footprints: dict[asyncio.Event, Footprint] = field(default_factory=dict)
 
     def count_exclusive_turn(self) -> None:
         self.exclusive_turns += 1
 
-    def find_overlapping(self, footprint: Footprint) -> list[asyncio.Event]:
-        return [finished for finished, other in self.footprints.items() if footprint is None or footprint & other]
+    def find_conflicting(self, footprint: Footprint | None) -> list[asyncio.Event]:
+        if footprint is None:
+            return list(self.footprints)
+        return [finished for finished, other in self.footprints.items() if footprint.conflicts_with(other)]
 
 
 class NamespaceLocks:
@@ -47,9 +56,9 @@ class NamespaceLocks:
 
     @asynccontextmanager
     async def hold(
-        self, names: frozenset[str], read_footprint: Callable[[], Awaitable[Footprint]]
+        self, names: frozenset[str], read_footprint: Callable[[], Awaitable[Footprint | None]]
     ) -> AsyncIterator[None]:
-        """Wait for the earlier applies that overlap this one, and make later ones wait during the block."""
+        """Wait for the earlier applies that conflict with this one, and make later ones wait during the block."""
         # A common order rules out a deadlock.
         namespaces = [self._namespaces.setdefault(name, _Namespace()) for name in sorted(names)]
         turns = [namespace.exclusive_turns for namespace in namespaces]
@@ -60,7 +69,7 @@ class NamespaceLocks:
                 await held.enter_async_context(namespace.lock)
             if turns != [namespace.exclusive_turns for namespace in namespaces]:
                 footprint = await read_footprint()
-            earlier = [each for namespace in namespaces for each in namespace.find_overlapping(footprint)]
+            earlier = [each for namespace in namespaces for each in namespace.find_conflicting(footprint)]
             if footprint is None:
                 for namespace in namespaces:
                     held.callback(namespace.count_exclusive_turn)

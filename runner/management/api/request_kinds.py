@@ -99,7 +99,7 @@ class DeferredChange:
     query: Callable[[sqlite3.Connection], Change | Read | Steps[Change] | Steps[Read]]
     retry: Callable[[OpResult], Change | Steps[Change | Read]]
     locked_namespaces: frozenset[str] = frozenset()
-    footprint: Callable[[sqlite3.Connection], Footprint] = lambda _: None
+    footprint: Callable[[sqlite3.Connection], Footprint | None] = lambda _: None
 
 
 @dataclass(frozen=True, slots=True)

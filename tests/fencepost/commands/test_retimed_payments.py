@@ -221,7 +221,8 @@ async def test_an_apply_that_links_two_schedules_makes_their_waiting_applies_tak
     [
         pytest.param(hourly("new"), {}, True, id="other work"),
         pytest.param(hourly("tick", "refund"), {}, False, id="same name"),
-        pytest.param(payment(8, "new"), {}, False, id="same target"),
+        pytest.param(payment(8, "new"), {}, True, id="same target at other times"),
+        pytest.param(payment(7, "new"), {}, False, id="copy"),
         pytest.param(hourly("new", renamed_from="tick"), {}, False, id="rename"),
         pytest.param(hourly("old"), {}, False, id="former name"),
         pytest.param(hourly("new", after="tick"), {}, False, id="dependant"),
@@ -236,6 +237,25 @@ async def test_only_independent_applies_are_replicated_together(site, monkeypatc
     applies = [site.post("apply", {"schedules": [payment(7)]}), site.post("apply", {"schedules": [other]}, **query)]
     await asyncio.gather(*applies[::order])
     assert submitted_at_commits == ([2, 2] if is_independent else [1, 2])
+
+
+@pytest.mark.parametrize(
+    ("idempotent", "is_stored", "expected"),
+    [
+        pytest.param((True, True), False, [2, 2], id="harmless copies"),
+        pytest.param((False, False), True, [2, 2], id="stored payments"),
+        pytest.param((False, True), False, [1, 2], id="a new payment first"),
+        pytest.param((True, False), False, [1, 2], id="a new payment second"),
+    ],
+)
+async def test_copies_take_turns_only_if_one_may_get_a_warning(site, monkeypatch, idempotent, is_stored, expected):
+    copies = [payment(6, name, idempotent=each) for name, each in zip("ab", idempotent, strict=True)]
+    if is_stored:
+        await site.apply(*copies)
+    submitted_at_commits = count_submissions(site, monkeypatch)
+    replies = await asyncio.gather(*(site.post("apply", {"schedules": [each]}) for each in copies))
+    assert submitted_at_commits == expected
+    assert ["cautions" in reply for reply in replies] == [False, expected == [1, 2]]
 
 
 async def test_an_apply_waits_only_for_its_own_namespaces(site):
