@@ -183,8 +183,8 @@ def _certificate(status: StatusForm) -> Iterator[Finding]:
     "critical",
     subject="cluster",
     cause="The voters' clocks jumped, so scheduling is paused.",
-    next_step="Compare `date -u` on the voters with a trusted clock and fix any that is wrong. If they are correct, run"
-    " `fencepost clock accept`.",
+    next_step="Compare `date -u` on the voters with a trusted clock. If they are correct, run"
+    " `fencepost clock accept`; otherwise fix them.",
     notify_after_s=SOON_S,
 )
 def _clock_stepped(status: StatusForm) -> Iterator[Finding]:
