@@ -180,7 +180,8 @@ def test_a_job_that_left_the_cgroup_through_sudo_is_not_proved_stopped(host):
     assert json.loads(host.stdout_of(f"fencepost show {run} --json"))["state"] == "Unknown"
     host.run("touch /var/tmp/enough")
     until_ok(host, "! kill -0 $(cat /var/tmp/sudo.started)")
-    host.run(re.search(r"fencepost attest .*", host.stdout_of("fencepost unknown"))[0])  # or no drain would finish
+    # Without an attestation, no later drain would finish. The worker's report of the exit can outdate a listed one.
+    until_ok(host, "attest=$(fencepost unknown | grep -o 'fencepost attest .*') && eval \"$attest\"")
     assert finished(host, run)[0] == "Quiesced"
 
 
