@@ -57,15 +57,24 @@ def pytest_itemcollected(item):
 
 def pytest_configure(config):
     if path := config.getoption("journal"):
-        config.pluginmanager.register(Journal(path, is_writer=not hasattr(config, "workerinput")))
+        config.pluginmanager.register(Journal(path, getattr(config, "workerinput", None)))
 
 
 class Journal:
-    def __init__(self, path, is_writer):
-        self.path, self.is_writer = path, is_writer
-        self.passed_before = {test for test, entry in read_journal(path).items() if entry.outcome == "passed"}
+    def __init__(self, path, worker_input):
+        self.path = path
+        self.is_writer = worker_input is None
+        if self.is_writer:
+            self.passed_before = {test for test, entry in read_journal(path).items() if entry.outcome == "passed"}
+        else:
+            self.passed_before = worker_input["passed_before"]
         self.not_passed = set()
         self.started_cpu_s = 0.0
+
+    @pytest.hookimpl(optionalhook=True)
+    def pytest_configure_node(self, node):
+        # The replacement of a crashed process must collect the same tests as the others, although the journal has grown.
+        node.workerinput["passed_before"] = self.passed_before
 
     @pytest.hookimpl(trylast=True)
     def pytest_collection_modifyitems(self, config, items):

@@ -69,6 +69,13 @@ def test_idle(): pass
 def test_busy_child():
     subprocess.run([sys.executable, "-c", "import time\\nwhile time.process_time() < 0.3: pass"], check=True)
 """
+SUITE_WITH_A_CRASH = """
+import os
+
+def test_before(): pass
+def test_crash(): os._exit(9)
+def test_after(): pass
+"""
 PARTIAL = "A partial check passed. It does not cover the tests marked LEFT OUT."
 PASSED, FAILED, SKIPPED = Entry("passed"), Entry("failed"), Entry("skipped", "needs root")
 
@@ -106,6 +113,12 @@ def test_a_part_resumes_on_its_commit_and_starts_again_on_another(tmp_path, work
     assert run("a") == (["test_cleanup", "test_last", "test_needs_root"], (report, True))
     assert run("a") == ([], (report, True))
     assert run("b")[0] == everything
+
+
+def test_the_tests_after_a_crash_still_run(tmp_path):
+    run_part(tmp_path, "host", "a", suite_command(tmp_path, SUITE_WITH_A_CRASH, workers=1))
+    outcomes = {test.partition("::")[2]: entry.outcome for test, entry in load_part(tmp_path, "host").entries.items()}
+    assert outcomes == {"test_before": "passed", "test_crash": "failed", "test_after": "passed"}
 
 
 @pytest.mark.parametrize(
