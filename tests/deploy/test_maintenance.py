@@ -195,8 +195,9 @@ def test_a_reboot_while_the_worker_is_stopped_gives_no_false_success(host):
         assert "as at a shutdown of its host" in attempt["evidence"]
 
 
-def test_the_guide_drains_a_worker(host):
+def test_the_guide_drains_a_worker(host, request):
     drain, undrain = re.findall(r"(?m)^\$ (.*)", PAGE)
+    request.addfinalizer(lambda: host.run(undrain))  # or later tests would wait for this worker forever
     (run,) = start(host, "plain")
     late = host.run(drain.replace("2h", "1s"), check=False)
     assert (late.returncode, f"demo/plain: run {run}" in late.stderr) == (1, True)
@@ -204,7 +205,6 @@ def test_the_guide_drains_a_worker(host):
         f"set -o pipefail; {drain} 2>&1 | while read -r line; do [[ $line != *waiting* ]] || touch /var/tmp/enough; done"
     )
     assert json.loads(host.stdout_of(f"fencepost show {run} --json"))["state"] == "Succeeded"
-    host.run(undrain)
 
 
 def test_a_reboot_waits_for_the_jobs_of_a_per_user_service(host):
