@@ -38,12 +38,12 @@ _UPSTREAM: Final = (
     "SELECT schedule_id FROM schedules WHERE namespace = :namespace AND name = :upstream AND digest = :digest"
 )
 _SHARERS: Final = (
-    f"SELECT schedule_id FROM schedules INDEXED BY schedules_by_target WHERE {IS_SCHEDULE}"
+    f"SELECT schedule_id FROM schedules INDEXED BY schedules_by_work WHERE {IS_SCHEDULE}"
     f" AND {LAST_DIGEST} IN (SELECT value FROM json_each(:shared)) AND enabled AND namespace != :namespace"
 )
 _IS_CANDIDATE: Final = f"{_IN_SCOPE} AND schedule_id NOT IN ({_UPSTREAM}) AND schedule_id NOT IN ({_SHARERS})"
 _DEFINED_EARLIER: Final = (
-    f"SELECT 1 FROM schedules INDEXED BY schedules_by_target WHERE {IS_SCHEDULE} AND {LAST_DIGEST} = :digest"
+    f"SELECT 1 FROM schedules INDEXED BY schedules_by_work WHERE {IS_SCHEDULE} AND {LAST_DIGEST} = :digest"
     f" AND IFNULL(created_ms, 0) < :created AND {_IS_CANDIDATE} LIMIT 1"
 )
 # Its runs are the only trace of a target that a schedule has since been edited away from.

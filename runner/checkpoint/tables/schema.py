@@ -379,6 +379,11 @@ JOB_NEED: Final = (
 """SQL: a job's namespace, pool and task, which is empty for a webhook."""
 RUNS_AFTER: Final = "json_extract(spec, '$.trigger.schedule')"
 """SQL: the name of the schedule that this one runs after; NULL for any other trigger."""
+PLACEMENT: Final = (
+    "(json_extract(spec, '$.pool') || ' ' || json_extract(spec, '$.timezone') || ' '"
+    f" || IIF({RUNS_AFTER} IS NULL, json_extract(spec, '$.trigger'), 'after'))"
+)
+"""SQL: where and when a schedule runs, as its pool, time zone and trigger. An upstream's name is left out."""
 
 # Occurrences per run state, stored because counting them would scan all retained runs.
 # `rows.add_to_run_totals` counts runs, which are written and deleted in sets; triggers count skips.
@@ -455,7 +460,10 @@ _INDEXES: Final = (
     f"CREATE INDEX runs_by_target ON runs (digest) WHERE NOT {JOB_RUN}",
     f"CREATE INDEX runs_of_job_target ON runs (scheduled_for_ms, digest) WHERE {JOB_RUN}",
     f"CREATE INDEX schedules_by_payload ON schedules (digest) WHERE {SHARES_PAYLOAD}",
-    f"CREATE INDEX schedules_by_target ON schedules ({LAST_DIGEST}) WHERE {IS_SCHEDULE}",
+    (
+        f"CREATE INDEX schedules_by_work ON schedules ({LAST_DIGEST}, namespace, ({SPEC_NOT_IDEMPOTENT}), {PLACEMENT})"
+        f" WHERE {IS_SCHEDULE}"
+    ),
     "CREATE INDEX schedules_overdue ON schedules (overdue_ms) WHERE overdue_ms IS NOT NULL",
     "CREATE INDEX schedules_resuming ON schedules (resume_ms) WHERE resume_ms IS NOT NULL",
     "CREATE INDEX schedules_renamed ON schedules (namespace, former_names) WHERE former_names IS NOT NULL",

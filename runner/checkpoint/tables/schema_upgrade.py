@@ -14,6 +14,7 @@ RETIRED_INDEXES: Final = (
     "runs_failed",
     "runs_of_target",
     "runs_waiting",
+    "schedules_by_target",
     "schedules_listed",
     "schedules_of_target",
 )

@@ -10,6 +10,7 @@ from collections.abc import Collection, Hashable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import IntEnum, auto
 from functools import partial
+from itertools import islice
 from typing import Final, NamedTuple
 
 from msgspec.structs import replace
@@ -187,11 +188,10 @@ class _CopyFinder:
         wanted = [(spec, digest) for spec in specs for digest in self._digests[spec.full_name]]
         # Many schedules can share a target, and a note is not worth decoding them all at each apply.
         limit = min(MAX_ROWS, _MAX_COMPARED * len(specs)) if any_times else MAX_ROWS
-        ids = find_similar_ids(
-            self._db, wanted, self._handled, set_name=self.set_name, limit=limit, any_times=any_times
+        ids = islice(
+            find_similar_ids(self._db, wanted, self._handled, set_name=self.set_name, any_times=any_times), limit
         )
-        for start in range(0, len(ids), _MAX_COMPARED):
-            batch = ids[start : start + _MAX_COMPARED]
+        while batch := list(islice(ids, _MAX_COMPARED)):
             rows = {row.schedule_id: row for row in schedule_lists.by_id(self._db, batch)}
             self._links |= {row.spec.full_name: _Link(row.spec, row.digest, row) for row in rows.values()}
             yield from (rows[schedule_id] for schedule_id in batch)

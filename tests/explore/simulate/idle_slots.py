@@ -112,9 +112,8 @@ class HealedSlots:
         scope, wanted = world.scope_of(process.name), SlotDemand(delivers=False, pool=run["pool"])
         if process.stop_requested or (scope is not None and run["namespace"] not in scope):
             return 0
-        if (
-            process.life.stalled_until_s > world.loop.now_s
-        ):  # a stall can outlast the faults, and its worker cannot poll
+        # A stall can outlast the faults, and its worker cannot poll.
+        if process.life.stalled_until_s > world.loop.now_s:
             return 0
         suspects, occupied = _suspects(world.checker.rows.attempts.values())
         if run["run_id"] in suspects and process.name in occupied:

@@ -1,5 +1,6 @@
 """An apply that leaves a copy of a schedule running, as a rename without pruning does. Launches are the oracle."""
 
+import asyncio
 from random import Random
 
 import pytest
@@ -7,6 +8,7 @@ import pytest
 from fencepost.process.schedule_follower import ScheduleFollower
 from fencepost.runner.ids import uuid7
 from tests.support import incident
+from tests.support.costs import counting
 from tests.support.deployments import Site, advised_keys, hourly, toml_file
 from tests.support.occurrences import at
 
@@ -208,6 +210,26 @@ def test_many_copies_of_one_definition_do_not_hide_that_of_another(site):
     crowd = [hourly(f"a{n}", "mail", idempotent=False) for n in range(25)]
     site.deploy(file=[*crowd, payment("old")], options="")
     assert COPY in site.deploy(file=[hourly("b", "mail", idempotent=False), payment("new")], options="")
+
+
+@pytest.mark.parametrize("idempotent", [True, False])
+@pytest.mark.parametrize("cron", ["0 * * * *", "{minute} {hour} * * *"])
+def test_a_put_costs_no_more_when_more_schedules_share_its_target(site, idempotent, cron):
+    def customer(n):
+        return payment(f"c{n}", cron=cron.format(minute=n % 60, hour=n // 60), idempotent=idempotent)
+
+    def steps_of_a_put(n):
+        with counting(site.db) as cost:
+            asyncio.run(site.apply(customer(n)))
+        return cost.steps
+
+    costs = []
+    for count in (20, 200):
+        asyncio.run(site.apply(*map(customer, range(count))))
+        costs.append((steps_of_a_put(0), steps_of_a_put(count)))
+    (existing, new), (existing_among_many, new_among_many) = costs
+    assert existing_among_many < 1.2 * existing
+    assert new_among_many < 1.2 * new
 
 
 def test_dependants_of_different_work_are_no_copies(site):
