@@ -82,7 +82,14 @@ def test_external_work_is_listed_as_unverified_until_it_is_seen_running(loop, wo
     remote(world, work_s=300.0)
     crash_when_accepted(loop, world)
     seen_s = loop.time() + 60
-    monkeypatch.setattr(FakeWork, "was_seen_running", property(lambda _: loop.time() > seen_s), raising=False)
+
+    # A subclass, because from Python 3.12, `isinstance` remembers that a class once matched a protocol.
+    class FakeExternalWork(FakeWork):
+        @property
+        def was_seen_running(self):
+            return loop.time() > seen_s
+
+    monkeypatch.setattr("tests.support.worker.FakeWork", FakeExternalWork)
     world.sent.clear()
     assert loop.run_until_complete(world.run_incarnation())
     rows = [row for poll in world.sent if isinstance(poll, Poll) for row in poll.held if row.phase == "accepted"]
