@@ -31,7 +31,7 @@ help:
 	@echo "make test-extended      Run the tests outside the gate (PART=one of: $(PARTS); needs .ci/install --extended)"
 	@echo "make release-check      Run the gate and the repeatable extended parts; resumes (PART=gate or others runs only those)"
 	@echo "make durations          Measure the tests, and choose the quick ones again (TEST_JOURNAL=file reuses a gate's journal)"
-	@echo "make check              Run ruff, mypy and import-linter"
+	@echo "make check              Run ruff, mypy, import-linter and pip check"
 	@echo "make generate           Rewrite the generated files: references, tables, OpenAPI contracts and expected CLI output"
 	@echo "make docs               Build the manual as a site in build/site, which works offline"
 	@echo "make wheel              Build the sdist, and a wheel from it, in dist/"
@@ -52,10 +52,12 @@ help:
 	@echo "make lock               Regenerate the lock files of the product and of the site generator"
 
 # A working environment keeps its interpreter: creating it again with another would mix the two.
+# A lock file lists every package. Without --no-deps, Debian's pip ignores the pin of a dependency that has an extra,
+# such as pyjwt[crypto], and fails as soon as that package has a newer release.
 $(READY): requirements.lock pyproject.toml
 	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11))' || { echo "fencepost needs Python 3.11 or newer; '$(PYTHON)' is older. Try: make PYTHON=python3.11 ..." >&2; exit 1; }
 	@$(VENV)/bin/python -m pip --version >/dev/null 2>&1 || $(PYTHON) -m venv --clear $(VENV) || { echo "cannot make a virtual environment: on Debian, apt-get install python3-venv" >&2; exit 1; }
-	@$(VENV)/bin/python -m pip install --quiet --disable-pip-version-check --require-hashes -r requirements.lock
+	@$(VENV)/bin/python -m pip install --quiet --disable-pip-version-check --require-hashes --no-deps -r requirements.lock
 	@$(VENV)/bin/python -m pip install --quiet --disable-pip-version-check --no-deps --no-build-isolation --editable .
 	@touch $(READY)
 
@@ -155,6 +157,7 @@ check: $(READY)
 	$(VENV)/bin/ruff format --check .
 	$(VENV)/bin/mypy
 	$(VENV)/bin/lint-imports --no-cache
+	$(VENV)/bin/python -m pip check
 
 generate: $(READY)
 	@for name in $(basename $(notdir $(wildcard contracts/openapi/*.yaml))); do \
@@ -168,7 +171,7 @@ generate: $(READY)
 # The generator has an environment of its own.
 $(VENV)/docs/.ready: deploy/manual/requirements.lock | $(READY)
 	@$(PYTHON) -m venv --clear $(@D)
-	@$(@D)/bin/python -m pip install --quiet --disable-pip-version-check --no-compile --require-hashes -r $<
+	@$(@D)/bin/python -m pip install --quiet --disable-pip-version-check --no-compile --require-hashes --no-deps -r $<
 	@touch $@
 
 docs: $(VENV)/docs/.ready
