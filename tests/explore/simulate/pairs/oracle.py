@@ -164,7 +164,7 @@ class Oracle:
         self.owed, self.due_s, self.holds = {}, {}, {}
         self._launches, self._overrides, self._tries, self._slots = [], {}, Counter(), set()
         self._known_at_permit, self._repeats = {}, []
-        self._restored_s = 0
+        self._restored_s, self._clock_jumps = 0, 0
         self._rerun_together = set()
         self._rerun_as_idempotent = set()
         self._withdrawable, self._has_declared_true = set(), False
@@ -291,18 +291,22 @@ class Oracle:
 
     def clock_jumped(self):
         """Jobs may now be due, and the catch-up window of other work may have closed."""
+        self._clock_jumps += 1
         self.due_s.clear()
         self.ask(pruned_s=None)
         self.owed = {work: command for work, command in self.owed.items() if work.startswith("job:")}
 
     def snapshot(self, rows):
         unfinished = {work_of(each) for each in rows if each["state"] in UNFINISHED}
-        return self.intent, dict(self.due_s), {each: each.reported for each in self._launches}, unfinished
+        reported = {each: each.reported for each in self._launches}
+        return self.intent, dict(self.due_s), self._clock_jumps, reported, unfinished
 
     def restored(self, snapshot):
         """Forget what the backup lacks. Work that a wrong clock started early leaves no trace in it at all."""
         self.ask()
-        self.intent, due_s, reported, unfinished = snapshot
+        self.intent, due_s, clock_jumps, reported, unfinished = snapshot
+        if clock_jumps != self._clock_jumps:
+            due_s = {}  # these times are on the monotonic clock, which did not jump with the cluster's
         self.ask(pruned_s=None)
         self.has_had_doubt = True
         self.due_s, self.owed, self.holds, self._overrides, self._slots = dict(due_s), {}, {}, {}, set()
