@@ -394,7 +394,7 @@ def test_a_first_installation_pages_and_outlives_its_namespace(images, tmp_path)
     assert max(Counter(shop.effects()).values()) == 1
 
 
-def test_a_restore_of_22_runs_takes_eight_commands_in_a_voters_pod(images, tmp_path):
+def test_a_restore_of_22_runs_takes_nine_commands_in_a_voters_pod(images, tmp_path):
     with running_node() as node:
         for archive in images:
             node.control("import", archive)
@@ -413,7 +413,7 @@ def test_a_restore_of_22_runs_takes_eight_commands_in_a_voters_pod(images, tmp_p
         shop.load_voters()
         unfreeze(shop)
         restore_trial.wait_for_a_blocked_occurrence(shop)
-        assert len(restore_trial.follow_the_printed_commands(shop)) <= 8
+        assert len(restore_trial.follow_the_printed_commands(shop)) <= 9
     restore_trial.check_the_effects(shop)
 
 

@@ -106,13 +106,14 @@ def follow_the_printed_commands(shop):
     """Decide each run and occurrence by its effects, and return the commands that led to a clean status."""
     operator = Operator(shop)
     status = operator.type("fencepost status")
+    outstanding = operator.type(printed("runs --outstanding", status))
     attested = operator.type(printed("attest", status), answer="y")
     assert f"attested {JOBS + 2} restored runs" in attested
     operator.type(printed("rerun --restored", attested))
     operator.type(printed("resolve", attested))  # the payout that was running has its effect
 
-    resolve = printed("resolve shop/payout", status)
-    first, last = re.search(r"--from (\S+)", resolve)[1], max(re.findall(r"--to (\S+)", status))
+    resolve = printed("resolve shop/payout", outstanding)
+    first, last = re.search(r"--from (\S+)", resolve)[1], max(re.findall(r"--to (\S+)", outstanding))
     last_paid = max(each for each in recorded(shop, "payout") if each <= last)
     operator.type(re.sub(r"--to \S+", f"--to {last_paid}", resolve))
     backfill = printed("backfill", attested)
