@@ -13,6 +13,7 @@ VERSIONS = (
     ("deploy/debian/changelog", r"^fencepost \((.+)-\d+\)"),
     ("CHANGELOG.md", r"^## (\S+)"),
 )
+UPGRADE_GUIDE = "docs/operate/upgrade.md"
 
 
 def find_problems(tag: str) -> list[str]:
@@ -28,6 +29,14 @@ def find_problems(tag: str) -> list[str]:
     dated_heading = rf"^## {re.escape(version)} \(\d{{4}}-\d\d-\d\d\)$"
     if not re.search(dated_heading, Path("CHANGELOG.md").read_text(encoding="utf-8"), re.MULTILINE):
         problems.append(f"CHANGELOG.md has no date for {version}. Give it the heading `## {version} (YYYY-MM-DD)`.")
+
+    # The package includes the manual, so an installed release would otherwise call itself unreleased.
+    dated_row = rf"^\| {re.escape(version)} \| \d+ \| This release \(\d{{4}}-\d\d-\d\d\) \|$"
+    if not re.search(dated_row, Path(UPGRADE_GUIDE).read_text(encoding="utf-8"), re.MULTILINE):
+        problems.append(
+            f"{UPGRADE_GUIDE} has no date for {version}."
+            " In the table of releases, give it `This release (YYYY-MM-DD)` in place of a commit."
+        )
     return problems
 
 

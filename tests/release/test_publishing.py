@@ -15,6 +15,7 @@ ROOT = Path(__file__).parents[2]
 WORKFLOWS = ROOT / ".github/workflows"
 VERSION = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["version"]
 CHART = "deploy/helm/fencepost/Chart.yaml"
+UPGRADE_GUIDE = "docs/operate/upgrade.md"
 describe = runpy.run_path(ROOT / "deploy/release/description.py")["describe"]
 
 
@@ -24,11 +25,14 @@ def replace_first(path, pattern, text):
 
 @pytest.fixture
 def release(tmp_path):
-    """Copy the files that state the version, and date the changelog."""
-    for name in ("pyproject.toml", "CHANGELOG.md", "deploy/debian/changelog", CHART):
+    """Copy the files that state the version, and date the release in them."""
+    for name in ("pyproject.toml", "CHANGELOG.md", "deploy/debian/changelog", CHART, UPGRADE_GUIDE):
         (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
         shutil.copy(ROOT / name, tmp_path / name)
     replace_first(tmp_path / "CHANGELOG.md", r"^(## \S+) .*", r"\1 (2030-01-31)")
+    replace_first(
+        tmp_path / UPGRADE_GUIDE, rf"^(\| {re.escape(VERSION)} \| \d+) .*", r"\1 | This release (2030-01-31) |"
+    )
     return tmp_path
 
 
@@ -53,6 +57,7 @@ def test_only_the_tag_of_the_current_version_is_accepted(release, tag, exit_code
         ("deploy/debian/changelog", r"\(", "(9", "but the tag is"),
         ("CHANGELOG.md", "^## ", "## 99.0.0 (unreleased)\n## ", "but the tag is"),
         ("CHANGELOG.md", "2030-01-31", "unreleased", "has no date"),
+        (UPGRADE_GUIDE, r"This release \(2030-01-31\)", "Unreleased", "has no date"),
     ],
 )
 def test_a_tag_is_refused_if_one_file_disagrees(release, name, pattern, text, problem):
