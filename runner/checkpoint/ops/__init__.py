@@ -19,9 +19,9 @@ from fencepost.runner.checkpoint.ops import (
     schedule_ops,
 )
 
-VERSION: Final = 10
+VERSION: Final = 11
 """The highest cluster version that this release can apply."""
-RELEASED_VERSION: Final = 9
+RELEASED_VERSION: Final = 10
 """The highest cluster version of any release. Its behavior is fixed: a new `Feature` needs a higher version."""
 
 
