@@ -93,6 +93,9 @@ def with_workers() -> Iterator[Any]:
         workers.Finish(
             **of, succeeded=False, reason="raised", ended_ms=2, failure_kind="retry_requested", retry_request="listed"
         ),
+        workers.Finish(**of, succeeded=False, reason="timeout", ended_ms=2, stop_cause="timeout", killed_processes=2),
+        workers.CannotTell(**of, never_launched=True),
+        workers.Quiet(**of, stop_cause="shutdown", never_launched=True),
     ]
     assert {*map(type, reports)} == {*get_args(workers.AnyReport)}
     claims = [
@@ -101,7 +104,10 @@ def with_workers() -> Iterator[Any]:
     ]
     nested = (ValueType(shapes=("array",), items=0), ValueType(shapes=("integer",), choices=(1, 2)))
     form = TaskForm("close", (Parameter("day", ("integer",), (1, 2), types=(nested,), coerces=True),))
-    held = [workers.Held("r9", 1, "accepted", observable=True)]
+    held = [
+        workers.Held("r9", 1, "accepted", observable=True),
+        workers.Held("r4", 1, "accepted", observable=True, unverified=True),
+    ]
     taken = [Taken("command", "gpu", 1)]
     places = Places(3, {"command": 2}, {"gpu": 1})
     poll = workers.Poll(1, "i", "l", 2, 3, 4, 5, held, 1.0, ["gpu"], "c", 1, ["command"], [form], 2, places, taken)
@@ -116,7 +122,7 @@ def with_workers() -> Iterator[Any]:
         poll, host="web-1", witnessed=witnessed, resources=Resources(1, 2, 3), sightings=sightings
     )
     stops, wanted = [workers.Stop("r8", 1)], [workers.OutputWanted("q", "r9", 1, "out", 7)]
-    claims[2] = msgspec.structs.replace(claims[2], is_last_attempt=True, idempotent=False)
+    claims[2] = msgspec.structs.replace(claims[2], is_last_attempt=True, idempotent=False, utc_offset_s=3_600)
     reply = workers.PollReply(
         1, "node1", 4, "c", 1, claims, stops, retired=True, wanted=wanted, relist=True, urls=["https://node1.example"]
     )

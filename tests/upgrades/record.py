@@ -9,8 +9,9 @@ import tarfile
 import tempfile
 import uuid
 from contextlib import closing
-from datetime import timedelta
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
+from zoneinfo import ZoneInfo
 
 import msgspec
 import pydantic
@@ -57,6 +58,16 @@ SUITES = (
     *(f"tests/fencepost/commands/test_{name}.py" for name in ("held_back_dependants", "retry_now", "safe_advice")),
     *(f"tests/fencepost/commands/test_{name}.py" for name in ("apply_past_times", "marks", "restored")),
     *(f"tests/runner/management/test_{name}.py" for name in ("recovering_schedules", "retrying")),
+    *(f"tests/fencepost/commands/test_{name}.py" for name in ("apply_copies", "interval_origin", "late_dependants")),
+    *(
+        f"tests/fencepost/commands/test_{name}.py"
+        for name in ("rerun_after_false", "retimed_advice", "retimed_payments")
+    ),
+    *(
+        f"tests/runner/management/test_{name}.py"
+        for name in ("killed_processes", "returning_workers", "stored_results")
+    ),
+    "tests/runner/owner/test_local_times.py",
     "--ignore=tests/runner/checkpoint/test_bounded_apply.py",
 )
 MAX_LOG_BYTES = 60_000
@@ -239,6 +250,36 @@ manual = true
 retention = "3650d"
 command.shell = "echo {name} >> marked; exit 1"
 """
+LOCAL = """
+[[schedule]]
+namespace = "demo"
+name = "local"
+cron = "30 0 29 2 *"
+timezone = "{zone}"
+retention = "3650d"
+command.shell = 'echo "$FENCEPOST_SCHEDULED_FOR_LOCAL"; exit 1'
+"""
+RETIMED = """
+[[schedule]]
+namespace = "demo"
+name = "retimed"
+cron = "{at.minute} {at.hour} * * *"
+timezone = "{at.tzinfo}"
+idempotent = false
+retention = "3650d"
+command.shell = "echo paid >> retimed"
+"""
+WITH_ORIGIN_AND_LEFTOVERS = """
+[[schedule]]
+namespace = "demo"
+name = "payroll"
+every = "2w"
+origin = "2037-01-09T09:00"
+timezone = "Europe/London"
+required = true
+retention = "3650d"
+command.shell = "sleep 600 &"
+"""
 LEAP_DAY = ("--from", "2024-02-29T00:00:00Z", "--to", "2024-02-29T00:00:00Z")
 
 
@@ -395,6 +436,38 @@ def leave_retrying_job(cluster):
     return cluster.json("status")["retrying"]
 
 
+def leave_local_time(cluster):
+    """Leave a failed run that has a local time, of a schedule that has since moved to another zone; return the run."""
+    cluster.apply(LOCAL.format(zone="Europe/Berlin"))
+    done = cluster.cli("backfill", "demo/local", "--from", "2024-02-28T00:00:00Z", "--to", "2024-03-01T00:00:00Z")
+    assert done.returncode == 0, done.stderr
+    (run,) = wait_for("the backfill", lambda: cluster.runs("--schedule", "demo/local", "--state", "Failed"))
+    cluster.apply(LOCAL.format(zone="Asia/Tokyo"))
+    return cluster.json("show", run["run_id"])
+
+
+def leave_served_period(cluster):
+    """Pay today, and then move the payment 90 minutes later. A later release must skip that time."""
+    zone = ZoneInfo(f"Etc/GMT{datetime.now(UTC).hour - 12:+}")  # where it is noon, so both times are on one day
+    first = datetime.now(zone) + timedelta(seconds=65)
+    path = cluster.folder / "retimed.toml"
+
+    def apply(at):
+        path.write_text(RETIMED.format(at=at))
+        assert cluster.cli("apply", "-f", str(path)).returncode == 0
+
+    apply(first)
+    wait_for("the payment", lambda: cluster.runs("--schedule", "demo/retimed", "--state", "Succeeded"), 120)
+    apply(first + timedelta(minutes=90))
+
+
+def leave_killed_processes(cluster):
+    """Run a required command that leaves a background process; return what `status` reports of it."""
+    cluster.apply(WITH_ORIGIN_AND_LEFTOVERS)
+    trigger(cluster, "payroll", "Succeeded")
+    return cluster.json("status")["killed_processes"]
+
+
 def store_refusal(cluster):
     """Return the arguments of a request for an unknown schedule, whose refusal is stored under its key."""
     words = ["backfill", "demo/absent", *LEAP_DAY, "--key", fencepost.new_key()]
@@ -443,6 +516,9 @@ def record_cluster(folder, out):
         write_json(out / "declared.json", leave_declared_work(cluster))
         write_json(out / "marks.json", leave_marks(cluster))
         write_json(out / "retrying.json", leave_retrying_job(cluster))
+        write_json(out / "local-time.json", leave_local_time(cluster))
+        write_json(out / "killed-processes.json", leave_killed_processes(cluster))
+        leave_served_period(cluster)
         runs = [
             trigger(cluster, "succeeds", "Succeeded"),
             trigger(cluster, "fails", "Failed"),

@@ -221,6 +221,20 @@ def use_additions_of_0_9(config):
             assert len(client.wait(run.run_id, WAIT_S).attempts) == 2
 
 
+def use_additions_of_0_10(config):
+    """Use an interval's origin and the reasons of a caution, on a cluster as for `use_everything`."""
+    with fencepost.Client.from_config(config) as client:
+        origin = datetime(2037, 1, 9, 9, tzinfo=UTC)
+        payment = {"idempotent": False, "required": True, "args": {"order": -19}}
+        client.put_schedule("shop/payroll", task="shop.charge", every="2w", origin=origin, **payment)
+        assert [each.next.at for each in client.schedules(**SHOP)] == ["2037-01-09T09:00:00Z"]
+        assert client.wait(client.trigger("shop/payroll").run_id, WAIT_S).state == "Failed"
+        (run,) = client.runs(outstanding=True, **SHOP)
+        reasons = run.outstanding.action.reasons
+        assert reasons
+        assert all(each.code and each.text for each in reasons)
+
+
 def submit_orders(config):
     """Submit a few jobs each second until standard input is closed; wait for them, and print their number."""
     with fencepost.Client.from_config(config, timeout=WAIT_S) as client:
@@ -244,6 +258,7 @@ if __name__ == "__main__":
         use_additions_of_0_7,
         use_additions_of_0_8,
         use_additions_of_0_9,
+        use_additions_of_0_10,
     )
     programs = {each.__name__: each for each in (use_everything, *additions, submit_orders)}
     programs[sys.argv[1]](sys.argv[2])

@@ -125,6 +125,11 @@ VERSION_9_COMMANDS = (
     *("rerun --restored --dry-run --json", "rerun --restored"),
     f"attest --restored {shlex.join(STATEMENT)} --config cluster/recovery.toml",
 )
+VERSION_10_COMMANDS = (
+    *("show ops/payroll --json", "next ops/payroll --json", "next 2w --origin 2037-01-09T09:00 --json"),
+    "runs --outstanding --schedule ops/transfer --json",
+    *("apply -f payment.toml --set pay --strict", "apply -f copy.toml --set pay", "apply -f copy.toml --strict"),
+)
 CORRECTED_DEFAULTS = {
     "rerun --namespace ops --ended-since 1d --dry-run --json": " --state Failed --state Quiesced",
 }
@@ -257,6 +262,14 @@ def observed(build, folder):
                 names["marked"] = cluster.wait_state("refund", "Failed")
                 names["mark"] = cluster.json("show", names["marked"])["mark"]
                 yield from _commands(cluster, VERSION_9_COMMANDS, expand)
+            if version >= 10:
+                when = 'every = "2w"\norigin = "2037-01-09T09:00"'
+                cluster.define(schedule("payroll", '["sh", "-c", "sleep 600 &"]', more="required = true", when=when))
+                cluster.cli("trigger", "ops/payroll")
+                cluster.wait_state("payroll", "Succeeded")
+                for name in ("payment", "copy"):
+                    (folder / f"{name}.toml").write_text(schedule(name, '["echo", "paid"]', more="idempotent = false"))
+                yield from _commands(cluster, VERSION_10_COMMANDS, expand)
 
 
 def _commands(cluster, lines, expand):

@@ -153,6 +153,27 @@ def assert_version_9_features_kept(cluster, release):
     assert now.items() >= then.items()
 
 
+def assert_version_10_features_kept(cluster, release):
+    """Check an origin, the report of killed processes, and the local times from before an edit of the time zone."""
+    assert cluster.json("next", "demo/payroll")[0]["at"] == "2037-01-09T09:00:00Z"
+    killed = json.loads((fixtures_of(release) / "killed-processes.json").read_text())
+    assert cluster.json("status")["killed_processes"] == killed != []
+
+    run_id = json.loads((fixtures_of(release) / "local-time.json").read_text())["run_id"]
+    assert cluster.cli("rerun", run_id, "--force", "--despite-evidence", "the only worker is new").returncode == 0
+    wait_for("the rerun", lambda: [each["exit_code"] for each in cluster.json("show", run_id)["attempts"]] == [1, 1])
+    assert cluster.json("show", run_id)["attempts"][-1]["tail"].strip() == "2024-02-29T00:30:00+01:00"
+
+
+def assert_served_period_not_paid_again(cluster):
+    """The release paid today, and then moved the payment to a time that has now come."""
+    (skip,) = wait_for("the skip", lambda: cluster.runs("--schedule", "demo/retimed", "--state", "Skipped"))
+    assert skip["reason"] == "earlier_definition"
+    assert not (cluster.folder / "retimed").exists()
+    span = ("--from", skip["scheduled_for"], "--to", skip["scheduled_until"])
+    assert cluster.cli("resolve", "demo/retimed", *span, "--not-needed", "--because", "paid earlier").returncode == 0
+
+
 def declared_runs(release):
     return json.loads((fixtures_of(release) / "declared.json").read_text())
 
@@ -281,6 +302,9 @@ def test_a_cluster_continues_from_the_data_folders(tmp_path, monkeypatch, releas
             assert_partial_update_delivered(cluster)
         if CLUSTER_VERSIONS[release] >= 6:
             assert_computed_default_delivered(cluster)
+        if CLUSTER_VERSIONS[release] >= 10:  # first, because the skip is outstanding
+            assert_served_period_not_paid_again(cluster)
+            assert_version_10_features_kept(cluster, release)
         if CLUSTER_VERSIONS[release] >= 7:
             assert_version_7_features_kept(cluster, release, saved)
         if CLUSTER_VERSIONS[release] >= 8:
@@ -315,3 +339,5 @@ def test_a_cluster_is_restored_from_the_backup(tmp_path, monkeypatch, release):
             assert_version_8_features_kept(cluster, release)
         if CLUSTER_VERSIONS[release] >= 9:  # the rerun may have been used after the backup
             assert_outdated(cluster, [*marked_reruns(release)["unused-mark"], "--force"])
+        if CLUSTER_VERSIONS[release] >= 10:
+            assert_version_10_features_kept(cluster, release)

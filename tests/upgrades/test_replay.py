@@ -35,6 +35,7 @@ PINNED = {
     "releases/511af674": "0ebcea39d46f2aa1473708d31931fa9ff25a112baa22426ed857f631e1ceb437",
     "releases/fdecfd0a": "3fdbe1ee1540243b375a3a72985129f592db5e344030dab95091f2ffeed7e354",
     "releases/1670b361": "185773ec7f1188993977452b19c6220e267a12d820a9f3d72a7a81f1c4fdcac0",
+    "releases/e651c33e": "5bd76f3b95e3ab76aecbc389b5f1b798532c2ec962db2be91e5127bc5d1813fd",
 }
 """The SHA-256 of each folder's checksum list. Add a line for a new release; never change one."""
 
@@ -206,6 +207,22 @@ def test_replay_detects_a_behavior_missing_from_version_9(monkeypatch, feature, 
 
 
 @pytest.mark.parametrize(
+    ("feature", "prefix"),
+    [
+        (Feature.CONFIRMED_OUTCOMES, "scenarios::confirmed_cancellation_of_a_lost_run"),
+        (Feature.IDEMPOTENCE_RECHECKS, "scenarios::bulk_rerun_before_an_edit_to_false"),
+        (Feature.LOCAL_TIMES, "scenarios::edit_of_a_time_zone"),
+        (Feature.RESULT_CALLERS, "scenarios::stored_result_of_a_cancellation"),
+        (Feature.WAITING_RESOLUTIONS, "scenarios::resolution_of_a_waiting_dependant"),
+    ],
+)
+def test_replay_detects_a_behavior_missing_from_version_10(monkeypatch, feature, prefix):
+    monkeypatch.setattr(feature, "since", 11)
+    with pytest.raises(AssertionError, match=r": (result|rows) of"):
+        assert_same_replay(logs_of("0.10.0"), prefix)
+
+
+@pytest.mark.parametrize(
     ("release", "count"),
     [
         ("0.1.0", 34),
@@ -217,6 +234,7 @@ def test_replay_detects_a_behavior_missing_from_version_9(monkeypatch, feature, 
         ("0.7.0", 53),
         ("0.8.0", 55),
         ("0.9.0", 55),
+        ("0.10.0", 55),
     ],
 )
 def test_the_logs_cover_every_operation_type(release, count):

@@ -8,25 +8,40 @@ from functools import partial
 import pytest
 
 from tests.support.processes import HANG_S, ROOT, free_base_port, wait_for
-from tests.support.releases import CLUSTER_VERSIONS, COMMITS, export_source, release_build
+from tests.support.releases import CLUSTER_VERSIONS, COMMITS, GATE_RELEASES, export_source, release_build
 from tests.upgrades.shipped import Shipped, Terminal
 
 pytestmark = [pytest.mark.host, pytest.mark.processes, pytest.mark.timeout(600)]
 
-TEST_COUNTS = {"0.8.0": 46, "0.9.0": 72}
-STORED_ERRORS = {"0.8.0": [], "0.9.0": ["11"]}
+TEST_COUNTS = {"0.8.0": 46, "0.9.0": 72, "0.10.0": 72}
+STORED_ERRORS = {"0.8.0": [], "0.9.0": ["11"], "0.10.0": ["11"]}
 """The customers for whom the provider stores an error. The walkthrough leaves their charges in doubt."""
 
 
-@pytest.fixture(params=[name for name, version in CLUSTER_VERSIONS.items() if version >= 8])
-def release(request):
+def examples_on_builds():
+    """Yield each release's example with this build and with its own. The gate runs recent ones on this build."""
+    for release in (name for name, version in CLUSTER_VERSIONS.items() if version >= 8):
+        marks = pytest.mark.gate if release in GATE_RELEASES else ()
+        yield pytest.param((release, "current"), id=f"{release}-on-current", marks=marks)
+        yield pytest.param((release, release), id=release)
+
+
+@pytest.fixture(params=list(examples_on_builds()))
+def versions(request):
+    """The release whose example is run, and the one that runs it."""
     return request.param
 
 
-@pytest.fixture(params=[pytest.param("current", marks=pytest.mark.gate), "released"])
-def terminal(request, tmp_path, release):
+@pytest.fixture
+def release(versions):
+    return versions[0]
+
+
+@pytest.fixture
+def terminal(versions, tmp_path):
+    release, build = versions
     export_source(f"{COMMITS[release]}:examples/billing", tmp_path / "project")
-    return Terminal(tmp_path / "project", ROOT if request.param == "current" else release_build(release))
+    return Terminal(tmp_path / "project", ROOT if build == "current" else release_build(build))
 
 
 def test_its_own_tests_pass(terminal, release):
