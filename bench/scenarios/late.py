@@ -18,9 +18,10 @@ from fencepost.models.definitions import ScheduleBody
 from fencepost.models.jobs import JobBody
 from fencepost.runner.checkpoint.ops.job_ops import SubmitJob
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Materialise
-from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables import queries, slices
 from fencepost.runner.checkpoint.tables.job_deadlines import MAX_COUNTED
 from fencepost.runner.management.api import late_search
+from fencepost.runner.management.api.late_in_freeze import FreezeDeadlines
 from fencepost.runner.management.definitions.job import job_spec
 from fencepost.runner.management.definitions.schedule import spec_of
 from fencepost.runner.management.definitions.triggers import Calendars
@@ -73,7 +74,8 @@ def fill(db: sqlite3.Connection, runs: int) -> int:
 def _time_search_ms(db: sqlite3.Connection, now_ms: int) -> float:
     start_s = time.process_time()
     for _ in range(REPEATS):
-        found = [late_search.find(db, each, now_ms) for each in late_search.suspects(db, None, now_ms, None)]
+        suspects = slices.complete(db, late_search.scan_suspects(None, now_ms, FreezeDeadlines()))
+        found = [late_search.find(db, each, now_ms) for each in suspects]
         if [each is not None and each.has_more for each in found] != [True, True]:
             raise Failed(f"the search found {found}")
     return round(MS * (time.process_time() - start_s) / REPEATS, 3)

@@ -7,11 +7,10 @@ from dataclasses import asdict, replace
 from random import Random
 
 from fencepost.cluster.http.auth import Authenticator, Principal
-from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables import slices
 from fencepost.runner.management.api.condition_monitor import monitor_conditions
 from fencepost.runner.management.api.ports import JoinConfig
-from fencepost.runner.management.api.probes import status_query
-from fencepost.runner.management.api.schedule_problems import find_suspects, troubled_forms
+from fencepost.runner.management.api.probes import scan_status
 from fencepost.runner.management.api.service import Management
 from fencepost.runner.schedule_spec import EndpointSpec, OnEvents, Retry
 from fencepost.runner.settings import Timing
@@ -32,10 +31,7 @@ def rule(name="page", kinds=("condition",), *, service="pagerduty", **options):
 
 
 def status(one, principal=OPERATOR):
-    db = one.log.db
-    now_ms = max(one.management.clock.wall_ms(), queries.head(db).now_ms)
-    troubled = troubled_forms(db, find_suspects(db, principal.namespaces, now_ms), now_ms)
-    return status_query(one.management, principal, troubled=troubled)(db)
+    return slices.complete(one.log.db, scan_status(one.management, principal))
 
 
 def names(one):

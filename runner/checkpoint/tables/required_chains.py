@@ -2,40 +2,76 @@
 
 # ruff: noqa: S608 -- statements are built from constants; values are always bound
 
+import json
 import sqlite3
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from typing import Final
 
 from fencepost.runner.checkpoint.states.lateness import DEFAULT_WITHIN_MS
-from fencepost.runner.checkpoint.tables.schema import IS_REQUIRED, IS_SCHEDULE, LISTENS_OF_JOB, RUNS_AFTER
+from fencepost.runner.checkpoint.tables.schema import (
+    IS_REQUIRED,
+    IS_SCHEDULE,
+    LISTENS_OF_JOB,
+    REQUIRED_WITHIN_S,
+    RUNS_AFTER,
+)
+
+REQUIRED_BY_NAME: Final = f"schedules_required WHERE {IS_REQUIRED} AND {IS_SCHEDULE}"
+"""The index for a `NameScan` of required schedules, including deleted ones."""
+
+
+def chains_through(condition: str = "TRUE") -> str:
+    """Return SQL that defines `chains` for the schedules in the JSON array `:ids` that meet a condition.
+
+    It has a row for each of these links and each required schedule that is the link, or runs after it. An apply allows
+    only a few dozen schedules below one link, so the cost follows the length of the array.
+    """
+    # Without the `+`, SQLite would not seek on the upstream's name.
+    return f"""
+    WITH RECURSIVE below (link_id, id, in_namespace, upstream) AS (
+        SELECT schedule_id, schedule_id, namespace, name FROM json_each(:ids) CROSS JOIN schedules ON schedule_id = value
+        WHERE {condition}
+        UNION SELECT link_id, schedule_id, namespace, name FROM below CROSS JOIN schedules INDEXED BY schedules_after
+        ON namespace = in_namespace AND {RUNS_AFTER} IS NOT NULL AND {RUNS_AFTER} = +upstream
+    ), chains AS (
+        SELECT link_id, id AS required_id, namespace, name, spec, deleted_ms,
+            IFNULL({REQUIRED_WITHIN_S} * 1000, {DEFAULT_WITHIN_MS}) AS within_ms
+        FROM below CROSS JOIN schedules ON schedule_id = id WHERE {IS_REQUIRED} AND {IS_SCHEDULE}
+    )"""
+
 
 _REQUIRED: Final = f"FROM schedules INDEXED BY schedules_required WHERE {IS_REQUIRED}"
-_WITHIN_MS: Final = f"IFNULL(json_extract(spec, '$.required_within_s') * 1000, {DEFAULT_WITHIN_MS})"
-CHAINS: Final = f"""
-    WITH RECURSIVE chains (required_id, namespace, name, within_ms, link_id, upstream) AS (
-        SELECT schedule_id, namespace, name, {_WITHIN_MS}, schedule_id, {RUNS_AFTER} {_REQUIRED} AND {IS_SCHEDULE}
-        UNION SELECT required_id, chains.namespace, chains.name, within_ms, schedule_id, {RUNS_AFTER}
-        FROM chains CROSS JOIN schedules ON schedules.namespace = chains.namespace AND schedules.name = upstream
-    )"""
-"""SQL: a row for each required schedule and each link of its chain, which includes the schedule itself."""
 _STOPPED: Final = (
-    f"{CHAINS} SELECT link_id, chains.namespace || '/' || chains.name FROM chains"
-    " CROSS JOIN schedules AS link ON link.schedule_id = link_id"
-    " CROSS JOIN schedules AS own ON own.schedule_id = required_id"
-    " WHERE link.enabled = 0 AND own.deleted_ms IS NULL"
-    " AND json_extract(own.spec, '$.shadow') IS NOT 1 ORDER BY link_id != required_id, 2"
+    f"{chains_through()} SELECT link_id, namespace || '/' || name FROM chains"
+    " WHERE deleted_ms IS NULL AND json_extract(spec, '$.shadow') IS NOT 1 ORDER BY link_id != required_id, 2"
+)
+_SHORTEST_LIMIT: Final = (
+    f"SELECT {REQUIRED_WITHIN_S} FROM schedules INDEXED BY schedules_by_limit"
+    f" WHERE {IS_SCHEDULE} AND {REQUIRED_WITHIN_S} > 0 ORDER BY 1 LIMIT 1"
 )
 _NEXT_NAMESPACE: Final = (
     f"SELECT namespace {_REQUIRED} AND listens = ? AND namespace > ? AND deleted_ms IS NULL ORDER BY namespace LIMIT 1"
 )
 
 
-def stopped_work(db: sqlite3.Connection) -> dict[str, list[str]]:
-    """Return the names of the required schedules that each paused schedule stops, by its ID."""
+def stopped_by(db: sqlite3.Connection, schedule_ids: Sequence[str]) -> dict[str, list[str]]:
+    """Return the names of the required schedules that a pause of each of these schedules stops, by its ID."""
     stopped: dict[str, list[str]] = {}
-    for schedule_id, name in db.execute(_STOPPED):
+    for schedule_id, name in db.execute(_STOPPED, {"ids": json.dumps(schedule_ids)}):
         stopped.setdefault(schedule_id, []).append(name)
     return stopped
+
+
+def stopped_work(db: sqlite3.Connection) -> dict[str, list[str]]:
+    """Return `stopped_by` for all schedules that are not enabled. It reads every schedule, so only a restore uses it."""
+    rows = db.execute(f"SELECT schedule_id FROM schedules WHERE enabled = 0 AND {IS_SCHEDULE}")
+    return stopped_by(db, [schedule_id for (schedule_id,) in rows])
+
+
+def shortest_limit_ms(db: sqlite3.Connection) -> int:
+    """Return a lower bound of the time for which any required schedule may stay unfinished."""
+    row = db.execute(_SHORTEST_LIMIT).fetchone()
+    return DEFAULT_WITHIN_MS if row is None else min(DEFAULT_WITHIN_MS, int(row[0]) * 1_000)
 
 
 def namespaces(db: sqlite3.Connection) -> list[str]:

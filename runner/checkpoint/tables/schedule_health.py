@@ -2,8 +2,9 @@
 
 # ruff: noqa: S608 -- every statement is put together from constants of this module; values are always bound
 
+import json
 import sqlite3
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
 from typing import Final
 
 from msgspec import Struct
@@ -31,7 +32,6 @@ _SELECT_HEALTH: Final = (
     f" IIF(held_ms IS NULL, ({_RUN.format('not_before_ms', 'Pending', 'ASC')}), NULL),"
     f" ({_DURATION}) FROM schedules"
 )
-_UNHEALTHY: Final = "troubled_by IS NOT NULL AND enabled"
 
 
 class ScheduleHealth(Struct, frozen=True, gc=False):
@@ -66,10 +66,10 @@ def by_name(
     return _select(db, where, (*values, limit), "INDEXED BY schedules_by_name")  # others include one-off jobs
 
 
-def unhealthy(db: sqlite3.Connection, namespaces: Collection[str] | None, limit: int) -> list[ScheduleHealth]:
-    """Return enabled schedules and rules with a problem since their last success, ordered by name."""
-    namespace_filter, values = _namespace_filter(namespaces)
-    return _select(db, f"{_UNHEALTHY} AND deleted_ms IS NULL{namespace_filter}", (*values, limit))
+def by_id(db: sqlite3.Connection, schedule_ids: Sequence[str]) -> list[ScheduleHealth]:
+    """Return the health of the live schedules and rules with these IDs, ordered by name."""
+    where = "schedule_id IN (SELECT value FROM json_each(?)) AND deleted_ms IS NULL"
+    return _select(db, where, (json.dumps(schedule_ids), len(schedule_ids)))
 
 
 def count_schedules(db: sqlite3.Connection, namespaces: Collection[str] | None) -> int:

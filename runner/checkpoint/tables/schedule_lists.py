@@ -17,6 +17,7 @@ from fencepost.runner.checkpoint.run_end import RunEnd
 from fencepost.runner.checkpoint.tables.history import DELIBERATE_SKIPS
 from fencepost.runner.checkpoint.tables.rows import SCHEDULE_COLUMNS, listed_schedule_of, schedule_of
 from fencepost.runner.checkpoint.tables.schema import IS_RULE, IS_SCHEDULE, RUNS_AFTER, WATCHES_CLUSTER
+from fencepost.runner.checkpoint.tables.slices import NameScan, Sliced
 from fencepost.runner.checkpoint.tables.time_jumps import BEFORE_NOW, PRESENT_MS
 from fencepost.runner.schedule_spec import FullName
 
@@ -28,6 +29,7 @@ _ALL: Final = f"deleted_ms IS NULL AND {IS_SCHEDULE}"
 PROBLEM: Final = "IIF(troubled_by = 'untold', 'failed', troubled_by)"
 """SQL: a schedule's problem as users see it. `untold` is a failure that a new notification rule has yet to report."""
 _FILTERS: Final[dict[Only, str]] = {"disabled": "enabled = 0", "troubled": "troubled_by IS NOT NULL AND enabled = 1"}
+_TROUBLED_BY_NAME: Final = "schedules_troubled WHERE troubled_by IS NOT NULL"
 _MATCH: Final = "INSTR(namespace || '/' || name, ?) > 0"
 _SKIPS: Final = (
     f"SELECT last_ms, count FROM skips WHERE schedule_id = ? AND last_ms <= {PRESENT_MS}"
@@ -93,12 +95,10 @@ def count(db: sqlite3.Connection, namespaces: Collection[str] | None, match: str
     return counts
 
 
-def unhealthy(db: sqlite3.Connection, namespaces: Collection[str] | None, limit: int) -> dict[FullName, str]:
-    """Return the IDs, by name, of enabled schedules and rules with a problem since their last success."""
-    namespace_filter = "" if namespaces is None else f" AND {_namespace_condition(namespaces)}"
-    where = f"troubled_by IS NOT NULL AND enabled AND deleted_ms IS NULL{namespace_filter}"
-    query = f"SELECT namespace, name, schedule_id FROM schedules WHERE {where} ORDER BY namespace, name LIMIT ?"
-    return {(namespace, name): each for namespace, name, each in db.execute(query, (*sorted(namespaces or ()), limit))}
+def scan_unhealthy(namespaces: Collection[str] | None, limit: int) -> Sliced[list[tuple[str, str, str]]]:
+    """Return the namespace, name and ID of the first enabled schedules and rules with a problem since their last success."""
+    scan = NameScan(_TROUBLED_BY_NAME, namespaces)
+    return scan.first(limit, "namespace, name, schedule_id", "enabled AND deleted_ms IS NULL")
 
 
 def newest_results(db: sqlite3.Connection, schedule_ids: Collection[str]) -> dict[str, list[RunEnd]]:

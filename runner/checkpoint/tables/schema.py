@@ -305,12 +305,16 @@ HAS_EXPIRED: Final = f"(reason IS 'missed_window' OR {IS_DELIVERY})"
 JOB_TASK: Final = "(namespace || '/' || IFNULL('endpoint:' || endpoint, needs))"
 """SQL: NAMESPACE/TASK of a one-off job's run, or NAMESPACE/endpoint:NAME."""
 JOB_RUN: Final = f"schedule GLOB '{JOB_PREFIX}*'"
+KEEPS_SCHEDULE_BUSY: Final = f"ended_ms IS NULL AND NOT {JOB_RUN}"
+"""SQL: the run is unfinished, and belongs to a schedule or a notification rule."""
 RUN_TASK: Final = "IFNULL('endpoint:' || endpoint, needs)"
 SPEC_TASK: Final = "IFNULL('endpoint:' || json_extract(spec, '$.target.endpoint'), json_extract(spec, '$.target.task'))"
 RESCHEDULED: Final = "triggered_ms != scheduled_for_ms"
 """SQL: the run is a one-off job that was due at `triggered_ms`, and not at the time in its ID."""
 FAILED_ATTEMPT: Final = "state = 'Failed'"
 LOST_ATTEMPT: Final = "(state = 'Quiesced' OR state = 'Unknown')"
+KILLED_PROCESSES: Final = "killed_processes > 0 AND kind = 'command' AND attempts.state = 'Succeeded'"
+"""SQL: the attempt is of a command that succeeded, but whose background processes were killed."""
 UNSUCCESSFUL: Final = "ended_ms IS NOT NULL AND state != 'Succeeded'"
 RETRYING: Final = "last_error_ms IS NOT NULL AND (state = 'Pending' OR state = 'Active')"
 """SQL: the run awaits or makes a retry after an error."""
@@ -371,6 +375,12 @@ SHARES_PAYLOAD: Final = "has_own_payload IS NULL"
 PLANNED: Final = f"enabled = 1 AND {IS_SCHEDULE}"
 """SQL: the schedule plans work."""
 PAUSED: Final = f"enabled = 0 AND {IS_SCHEDULE} AND deleted_ms IS NULL AND resume_ms IS NULL"
+# These two are spelled unusually, so that their indexes cannot change the plan, and so the order, of another query.
+DISABLED: Final = f"enabled < 1 AND {IS_SCHEDULE} AND deleted_ms IS NULL"
+"""SQL: the schedule is paused, with or without an end."""
+IS_DEFINED_SCHEDULE: Final = f"{IS_SCHEDULE} AND definition_revision + 1 > 0"
+"""SQL: the same as `IS_SCHEDULE`."""
+REQUIRED_WITHIN_S: Final = "json_extract(spec, '$.required_within_s')"
 WORK_SCOPE: Final = "(json_extract(spec, '$.pool') || '/' || json_extract(spec, '$.target.kind') || '/' || namespace)"
 """SQL: POOL/KIND/NAMESPACE as one string, because SQLite seeks on only one expression."""
 JOB_NEED: Final = (
@@ -438,6 +448,7 @@ _INDEXES: Final = (
     "CREATE INDEX runs_by_state ON runs (state, run_id)",
     f"CREATE INDEX runs_unsuccessful ON runs (namespace, state, ended_ms) WHERE {UNSUCCESSFUL}",
     "CREATE INDEX runs_open ON runs (schedule_id, beside, apart, run_id) WHERE ended_ms IS NULL",
+    f"CREATE INDEX runs_of_busy_schedules ON runs (schedule_id) WHERE {KEEPS_SCHEDULE_BUSY}",
     f"CREATE INDEX runs_of_endpoint ON runs (namespace, endpoint, state, run_id) WHERE {IS_DELIVERY}",
     f"CREATE INDEX runs_by_lane ON runs ({LANE}, pool, namespace, endpoint, not_before_ms, run_id) WHERE {IN_LANE}",
     f"CREATE INDEX runs_by_needs ON runs ({TASK_QUEUE}, not_before_ms, run_id) WHERE {IN_LANE} AND {NOT_DELIVERY}",
@@ -468,6 +479,9 @@ _INDEXES: Final = (
     "CREATE INDEX schedules_resuming ON schedules (resume_ms) WHERE resume_ms IS NOT NULL",
     "CREATE INDEX schedules_renamed ON schedules (namespace, former_names) WHERE former_names IS NOT NULL",
     f"CREATE INDEX schedules_paused ON schedules (namespace, name) WHERE {PAUSED}",
+    f"CREATE INDEX schedules_disabled ON schedules (namespace, name) WHERE {DISABLED}",
+    f"CREATE INDEX schedules_by_definition ON schedules (definition_revision) WHERE {IS_DEFINED_SCHEDULE}",
+    f"CREATE INDEX schedules_by_limit ON schedules ({REQUIRED_WITHIN_S}) WHERE {IS_SCHEDULE} AND {REQUIRED_WITHIN_S} > 0",
     "CREATE INDEX schedules_held ON schedules (held_ms) WHERE held_ms IS NOT NULL",
     f"CREATE INDEX schedules_pruned ON schedules ({LAST_DIGEST}, pruned_before_ms) WHERE pruned_before_ms IS NOT NULL",
     f"CREATE INDEX schedules_listening ON schedules (namespace, name) WHERE {IS_RULE}",
@@ -510,6 +524,7 @@ _INDEXES: Final = (
     f"CREATE INDEX attempts_exempt ON attempts (authority) WHERE {HOLDING} AND exempt = 1",
     f"CREATE INDEX attempts_failed ON attempts (ended_ms) WHERE {FAILED_ATTEMPT}",
     f"CREATE INDEX attempts_lost ON attempts (IFNULL(ended_ms, claimed_ms)) WHERE {LOST_ATTEMPT}",
+    f"CREATE INDEX attempts_that_killed ON attempts (run_id, n) WHERE {KILLED_PROCESSES}",
     "CREATE INDEX attempts_open ON attempts (worker, incarnation) WHERE ended_ms IS NULL",
     f"CREATE INDEX attempts_attestable ON attempts (worker, incarnation, run_id, n) WHERE {ATTESTABLE}",
     "CREATE INDEX queued_events_in_order ON queued_events (schedule_id, priority, turn, count)",

@@ -8,7 +8,9 @@ from typing import Final, NamedTuple
 
 from fencepost.models.schedules import StallKind
 from fencepost.runner.checkpoint.records import Schedule
-from fencepost.runner.checkpoint.tables.schema import IS_SCHEDULE, NOT_DELIVERY, Lane, pending_in
+from fencepost.runner.checkpoint.tables import busy_schedules, slices
+from fencepost.runner.checkpoint.tables.schema import IS_SCHEDULE, NOT_DELIVERY
+from fencepost.runner.checkpoint.tables.slices import Sliced
 from fencepost.runner.checkpoint.tables.time_jumps import BEFORE_NOW
 from fencepost.runner.schedule_spec import LATENESS_MS, FullName
 
@@ -23,27 +25,20 @@ FIRST_RUN_MS: Final = 600_000
 _OVERLAP: Final = "json_extract(spec, '$.overlap')"
 _SKIPPED: Final = "FROM skips INDEXED BY skips_of_schedule WHERE reason IN ('overlap', 'queue_full')"
 _OPEN: Final = "FROM runs INDEXED BY runs_open WHERE ended_ms IS NULL AND apart = 0"
-# `heads` has one old queued run of each schedule. It seeks past the others, of which a backfill adds up to a thousand.
-# Without the `+` before `apart`, SQLite would sort them.
+_IS_OLD_OR_STARTED: Final = f"""
+    (state = 'Pending' AND run_id < :old_id AND (beside = 0 OR {NOT_DELIVERY}))
+    OR (apart = 0 AND EXISTS (SELECT 1 FROM attempts WHERE attempts.run_id = runs.run_id AND attempts.ended_ms IS NULL))"""
+# Without the `+` before `apart`, SQLite would sort the runs.
 _SUSPECTS: Final = f"""
-    WITH RECURSIVE heads (in_pool, in_namespace, id) AS (
-        VALUES ('', '', '') UNION ALL SELECT pool, namespace, schedule_id FROM heads CROSS JOIN runs ON run_id = (
-            SELECT run_id FROM runs INDEXED BY runs_in_line WHERE state = 'Pending' AND beside = 0 AND run_id < :old_id
-            AND (pool, namespace, schedule_id) >= (+in_pool, +in_namespace, id || char(1))
-            ORDER BY pool, namespace, schedule_id LIMIT 1))
-    SELECT namespace, name, schedule_id FROM (
-        SELECT id AS schedule_id FROM heads
-        UNION SELECT schedule_id FROM runs {pending_in(Lane.SCHEDULE)} AND {NOT_DELIVERY} AND run_id < :old_id
-        UNION SELECT schedule_id FROM attempts INDEXED BY attempts_open CROSS JOIN runs USING (run_id)
-            WHERE attempts.ended_ms IS NULL AND apart = 0
-    ) CROSS JOIN schedules USING (schedule_id)
+    SELECT namespace, name, schedule_id FROM json_each(:ids) CROSS JOIN schedules ON schedule_id = value
     WHERE enabled AND {IS_SCHEDULE} AND (
         {_OVERLAP} = 'cancel_previous'
         OR EXISTS (SELECT 1 {_SKIPPED} AND schedule_id = schedules.schedule_id AND last_ms >=
             (SELECT created_ms FROM runs INDEXED BY runs_open WHERE ended_ms IS NULL AND +apart = 0
             AND schedule_id = schedules.schedule_id ORDER BY beside, apart, run_id LIMIT 1))
-        OR EXISTS (SELECT 1 {_OPEN} AND schedule_id = schedules.schedule_id AND beside = 0 AND run_id != slot_run_id))
-    ORDER BY namespace, name"""
+        OR EXISTS (SELECT 1 {_OPEN} AND schedule_id = schedules.schedule_id AND beside = 0 AND run_id != slot_run_id)
+    ) AND EXISTS (SELECT 1 FROM runs INDEXED BY runs_open
+        WHERE ended_ms IS NULL AND schedule_id = schedules.schedule_id AND ({_IS_OLD_OR_STARTED}))"""
 _CLAIMED: Final = "(SELECT MIN(claimed_ms) FROM attempts WHERE attempts.run_id = runs.run_id AND n > reopened_after)"
 _HOLDER: Final = f"""
     SELECT run_id, {_CLAIMED}, not_before_ms, scheduled_for_ms, {_OVERLAP} FROM schedules CROSS JOIN runs
@@ -75,11 +70,31 @@ class Stall(NamedTuple):
     may_heal: bool = False
 
 
-def suspects(db: sqlite3.Connection, namespaces: Collection[str] | None, now_ms: int) -> dict[FullName, str]:
+def scan_suspects(namespaces: Collection[str] | None, now_ms: int) -> Sliced[dict[FullName, str]]:
     """Return the IDs, ordered by name, of the schedules for which `find_stall` can have a result."""
     old_ms = max(0, now_ms - LATENESS_MS)
-    rows = db.execute(_SUSPECTS, {"old_id": f"{old_ms >> 16:08x}-{old_ms & 0xFFFF:04x}~"})
-    return {(namespace, name): each for namespace, name, each in rows if namespaces is None or namespace in namespaces}
+    values = {"old_id": f"{old_ms >> 16:08x}-{old_ms & 0xFFFF:04x}~"}
+    parts = yield from busy_schedules.select(_SUSPECTS, values, namespaces)
+    return (yield from slices.merge(parts))
+
+
+def scan_stalls(
+    namespaces: Collection[str] | None, now_ms: int, limit: int, after: FullName = ("", ""), match: str = ""
+) -> Sliced[list[tuple[FullName, str, Stall]]]:
+    """Return the name, ID and stall of the first schedules after a name. `match` is a substring of NAMESPACE/NAME."""
+    found: list[tuple[FullName, str, Stall]] = []
+    suspects = yield from scan_suspects(namespaces, now_ms)
+    for name, schedule_id in suspects.items():
+        if len(found) == limit:
+            break
+        db = yield  # for each, because it may pass over a long backfill
+        if name > after and match in "/".join(name) and (stall := find_stall(db, schedule_id, now_ms)):
+            found.append((name, schedule_id, stall))
+    return found
+
+
+def suspects(db: sqlite3.Connection, namespaces: Collection[str] | None, now_ms: int) -> dict[FullName, str]:
+    return slices.complete(db, scan_suspects(namespaces, now_ms))
 
 
 def stalled(

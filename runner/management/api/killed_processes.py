@@ -12,7 +12,10 @@ from msgspec.structs import replace
 from fencepost.models.cluster import StatusForm
 from fencepost.models.common import MAX_LISTED
 from fencepost.models.conditions import KilledProcessesForm
-from fencepost.runner.checkpoint.tables.schema import IS_REQUIRED, IS_SCHEDULE
+from fencepost.runner.checkpoint.tables import slices
+from fencepost.runner.checkpoint.tables.required_chains import REQUIRED_BY_NAME
+from fencepost.runner.checkpoint.tables.schema import IS_REQUIRED, IS_SCHEDULE, KILLED_PROCESSES
+from fencepost.runner.checkpoint.tables.slices import SLICE_ROWS, NameScan, Sliced
 from fencepost.runner.checkpoint.tables.time_jumps import BEFORE_NOW
 
 _ITS_RUNS: Final = f"FROM runs INDEXED BY runs_of_schedule WHERE runs.schedule_id = schedules.schedule_id AND runs.run_id < {BEFORE_NOW}"
@@ -25,21 +28,58 @@ _LATER_RESULT: Final = (
 )
 _KILLED: Final = f"""
     SELECT schedules.namespace, name, attempts.run_id, killed_processes
-    FROM schedules INDEXED BY schedules_required CROSS JOIN attempts ON attempts.run_id = ({_LATEST_SUCCESS})
-    WHERE {IS_REQUIRED} AND {IS_SCHEDULE} AND deleted_ms IS NULL
-        AND (:namespaces IS NULL OR schedules.namespace IN (SELECT value FROM json_each(:namespaces)))
-        AND attempts.n = (SELECT MAX(n) FROM attempts AS its WHERE its.run_id = attempts.run_id AND its.state = 'Succeeded')
-        AND killed_processes > 0 AND kind = 'command' AND NOT EXISTS ({_LATER_RESULT})
-    ORDER BY schedules.namespace, name LIMIT {MAX_LISTED + 1}"""
+    FROM json_each(?) CROSS JOIN schedules ON schedule_id = value CROSS JOIN attempts ON attempts.run_id = ({_LATEST_SUCCESS})
+    WHERE {IS_REQUIRED} AND {IS_SCHEDULE} AND deleted_ms IS NULL AND {KILLED_PROCESSES} AND NOT EXISTS ({_LATER_RESULT})
+        AND attempts.n = (SELECT MAX(n) FROM attempts AS its WHERE its.run_id = attempts.run_id AND its.state = 'Succeeded')"""
+_NEXT_ATTEMPTS: Final = (
+    "SELECT run_id, n, schedule_id FROM attempts INDEXED BY attempts_that_killed CROSS JOIN runs USING (run_id)"
+    f" WHERE {KILLED_PROCESSES} AND (attempts.run_id, n) > (?, ?) ORDER BY attempts.run_id, n LIMIT {SLICE_ROWS}"
+)
 
 
-def with_killed_processes(db: sqlite3.Connection, form: StatusForm, namespaces: Collection[str] | None) -> StatusForm:
-    """Add the first such schedules of these namespaces, with a few seeks for each required schedule."""
-    scope = None if namespaces is None else json.dumps(sorted(namespaces))
-    found = [
-        KilledProcessesForm(namespace=namespace, schedule=name, run_id=run_id, count=count)
-        for namespace, name, run_id, count in db.execute(_KILLED, {"namespaces": scope})
-    ]
+def scan_killed_processes(namespaces: Collection[str] | None) -> Sliced[list[KilledProcessesForm]]:
+    """Describe the first such schedules of these namespaces, and one more if there is one.
+
+    Usually few attempts have killed processes, but one frequent schedule can retain any number of them.
+    """
+    return slices.fastest(_from_attempts(namespaces), _from_schedules(namespaces))
+
+
+def with_killed_processes(form: StatusForm, found: list[KilledProcessesForm]) -> StatusForm:
+    """Add the result of `scan_killed_processes` to a status."""
     if len(found) > MAX_LISTED:
         form = replace(form, truncated=sorted([*form.truncated, "killed_processes"]))
     return replace(form, killed_processes=found[:MAX_LISTED])
+
+
+def _from_attempts(namespaces: Collection[str] | None) -> Sliced[list[KilledProcessesForm]]:
+    found, seen, after = list[KilledProcessesForm](), set[str](), ("", 0)
+    while True:
+        db = yield
+        rows = db.execute(_NEXT_ATTEMPTS, after).fetchall()
+        ids = {schedule_id for _, _, schedule_id in rows} - seen
+        seen |= ids
+        found += (each for each in _among(db, ids) if namespaces is None or each.namespace in namespaces)
+        found = _first_by_name(found)
+        if len(rows) < SLICE_ROWS:
+            return found
+        after = rows[-1][:2]
+
+
+def _from_schedules(namespaces: Collection[str] | None) -> Sliced[list[KilledProcessesForm]]:
+    found, scan = list[KilledProcessesForm](), NameScan(REQUIRED_BY_NAME, namespaces)
+    while not scan.is_done and len(found) <= MAX_LISTED:
+        db = yield
+        found += _among(db, [schedule_id for (schedule_id,) in scan.select(db, "schedule_id")])
+    return _first_by_name(found)
+
+
+def _among(db: sqlite3.Connection, schedule_ids: Collection[str]) -> list[KilledProcessesForm]:
+    return [
+        KilledProcessesForm(namespace=namespace, schedule=name, run_id=run_id, count=count)
+        for namespace, name, run_id, count in db.execute(_KILLED, (json.dumps([*schedule_ids]),))
+    ]
+
+
+def _first_by_name(found: list[KilledProcessesForm]) -> list[KilledProcessesForm]:
+    return sorted(found, key=lambda each: (each.namespace, each.schedule))[: MAX_LISTED + 1]

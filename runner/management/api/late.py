@@ -5,7 +5,6 @@ Pages are replicated, so these lists stay empty until the cluster version has `F
 
 import sqlite3
 from collections.abc import Collection, Iterable, Iterator
-from itertools import islice
 from typing import Final
 
 from msgspec.structs import replace
@@ -15,16 +14,20 @@ from fencepost.models.late import LateGroupForm, UnknownGroupForm
 from fencepost.runner.checkpoint.apply.freeze import current_freeze
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.records import Run, RunState
-from fencepost.runner.checkpoint.tables import alerts, queries, required_chains
+from fencepost.runner.checkpoint.tables import alerts, queries, required_chains, slices
 from fencepost.runner.checkpoint.tables.outstanding import TASK_PREFIX
 from fencepost.runner.checkpoint.tables.schema import ATTESTABLE, IS_JOB, IS_REQUIRED, NOT_DELIVERY
+from fencepost.runner.checkpoint.tables.slices import Sliced
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.advice.ports import DiagnoseTarget
 from fencepost.runner.management.api import late_search
+from fencepost.runner.management.api.late_in_freeze import FreezeDeadlines
 from fencepost.runner.management.api.resources.runs import read_waiting_reason
+from fencepost.runner.management.api.service import Management
 from fencepost.runner.management.forms.explain import frozen_waiting_reason, waiting_text
 
 MAX_GROUPS: Final = 100
+GROUPS_PER_SLICE: Final = 5
 _NEEDS_ATTESTATION: Final = "a report or an attestation; see `fencepost unknown`"
 _WAITS_FOR: Final = {
     RunState.ACTIVE: "its attempt, which is still running",
@@ -40,23 +43,40 @@ _UNKNOWN: Final = (
 )
 
 
+def scan_suspects(
+    management: Management, namespaces: Collection[str] | None, now_ms: int
+) -> Sliced[list[late_search.Suspect]]:
+    """Return the work that may be late; none while the clocks are in doubt."""
+    is_clock_in_doubt = management.owner.is_owner and management.owner.clock_state() != "ok"
+    if is_clock_in_doubt or not Feature.LATE_WORK.is_in(management.node.status().cluster_version):
+        return []
+    return (yield from late_search.scan_suspects(namespaces, now_ms, management.freeze_deadlines))
+
+
 def find_suspects(
     db: sqlite3.Connection, status: StatusForm, namespaces: Collection[str] | None, now_ms: int
 ) -> list[late_search.Suspect]:
-    """Return the work that may be late; none while the clocks are in doubt."""
     if not Feature.LATE_WORK.is_in(status.cluster_version) or status.clock not in {None, "ok"}:
         return []
-    freeze = current_freeze(db)
-    return late_search.suspects(db, namespaces, now_ms, None if freeze is None else freeze.since_ms)
+    return slices.complete(db, late_search.scan_suspects(namespaces, now_ms, FreezeDeadlines()))
 
 
-def with_late(
-    db: sqlite3.Connection, form: StatusForm, namespaces: Collection[str] | None, wall_ms: int, diagnose: DiagnoseTarget
-) -> StatusForm:
-    """Add the first groups of late work to a status."""
-    now_ms = max(wall_ms, queries.head(db).now_ms)
-    found = late_forms(db, find_suspects(db, form, namespaces, now_ms), now_ms, diagnose, form.cluster_version)
-    groups = list(islice(found, MAX_GROUPS + 1))
+def scan_late(
+    management: Management, suspects: Iterable[late_search.Suspect], now_ms: int
+) -> Sliced[list[LateGroupForm]]:
+    """Describe the first groups of late work among the suspects, and one more if there is one."""
+    version, found = management.node.status().cluster_version, list[LateGroupForm]()
+    for batch in slices.batches(suspects, GROUPS_PER_SLICE):
+        db = yield
+        fleet = management.owner.fleet(queries.drained_workers(db))
+        found += late_forms(db, batch, now_ms, fleet.diagnose, version)
+        if len(found) > MAX_GROUPS:
+            break
+    return found
+
+
+def with_late(form: StatusForm, groups: list[LateGroupForm]) -> StatusForm:
+    """Add the result of `scan_late` to a status."""
     truncated = sorted([*form.truncated, "late"]) if len(groups) > MAX_GROUPS else form.truncated
     return replace(form, late=groups[:MAX_GROUPS], truncated=truncated)
 

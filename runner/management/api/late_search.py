@@ -9,21 +9,31 @@ Schedules need no stored deadline: their runs are indexed in order of time, and 
 import sqlite3
 from collections.abc import Collection, Iterator
 from contextlib import suppress
-from itertools import islice
+from itertools import islice, takewhile
 from typing import Final, NamedTuple
 
-from fencepost.runner.calendar import BadExpression, next_run, timing_of
+from fencepost.runner.calendar import BadExpression, timing_of
 from fencepost.runner.calendar.definition import jittered_starts_ms
 from fencepost.runner.checkpoint.ops import VERSION
 from fencepost.runner.checkpoint.records import Run, Schedule, SkipRange
 from fencepost.runner.checkpoint.states import lateness
 from fencepost.runner.checkpoint.states.dependency import Upstream, is_followed
 from fencepost.runner.checkpoint.states.outstanding import is_outstanding
-from fencepost.runner.checkpoint.tables import coverage, events, job_deadlines, queries, time_jumps
+from fencepost.runner.checkpoint.tables import (
+    busy_schedules,
+    coverage,
+    events,
+    job_deadlines,
+    queries,
+    slices,
+    time_jumps,
+)
 from fencepost.runner.checkpoint.tables.outstanding import TASK_PREFIX
-from fencepost.runner.checkpoint.tables.required_chains import CHAINS
+from fencepost.runner.checkpoint.tables.required_chains import chains_through
 from fencepost.runner.checkpoint.tables.schema import JOB_RUN, JOB_TASK
-from fencepost.runner.schedule_spec import After, Manual, max_lateness_ms
+from fencepost.runner.checkpoint.tables.slices import Sliced
+from fencepost.runner.management.api.late_in_freeze import FreezeDeadlines, unplanned_times_ms
+from fencepost.runner.schedule_spec import max_lateness_ms
 
 MAX_EXAMINED: Final = 20
 """Runs of one kind, per schedule or task."""
@@ -37,8 +47,8 @@ def _id_bound(at_ms: str) -> str:
 
 _OPEN: Final = "FROM runs INDEXED BY runs_open WHERE ended_ms IS NULL AND beside IN (0, 1) AND apart IN (0, 1)"
 _SUSPECTS: Final = (
-    f"{CHAINS} SELECT DISTINCT namespace, name, required_id FROM chains WHERE :frozen + within_ms <= :now"
-    f" OR EXISTS (SELECT 1 {_OPEN} AND schedule_id = link_id AND run_id < {_id_bound(':now - within_ms')}) ORDER BY 1, 2"
+    f"{chains_through()} SELECT DISTINCT namespace, name, required_id FROM chains"
+    f" WHERE EXISTS (SELECT 1 {_OPEN} AND schedule_id = link_id AND run_id < {_id_bound(':now - within_ms')})"
 )
 _IS_REPEAT: Final = (
     "(IFNULL(backlog, 'delayed') != 'delayed' OR reopened_after > 0 OR outstanding_revision IS NOT NULL)"
@@ -88,14 +98,18 @@ class LateWork(NamedTuple):
     latest_ms: int
 
 
-def suspects(
-    db: sqlite3.Connection, namespaces: Collection[str] | None, now_ms: int, frozen_ms: int | None
-) -> list[Suspect]:
-    """Return the schedules, and then the tasks, that `find` must examine. `frozen_ms` is the start of any freeze."""
-    rows = db.execute(_SUSPECTS, {"now": now_ms, "frozen": frozen_ms})
-    found = [Suspect(namespace, schedule_id) for namespace, _, schedule_id in rows]
-    found += [Suspect(namespace, f"{TASK_PREFIX}{task}") for namespace, task in job_deadlines.tasks(db)]
-    return [each for each in found if namespaces is None or each.namespace in namespaces]
+def scan_suspects(namespaces: Collection[str] | None, now_ms: int, freeze: FreezeDeadlines) -> Sliced[list[Suspect]]:
+    """Return the schedules by name, and then the tasks, that `find` must examine."""
+    with_old_runs = yield from busy_schedules.select(_SUSPECTS, {"now": now_ms}, namespaces)
+    held_back = yield from freeze.suspects(namespaces, now_ms)
+    schedules = yield from slices.merge(with_old_runs + held_back)
+    found: list[Suspect] = []
+    for batch in slices.batches(schedules.items(), slices.INDEX_SLICE_ROWS):
+        found += (Suspect(namespace, schedule_id) for (namespace, _), schedule_id in batch)
+        yield
+    db = yield
+    tasks = (Suspect(namespace, f"{TASK_PREFIX}{task}") for namespace, task in job_deadlines.tasks(db))
+    return found + [each for each in tasks if namespaces is None or each.namespace in namespaces]
 
 
 def find(db: sqlite3.Connection, suspect: Suspect, now_ms: int) -> LateWork | None:
@@ -207,12 +221,7 @@ def _awaits(db: sqlite3.Connection, dependant: Schedule, run: Run) -> bool:
 
 
 def _unplanned_starts_ms(root: Schedule, until_ms: int) -> Iterator[int]:
-    if isinstance(root.spec.trigger, After | Manual):
-        return
-    timing = timing_of(root.spec, root.anchor_ms, root.defined_ms, offsets=root.zone_offsets)
-    at_ms = root.watermark_ms
-    while (found := next_run(timing, at_ms)) is not None and found.at_ms <= until_ms:
-        at_ms = found.at_ms
+    for at_ms in takewhile(lambda each: each <= until_ms, unplanned_times_ms(root)):
         yield _jittered_ms(root, at_ms)
 
 

@@ -17,12 +17,13 @@ from fencepost.models.cluster import StatusForm, StrandedForm
 from fencepost.models.conditions import ConditionForm, SurveyForm
 from fencepost.models.queries import DEFAULT_SCHEDULE_LIMIT
 from fencepost.runner.checkpoint.records import RunState
-from fencepost.runner.checkpoint.tables import schedule_health
+from fencepost.runner.checkpoint.tables import schedule_health, schedule_lists
 from fencepost.runner.checkpoint.tables.run_counts import COUNTED, RunCount
 from fencepost.runner.checkpoint.tables.schedule_health import ScheduleHealth
-from fencepost.runner.checkpoint.tables.stalls import Stall, find_stall, suspects
+from fencepost.runner.checkpoint.tables.slices import batches
+from fencepost.runner.checkpoint.tables.stalls import Stall, scan_stalls
 from fencepost.runner.management.api.pool_load import PoolLoad
-from fencepost.runner.management.api.ports import Tables
+from fencepost.runner.management.api.reader import Reader
 from fencepost.runner.owner.trusted_time import ClockState
 from fencepost.runner.schedule_spec import FullName
 
@@ -107,21 +108,8 @@ class _Families(Collector):
         return self._families
 
 
-async def _read_stalls(
-    node: Tables, namespaces: Collection[str] | None, now_ms: int
-) -> list[tuple[FullName, str, Stall]]:
-    """Return the first stalled schedules. Each has its own read, because it may pass over a long backfill."""
-    found = []
-    for name, schedule_id in (await node.read(partial(suspects, namespaces=namespaces, now_ms=now_ms))).items():
-        if stall := await node.read(partial(find_stall, schedule_id=schedule_id, now_ms=now_ms)):
-            found.append((name, schedule_id, stall))
-        if len(found) == DEFAULT_SCHEDULE_LIMIT:
-            break
-    return found
-
-
 async def schedule_series(
-    node: Tables, counts: Mapping[RunCount, int], principal: Principal, max_schedules: int, wall_ms: int
+    node: Reader, counts: Mapping[RunCount, int], principal: Principal, max_schedules: int, wall_ms: int
 ) -> bytes:
     """Render the metrics of visible schedules: unhealthy ones first, then others by name.
 
@@ -134,10 +122,10 @@ async def schedule_series(
     """
     series, namespaces = _ScheduleSeries(counts, wall_ms), principal.namespaces
     if max_schedules > 0:
-        series.add(
-            await node.read(partial(schedule_health.unhealthy, namespaces=namespaces, limit=DEFAULT_SCHEDULE_LIMIT))
-        )
-        series.add_stalls(await _read_stalls(node, namespaces, wall_ms))
+        unhealthy = await node.scan(schedule_lists.scan_unhealthy(namespaces, DEFAULT_SCHEDULE_LIMIT))
+        for ids in batches((schedule_id for _, _, schedule_id in unhealthy), BATCH_SIZE):
+            series.add(await node.read(partial(schedule_health.by_id, schedule_ids=ids)))
+        series.add_stalls(await node.scan(scan_stalls(namespaces, wall_ms, DEFAULT_SCHEDULE_LIMIT)))
     after, listed = ("", ""), 0
     while listed < max_schedules:
         limit = min(BATCH_SIZE, max_schedules - listed)

@@ -207,14 +207,6 @@ class Owner(Protocol):
         ...
 
 
-class Tables(Protocol):
-    """Read access to a voter's committed state."""
-
-    async def read(self, query: Callable[[sqlite3.Connection], T]) -> T:
-        """Run a query in one snapshot."""
-        ...
-
-
 class Member(Node, Protocol):
     """The Raft node, including membership changes; implemented by `fencepost.cluster.node.Node`."""
 

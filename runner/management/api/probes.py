@@ -1,8 +1,9 @@
 """Status, metrics and health checks. Each voter answers these itself."""
 
 import sqlite3
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from functools import partial
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
@@ -11,13 +12,17 @@ from fencepost.cluster.http.listener import Reply, Request
 from fencepost.failover.probe import OwnerView
 from fencepost.models.cluster import Healthy, NotReady, Ready, StatusForm, TroubledForm
 from fencepost.models.common import MAX_LISTED
+from fencepost.models.conditions import KilledProcessesForm, PausedForm
+from fencepost.models.late import LateGroupForm
 from fencepost.models.queries import MetricsQuery, NoQuery
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.job_ops import FIXED_QUOTA
 from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables.slices import Sliced
 from fencepost.runner.management.advice.outstanding import with_outstanding
-from fencepost.runner.management.api.killed_processes import with_killed_processes
-from fencepost.runner.management.api.late import with_late, with_required_work
+from fencepost.runner.management.api import late as late_work
+from fencepost.runner.management.api import schedule_problems
+from fencepost.runner.management.api.killed_processes import scan_killed_processes, with_killed_processes
 from fencepost.runner.management.api.measurements import leftover_work_forms
 from fencepost.runner.management.api.metrics import (
     CONTENT_TYPE,
@@ -32,7 +37,6 @@ from fencepost.runner.management.api.pool_load import read_pool_load
 from fencepost.runner.management.api.replies import DISKS_LOW, json_reply
 from fencepost.runner.management.api.retrying import with_retrying
 from fencepost.runner.management.api.run_totals import uncapped_counts
-from fencepost.runner.management.api.schedule_problems import find_suspects, troubled_forms
 from fencepost.runner.management.api.service import UNAVAILABLE, Management
 from fencepost.runner.management.api.status import (
     DAY_MS,
@@ -55,16 +59,15 @@ async def get_owner(management: Management, request: Request) -> Reply:
 async def get_status(management: Management, request: Request) -> Reply:
     """Respond with this voter's own view of the cluster, without asking the owner; 400 for any query parameter."""
     decode_query(request, NoQuery)
-    status = status_query(management, request.principal, troubled=await _read_troubled(management, request.principal))
-    return json_reply(await management.reader(request.principal).read(status))
+    return json_reply(await management.reader(request.principal).scan(scan_status(management, request.principal)))
 
 
 async def get_metrics(management: Management, request: Request) -> Reply:
     """Respond with cluster, certificate and per-schedule Prometheus metrics; `?schedules=N` limits the last."""
     limit = decode_query(request, MetricsQuery).schedules
-    status = status_query(management, request.principal, troubled=await _read_troubled(management, request.principal))
     tables = management.reader(request.principal)
-    form, drained = await tables.read(lambda db: (status(db), queries.drained_workers(db)))
+    form = await tables.scan(scan_status(management, request.principal))
+    drained = await tables.read(queries.drained_workers)
     if (namespaces := request.principal.namespaces) is not None:  # a gauge cannot be marked as a lower bound
         form = replace(form, runs=await uncapped_counts(tables, form.runs, namespaces))
     wall_ms, valid_workers = management.clock.wall_ms(), management.bearers.names_with_role("worker")
@@ -76,27 +79,37 @@ async def get_metrics(management: Management, request: Request) -> Reply:
     return Reply(body=body, content_type=CONTENT_TYPE)
 
 
-async def _read_troubled(management: Management, principal: Principal) -> list[TroubledForm]:
-    """Return the first unhealthy schedules. Each has its own read, because it may pass over a long backfill."""
-    read, found = management.reader(principal).read, list[TroubledForm]()
-    now_ms = max((await read(queries.head)).now_ms, management.clock.wall_ms())
-    for each in await read(lambda db: find_suspects(db, principal.namespaces, now_ms, MAX_LISTED + 1)):
-        found += await read(lambda db: list(troubled_forms(db, [each], now_ms)))  # noqa: B023 -- awaited at once
-        if len(found) > MAX_LISTED:
-            break
-    return found
+class _Lists(NamedTuple):
+    """The lists of a status that take a search. Each item describes its schedule or task as one read found it."""
+
+    troubled: list[TroubledForm]
+    paused: list[PausedForm]
+    late: list[LateGroupForm]
+    killed_processes: list[KilledProcessesForm]
+
+
+def scan_status(management: Management, principal: Principal) -> Sliced[StatusForm]:
+    """Search for the schedules that need attention, and then read the rest of the status at once."""
+    db = yield
+    now_ms = max(queries.head(db).now_ms, management.clock.wall_ms())
+    namespaces, version = principal.namespaces, management.node.status().cluster_version
+    # The long searches go first, so that the descriptions are as recent as possible.
+    maybe_late = yield from late_work.scan_suspects(management, namespaces, now_ms)
+    maybe_troubled = yield from schedule_problems.scan_suspects(namespaces, now_ms, MAX_LISTED + 1)
+    killed_processes = yield from scan_killed_processes(namespaces)
+    paused = yield from schedule_problems.scan_paused(namespaces, now_ms, version, MAX_LISTED + 1)
+    late = yield from late_work.scan_late(management, maybe_late, now_ms)
+    troubled = yield from schedule_problems.scan_troubled(maybe_troubled, now_ms, MAX_LISTED + 1)
+    db = yield
+    return status_query(management, principal, lists=_Lists(troubled, paused, late, killed_processes))(db)
 
 
 def status_query(
-    management: Management,
-    principal: Principal,
-    limit: int = MAX_LISTED,
-    *,
-    troubled: Iterable[TroubledForm] | None = None,
+    management: Management, principal: Principal, limit: int = MAX_LISTED, *, lists: _Lists | None = None
 ) -> Callable[[sqlite3.Connection], StatusForm]:
     """Capture this voter's status and return a query that completes the status form from the database.
 
-    Without `troubled`, it lists no schedules, and no outstanding or late work.
+    Without `lists`, it lists no schedules, and no outstanding or late work.
     """
     clock, now_ms = management.clock, management.clock.wall_ms()
     build_form = partial(
@@ -115,14 +128,13 @@ def status_query(
         wall_ms, mono_s = clock.wall_ms(), clock.mono_s()
         form = build_form(db, clock_offsets=clock_offsets_s(management.node.clocks(), wall_ms, mono_s))
         form = replace(form, ca=management.ca, consoles=management.consoles(), in_kubernetes=management.in_kubernetes)
-        if troubled is not None:
-            form = with_schedules(db, form, principal, wall_ms, troubled)
+        if lists is not None:
+            form = with_schedules(form, lists.troubled, lists.paused)
             form = with_outstanding(db, form, principal.namespaces, wall_ms, management.owner.is_still_running)
             form = replace(form, outstanding=[with_params(db, principal, each) for each in form.outstanding])
-            fleet = management.owner.fleet(queries.drained_workers(db))
-            form = with_late(db, form, principal.namespaces, wall_ms, fleet.diagnose)
-            form = with_killed_processes(db, form, principal.namespaces)
-        form = with_required_work(db, form, principal.namespaces)
+            form = late_work.with_late(form, lists.late)
+            form = with_killed_processes(form, lists.killed_processes)
+        form = late_work.with_required_work(db, form, principal.namespaces)
         form = with_retrying(db, form, principal, wall_ms)
         form = replace(
             form, leftover_work=list(leftover_work_forms(db, management.memory.open_attempts(db), principal))

@@ -15,7 +15,8 @@ from fencepost.cluster.http.listener import Reply
 from fencepost.cluster.http.load_limits import LoopBudget
 from fencepost.cluster.ports import Clock
 from fencepost.models.runs import ShowForm
-from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables import queries, slices
+from fencepost.runner.checkpoint.tables.slices import Sliced
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.management.api.ports import Member, Owner
 from fencepost.runner.management.api.replies import (
@@ -101,6 +102,13 @@ class Reader:
         while (found := await self.node.read(query_within_budget)) is None:
             await self.budget.wait(self.account)
         return found[0]
+
+    async def scan(self, search: Sliced[T]) -> T:
+        """Read the slices of a search, yielding to the event loop whenever this credential has used its time."""
+        result = slices.advance(search, None)
+        while result is None:
+            result = await self.read(partial(slices.advance, search))
+        return result[0]
 
     async def run_budgeted(self, step: Callable[[], T]) -> T:
         """Wait for this credential's time budget, call `step` and charge its time to the credential."""

@@ -2,10 +2,9 @@
 
 # ruff: noqa: S608 -- every statement is put together from constants; values are always bound
 
-import json
 import sqlite3
+import sys
 from collections.abc import Collection, Iterable, Iterator
-from contextlib import closing
 from dataclasses import dataclass
 from typing import Final
 
@@ -19,8 +18,17 @@ from fencepost.runner.checkpoint.records import AttemptState, Run, RunState, Sch
 from fencepost.runner.checkpoint.states.evidence import exception_class
 from fencepost.runner.checkpoint.states.outstanding import is_outstanding
 from fencepost.runner.checkpoint.states.run import MISSED_WINDOW
-from fencepost.runner.checkpoint.tables import open_failures, queries, required_chains, restored, schedule_lists, stalls
+from fencepost.runner.checkpoint.tables import (
+    open_failures,
+    queries,
+    required_chains,
+    restored,
+    schedule_lists,
+    slices,
+    stalls,
+)
 from fencepost.runner.checkpoint.tables.schema import FACT_NAME, PAUSED
+from fencepost.runner.checkpoint.tables.slices import NameScan, Sliced
 from fencepost.runner.checkpoint.tables.stalls import SLOWER, SOON_MS, Stall
 from fencepost.runner.checkpoint.tables.time_jumps import BEFORE_NOW
 from fencepost.runner.ids import format_timestamp
@@ -44,11 +52,9 @@ _LAST_UNDATED_PAUSE: Final = (
     " ORDER BY revision DESC LIMIT 1"
 )
 """Cluster version 1 stored no `paused_ms`, but no such pause is later than the last one that it audited."""
-_PAUSED: Final = (
-    "SELECT namespace, name, schedule_id, paused_ms, well_ms IS NOT NULL FROM schedules INDEXED BY schedules_paused"
-    f" WHERE {PAUSED} AND (well_ms IS NOT NULL OR schedule_id IN (SELECT value FROM json_each(?))) = ?"
-    f" AND COALESCE(paused_ms, ({_LAST_UNDATED_PAUSE}), 0) <= ? ORDER BY namespace, name"
-)
+_PAUSED_BY_NAME: Final = f"schedules_paused WHERE {PAUSED}"
+_PAUSE_COLUMNS: Final = "namespace, name, schedule_id, paused_ms, well_ms IS NOT NULL"
+_PAUSED_BY: Final = f"COALESCE(paused_ms, ({_LAST_UNDATED_PAUSE}), 0) <= :at"
 _RUNS: Final = f"FROM runs WHERE schedule_id = :id AND run_id < {BEFORE_NOW} AND state ="
 _LAST_SUCCESS: Final = (
     f"SELECT run_id, ended_ms, IFNULL(scheduled_for_ms, triggered_ms) {_RUNS} 'Succeeded' ORDER BY run_id DESC LIMIT 1"
@@ -68,12 +74,27 @@ _FIRST_MISS: Final = (
 )
 
 
-def find_suspects(
-    db: sqlite3.Connection, namespaces: Collection[str] | None, now_ms: int, limit: int = -1
-) -> list[str]:
+def scan_suspects(namespaces: Collection[str] | None, now_ms: int, limit: int = sys.maxsize) -> Sliced[list[str]]:
     """Return the IDs, ordered by name, of schedules that may be unhealthy. They include the first `limit` that are."""
-    found = schedule_lists.unhealthy(db, namespaces, limit) | stalls.suspects(db, namespaces, now_ms)
-    return [found[name] for name in sorted(found)]
+    unhealthy = yield from schedule_lists.scan_unhealthy(namespaces, limit)
+    stalled = yield from stalls.scan_suspects(namespaces, now_ms)
+    merged = yield from slices.merge([unhealthy, ((*name, each) for name, each in stalled.items())])
+    return list(merged.values())
+
+
+def scan_troubled(suspects: Iterable[str], now_ms: int, limit: int) -> Sliced[list[TroubledForm]]:
+    """Describe the first unhealthy schedules among the suspects."""
+    found: list[TroubledForm] = []
+    for schedule_id in suspects:
+        db = yield  # for each, because it may pass over a long backfill
+        found += troubled_forms(db, [schedule_id], now_ms)
+        if len(found) == limit:
+            break
+    return found
+
+
+def find_suspects(db: sqlite3.Connection, namespaces: Collection[str] | None, now_ms: int) -> list[str]:
+    return slices.complete(db, scan_suspects(namespaces, now_ms))
 
 
 def troubled_forms(db: sqlite3.Connection, schedule_ids: Iterable[str], now_ms: int) -> Iterator[TroubledForm]:
@@ -98,23 +119,32 @@ def _is_reported_as_outstanding(row: Schedule, problem: str, run: Run | None) ->
     return bool(row.spec.required) and (problem == "blocked" or (problem == "missed" and run is None))
 
 
+def scan_paused(
+    namespaces: Collection[str] | None, now_ms: int, version: int, limit: int = sys.maxsize
+) -> Sliced[list[PausedForm]]:
+    """Describe the first schedules whose pause has no end and has lasted `LONG_PAUSE_MS`.
+
+    Those that have `expect` or stop required work go first. Both kinds are ordered by name.
+    """
+    overdue, others = list[PausedForm](), list[PausedForm]()
+    scan = NameScan(_PAUSED_BY_NAME, namespaces)
+    while not scan.is_done and len(overdue) < limit:
+        db = yield
+        rows = scan.select(db, _PAUSE_COLUMNS, _PAUSED_BY, {"at": now_ms - LONG_PAUSE_MS})
+        ids = [schedule_id for _, _, schedule_id, _, _ in rows]
+        stopped = required_chains.stopped_by(db, ids) if ids and Feature.LATE_WORK.is_in(version) else {}
+        for namespace, name, schedule_id, paused_ms, has_expect in rows:
+            since = None if paused_ms is None else format_timestamp(paused_ms // 1000 * 1000)
+            form = PausedForm(f"{namespace}/{name}", schedule_id, since, bool(has_expect), stopped.get(schedule_id, []))
+            (overdue if form.has_expect or form.stops else others).append(form)
+    return (overdue + others)[:limit]
+
+
 def paused_forms(
     db: sqlite3.Connection, namespaces: Collection[str] | None, now_ms: int, version: int, *, is_overdue: bool
 ) -> Iterator[PausedForm]:
-    """Yield the schedules, by name, whose pause has no end and has lasted `LONG_PAUSE_MS`.
-
-    Args:
-        is_overdue: those that have `expect` or stop required work; otherwise the rest.
-    """
-    has_pause = db.execute(f"SELECT 1 FROM schedules INDEXED BY schedules_paused WHERE {PAUSED} LIMIT 1").fetchone()
-    stopped = required_chains.stopped_work(db) if has_pause and Feature.LATE_WORK.is_in(version) else {}
-    with closing(db.execute(_PAUSED, (json.dumps([*stopped]), is_overdue, now_ms - LONG_PAUSE_MS))) as rows:
-        for namespace, name, schedule_id, paused_ms, has_expect in rows:
-            if namespaces is None or namespace in namespaces:
-                since = None if paused_ms is None else format_timestamp(paused_ms // 1000 * 1000)
-                yield PausedForm(
-                    f"{namespace}/{name}", schedule_id, since, bool(has_expect), stopped.get(schedule_id, [])
-                )
+    found = slices.complete(db, scan_paused(namespaces, now_ms, version))
+    return (each for each in found if bool(each.has_expect or each.stops) == is_overdue)
 
 
 @dataclass(frozen=True, slots=True)

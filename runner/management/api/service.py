@@ -44,6 +44,7 @@ from fencepost.runner.management.api.idempotency_key import (
     reject_future_key,
     reject_lost_key,
 )
+from fencepost.runner.management.api.late_in_freeze import FreezeDeadlines
 from fencepost.runner.management.api.measurements import FailureCache
 from fencepost.runner.management.api.namespace_locks import NamespaceLocks
 from fencepost.runner.management.api.parameters import decode_query, resolve_relative_times
@@ -128,6 +129,7 @@ class Management:
     console_url: str | None = None
     job_quotas: JobQuotas = field(default_factory=JobQuotas)
     failures: FailureCache = field(default_factory=FailureCache)
+    freeze_deadlines: FreezeDeadlines = field(default_factory=FreezeDeadlines)
     batch_budget: BatchBudget = field(default_factory=BatchBudget)
     namespace_locks: NamespaceLocks = field(default_factory=NamespaceLocks)
     dropped_log_lines: Callable[[], int] = int
@@ -308,7 +310,9 @@ class Management:
             result = await self.node.read(lambda db: review(db, result, self.owner.fleet()))
         if result.kind == "refused" and isinstance(op, Apply) and decode_query(request, ApplyQuery).prune:
             await self.node.read(partial(reject_partial_apply, key=operation.key, refusal=result))
-        return result_reply(result, model, await self._response_fields(change, op, result) | dict(join_fields))
+        return result_reply(
+            result, model, await self._response_fields(change, op, result, request.principal) | dict(join_fields)
+        )
 
     async def _check_access(
         self, endpoint: Endpoint, parsed: Change | DeferredChange, retry: Op, request: Request
@@ -326,7 +330,9 @@ class Management:
         version = self.node.status().cluster_version
         return await self.node.read(lambda db: scope_refusal(Commit.read_only(db, 0, version), request.principal, op))
 
-    async def _response_fields(self, change: Change, op: Op, result: OpResult) -> dict[str, object]:
+    async def _response_fields(
+        self, change: Change, op: Op, result: OpResult, principal: Principal
+    ) -> dict[str, object]:
         """Return the fields that a response adds to a committed result, none of which is stored."""
         fields = {**change.extra_fields, **change.result_fields(result.detail)}
         if change.warnings is not None and (warnings := change.warnings(result.detail, self.owner.fleet())):
@@ -337,7 +343,7 @@ class Management:
                 lambda db: advise(Commit.read_only(db, 0, version), {**result.detail, **fields})
             )
         if result.kind == "done" and isinstance(op, NOTED_OPS):
-            notes = await self.node.read(lambda db: notes_on(db, op, result.detail))
+            notes = await self.reader(principal).scan(notes_on(op, result.detail))
             fields |= {"notes": notes} if notes else {}
         return fields
 

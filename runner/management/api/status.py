@@ -29,7 +29,7 @@ from fencepost.models.cluster import (
     WorkersForm,
 )
 from fencepost.models.common import MAX_LISTED
-from fencepost.models.conditions import UntrackedPodForm
+from fencepost.models.conditions import PausedForm, UntrackedPodForm
 from fencepost.runner.calendar import zones
 from fencepost.runner.checkpoint.apply import backups
 from fencepost.runner.checkpoint.apply.freeze import Freeze, current_freeze
@@ -45,7 +45,6 @@ from fencepost.runner.management.api.permissions import may_access, may_read_out
 from fencepost.runner.management.api.ports import Owner
 from fencepost.runner.management.api.resources.webhooks import undelivered_notifications
 from fencepost.runner.management.api.run_totals import run_totals
-from fencepost.runner.management.api.schedule_problems import paused_forms
 from fencepost.runner.management.forms.blocked import describe_problem
 from fencepost.runner.management.forms.endpoints import describe_endpoint_problem
 from fencepost.runner.owner.stranded import GroupKey, StrandedGroup
@@ -353,16 +352,8 @@ def with_conditions(
     return replace(form, conditions=[each.form() for each in find_conditions(form)])
 
 
-def with_schedules(
-    db: sqlite3.Connection, form: StatusForm, principal: Principal, wall_ms: int, unhealthy: Iterable[TroubledForm]
-) -> StatusForm:
+def with_schedules(form: StatusForm, unhealthy: Iterable[TroubledForm], pauses: Iterable[PausedForm]) -> StatusForm:
     """Add the first unhealthy and long-paused schedules."""
-    now_ms, namespaces = max(wall_ms, queries.head(db).now_ms), principal.namespaces
     cap = _ListCap(MAX_LISTED, {*form.truncated})
-    troubled = cap.first("troubled", unhealthy)
-    pauses = (
-        each
-        for first in (True, False)
-        for each in paused_forms(db, namespaces, now_ms, form.cluster_version, is_overdue=first)
-    )
-    return replace(form, troubled=troubled, paused=cap.first("paused", pauses), truncated=sorted(cap.truncated))
+    troubled, paused = cap.first("troubled", unhealthy), cap.first("paused", pauses)
+    return replace(form, troubled=troubled, paused=paused, truncated=sorted(cap.truncated))

@@ -14,7 +14,7 @@ from fencepost.runner.checkpoint.ops.job_ops import CancelJob, JobQuota, PruneJo
 from fencepost.runner.checkpoint.ops.management_ops import ForgetOperations, Rerun, SetFrozen
 from fencepost.runner.checkpoint.ops.schedule_ops import DeleteEndpoint
 from fencepost.runner.checkpoint.ops.versions import required_version
-from fencepost.runner.checkpoint.tables import jobs, queries, schedule_health, schedule_lists
+from fencepost.runner.checkpoint.tables import jobs, queries, schedule_health, schedule_lists, slices
 from fencepost.runner.checkpoint.tables.notifications import uncovered_namespaces
 from fencepost.runner.checkpoint.tables.planned import WorkScope, scopes_with_work
 from fencepost.runner.checkpoint.tables.transaction import Commit
@@ -337,7 +337,8 @@ def test_failed_job_notifies_but_has_no_listing_or_metrics():
     assert queries.count_open_runs(driver.db, rule.schedule_id) == 1
     assert [each.spec.name for each in schedule_lists.page(driver.db)] == ["tick"]
     assert [each.name for each in schedule_health.by_name(driver.db, None, ("", ""), 10)] == ["tick"]
-    assert (schedule_health.count_schedules(driver.db, None), schedule_health.unhealthy(driver.db, None, 10)) == (1, [])
+    assert schedule_health.count_schedules(driver.db, None) == 1
+    assert slices.complete(driver.db, schedule_lists.scan_unhealthy(None, 10)) == []
     assert not driver.machine.run_counts()
 
 

@@ -4,8 +4,9 @@ import pytest
 
 from fencepost.runner.checkpoint.ops.job_ops import StartJobs, TrackJobs
 from fencepost.runner.checkpoint.ops.management_ops import Operation, RewindClock
-from fencepost.runner.checkpoint.tables import job_deadlines, queries
+from fencepost.runner.checkpoint.tables import job_deadlines, queries, slices
 from fencepost.runner.management.api import late_search
+from fencepost.runner.management.api.late_in_freeze import FreezeDeadlines
 from tests.support.required import DAY_MS, JOB, MINUTE_MS, chain, schedule, site_with
 
 HOUR_MS = 3_600_000
@@ -176,10 +177,10 @@ async def test_the_limit_needs_required(path):
 def steps_of_a_check(site):
     """Count the steps of SQLite's virtual machine, which grow with every row that a query passes over."""
     steps = []
-    site.db.set_progress_handler(lambda: steps.append(1), 10)
+    site.db.set_progress_handler(lambda: steps.append(1), 1)
     found = [
         late_search.find(site.db, each, site.clock.now_ms)
-        for each in late_search.suspects(site.db, None, site.clock.now_ms, None)
+        for each in slices.complete(site.db, late_search.scan_suspects(None, site.clock.now_ms, FreezeDeadlines()))
     ]
     site.db.set_progress_handler(None, 0)
     return len(steps), [each.has_more for each in found]
@@ -198,7 +199,7 @@ async def test_the_cost_grows_neither_with_late_work_nor_with_other_work(monkeyp
         site.clock.now_ms += 2 * MINUTE_MS
         costs.append(steps_of_a_check(site))
     assert costs[0][1] == costs[1][1] == [True, True]
-    assert costs[1][0] <= costs[0][0] + 5
+    assert costs[1][0] <= costs[0][0] + 50
     assert site.db.execute("SELECT COUNT(*) FROM job_deadlines").fetchone() == (90,)
 
 

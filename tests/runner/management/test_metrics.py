@@ -8,7 +8,7 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.ports import PeerClock
-from fencepost.runner.checkpoint.tables import queries, schedule_health
+from fencepost.runner.checkpoint.tables import queries, schedule_health, schedule_lists, slices
 from fencepost.runner.management.api.schedule_problems import find_suspects, troubled_forms
 from fencepost.runner.workers.registry import WorkerContact
 from tests.support.inserted_rows import insert_run, insert_schedule, spec
@@ -213,13 +213,14 @@ def test_schedule_health_queries_use_indexes(namespaces: frozenset[str] | None) 
     statements: list[str] = []
     voter.db.set_trace_callback(statements.append)
     schedule_health.by_name(voter.db, namespaces, ("", ""), 10)
-    schedule_health.unhealthy(voter.db, namespaces, 10)
+    slices.complete(voter.db, schedule_lists.scan_unhealthy(namespaces, 10))
+    schedule_health.by_id(voter.db, ["id-of-demo-tick"])
     voter.db.set_trace_callback(None)
-    assert len(statements) == 2
+    assert len(statements) == 4
     for statement in statements:
         plan = [row[3] for row in voter.db.execute(f"EXPLAIN QUERY PLAN {statement}")]
-        walks = [step for step in plan if step.startswith(("SCAN", "USE TEMP")) and "schedules_troubled" not in step]
-        assert not walks, plan
+        walks = [step for step in plan if step.startswith(("SCAN", "USE TEMP")) and "json_each" not in step]
+        assert not walks or ("json_each" in statement and walks == ["USE TEMP B-TREE FOR ORDER BY"]), plan
 
 
 async def test_certificate_lifetime_is_exported_in_days() -> None:

@@ -4,6 +4,7 @@ import pytest
 
 from fencepost.errors import Exit
 from fencepost.runner.checkpoint.ops.management_ops import Operation, RewindClock
+from fencepost.runner.checkpoint.tables import slices
 from fencepost.runner.management.advice.stopped_work import notes_on
 from tests.support.deployments import Site, hourly
 from tests.support.required import MINUTE_MS, chain, schedule, site_with
@@ -49,7 +50,7 @@ async def test_a_rewind_names_the_required_work_that_stays_closed(is_resolved):
         )
     site.clock.now_ms += MINUTE_MS
     op = RewindClock(Operation("olga", "k", "d"), to_ms=true_ms)
-    notes = notes_on(site.db, op, site.live.commit(op).detail)
+    notes = slices.complete(site.db, notes_on(op, site.live.commit(op).detail))
     expected = [f"required work demo/{name} will not run from {site.at(1)}" for name in ("load", "payout")]
     assert [each.partition(" to ")[0] for each in notes] == (expected if is_resolved else [])
 
