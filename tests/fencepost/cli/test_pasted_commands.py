@@ -2,7 +2,6 @@
 
 import asyncio
 import shlex
-import time
 
 import pytest
 
@@ -14,18 +13,16 @@ from tests.support.idempotent import started
 from tests.support.incident import build_incident, cli_output, voters
 from tests.support.management import RECOVERY
 from tests.support.screens import on_terminal, pasted, screen
+from tests.support.time_zone import local_time_zone
 
 WIDTHS = (60, 80, 120)
 RUN = "01a281d5-c440-8111-92d6-d7e144518eb0"
 
 
 @pytest.fixture(autouse=True)
-def _away_from_utc(monkeypatch):
-    monkeypatch.setenv("TZ", "Asia/Kolkata")
-    time.tzset()
-    yield
-    monkeypatch.undo()
-    time.tzset()
+def _away_from_utc():
+    with local_time_zone("Asia/Kolkata"):
+        yield
 
 
 def assert_pastes_as_piped(voter, line):

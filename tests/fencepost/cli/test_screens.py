@@ -7,7 +7,6 @@ Review the diff as an operator would read it during an incident.
 import io
 import os
 import re
-import time
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -21,6 +20,7 @@ from fencepost.runner.calendar import zones
 from tests.support.checkpoint import CheckpointDriver
 from tests.support.incident import NOW_MS, build_incident, cli_output, client, render_page, voters
 from tests.support.management import Voter
+from tests.support.time_zone import local_time_zone
 
 REWRITE = "FENCEPOST_REWRITE_SCREENS"
 SCREENS = Path(__file__).parent / "screens"
@@ -63,11 +63,8 @@ COLOURS = {"31": "red", "32": "green", "33": "yellow", "1": "bold"}
 @pytest.fixture(autouse=True)
 def _place(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     monkeypatch.setattr(zones, "version", lambda: "2026.3")
-    monkeypatch.setenv("TZ", "Europe/Berlin")
-    time.tzset()
-    yield
-    monkeypatch.undo()
-    time.tzset()
+    with local_time_zone("Europe/Berlin"):
+        yield
 
 
 def marked(text: str) -> str:

@@ -7,6 +7,7 @@ import pytest
 from fencepost.worker.engine.webhook_response import response_outcome
 from fencepost.worker.protocol import MAX_RETRY_AFTER_MS
 from fencepost.worker.protocol.retry_after import retry_after_ms
+from tests.support.time_zone import local_time_zone
 
 NOW_MS = int(datetime(1994, 11, 6, 8, 49, 7, tzinfo=UTC).timestamp() * 1000)
 
@@ -33,9 +34,9 @@ NOW_MS = int(datetime(1994, 11, 6, 8, 49, 7, tzinfo=UTC).timestamp() * 1000)
         ("Sun, 99 Nov 1994 08:49:37 GMT", None),
     ],
 )
-def test_retry_after(text: str | None, expected_ms: int | None, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setenv("TZ", "Asia/Tokyo")
-    assert retry_after_ms(text, None, now_ms=NOW_MS) == expected_ms
+def test_retry_after(text: str | None, expected_ms: int | None) -> None:
+    with local_time_zone("Asia/Tokyo"):  # a date without a zone must not be read as local time
+        assert retry_after_ms(text, None, now_ms=NOW_MS) == expected_ms
 
 
 def test_a_retry_after_date_is_relative_to_the_servers_date_header() -> None:
