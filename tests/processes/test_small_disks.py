@@ -14,6 +14,7 @@ pytestmark = [pytest.mark.processes, pytest.mark.timeout(600)]
 DISK_MIB = 250
 
 
+@pytest.mark.exhaustive  # at full size; the gate has each step in cluster/raft/test_disk_space.py and test_backup.py
 def test_disks_at_70_percent(tmp_path, mounts):  # noqa: F811 - the fixture
     cluster = Cluster(tmp_path).set_timing(**STABLE_OWNER, linger_s=1.0)
     disks = {name: cluster.dir / "data" / name for name in cluster.voters}

@@ -92,7 +92,8 @@ def test_a_failing_seed_is_saved_as_a_plan_that_fails_the_same_way(kind, tmp_pat
     assert f"seed 2: {replay_saved(saved)[0][:600]}" in printed
 
 
-def test_a_seed_replays_exactly_regardless_of_earlier_runs() -> None:
+@pytest.mark.parametrize("seeds", [("18", "2"), pytest.param(("29", "24"), marks=pytest.mark.exhaustive)], ids="-".join)
+def test_a_seed_replays_exactly_regardless_of_earlier_runs(seeds) -> None:
     program = """if True:
         import sys
         from tests.explore.simulate.plan import draw
@@ -105,8 +106,8 @@ def test_a_seed_replays_exactly_regardless_of_earlier_runs() -> None:
     """
     env = {**os.environ, "PYTHONHASHSEED": "0", "PYTHONPATH": str(ROOT)}
     runs = [
-        subprocess.Popen([sys.executable, "-c", program, *seeds], stdout=subprocess.PIPE, cwd=ROOT, env=env)
-        for seeds in (["24"], ["29", "24"])
+        subprocess.Popen([sys.executable, "-c", program, *each], stdout=subprocess.PIPE, cwd=ROOT, env=env)
+        for each in (seeds[1:], seeds)
     ]
     one, two = (run.communicate()[0] for run in runs)
     assert b"submit" in one

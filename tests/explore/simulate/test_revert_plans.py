@@ -22,7 +22,7 @@ def test_fixed_seeds():
 
 
 @pytest.mark.parametrize("plan", [draw, draw_reverts])
-@pytest.mark.parametrize("seed", range(8))
+@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.exhaustive) for seed in range(1, 8))])
 def test_compacting_every_settled_row_at_once_violates_nothing(monkeypatch, plan, seed):
     monkeypatch.setattr(pruning, "MAX_FULL_ROWS", 0)
     with logs_silenced():
