@@ -17,6 +17,9 @@ from fencepost.models.jobs import JobBatchResult, JobChanged
 from fencepost.models.runs import DEFINITION_CHANGED, RunMoved
 from fencepost.models.schedules import ScheduleDeleted, ScheduleSwitched, Triggered
 
+MAX_REMEMBERED: Final = 1_024
+"""Bounds the memory of the texts that are logged once. A text that was forgotten is logged again."""
+
 _logger: Final = logging.getLogger("fencepost.client")
 
 
@@ -36,14 +39,15 @@ def log_warnings(result: object) -> None:
             _logger.warning("the rerun of %s: %s", result.run_id, warning)
         else:
             _logger.warning("%s", warning)
-    log_notes(getattr(result, "notes", None) or ())
+    for note in getattr(result, "notes", None) or ():  # every time: each of these changes stops required work again
+        _logger.warning("note: %s", note)
     log_notes(getattr(result, "definition_notes", None) or ())
 
 
 def log_notes(notes: Iterable[str]) -> None:
-    """Log notes as warnings, because Python's default configuration shows nothing below that level."""
+    """Log new notes on definitions as warnings, because Python's default configuration shows nothing below that level."""
     for note in notes:
-        _logger.warning("note: %s", note)
+        _log_once("note: %s", note)
 
 
 def log_unfinished_runs(schedule: str, result: ScheduleSwitched | ScheduleDeleted) -> None:
@@ -51,8 +55,9 @@ def log_unfinished_runs(schedule: str, result: ScheduleSwitched | ScheduleDelete
         _logger.warning("%s: %s", schedule, line)
 
 
-@lru_cache(maxsize=128)  # an application may submit or trigger on every request, with the same warning each time
+@lru_cache(maxsize=MAX_REMEMBERED)
 def _log_once(template: str, *values: str) -> None:
+    """An application may submit, trigger or apply on every request, with the same warning each time."""
     _logger.warning(template, *values)
 
 

@@ -3,6 +3,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from fencepost.client.application import change_warnings
 from fencepost.worker.task_registrations import log_once
 from tests.support.processes import ROOT
 
@@ -13,6 +14,7 @@ def shop(monkeypatch):
     monkeypatch.setattr("fencepost.worker.task_policy._policies", {})
     monkeypatch.setattr("fencepost.client.application.declared_schedules._declarations", [])
     log_once.cache_clear()
+    change_warnings._log_once.cache_clear()
     for name in ("_tasks", "_isolated", "_hooks"):
         monkeypatch.setattr(f"fencepost.worker.task.{name}", {})
     return SimpleNamespace(**runpy.run_path(str(ROOT / "tests/support/shop_tasks.py")))

@@ -14,7 +14,6 @@ START = datetime(2021, 3, 1, tzinfo=UTC)
 
 @pytest.fixture
 def logged(caplog):
-    change_warnings._log_once.cache_clear()
     return lambda: [each.getMessage() for each in caplog.records if each.name == "fencepost.client"]
 
 
@@ -53,6 +52,34 @@ def test_submissions_with_the_same_warning_log_it_once(logged):
     assert logged() == expected
     client.submit("absent", namespace="shop", id="c")
     assert logged() == expected
+
+
+def test_each_note_on_a_definition_is_logged_once(logged):
+    fencepost.task("mail", retry={"attempts": 3})(lambda: None)
+    for name in ("a", "a", "b", "a"):
+        applied = Client(now=START).put_schedule(f"shop/{name}", task="mail", cron="0 6 * * *")
+        assert applied.definition_notes
+    assert [line.partition(";")[0].removeprefix("note: idempotent is not declared by the ") for line in logged()] == [
+        "schedule shop/a",
+        "task mail",
+        "schedule shop/b",
+    ]
+
+
+def test_only_the_latest_notes_are_remembered(logged):
+    notes = [str(number) for number in range(change_warnings.MAX_REMEMBERED + 1)]
+    change_warnings.log_notes([*notes, notes[-1], notes[0]])
+    assert logged() == [f"note: {each}" for each in [*notes, notes[0]]]
+
+
+@pytest.mark.usefixtures("payments")
+def test_every_pause_of_required_work_is_logged(logged):
+    client = Client(now=START)
+    client.put_schedule("shop/pay", task="pay", cron="0 6 * * *", required=True)
+    for _ in range(2):
+        client.pause("shop/pay")
+        client.resume("shop/pay")
+    assert [line.startswith("note: this stops required work") for line in logged()] == [True, True]
 
 
 def test_an_interrupted_bulk_rerun_logs_the_warnings_of_what_it_changed(logged):
