@@ -24,7 +24,7 @@ _IMMUTABLE_TYPES: Final = (NoneType, type(...), str, bytes, Number, Enum, PurePa
 _IMMUTABLE_MODULES: Final = frozenset({"datetime", "ipaddress", "re", "uuid", "zoneinfo"})
 """Named instead of imported, which would slow the start of every isolated task."""
 
-# The only exemptions from the warning. test_attempt_context.py requires a test of each, on the real library.
+# With pydantic's cache, the only exemptions from the warning. test_attempt_context.py requires a test of each.
 _OWN_VARIABLES: Final = (CURRENT_RUN, CURRENT_TRACKER, EXITING_HOOKS)
 _MANAGED_CLASSES: Final = frozenset(
     {
@@ -53,7 +53,7 @@ def warn_about_shared_objects(inherited: Context) -> None:
 
 def _shared_objects(variable: ContextVar[Any], value: Any, inherited: Context) -> Iterator[tuple[str, object]]:
     """Yield the inherited objects in a variable, each after a description of where it is."""
-    if variable in _OWN_VARIABLES or variable not in inherited:
+    if variable in _OWN_VARIABLES or variable not in inherited or _is_pydantic_cache(variable):
         return
     is_local = variable.name == ASGIREF_LOCAL or type(value).__module__ == "asgiref.local"
     if is_local:  # a copy of its storage still has the same members
@@ -69,6 +69,11 @@ def _shared_objects(variable: ContextVar[Any], value: Any, inherited: Context) -
                 yield "the OpenTelemetry context", each
     elif not issubclass(type(value), _IMMUTABLE_TYPES):  # spares the search for its module
         yield _describe_variable(variable), value
+
+
+def _is_pydantic_cache(variable: ContextVar[Any]) -> bool:
+    """Some releases of pydantic cache the classes of generic models in a variable. It holds no data of a task."""
+    return variable is getattr(sys.modules.get("pydantic._internal._generics"), "_GENERIC_TYPES_CACHE", None)
 
 
 @lru_cache(maxsize=1_024)

@@ -11,6 +11,7 @@ from dataclasses import make_dataclass
 from datetime import UTC
 from importlib import import_module
 from uuid import UUID
+from weakref import WeakValueDictionary
 
 import pytest
 import structlog
@@ -115,6 +116,15 @@ def test_a_backend_of_django_tasks_is_reported_only_if_attempts_change_it(backen
     argv = [sys.executable, "-c", DJANGO_TASK, backend]
     done = subprocess.run(argv, cwd=ROOT, capture_output=True, text=True, check=False, timeout=200)
     assert (done.stdout.strip(), "all attempts share" in done.stderr) == (str(changes), changes), done.stderr
+
+
+@pytest.mark.parametrize("is_pydantics", [True, False])
+def test_the_cache_of_pydantics_generic_models_causes_no_warning(caplog, monkeypatch, is_pydantics):
+    """pydantic 2.12 defines this variable, and 2.14 has a plain dictionary in its place."""
+    variable = ContextVar("_GENERIC_TYPES_CACHE", default=None)
+    if is_pydantics:
+        monkeypatch.setattr("pydantic._internal._generics._GENERIC_TYPES_CACHE", variable)
+    assert len(warnings_after(lambda: variable.set(WeakValueDictionary()), caplog)) == (0 if is_pydantics else 1)
 
 
 def test_immutable_values_cause_no_warning(caplog):
