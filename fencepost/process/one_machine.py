@@ -20,7 +20,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
 from threading import Event
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, TypeVar
 from urllib.parse import urlsplit
 
 from fencepost.client.sync import RetryPolicy, http_client
@@ -46,7 +46,7 @@ from fencepost.process.dev_terminal import DevTerminal
 from fencepost.process.host_shutdown import extend_stop_timeout, is_host_shutting_down, stop_scope
 from fencepost.process.local_address import is_local
 from fencepost.process.log_relay import relay_logs
-from fencepost.process.schedule_follower import ScheduleFollower, preload
+from fencepost.process.schedule_follower import Preloaded, ScheduleFollower, preload
 from fencepost.process.supervised_process import SupervisedProcess
 from fencepost.provisioning import init
 from fencepost.provisioning.requirements import require_sqlite
@@ -60,14 +60,19 @@ BASE_PORTS: Final = range(20_000, 30_000, 10)
 """Below the ephemeral port range. Chosen at random, because several clusters may start at once."""
 POLL_S: Final = 0.3
 READY_S: Final = 30.0
+WORKER_READY_S: Final = 60.0
+WORKER_POLL_S: Final = 0.1
 CONNECT_TIMEOUT_S: Final = 2.0
 LINK_TRIES: Final = 50
 LINK_RETRY_S: Final = 0.2
 LINK_TIMEOUT_S: Final = 5.0
 DEFAULT_PORTS: Final = {"http": 80, "https": 443}
+_SLOW_WORKER: Final = "the worker has not connected yet; an import or a lifespan may be stuck"
 _OFF_LINUX: Final = (
     "warning: commands and process isolation need Linux; here, commands stay Pending and isolated tasks run in process"
 )
+
+T = TypeVar("T")
 
 
 @dataclass(slots=True)
@@ -101,13 +106,13 @@ def run(
         Failure: the folder is unusable, or a process keeps crashing.
     """
     require_sqlite()
-    preloaded = preload(file, modules)
+    first_load = preload(file, modules)
     folder = _prepare_folder(file, data)
     stop = _StopRequest()
     stopping = stop.stopping
     terminal = DevTerminal(folder / "worker.log", write, stopping)
     write = terminal.write
-    reloader = CodeReloader(modules, preloaded.loaded.folders if live else (), write)
+    reloader = CodeReloader(modules, first_load.loaded.folders if live else (), write)
     logs = [folder / f"{name}.log" for name in (*_local_voter_names(folder), "worker", "console")]
     with (
         _stop_on_signal(stop, is_dev=live),
@@ -131,9 +136,13 @@ def run(
             if time.monotonic() > deadline_s:
                 write(_quorum_wait_message(folder))
                 deadline_s = math.inf
+        preloaded: Preloaded | None = first_load
         # The code may have changed since `preload`: by an edit under `dev`, or by a deployment during a long wait.
-        may_be_stale = live or time.monotonic() > late_s
-        supervise_during(partial(follower.apply_if_changed, None if may_be_stale else preloaded))
+        if live or time.monotonic() > late_s:
+            preloaded = supervise_during(partial(_preload_again, file, modules))
+        if live:
+            _await_worker(follower, processes["worker"], terminal, supervise_during, stopping)
+        supervise_during(partial(follower.apply_if_changed, preloaded))
         console = f"{load_console(folder / 'console.toml').local_url}/"
         has_link = live and console.startswith("http:")  # the token is sent only over loopback
         link = supervise_during(partial(_fetch_sign_in_link, console, operator, sleep)) if has_link else None
@@ -152,6 +161,31 @@ def run(
     return Exit.DONE
 
 
+def _preload_again(file: Path | None, modules: Sequence[str]) -> Preloaded | None:
+    """Return None if the definitions cannot be loaded now. The apply then tries again, and prints the error."""
+    with suppress(InputError, Failure):
+        return preload(file, modules)
+    return None
+
+
+def _await_worker(
+    follower: ScheduleFollower,
+    worker: SupervisedProcess,
+    terminal: DevTerminal,
+    supervise_during: Callable[[Callable[[], bool]], bool | None],
+    stopping: Event,
+) -> None:
+    """Wait for the worker to connect. Until then, the cluster would report that no worker has its tasks."""
+    deadline_s = time.monotonic() + WORKER_READY_S
+    while not supervise_during(partial(follower.has_worker, terminal.incarnation)):
+        terminal.print_task_output()
+        if not worker.is_running() or stopping.wait(WORKER_POLL_S):  # a worker that failed may be waiting for an edit
+            return
+        if time.monotonic() > deadline_s:
+            terminal.write(_SLOW_WORKER)
+            return
+
+
 def _announce_stop(follower: ScheduleFollower, write: Callable[[str], None], stop: _StopRequest) -> None:
     """Print what becomes of the running work. A voter that does not answer must not delay a forced stop."""
     write("stopping; press Ctrl-C again to force it")
@@ -164,8 +198,8 @@ def _announce_stop(follower: ScheduleFollower, write: Callable[[str], None], sto
 
 
 def _supervise_during(
-    background: DaemonThread, processes: Collection[SupervisedProcess], stopping: Event, call: Callable[[], object]
-) -> object:
+    background: DaemonThread, processes: Collection[SupervisedProcess], stopping: Event, call: Callable[[], T]
+) -> T | None:
     """Run a call in a thread, restarting exited processes meanwhile; return its result, None on shutdown."""
     # A request can block on an unresponsive worker, so handle signals and restarts meanwhile.
     future = background.submit(call)

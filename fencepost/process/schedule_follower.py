@@ -134,6 +134,10 @@ class ScheduleFollower:
         except Failure:
             return False
 
+    def has_worker(self, incarnation: str | None) -> bool:
+        """Return whether this incarnation of a worker has connected, so that the cluster knows its tasks."""
+        return incarnation is not None and incarnation in self._fetch_incarnations()
+
     def prepare_for_reload(self) -> None:
         """Print the tasks that delay the reload, and plan to apply again once another worker has connected.
 
