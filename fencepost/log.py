@@ -9,14 +9,22 @@ import structlog
 ROOT: Final = "fencepost"
 MAX_THROTTLED_KEYS: Final = 1_000
 
+_own_logger: structlog.typing.FilteringBoundLogger | None = None
+
+
+def use_own_logger(logger: structlog.typing.FilteringBoundLogger | None) -> None:
+    """Send the events of every `get_logger` logger to this one, whatever an application configures; None undoes it."""
+    global _own_logger  # noqa: PLW0603 - a process has one log
+    _own_logger = logger
+
 
 def get_logger(name: str) -> structlog.typing.FilteringBoundLogger:
-    """Return a logger that uses structlog's configuration if the process has one, and `logging` otherwise."""
+    """Return a logger that uses the first of: the process's own logger, structlog if configured, and `logging`."""
     return cast("structlog.typing.FilteringBoundLogger", _Logger(name))
 
 
 class _Logger:
-    """A logger proxy that chooses between structlog and standard `logging` at each call."""
+    """A logger proxy that chooses its destination at each call."""
 
     def __init__(self, name: str) -> None:
         """Create both a structlog logger and a fallback to `logging`, the latter named under `ROOT`."""
@@ -25,7 +33,8 @@ class _Logger:
         self._standard = structlog.stdlib.BoundLogger(self._logger, [structlog.processors.format_exc_info, _render], {})
 
     def __getattr__(self, method: str) -> object:
-        """Delegate to structlog if it is configured, otherwise to the standard logging module."""
+        if _own_logger is not None:
+            return getattr(_own_logger, method)
         self._logger.disabled = False  # by default, `dictConfig` disables every logger that exists already
         return getattr(self._configured if structlog.is_configured() else self._standard, method)
 

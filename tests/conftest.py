@@ -17,6 +17,7 @@ from xdist.scheduler import LoadScopeScheduling
 
 import fencepost.commands
 import fencepost.main
+from fencepost.log import use_own_logger
 from tests.support import port_reservations
 from tests.support.steady_loop import SteadyLoop
 from tests.support.tiers import EXTENDED, GATE, read_slow_functions, tier_of
@@ -79,6 +80,7 @@ def isolated_logging(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     monkeypatch.setattr(structlog, "configure", lambda **how: configure(**{**how, "cache_logger_on_first_use": False}))
     yield
     structlog.reset_defaults()
+    use_own_logger(None)
 
 
 def pytest_asyncio_loop_factories(item):

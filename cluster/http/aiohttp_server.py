@@ -17,7 +17,6 @@ from contextlib import ExitStack, contextmanager
 from itertools import islice
 from typing import Any, BinaryIO, Final
 
-import structlog
 from aiohttp import web
 from aiohttp.abc import AbstractStreamWriter
 from aiohttp.http_exceptions import HttpProcessingError, LineTooLong
@@ -27,7 +26,7 @@ from fencepost.cluster.http.connection_pool import ConnectionPool
 from fencepost.cluster.http.load_limits import overloaded_problem
 from fencepost.cluster.http.problem import CONTENT_TYPE, Problem, headers_too_large, malformed_request, unauthorized
 from fencepost.cluster.http.protocol_errors import ProtocolErrorLog
-from fencepost.log import LogThrottle
+from fencepost.log import LogThrottle, get_logger
 
 LINGER_S: Final = 2.0
 LINGER_MAX_BYTES: Final = 16 << 20
@@ -56,7 +55,7 @@ UNREADABLE: Final = "malformed HTTP request: check the client at that address"
 
 _AIOHTTP_LOGGERS: Final = ("access", "client", "internal", "server", "web", "websocket")
 
-_log = structlog.get_logger("cluster.listener")
+_log = get_logger("cluster.listener")
 
 
 class GuardedServer(web.Server):

@@ -15,7 +15,6 @@ from dataclasses import dataclass, field
 from http import HTTPStatus
 from typing import BinaryIO, ClassVar, Final, NoReturn
 
-import structlog
 from aiohttp import web
 
 from fencepost.cluster.errors import FailStop, NotApplied, Unfit
@@ -31,6 +30,7 @@ from fencepost.cluster.http.pacing import Pacer
 from fencepost.cluster.http.problem import CONTENT_TYPE, Problem, not_applied_problem, unauthorized
 from fencepost.cluster.http.refusals import Refusal
 from fencepost.cluster.http.routing import RouteTable
+from fencepost.log import get_logger
 
 BODY_TIMEOUT_S: Final = 15.0
 
@@ -39,7 +39,7 @@ PACED_STEPS_PER_ITERATION: Final = 32
 
 CLOSE_GRACE_S: Final = 0.5
 
-_log = structlog.get_logger("cluster.listener")
+_log = get_logger("cluster.listener")
 
 
 async def read_body(request: web.BaseRequest, max_bytes: int) -> bytes:

@@ -3,14 +3,12 @@
 from collections.abc import Callable
 from typing import Final
 
-import structlog
-
-from fencepost.log import LogThrottle
+from fencepost.log import LogThrottle, get_logger
 
 SUPPRESS_S: Final = 3_600.0
 """How long to suppress a repeated error from one address. Voters redial several times a second."""
 
-_log = structlog.get_logger("cluster.listener")
+_log = get_logger("cluster.listener")
 
 
 class ProtocolErrorLog:

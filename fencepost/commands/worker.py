@@ -4,6 +4,7 @@ import os
 from argparse import Namespace
 from contextlib import suppress
 from dataclasses import replace
+from importlib import import_module
 from pathlib import Path
 
 from fencepost.cli.parser import Commands, Parser, add_command, add_tasks_option, text_argument
@@ -97,6 +98,7 @@ def _serve(arguments: Namespace) -> int:
         config = configure_worker(arguments.config, os.environ)
         if arguments.config is None and arguments.tasks:  # it lacks the programs and secrets that other jobs need
             config = replace(config, serves=("task",))
+        import_module("structlog")  # first: `fencepost.process` would load it without the application's rich tracebacks
         from fencepost.process import worker_process
 
         return worker_process.run(

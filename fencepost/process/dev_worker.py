@@ -25,11 +25,9 @@ _EXIT_S: Final = 3.0
 _HEARTBEAT_S: Final = 1.0
 
 
-def mark_own_log_lines() -> None:
-    """Mark the worker's own log lines. Tasks may log through the same structlog."""
-    if dev_link.link_to_dev() is None:
-        return
-    structlog.get_config()["processors"].insert(0, _mark_own_line)
+def dev_log_processors() -> list[structlog.typing.Processor]:
+    """Under `dev`, return a processor that marks the lines that are logged outside a task, which `dev` does not print."""
+    return [] if dev_link.link_to_dev() is None else [_mark_own_line]
 
 
 def _mark_own_line(_: object, __: str, event: structlog.typing.EventDict) -> structlog.typing.EventDict:

@@ -15,12 +15,12 @@ from contextlib import suppress
 from functools import partial
 from typing import Final
 
-import structlog
+from fencepost.log import get_logger
 
 _OUTPUTS: Final = (1, 2)
 _READER_GONE: Final = frozenset({errno.EIO, errno.EPIPE})  # a terminal, or a `tee` that died with it
 
-_log = structlog.get_logger("fencepost.worker")
+_log = get_logger("fencepost.worker")
 _hangups = 0
 
 

@@ -4,10 +4,9 @@ import asyncio
 from contextlib import suppress
 from http import HTTPStatus
 
-import structlog
-
 from fencepost.cluster.ports import Clock
 from fencepost.config.files import WorkerConfig
+from fencepost.log import get_logger
 from fencepost.manual import cite
 from fencepost.process.certificates import open_admission
 from fencepost.process.shutdown import on_signal
@@ -16,7 +15,7 @@ from fencepost.worker.errors import Unfit
 from fencepost.worker.ledger.lineage import Lineage
 from fencepost.worker.protocol import VERSION, Outputs
 
-_log = structlog.get_logger("fencepost.worker")
+_log = get_logger("fencepost.worker")
 
 
 async def await_migrated_voters(config: WorkerConfig, lineage: Lineage, clock: Clock) -> bool:

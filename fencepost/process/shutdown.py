@@ -11,14 +11,13 @@ from threading import Timer
 from types import FrameType
 from typing import Final, NoReturn
 
-import structlog
-
 from fencepost.full_disk import full_disk_advice
+from fencepost.log import get_logger
 from fencepost.process.system import flush_log
 
 _SIGNALS: Final = (signal.SIGTERM, signal.SIGINT)
 
-_log = structlog.get_logger("fencepost")
+_log = get_logger("fencepost")
 
 
 def on_signal(stop: Callable[[], None], *, second_sigterm_exits: bool = False) -> None:

@@ -15,12 +15,12 @@ from secrets import SystemRandom
 from typing import Final, NoReturn
 
 import msgspec
-import structlog
 
 from fencepost.cluster.errors import Unfit
 from fencepost.config.files import WorkerConfig
 from fencepost.config.worker_variables import configure_worker
 from fencepost.errors import InputError
+from fencepost.log import get_logger
 from fencepost.process.certificates import open_admission
 from fencepost.process.orphans import kill_descendants
 from fencepost.process.shutdown import exit_now
@@ -41,7 +41,7 @@ _KILL_S: Final = 2.0
 _RETRY_S: Final = 0.1
 _BATCH: Final = 100
 
-_log = structlog.get_logger("fencepost.worker")
+_log = get_logger("fencepost.worker")
 
 
 class LastReport(msgspec.Struct, frozen=True):

@@ -11,7 +11,8 @@ import structlog
 
 from fencepost.process.log_writer import LogWriter
 
-_FORMAT: Final[tuple[structlog.typing.Processor, ...]] = (
+JSON_LINE: Final[tuple[structlog.typing.Processor, ...]] = (
+    structlog.processors.add_log_level,
     structlog.processors.TimeStamper(fmt="iso", utc=True, key="at"),
     structlog.processors.JSONRenderer(),
 )
@@ -39,18 +40,23 @@ class SystemClock:
 def log_to_stderr(**fields: str) -> None:
     """Configure structlog to write JSON lines to standard error, adding the given fields to every event.
 
-    Logging never blocks or raises: see `LogWriter`.
+    This is for a process that imports no application. A worker uses `worker_logging`.
     """
     structlog.configure(
-        processors=[structlog.contextvars.merge_contextvars, structlog.processors.add_log_level, *_FORMAT],
-        logger_factory=structlog.WriteLoggerFactory(cast("TextIO", _Stderr())),
+        processors=[structlog.contextvars.merge_contextvars, *JSON_LINE],
+        logger_factory=structlog.WriteLoggerFactory(open_stderr_log()),
         cache_logger_on_first_use=True,
     )
     structlog.contextvars.bind_contextvars(**fields)
+
+
+def open_stderr_log() -> TextIO:
+    """Return standard error as a file that never blocks or raises (see `LogWriter`). `logging` falls back to it too."""
     _writer.start()  # now, or a task that logs first would own the thread
     if isinstance(logging.lastResort, logging.StreamHandler):  # used by libraries, unless a task module sets up logging
         logging.lastResort = logging.StreamHandler(_Stderr())
         logging.lastResort.setLevel(logging.WARNING)
+    return cast("TextIO", _Stderr())
 
 
 def flush_log() -> None:
@@ -77,7 +83,7 @@ class _Stderr:
 def describe_loss(lines: int) -> str:
     """Return the log line by which `LogWriter` reports dropped lines, in the format of any other event."""
     event: Any = {"event": "log_lines_dropped", "level": "warning", "lines": lines}
-    for processor in _FORMAT:
+    for processor in JSON_LINE:
         event = processor(None, "warning", event)
     return f"{event}\n"
 

@@ -1,7 +1,6 @@
 """`fencepost worker`: assembles and runs a worker."""
 
 import asyncio
-import logging
 import os
 import signal
 import traceback
@@ -12,16 +11,15 @@ from pathlib import Path
 from secrets import SystemRandom
 from typing import Final, NoReturn
 
-import structlog
-
 from fencepost.cluster.errors import Unfit
 from fencepost.config.files import WorkerConfig
 from fencepost.config.packaged import refuse_root_by_hand
 from fencepost.config.secret_source import SecretSource
 from fencepost.config.worker_variables import MEMORY_VARIABLE, restart_variables
+from fencepost.log import get_logger
 from fencepost.process.accounts import check_accounts
 from fencepost.process.crash_dumps import enable_crash_dumps, report_freezes
-from fencepost.process.dev_worker import exit_soon_under_dev, is_reload_requested, mark_own_log_lines, run_until_reload
+from fencepost.process.dev_worker import exit_soon_under_dev, is_reload_requested, run_until_reload
 from fencepost.process.green_threads import refusing_late_patches
 from fencepost.process.hangup import application_handles_sighup, count_hangups, handle_sighup
 from fencepost.process.host_identity import identify_host
@@ -34,9 +32,10 @@ from fencepost.process.pod_engine import check_kubernetes_client, open_pod_engin
 from fencepost.process.remote_engine import open_remote_engine
 from fencepost.process.shutdown import exit_after, exit_now, exit_on, log_failures, on_signal
 from fencepost.process.stuck_tasks import LastReport, end_stuck_tasks
-from fencepost.process.system import SystemClock, log_to_stderr, raise_gc_threshold
+from fencepost.process.system import SystemClock, raise_gc_threshold
 from fencepost.process.task_modules import discover_tasks, warn_if_django_is_not_set_up
 from fencepost.process.worker_health import resident_mib
+from fencepost.process.worker_logging import configure_worker_logging
 from fencepost.process.worker_probes import WorkerProbes
 from fencepost.process.worker_startup import WorkerSetup, open_worker
 from fencepost.startup_signal import remember_sigterm, seconds_since_sigterm
@@ -47,7 +46,6 @@ from fencepost.worker.engine.isolated_tasks import check_importable
 from fencepost.worker.engine.lifespans import LifespanFailed
 from fencepost.worker.engine.secret_files import SecretFiles
 from fencepost.worker.engine.sentinel import Sentinels
-from fencepost.worker.engine.task_result import EscapingFormatter
 from fencepost.worker.engine.tasks import Call, TaskEngine
 from fencepost.worker.engine.webhook import WebhookEngine
 from fencepost.worker.errors import LedgerBroken
@@ -63,7 +61,7 @@ from fencepost.worker.worker import Worker
 _EXIT_S: Final = 10.0
 """How long the application's exit handlers may delay a restart."""
 
-_log = structlog.get_logger("fencepost.worker")
+_log = get_logger("fencepost.worker")
 
 
 def run(
@@ -96,7 +94,7 @@ def run(
     scope = stop_scope(hands_over=hands_over)
     file_to_reload = _file_to_reload(config, config_file)
     forks.reset_signals_in_children()
-    _configure_logging(config.name)
+    configure_worker_logging(config.name)
     enable_crash_dumps()
     config = with_supported_kinds(config)
     refuse_root_by_hand("worker", config.name, config.data_dir)
@@ -167,14 +165,6 @@ def _file_to_reload(config: WorkerConfig, config_file: Path | None) -> str | Non
     if isinstance(config.credential, SecretSource):
         return ""
     return None if config_file is None else str(config_file.absolute())
-
-
-def _configure_logging(name: str) -> None:
-    if not structlog.is_configured():  # under manage.py, the project may have configured it
-        log_to_stderr(worker=name)
-    if logging.lastResort:  # prints task tracebacks unless a task module configures logging
-        logging.lastResort.setFormatter(EscapingFormatter())
-    mark_own_log_lines()
 
 
 def _await_ledger_upgrade(config: WorkerConfig, clock: SystemClock) -> bool:

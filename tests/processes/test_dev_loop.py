@@ -99,6 +99,50 @@ def test_a_tasks_log_lines_and_traceback_are_printed_once(project):
     assert [output.read_text().count(each) for each in ('"event": "noted"', "Traceback")] == [1, 1]
 
 
+SLOW_SHOP = """
+import contextlib, pathlib, time
+import fencepost, structlog
+
+log = structlog.get_logger()
+log.info("loaded")
+print("rich tracebacks:", structlog.dev.rich is not None, flush=True)
+
+@fencepost.lifespan
+@contextlib.contextmanager
+def start():
+    print("starting", flush=True)
+    while not pathlib.Path("go").exists():
+        time.sleep(0.02)
+    if not structlog.is_configured():
+        structlog.configure(processors=[lambda _, __, event: f"shop: {event['event']} {event['card'][-4:]}"])
+    yield
+
+@fencepost.task("charge")
+def charge():
+    log.info("charging", card="4111111111111111")
+
+fencepost.schedule("demo/charge", fencepost.call(charge), every=1)
+"""
+MISSING_TASK = "[[schedule]]\nnamespace = 'demo'\nname = 'typo'\nevery = '1s'\ncall = { task = 'chrage' }"
+
+
+def test_dev_waits_for_a_slow_worker_and_prints_its_tasks_lines_as_the_application_formats_them(project):
+    (project / "jobs.py").write_text(SLOW_SHOP)
+    (project / "schedules.toml").write_text(MISSING_TASK)
+    with dev(project, "--tasks", "jobs") as (_, output):
+        wait_for_line(output, "starting")  # printed only once there is an owner, and the definitions are loaded
+        assert "demo/" not in output.read_text()
+        (project / "go").touch()
+        wait_for_line(output, "shop: charging 1111")
+        wait_for_line(output, "demo/typo cannot run: no connected worker has the task chrage")
+    assert [
+        line for line in output.read_text().splitlines() if "connected worker" in line and "chrage" not in line
+    ] == []
+    assert "rich tracebacks: True" in output.read_text()
+    assert '"level"' not in output.read_text()
+    assert '"event": "working"' in (project / ".fencepost/worker.log").read_text()
+
+
 def test_a_worker_that_cannot_start_waits_for_the_next_edit(project):
     with dev(project, "--tasks", "jobs") as (_, output):
         wait_for_line(output, "hello Ada")
@@ -151,6 +195,7 @@ LIFESPAN = """
 import contextlib
 
 @fencepost.lifespan
+@contextlib.contextmanager
 @contextlib.contextmanager
 def shared():
     print("opened {name}")

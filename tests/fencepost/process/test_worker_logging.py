@@ -1,0 +1,122 @@
+"""A standalone worker leaves structlog's configuration to its application, and keeps its own lines as they are."""
+
+import json
+import logging
+import subprocess
+import sys
+from contextvars import copy_context
+
+import pytest
+import structlog
+
+from fencepost.log import get_logger
+from fencepost.process.system import flush_log
+from fencepost.process.worker_logging import configure_worker_logging
+from tests.support.processes import ENVIRON, HANG_S
+
+CARD = "4111111111111111"
+
+
+def mask_card(_, __, event):
+    return {**event, "card": "****"}
+
+
+def render(_, __, event):
+    return f"shop: {event['event']} {event['card']}"
+
+
+def configure_shop(configure=None):
+    (configure or structlog.configure)(processors=[mask_card, render])
+
+
+def configure_shop_if_needed():
+    if not structlog.is_configured():
+        configure_shop()
+
+
+@pytest.fixture
+def lines_of(monkeypatch, capfd):
+    """Return a function that starts the worker's logging, calls an application and returns what was logged."""
+    monkeypatch.setattr(logging, "lastResort", logging.lastResort)
+
+    def run(application):
+        context = copy_context()
+        context.run(configure_worker_logging, "worker1")
+        context.run(application)
+        flush_log()
+        return capfd.readouterr().err.splitlines()
+
+    return run
+
+
+def without_time(line):
+    return [(name, value) for name, value in json.loads(line).items() if name != "at"]
+
+
+@pytest.mark.parametrize(
+    "configure",
+    [configure_shop, configure_shop_if_needed, lambda: configure_shop(structlog.configure_once)],
+    ids=["always", "if not configured", "once"],
+)
+def test_a_logger_that_was_already_used_follows_the_applications_configuration(lines_of, configure):
+    def application():
+        log = structlog.get_logger()
+        log.info("loaded")
+        configure()
+        log.info("charging", card=CARD)
+
+    loaded, charging = lines_of(application)
+    assert without_time(loaded) == [("event", "loaded"), ("worker", "worker1"), ("level", "info")]
+    assert charging == "shop: charging ****"
+
+
+def test_the_application_can_extend_the_default_processors(lines_of):
+    def application():
+        structlog.configure(processors=[mask_card, *structlog.get_config()["processors"]])
+        structlog.get_logger().info("charging", card=CARD)
+
+    (line,) = lines_of(application)
+    assert json.loads(line)["card"] == "****"
+
+
+@pytest.mark.parametrize("is_configured_first", [False, True], ids=["at import", "as under manage.py"])
+def test_the_workers_lines_take_nothing_from_the_application(lines_of, is_configured_first):
+    def configure():
+        configure_shop()
+        structlog.configure(wrapper_class=structlog.make_filtering_bound_logger(logging.ERROR))
+
+    def application():
+        if not is_configured_first:
+            configure()
+        structlog.contextvars.clear_contextvars()
+        structlog.contextvars.bind_contextvars(card=CARD)
+        get_logger("worker").info("working", slots=1)
+
+    if is_configured_first:
+        configure()
+    (line,) = lines_of(application)
+    assert without_time(line) == [("slots", 1), ("event", "working"), ("worker", "worker1"), ("level", "info")]
+    assert structlog.get_config()["processors"] == [mask_card, render]
+
+
+def test_a_structlog_with_other_internals_causes_a_warning(lines_of, monkeypatch, caplog):
+    monkeypatch.setattr("fencepost.worker.engine.integrations._logged", {})
+    monkeypatch.delattr(structlog, "_config")
+    (line,) = lines_of(lambda: (configure_shop(), structlog.get_logger().info("charging", card=CARD)))
+    assert line == "shop: charging ****"
+    assert "Fencepost cannot let an application configure structlog" in caplog.text
+
+
+LIST_SHARED_LOGGERS = """
+import sys
+import fencepost.process.worker_process, fencepost.process.embedded, structlog
+proxy = type(structlog.get_logger())
+own = [module for name, module in sys.modules.items() if name.startswith("fencepost.")]
+print([each.__name__ for each in own if proxy in map(type, vars(each).values())])
+"""
+
+
+def test_no_module_of_a_worker_logs_through_the_applications_configuration():
+    argv = [sys.executable, "-c", LIST_SHARED_LOGGERS]
+    done = subprocess.run(argv, env=ENVIRON, capture_output=True, text=True, timeout=HANG_S, check=False)
+    assert done.stdout == "[]\n", done.stderr
