@@ -5,18 +5,19 @@ from contextlib import suppress
 from itertools import pairwise
 from typing import Final
 
-from fencepost.runner.calendar import BadExpression, Timing, next_run
+from fencepost.runner.calendar import BadExpression, Timing
 from fencepost.runner.calendar.dst import DEFAULT_DST_POLICY
 from fencepost.runner.calendar.exclusions import NO_EXCLUSIONS
 from fencepost.runner.calendar.expression import parse, split_fields
+from fencepost.runner.checkpoint.tables.queries import MAX_CHAIN
 from fencepost.runner.ids import format_timestamp
+from fencepost.runner.management.definitions.notes.coming_year import UpcomingRuns
 from fencepost.runner.schedule_spec import After, Cron, Every, FullName, ScheduleSpec
 
 HORIZON_MS: Final = 366 * 86_400_000
-MAX_PROBES: Final = 1_000
-"""Per schedule. Those of a frequent one are a quarter of its `expect` apart."""
-MAX_PROBES_IN_ALL: Final = 20_000
-_PROBES_PER_STEP: Final = 25
+MAX_SEARCHES: Final = 1_000
+"""Per schedule, each of one trigger. Those of a frequent schedule are a quarter of its `expect` apart."""
+MAX_SEARCHES_IN_ALL: Final = 20_000
 _ADVICE: Final = "so it will be overdue although no run failed; raise expect, or use required and required_within"
 
 
@@ -26,21 +27,26 @@ def find_short_expects(
     """Return each schedule whose `expect` is too short, with its note, yielding between short steps."""
     alike: dict[tuple[Timing, int], list[ScheduleSpec]] = {}
     for spec in specs:
-        if spec.expect_s is not None and (timing := _root_timing(spec, timings)):
+        if spec.expect_s is None:
+            continue
+        if timing := _root_timing(spec, timings):
             alike.setdefault((timing, spec.expect_s * 1_000), []).append(spec)
+        yield
     found: list[tuple[ScheduleSpec, str]] = []
     for (timing, expect_ms), group in alike.items():
-        probes = min(MAX_PROBES, MAX_PROBES_IN_ALL // len(alike))
+        budget = min(MAX_SEARCHES, MAX_SEARCHES_IN_ALL // len(alike))
         with suppress(BadExpression):  # the apply refuses it, and gives the reason
-            if problem := (yield from _describe_long_wait(timing, expect_ms, now_ms, probes)):
-                found += [(spec, f"{problem}, {_ADVICE}") for spec in group]
+            if problem := (yield from _describe_long_wait(timing, expect_ms, now_ms, budget)):
+                note = f"{problem}, {_ADVICE}"
+                found += [(spec, note) for spec in group]
+        yield
     return found
 
 
 def _root_timing(spec: ScheduleSpec, timings: Mapping[FullName, Timing]) -> Timing | None:
     """Return the calendar that a schedule has or follows; None if that is not among these."""
     timing = timings.get(spec.full_name)
-    for _ in timings:  # a cycle is refused elsewhere
+    for _ in range(MAX_CHAIN + 1):  # a longer chain or a cycle is refused elsewhere
         if timing is None or not isinstance(timing.trigger, After):
             return timing
         timing = timings.get((spec.namespace, timing.trigger.schedule))
@@ -63,20 +69,22 @@ def _has_only_short_gaps(timing: Timing, expect_ms: int) -> bool:
     return longest_min * 60_000 <= expect_ms
 
 
-def _describe_long_wait(timing: Timing, expect_ms: int, now_ms: int, probes: int) -> Generator[None, None, str | None]:
-    first = next_run(timing, now_ms)
-    if first is None:
+def _describe_long_wait(timing: Timing, expect_ms: int, now_ms: int, budget: int) -> Generator[None, None, str | None]:
+    """Describe the first wait that is longer than `expect`. One that takes more than `budget` searches is not found."""
+    runs = UpcomingRuns(timing)
+    first_ms = yield from runs.next_after(now_ms)
+    if first_ms is None:
         return None
-    from_ms = first.at_ms
-    for probe in range(0 if _has_only_short_gaps(timing, expect_ms) else probes):
-        if probe % _PROBES_PER_STEP == 0:
-            yield
-        if from_ms > now_ms + HORIZON_MS or (found := next_run(timing, from_ms)) is None:
+    max_searches = 0 if _has_only_short_gaps(timing, expect_ms) else runs.searches.count + budget
+    from_ms = first_ms
+    while runs.searches.count < max_searches and from_ms <= now_ms + HORIZON_MS:
+        next_ms = yield from runs.next_after(from_ms)
+        if next_ms is None:
             break
-        if found.at_ms - from_ms > expect_ms:
-            start, end = format_timestamp(from_ms), format_timestamp(found.at_ms)
+        if next_ms - from_ms > expect_ms:
+            start, end = format_timestamp(from_ms), format_timestamp(next_ms)
             return f"nothing is due from {start} until {end}, which is longer than expect"
-        from_ms = max(found.at_ms, from_ms + expect_ms // 4)
-    if first.at_ms - now_ms > expect_ms:  # it counts from the schedule's creation, whatever its `start`
-        return f"expect expires before the next occurrence, at {format_timestamp(first.at_ms)}"
+        from_ms = max(next_ms, from_ms + expect_ms // 4)
+    if first_ms - now_ms > expect_ms:  # it counts from the schedule's creation, whatever its `start`
+        return f"expect expires before the next occurrence, at {format_timestamp(first_ms)}"
     return None

@@ -1,7 +1,7 @@
 """Gathers the notes on a set of schedules and notification rules."""
 
 from collections import defaultdict
-from collections.abc import Generator, Iterator, Mapping, Sequence
+from collections.abc import Generator, Mapping, Sequence
 from contextlib import suppress
 
 from fencepost.models.wording import abbreviate
@@ -10,13 +10,15 @@ from fencepost.runner.management.definitions.notes import cron, expect, interval
 from fencepost.runner.schedule_spec import FullName, ScheduleSpec
 
 
-def notes_on_schedule(spec: ScheduleSpec, timing: Timing, now_ms: int) -> Iterator[str]:
-    """Yield the notes that one definition suffices for, without its name."""
-    yield from policies.describe_killed_exit_codes(spec)
-    yield from policies.describe_partial_catch_up(spec)
-    yield from shell_syntax.describe_unread_syntax(spec)
-    yield from interval_start.describe_start_without_origin(timing)
-    yield from cron.describe_mistakes(timing, now_ms)
+def notes_on_schedule(spec: ScheduleSpec, timing: Timing, now_ms: int) -> Generator[None, None, list[str]]:
+    """Return the notes that one definition suffices for, without its name, yielding between short steps."""
+    notes = [
+        *policies.describe_killed_exit_codes(spec),
+        *policies.describe_partial_catch_up(spec),
+        *shell_syntax.describe_unread_syntax(spec),
+        *interval_start.describe_start_without_origin(timing),
+    ]
+    return notes + (yield from cron.find_mistakes(timing, now_ms))
 
 
 def collect_notes(
@@ -32,7 +34,7 @@ def collect_notes(
     for spec in specs:
         with suppress(BadExpression):  # the apply refuses it, and gives the reason
             timing = timing_of(spec, anchors_ms.get(spec.full_name, now_ms // 1000 * 1000))
-            for note in notes_on_schedule(spec, timing, now_ms):
+            for note in (yield from notes_on_schedule(spec, timing, now_ms)):
                 affected[note].append(spec.qualified_name)
             timings[spec.full_name] = timing
         yield
