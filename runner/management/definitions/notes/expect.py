@@ -9,7 +9,6 @@ from fencepost.runner.calendar import BadExpression, Timing
 from fencepost.runner.calendar.dst import DEFAULT_DST_POLICY
 from fencepost.runner.calendar.exclusions import NO_EXCLUSIONS
 from fencepost.runner.calendar.expression import parse, split_fields
-from fencepost.runner.checkpoint.tables.queries import MAX_CHAIN
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.definitions.notes.coming_year import UpcomingRuns
 from fencepost.runner.schedule_spec import After, Cron, Every, FullName, ScheduleSpec
@@ -18,6 +17,8 @@ HORIZON_MS: Final = 366 * 86_400_000
 MAX_SEARCHES: Final = 1_000
 """Per schedule, each of one trigger. Those of a frequent schedule are a quarter of its `expect` apart."""
 MAX_SEARCHES_IN_ALL: Final = 20_000
+_MAX_LINKS: Final = 100
+"""More than any valid chain of `after` has. A longer chain or a cycle is refused elsewhere."""
 _ADVICE: Final = "so it will be overdue although no run failed; raise expect, or use required and required_within"
 
 
@@ -46,7 +47,7 @@ def find_short_expects(
 def _root_timing(spec: ScheduleSpec, timings: Mapping[FullName, Timing]) -> Timing | None:
     """Return the calendar that a schedule has or follows; None if that is not among these."""
     timing = timings.get(spec.full_name)
-    for _ in range(MAX_CHAIN + 1):  # a longer chain or a cycle is refused elsewhere
+    for _ in range(_MAX_LINKS):
         if timing is None or not isinstance(timing.trigger, After):
             return timing
         timing = timings.get((spec.namespace, timing.trigger.schedule))
