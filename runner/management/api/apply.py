@@ -34,25 +34,8 @@ from fencepost.runner.management.advice.offers import offer
 from fencepost.runner.management.advice.ports import UNSENT, DiagnoseTarget
 from fencepost.runner.management.advice.stopped_work import MAX_NOTES, notes_on_stop
 from fencepost.runner.management.api import held_back
-from fencepost.runner.management.api.apply_copies import Copies, review_copies
-from fencepost.runner.management.api.apply_past_times import find_repeated_times
 from fencepost.runner.management.api.apply_preview import check_state, preview
-from fencepost.runner.management.api.apply_replacements import notes_on_replacements
-from fencepost.runner.management.api.apply_review import (
-    find_other_namespaces,
-    manual_run_warnings,
-    read_retiming,
-    with_retiming,
-)
-from fencepost.runner.management.api.apply_revivals import repeated_revival_warnings, revival_warnings
-from fencepost.runner.management.api.apply_sources import (
-    outstanding_warnings,
-    reused_name_warnings,
-    source_warnings,
-    with_source,
-)
-from fencepost.runner.management.api.apply_upstreams import check_frozen_upstreams, check_skip_limit, upstreams_to_plan
-from fencepost.runner.management.api.ended_schedules import stays_ended
+from fencepost.runner.management.api.apply_request import with_source
 from fencepost.runner.management.api.permissions import require_access
 from fencepost.runner.management.api.replies import TITLES, refusal_problem
 from fencepost.runner.management.api.request_kinds import Change, NewId, Read, Steps
@@ -62,6 +45,27 @@ from fencepost.runner.management.definitions.notify import rule_spec
 from fencepost.runner.management.definitions.policies import MAX_INTEGER, InvalidDefinition
 from fencepost.runner.management.definitions.schedule import calendar_warnings, former_names, spec_of, target_warning
 from fencepost.runner.management.definitions.triggers import BadCalendar, Calendars
+from fencepost.runner.management.deployment.checks.copies import Copies, review_copies
+from fencepost.runner.management.deployment.checks.ended_schedules import stays_ended
+from fencepost.runner.management.deployment.checks.other_namespaces import find_other_namespaces
+from fencepost.runner.management.deployment.checks.past_times import find_repeated_times
+from fencepost.runner.management.deployment.checks.replacements import notes_on_replacements
+from fencepost.runner.management.deployment.checks.retiming import (
+    manual_run_warnings,
+    read_retiming,
+    with_retiming,
+)
+from fencepost.runner.management.deployment.checks.revivals import repeated_revival_warnings, revival_warnings
+from fencepost.runner.management.deployment.checks.sources import (
+    outstanding_warnings,
+    reused_name_warnings,
+    source_warnings,
+)
+from fencepost.runner.management.deployment.checks.upstreams import (
+    check_frozen_upstreams,
+    check_skip_limit,
+    upstreams_to_plan,
+)
 from fencepost.runner.management.forms.blocked import describe_problem
 from fencepost.runner.management.forms.deployment_text import (
     ApplyWarning,

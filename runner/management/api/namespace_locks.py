@@ -8,21 +8,12 @@ conflict, so they do not wait for each other, and share commits.
 """
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable, Hashable
+from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass, field
 from weakref import WeakValueDictionary
 
-
-@dataclass(frozen=True, slots=True)
-class Footprint:
-    """What an apply concerns, as the keys of a readers-writer lock. An apply without one may concern anything."""
-
-    exclusive: frozenset[Hashable]
-    shared: frozenset[Hashable] = frozenset()
-
-    def conflicts_with(self, other: "Footprint") -> bool:
-        return bool(self.exclusive & other.exclusive or self.exclusive & other.shared or self.shared & other.exclusive)
+from fencepost.runner.management.deployment.footprint import Footprint
 
 
 @dataclass

@@ -10,8 +10,8 @@ from fencepost.runner.checkpoint.ops import Op
 from fencepost.runner.checkpoint.ops.management_ops import Operation
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.tables.transaction import Commit
-from fencepost.runner.management.api.namespace_locks import Footprint
 from fencepost.runner.management.api.ports import JoinConfig, Voter
+from fencepost.runner.management.deployment.footprint import Footprint
 from fencepost.runner.workers.fleet import Fleet
 
 CHEAP_ROWS_PER_STEP: Final = 200

@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from fencepost.runner.management.api import apply
-from fencepost.runner.management.api.apply_copies import Copies
+from fencepost.runner.management.deployment.checks.copies import Copies
 from tests.explore.simulate.pairs.plans import INTERFACES, pair_plan
 from tests.explore.simulate.plan import Action
 from tests.explore.simulate.quiet import logs_silenced

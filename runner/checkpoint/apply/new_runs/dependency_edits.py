@@ -24,7 +24,7 @@ class Handover(NamedTuple):
     """The upstream runs for which an edit records a skip.
 
     One command records a bounded number; the rest count as covered by the earlier definition, and do not run. The owner
-    therefore checks an apply against that bound first (`api.apply_upstreams`).
+    therefore checks an apply against that bound first (`management.deployment.checks.upstreams`).
 
     Attributes:
         missed: they succeeded while the dependant was stopped, and left no skip.

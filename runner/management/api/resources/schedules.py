@@ -45,8 +45,7 @@ from fencepost.runner.management.advice.ports import DiagnoseTarget
 from fencepost.runner.management.advice.waiting_occurrences import find_waiting
 from fencepost.runner.management.api import parameters
 from fencepost.runner.management.api.apply import check_request, prepare, prepare_retry
-from fencepost.runner.management.api.apply_footprint import read_footprint
-from fencepost.runner.management.api.apply_sources import check_options
+from fencepost.runner.management.api.apply_request import check_options
 from fencepost.runner.management.api.dependency_chains import DependencyChains
 from fencepost.runner.management.api.parameters import (
     bad_request,
@@ -60,6 +59,7 @@ from fencepost.runner.management.api.request_kinds import Change, DeferredChange
 from fencepost.runner.management.api.router import Router
 from fencepost.runner.management.api.schedule_problems import recovering_among
 from fencepost.runner.management.definitions.spelling import decode_apply
+from fencepost.runner.management.deployment.footprint import read_footprint
 from fencepost.runner.management.forms.endpoints import endpoint_body
 from fencepost.runner.management.forms.notify import notify_body
 from fencepost.runner.management.forms.schedules import body_of, schedule_form

@@ -1,6 +1,8 @@
 """Finds the applies that can be checked and committed alongside others of their namespace; see `namespace_locks`."""
 
 import sqlite3
+from collections.abc import Hashable
+from dataclasses import dataclass
 
 from fencepost.models.definitions import ApplyBody
 from fencepost.models.queries import ApplyQuery
@@ -8,11 +10,21 @@ from fencepost.runner.checkpoint.apply.deployment.inventory import digests_of
 from fencepost.runner.checkpoint.apply.deployment.pruning import identity_of
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.tables import queries, schedule_lists
-from fencepost.runner.management.api.namespace_locks import Footprint
 from fencepost.runner.management.definitions.policies import InvalidDefinition
 from fencepost.runner.management.definitions.schedule import spec_of
 from fencepost.runner.management.definitions.triggers import Calendars
 from fencepost.runner.schedule_spec import After, ScheduleSpec
+
+
+@dataclass(frozen=True, slots=True)
+class Footprint:
+    """What an apply concerns, as the keys of a readers-writer lock. An apply without one may concern anything."""
+
+    exclusive: frozenset[Hashable]
+    shared: frozenset[Hashable] = frozenset()
+
+    def conflicts_with(self, other: "Footprint") -> bool:
+        return bool(self.exclusive & other.exclusive or self.exclusive & other.shared or self.shared & other.exclusive)
 
 
 def read_footprint(db: sqlite3.Connection, body: ApplyBody, options: ApplyQuery) -> Footprint | None:

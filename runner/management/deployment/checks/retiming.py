@@ -1,34 +1,29 @@
-"""Finds the cautions of an apply that the state machine cannot: it evaluates no calendar, and knows no caller's scope."""
+"""Finds the periods that a change of times repeats or leaves out. The state machine evaluates no calendar."""
 
 import dataclasses
-import sqlite3
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass
 
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from fencepost.cluster.http.auth import Principal
 from fencepost.models.definitions import Caution
 from fencepost.runner.calendar import BadExpression, Timing, next_run, timing_of
 from fencepost.runner.calendar.retiming import Gap, History, Repeat, compare_calendars, last_occurrence_ms
 from fencepost.runner.calendar.served_periods import find_served_periods, surplus_times
-from fencepost.runner.checkpoint.apply.deployment.former_names import declared_former_names, source_of
 from fencepost.runner.checkpoint.apply.deployment.plan import Deployment
-from fencepost.runner.checkpoint.apply.deployment.pruning import MAX_ROWS
 from fencepost.runner.checkpoint.apply.new_runs.first_watermark import new_past_times, planning_start
 from fencepost.runner.checkpoint.apply.outstanding import has_required_dependant
 from fencepost.runner.checkpoint.ops.features import Feature
-from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Finding, Review, Served
+from fencepost.runner.checkpoint.ops.schedule_ops import Finding, Review, Served
 from fencepost.runner.checkpoint.records import Head, Run, RunState, Schedule, SkipRange
 from fencepost.runner.checkpoint.states.occurrence import coverage_of, has_same_times
 from fencepost.runner.checkpoint.states.resolution import is_done
-from fencepost.runner.checkpoint.tables import coverage, queries, schedule_lists
+from fencepost.runner.checkpoint.tables import coverage, queries
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import format_timestamp
-from fencepost.runner.management.api.apply_surplus import GuardedWork, caution_of_surplus, read_guarded_work
+from fencepost.runner.management.deployment.checks.surplus import GuardedWork, caution_of_surplus, read_guarded_work
 from fencepost.runner.management.forms.deployment_text import describe_caution
-from fencepost.runner.params import default_target
 from fencepost.runner.schedule_spec import (
     After,
     AnyOf,
@@ -38,46 +33,7 @@ from fencepost.runner.schedule_spec import (
     FullName,
     ScheduleSpec,
     ServedPeriod,
-    effect_of,
-    program_of,
 )
-
-
-def find_other_namespaces(
-    db: sqlite3.Connection, op: Apply, plan: Deployment, principal: Principal
-) -> Iterator[Caution]:
-    """Yield a caution for each schedule that its set also keeps in another namespace, if the caller can see that."""
-    if not op.origin or op.origin.source == "client":
-        return
-    declared = {
-        (name, source_of(op, index)): spec
-        for index, spec in enumerate(op.schedules)
-        if not spec.is_rule and (op.origin.set_name or plan.live_row(spec) is None)
-        for name in (spec.name, *declared_former_names(op, spec))
-    }
-    if not declared:
-        return
-    handled = {*plan.rows, *plan.new_names, *plan.pruned_names, *(op.withdrawn or ())}
-    found = schedule_lists.namesakes(db, {name for name, _ in declared}, op.origin.set_name, principal.namespaces)
-    ids = [schedule_id for full_name, schedule_id in found.items() if full_name not in handled]
-    for row in schedule_lists.by_id(db, ids[:MAX_ROWS]):
-        key = (row.spec.name, row.applied_by)
-        spec = declared.get(key)
-        if spec is None or spec.namespace == row.spec.namespace:
-            continue
-        if _may_be_copy(spec, row, is_new=plan.live_row(spec) is None):
-            del declared[key]
-            yield Caution("other_namespace", spec.qualified_name, row.spec.qualified_name)
-
-
-def _may_be_copy(spec: ScheduleSpec, row: Schedule, *, is_new: bool) -> bool:
-    """Return whether a definition may do the work of its namesake in another namespace."""
-    target = default_target(spec)
-    other = default_target(row.spec)
-    if row.set_name is None:  # only the target shows that they are related
-        return effect_of(target) == effect_of(other)
-    # A move may come with an edit. Later applies keep warning for as long as both run one task or command.
-    return is_new or program_of(target) == program_of(other)
 
 
 @dataclass(frozen=True, slots=True)

@@ -21,7 +21,7 @@ from fencepost.runner.checkpoint.states.occurrence import has_same_times
 from fencepost.runner.checkpoint.tables import coverage, predecessors
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import format_timestamp
-from fencepost.runner.management.api.apply_review import gap_of_revival, read_retiming
+from fencepost.runner.management.deployment.checks.retiming import gap_of_revival, read_retiming
 from fencepost.runner.management.forms.deployment_text import ApplyWarning, MissedWork
 from fencepost.runner.schedule_spec import After, Manual, ScheduleSpec
 

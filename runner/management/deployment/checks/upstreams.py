@@ -20,7 +20,6 @@ from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.tables import coverage
 from fencepost.runner.checkpoint.tables.transaction import MAX_DISPLACED, Commit
 from fencepost.runner.ids import format_timestamp
-from fencepost.runner.management.api.replies import TITLES
 from fencepost.runner.management.forms.deployment_text import advise_on_frozen_upstream
 from fencepost.runner.schedule_spec import After, FullName, ScheduleSpec, changed_keys
 
@@ -68,7 +67,7 @@ def check_frozen_upstreams(commit: Commit, op: Apply, plan: Deployment) -> list[
                 f"{name} has due occurrences that wait for the end of the freeze, and required work"
                 f" would stop following them. To keep that work, {advise_on_frozen_upstream(name)}."
             )
-            raise Problem(409, TITLES[409], detail, "not_done")
+            raise Problem(409, "Conflict", detail, "not_done")
         if not (row.spec.shadow or row.reached_max_runs):  # it would not have run them anyway
             cautions.append(Caution("frozen_upstream", spec.qualified_name, name, old_time=format_timestamp(due_ms)))
     return cautions
@@ -119,7 +118,7 @@ def check_skip_limit(commit: Commit, op: Apply, plan: Deployment) -> list[str]:
                 f"{name} would stop waiting for runs of {upstream_name}, and required work would lose them: {limit}."
                 f" Change fewer dependants at a time, or apply after {upstream_name} has finished."
             )
-            raise Problem(409, TITLES[409], detail, "not_done")
+            raise Problem(409, "Conflict", detail, "not_done")
         example = format_timestamp(scheduled_ms(left[0]))
         warnings.append(
             f"{name}: {limit}, so some that it leaves out have no record, such as {example};"

@@ -14,7 +14,7 @@ from fencepost.runner.checkpoint.ops.schedule_ops import Apply
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import format_timestamp
-from fencepost.runner.management.api.apply_review import find_repeat, read_retiming
+from fencepost.runner.management.deployment.checks.retiming import find_repeat, read_retiming
 from fencepost.runner.management.forms.deployment_text import advise_rename
 from fencepost.runner.params import default_target
 from fencepost.runner.schedule_spec import After, FullName, ScheduleSpec, program_of

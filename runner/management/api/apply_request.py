@@ -1,0 +1,78 @@
+"""Checks the permissions and options of an apply request, and adds its source and pruning to the operation."""
+
+from typing import Final
+
+from msgspec import UNSET
+from msgspec.structs import replace
+
+from fencepost.cluster.http.auth import Principal
+from fencepost.cluster.http.problem import Problem
+from fencepost.models.common import NAME_FORM, Source
+from fencepost.models.definitions import ApplyBody
+from fencepost.models.queries import ApplyQuery
+from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Origin, Pruning
+from fencepost.runner.ids import NAME
+from fencepost.runner.management.api.permissions import require_access
+from fencepost.runner.schedule_spec import FullName
+
+MAX_NAMED_NAMESPACES: Final = 100
+
+
+def named_namespaces(options: ApplyQuery) -> list[str]:
+    return [] if options.namespaces is None else options.namespaces.split(",")
+
+
+def check_options(options: ApplyQuery, body: ApplyBody, principal: Principal) -> None:
+    """Raise a 400 for options that contradict each other or the body, or a 403 for a namespace out of scope."""
+    namespaces = named_namespaces(options)
+    if options.source is None and (options.prune or options.set is not None):
+        raise _invalid_option("prune and set require source; add source=code, source=file or source=client.")
+    if not options.prune and (namespaces or options.max_deletions is not None):
+        raise _invalid_option("namespaces and max_deletions require prune=true.")
+    if options.from_code is not None and (options.source != "file" or options.from_code > len(body.schedules)):
+        raise _invalid_option("from_code requires source=file, and at least that many schedules.")
+    if len(namespaces) > MAX_NAMED_NAMESPACES:
+        raise _invalid_option(f"namespaces has {len(namespaces)} names; the maximum is {MAX_NAMED_NAMESPACES}.")
+    for name in (*namespaces, *(() if options.set is None else (options.set,))):
+        if NAME.fullmatch(name) is None:
+            raise _invalid_option(f"{name[:100]!r} is not the name of a set or namespace; write {NAME_FORM}.")
+    if options.prune and body.withdrawn:
+        raise _invalid_option("withdrawn cannot be combined with prune=true; remove one of them.")
+    for namespace in (*namespaces, *(namespace for namespace, _ in _withdrawn(body))):
+        require_access(principal, namespace)
+
+
+def _withdrawn(body: ApplyBody) -> tuple[FullName, ...]:
+    parts = (each.partition("/") for each in body.withdrawn or ())
+    return tuple((namespace, name) for namespace, _, name in parts)
+
+
+def _invalid_option(detail: str) -> Problem:
+    """Return a 400 whose code tells it from that of a voter which does not know the options."""
+    return Problem(400, "Bad Request", detail, "not_done", code="invalid_option")
+
+
+def with_source(op: Apply, options: ApplyQuery, body: ApplyBody, principal: Principal) -> Apply:
+    """Add the source of the definitions and, with `prune`, what may be deleted."""
+    op = replace(op, withdrawn=_withdrawn(body) or UNSET)
+    if options.source is None:
+        return op
+    origin = Origin(options.source, options.set, options.from_code or 0)
+    return replace(op, origin=origin, pruning=_pruning(origin, options, body, principal) if options.prune else UNSET)
+
+
+def _pruning(origin: Origin, options: ApplyQuery, body: ApplyBody, principal: Principal) -> Pruning:
+    """Return what to prune. Each source reaches the namespaces that it uses, and no rule that it could not apply."""
+    named = named_namespaces(options)
+    used = {each.namespace for each in body.schedules[origin.from_code :]}
+    # A rule for the cluster is stored in its endpoint's namespace, whose unnamed definitions may be another team's.
+    used |= {rule.storage_namespace for rule in body.notify if origin.set_name or rule.namespace not in {None, "*"}}
+    namespaces: dict[Source, tuple[str, ...]] = {origin.source: tuple(sorted({*used, *named}))}
+    if options.from_code is not None:
+        namespaces["code"] = tuple(sorted({*(each.namespace for each in body.schedules[: origin.from_code]), *named}))
+    any_source = origin.source == "file" and origin.set_name is None and options.from_code is None
+    if origin.source == "code" or principal.targets is not None:
+        return Pruning(namespaces, any_source, "none", options.max_deletions)
+    return Pruning(
+        namespaces, any_source, "all" if principal.namespaces is None else "namespace", options.max_deletions
+    )

@@ -1,0 +1,1 @@
+"""Reviews an apply before the owner proposes it; see DESIGN.md."""
