@@ -1,5 +1,6 @@
 """Checks the permissions and options of an apply request, and adds its source and pruning to the operation."""
 
+from collections.abc import Sequence
 from typing import Final
 
 from msgspec import UNSET
@@ -10,9 +11,13 @@ from fencepost.cluster.http.problem import Problem
 from fencepost.models.common import NAME_FORM, Source
 from fencepost.models.definitions import ApplyBody
 from fencepost.models.queries import ApplyQuery
+from fencepost.runner.checkpoint.apply.target_scope import OUT_OF_SCOPE
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Origin, Pruning
 from fencepost.runner.ids import NAME
 from fencepost.runner.management.api.permissions import require_access
+from fencepost.runner.management.api.replies import refusal_problem
+from fencepost.runner.management.definitions.policies import MAX_INTEGER
+from fencepost.runner.management.deployment.validation import invalid_item
 from fencepost.runner.schedule_spec import FullName
 
 MAX_NAMED_NAMESPACES: Final = 100
@@ -76,3 +81,39 @@ def _pruning(origin: Origin, options: ApplyQuery, body: ApplyBody, principal: Pr
     return Pruning(
         namespaces, any_source, "all" if principal.namespaces is None else "namespace", options.max_deletions
     )
+
+
+def check_request(body: ApplyBody, principal: Principal, *, may_be_empty: bool = False) -> None:
+    """Check an apply's permissions, and reject an empty body, duplicate names and excessive pool limits.
+
+    Raises:
+        Problem: 403 or 422, naming the first invalid item.
+    """
+    schedules, endpoints = (
+        [(each.namespace, each.name) for each in group] for group in (body.schedules, body.endpoints)
+    )
+    rules = [(each.storage_namespace, each.name) for each in body.notify]
+    if principal.namespaces is not None and (body.pools or any(each.namespace in {None, "*"} for each in body.notify)):
+        detail = 'Pools, cluster rules and rules with namespace = "*" require a credential for all namespaces.'
+        raise Problem(403, "Forbidden", detail, "not_done")
+    if principal.targets is not None and (body.endpoints or body.notify):
+        raise refusal_problem(OUT_OF_SCOPE, {"violation": "operation"})
+    for namespace, _ in (*schedules, *endpoints, *rules):
+        require_access(principal, namespace)
+    if not (may_be_empty or body.pools or body.schedules or body.endpoints or body.notify):
+        raise invalid_item("the body", "is empty; add at least one schedule, notify, endpoint or pool")
+    _require_unique("pool", [pool.name for pool in body.pools])
+    _require_unique("schedule or rule", list(map("/".join, (*schedules, *rules))))
+    _require_unique("endpoint", list(map("/".join, endpoints)))
+    for pool in body.pools:
+        if pool.limit > MAX_INTEGER:
+            raise invalid_item(f"pool {pool.name}", f"limit {pool.limit} is too large; the maximum is {MAX_INTEGER}")
+
+
+def _require_unique(kind: str, names: Sequence[str]) -> None:
+    """Raise a 422 for the first duplicate name; `kind` labels it in the message."""
+    seen: set[str] = set()
+    for name in names:
+        if name in seen:
+            raise invalid_item(f"{kind} {name}", "is defined twice in one apply; remove or rename one")
+        seen.add(name)

@@ -1,7 +1,4 @@
-"""Warns of the dependants that an apply or a backfill holds back, because a predecessor may have done their work.
-
-These are warnings and not cautions: the safeguard repeats nothing, so `--strict` has no reason to refuse it.
-"""
+"""Warns of the dependants that a backfill holds back, because a predecessor may have done their work."""
 
 import sqlite3
 from collections import Counter
@@ -10,56 +7,18 @@ from functools import partial
 from typing import Final
 
 from fencepost.models.runs import DependantForm
-from fencepost.runner.checkpoint.apply.deployment.plan import Deployment
 from fencepost.runner.checkpoint.apply.new_runs.backfill import occurrence_run_id
 from fencepost.runner.checkpoint.ops.features import Feature
-from fencepost.runner.checkpoint.ops.schedule_ops import Apply
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.states.dependency import Upstream
 from fencepost.runner.checkpoint.tables import predecessors
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.management.advice.rerun_dependants import follow_success
 from fencepost.runner.management.api.request_kinds import Read, after_yield
-from fencepost.runner.schedule_spec import After, FullName, ScheduleSpec, changed_keys
+from fencepost.runner.schedule_spec import FullName
 
 _SLICE: Final = 10
 """Occurrences that are followed down their chain between yields to the event loop."""
-
-
-def apply_warnings(commit: Commit, op: Apply, plan: Deployment, spec: ScheduleSpec) -> list[str]:
-    """Return a warning if storing a definition gives it a predecessor."""
-    if not isinstance(spec.trigger, After) or spec.shadow or not commit.has(Feature.RECORDED_DEPENDANTS):
-        return []
-    live = plan.live_row(spec)
-    if live is not None and not changed_keys(live.spec, spec):
-        return []
-    stored = plan.rows.get(spec.full_name)
-    is_replacement = spec.full_name in plan.replaced
-    until_ms = predecessors.until_ms_after(
-        commit.tables,
-        spec,
-        stored,
-        commit.now_ms,
-        commit.version,
-        is_replacement=is_replacement,
-        same_namespace=op.bounded,
-    )
-    known_ms = None if stored is None else stored.predecessor_until_ms
-    return [] if until_ms in {None, known_ms, predecessors.SHARED} else [_describe_predecessor(spec)]
-
-
-def repeated_apply_warnings(row: Schedule) -> list[str]:
-    """Return that warning again for a schedule that an earlier try of the same request created or revived."""
-    is_held_back = row.predecessor_until_ms is not None and row.predecessor_until_ms == row.defined_ms
-    return [_describe_predecessor(row.spec)] if is_held_back and not row.spec.shadow else []
-
-
-def _describe_predecessor(spec: ScheduleSpec) -> str:
-    return (
-        f"{spec.qualified_name}: another schedule had its target, so this dependant will not run for times before it was"
-        " created or revived, even if its upstream is backfilled or rerun;"
-        " if the job's effects show that such work is missing, backfill the dependant with --force"
-    )
 
 
 def may_concern_backfill(commit: Commit, schedule: Schedule, first_ms: int) -> bool:

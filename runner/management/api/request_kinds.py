@@ -96,7 +96,7 @@ class DeferredChange:
         footprint: narrows that to a part of them.
     """
 
-    query: Callable[[sqlite3.Connection], Change | Read | Steps[Change] | Steps[Read]]
+    query: Callable[[sqlite3.Connection], Change | Read | Steps[Change | Read]]
     retry: Callable[[OpResult], Change | Steps[Change | Read]]
     locked_namespaces: frozenset[str] = frozenset()
     footprint: Callable[[sqlite3.Connection], Footprint | None] = lambda _: None

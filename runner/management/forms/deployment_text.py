@@ -1,7 +1,10 @@
-"""The warnings and refusals of a deployment. Their advice names the schedules, so that it can be followed as printed."""
+"""The cautions and refusals of a deployment. Their advice names the schedules, so that it can be followed as printed.
+
+The state machine stores these in its results, so they are worded here, below the `deployment` package.
+"""
 
 from collections.abc import Container, Mapping, Sequence
-from typing import Any, Final, NamedTuple, TypeAlias
+from typing import Any, Final, NamedTuple
 
 import msgspec
 
@@ -25,27 +28,6 @@ class _Wording(NamedTuple):
     problem: str
     before: str
     after: str
-
-
-class MissedWork(NamedTuple):
-    """A warning with the action that makes up for it. It is worded last, because the apply outdates any earlier mark."""
-
-    problem: str
-    action: ActionForm
-
-    def describe(self, offer: Offer | None) -> str:
-        return f"{self.problem}; {_advise(self.action, 'if that work is still needed', offer)}"
-
-
-ApplyWarning: TypeAlias = str | MissedWork
-
-
-def describe_warnings(
-    warnings: Sequence[ApplyWarning], cautions: Sequence[Caution], offer: Offer | None, restored_ms: int | None
-) -> list[str]:
-    """Return the `warnings` of an apply's response. A dry run has no `offer`."""
-    sentences = [each if isinstance(each, str) else each.describe(offer) for each in warnings]
-    return sentences + [describe_caution(each, offer, restored_ms, is_dry_run=offer is None) for each in cautions]
 
 
 def describe_caution(
@@ -221,9 +203,7 @@ def _word_redefined(caution: Caution, offer: Offer | None) -> _Wording:
     problem = f"it no longer waits for {caution.other}, which is unfinished, and skips {times} (redefined)"
     if caution.first_missed is not None:
         backfill = _backfill(caution, include_skipped=True)
-        after = (
-            f"{_advise(backfill, 'unless the new trigger does that work', offer)} once {caution.other} has succeeded"
-        )
+        after = f"{advise_action(backfill, 'unless the new trigger does that work', offer)} once {caution.other} has succeeded"
     return _Wording(problem, f"to keep that work, apply after {caution.other} has finished", after)
 
 
@@ -233,7 +213,7 @@ def _word_gap(caution: Caution, offer: Offer | None) -> _Wording:
         action = ActionForm(verb="trigger", schedule=caution.schedule)
     else:
         action = _backfill(caution, force=bool(caution.needs_force))
-    after = _advise(action, "to make up for it", offer)
+    after = advise_action(action, "to make up for it", offer)
     return _Wording(problem, f"to keep that run, apply after {caution.old_time}", after)
 
 
@@ -249,10 +229,11 @@ def _word_restored_gap(caution: Caution, offer: Offer | None) -> _Wording:
         f" it no longer runs at {caution.old_time}, and next runs at {caution.new_time}"
     )
     before = f"make this change before {caution.old_time}, or the old time may repeat that work"
-    return _Wording(problem, before, _advise(_backfill(caution, force=True), "only if it was not done", offer))
+    return _Wording(problem, before, advise_action(_backfill(caution, force=True), "only if it was not done", offer))
 
 
-def _advise(action: ActionForm, purpose: str, offer: Offer | None) -> str:
+def advise_action(action: ActionForm, purpose: str, offer: Offer | None) -> str:
+    """Return a clause that advises a command. A dry run has no `offer`."""
     if action.verb == "trigger":  # which has no mark
         return action.advise_in_clause(purpose)
     if offer is None:

@@ -4,8 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from fencepost.runner.management.api import apply
-from fencepost.runner.management.deployment.checks.copies import Copies
+from fencepost.runner.management.deployment.checks import copies
 from tests.explore.simulate.pairs.plans import INTERFACES, pair_plan
 from tests.explore.simulate.plan import Action
 from tests.explore.simulate.quiet import logs_silenced
@@ -35,6 +34,6 @@ def test_the_printed_advice_renames_it_and_nothing_is_paid_twice(interface, stat
 
 
 def test_the_bank_detects_a_copy_that_the_apply_overlooks(monkeypatch):
-    monkeypatch.setattr(apply, "review_copies", lambda *_, **__: Copies())
+    monkeypatch.setattr(copies._CopyFinder, "find", lambda *_: ())
     result = rename(set_name="payments", idempotent=False)
     assert any(each.startswith("invariant 32") for each in result.violations), result.violations

@@ -10,8 +10,8 @@ from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.apply.deployment.match import match_rows
 from fencepost.runner.checkpoint.ops.management_ops import Operation
 from fencepost.runner.checkpoint.ops.schedule_ops import SetEnabled
-from fencepost.runner.management.api import apply
 from fencepost.runner.management.api.resources import schedules
+from fencepost.runner.management.deployment import review
 from tests.support.deployments import Site, advised_keys, hourly
 from tests.support.management import TENANT
 from tests.support.occurrences import at
@@ -41,7 +41,7 @@ def upgrading(request, site, monkeypatch):
         site.live.version = 5
     if request.param == "voters of 0.5":
         monkeypatch.setattr(schedules, "decode_query", reject_strict)
-        monkeypatch.setattr(apply, "check_before_proposing", match_rows)
+        monkeypatch.setattr(review, "check_before_proposing", match_rows)
     return site
 
 

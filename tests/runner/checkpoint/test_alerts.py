@@ -17,7 +17,7 @@ from fencepost.runner.checkpoint.tables import queries, schedule_health
 from fencepost.runner.checkpoint.tables.event_queue import Entry
 from fencepost.runner.checkpoint.tables.notifications import Draft, uncovered_namespaces
 from fencepost.runner.ids import job_name
-from fencepost.runner.management.api.apply import check_request
+from fencepost.runner.management.api.apply_request import check_request
 from fencepost.runner.management.api.permissions import protect_global_rules
 from fencepost.runner.management.definitions.notify import rule_spec
 from fencepost.runner.management.definitions.policies import InvalidDefinition

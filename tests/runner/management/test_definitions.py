@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply
-from fencepost.runner.management.api import apply
+from fencepost.runner.management.deployment import validation
 from fencepost.runner.schedule_spec import AnyOf, At, CatchUp, Cron, Every, NamedDates
 from tests.support.inserted_rows import insert_schedule, spec
 from tests.support.live_management import change, live_cluster
@@ -154,8 +154,8 @@ async def test_a_large_body_is_validated_in_slices(monkeypatch: pytest.MonkeyPat
         looked.append(None)
         return original(*args)
 
-    original = apply.spec_of
-    monkeypatch.setattr(apply, "spec_of", counted)
+    original = validation.spec_of
+    monkeypatch.setattr(validation, "spec_of", counted)
     beats: list[int] = []
 
     def beat() -> None:

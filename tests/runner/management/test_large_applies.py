@@ -3,7 +3,7 @@
 import pytest
 
 from fencepost.runner.checkpoint.tables import queries
-from fencepost.runner.management.api.apply import SLICE
+from fencepost.runner.management.deployment.review import SLICE
 from fencepost.runner.workers.fleet import Fleet
 from tests.support.occurrences import HOURLY, JOB, ScheduleDriver, at
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from fencepost.runner.management.api.apply import SLICE
+from fencepost.runner.management.deployment.review import SLICE
 from fencepost.worker.protocol.task_form import Parameter, TaskForm
 from tests.support.management import decoded
 from tests.support.occurrences import JOB, NAME, ScheduleDriver, at

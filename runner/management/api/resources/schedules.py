@@ -44,8 +44,8 @@ from fencepost.runner.ids import NAME, format_timestamp
 from fencepost.runner.management.advice.ports import DiagnoseTarget
 from fencepost.runner.management.advice.waiting_occurrences import find_waiting
 from fencepost.runner.management.api import parameters
-from fencepost.runner.management.api.apply import check_request, prepare, prepare_retry
-from fencepost.runner.management.api.apply_request import check_options
+from fencepost.runner.management.api.apply import prepare, prepare_retry
+from fencepost.runner.management.api.apply_request import check_options, check_request
 from fencepost.runner.management.api.dependency_chains import DependencyChains
 from fencepost.runner.management.api.parameters import (
     bad_request,

@@ -7,8 +7,6 @@ whether a schedule can still run. The check therefore works at every cluster ver
 import sqlite3
 from collections import defaultdict
 from collections.abc import Collection, Hashable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
-from enum import IntEnum, auto
 from functools import partial
 from itertools import islice
 from typing import Final, NamedTuple
@@ -25,34 +23,12 @@ from fencepost.runner.checkpoint.ops.schedule_ops import Apply
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.tables import queries, schedule_lists
 from fencepost.runner.checkpoint.tables.similar_schedules import find_similar_ids
-from fencepost.runner.management.forms.deployment_text import advise_rename, describe_caution
+from fencepost.runner.management.deployment.context import Context
+from fencepost.runner.management.deployment.findings import RULES, Code, Finding
 from fencepost.runner.schedule_spec import After, Cron, Every, FullName, ScheduleSpec
 
 _MAX_COMPARED: Final = 10
 """The copies that one definition is compared with. Only the most harmful is reported."""
-
-
-class _Severity(IntEnum):
-    NOTE = auto()
-    WARNING = auto()
-    REFUSAL = auto()
-
-
-@dataclass(slots=True)
-class Copies:
-    """What an apply reports about copies.
-
-    Attributes:
-        cautions: the new copies of work that is not idempotent, which `strict` refuses.
-        refused: those of them that are refused even without `strict`.
-        warnings: take the place of both under `force`.
-        notes: about all other copies.
-    """
-
-    cautions: list[Caution] = field(default_factory=list)
-    refused: list[Caution] = field(default_factory=list)
-    warnings: list[str] = field(default_factory=list)
-    notes: list[str] = field(default_factory=list)
 
 
 class _Link(NamedTuple):
@@ -63,59 +39,30 @@ class _Link(NamedTuple):
     row: Schedule | None
 
 
-def review_copies(
-    db: sqlite3.Connection,
-    op: Apply,
-    plan: Deployment,
-    created: Collection[FullName],
-    now_ms: int,
-    *,
-    is_dry_run: bool = False,
-) -> Copies:
-    """Return what to report about each definition that has a copy. `created` names the new and revived ones."""
-    copies = Copies()
-    finder = _CopyFinder(db, op, plan, now_ms)
-    existing = {spec.full_name for spec in op.schedules}.difference(created)
-    unmatched = set(created)
+def check_copies(context: Context) -> Iterator[Finding]:
+    """Find each definition that has a copy."""
+    finder = _CopyFinder(context.db, context.op, context.plan, context.commit.now_ms)
+    unmatched = set(context.created)
     # Two searches, so that existing pairs cannot use up the limit on rows and hide a new one.
-    for spec, row in finder.find(created):
+    for spec, row in finder.find(context.created):
         unmatched.discard(spec.full_name)
-        severity = _severity_of(spec, row, finder.set_name)
-        caution = _caution_of(spec, row)
-        if severity is _Severity.NOTE:
-            copies.notes.append(describe_caution(caution, offer=None, is_dry_run=is_dry_run))
-        elif op.force:
-            copies.warnings.append(describe_caution(caution, offer=None, is_dry_run=is_dry_run))
-        else:
-            copies.cautions.append(caution)
-            if severity is _Severity.REFUSAL:
-                copies.refused.append(caution)
-    for spec, row in finder.find(existing):
-        copies.notes.append(describe_caution(_caution_of(spec, row), offer=None))
-    copies.notes += [
-        _describe_retimed(spec, row, is_dry_run=is_dry_run) for spec, row in finder.find_retimed(unmatched)
-    ]
-    return copies
+        yield Finding.of_caution(_caution_of(spec, row), _code_of(spec, row, finder.set_name))
+    for spec, row in finder.find(context.declared.keys() - context.created):
+        yield Finding.of_caution(_caution_of(spec, row), Code.EXISTING_COPY)
+    for spec, row in finder.find_retimed(unmatched):
+        yield Finding(Code.RETIMED_COPY, spec.qualified_name, {"other": row.spec.qualified_name})
 
 
-def _describe_retimed(new: ScheduleSpec, old: Schedule, *, is_dry_run: bool) -> str:
-    name = old.spec.qualified_name
-    repair = (
-        f"unless both should run, run `fencepost delete {name}`, and set start so that"
-        " the new schedule does not repeat the current period"
-    )
-    return (
-        f"{new.qualified_name}: has the same target as {name}, which has other times, and which this apply neither"
-        f" declares nor removes; {advise_rename(name) if is_dry_run else repair}"
-    )
-
-
-def _severity_of(new: ScheduleSpec, old: Schedule, set_name: str | None) -> _Severity:
+def _code_of(new: ScheduleSpec, old: Schedule, set_name: str | None) -> Code:
     if new.idempotent is not False and old.spec.idempotent is not False:
-        return _Severity.NOTE
+        return Code.HARMLESS_COPY
     # Only a named set shows that one author declared both, and has stopped declaring one.
     is_same_set = set_name is not None and old.set_name == set_name
-    return _Severity.REFUSAL if is_same_set else _Severity.WARNING
+    return Code.COPY_IN_SET if is_same_set else Code.OMITTED_COPY
+
+
+def _harm_of(new: ScheduleSpec, old: Schedule, set_name: str | None) -> int:
+    return RULES[_code_of(new, old, set_name)].level.value
 
 
 def _caution_of(spec: ScheduleSpec, row: Schedule) -> Caution:
@@ -154,7 +101,7 @@ class _CopyFinder:
             if not self._can_run(chain):
                 continue
             similar = omitted.get(self._identity_of(chain), ())[:_MAX_COMPARED]
-            for row in sorted(similar, key=partial(_severity_of, spec, set_name=self.set_name), reverse=True):
+            for row in sorted(similar, key=partial(_harm_of, spec, set_name=self.set_name), reverse=True):
                 if self._can_run(self._chain_of(row.spec.full_name), beside=chain):
                     yield spec, row
                     break

@@ -1,16 +1,15 @@
 """Finds the schedules that a set keeps in another namespace, although it may have moved them."""
 
-import sqlite3
 from collections.abc import Iterator
 
-from fencepost.cluster.http.auth import Principal
 from fencepost.models.definitions import Caution
 from fencepost.runner.checkpoint.apply.deployment.former_names import declared_former_names, source_of
-from fencepost.runner.checkpoint.apply.deployment.plan import Deployment
 from fencepost.runner.checkpoint.apply.deployment.pruning import MAX_ROWS
-from fencepost.runner.checkpoint.ops.schedule_ops import Apply
+from fencepost.runner.checkpoint.ops import schedule_ops
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.tables import schedule_lists
+from fencepost.runner.management.deployment.context import Context
+from fencepost.runner.management.deployment.findings import Finding
 from fencepost.runner.params import default_target
 from fencepost.runner.schedule_spec import (
     ScheduleSpec,
@@ -19,10 +18,9 @@ from fencepost.runner.schedule_spec import (
 )
 
 
-def find_other_namespaces(
-    db: sqlite3.Connection, op: Apply, plan: Deployment, principal: Principal
-) -> Iterator[Caution]:
-    """Yield a caution for each schedule that its set also keeps in another namespace, if the caller can see that."""
+def check_other_namespaces(context: Context) -> Iterator[Finding]:
+    """Find each schedule that its set also keeps in another namespace, if the caller can see that."""
+    db, op, plan, principal = context.db, context.op, context.plan, context.request.principal
     if not op.origin or op.origin.source == "client":
         return
     declared = {
@@ -43,7 +41,8 @@ def find_other_namespaces(
             continue
         if _may_be_copy(spec, row, is_new=plan.live_row(spec) is None):
             del declared[key]
-            yield Caution("other_namespace", spec.qualified_name, row.spec.qualified_name)
+            caution = Caution("other_namespace", spec.qualified_name, row.spec.qualified_name)
+            yield Finding.to_record(schedule_ops.Finding(caution))
 
 
 def _may_be_copy(spec: ScheduleSpec, row: Schedule, *, is_new: bool) -> bool:

@@ -22,13 +22,16 @@ from fencepost.runner.checkpoint.states.resolution import is_done
 from fencepost.runner.checkpoint.tables import coverage, queries, schedule_lists
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import format_timestamp
+from fencepost.runner.management.deployment.context import Context
+from fencepost.runner.management.deployment.findings import Finding
 from fencepost.runner.params import default_target
 from fencepost.runner.schedule_spec import FullName, ScheduleSpec, at_times
 from fencepost.worker.protocol import CommandTarget, PodTarget, RemoteTarget, Target, TaskTarget, WebhookTarget
 
 
-def find_repeated_times(commit: Commit, op: Apply, plan: Deployment) -> Iterator[Caution]:
-    """Yield a caution for each definition that would at once repeat the work of a schedule that the apply prunes."""
+def check_repeated_times(context: Context) -> Iterator[Finding]:
+    """Find each definition that would at once repeat the work of a schedule that the apply prunes."""
+    commit, op, plan = context.commit, context.op, context.plan
     if op.force or not plan.pruned_names:
         return
     due = _due_at_once(commit, op, plan)
@@ -49,7 +52,8 @@ def find_repeated_times(commit: Commit, op: Apply, plan: Deployment) -> Iterator
         # An identical target keeps its own refusal, which omitting `--strict` does not avoid.
         stored = plan.rows.get(spec.full_name)
         if check_repeated_one_shot(commit.tables, commit.head, spec, stored, bounded=op.bounded) is None:
-            yield repeats[spec.full_name]
+            # It is not recorded: release 0.8.0 would take its kind for a period that is left out.
+            yield Finding.of_caution(repeats[spec.full_name])
 
 
 def _due_at_once(commit: Commit, op: Apply, plan: Deployment) -> dict[tuple[int, bytes], list[ScheduleSpec]]:

@@ -5,19 +5,19 @@ which is why this is only a note.
 """
 
 from collections import defaultdict
-from collections.abc import Hashable, Iterator, Mapping
+from collections.abc import Hashable, Iterator
 from itertools import islice, product
 from typing import Final
 
 from fencepost.runner.checkpoint.apply.deployment.plan import Deployment
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply
 from fencepost.runner.checkpoint.records import Schedule
-from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.deployment.checks.retiming import find_repeat, read_retiming
-from fencepost.runner.management.forms.deployment_text import advise_rename
+from fencepost.runner.management.deployment.context import Context
+from fencepost.runner.management.deployment.findings import Code, Finding
 from fencepost.runner.params import default_target
-from fencepost.runner.schedule_spec import After, FullName, ScheduleSpec, program_of
+from fencepost.runner.schedule_spec import After, ScheduleSpec, program_of
 from fencepost.worker.protocol import CommandTarget
 
 _MAX_PAIRS_PER_PROGRAM: Final = 4
@@ -26,20 +26,23 @@ _MAX_PAIRS: Final = 20
 """Bounds the calendars that one apply compares."""
 
 
-def notes_on_replacements(commit: Commit, op: Apply, plan: Deployment, *, is_dry_run: bool) -> Iterator[str]:
-    if not plan.removed:
+def check_replacements(context: Context) -> Iterator[Finding]:
+    if not context.plan.removed:
         return
-    declared = {spec.full_name: spec for spec in op.schedules}
-    for new, old in islice(_find_pairs(op, plan), _MAX_PAIRS):
-        repair = _advise_repair(commit, new, old, plan, declared)
-        if repair is None:
+    for new, old in islice(_find_pairs(context.op, context.plan), _MAX_PAIRS):
+        as_replacement = Deployment(context.plan.rows, replaced={new.full_name: old})
+        retiming = read_retiming(context.commit, new, as_replacement, context.declared)
+        if retiming is None:
             continue
-        name = old.spec.qualified_name
-        fix = advise_rename(name) if is_dry_run else f"if it is the same work, {repair}"
-        yield (
-            f"{new.qualified_name}: may repeat the current period of {name}, which this apply removes,"
-            f" and which runs the same job with other arguments; {fix}"
-        )
+        facts = {"other": old.spec.qualified_name}
+        if isinstance(new.trigger, After):
+            # No calendar rules a repeat out, because the upstream may yet succeed for a time in the past.
+            facts["upstream"] = f"{new.namespace}/{new.trigger.schedule}"
+        elif (repeat := find_repeat(retiming, context.commit.head)) is not None:
+            facts["start"] = format_timestamp(repeat.start_ms)
+        else:
+            continue
+        yield Finding(Code.POSSIBLE_REPLACEMENT, new.qualified_name, facts)
 
 
 def _find_pairs(op: Apply, plan: Deployment) -> Iterator[tuple[ScheduleSpec, Schedule]]:
@@ -69,21 +72,3 @@ def _program_of(spec: ScheduleSpec) -> Hashable:
     if isinstance(target, CommandTarget):
         return target.argv[0]
     return type(target), spec.endpoint or program_of(target)
-
-
-def _advise_repair(
-    commit: Commit, new: ScheduleSpec, old: Schedule, plan: Deployment, declared: Mapping[FullName, ScheduleSpec]
-) -> str | None:
-    """Return how to keep `new`, once it exists, from repeating a period of `old`; None if it would repeat none."""
-    as_replacement = Deployment(plan.rows, replaced={new.full_name: old})
-    retiming = read_retiming(commit, new, as_replacement, declared)
-    if retiming is None:
-        return None
-    if isinstance(new.trigger, After):
-        # No calendar rules a repeat out, because the upstream may yet succeed for a time in the past.
-        return (
-            f"run `fencepost disable {new.qualified_name}`, and enable it once"
-            f" {new.namespace}/{new.trigger.schedule} has finished its runs for that period"
-        )
-    repeat = find_repeat(retiming, commit.head)
-    return None if repeat is None else f'apply it with start = "{format_timestamp(repeat.start_ms)}"'

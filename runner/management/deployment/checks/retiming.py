@@ -1,8 +1,9 @@
 """Finds the periods that a change of times repeats or leaves out. The state machine evaluates no calendar."""
 
 import dataclasses
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
+from typing import NamedTuple
 
 from msgspec import UNSET
 from msgspec.structs import replace
@@ -14,8 +15,9 @@ from fencepost.runner.calendar.served_periods import find_served_periods, surplu
 from fencepost.runner.checkpoint.apply.deployment.plan import Deployment
 from fencepost.runner.checkpoint.apply.new_runs.first_watermark import new_past_times, planning_start
 from fencepost.runner.checkpoint.apply.outstanding import has_required_dependant
+from fencepost.runner.checkpoint.ops import schedule_ops
 from fencepost.runner.checkpoint.ops.features import Feature
-from fencepost.runner.checkpoint.ops.schedule_ops import Finding, Review, Served
+from fencepost.runner.checkpoint.ops.schedule_ops import Served
 from fencepost.runner.checkpoint.records import Head, Run, RunState, Schedule, SkipRange
 from fencepost.runner.checkpoint.states.occurrence import coverage_of, has_same_times
 from fencepost.runner.checkpoint.states.resolution import is_done
@@ -23,7 +25,7 @@ from fencepost.runner.checkpoint.tables import coverage, queries
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.deployment.checks.surplus import GuardedWork, caution_of_surplus, read_guarded_work
-from fencepost.runner.management.forms.deployment_text import describe_caution
+from fencepost.runner.management.deployment.findings import Code, Finding
 from fencepost.runner.schedule_spec import (
     After,
     AnyOf,
@@ -114,32 +116,45 @@ def _calendar_of(
     return None
 
 
-def with_retiming(review: Review, retiming: Retiming, head: Head) -> Review:
-    """Add to a review what a retiming repeats or leaves out, for a commit before and after the next occurrence."""
+class RetimingReview(NamedTuple):
+    """What a retiming repeats or leaves out, and the periods for the state machine to store."""
+
+    findings: tuple[Finding, ...] = ()
+    served: tuple[Served, ...] = ()
+
+
+def check_retiming(retiming: Retiming, head: Head) -> RetimingReview:
+    """Compare the old and the new times. This reads no table, and may take some milliseconds."""
+    review = _review_commit_times(retiming, head)
+    return review._replace(findings=(*review.findings, *_check_manual_runs(retiming, head)))
+
+
+def _review_commit_times(retiming: Retiming, head: Head) -> RetimingReview:
+    """Review a commit before the next occurrence, and one after it."""
     try:
         following = [next_run(timing, head.now_ms) for timing in (retiming.old, retiming.new)]
         due_ms = min((each.at_ms for each in following if each is not None), default=None)
-        reviewed = _with_commit_between(review, retiming, head, 0, due_ms)
-        return reviewed if due_ms is None else _with_commit_between(reviewed, retiming, head, due_ms, None)
+        before = _review_commit_between(retiming, head, 0, due_ms)
+        after = RetimingReview() if due_ms is None else _review_commit_between(retiming, head, due_ms, None)
     except BadExpression:  # the stored zone is not installed any more, and this apply may be the repair
-        return review
+        return RetimingReview()
+    return RetimingReview(before.findings + after.findings, before.served + after.served)
 
 
-def manual_run_warnings(retiming: Retiming, head: Head) -> list[str]:
-    """Warn of the skips that only a manual run causes. They are no finding, because `strict` has always accepted them."""
+def _check_manual_runs(retiming: Retiming, head: Head) -> Iterator[Finding]:
+    """Find the skips that only a manual run causes."""
     if retiming.guarded is None or all(at_ms < 0 for at_ms in retiming.guarded.manual_runs_ms.values()):
-        return []
+        return
     try:
         periods, surplus = _find_surplus(retiming, head, head.now_ms)
         reported = (surplus.skipped or ()) if surplus else ()
         runs_ms = {name: at_ms for name, at_ms in retiming.guarded.manual_runs_ms.items() if name not in reported}
         caution = caution_of_surplus(retiming.spec, retiming.new, periods, runs_ms)
-    except BadExpression:  # as in `with_retiming`
-        return []
-    if caution is None:
-        return []
-    triggered = format_timestamp(max(runs_ms.values()))
-    return [describe_caution(replace(caution, old_time=triggered), offer=None)]
+    except BadExpression:  # as in `_review_commit_times`
+        return
+    if caution is not None:
+        triggered = format_timestamp(max(runs_ms.values()))
+        yield Finding.of_caution(replace(caution, old_time=triggered), Code.SURPLUS_AFTER_MANUAL_RUN)
 
 
 def gap_of_revival(retiming: Retiming, head: Head) -> Gap | None:
@@ -147,7 +162,7 @@ def gap_of_revival(retiming: Retiming, head: Head) -> Gap | None:
     revived = dataclasses.replace(retiming, row=replace(retiming.row, deleted_ms=None))
     try:
         found = _compare(revived, head, head.now_ms)
-    except BadExpression:  # as in `with_retiming`
+    except BadExpression:  # as in `_review_commit_times`
         return None
     return found if isinstance(found, Gap) else None
 
@@ -156,26 +171,24 @@ def find_repeat(retiming: Retiming, head: Head) -> Repeat | None:
     """Return the period that the new times would run again if the apply committed now."""
     try:
         found = _compare(retiming, head, head.now_ms)
-    except BadExpression:  # as in `with_retiming`
+    except BadExpression:  # as in `_review_commit_times`
         return None
     return found if isinstance(found, Repeat) else None
 
 
-def _with_commit_between(review: Review, retiming: Retiming, head: Head, from_ms: int, until_ms: int | None) -> Review:
-    """Add to a review what holds if the apply commits between two times."""
+def _review_commit_between(retiming: Retiming, head: Head, from_ms: int, until_ms: int | None) -> RetimingReview:
+    """Return what holds if the apply commits between two times."""
     now_ms = max(head.now_ms, from_ms)
     periods, surplus = _find_surplus(retiming, head, now_ms)
-    findings = [] if surplus is None else [Finding(surplus, from_ms, until_ms)]
+    findings = [] if surplus is None else [schedule_ops.Finding(surplus, from_ms, until_ms)]
     found = _compare(retiming, head, now_ms)
     if isinstance(found, Gap):
         # No run is left out once the old calendar has had it.
         findings.append(_finding_of(retiming, found, from_ms, until_ms or found.dropped_ms))
     elif found is not None and surplus is None:
         findings.append(_finding_of(retiming, found, from_ms, until_ms))
-    if periods:
-        served = Served(retiming.spec.qualified_name, from_ms, periods)
-        review = replace(review, served=(*(review.served or ()), served))
-    return replace(review, findings=(*review.findings, *findings))
+    served = (Served(retiming.spec.qualified_name, from_ms, periods),) if periods else ()
+    return RetimingReview(tuple(map(Finding.to_record, findings)), served)
 
 
 def _find_surplus(retiming: Retiming, head: Head, now_ms: int) -> tuple[tuple[ServedPeriod, ...], Caution | None]:
@@ -195,10 +208,12 @@ def _find_surplus(retiming: Retiming, head: Head, now_ms: int) -> tuple[tuple[Se
     return periods, caution_of_surplus(retiming.spec, retiming.new, periods, last_runs_ms)
 
 
-def _finding_of(retiming: Retiming, found: Repeat | Gap, from_ms: int, until_ms: int | None) -> Finding:
+def _finding_of(retiming: Retiming, found: Repeat | Gap, from_ms: int, until_ms: int | None) -> schedule_ops.Finding:
     left_out_ms = found.missed_ms[0] if isinstance(found, Gap) and found.is_certain else None
     required_times = found.missed_ms if isinstance(found, Gap) and retiming.is_required else ()
-    return Finding(_caution_of(retiming.spec, found), from_ms, until_ms, left_out_ms, required_times or UNSET)
+    return schedule_ops.Finding(
+        _caution_of(retiming.spec, found), from_ms, until_ms, left_out_ms, required_times or UNSET
+    )
 
 
 def _compare(retiming: Retiming, head: Head, now_ms: int) -> Repeat | Gap | None:

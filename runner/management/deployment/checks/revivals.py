@@ -1,10 +1,7 @@
-"""Names the occurrences that a pruned schedule has missed, in the apply that revives it.
-
-These are warnings and not cautions: `--strict` must not stand in the way of a rollback.
-"""
+"""Names the occurrences that a pruned schedule has missed, in the apply that revives it."""
 
 import sqlite3
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 
 from msgspec.structs import replace
@@ -22,7 +19,8 @@ from fencepost.runner.checkpoint.tables import coverage, predecessors
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.deployment.checks.retiming import gap_of_revival, read_retiming
-from fencepost.runner.management.forms.deployment_text import ApplyWarning, MissedWork
+from fencepost.runner.management.deployment.context import Context
+from fencepost.runner.management.deployment.findings import Code, Finding
 from fencepost.runner.schedule_spec import After, Manual, ScheduleSpec
 
 _LAST_DELETION: Final = "SELECT at_ms, json_extract(fact, '$.reason') FROM events WHERE op = 'delete' AND why = ? ORDER BY at_ms DESC LIMIT 1"
@@ -36,39 +34,38 @@ class _Missed(NamedTuple):
     can_backfill: bool
 
 
-def revival_warnings(commit: Commit, op: Apply, plan: Deployment, spec: ScheduleSpec) -> Sequence[ApplyWarning]:
-    """Warn if a definition revives a pruned schedule that would have run meanwhile, or leaves out required work."""
-    row = plan.rows.get(spec.full_name)
-    if row is None or row.deleted_ms is None or spec.is_rule or spec.shadow:
-        return []
-    left_out = _left_out_warnings(commit, op, plan, spec, row)
-    missed = _read_missed(commit, spec, row, row.deleted_ms) if row.was_pruned else None
-    if missed is None:
-        return left_out
-    spec = replace(spec, schedule_id=row.schedule_id)
-    was_replaced = spec.full_name in plan.replaced or predecessors.ran_between(
-        commit.tables, spec, row.deleted_ms, commit.now_ms, same_namespace=op.bounded
-    )
-    return [_describe(spec, missed, was_replaced=was_replaced), *left_out]
+def check_revivals(context: Context, specs: Sequence[ScheduleSpec]) -> Iterator[Finding]:
+    """Find the pruned schedules that would have run meanwhile, or that return with a gap in required work."""
+    commit, op, plan = context.commit, context.op, context.plan
+    for spec in specs:
+        row = plan.rows.get(spec.full_name)
+        if row is None or row.deleted_ms is None or spec.is_rule or spec.shadow:
+            continue
+        if row.was_pruned and (missed := _read_missed(commit, spec, row, row.deleted_ms)):
+            revived = replace(spec, schedule_id=row.schedule_id)
+            was_replaced = spec.full_name in plan.replaced or predecessors.ran_between(
+                commit.tables, revived, row.deleted_ms, commit.now_ms, same_namespace=op.bounded
+            )
+            yield _finding_of(spec, missed, was_replaced=was_replaced)
+        if gap := _find_gap(commit, op, plan, spec, row):
+            yield gap
 
 
-def _left_out_warnings(commit: Commit, op: Apply, plan: Deployment, spec: ScheduleSpec, row: Schedule) -> list[str]:
-    """Warn if required work returns after its new time and before its old one, so that the period gets neither."""
+def _find_gap(commit: Commit, op: Apply, plan: Deployment, spec: ScheduleSpec, row: Schedule) -> Finding | None:
+    """Find required work that returns after its new time and before its old one, so that the period gets neither."""
     is_enabled, _ = pause_after(spec, row, commit.now_ms)
     if not is_enabled or spec.full_name in plan.replaced:  # a replacement is reviewed like any other retiming
-        return []
+        return None
     retiming = read_retiming(commit, spec, plan, {spec.full_name: spec})
     if retiming is None or isinstance(spec.trigger, After):
-        return []
+        return None
     if not (retiming.is_required or _leads_to_required_work(op, spec)):
-        return []
+        return None
     if (gap := gap_of_revival(retiming, commit.head)) is None:
-        return []
-    name, dropped, following = spec.qualified_name, format_timestamp(gap.dropped_ms), format_timestamp(gap.next_ms)
-    advice = ActionForm(verb="trigger", schedule=name).advise_in_clause("to make up for it")
-    return [
-        f"{name}: required work is left out: it no longer runs at {dropped}, and next runs at {following}; {advice}"
-    ]
+        return None
+    facts = {"dropped": format_timestamp(gap.dropped_ms), "following": format_timestamp(gap.next_ms)}
+    trigger = ActionForm(verb="trigger", schedule=spec.qualified_name)
+    return Finding(Code.REVIVAL_GAP, spec.qualified_name, facts, trigger)
 
 
 def _leads_to_required_work(op: Apply, spec: ScheduleSpec) -> bool:
@@ -78,23 +75,23 @@ def _leads_to_required_work(op: Apply, spec: ScheduleSpec) -> bool:
     return any(each.required or _leads_to_required_work(op, each) for each in dependants)
 
 
-def repeated_revival_warnings(db: sqlite3.Connection, row: Schedule) -> list[str]:
-    """Return the warning again for a schedule that an earlier try of the same request revived.
+def recheck_revivals(context: Context, specs: Sequence[ScheduleSpec]) -> Iterator[Finding]:
+    """The earlier try replaced the old definition, so this is less exact, and advises no backfill that might repeat work."""
+    for spec in specs:
+        row = context.applied_row(spec, "revived")
+        if row is None or not row.enabled or spec.shadow or spec.is_rule or row.defined_ms is None:
+            continue
+        deleted_ms, reason = context.db.execute(_LAST_DELETION, (spec.qualified_name,)).fetchone() or (0, None)
+        if reason == "pruned" and _may_have_missed(context.db, row, deleted_ms, row.defined_ms):
+            facts = {"first": format_timestamp(deleted_ms), "last": format_timestamp(row.defined_ms)}
+            yield Finding(Code.MAY_HAVE_MISSED, spec.qualified_name, facts)
 
-    That try replaced the old definition, so this one is less exact, and advises no backfill that might repeat work.
-    """
-    deleted_ms, reason = db.execute(_LAST_DELETION, (row.spec.qualified_name,)).fetchone() or (0, None)
-    if reason != "pruned" or not row.enabled or row.spec.shadow or row.spec.is_rule or row.defined_ms is None:
-        return []
-    span = f"--from {format_timestamp(deleted_ms)} --to {format_timestamp(row.defined_ms)}"
+
+def _may_have_missed(db: sqlite3.Connection, row: Schedule, deleted_ms: int, revived_ms: int) -> bool:
     if isinstance(row.spec.trigger, After):
-        has_missed = coverage.left_by_pause_since(db, row.schedule_id, deleted_ms)[2] > 0
-    else:
-        is_retimed = row.retimed_ms == row.defined_ms
-        has_missed = is_retimed or _missed_by_calendar(row.spec, row, deleted_ms, row.defined_ms) is not None
-    name = row.spec.qualified_name
-    warning = f"{name}: it may have missed occurrences while it was pruned; see `fencepost why {name} {span}`"
-    return [warning] if has_missed else []
+        return coverage.left_by_pause_since(db, row.schedule_id, deleted_ms)[2] > 0
+    is_retimed = row.retimed_ms == revived_ms
+    return is_retimed or _missed_by_calendar(row.spec, row, deleted_ms, revived_ms) is not None
 
 
 def _read_missed(commit: Commit, spec: ScheduleSpec, row: Schedule, deleted_ms: int) -> _Missed | None:
@@ -132,12 +129,11 @@ def _missed_by_calendar(spec: ScheduleSpec, row: Schedule, after_ms: int, until_
         return None
 
 
-def _describe(spec: ScheduleSpec, missed: _Missed, *, was_replaced: bool) -> ApplyWarning:
+def _finding_of(spec: ScheduleSpec, missed: _Missed, *, was_replaced: bool) -> Finding:
     name, first, last = spec.qualified_name, format_timestamp(missed.first_ms), format_timestamp(missed.last_ms)
-    occurrences = f"the occurrence of {first}" if first == last else f"the occurrences from {first} to {last}"
-    problem = f"{name}: it missed {occurrences} while it was pruned"
+    facts = {"first": first, "last": last}
     if was_replaced:
-        advice = "another schedule had its target meanwhile, so check the job's effects before you make up for that"
-        return f"{problem}; {advice}"
+        return Finding(Code.MISSED_WHILE_REPLACED, name, facts)
     backfill = ActionForm(verb="backfill", schedule=name, first=first, last=last)
-    return MissedWork(problem, backfill if missed.can_backfill else ActionForm(verb="trigger", schedule=name))
+    action = backfill if missed.can_backfill else ActionForm(verb="trigger", schedule=name)
+    return Finding(Code.MISSED_WHILE_PRUNED, name, facts, action)

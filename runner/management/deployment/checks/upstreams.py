@@ -7,7 +7,6 @@ required work, and reported for other work.
 
 from collections.abc import Iterator
 
-from fencepost.cluster.http.problem import Problem
 from fencepost.models.definitions import Caution
 from fencepost.runner.calendar import BadExpression, next_run, timing_of
 from fencepost.runner.checkpoint.apply.deployment.plan import Deployment
@@ -15,12 +14,15 @@ from fencepost.runner.checkpoint.apply.deployment.upstreams import follow_upstre
 from fencepost.runner.checkpoint.apply.deployment.waiting_work import find_dependency_edits
 from fencepost.runner.checkpoint.apply.new_runs.dependency_edits import missed_successes, read_handover, scheduled_ms
 from fencepost.runner.checkpoint.apply.outstanding import has_required_dependant
+from fencepost.runner.checkpoint.ops import schedule_ops
+from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.tables import coverage
-from fencepost.runner.checkpoint.tables.transaction import MAX_DISPLACED, Commit
+from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import format_timestamp
-from fencepost.runner.management.forms.deployment_text import advise_on_frozen_upstream
+from fencepost.runner.management.deployment.context import Context
+from fencepost.runner.management.deployment.findings import Code, Finding
 from fencepost.runner.schedule_spec import After, FullName, ScheduleSpec, changed_keys
 
 
@@ -50,27 +52,33 @@ def _leads_to_required(commit: Commit, row: Schedule) -> bool:
     return bool(row.spec.required) or has_required_dependant(commit, row)
 
 
-def check_frozen_upstreams(commit: Commit, op: Apply, plan: Deployment) -> list[Caution]:
-    """Return a caution for each dependant that leaves an upstream whose due occurrences a freeze holds back.
+def check_shadow_renames(context: Context) -> Iterator[Finding]:
+    """Find a dependant that leaves shadow mode while its upstream is renamed, which version 5 cannot apply."""
+    if context.commit.has(Feature.DEPENDANTS_FOLLOW):
+        return
+    new_names = context.plan.new_names
+    for spec in context.op.schedules:
+        row = context.plan.live_row(spec)
+        if row is None or not row.enabled or row.reached_max_runs or not row.spec.shadow or spec.shadow:
+            continue
+        followed = follow_upstream(row.spec, new_names).trigger
+        if followed != row.spec.trigger and followed == follow_upstream(spec, new_names).trigger:
+            yield Finding(Code.SHADOW_WITH_RENAME, spec.qualified_name)
 
-    Raises:
-        Problem: 409 if required work would lose them.
-    """
-    cautions = []
-    for row, spec, root in _find_abandoned_upstreams(commit, op, plan) if commit.head.frozen else ():
+
+def check_frozen_upstreams(context: Context) -> Iterator[Finding]:
+    """Find each dependant that leaves an upstream whose due occurrences a freeze holds back."""
+    commit = context.commit
+    for row, spec, root in _find_abandoned_upstreams(commit, context.op, context.plan) if commit.head.frozen else ():
         due_ms = _first_unplanned_ms(root, commit.now_ms)
         if due_ms is None:
             continue
         name = root.spec.qualified_name
         if _leads_to_required(commit, row):
-            detail = (
-                f"{name} has due occurrences that wait for the end of the freeze, and required work"
-                f" would stop following them. To keep that work, {advise_on_frozen_upstream(name)}."
-            )
-            raise Problem(409, "Conflict", detail, "not_done")
-        if not (row.spec.shadow or row.reached_max_runs):  # it would not have run them anyway
-            cautions.append(Caution("frozen_upstream", spec.qualified_name, name, old_time=format_timestamp(due_ms)))
-    return cautions
+            yield Finding(Code.FROZEN_REQUIRED_WORK, spec.qualified_name, {"upstream": name})
+        elif not (row.spec.shadow or row.reached_max_runs):  # it would not have run them anyway
+            caution = Caution("frozen_upstream", spec.qualified_name, name, old_time=format_timestamp(due_ms))
+            yield Finding.to_record(schedule_ops.Finding(caution))
 
 
 def upstreams_to_plan(commit: Commit, op: Apply, plan: Deployment) -> list[FullName]:
@@ -93,14 +101,11 @@ def _first_unplanned_ms(schedule: Schedule, now_ms: int) -> int | None:
     return following.at_ms if following is not None and following.at_ms <= now_ms else None
 
 
-def check_skip_limit(commit: Commit, op: Apply, plan: Deployment) -> list[str]:
-    """Return a warning for each dependant that has more occurrences to record than the apply still can.
-
-    Raises:
-        Problem: 409 if required work waits for one of those.
-    """
-    db, budget, warnings = commit.tables, commit.displace_budget, []
-    for stored, spec, upstream in find_dependency_edits(commit, op, plan):
+def check_skip_limit(context: Context) -> Iterator[Finding]:
+    """Find each dependant that has more occurrences to record than the apply still can."""
+    commit, db = context.commit, context.db
+    budget = commit.displace_budget
+    for stored, spec, upstream in find_dependency_edits(commit, context.op, context.plan):
         recorded = read_handover(commit, db, stored, spec, upstream, budget)
         recorded_ids = {run.run_id for run in (*recorded.missed, *recorded.waiting)}
         # One more than the budget shows whether it suffices for the unfinished runs.
@@ -110,18 +115,8 @@ def check_skip_limit(commit: Commit, op: Apply, plan: Deployment) -> list[str]:
         budget -= len(recorded_ids)
         if not left:
             continue
-        name, upstream_name = spec.qualified_name, upstream.spec.qualified_name
-        limit = f"one apply records at most {MAX_DISPLACED:,} skipped occurrences of dependants"
         # A pause or deletion excuses what it leaves out.
-        if stored.enabled and _leads_to_required(commit, stored):
-            detail = (
-                f"{name} would stop waiting for runs of {upstream_name}, and required work would lose them: {limit}."
-                f" Change fewer dependants at a time, or apply after {upstream_name} has finished."
-            )
-            raise Problem(409, "Conflict", detail, "not_done")
-        example = format_timestamp(scheduled_ms(left[0]))
-        warnings.append(
-            f"{name}: {limit}, so some that it leaves out have no record, such as {example};"
-            f" compare its runs with those of {upstream_name}"
-        )
-    return warnings
+        is_required = stored.enabled and _leads_to_required(commit, stored)
+        code = Code.UNRECORDED_REQUIRED_WORK if is_required else Code.UNRECORDED_SKIPS
+        facts = {"upstream": upstream.spec.qualified_name, "example": format_timestamp(scheduled_ms(left[0]))}
+        yield Finding(code, spec.qualified_name, facts)

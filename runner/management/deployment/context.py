@@ -1,0 +1,98 @@
+"""What a check is given: the request, and the stored state that it is compared with."""
+
+import sqlite3
+from collections.abc import Mapping
+from dataclasses import dataclass
+from functools import cached_property
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from fencepost.cluster.http.auth import Principal
+from fencepost.models.definitions import ApplyBody
+from fencepost.models.queries import ApplyQuery
+from fencepost.runner.checkpoint.apply.deployment.plan import Deployment
+from fencepost.runner.checkpoint.ops.schedule_ops import Apply
+from fencepost.runner.checkpoint.records import Head, Schedule
+from fencepost.runner.checkpoint.tables.transaction import Commit
+from fencepost.runner.management.advice.ports import DiagnoseTarget
+from fencepost.runner.schedule_spec import FullName, ScheduleSpec, changed_keys
+from fencepost.runner.workers.fleet import Fleet
+
+
+class ApplyRequest(NamedTuple):
+    """An apply as the caller sent it.
+
+    Attributes:
+        outcomes: for a retry, what the earlier try did to each schedule, such as `created`. Otherwise None.
+    """
+
+    body: ApplyBody
+    options: ApplyQuery
+    principal: Principal
+    outcomes: Mapping[FullName, str] | None = None
+
+    @property
+    def is_retry(self) -> bool:
+        return self.outcomes is not None
+
+
+class State(NamedTuple):
+    """The checkpoint and the workers during one step of the owner's loop.
+
+    Attributes:
+        commit: read-only, with this voter's time.
+        stored_head: has the time of the last command instead.
+    """
+
+    commit: Commit
+    stored_head: Head
+    fleet: Fleet
+    diagnose: DiagnoseTarget
+
+
+@dataclass(frozen=True)
+class Context:
+    """An apply, matched with the stored schedules.
+
+    Attributes:
+        plan: for a retry, only the rows that the earlier try has left under the declared names.
+    """
+
+    request: ApplyRequest
+    op: Apply
+    plan: Deployment
+    state: State
+
+    @property
+    def commit(self) -> Commit:
+        return self.state.commit
+
+    @property
+    def db(self) -> sqlite3.Connection:
+        return self.state.commit.tables
+
+    @cached_property
+    def declared(self) -> Mapping[FullName, ScheduleSpec]:
+        return {spec.full_name: spec for spec in self.op.schedules}
+
+    @cached_property
+    def created(self) -> frozenset[FullName]:
+        """The schedules that the apply creates or revives, or that its earlier try did."""
+        if (outcomes := self.request.outcomes) is None:
+            return frozenset(spec.full_name for spec in self.plan.created(self.op.schedules))
+        return frozenset(name for name, outcome in outcomes.items() if outcome in {"created", "revived"})
+
+    def continued_row(self, spec: ScheduleSpec) -> Schedule | None:
+        """Return the row that a definition continues, under its new name, such that a rename alone is no change."""
+        row = self.plan.rows.get(spec.full_name)
+        return None if row is None else replace(row, spec=replace(row.spec, name=spec.name))
+
+    def is_unchanged(self, spec: ScheduleSpec) -> bool:
+        row = self.continued_row(spec)
+        return row is not None and row.deleted_ms is None and not changed_keys(row.spec, spec)
+
+    def applied_row(self, spec: ScheduleSpec, *outcomes: str) -> Schedule | None:
+        """Return a definition's row if the earlier try had one of these outcomes, and nobody has edited it since."""
+        outcome = (self.request.outcomes or {}).get(spec.full_name)
+        return self.plan.rows[spec.full_name] if outcome in outcomes and self.is_unchanged(spec) else None

@@ -1,0 +1,214 @@
+"""What a check can find, and the table that decides how much each finding weighs."""
+
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from enum import Enum, StrEnum, auto
+from typing import Final, NamedTuple, Self
+
+from fencepost.models.common import ActionForm
+from fencepost.models.definitions import Caution
+from fencepost.models.jobs import BASE64_NOT_DECODED
+from fencepost.runner.checkpoint.ops import schedule_ops
+
+_MAX_REPEATED: Final = 5
+"""More schedules with the same problem share one finding."""
+
+
+class Level(Enum):
+    """In rising order of weight."""
+
+    NOTE = auto()
+    WARNING = auto()
+    CAUTION = auto()
+    """A warning that `strict` refuses."""
+    REFUSAL = auto()
+
+
+class Code(StrEnum):
+    """The codes of the first group are the kinds of `Caution`, which responses contain. The others are internal."""
+
+    CONCURRENT_RETIMING = auto()
+    FROZEN_UPSTREAM = auto()
+    INFERRED_RENAME = auto()
+    LOST_RESTRAINT = auto()
+    MOVED_WORK = auto()
+    OMITTED_COPY = auto()
+    OTHER_NAMESPACE = auto()
+    OVERWRITTEN = auto()
+    POSSIBLE_COPY = auto()
+    REDEFINED = auto()
+    REPEATED_PERIOD = auto()
+    REPEATED_TIME = auto()
+    SKIPPED_PERIOD = auto()
+
+    # Copies and replacements
+    COPY_IN_SET = auto()
+    EXISTING_COPY = auto()
+    HARMLESS_COPY = auto()
+    POSSIBLE_REPLACEMENT = auto()
+    RETIMED_COPY = auto()
+    REUSED_NAME = auto()
+
+    # Sources and pruning
+    OUTSTANDING_DELETED = auto()
+    PRUNED_FROM_OTHER_SOURCE = auto()
+    RETURNS_PAUSED = auto()
+    TAKEN_OVER = auto()
+    UNSOURCED = auto()
+
+    # Revivals
+    MAY_HAVE_MISSED = auto()
+    MISSED_WHILE_PRUNED = auto()
+    MISSED_WHILE_REPLACED = auto()
+    REVIVAL_GAP = auto()
+
+    # Dependants
+    FROZEN_REQUIRED_WORK = auto()
+    HELD_BACK = auto()
+    SHADOW_WITH_RENAME = auto()
+    UNRECORDED_REQUIRED_WORK = auto()
+    UNRECORDED_SKIPS = auto()
+
+    # Times
+    ENDED = auto()
+    ENDING_CALENDAR = auto()
+    NO_FUTURE_RUN = auto()
+    OUTSTANDING_RETIMED = auto()
+    PAST_TIME = auto()
+    PAST_TIME_WHILE_PAUSED = auto()
+    SURPLUS_AFTER_MANUAL_RUN = auto()
+
+    # Definitions and workers
+    DEFINITION_NOTE = auto()
+    MISREAD_BASE64 = auto()
+    REJECTED_ARGUMENTS = auto()
+    TARGET_MISTAKE = auto()
+    WORKER_MISMATCH = auto()
+
+
+class Rule(NamedTuple):
+    """What follows from a finding.
+
+    Attributes:
+        is_forcible: `force` makes it a plain warning. It is reported after any other reason to refuse the apply, so
+            that nobody is advised to force one that would still be refused.
+        status: the HTTP status of a refusal.
+        error_code: the `code` of a refusal.
+    """
+
+    level: Level
+    is_forcible: bool = False
+    status: int = 409
+    error_code: str | None = None
+
+
+_NOTE: Final = Rule(Level.NOTE)
+_WARNING: Final = Rule(Level.WARNING)
+_CAUTION: Final = Rule(Level.CAUTION)
+_CONFLICT: Final = Rule(Level.REFUSAL)
+_INVALID: Final = Rule(Level.REFUSAL, status=422)
+
+RULES: Final[Mapping[Code, Rule]] = {
+    Code.CONCURRENT_RETIMING: _CAUTION,
+    Code.FROZEN_UPSTREAM: _CAUTION,
+    Code.INFERRED_RENAME: _CAUTION,
+    Code.LOST_RESTRAINT: _CAUTION,
+    Code.MOVED_WORK: _CAUTION,
+    Code.OMITTED_COPY: Rule(Level.CAUTION, is_forcible=True),
+    Code.OTHER_NAMESPACE: _CAUTION,
+    Code.OVERWRITTEN: _CAUTION,
+    Code.POSSIBLE_COPY: _CAUTION,
+    Code.REDEFINED: _CAUTION,
+    Code.REPEATED_PERIOD: _CAUTION,
+    Code.REPEATED_TIME: _CAUTION,
+    Code.SKIPPED_PERIOD: _CAUTION,
+    # Copies and replacements
+    Code.COPY_IN_SET: Rule(Level.REFUSAL, is_forcible=True),
+    Code.EXISTING_COPY: _NOTE,
+    Code.HARMLESS_COPY: _NOTE,
+    Code.POSSIBLE_REPLACEMENT: _NOTE,  # one tenant leaving as another arrives looks the same
+    Code.RETIMED_COPY: _NOTE,
+    Code.REUSED_NAME: _WARNING,
+    # Sources and pruning
+    Code.OUTSTANDING_DELETED: _WARNING,
+    Code.PRUNED_FROM_OTHER_SOURCE: _WARNING,
+    Code.RETURNS_PAUSED: _WARNING,
+    Code.TAKEN_OVER: _WARNING,
+    Code.UNSOURCED: _WARNING,
+    # Revivals. `strict` must not stand in the way of a rollback.
+    Code.MAY_HAVE_MISSED: _WARNING,
+    Code.MISSED_WHILE_PRUNED: _WARNING,
+    Code.MISSED_WHILE_REPLACED: _WARNING,
+    Code.REVIVAL_GAP: _WARNING,
+    # Dependants
+    Code.FROZEN_REQUIRED_WORK: _CONFLICT,
+    Code.HELD_BACK: _WARNING,  # that safeguard repeats nothing
+    Code.SHADOW_WITH_RENAME: _INVALID,
+    Code.UNRECORDED_REQUIRED_WORK: _CONFLICT,
+    Code.UNRECORDED_SKIPS: _WARNING,
+    # Times
+    Code.ENDED: _WARNING,
+    Code.ENDING_CALENDAR: _WARNING,
+    Code.NO_FUTURE_RUN: _INVALID,
+    Code.OUTSTANDING_RETIMED: _WARNING,
+    Code.PAST_TIME: _WARNING,
+    Code.PAST_TIME_WHILE_PAUSED: _WARNING,
+    Code.SURPLUS_AFTER_MANUAL_RUN: _WARNING,  # `strict` has always accepted it
+    # Definitions and workers
+    Code.DEFINITION_NOTE: _NOTE,
+    Code.MISREAD_BASE64: Rule(Level.REFUSAL, status=422, error_code=BASE64_NOT_DECODED),
+    Code.REJECTED_ARGUMENTS: _INVALID,
+    Code.TARGET_MISTAKE: _WARNING,
+    Code.WORKER_MISMATCH: _WARNING,
+}
+
+
+@dataclass(frozen=True, slots=True)
+class Finding:
+    """One result of a check.
+
+    Attributes:
+        schedule: the NAMESPACE/NAME that it concerns, or a label for several.
+        facts: the values that its wording needs.
+        action: the command that makes up for it. It is worded last, because the apply outdates any earlier mark.
+        caution: its form in the `cautions` of a response, which a finding of that level must have.
+        recorded: its form in the operation, if the state machine is to store it with the result.
+    """
+
+    code: Code
+    schedule: str = ""
+    facts: Mapping[str, str | int] = field(default_factory=dict)
+    action: ActionForm | None = None
+    caution: Caution | None = None
+    recorded: schedule_ops.Finding | None = None
+
+    @classmethod
+    def of_caution(cls, caution: Caution, code: Code | None = None) -> Self:
+        """Return the finding for a caution. By default, its code is the caution's kind."""
+        return cls(code or Code(caution.kind), caution.schedule, caution=caution)
+
+    @classmethod
+    def to_record(cls, recorded: schedule_ops.Finding) -> Self:
+        """Return the finding for a caution that the state machine stores, if it still holds at the commit."""
+        return replace(cls.of_caution(recorded.caution), recorded=recorded)
+
+    @property
+    def rule(self) -> Rule:
+        return RULES[self.code]
+
+
+def _label_if_many(names: Sequence[str]) -> Sequence[str]:
+    return names if len(names) <= _MAX_REPEATED else [f"{names[0]} and {len(names) - 1} more"]
+
+
+def group_findings(
+    findings: Iterable[Finding], label: Callable[[Sequence[str]], Sequence[str]] = _label_if_many
+) -> Iterator[Finding]:
+    """Gather the findings that differ only in their schedule, and yield one for each `label` of those schedules."""
+    groups = defaultdict[object, list[Finding]](list)
+    for each in findings:
+        groups[each.code, *each.facts.items()].append(each)
+    for group in groups.values():
+        for name in label([each.schedule for each in group]):
+            yield replace(group[0], schedule=name)

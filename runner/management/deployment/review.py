@@ -1,0 +1,217 @@
+"""Runs the checks of an apply in short steps. A dry run, a first try and a retry all take this path."""
+
+import dataclasses
+from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
+from functools import partial
+from typing import Any, Final, Generic, NamedTuple, TypeAlias, TypeVar
+
+from msgspec import UNSET
+from msgspec.structs import replace
+
+from fencepost.runner.checkpoint.apply.deployment.match import check_before_proposing
+from fencepost.runner.checkpoint.apply.deployment.plan import Deployment
+from fencepost.runner.checkpoint.apply.new_runs.first_watermark import planning_start
+from fencepost.runner.checkpoint.apply.schedules import check_repeated_one_shot
+from fencepost.runner.checkpoint.apply.target_scope import ScopeCheck
+from fencepost.runner.checkpoint.ops.features import Feature
+from fencepost.runner.checkpoint.ops.results import OpResult
+from fencepost.runner.checkpoint.ops.schedule_ops import Apply
+from fencepost.runner.checkpoint.tables import schedule_lists
+from fencepost.runner.management.definitions.notes.schedule import collect_notes
+from fencepost.runner.management.deployment.checks import (
+    copies,
+    other_namespaces,
+    past_times,
+    predecessors,
+    replacements,
+    revivals,
+    sources,
+    targets,
+    times,
+    upstreams,
+)
+from fencepost.runner.management.deployment.checks.retiming import Retiming, check_retiming, read_retiming
+from fencepost.runner.management.deployment.context import ApplyRequest, Context, State
+from fencepost.runner.management.deployment.findings import Code, Finding
+from fencepost.runner.management.deployment.report import Report
+from fencepost.runner.owner.long_work import is_long_check
+from fencepost.runner.schedule_spec import ScheduleSpec
+
+SLICE: Final = 50
+"""Schedules checked against the stored state between yields to the event loop."""
+
+T = TypeVar("T")
+
+
+class Query(NamedTuple):
+    """Asks the caller to run a function on the current state, and to send back its result.
+
+    Attributes:
+        is_long: it can stall the event loop, so an owner announces it to the other voters.
+    """
+
+    run: Callable[[State], object]
+    is_long: bool = False
+
+
+ReviewSteps: TypeAlias = Generator[Query | None, Any, T]
+"""A computation that yields a `Query` to read tables, or None to let the event loop run."""
+
+
+class Check(NamedTuple, Generic[T]):
+    """A check's function for a first try, and for a retry, which sees the state that the first try has left."""
+
+    first_try: T
+    retry: T | None = None
+
+
+def _check_plan(context: Context) -> Iterator[Finding]:
+    """Pass on the cautions that the state machine's own rules give."""
+    return map(Finding.of_caution, context.plan.cautions)
+
+
+_APPLY_CHECKS: Final[Sequence[Check[Callable[[Context], Iterable[Finding]]]]] = (
+    Check(upstreams.check_shadow_renames),
+    Check(_check_plan),
+    Check(copies.check_copies, retry=copies.check_copies),
+    Check(replacements.check_replacements),
+    Check(targets.check_calls, retry=targets.check_calls),
+    Check(sources.check_sources),
+    Check(sources.check_reused_names),
+    Check(sources.check_outstanding_work),
+    Check(upstreams.check_skip_limit),
+    Check(past_times.check_repeated_times),
+    Check(other_namespaces.check_other_namespaces),
+    Check(upstreams.check_frozen_upstreams),
+)
+"""These see the whole apply, in the step that matches it with the stored schedules."""
+
+_SLICE_CHECKS: Final[Sequence[Check[Callable[[Context, Sequence[ScheduleSpec]], Iterable[Finding]]]]] = (
+    Check(targets.check_targets, retry=targets.check_targets),
+    Check(times.check_calendar_ends, retry=times.check_calendar_ends),
+    Check(revivals.check_revivals, retry=revivals.recheck_revivals),
+    Check(predecessors.check_predecessors, retry=predecessors.recheck_predecessors),
+    Check(times.check_past_times, retry=times.recheck_past_times),
+)
+"""These see `SLICE` definitions in a step."""
+
+_DEFINITION_CHECKS: Final[Sequence[Check[Callable[[Context, ScheduleSpec], Iterable[Finding]]]]] = (
+    Check(times.check_future_run),
+)
+"""These search a calendar, so they see one definition in a step. They must not read tables."""
+
+
+def review_apply(request: ApplyRequest, op: Apply) -> ReviewSteps[Report | OpResult]:
+    """Return the findings of an apply, or the refusal that the state machine would give it.
+
+    Raises:
+        Problem: the first finding that is a refusal, unless `force` could lift it.
+    """
+    is_long = is_long_check(op, request.principal.targets)
+    report: Report | OpResult = yield Query(partial(_check_whole_apply, request, op), is_long)
+    if isinstance(report, OpResult):
+        return report
+    # In this order, the notes do not age the comparison of calendars.
+    report.add((yield from _collect_notes(report.context)))
+    if refusal := (yield from _check_later_steps(report.context)):
+        return refusal
+    for start in range(0, len(op.schedules) or 1, SLICE):
+        specs = op.schedules[start : start + SLICE]
+        retimings: list[Retiming | None] = yield Query(partial(_check_slice, report, specs))
+        for spec, retiming in zip(specs, retimings, strict=True):
+            _check_definition(report, spec, retiming)
+            yield None
+    return report
+
+
+def _select(checks: Sequence[Check[T]], request: ApplyRequest) -> list[T]:
+    functions = (each.retry if request.is_retry else each.first_try for each in checks)
+    return [function for function in functions if function is not None]
+
+
+def _check_whole_apply(request: ApplyRequest, op: Apply, state: State) -> Report | OpResult:
+    context = _match(request, op, state)
+    if isinstance(context, OpResult):
+        return context
+    report = Report(context, state.commit.revision)
+    for check in _select(_APPLY_CHECKS, request):
+        report.add(check(context))
+    return report
+
+
+def _match(request: ApplyRequest, op: Apply, state: State) -> Context | OpResult:
+    """Match the definitions with the stored schedules, or return the refusal of a rename or a deletion."""
+    commit = state.commit
+    if request.is_retry:
+        rows = schedule_lists.by_name(commit.tables, (spec.full_name for spec in op.schedules))
+        return Context(request, op, Deployment(rows), state)
+    if not (commit.has(Feature.DEPLOYMENTS) or op.pruning):
+        op = replace(op, origin=UNSET)
+    plan = check_before_proposing(commit, op)
+    if isinstance(plan, OpResult):
+        return plan
+    removed = (row.spec.full_name for row in plan.removed)
+    affected = (*plan.new_names, *removed, *upstreams.upstreams_to_plan(commit, op, plan))
+    return Context(request, replace(op, affected=affected or UNSET), plan, state)
+
+
+def _collect_notes(context: Context) -> Generator[None, Any, list[Finding]]:
+    commit = context.commit
+    anchors_ms = {
+        spec.full_name: planning_start(spec, row, commit.head, commit.version).anchor_ms
+        for spec in context.op.schedules
+        if (row := context.plan.rows.get(spec.full_name))
+    }
+    notes = yield from collect_notes(context.op.schedules, anchors_ms, commit.now_ms)
+    return [Finding(Code.DEFINITION_NOTE, facts={"text": text}) for text in notes]
+
+
+def _check_later_steps(context: Context) -> ReviewSteps[OpResult | None]:
+    """Refuse to prune what the caller may not. The state machine would find out only after pruning other schedules."""
+    yield None
+    if (patterns := context.request.principal.targets) is None:
+        return None
+    pruned_ids = [row.schedule_id for row in context.plan.remaining]
+    for start in range(0, len(pruned_ids), SLICE):
+        refusal: OpResult | None = yield Query(partial(_check_scope, patterns, pruned_ids[start : start + SLICE]))
+        if refusal:
+            return refusal
+        yield None
+    return None
+
+
+def _check_scope(patterns: Sequence[str], pruned_ids: Sequence[str], state: State) -> OpResult | None:
+    return ScopeCheck(state.commit, patterns).check_removals(pruned_ids)
+
+
+def _check_slice(report: Report, specs: Sequence[ScheduleSpec], state: State) -> list[Retiming | None]:
+    """Check some definitions against the current state, and read what the comparison of their calendars needs."""
+    context = report.context = dataclasses.replace(report.context, state=state)
+    for check in _select(_SLICE_CHECKS, context.request):
+        report.add(check(context, specs))
+    if context.request.is_retry:  # the stored result has the findings about periods
+        return [None] * len(specs)
+    if _repeats_time_on_version_1(context, specs):
+        # A set field keeps the operation from that version.
+        report.context = dataclasses.replace(context, op=replace(context.op, force=False))
+    return [read_retiming(state.commit, spec, context.plan, context.declared) for spec in specs]
+
+
+def _repeats_time_on_version_1(context: Context, specs: Sequence[ScheduleSpec]) -> bool:
+    op, commit = context.op, context.commit
+    if op.force or commit.has(Feature.ONE_SHOT_RUNS_ONCE):
+        return False
+    return any(
+        check_repeated_one_shot(context.db, commit.head, spec, context.continued_row(spec), bounded=op.bounded)
+        for spec in specs
+    )
+
+
+def _check_definition(report: Report, spec: ScheduleSpec, retiming: Retiming | None) -> None:
+    context = report.context
+    for check in _select(_DEFINITION_CHECKS, context.request):
+        report.add(check(context, spec))
+    if retiming is not None:
+        findings, served = check_retiming(retiming, context.commit.head)
+        report.add(findings)
+        report.served += served

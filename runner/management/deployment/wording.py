@@ -1,0 +1,159 @@
+"""Words the findings of a deployment. A finding that has a `Caution` is worded like those of the state machine."""
+
+from collections.abc import Callable, Iterable, Mapping
+from typing import Final
+
+from fencepost.models.definitions import Caution
+from fencepost.runner.checkpoint.tables.transaction import MAX_DISPLACED
+from fencepost.runner.management.deployment.findings import Code, Finding
+from fencepost.runner.management.forms.advice import Offer
+from fencepost.runner.management.forms.deployment_text import (
+    advise_action,
+    advise_on_frozen_upstream,
+    advise_rename,
+    describe_caution,
+    keep_command,
+)
+
+_SKIP_LIMIT: Final = f"one apply records at most {MAX_DISPLACED:,} skipped occurrences of dependants"
+
+_TEMPLATES: Final[Mapping[Code, str]] = {
+    Code.REUSED_NAME: (
+        "{schedule}: a new schedule under a former name of {other}, which remains;"
+        " if they do the same work, remove one with `fencepost delete`"
+    ),
+    Code.OUTSTANDING_DELETED: (
+        "{schedule}: its outstanding work ({count:,} in all) cannot run once it is deleted;"
+        " apply it again to run that work, or resolve it; see `fencepost runs --outstanding`"
+    ),
+    Code.PRUNED_FROM_OTHER_SOURCE: (
+        "{schedule}: pruned although it came from {old}; with --set, files prune only their own"
+    ),
+    Code.RETURNS_PAUSED: "{schedule}: disabled before it was pruned, and still disabled; see `fencepost enable`",
+    Code.TAKEN_OVER: "{schedule}: taken over from {old} by {new}",
+    Code.UNSOURCED: (
+        "{schedule}: not pruned, because an earlier release recorded no source;"
+        f" remove it with `fencepost delete NS/NAME`, or keep it with `{keep_command('NS/NAME')}`"
+    ),
+    Code.MAY_HAVE_MISSED: (
+        "{schedule}: it may have missed occurrences while it was pruned;"
+        " see `fencepost why {schedule} --from {first} --to {last}`"
+    ),
+    Code.HELD_BACK: (
+        "{schedule}: another schedule had its target, so this dependant will not run for times before it was"
+        " created or revived, even if its upstream is backfilled or rerun;"
+        " if the job's effects show that such work is missing, backfill the dependant with --force"
+    ),
+    Code.SHADOW_WITH_RENAME: (
+        "schedule {schedule}: before cluster version 6, it cannot leave shadow mode while its upstream is renamed;"
+        " apply the rename first."
+    ),
+    Code.FROZEN_REQUIRED_WORK: (
+        "{upstream} has due occurrences that wait for the end of the freeze, and required work"
+        f" would stop following them. To keep that work, {advise_on_frozen_upstream('{upstream}')}."
+    ),
+    Code.UNRECORDED_REQUIRED_WORK: (
+        "{schedule} would stop waiting for runs of {upstream}, and required work would lose them: " + _SKIP_LIMIT + "."
+        " Change fewer dependants at a time, or apply after {upstream} has finished."
+    ),
+    Code.UNRECORDED_SKIPS: (
+        "{schedule}: " + _SKIP_LIMIT + ", so some that it leaves out have no record, such as {example};"
+        " compare its runs with those of {upstream}"
+    ),
+    Code.ENDED: "{schedule}: it has ended, so this change runs nothing; remove it, or move its end",
+    Code.OUTSTANDING_RETIMED: (
+        "{schedule}: once its times change, only the first and last of its consecutive outstanding"
+        " skips can be backfilled without --force; backfill or resolve them before you apply this; see"
+        " `fencepost runs --outstanding`"
+    ),
+    Code.REJECTED_ARGUMENTS: (
+        "schedule {schedule}: call: {text};"
+        " first deploy a worker that accepts these arguments, or name its code with --tasks."
+    ),
+    # Jobs or the command line report these problems too, so their `text` comes from the code that they share.
+    Code.DEFINITION_NOTE: "{text}",
+    Code.ENDING_CALENDAR: "{text}",
+    Code.MISREAD_BASE64: "{text}",
+    Code.NO_FUTURE_RUN: "schedule {schedule}: {text}.",
+    Code.TARGET_MISTAKE: "{text}",
+    Code.WORKER_MISMATCH: "{schedule}: {text}",
+}
+
+
+def describe(finding: Finding, offer: Offer | None = None, restored_ms: int | None = None) -> str:
+    """Return a finding as a note, a warning or an error's detail. A dry run has no `offer`, and advises prevention."""
+    if finding.caution is not None:
+        # Once both copies exist, no dry run can prevent that.
+        is_dry_run = offer is None and finding.code is not Code.EXISTING_COPY
+        return describe_caution(finding.caution, offer, restored_ms, is_dry_run=is_dry_run)
+    if finding.code in _TEMPLATES:
+        return _TEMPLATES[finding.code].format(schedule=finding.schedule, **finding.facts)
+    return f"{finding.schedule}: {_FUNCTIONS[finding.code](finding, offer)}"
+
+
+def describe_cautions(cautions: Iterable[Caution], offer: Offer | None, restored_ms: int | None) -> list[str]:
+    """Return cautions as warnings. Those of a stored result may have kinds that only a later release knows."""
+    return [describe_caution(each, offer, restored_ms, is_dry_run=offer is None) for each in cautions]
+
+
+def _describe_retimed_copy(finding: Finding, offer: Offer | None) -> str:
+    other = str(finding.facts["other"])
+    repair = (
+        f"unless both should run, run `fencepost delete {other}`, and set start so that"
+        " the new schedule does not repeat the current period"
+    )
+    fix = advise_rename(other) if offer is None else repair
+    return f"has the same target as {other}, which has other times, and which this apply neither declares nor removes; {fix}"
+
+
+def _describe_replacement(finding: Finding, offer: Offer | None) -> str:
+    facts = finding.facts
+    other = str(facts["other"])
+    if offer is None:
+        fix = advise_rename(other)
+    elif "start" in facts:
+        fix = f'if it is the same work, apply it with start = "{facts["start"]}"'
+    else:
+        fix = (
+            f"if it is the same work, run `fencepost disable {finding.schedule}`, and enable it once"
+            f" {facts['upstream']} has finished its runs for that period"
+        )
+    return (
+        f"may repeat the current period of {other}, which this apply removes,"
+        f" and which runs the same job with other arguments; {fix}"
+    )
+
+
+def _describe_missed(finding: Finding, offer: Offer | None) -> str:
+    first, last = finding.facts["first"], finding.facts["last"]
+    occurrences = f"the occurrence of {first}" if first == last else f"the occurrences from {first} to {last}"
+    if finding.action is None:
+        advice = "another schedule had its target meanwhile, so check the job's effects before you make up for that"
+    else:
+        advice = advise_action(finding.action, "if that work is still needed", offer)
+    return f"it missed {occurrences} while it was pruned; {advice}"
+
+
+def _describe_revival_gap(finding: Finding, offer: Offer | None) -> str:
+    assert finding.action is not None, "the check offers a trigger"
+    gap = f"it no longer runs at {finding.facts['dropped']}, and next runs at {finding.facts['following']}"
+    return f"required work is left out: {gap}; {advise_action(finding.action, 'to make up for it', offer)}"
+
+
+def _describe_past_time(finding: Finding, _: Offer | None) -> str:
+    others = finding.facts["others"]
+    times = f"{finding.facts['first']} (and {others} more)" if others else finding.facts["first"]
+    if finding.code is Code.PAST_TIME_WHILE_PAUSED:
+        return f"at {times} is in the past, and the schedule is disabled; to run it, use `enable --catch-up`"
+    return f"at {times} is in the past, so it is due immediately"
+
+
+_FUNCTIONS: Final[Mapping[Code, Callable[[Finding, Offer | None], str]]] = {
+    Code.MISSED_WHILE_PRUNED: _describe_missed,
+    Code.MISSED_WHILE_REPLACED: _describe_missed,
+    Code.PAST_TIME: _describe_past_time,
+    Code.PAST_TIME_WHILE_PAUSED: _describe_past_time,
+    Code.POSSIBLE_REPLACEMENT: _describe_replacement,
+    Code.RETIMED_COPY: _describe_retimed_copy,
+    Code.REVIVAL_GAP: _describe_revival_gap,
+}
