@@ -4,21 +4,31 @@ A *period* is a calendar minute, hour, day, week, month, quarter or year. A run 
 that its job receives, so `period_of` takes that run's own UTC offset and needs no tzdata.
 
 No definition states its unit, so `unit_of` infers it from the trigger. The result never depends on the current time.
+`units_of_edit` gives the units in which two calendars are compared, and `are_close` and `half_interval_ms` say when two
+runs may be the same work although a boundary lies between them.
 """
 
 from collections.abc import Iterator, Sequence
 from datetime import date, datetime, time, timedelta, tzinfo
 from enum import IntEnum
 from functools import lru_cache
-from itertools import pairwise
+from itertools import islice, pairwise, takewhile
 from statistics import median_low
 from typing import Final, NamedTuple
+
+from msgspec.structs import replace
 
 from fencepost.runner.calendar.expression import parse
 from fencepost.runner.calendar.fire_times import offset_s
 from fencepost.runner.calendar.months import selected_months
+from fencepost.runner.calendar.timing import Timing, next_run, occurrences
 from fencepost.runner.calendar.wall import DAY_S, EPOCH_ORDINAL
 from fencepost.runner.schedule_spec import AnyOf, At, Cron, Every, TriggerSpec, at_times
+
+MAX_PER_PERIOD: Final = 100
+"""Periods with more occurrences are not compared."""
+CLOSE: Final = 4
+"""Two runs are as good as one repeated if both calendars keep their own this many times further apart."""
 
 
 class Unit(IntEnum):
@@ -82,6 +92,18 @@ class Period(NamedTuple):
         return period_of(self.unit, self.end_s * 1000, 0)
 
 
+class SharedPeriod(NamedTuple):
+    """The occurrences of an old and a new calendar in one period.
+
+    Attributes:
+        span: of that period, in the zone in which the old calendar is read.
+    """
+
+    span: Span
+    old: Sequence[int]
+    new: Sequence[int]
+
+
 def local_date(at_ms: int, utc_offset_s: int) -> date:
     """Return the date that a job receives for a time."""
     return _date_of(at_ms // 1000 + utc_offset_s)
@@ -129,6 +151,94 @@ def unit_of(trigger: TriggerSpec) -> Unit | None:
         return None
     gaps_s = [(later_ms - at_ms) // 1000 for at_ms, later_ms in pairwise(sorted(at_times(trigger)))]
     return _unit_of_interval(median_low(gaps_s)) if gaps_s else None
+
+
+def units_of_edit(old: TriggerSpec, new: TriggerSpec) -> list[Unit]:
+    """Return the units in which an edit can repeat or leave out a run, shortest first."""
+    shorter, longer = sorted(unit_of(trigger) or Unit.YEAR for trigger in (old, new))
+    if longer <= Unit.DAY:
+        # Otherwise a job on weekdays would be counted by the week whenever it is deployed on a day off.
+        return [Unit.MINUTE, Unit.HOUR, Unit.DAY]
+    # A week can hold the end of one month and the start of the next, which are two periods of a monthly job.
+    return [unit for unit in Unit if unit is not Unit.WEEK or shorter <= Unit.WEEK]
+
+
+def is_last_unit(unit: Unit, old: TriggerSpec, new: TriggerSpec) -> bool:
+    """Return whether a shared period of this unit ends a comparison, because one of the calendars recurs in it.
+
+    Longer ones would mislead: a month has four or five Mondays.
+    """
+    return unit >= Unit.DAY and any(unit >= (unit_of(trigger) or Unit.YEAR) for trigger in (old, new))
+
+
+def shared_periods(
+    old: Timing, new: Timing, now_ms: int, zone: tzinfo, last_ms: int | None = None
+) -> Iterator[SharedPeriod]:
+    """Yield the current periods of one zone in which both calendars have an occurrence, shortest first.
+
+    Args:
+        last_ms: a past occurrence that counts as one of the old calendar, although it may be from an earlier one.
+    """
+    utc_offset_s = offset_s(zone, now_ms // 1000)
+    units = units_of_edit(old.trigger, new.trigger)
+    only_date_unit = Unit.DAY if units[-1] is Unit.DAY else None
+    if times_within(new, period_of(Unit.DAY, now_ms, utc_offset_s).span_in(zone)) == ():
+        units = [unit for unit in units if unit >= Unit.DAY]  # which saves two searches
+    for unit in units:
+        span = period_of(unit, now_ms, utc_offset_s).span_in(zone)
+        new_times = times_within(new, span)
+        if new_times is None:
+            return
+        # A daily job's day counts even without a new occurrence, which the removal of an exclusion may yet add.
+        if not new_times and unit is not only_date_unit:
+            continue
+        old_times = times_within(old, span)
+        if old_times is None:
+            return
+        if old_times or (last_ms is not None and last_ms >= span.start_ms):
+            yield SharedPeriod(span, old_times, new_times)
+            if is_last_unit(unit, old.trigger, new.trigger):
+                return
+
+
+def times_within(timing: Timing, span: Span) -> Sequence[int] | None:
+    """Return the times that run within a span; None if there are too many to compare."""
+    return _times_within(timing, span, timing.zone)
+
+
+@lru_cache(maxsize=128)  # the checks of one edit ask for each period several times
+def _times_within(timing: Timing, span: Span, _rules: tzinfo) -> Sequence[int] | None:
+    within = takewhile(lambda each: each.at_ms < span.end_ms, occurrences(timing, span.start_ms - 1))
+    found = list(islice(within, MAX_PER_PERIOD + 1))
+    if len(found) > MAX_PER_PERIOD:
+        return None
+    return tuple(each.at_ms for each in found if each.skipped is None)
+
+
+def unbounded(timing: Timing) -> Timing:
+    """Return a calendar as if it had always been in force, and always would be."""
+    if isinstance(timing.trigger, Every):
+        interval_s = timing.trigger.interval_s
+        anchor_ms = timing.trigger.counts_from_ms(timing.anchor_ms) % (interval_s * 1000)
+        timing = replace(timing, trigger=Every(interval_s), anchor_ms=anchor_ms)
+    return replace(timing, start_ms=None, end_ms=None, defined_ms=None)
+
+
+def are_close(old: Timing, new: Timing, old_ms: int, new_ms: int) -> bool:
+    """Return whether a time of the new calendar follows one of the old far sooner than runs do under either."""
+    span_ms = CLOSE * (new_ms - old_ms)
+    if span_ms <= 0:
+        return False
+    after_old = next_run(unbounded(old), old_ms)
+    if after_old is None or after_old.at_ms <= old_ms + span_ms:
+        return False
+    before_new = next_run(unbounded(new), new_ms - span_ms - 1)
+    return before_new is not None and before_new.at_ms == new_ms
+
+
+def half_interval_ms(trigger: Every) -> int:
+    """Return how long after the last run, inclusive, the first run of an interval with an origin repeats it."""
+    return trigger.interval_s * 1000 // 2
 
 
 def _unit_of_interval(interval_s: int) -> Unit:

@@ -1,30 +1,20 @@
 """Finds the run that a change of trigger or time zone repeats or leaves out.
 
-A *period* is a calendar minute, hour, day, week, month, quarter or year in which both calendars have an occurrence. The
-current one gets the old calendar's past occurrences and the new one's future occurrences. If those are more than either
-calendar would give it, a run is repeated; if they are fewer, one is left out.
+The current period gets the old calendar's past occurrences and the new one's future occurrences. If those are more than
+either calendar would give it, a run is repeated; if they are fewer, one is left out. `periods` defines the periods.
 """
 
-from collections.abc import Iterator
-from datetime import datetime, timedelta, tzinfo
-from itertools import islice, takewhile
+from datetime import tzinfo
 from typing import Final, NamedTuple
 
 from msgspec import UNSET
-from msgspec.structs import replace
 
-from fencepost.runner.calendar.timing import Timing, next_run, occurrences
+from fencepost.runner.calendar.periods import SharedPeriod, are_close, half_interval_ms, shared_periods, unbounded
+from fencepost.runner.calendar.timing import Timing, next_run
 from fencepost.runner.schedule_spec import Every
 
-MAX_PER_PERIOD: Final = 100
-"""Periods with more occurrences are not compared."""
-CLOSE: Final = 4
-"""Two runs are as good as one repeated if both calendars keep their own this many times further apart."""
 LONG_GAP: Final = 1.75
 """A new interval leaves a run out if it begins with a gap of this many periods."""
-
-_MINUTE_MS: Final = 60_000
-_HOUR_MS: Final = 60 * _MINUTE_MS
 
 
 class History(NamedTuple):
@@ -63,15 +53,6 @@ class Gap(NamedTuple):
     is_certain: bool = False
 
 
-class Period(NamedTuple):
-    """A period, and the occurrences of the two calendars in it."""
-
-    start_ms: int
-    end_ms: int
-    old: list[int]
-    new: list[int]
-
-
 def compare_calendars(old: Timing, new: Timing, history: History, now_ms: int) -> Repeat | Gap | None:
     """Return what replacing `old` by `new` at `now_ms` would repeat or leave out, if anything.
 
@@ -90,7 +71,7 @@ def compare_calendars(old: Timing, new: Timing, history: History, now_ms: int) -
     if repeats := [each for each in found if isinstance(each, Repeat)]:
         return repeats[0]
     # A move from 23:30 to 00:30 gives each day one run, but only an hour lies between two of them.
-    if history.has_run and history.last_ms is not None and _are_close(old, new, history.last_ms, following.at_ms):
+    if history.has_run and history.last_ms is not None and are_close(old, new, history.last_ms, following.at_ms):
         return Repeat(history.last_ms, following.at_ms, start_after(new, following.at_ms))
     gaps = [each for each in found if isinstance(each, Gap)]
     if not gaps:
@@ -120,23 +101,25 @@ def _compare_in_zone(
         passed = count_passed(period, history, now_ms)
         coming = [at_ms for at_ms in period.new if at_ms >= next_ms and new.is_within_end(at_ms)]
         surplus = passed + len(coming) - max(len(period.old), len(period.new))
-        if surplus > 0 and history.has_run and history.last_ms is not None and history.last_ms >= period.start_ms:
+        if surplus > 0 and history.has_run and history.last_ms is not None and history.last_ms >= period.span.start_ms:
             return Repeat(history.last_ms, coming[0], start_after(new, coming[surplus - 1]))
         if gap := _find_gap(old, new, period, history, now_ms, next_ms):
             return gap
     return None
 
 
-def count_passed(period: Period, history: History, now_ms: int) -> int:
+def count_passed(period: SharedPeriod, history: History, now_ms: int) -> int:
     """Return how many of a period's runs are behind the schedule."""
     known_until_ms = max(history.last_ms or 0, history.old_since_ms)
     count = sum(at_ms <= min(now_ms, known_until_ms) for at_ms in period.old)
     # The last run may belong to a calendar before the old one.
-    has_record = history.last_ms is not None and history.last_ms >= period.start_ms
+    has_record = history.last_ms is not None and history.last_ms >= period.span.start_ms
     return max(count, int(has_record))
 
 
-def _find_gap(old: Timing, new: Timing, period: Period, history: History, now_ms: int, next_ms: int) -> Gap | None:
+def _find_gap(
+    old: Timing, new: Timing, period: SharedPeriod, history: History, now_ms: int, next_ms: int
+) -> Gap | None:
     """Return the gap if the period ends with fewer runs than either calendar gives it."""
     dropped = next_run(old, now_ms)
     if dropped is None or dropped.at_ms not in period.old:
@@ -153,13 +136,8 @@ def _find_gap(old: Timing, new: Timing, period: Period, history: History, now_ms
     if not missed:
         return None
     last_ms = history.last_ms
-    is_certain = last_ms is None or (last_ms < missed[0] and not _are_close(old, new, last_ms, missed[0]))
+    is_certain = last_ms is None or (last_ms < missed[0] and not are_close(old, new, last_ms, missed[0]))
     return Gap(dropped.at_ms, next_ms, tuple(missed), is_certain)
-
-
-def half_interval_ms(trigger: Every) -> int:
-    """Return how long after the last run, inclusive, the first run of an interval with an origin repeats it."""
-    return trigger.interval_s * 1000 // 2
 
 
 def _find_interval_repeat(new: Timing, history: History, next_ms: int) -> Repeat | None:
@@ -187,72 +165,7 @@ def _find_interval_gap(old: Timing, new: Timing, history: History, now_ms: int, 
     return Gap(dropped.at_ms, next_ms) if next_ms - history.last_ms > LONG_GAP * period_ms else None
 
 
-def _are_close(old: Timing, new: Timing, old_ms: int, new_ms: int) -> bool:
-    """Return whether a time of the new calendar follows one of the old far sooner than runs do under either."""
-    span_ms = CLOSE * (new_ms - old_ms)
-    after_old = next_run(unbounded(old), old_ms)
-    before_new = next_run(unbounded(new), new_ms - span_ms - 1)
-    if span_ms <= 0 or after_old is None or before_new is None:
-        return False
-    return after_old.at_ms > old_ms + span_ms and before_new.at_ms == new_ms
-
-
 def start_after(timing: Timing, at_ms: int) -> int:
     """Return the `start` that leaves out the occurrences up to `at_ms`."""
     following = next_run(timing, at_ms)
     return at_ms + 1000 if following is None else following.at_ms
-
-
-def unbounded(timing: Timing) -> Timing:
-    """Return a calendar as if it had always been in force, and always would be."""
-    if isinstance(timing.trigger, Every):
-        interval_s = timing.trigger.interval_s
-        anchor_ms = timing.trigger.counts_from_ms(timing.anchor_ms) % (interval_s * 1000)
-        timing = replace(timing, trigger=Every(interval_s), anchor_ms=anchor_ms)
-    return replace(timing, start_ms=None, end_ms=None, defined_ms=None)
-
-
-def shared_periods(old: Timing, new: Timing, now_ms: int, zone: tzinfo, last_ms: int | None = None) -> Iterator[Period]:
-    """Yield the current periods, shortest first, up to the first of at least a day.
-
-    Longer ones would mislead: a month has four or five Mondays.
-
-    Args:
-        last_ms: a past occurrence that counts as one of the old calendar, although it may be from an earlier one.
-    """
-    for start_ms, end_ms in _calendar_units(now_ms, zone):
-        old_times = times_within(old, start_ms, end_ms)
-        new_times = times_within(new, start_ms, end_ms)
-        if old_times is None or new_times is None:
-            return
-        has_last = last_ms is not None and last_ms >= start_ms
-        if (old_times or has_last) and new_times:
-            yield Period(start_ms, end_ms, old_times, new_times)
-            if end_ms - start_ms > _HOUR_MS:
-                return
-
-
-def times_within(timing: Timing, start_ms: int, end_ms: int) -> list[int] | None:
-    """Return the times that run from `start_ms` until before `end_ms`; None if there are too many to compare."""
-    within = takewhile(lambda each: each.at_ms < end_ms, occurrences(timing, start_ms - 1))
-    found = list(islice(within, MAX_PER_PERIOD + 1))
-    if len(found) > MAX_PER_PERIOD:
-        return None
-    return [each.at_ms for each in found if each.skipped is None]
-
-
-def _calendar_units(now_ms: int, zone: tzinfo) -> Iterator[tuple[int, int]]:
-    """Yield the start and end of the current minute, hour, day, week, month, quarter and year."""
-    local = datetime.fromtimestamp(now_ms // 1000, zone)
-    minute_ms = now_ms - now_ms % _MINUTE_MS
-    yield minute_ms, minute_ms + _MINUTE_MS
-    hour_ms = minute_ms - local.minute * _MINUTE_MS
-    yield hour_ms, hour_ms + _HOUR_MS
-    midnight = local.replace(hour=0, minute=0, second=0, fold=0)
-    monday = midnight - timedelta(days=local.weekday())
-    spans = [(midnight, midnight + timedelta(days=1)), (monday, monday + timedelta(weeks=1))]
-    for months in (1, 3, 12):
-        first = midnight.replace(month=(local.month - 1) // months * months + 1, day=1)
-        spans.append((first, (first + timedelta(days=31 * months)).replace(day=1)))
-    for start, end in spans:
-        yield int(start.timestamp()) * 1000, int(end.timestamp()) * 1000

@@ -8,16 +8,15 @@ from collections.abc import Iterator, Sequence
 
 from msgspec.structs import replace
 
-from fencepost.runner.calendar.retiming import (
-    History,
-    Period,
-    count_passed,
+from fencepost.runner.calendar.periods import (
+    SharedPeriod,
+    Span,
     half_interval_ms,
-    last_occurrence_ms,
     shared_periods,
     times_within,
     unbounded,
 )
+from fencepost.runner.calendar.retiming import History, count_passed, last_occurrence_ms
 from fencepost.runner.calendar.timing import Timing, next_run
 from fencepost.runner.schedule_spec import AnyOf, At, Every, ServedPeriod, at_times, counts_from_apply
 
@@ -58,9 +57,9 @@ def find_served_periods(
     return [ServedPeriod(last_ms, last_ms + 1, passed=1, last_ms=last_ms, from_ms=now_ms + 1, until_ms=now_ms + 1)]
 
 
-def surplus_times(new: Timing, period: ServedPeriod) -> list[int]:
+def surplus_times(new: Timing, period: ServedPeriod) -> Sequence[int]:
     """Return the occurrences of the new calendar that a served period has no room for."""
-    return times_within(_without_listed_times(new), period.from_ms, period.until_ms) or []
+    return times_within(_without_listed_times(new), Span(period.from_ms, period.until_ms)) or ()
 
 
 def _without_listed_times(timing: Timing) -> Timing:
@@ -91,11 +90,11 @@ def _served_interval(old: Timing, new: Timing, last_ms: int | None, now_ms: int)
 def _served_calendar_units(
     old: Timing, new: Timing, history: History, earlier: Sequence[ServedPeriod], now_ms: int
 ) -> list[ServedPeriod]:
-    latest = {(each.start_ms, each.end_ms): each for each in earlier}
+    latest = {Span(each.start_ms, each.end_ms): each for each in earlier}
     served: list[ServedPeriod] = []
     for period in _periods_to_count(old, new, history, earlier, now_ms):
         passed = count_passed(period, history, now_ms)
-        if (known := latest.get((period.start_ms, period.end_ms))) is not None:
+        if (known := latest.get(period.span)) is not None:
             passed_since = sum(known.until_ms <= at_ms <= now_ms for at_ms in period.old)
             passed = max(passed, known.passed + passed_since)
         if any(at_ms <= now_ms for at_ms in period.old):
@@ -103,35 +102,36 @@ def _served_calendar_units(
         if passed == 0:
             continue
         # A shorter period decides its own times: an hourly job whose hour was missed has still run today.
-        shorter = [each for each in served if period.start_ms <= each.start_ms and each.end_ms <= period.end_ms]
+        start_ms, end_ms = period.span
+        shorter = [each for each in served if start_ms <= each.start_ms and each.end_ms <= end_ms]
         from_ms = max((each.until_ms for each in shorter), default=now_ms + 1)
         until_ms = _first_needed_ms(period, passed, now_ms)
-        served.append(ServedPeriod(period.start_ms, period.end_ms, passed, history.last_ms, from_ms, until_ms))
+        served.append(ServedPeriod(start_ms, end_ms, passed, history.last_ms, from_ms, until_ms))
     return served
 
 
 def _periods_to_count(
     old: Timing, new: Timing, history: History, earlier: Sequence[ServedPeriod], now_ms: int
-) -> list[Period]:
+) -> list[SharedPeriod]:
     """Return the periods that both calendars share, and those that an earlier edit still guards, shortest first."""
-    periods: dict[tuple[int, int], Period] = {}
+    periods: dict[Span, SharedPeriod] = {}
     for zone in {timing.timezone: timing.zone for timing in (new, old)}.values():
         for period in shared_periods(old, new, now_ms, zone, history.last_ms):
-            periods[period.start_ms, period.end_ms] = period
+            periods[period.span] = period
     for each in earlier:
-        bounds_ms = (each.start_ms, each.end_ms)
-        if bounds_ms in periods or each.until_ms <= now_ms:
+        span = Span(each.start_ms, each.end_ms)
+        if span in periods or each.until_ms <= now_ms:
             continue
-        old_times = times_within(old, *bounds_ms)
-        new_times = times_within(new, *bounds_ms)
+        old_times = times_within(old, span)
+        new_times = times_within(new, span)
         if old_times is not None and new_times is not None:
-            periods[bounds_ms] = Period(*bounds_ms, old_times, new_times)
-    return sorted(periods.values(), key=lambda period: period.end_ms - period.start_ms)
+            periods[span] = SharedPeriod(span, old_times, new_times)
+    return sorted(periods.values(), key=lambda period: period.span.end_ms - period.span.start_ms)
 
 
-def _first_needed_ms(period: Period, passed: int, now_ms: int) -> int:
+def _first_needed_ms(period: SharedPeriod, passed: int, now_ms: int) -> int:
     """Return the first coming occurrence that the period has room for, or else its end."""
     room = max(len(period.old), len(period.new)) - passed
     coming = [at_ms for at_ms in period.new if at_ms > now_ms]
     needed = coming[-room:] if room > 0 else []
-    return needed[0] if needed else period.end_ms
+    return needed[0] if needed else period.span.end_ms

@@ -1,12 +1,15 @@
 """Which changes of a calendar repeat or leave out a run. Times are UTC in June 2026, whose first day is a Monday."""
 
+from calendar import monthrange
 from datetime import datetime
-from itertools import product
+from itertools import permutations, product
+from zoneinfo import ZoneInfo
 
 import pytest
 
 from fencepost.runner.calendar import Timing
 from fencepost.runner.calendar.retiming import Gap, History, Repeat, compare_calendars
+from fencepost.runner.calendar.served_periods import find_served_periods, surplus_times
 from fencepost.runner.schedule_spec import Cron, Every
 
 
@@ -74,3 +77,38 @@ def test_a_daily_job_is_flagged_exactly_if_that_day_has_no_run_or_two():
 )
 def test_changes_of_other_calendars(old, new, last, now, expected):
     assert compare(old, new, last, now) == expected
+
+
+def day_in(month, day):
+    """Return the number of a day in a month of 2027; `L` is the last."""
+    return monthrange(2027, month)[1] if day == "L" else day
+
+
+@pytest.mark.parametrize("zone", ["UTC", "America/New_York", "Pacific/Auckland"])
+@pytest.mark.parametrize(("old", "new"), list(permutations([1, 28, "L"], 2)))
+@pytest.mark.parametrize(
+    "months", [(4,), pytest.param(range(2, 13), marks=pytest.mark.exhaustive)], ids=["April", "February to December"]
+)
+def test_a_monthly_job_is_counted_by_the_month_on_every_day(zone, old, new, months):
+    def local_ms(month, day, hour=9):
+        return int(datetime(2027, month, day_in(month, day), hour, tzinfo=ZoneInfo(zone)).timestamp()) * 1000
+
+    calendars = [Timing(Cron(f"0 9 {day} * *"), zone) for day in (old, new)]
+    for month, hour in product(months, (8, 12)):
+        for day in range(1, day_in(month, "L") + 1):
+            now_ms = local_ms(month, day, hour)
+            is_paid = local_ms(month, old) < now_ms
+            runs = is_paid + (local_ms(month, new) > now_ms)
+            history = History(local_ms(month if is_paid else month - 1, old), True, 0)
+            found = compare_calendars(*calendars, history, now_ms)
+            served = find_served_periods(*calendars, history, (), now_ms)
+            skipped = [at_ms for period in served for at_ms in surplus_times(calendars[1], period)]
+            assert skipped == ([local_ms(month, new)] if runs == 2 else []), (month, day, hour)
+            assert isinstance(found, Gap) == (runs == 0), (month, day, hour)
+            assert isinstance(found, Repeat) or runs < 2, (month, day, hour)
+
+
+@pytest.mark.parametrize("day", range(8, 15))
+def test_a_daily_job_is_counted_by_the_day_also_on_a_day_off(day):
+    last = min(day, 12)  # Friday
+    assert compare("0 6 * * mon-fri", "0 6 * * tue-sat", f"{last:02}T06:00", f"{day:02}T12:00") is None
