@@ -7,7 +7,7 @@ import sqlite3
 from collections.abc import Iterable
 from typing import Final
 
-from msgspec import json, to_builtins
+from msgspec import json
 
 from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint.apply.value_changes import ELLIPSIS
@@ -16,16 +16,19 @@ from fencepost.runner.checkpoint.states.occurrence import coverage_of
 from fencepost.runner.checkpoint.tables.events import RETENTION_MS
 from fencepost.runner.checkpoint.tables.schema import FACT_NAME
 from fencepost.runner.management.advice.caution import Edits
+from fencepost.runner.target_fields import (
+    FIELD_ROLES,
+    Role,
+    work_fields,
+)
 from fencepost.worker.protocol import Target
 from fencepost.worker.protocol.kinds import TARGET_KINDS, kind_of
 
 MAX_EDITS: Final = 20
 """How many edits are read. A search that stops there counts as doubt."""
 
-_LIMITS: Final = frozenset({"timeout_ms", "retry_on", "nofile", "memory_mib", "cpu_s", "resources"})
-"""The fields of a target that bound its work. Any other, also a future one, counts as the work itself."""
+_ROLES: Final = {kind.file_key: FIELD_ROLES[name] for name, kind in TARGET_KINDS.items()}
 _PARTS_OF_ARGS: Final = frozenset({"unset", "defaults", "base64_args"})
-_TARGET_KEYS: Final = frozenset(kind.file_key for kind in TARGET_KINDS.values())
 
 _APPLIES: Final = (
     f"FROM events INDEXED BY events_of_applies WHERE op = 'apply' AND {FACT_NAME} = :name AND at_ms >= :since"
@@ -75,8 +78,8 @@ def removal_ms(db: sqlite3.Connection, schedule: Schedule, first_ms: int, last_m
 
 
 def _encode_fields(target: Target) -> dict[str, bytes]:
-    """Return each field as JSON, in which `1`, `1.0` and `true` differ."""
-    return {name: json.encode(value, order="sorted") for name, value in to_builtins(target).items()}
+    """Return each field of the work as JSON, in which `1`, `1.0` and `true` differ."""
+    return {name: json.encode(value, order="sorted") for name, value in work_fields(target).items()}
 
 
 def _keys_of_work(dotted_keys: Iterable[str]) -> list[str]:
@@ -87,7 +90,7 @@ def _keys_of_work(dotted_keys: Iterable[str]) -> list[str]:
         field = rest.partition(".")[0]
         if table == "params":
             found.add(table)
-        elif table in _TARGET_KEYS and field not in _LIMITS:
+        elif table in _ROLES and _ROLES[table].get(field) is not Role.LIMIT:
             found.add(f"{table}.{'args' if field in _PARTS_OF_ARGS else field}")
     return sorted(found)
 

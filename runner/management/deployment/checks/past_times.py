@@ -6,9 +6,6 @@ to finish needs no check here: it restrains its schedule, which the deployment r
 
 from collections import defaultdict
 from collections.abc import Collection, Iterator
-from typing import assert_never
-
-from msgspec import json
 
 from fencepost.models.common import Launch
 from fencepost.models.definitions import Caution
@@ -26,7 +23,10 @@ from fencepost.runner.management.deployment.context import Context
 from fencepost.runner.management.deployment.findings import Finding
 from fencepost.runner.params import default_target
 from fencepost.runner.schedule_spec import FullName, ScheduleSpec, at_times
-from fencepost.worker.protocol import CommandTarget, PodTarget, RemoteTarget, Target, TaskTarget, WebhookTarget
+from fencepost.runner.target_fields import (
+    action_of,
+)
+from fencepost.worker.protocol import Target
 
 
 def check_repeated_times(context: Context) -> Iterator[Finding]:
@@ -42,7 +42,7 @@ def check_repeated_times(context: Context) -> Iterator[Finding]:
     repeats: dict[FullName, Caution] = {}
     for old in (*plan.removed, *remaining):
         for at_ms, target in _possible_launches(commit, old, times_ms):
-            for spec in due.pop((at_ms, _work_of(target)), ()):
+            for spec in due.pop((at_ms, action_of(target)), ()):
                 at = format_timestamp(at_ms)
                 caution = Caution("repeated_time", spec.qualified_name, old.spec.qualified_name, old_time=at)
                 repeats.setdefault(spec.full_name, caution)
@@ -64,7 +64,7 @@ def _due_at_once(commit: Commit, op: Apply, plan: Deployment) -> dict[tuple[int,
         if live is not None and not live.enabled:
             continue
         if past_ms := new_past_times(spec, plan.rows.get(spec.full_name), commit.head):
-            work = _work_of(default_target(spec))
+            work = action_of(default_target(spec))
             for at_ms in past_ms:
                 due[at_ms, work].append(spec)
     return due
@@ -83,21 +83,3 @@ def _possible_launches(commit: Commit, schedule: Schedule, times_ms: Collection[
                 yield at_ms, queries.target(db, record.digest)
         elif is_done(record) or (record is None and is_pruned(schedule, at_ms)):
             yield at_ms, default_target(schedule.spec)
-
-
-def _work_of(target: Target) -> bytes:
-    """Return what a target runs, without how it runs it: its limits, user, environment and the like."""
-    work: object
-    match target:
-        case CommandTarget():
-            work = target.argv
-        case TaskTarget():
-            work = (target.task, target.args)
-        case WebhookTarget() | RemoteTarget():
-            work = (target.endpoint, target.body)
-        case PodTarget():
-            # A deployment usually changes the image, so that counts only if nothing else names the work.
-            work = (*target.command, *target.args) or (target.image, target.spec)
-        case _:
-            assert_never(target)
-    return json.encode(work, order="sorted")

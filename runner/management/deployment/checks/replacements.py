@@ -17,8 +17,10 @@ from fencepost.runner.management.deployment.checks.retiming import find_repeat, 
 from fencepost.runner.management.deployment.context import Context
 from fencepost.runner.management.deployment.findings import Code, Finding
 from fencepost.runner.params import default_target
-from fencepost.runner.schedule_spec import After, ScheduleSpec, program_of
-from fencepost.worker.protocol import CommandTarget
+from fencepost.runner.schedule_spec import After, ScheduleSpec
+from fencepost.runner.target_fields import (
+    program_of,
+)
 
 _MAX_PAIRS_PER_PROGRAM: Final = 4
 """More pairs of a new and a pruned schedule suggest that the program has a schedule for each tenant."""
@@ -50,25 +52,17 @@ def _find_pairs(op: Apply, plan: Deployment) -> Iterator[tuple[ScheduleSpec, Sch
     arriving = defaultdict[Hashable, list[ScheduleSpec]](list)
     for spec in plan.created(op.schedules):
         if spec.full_name not in plan.replaced:
-            arriving[spec.namespace, _program_of(spec)].append(spec)
+            arriving[spec.namespace, program_of(default_target(spec))].append(spec)
     if not arriving:
         return
     replaced_ids = {row.schedule_id for row in plan.replaced.values()}
     leaving = defaultdict[Hashable, list[Schedule]](list)
     for row in plan.removed:
         if not (row.spec.is_rule or row.schedule_id in replaced_ids):
-            leaving[row.spec.namespace, _program_of(row.spec)].append(row)
+            leaving[row.spec.namespace, program_of(default_target(row.spec))].append(row)
     for key, specs in arriving.items():
         if len(specs) * len(leaving[key]) > _MAX_PAIRS_PER_PROGRAM:
             continue
         for new, old in product(specs, leaving[key]):
             if new.idempotent is False or old.spec.idempotent is False:
                 yield new, old
-
-
-def _program_of(spec: ScheduleSpec) -> Hashable:
-    """Like `program_of`, but also ignore a command's arguments and a request's body."""
-    target = default_target(spec)
-    if isinstance(target, CommandTarget):
-        return target.argv[0]
-    return type(target), spec.endpoint or program_of(target)

@@ -39,7 +39,7 @@ def read_guarded_work(
     former_ids = tuple(dict.fromkeys(ids))[-MAX_FORMER_IDS:]
     last_runs_ms = {}
     manual_runs_ms = {}
-    for definition, link in _chain_after_apply(commit, spec, row, plan, declared):
+    for definition, link in chain_after_apply(commit, spec, row, plan, declared):
         if definition.idempotent is False and not definition.shadow:
             own_ids = former_ids if link is row else ()
             name = definition.qualified_name
@@ -48,7 +48,7 @@ def read_guarded_work(
     return GuardedWork(last_runs_ms, manual_runs_ms, former_ids)
 
 
-def _chain_after_apply(
+def chain_after_apply(
     commit: Commit, spec: ScheduleSpec, row: Schedule, plan: Deployment, declared: Mapping[FullName, ScheduleSpec]
 ) -> Iterator[tuple[ScheduleSpec, Schedule]]:
     """Yield the definition and row of a schedule, and of each stored dependant that goes on following it."""
@@ -62,7 +62,7 @@ def _chain_after_apply(
             name = plan.new_names.get(old_name, dependant.spec.name)
             definition = declared.get((dependant.spec.namespace, name), dependant.spec)
         if definition.trigger in {After(spec.name), After(row.spec.name)}:
-            yield from _chain_after_apply(commit, definition, dependant, plan, declared)
+            yield from chain_after_apply(commit, definition, dependant, plan, declared)
 
 
 def caution_of_surplus(
