@@ -102,7 +102,7 @@ from fencepost.models.schedules import (
     Triggered,
 )
 from fencepost.worker.task import interruptible_run
-from fencepost.worker.task_policy import policy_of, with_task_defaults
+from fencepost.worker.task_policy import with_task_defaults
 
 T = TypeVar("T")
 Status = TypeVar("Status", JobForm, ShowForm)
@@ -227,8 +227,9 @@ class Operations:
                 if isinstance(error, Refused) or isinstance(conflict, OutcomeUnknown):
                     raise conflict from None
                 raise
-            if job.call is not None and call["timeout_ms"] is None and policy_of(call["task"]).timeout:
-                call = {**call, "timeout_ms": job.call.timeout_ms}  # the task's default may have changed since
+            if job.call is not None and call["timeout_ms"] is None:
+                # A deployment may have added, changed or removed the task's own timeout since.
+                call = {**call, "timeout_ms": job.call.timeout_ms}
             without_marks = dict.fromkeys(("unset", "defaults", "base64_args"), msgspec.UNSET)
             if job.call is None or not equals_json(
                 call, _set_fields(msgspec.structs.replace(job.call, **without_marks))

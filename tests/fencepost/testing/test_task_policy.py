@@ -58,11 +58,13 @@ def test_jobs_and_schedules_get_the_timeout_of_their_task(client, override, expe
     assert limits == [timedelta(seconds=expected_s)] * 2
 
 
-def test_a_changed_default_timeout_does_not_make_a_repeated_submission_conflict(client):
-    failing(client, OSError(), timeout=60)
+@pytest.mark.parametrize(("before", "after"), [(60, 90), (None, 60), (60, None)])
+def test_a_changed_default_timeout_does_not_make_a_repeated_submission_conflict(client, before, after):
+    failing(client, OSError(), timeout=before)
     client.submit("work", **JOB)
-    failing(client, OSError(), timeout=90)
+    failing(client, OSError(), timeout=after)
     assert not client.submit("work", **JOB).created
+    assert not client.submit_many({"a": fencepost.NewJob("work")}, namespace="shop")["a"].created
     with pytest.raises(fencepost.Conflict):
         client.submit("work", run_timeout=90, **JOB)
 

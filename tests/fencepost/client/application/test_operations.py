@@ -337,7 +337,6 @@ def test_equal_arguments_return_the_stored_job():
     [
         ok(JobForm, call=STORED | {"args": {"amount": "10.51"}}),
         ok(JobForm, call=STORED | {"task": "refund"}),
-        ok(JobForm, call=STORED | {"timeout_ms": 1}),
         ok(JobForm, call=None),
         error(404),
     ],
@@ -345,6 +344,13 @@ def test_equal_arguments_return_the_stored_job():
 def test_another_or_an_unreadable_job_still_conflicts(found):
     with pytest.raises(Conflict):
         Script(CONFLICT, found).submit(args={"amount": Decimal("10.50")})
+
+
+def test_only_a_timeout_that_the_caller_passes_is_compared():
+    found = ok(JobForm, id="Order-42", state="Scheduled", call=STORED | {"timeout_ms": 1})
+    assert not Script(CONFLICT, found).submit(args=STORED["args"]).created
+    with pytest.raises(Conflict):
+        Script(CONFLICT, found).submit(args=STORED["args"], run_timeout=5)
 
 
 def test_durations_in_settings_are_timedeltas_or_seconds():
