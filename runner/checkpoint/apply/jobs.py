@@ -15,7 +15,7 @@ from fencepost.runner.checkpoint.apply import cancel, endpoints, prune
 from fencepost.runner.checkpoint.apply.deadlines import track_job
 from fencepost.runner.checkpoint.apply.expired import ExpiredRun
 from fencepost.runner.checkpoint.apply.freeze import FROZEN
-from fencepost.runner.checkpoint.apply.idempotency import key_time_ms
+from fencepost.runner.checkpoint.apply.idempotency import RESULT_RETENTION_MS, key_time_ms, lost_result_reason
 from fencepost.runner.checkpoint.apply.new_runs.new_run import NewRunPlacement, planned_run
 from fencepost.runner.checkpoint.limits import MAX_TARGET_BYTES
 from fencepost.runner.checkpoint.ops.features import Feature
@@ -33,7 +33,16 @@ from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.records import Run, RunState, Schedule
 from fencepost.runner.checkpoint.states.outstanding import KEPT
 from fencepost.runner.checkpoint.states.run import TERMINAL
-from fencepost.runner.checkpoint.tables import deliveries, job_deadlines, jobs, payloads, queries, routine_events
+from fencepost.runner.checkpoint.tables import (
+    deliveries,
+    job_deadlines,
+    jobs,
+    payloads,
+    queries,
+    removed_jobs,
+    routine_events,
+    time_jumps,
+)
 from fencepost.runner.checkpoint.tables.cache import Cache
 from fencepost.runner.checkpoint.tables.insert_buffer import JobRow
 from fencepost.runner.checkpoint.tables.jobs import Job
@@ -46,6 +55,11 @@ from fencepost.worker.protocol.shared_defaults import defaults_bytes
 
 RECHECK_MS: Final = 60_000
 """Minimum delay between retention checks of an unfinished job."""
+MAX_KEY_LEAD_MS: Final = 2 * 3_600_000
+"""How far ahead of cluster time a key may be and yet find a job without storing a result.
+
+A client's clock may be an hour ahead, and an idle owner advances cluster time only once an hour.
+"""
 OUTCOME_UNKNOWN: Final = "job_outcome_unknown"
 NO_SUCH_JOB: Final = "no_such_job"
 
@@ -66,6 +80,8 @@ def submit(commit: Commit, op: SubmitJob) -> OpResult:
 
     An invalid or over-quota job is refused, as is an ID in use with another target. A freeze delays the run.
     """
+    if _may_have_found_removed_job(commit, op):
+        return answer_stale_submission(commit, op)
     if (duplicate := _find_duplicate(commit, op.spec)) is not None:
         return duplicate
     trigger = op.spec.trigger if op.delay_ms is None else At((commit.now_ms + op.delay_ms,))
@@ -166,6 +182,44 @@ def _schedule_of(row: JobRow, spec: ScheduleSpec) -> Schedule:
         kept_runs=row.kept_runs,
         created_ms=row.created_ms,
     )
+
+
+def find_without_storing(commit: Commit, op: SubmitJob) -> OpResult | None:
+    """Return the result of a submission whose ID is in use, if it is safe not to store that result; otherwise None.
+
+    This writes nothing. A stored result would keep a retry of the key from ever creating a job. Here the job itself
+    does that until it is removed, and then its row in `removed_jobs`. A restore makes every earlier key stale anyway.
+    """
+    job = jobs.by_name(commit.cache.db, op.spec.namespace, op.spec.name)
+    if job is None or not _is_remembered_after_removal(commit, job):
+        return None
+    # The row in `removed_jobs` covers the keys up to the start of the job's retention, so that must be still to come.
+    run = None if job.is_scheduled else commit.cache.run(job.run_id(commit.head.cluster_id))
+    if _retained_from_ms(job, run) not in {None, KEPT}:
+        return None
+    key_ms = key_time_ms(op.operation.key, default_ms=MAX_TIMESTAMP_MS)
+    if key_ms >= commit.now_ms + MAX_KEY_LEAD_MS:
+        return None
+    # An earlier use of the key decides, whether its result is stored or lost.
+    if queries.result_of(commit.cache.db, op) is not None:
+        return None
+    if lost_result_reason(commit.head, key_ms) is not None or _may_have_found_removed_job(commit, op):
+        return None
+    return _duplicate_result(commit, job, op.spec)
+
+
+def _is_remembered_after_removal(commit: Commit, job: Job) -> bool:
+    """Return whether a job's removal adds a row to `removed_jobs`.
+
+    With a shorter retention, a retry within the lifetime of a result could no longer be answered with the job.
+    """
+    return commit.has(Feature.FOUND_JOBS) and job.spec.retention_s * 1_000 >= RESULT_RETENTION_MS
+
+
+def _may_have_found_removed_job(commit: Commit, op: SubmitJob) -> bool:
+    if op.spec.full_name in commit.cache.unused.names:
+        return False
+    return removed_jobs.covers(commit.cache.db, op.spec, key_time_ms(op.operation.key, default_ms=MAX_TIMESTAMP_MS))
 
 
 def answer_stale_submission(commit: Commit, op: SubmitJob) -> OpResult:
@@ -296,7 +350,8 @@ def prune_jobs(commit: Commit, op: PruneJobs) -> OpResult:
         run, retention_ms = commit.cache.run(job.run_id(commit.head.cluster_id)), job.spec.retention_s * 1_000
         from_ms = _retained_from_ms(job, run)
         check_ms = commit.now_ms + max(retention_ms, RECHECK_MS) if from_ms is None else from_ms + retention_ms
-        if check_ms <= before_ms:
+        if from_ms is not None and check_ms <= before_ms:
+            _remember_removal(commit, job, from_ms)
             _delete_job(commit, job)
             deleted += 1
         else:
@@ -319,6 +374,16 @@ def _retained_from_ms(job: Job, run: Run | None) -> int | None:
     return max(run.ended_ms, run.retained_from_ms or 0)
 
 
+def _remember_removal(commit: Commit, job: Job, retained_from_ms: int) -> None:
+    """Keep the keys for which `find_without_storing` may have returned this job from creating it again."""
+    if not _is_remembered_after_removal(commit, job):
+        return
+    # Before a rewind, cluster time was later than the times that the job has recorded since.
+    last_found_ms = max(retained_from_ms, time_jumps.latest_rewound_ms(commit.cache.db, commit.now_ms))
+    keys_before_ms = min(last_found_ms + MAX_KEY_LEAD_MS, commit.now_ms)
+    removed_jobs.record(commit.cache.db, job.spec, keys_before_ms)
+
+
 def _delete_job(commit: Commit, job: Job) -> None:
     """Delete a finished job with its run, events and unused target, and refund its quota."""
     schedule_id, run_id = job.spec.schedule_id, job.run_id(commit.head.cluster_id)
@@ -337,8 +402,10 @@ def _find_duplicate(commit: Commit, spec: ScheduleSpec) -> OpResult | None:
     if spec.full_name in commit.cache.unused.names:
         return None
     job = jobs.by_name(commit.cache.db, spec.namespace, spec.name)
-    if job is None:
-        return None
+    return None if job is None else _duplicate_result(commit, job, spec)
+
+
+def _duplicate_result(commit: Commit, job: Job, spec: ScheduleSpec) -> OpResult:
     if job.digest != digest_of(target_bytes(spec.target)):
         return OpResult("refused", "job_conflict")
     result = _current_result(commit, job)

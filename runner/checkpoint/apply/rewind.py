@@ -127,6 +127,7 @@ _MOVE_BACK: Final = (
     f"UPDATE troubles SET {_capped('since_ms')}",
     f"UPDATE alert_members SET {_capped('seen_ms')}",
     f"UPDATE drained SET {_capped('since_ms')}",
+    f"UPDATE removed_jobs SET {_capped('keys_before_ms')} WHERE keys_before_ms > :to",
     "DELETE FROM time_jumps WHERE to_ms > MAX(:to, from_ms)",
 )
 

@@ -263,3 +263,5 @@ class Feature(Enum):
     """A run that ends as Cancelled or Skipped no longer counts as an unknown outcome of its schedule."""
     KEPT_RESOLUTIONS = 10
     """The resolution of a range can leave the occurrences that someone has already resolved."""
+    FOUND_JOBS = 11
+    """Submitting an unfinished or outstanding job again stores nothing, and does not count toward the rate limit."""

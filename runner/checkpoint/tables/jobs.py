@@ -4,7 +4,7 @@ They are stored disabled and found through indexes, so neither the owner's memor
 """
 
 import sqlite3
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from itertools import islice, zip_longest
 from typing import Final
 
@@ -18,7 +18,7 @@ from fencepost.runner import ids
 from fencepost.runner.checkpoint.records import Run, RunState
 from fencepost.runner.checkpoint.tables.planned import Need
 from fencepost.runner.checkpoint.tables.schema import IS_JOB, JOB_NEED
-from fencepost.runner.schedule_spec import At, ScheduleSpec
+from fencepost.runner.schedule_spec import At, FullName, ScheduleSpec
 
 MAX_NAMESPACES: Final = 200
 """Namespaces examined for a share of one batch of due jobs."""
@@ -111,6 +111,12 @@ def delete(db: sqlite3.Connection, schedule_id: str) -> None:
 def by_name(db: sqlite3.Connection, namespace: str, name: str) -> Job | None:
     """Return the job with this schedule name, or None."""
     return next(iter(_select(db, f"namespace = ? AND name = ? AND {IS_JOB}", namespace, name)), None)
+
+
+def names_in_use(db: sqlite3.Connection, names: Sequence[FullName]) -> set[FullName]:
+    """Return those of these names that a job has."""
+    query = f"SELECT 1 FROM schedules WHERE namespace = ? AND name = ? AND {IS_JOB}"  # noqa: S608 -- a constant
+    return {name for name in names if db.execute(query, name).fetchone() is not None}
 
 
 def by_ids(db: sqlite3.Connection, schedule_ids: Iterable[str]) -> list[Job]:

@@ -108,6 +108,12 @@ CREATE TABLE open_failures (
 
 _LOST_SUCCESSES: Final = "CREATE TABLE lost_successes (run_id TEXT PRIMARY KEY) STRICT, WITHOUT ROWID"
 
+# See `removed_jobs.py`.
+_REMOVED_JOBS: Final = """
+CREATE TABLE removed_jobs (
+    namespace TEXT NOT NULL, name TEXT NOT NULL, keys_before_ms INTEGER NOT NULL, PRIMARY KEY (namespace, name)
+) STRICT, WITHOUT ROWID"""
+
 # See `payloads.py`.
 _PAYLOADS: Final = """
 CREATE TABLE payloads (
@@ -519,6 +525,7 @@ _INDEXES: Final = (
     "CREATE INDEX outstanding_by_time ON outstanding (namespace, at_ms, is_run, id)",
     "CREATE INDEX outstanding_of_work ON outstanding (namespace, work, at_ms, is_run, id)",
     "CREATE INDEX outstanding_by_revision ON outstanding (namespace, work, stage, revision)",
+    "CREATE INDEX removed_jobs_by_time ON removed_jobs (keys_before_ms)",
     "CREATE INDEX job_deadlines_of_task ON job_deadlines (namespace, task, is_repeat, late_ms)",
     f"CREATE INDEX attempts_holding ON attempts (authority) WHERE {HOLDING}",
     f"CREATE INDEX attempts_exempt ON attempts (authority) WHERE {HOLDING} AND exempt = 1",
@@ -577,6 +584,7 @@ STATEMENTS: Final = (
     _OUTSTANDING,
     _OUTSTANDING_TOTALS,
     _JOB_DEADLINES,
+    _REMOVED_JOBS,
     *_INDEXES,
     *_TRIGGERS,
 )

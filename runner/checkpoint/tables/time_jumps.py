@@ -63,6 +63,13 @@ def has_rewind_to(db: sqlite3.Connection, at_ms: int) -> bool:
     return db.execute("SELECT 1 FROM time_jumps WHERE to_ms = ? AND to_ms < from_ms", (at_ms,)).fetchone() is not None
 
 
+def latest_rewound_ms(db: sqlite3.Connection, until_ms: int) -> int:
+    """Return the latest time up to `until_ms` from which the cluster was rewound, or 0."""
+    query = "SELECT IFNULL(MAX(from_ms), 0) FROM time_jumps WHERE from_ms <= ? AND to_ms < from_ms"
+    found: int = db.execute(query, (until_ms,)).fetchone()[0]
+    return found
+
+
 def landing_ms(db: sqlite3.Connection, at_ms: int) -> int:
     """Return where the jump over a time ended, or that time itself if no jump passed over it."""
     query = "SELECT IFNULL(MAX(to_ms), :at) FROM time_jumps WHERE from_ms <= :at AND to_ms > :at"

@@ -6,8 +6,12 @@ machine compares digests, so the owner reviews its conflicts.
 
 import sqlite3
 from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
+from datetime import datetime, time
+from decimal import Decimal
 from typing import Any, NamedTuple
 
+import msgspec
 from msgspec import UNSET
 from msgspec.structs import replace
 
@@ -41,6 +45,33 @@ def find_same_job(db: sqlite3.Connection, spec: ScheduleSpec, fleet: Fleet) -> j
         return None
     forms = fleet.task_forms(stored.task, job.spec.pool, spec.namespace)
     return job if is_same_call(stored, spec.target, forms) else None
+
+
+def may_be_same_job(db: sqlite3.Connection, spec: ScheduleSpec) -> bool:
+    """Return whether a call differs from its job's only in the timeout, or in how numbers and times are written.
+
+    That is a conflict, but a Python client may accept the job: it knows the arguments' types and who set the timeout.
+    """
+    job = jobs.by_name(db, spec.namespace, spec.name)
+    stored = None if job is None else queries.verified_target(db, job.spec.schedule_id, job.digest)
+    if not isinstance(stored, TaskTarget) or not isinstance(spec.target, TaskTarget):
+        return False
+    one, other = ((each.task, each.retry_on, _parsed(each.args)) for each in (stored, spec.target))
+    return one == other
+
+
+def _parsed(value: object) -> object:
+    """Return JSON with each string that is a decimal number or a time replaced by that value."""
+    if isinstance(value, list):
+        return [_parsed(each) for each in value]
+    if isinstance(value, dict):
+        return {_parsed(key): _parsed(each) for key, each in value.items()}
+    for kind in (Decimal, datetime, time) if isinstance(value, str) else ():
+        with suppress(msgspec.ValidationError):
+            parsed = msgspec.convert(value, kind)
+            is_nan = isinstance(parsed, Decimal) and parsed.is_nan()  # it equals nothing, and comparing it can raise
+            return value if is_nan else parsed
+    return value
 
 
 def is_same_call(one: TaskTarget, other: TaskTarget, forms: Iterable[TaskForm]) -> bool:

@@ -38,6 +38,7 @@ from fencepost.runner.job_quotas import JobQuotas
 from fencepost.runner.management.advice.result_advice import ADVISERS
 from fencepost.runner.management.advice.stopped_work import NOTED_OPS, notes_on
 from fencepost.runner.management.api.batch_budget import BatchBudget
+from fencepost.runner.management.api.found_jobs import find_job
 from fencepost.runner.management.api.idempotency_key import (
     is_future_key,
     operation_of,
@@ -250,7 +251,7 @@ class Management:
     ) -> Reply:
         """Submit a change or run an owner-only request on this voter, and return the reply.
 
-        Any change first has its idempotency key validated and is charged to the caller's rate limit.
+        Any change first has its idempotency key validated and, except for jobs, is charged to the caller's rate limit.
         """
         with naming_hold(self):
             if not isinstance(parsed, OwnerRequest):
@@ -270,8 +271,8 @@ class Management:
         operation = operation_of(request)
         if is_future_key(operation, self.clock.wall_ms()):
             await self.node.read(partial(reject_future_key, operation=operation))
-        if request.path != SUBMIT_JOBS.path:  # a batch is charged for those of its jobs that are new
-            self.enforce_rate_limit(request.principal, jobs=int(request.path == SUBMIT_JOB.path))
+        if request.path not in {SUBMIT_JOB.path, SUBMIT_JOBS.path}:  # a job is charged unless a read finds it
+            self.enforce_rate_limit(request.principal)
         return operation
 
     async def _submit_change(
@@ -294,7 +295,7 @@ class Management:
         join_fields = change.join_fields(self.join_config)
         context = {"principal": request.principal.name, "path": request.path, "key": operation.key}
         try:
-            result = await self._submit_in_steps(op)
+            result = await self._find_or_submit(op, request.principal)
         except NotApplied as error:
             _log.info("change not done", **context, why=error.why.value)
             raise not_applied(error) from error
@@ -365,6 +366,14 @@ class Management:
             if stored is None or not may_replace_not_found(request.principal, stored):
                 raise
             return stored
+
+    async def _find_or_submit(self, op: Op, principal: Principal) -> OpResult:
+        """Return an operation's result. A job is submitted, and charged to the rate limit, unless a read finds it."""
+        if type(op) is SubmitJob:
+            if (found := await find_job(self, principal, op)) is not None:
+                return found
+            self.enforce_rate_limit(principal, jobs=1)
+        return await self._submit_in_steps(op)
 
     async def _submit_in_steps(self, op: Op) -> OpResult:
         """Submit an operation until it is decided. The result of a large apply covers what its earlier steps pruned."""

@@ -10,7 +10,7 @@ from fencepost.worker.engine import outcome_table
 from fencepost.worker.engine.outcome_table import Ending, StopCause, Verdict
 from tests.explore.simulate.jobs.deployment import TIMING
 from tests.explore.simulate.jobs.oracle import OUTCOMES
-from tests.explore.simulate.jobs.plans import WORKERS, claims_then_freeze, draw_jobs
+from tests.explore.simulate.jobs.plans import WORKERS, claims_then_freeze, draw_jobs, sweep_then_removal
 from tests.explore.simulate.jobs.work import TASKS
 from tests.explore.simulate.plan import Action, Plan
 from tests.explore.simulate.quiet import logs_silenced
@@ -108,6 +108,20 @@ def test_a_retry_now_survives_a_failover_waits_for_an_unfreeze_and_is_lost_with_
         launches = result.oracle.launches()
         assert len(launches) == 3
         assert all(retry.started_s - failed.ended_s < 3 for failed, retry in pairwise(launches))
+
+
+@pytest.mark.parametrize("kind", ["async", "webhook"])
+def test_a_key_that_found_a_job_does_not_create_it_after_its_removal(kind):
+    (submit,) = saved_plan("task_gives_up_at_its_timeout").actions
+    job = submit.args[1] | {"kind": kind, "script": ["quick"], "delay_s": 33, "timeout_s": None}
+    steps = sweep_then_removal(job, loses_reply=False)
+    with logs_silenced():
+        result = run_plan(
+            Plan(0, "jobs", actions=tuple(Action(at_s, name, tuple(args)) for at_s, name, *args in steps))
+        )
+    assert result.violations == []
+    assert (result.oracle.counts["duplicate"], result.oracle.counts["job_outcome_unknown"]) == (2, 1)
+    assert len(result.oracle.launches()) == 1
 
 
 def test_a_delivery_that_a_restore_interrupts_is_retried_after_a_minute_and_its_timeout():

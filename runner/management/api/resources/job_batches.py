@@ -6,6 +6,7 @@ reordered under one key.
 
 import hashlib
 import sqlite3
+from collections import Counter
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 from functools import partial
@@ -39,6 +40,7 @@ from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.management.api.apply import check_base64
 from fencepost.runner.management.api.batch_budget import cost_of
 from fencepost.runner.management.api.batches import submit_all
+from fencepost.runner.management.api.found_jobs import find_jobs
 from fencepost.runner.management.api.idempotency_key import digest_prefix, operation_of
 from fencepost.runner.management.api.parameters import DECODING_ERRORS, decode_body, decode_query, invalid_body
 from fencepost.runner.management.api.permissions import require_access
@@ -72,6 +74,7 @@ class _Job:
     Attributes:
         operation: as if it had been sent alone, so that an older owner recognizes a repeat.
         outcome: None until it is decided.
+        is_id_in_use: according to a read that nothing has confirmed.
     """
 
     body: JobBody
@@ -80,6 +83,7 @@ class _Job:
     operation: Operation
     outcome: OpResult | Problem | None = None
     warning: str | None = None
+    is_id_in_use: bool = False
 
 
 @router.post(SUBMIT_JOBS, query=SubmitQuery)
@@ -119,13 +123,14 @@ def _parse_job(raw: bytes, batch: Operation, prefix: bytes) -> _Job | Problem:
 async def _submit(
     voter: Voter, *, request: Request, items: Sequence[_Job | Problem], base64_args: Collection[str]
 ) -> Reply:
-    """Submit the jobs that have no result yet. Only those count toward the rate limit, so a repeat makes progress."""
+    """Submit the jobs that no read can answer. Only those count toward the rate limit, so a repeat makes progress."""
     principal = request.principal
     valid = [each for each in items if isinstance(each, _Job)]
     keys = [each.operation.key for each in valid]
     async with voter.batch_budget.reserve(principal.account, cost_of(len(valid), len(request.body)), keys):
         await voter.node.read(lambda db: _decide_known(db, valid, base64_args, voter.owner.fleet()))
         _refuse_unsupported(valid, voter)
+        await _decide_found(valid, voter, principal)
         if new := [each for each in valid if each.outcome is None]:
             allowed = voter.enforce_rate_limit(principal, jobs=len(new))
             detail = f"Rate limit: only {allowed} of {len(new)} new jobs were accepted; send the others again."
@@ -152,17 +157,30 @@ async def _submit(
 
 def _decide_known(db: sqlite3.Connection, valid: Sequence[_Job], base64_args: Collection[str], fleet: Fleet) -> None:
     """Set the outcome of each job that has a stored result, or whose bytes a worker would misread."""
+    names_in_use = jobs.names_in_use(db, [job.spec.full_name for job in valid])
     for job, stored in zip(valid, _stored_results(db, valid), strict=True):
         spec = job.spec
+        job.is_id_in_use = spec.full_name in names_in_use
         if stored is not None:
             job.outcome = _result_of_repeat(db, job, *stored)
         elif isinstance(spec.target, TaskTarget) and (base64_args or spec.target.base64_args):
-            if jobs.by_name(db, spec.namespace, spec.name) is not None:
+            if job.is_id_in_use:
                 continue
             try:
                 job.warning = check_base64(fleet, spec.target, spec.pool, spec.namespace, base64_args)
             except Problem as problem:
                 job.outcome = problem
+
+
+async def _decide_found(valid: Sequence[_Job], voter: Voter, principal: Principal) -> None:
+    """Set the outcome of each job that exists already, and whose result need not be stored."""
+    # An ID that is listed with two bodies has one key. Its first use must be stored, or the second would take the key.
+    bodies_by_key = Counter(key for key, _ in {(job.operation.key, job.operation.digest) for job in valid})
+    existing = [job for job in valid if job.outcome is None and job.is_id_in_use]
+    existing = [job for job in existing if bodies_by_key[job.operation.key] == 1]
+    ops = [SubmitJob(job.operation, job.spec, job.delay_ms, bounded=False, in_batch=True) for job in existing]
+    for job, result in zip(existing, await find_jobs(voter, principal, ops), strict=True):
+        job.outcome = result
 
 
 def _stored_results(db: sqlite3.Connection, valid: Sequence[_Job]) -> list[tuple[str, OpResult] | None]:

@@ -98,6 +98,7 @@ class Oracle:
         self._now_s, self._report, self._executions = now_s, report, defaultdict(list)
         self._restored_s = self._stepped_s = 0
         self._created, self._reopened = set(), set()  # submissions and reruns, even if a restore has lost them
+        self._found = set()  # submissions that were answered with an existing job
         self._left_s = []  # when the worker that can run every task began to shut down
 
     def launches(self):
@@ -126,12 +127,16 @@ class Oracle:
             self.require(is_stale and is_doubtful, f"{job_id} is unknown without cause")
         elif outcome == "created":
             self.require(is_free, f"{job_id} was forgotten too early")
+            self.require(
+                (job_id, token, first_try_s) not in self._found, f"{job_id} was created by a key that found it"
+            )
             settings = {key: value for key, value in asked.items() if key != "delay_s"}
             self.jobs[job_id] = Job(**settings, due_s=due_s, first_try_s=first_try_s)
             self._created.add((job_id, token, first_try_s))
             self.jobs[job_id].open_window(due_s)
             self._allow_refusal(self.jobs[job_id])
         else:
+            self._found.add((job_id, token, first_try_s))
             expected = known and ("duplicate" if known.token == token else "job_conflict")
             self.require(outcome == expected, f"{job_id} was answered {outcome}, not {expected}")
             self.require(known is None or due_s in {None, known.due_s}, f"{job_id} changed its due time")

@@ -8,6 +8,7 @@ from tests.explore.simulate.plan import Action, Plan
 
 LENGTH_S = 600
 LONGEST_DELAY_S = 403
+WEEK_S = 7 * 86_400
 WORKERS = ("w1", "w2")
 _TASKS = (
     *("finishes", "finishes", "finishes anyway", "gives up", "raises", "hangs"),
@@ -32,6 +33,7 @@ def draw_jobs(seed):
     steps += _bulk_actions(Random(f"{seed} bulk actions"), tokens)
     steps += _late_claims(Random(f"{seed} late claims"), tokens)
     steps += _retries_now(Random(f"{seed} retries now"), steps, tokens)
+    steps += _sweeps(Random(f"{seed} sweeps"), max(step[0] for step in steps), tokens)
     actions = (Action(at_s, kind, tuple(args)) for at_s, kind, *args in sorted(steps, key=lambda step: step[0]))
     return Plan(seed, "jobs", actions=tuple(actions))
 
@@ -84,6 +86,26 @@ def _late_claims(random, tokens):
     steps += random.choice(([], [(44, "outage", 5)], [(44, "outage", 500)]))
     at_s = random.randrange(1, LENGTH_S)
     return [(at_s + after_s, *step) for after_s, *step in steps]
+
+
+def _sweeps(random, last_s, tokens):
+    """Some plans end with a job that is submitted again, and whose retention ends before that request is retried."""
+    if random.random() < 0.75:
+        return []
+    fault = random.choice(
+        ([], [(3, "failover")], [(3, "backup"), (5, "restore", False)], [(5, "cancel", "Swept", False)])
+    )
+    steps = sweep_then_removal(_job(random, next(tokens), 33), loses_reply=random.random() < 0.3)
+    return [(last_s + after_s, *step) for after_s, *step in (*steps, *fault)]
+
+
+def sweep_then_removal(job, *, loses_reply):
+    """Return steps that submit a job twice, and retry the second request before and after the job's removal."""
+    job = job | {"retention_s": WEEK_S}
+    return [
+        *((1, "submit", "Swept", job, False), (2, "submit", "Swept", job, loses_reply), (6, "retry", -1)),
+        *((100, "outage", WEEK_S + 3_600), (250, "retry", -1)),
+    ]
 
 
 def claims_then_freeze(job, schedule_kind, frozen_s):
