@@ -304,8 +304,8 @@ async def test_a_removal_under_a_wrong_clock_blocks_only_that_id_until_the_rewin
 
 async def test_an_id_that_a_batch_lists_with_two_bodies_has_the_same_results_in_a_repeat():
     shop = Shop(in_batch=True)
-    await shop.submit(JOB)
-    key, twice = shop.key(), {"jobs": [JOB, NAME | {"call": {"task": "refund"}}]}
+    webhook, _ = await create(shop, "webhook")
+    key, twice = shop.key(), {"jobs": [webhook, JOB]}
     for _ in range(2):
         equal, other = decoded(await shop.voter.ask("POST", "/v1/jobs/batch", twice, key=key))["results"]
         assert (equal["error"], other["error"]["code"]) == (None, "job_conflict")
