@@ -2,21 +2,20 @@
 
 from collections import OrderedDict, deque
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
-from heapq import heapify, heappop, heappush, merge
-from itertools import islice
+from heapq import merge
+from itertools import islice, takewhile
 from typing import Final, TypeVar
 
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.tables.planned import Need
 from fencepost.runner.ids import format_timestamp, occurrence_hash
 from fencepost.runner.planning.due_schedules import NextFireTime, is_current, next_fire_time_of
+from fencepost.runner.planning.sorted_list import SortedList
 
 # Fire times computed per turn. Each blocks the loop for about 0.1 ms, and a few milliseconds at worst.
 MAX_COMPUTED: Final = 50
 # Schedules planned in one turn; a plan costs as much as a fire time.
 MAX_DUE: Final = 200
-# Stale entries leave a heap when they reach its top, or all at once when they outnumber the valid ones by this many.
-MAX_STALE_ENTRIES: Final = 1_000
 MANY_TIMERS: Final = 2_000
 """Beyond this many, a namespace's schedules that fall due together are planned in order of run ID.
 
@@ -41,53 +40,50 @@ def round_robin(groups: Iterable[Iterable[T]]) -> Iterator[T]:
 
 
 class _Timers:
-    """One namespace's schedules, ordered by when to plan them. The top of a heap is never stale.
+    """One namespace's schedules, ordered by when to plan them.
 
     Attributes:
-        by_need: the entries of `heap` again, in one heap for each need.
+        by_need: the same entries again, in one list for each need. None is empty.
     """
 
     def __init__(self, cluster_id: str) -> None:
         self._cluster_id = cluster_id
-        self.heap: list[_Entry] = []
-        self.by_need: dict[Need, list[_Entry]] = {}
-        self._valid: dict[str, _Entry] = {}
+        self._ordered = SortedList[_Entry]()
+        self.by_need: dict[Need, SortedList[_Entry]] = {}
+        self._by_id: dict[str, _Entry] = {}
+
+    def __len__(self) -> int:
+        return len(self._by_id)
+
+    @property
+    def earliest_ms(self) -> int:
+        return self._ordered.first[0]
 
     def set(self, schedule_id: str, need: Need, at_ms: int | None) -> None:
         """Replace a schedule's timer, or remove it if `at_ms` is None. Its need changes only after a removal."""
-        if at_ms is None:
-            self._valid.pop(schedule_id, None)
-        elif schedule_id not in self._valid or self._valid[schedule_id][0] != at_ms:
-            is_ranked = len(self._valid) >= MANY_TIMERS
-            rank = (
-                occurrence_hash(self._cluster_id, schedule_id, format_timestamp(at_ms), _RANK_BITS) if is_ranked else 0
-            )
-            entry = self._valid[schedule_id] = (at_ms, rank, schedule_id, need)
-            heappush(self.heap, entry)
-            heappush(self.by_need.setdefault(need, []), entry)
-        if len(self.heap) > 2 * len(self._valid) + MAX_STALE_ENTRIES:
-            self.heap, self.by_need = list(self._valid.values()), {}
-            for entry in self.heap:
-                self.by_need.setdefault(entry[3], []).append(entry)
-            for heap in (self.heap, *self.by_need.values()):
-                heapify(heap)
-        of_need = self.by_need.get(need, [])
-        for heap in (self.heap, of_need):
-            while heap and self._valid.get(heap[0][2]) is not heap[0]:
-                heappop(heap)
-        if not of_need:
+        old = self._by_id.get(schedule_id)
+        if old is not None and old[0] == at_ms:
+            return
+        if old is not None:
+            del self._by_id[schedule_id]
+            self._ordered.remove(old)
+            self.by_need[need].remove(old)
+        if at_ms is not None:
+            entry = self._by_id[schedule_id] = (at_ms, self._rank(schedule_id, at_ms), schedule_id, need)
+            self._ordered.add(entry)
+            self.by_need.setdefault(need, SortedList()).add(entry)
+        elif not self.by_need.get(need):
             self.by_need.pop(need, None)
+
+    def _rank(self, schedule_id: str, at_ms: int) -> int:
+        if len(self._by_id) < MANY_TIMERS:
+            return 0
+        return occurrence_hash(self._cluster_id, schedule_id, format_timestamp(at_ms), _RANK_BITS)
 
     def expiring(self, until_ms: int, need: Need | None = None) -> Iterator[_Entry]:
         """Lazily yield the timers that expire by `until_ms`, earliest first, without removing them."""
-        heap = self.heap if need is None else self.by_need[need]
-        frontier = [(entry, 0) for entry in heap[:1]]
-        while frontier and frontier[0][0][0] <= until_ms:
-            entry, index = heappop(frontier)
-            if self._valid.get(entry[2]) is entry:
-                yield entry
-            for child in range(2 * index + 1, min(2 * index + 3, len(heap))):
-                heappush(frontier, (heap[child], child))
+        entries = self._ordered if need is None else self.by_need[need]
+        return takewhile(lambda entry: entry[0] <= until_ms, entries)
 
 
 class NextFireTimes:
@@ -123,19 +119,19 @@ class NextFireTimes:
     def earliest_ms(self) -> int | None:
         """The earliest time at which a schedule needs planning, or None."""
         if self._earliest_ms is None:
-            self._earliest_ms = min((timers.heap[0][0] for timers in self._timers.values()), default=None)
+            self._earliest_ms = min((timers.earliest_ms for timers in self._timers.values()), default=None)
         return self._earliest_ms
 
     def due_namespaces(self, until_ms: int) -> dict[str, int]:
         """Return the namespaces that need planning by `until_ms`, and from when; least recently served first."""
         if (earliest_ms := self.earliest_ms) is None or earliest_ms > until_ms:
             return {}
-        return {name: timers.heap[0][0] for name, timers in self._timers.items() if timers.heap[0][0] <= until_ms}
+        return {name: timers.earliest_ms for name, timers in self._timers.items() if timers.earliest_ms <= until_ms}
 
     def has_due_without_catch_up(self, namespace: str, until_ms: int) -> bool:
         """Return whether a schedule of the namespace that skips its misfires fires by `until_ms`."""
         timers = self._without_catch_up.get(namespace)
-        return timers is not None and timers.heap[0][0] <= until_ms
+        return timers is not None and timers.earliest_ms <= until_ms
 
     def due_among(self, schedule_ids: Iterable[str], namespaces: Iterable[str], now_ms: int) -> dict[str, list[str]]:
         """Group those of the schedules that are due and in one of `namespaces` by namespace, keeping their order."""
@@ -219,8 +215,8 @@ class NextFireTimes:
         self, namespace: str, now_ms: int, is_quarantined: Callable[[str], bool]
     ) -> Iterator[tuple[Need, Iterator[str]]]:
         """Yield each need of a namespace's due schedules, with a lazy list of their IDs, most overdue first."""
-        for need, heap in self._timers[namespace].by_need.items() if namespace in self._timers else ():
-            if heap[0][0] <= now_ms:
+        for need, entries in self._timers[namespace].by_need.items() if namespace in self._timers else ():
+            if entries.first[0] <= now_ms:
                 yield need, self._due_in(namespace, now_ms, is_quarantined, need)
 
     def unplanned_namespaces(
@@ -270,7 +266,7 @@ class NextFireTimes:
         timers = among.pop(known.namespace, None) or _Timers(self._cluster_id)
         timers.set(schedule_id, known.need, at_ms)
         self._earliest_ms = None
-        if timers.heap:
+        if timers:
             among[known.namespace] = timers
 
     def _drop(self, schedule_id: str) -> str | None:

@@ -1,10 +1,11 @@
 """Planning a thousand schedules does bounded work per turn, however expensive their calendars are."""
 
 import asyncio
-import heapq
 import sqlite3
+import sys
 from collections import Counter
 from collections.abc import Callable
+from functools import partial
 from itertools import pairwise
 from typing import Any
 
@@ -16,8 +17,7 @@ from fencepost.runner.checkpoint.records import Run, Schedule, SkipRange
 from fencepost.runner.checkpoint.tables.planned import Need
 from fencepost.runner.owner.quarantine import plan_key, quarantine_key
 from fencepost.runner.planning import due_schedules
-from fencepost.runner.planning import next_fire_times as aims_module
-from fencepost.runner.planning.next_fire_times import MAX_COMPUTED, MAX_DUE, MAX_STALE_ENTRIES, NextFireTimes
+from fencepost.runner.planning.next_fire_times import MAX_COMPUTED, MAX_DUE, NextFireTimes
 from fencepost.runner.schedule_spec import Cron, Every
 from tests.support.clock import simulate
 from tests.support.fake_node import FakeLog
@@ -79,24 +79,32 @@ def _batches(rows: list[Schedule]) -> list[tuple[Schedule, ...]]:
     return [tuple(rows[at : at + MAX_COMPUTED]) for at in range(0, len(rows), MAX_COMPUTED)]
 
 
-def test_a_pulse_touches_only_due_schedules(monkeypatch: pytest.MonkeyPatch) -> None:
-    touched: list[object] = []
+def _count_calls(work: Callable[[], object]) -> int:
+    """Count the calls of Python and built-in functions, and the resumptions of generators."""
+    events: list[str] = []
+    sys.setprofile(lambda _frame, event, _argument: events.append(event))
+    try:
+        work()
+    finally:
+        sys.setprofile(None)
+    return events.count("call") + events.count("c_call")
 
-    def counted(heap: list[object]) -> object:
-        touched.append(None)
-        return original(heap)
 
-    original = heapq.heappop
-    monkeypatch.setattr(aims_module, "heappop", counted)
-    for size in (100, 10_000):
+@pytest.mark.parametrize("has_planned_others", [False, True])
+def test_a_pulse_touches_only_due_schedules(*, has_planned_others: bool) -> None:
+    """A takeover plans schedules as it computes them, and so not in the order of their timers."""
+    calls = []
+    for size in (100, 1_000):
         fire_times = NextFireTimes()
         for n in range(size):
-            every_s = 10 + n % 7 if n < 3 else 3_600
-            fire_times.compute([schedule(f"s{n}", Every(every_s))])
+            is_due = n < 3 or has_planned_others
+            fire_times.compute([schedule(f"s{n}", Every(10 + min(n, 3) if is_due else 3_600))])
+        for n in range(3, size) if has_planned_others else ():
+            fire_times.compute([schedule(f"s{n}", Every(13), watermark_ms=NOON_MS + 39_000)])
         assert fire_times.earliest_ms == NOON_MS + 10_000
-        touched.clear()
         assert fire_times.schedules_to_read(NOON_MS + 30_000) == ("s0", "s1", "s2")
-        assert len(touched) == 3
+        calls.append(_count_calls(partial(fire_times.schedules_to_read, NOON_MS + 30_000)))
+    assert calls[0] == calls[1]
 
 
 def test_quarantined_schedules_do_not_hide_the_others() -> None:
@@ -116,13 +124,13 @@ def test_a_plans_quarantine_key_is_its_schedules_plan_key() -> None:
     assert quarantine_key(plan) == plan_key("s1")
 
 
-def test_stale_heap_entries_are_bounded() -> None:
+def test_a_schedule_has_one_timer_however_often_it_changes() -> None:
     fire_times = NextFireTimes()
-    for n in range(5_000):
+    fire_times.compute([schedule("s0", Every(1))])
+    for n in range(100):
         fire_times.invalidate(["s1"])
         fire_times.compute([schedule("s1", Every(3_600), watermark_ms=NOON_MS + n)])
-    assert len(fire_times._timers["demo"].heap) <= MAX_STALE_ENTRIES + 3
-    assert fire_times.schedules_to_read(NOON_MS + 7_200_000) == ("s1",)
+    assert fire_times.soonest(NOON_MS + 7_200_000, 10, None) == ["s0", "s1"]
 
 
 def test_each_compute_call_is_bounded(looks: list[None]) -> None:
