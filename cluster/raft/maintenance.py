@@ -50,6 +50,9 @@ MAX_UNSAVED_BYTES: Final = 2 << 20
 
 A commit writes each changed page once: about 12 KiB per run if all runs belong to different schedules.
 """
+MIN_UNSAVED_BYTES: Final = 32 << 10
+TARGET_SAVE_S: Final = 0.075
+"""A save blocks heartbeats. Saves that would take longer than this come sooner instead (`next_save_bytes`)."""
 LARGE_SAVE_BYTES: Final = 128 << 10
 """Saving this much blocks a voter noticeably, so voters take turns (`staggered_save_delay_s`)."""
 LONG_TICK_S: Final = 0.05
@@ -73,6 +76,16 @@ def staggered_save_delay_s(rank: int, wall_ms: int) -> float:
     """
     offset_s = 0.15 + rank % 2 + 0.3 * (rank // 2)
     return MAX_UNSAVED_S - (wall_ms / 1000 - offset_s) % MAX_UNSAVED_S
+
+
+def next_save_bytes(saved_bytes: int, took_s: float) -> int:
+    """Return the size of commands that a save can write in `TARGET_SAVE_S`, at the rate of the last one.
+
+    The rate depends on the tables. The larger they are, the fewer changes share a page.
+    """
+    if took_s <= 0:
+        return MAX_UNSAVED_BYTES
+    return max(round(saved_bytes * TARGET_SAVE_S / took_s), MIN_UNSAVED_BYTES)
 
 
 def _is_still_open(job: Future[OpenCopy]) -> bool:
@@ -119,6 +132,7 @@ class Maintenance:
         self._saved_mono_s, self._saved_wall_ms = clock.mono_s(), clock.wall_ms()
         self._not_before_mono_s = self._tick_began_s = clock.mono_s()
         self._is_save_postponed = False
+        self._save_at_bytes = MIN_UNSAVED_BYTES
         # At the last WAL check: the last and applied indices, whether the WAL was pinned, and whether the disk was full.
         self._wal_checked_at: tuple[int, int, bool, bool] | None = None
         self._voters, self._shrink_at_s, self._is_truncation_due = len(identity.members), clock.mono_s(), False
@@ -434,7 +448,7 @@ class Maintenance:
         if unsaved_bytes == 0:
             self._saved_mono_s, self._saved_wall_ms = now_s, wall_ms
         elif (
-            (unsaved_bytes >= MAX_UNSAVED_BYTES or now_s >= self._saved_mono_s + delay_s)
+            (unsaved_bytes >= min(self._save_at_bytes, MAX_UNSAVED_BYTES) or now_s >= self._saved_mono_s + delay_s)
             and not self._disk_space.full
             and self._checkpoint.may_commit
             and self._checkpoint.request_idle()
@@ -442,6 +456,7 @@ class Maintenance:
         ):
             self._checkpoint.commit()
             self._saved_mono_s, self._saved_wall_ms = now_s, wall_ms
+            self._save_at_bytes = next_save_bytes(unsaved_bytes, self._now_s() - now_s)
 
     def _send_snapshots(self) -> None:
         """Send snapshots to peers that need one; mark our tables corrupt if the copy is corrupt."""

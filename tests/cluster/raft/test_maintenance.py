@@ -6,7 +6,7 @@ from contextlib import closing
 import pytest
 
 from fencepost.cluster.messages import Append, Piece, PieceKept
-from fencepost.cluster.raft.maintenance import MAX_UNSAVED_S, staggered_save_delay_s
+from fencepost.cluster.raft.maintenance import MAX_UNSAVED_S, TARGET_SAVE_S, staggered_save_delay_s
 from fencepost.cluster.snapshot.copy import make_copy
 from tests.support.raft import ReplicaHarness
 from tests.support.state_machine import appended
@@ -86,6 +86,24 @@ def test_a_slow_save_does_not_shift_the_next_one(follower, monkeypatch):
         follower.checkpoint.unsaved_bytes = 1
         follower.replica.tick()
     assert saves_ms == [200, 2_300, 4_200]  # the first ticks after 150 ms past an even second
+
+
+@pytest.mark.parametrize(("save_s_per_mib", "expected_saves"), [(1.0, range(13, 17)), (0.01, range(1, 3))])
+def test_saves_come_sooner_only_if_they_would_take_long(follower, monkeypatch, save_s_per_mib, expected_saves):
+    clock, checkpoint, commit, saves_s = follower.clock, follower.checkpoint, follower.checkpoint.commit, []
+    command = b"\x00" + b"a" * 8_191
+
+    def commit_at_that_rate():
+        saves_s.append(checkpoint.unsaved_bytes / 2**20 * save_s_per_mib)
+        commit()
+        clock.mono += saves_s[-1]
+
+    monkeypatch.setattr(checkpoint, "commit", commit_at_that_rate)
+    for index in range(1, 150):
+        follower.receive("node2", 1, Append(index + 1, index, min(index - 1, 1), ((1, command),)))
+        follower.replica.tick()
+    assert len(saves_s) in expected_saves
+    assert max(saves_s) < 1.5 * TARGET_SAVE_S
 
 
 def test_a_long_apply_and_a_long_save_never_share_a_tick(follower, monkeypatch):
