@@ -35,6 +35,7 @@ from bench.scenarios import (
     path,
     pods,
     realistic,
+    required_schedules,
     restart,
     restore,
     retained,
@@ -114,6 +115,7 @@ OPTIONAL_SCENARIOS = (
     "footprint",
     "each-second",
     "schedules",
+    "required-schedules",
     "listing",
     "dry-run",
     "cold-start",
@@ -164,7 +166,7 @@ def parse_arguments() -> Namespace:
     parser.add_argument("--tasks", action=BooleanOptionalAction, default=True, help="path: real tasks or a stub engine")
     parser.add_argument("--commands", type=int, default=2_000, help="commands: commands per round")
     parser.add_argument("--deliveries", type=int, default=2_000, help="webhooks: deliveries per round")
-    parser.add_argument("--idle", type=int, default=20, help="idle, waiting, pods: seconds to measure")
+    parser.add_argument("--idle", type=int, default=20, help="idle, waiting, pods, required-schedules: seconds")
     parser.add_argument("--matches", type=int, default=10_000, help="bulk: jobs to cancel, and to rerun; restore: runs")
     parser.add_argument("--due", type=int, default=10_000, help="backlog: jobs due at once")
     parser.add_argument("--waiting", type=int, default=5_000, help="waiting: attempts of each kind")
@@ -177,6 +179,7 @@ def parse_arguments() -> Namespace:
     parser.add_argument("--peer-timeout", type=int, default=240, help="path: seconds allowed per peer and round")
     parser.add_argument("--runs", type=int, nargs="+", default=[200_000], help="cold-start: numbers of retained runs")
     parser.add_argument("--listed", type=int, default=100_000, help="listing: number of schedules")
+    parser.add_argument("--required", type=int, nargs="+", default=[10_000, 100_000], help="required-schedules: sizes")
     parser.add_argument("--ledger-rows", type=int, default=1_000_000, help="worker-start: rows in the ledger")
     _add_target_arguments(parser)
     _add_submission_arguments(parser)
@@ -346,7 +349,7 @@ def _measure_targets(options: Namespace, folder: Path) -> None:
 
 
 def _measure_scaling(options: Namespace, folder: Path) -> None:
-    """Run those requested of `SCALING_SCENARIOS`, or all of them for `scaling`; million-jobs; and voter-memory."""
+    """Run those requested of `SCALING_SCENARIOS`, or all of them for `scaling`, and the other large scenarios."""
     build, rounds = _builds(options)[0], options.rounds
     runs = {
         "filtered-lists": lambda: filtered_lists.run(folder, rounds),
@@ -364,6 +367,9 @@ def _measure_scaling(options: Namespace, folder: Path) -> None:
     if "million-jobs" in options.scenarios:
         print_line("\n## Loading delayed jobs beside a one-second schedule\n")
         stored_jobs.run_large_load(folder, options.delayed)
+    if "required-schedules" in options.scenarios:
+        print_line("\n## A required schedule for each customer")
+        required_schedules.run(folder, options.required, options.idle)
     if "console-retained" in options.scenarios:
         print_line(f"\n## Job starts beside an open console: median (min-max) of {rounds} rounds\n")
         consoles.run_retained(folder, rounds, options.retained, options.duration)

@@ -3,8 +3,8 @@
 import math
 import shutil
 import time
-from collections.abc import Sequence
-from contextlib import closing
+from collections.abc import Iterator, Sequence
+from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import Final
 
@@ -48,15 +48,20 @@ def run(folder: Path, sizes: Sequence[int]) -> None:
 
 def seed(voters: Runners, runs: int) -> None:
     """Replace the stopped voters' data directories with ones that hold `runs` finished runs of disabled schedules."""
+    with seeding(voters, int(time.time()) * MS - (runs + 10) * retained.GAP_MS) as driver:
+        retained.fill(driver, runs)
+        for row in queries.schedules(driver.db):
+            driver.commit(SetEnabled(driver.operation(), row.spec.namespace, row.spec.name, enabled=False))
+
+
+@contextmanager
+def seeding(voters: Runners, first_ms: int) -> Iterator[retained.CheckpointDriver]:
+    """Yield an empty checkpoint whose time is `first_ms`. Afterwards, it replaces that of each stopped voter."""
     source, empty = voters.cluster / "seed.db", voters.cluster / "empty.db"
     identity = read_identity(voters.checkpoint_path("node1").parent)
-    first_ms = int(time.time()) * MS - (runs + 10) * retained.GAP_MS
     with closing(open_writer(source, "NORMAL", create=True)) as db:
         db.execute("PRAGMA journal_mode = MEMORY")  # a WAL would write every page twice
-        driver = retained.CheckpointDriver(db, Checkpoint(identity.cluster_id), first_ms)
-        retained.fill(driver, runs)
-        for row in queries.schedules(db):
-            driver.commit(SetEnabled(driver.operation(), row.spec.namespace, row.spec.name, enabled=False))
+        yield retained.CheckpointDriver(db, Checkpoint(identity.cluster_id), first_ms)
         checkpoint_db_schema.reset_for_new_cluster(db, identity, ops.VERSION)
     empty.touch()
     for name in voters.ports:

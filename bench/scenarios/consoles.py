@@ -2,7 +2,6 @@
 
 import http.client
 import math
-import sys
 import threading
 import time
 from collections.abc import Callable, Iterator
@@ -11,10 +10,9 @@ from itertools import cycle, islice
 from pathlib import Path
 from statistics import median
 from typing import Final
-from urllib.parse import urlencode
 
 from bench.scenarios.cold_start import seed
-from bench.support import product, runners
+from bench.support import console, product, runners
 from bench.support.budget import remaining_s, repeat
 from bench.support.canary import Canary
 from bench.support.figures import MS, ratio, spread
@@ -23,12 +21,10 @@ from bench.support.member import leader_of
 from bench.support.processes import Failed
 from bench.support.rounds import Figures, alternate
 from bench.support.table import print_line, table
-from fencepost.config.console_file import load_console
 from fencepost.console.run_chart import RANGES
 
 VIEWERS: Final = 10
 TARGET: Final = "at least 0.95 x"
-FORM_HEADERS: Final = {"Content-Type": "application/x-www-form-urlencoded", "Sec-Fetch-Site": "same-origin"}
 
 
 def run(folder: Path, rounds: int, jobs_per_s: int) -> None:
@@ -36,7 +32,7 @@ def run(folder: Path, rounds: int, jobs_per_s: int) -> None:
     by_viewers: dict[bool, list[Steady]] = {False: [], True: []}
     with runners.running(folder / "consoles") as voters:
         cluster = product.Product(voters, slots=1_000, worker=product.STUB_WORKER)
-        _start_console(voters)
+        console.start(voters)
         cluster.steady(jobs_per_s, STEP_S)  # warm-up
 
         def run_round() -> None:
@@ -75,7 +71,7 @@ def run_retained(folder: Path, rounds: int, runs: int, seconds: int) -> None:
         for name in voters.ports:
             voters.start(name)
         voters.processes.wait_for("the first start", voters.settled, product.TIMEOUT_S, product.POLL_S)
-        _start_console(voters)
+        console.start(voters)
         canary = Canary(voters)
         owner = leader_of(voters)
         counts: list[tuple[int, float]] = []
@@ -130,42 +126,20 @@ def _count_day(voters: runners.Runners, owner: str) -> tuple[int, float]:
     return sum(sum(span["states"].values()) for span in spans), MS * (time.perf_counter() - start_s)
 
 
-def _start_console(voters: runners.Runners) -> None:
-    config = voters.cluster / "console.toml"
-    voters.processes.start("console", [sys.executable, "-m", "fencepost", "console", "--config", str(config)])
-
-
 @contextmanager
 def _open_pages(voters: runners.Runners) -> Iterator[None]:
     """Sign in `VIEWERS` sessions and drain their event streams in threads during the block; may raise `Failed`."""
-    listen = load_console(voters.cluster / "console.toml").listen
-    token = (voters.cluster / "credentials" / "operator.token").read_text(encoding="ascii").strip()
     with ExitStack() as stack:
         for chart_range in islice(cycle(RANGES), VIEWERS):
-            voters.processes.wait_for("the console to start", lambda: _is_serving(listen.host, listen.port))
-            connection = http.client.HTTPConnection(listen.host, listen.port, timeout=60)
+            session = console.sign_in(voters)
+            connection = http.client.HTTPConnection("127.0.0.1", session.port, timeout=60)
             stack.callback(connection.close)
-            connection.request("POST", "/sign-in", urlencode({"token": token}), FORM_HEADERS)
-            response = connection.getresponse()
-            response.read()
-            cookie = response.headers.get("Set-Cookie", "").partition(";")[0]
-            if not cookie:
-                raise Failed("console sign-in failed")
-            connection.request("GET", f"/?range={chart_range}&live=1", headers={"Cookie": cookie})
+            connection.request("GET", f"/?range={chart_range}&live=1", headers=session.headers)
             stream = connection.getresponse()
             if stream.headers.get("Content-Type") != "text/event-stream":
                 raise Failed("the console did not return an event stream")
             threading.Thread(target=_drain_stream, args=(stream,), daemon=True).start()
         yield
-
-
-def _is_serving(host: str, port: int) -> bool:
-    """Whether `GET /` returns 200; False on a connection error."""
-    with suppress(OSError):
-        connection = http.client.HTTPConnection(host, port, timeout=5)
-        connection.request("GET", "/")
-        return connection.getresponse().status == http.HTTPStatus.OK
-    return False
 
 
 def _drain_stream(stream: http.client.HTTPResponse) -> None:

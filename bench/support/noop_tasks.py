@@ -2,6 +2,7 @@
 
 import asyncio
 import time
+from functools import cache
 from pathlib import Path
 from typing import Final
 
@@ -11,6 +12,8 @@ from fencepost import Run, task
 WORKER: Final = ("-m", "fencepost", "worker", "--tasks", __name__, "--config")
 TARGET: Final = 'call = { task = "bench.noop" }'
 CANARY_LOG: Final = "canary-starts.txt"
+FIRST_FAILURE: Final = "first-failure"
+"""A file in the working directory, which the first run of `bench.declined` creates."""
 
 
 @task("bench.noop")
@@ -22,6 +25,26 @@ async def noop(_: Run) -> None:
 async def charge(_: Run, order: int) -> None:
     """Record that the job ran."""
     effects.record(order)
+
+
+@task("bench.declined")
+async def declined(_: Run, order: int) -> None:
+    """Record that the job ran, and fail."""
+    effects.record(order)
+    _mark_first_failure()
+    raise ConnectionError("the bank is down")
+
+
+@cache
+def _mark_first_failure() -> None:
+    Path(FIRST_FAILURE).touch()
+
+
+@task("bench.hangs")
+async def hangs(_: Run, order: int) -> None:
+    """Record that the job ran, and hold a slot until the worker stops."""
+    effects.record(order)
+    await asyncio.Event().wait()
 
 
 @task("bench.fails_once")

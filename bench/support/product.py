@@ -66,10 +66,7 @@ class Product:
         self._submit_s = 0.0015  # per one-off job, likewise
         self._offered = 0
         self._stored_before_steady: tuple[int, int] | None = None
-        config = voters.cluster / "worker.toml"
-        config.write_text(
-            re.sub(r"(?m)^slots = \d+$", f"slots = {slots}{settings}", config.read_text(encoding="utf-8"))
-        )
+        config = set_worker_slots(voters, slots, settings)
         voters.processes.start("worker", [sys.executable, *worker, str(config)])
         if limit_pool:
             voters.post("/v1/apply", {"pools": [{"name": "default", "limit": slots}]})
@@ -263,6 +260,13 @@ class Product:
             with suppress(Failed):
                 return runners.call(*arguments)
         return runners.call(*arguments)
+
+
+def set_worker_slots(voters: runners.Runners, slots: int, settings: str = "") -> Path:
+    """Set `slots` in the first worker's configuration, followed by any further lines, and return its path."""
+    config = voters.cluster / "worker.toml"
+    config.write_text(re.sub(r"(?m)^slots = \d+$", f"slots = {slots}{settings}", config.read_text(encoding="utf-8")))
+    return config
 
 
 def schedule(name: str, when: str, target: str = COMMAND) -> str:

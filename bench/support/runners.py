@@ -112,6 +112,10 @@ class Runners:
         owners: set[str | None] = {status["owner"] for status in statuses}
         return owners.pop() if len(owners) == 1 else None
 
+    @property
+    def operator_headers(self) -> dict[str, str]:
+        return dict(self._headers)
+
     def get_json(self, name: str, path: str) -> Any:  # noqa: ANN401 - JSON
         """GET JSON from a voter; None on any failure."""
         return request_json(self.ports[name], wire.request(path, b"", self._headers, method="GET"))

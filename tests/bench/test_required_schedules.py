@@ -1,0 +1,45 @@
+"""The verdicts of the benchmark with a required schedule for each customer."""
+
+import math
+
+import pytest
+
+from bench.scenarios.required_schedules import DUE, check_growth, check_targets, first_page_s
+from bench.support.phases import Phase
+
+
+def missed(checks):
+    return [each.title for each in checks if each.cells()[-1] == "NO"]
+
+
+@pytest.mark.parametrize(
+    ("figures", "title"),
+    [
+        ({"elections": 1}, "Elections"),
+        ({"owner_stall_ms": 151}, "Longest stall"),
+        ({"follower_stall_ms": 151}, "Longest stall"),
+        ({"canary_skips": 1}, "Skips"),
+        ({"page_s": 61}, "From the first failure"),
+        ({"page_s": math.inf}, "From the first failure"),
+        ({"idle_share": 0.11}, "CPU while nothing changes"),
+        ({"view_ms": {"status": math.inf}}, "Views"),
+    ],
+)
+def test_one_bad_figure_in_one_phase_misses_its_target(figures, title):
+    good = Phase("healthy", owner_stall_ms=150, idle_share=0.09, view_ms={"status": 20})
+    (found,) = missed(check_targets([good, Phase(DUE, **{"page_s": 60, **figures}), good]))
+    assert found.startswith(title)
+
+
+def test_only_growth_beyond_the_ratio_of_the_sizes_misses_its_target():
+    small = [Phase("applying", cpu_s=2, peak_mib=100), Phase(DUE, cpu_s=3, peak_mib=110)]
+    large = [Phase("applying", cpu_s=20, peak_mib=200), Phase(DUE, cpu_s=31, peak_mib=1_200)]
+    assert missed(check_growth(small, large, 10)) == [f"CPU time, {DUE}", "Peak memory"]
+
+
+def test_a_page_about_another_problem_does_not_count(tmp_path):
+    log = tmp_path / "pages"
+    log.write_text("100.5 Warning: Namespace bench is overloaded.\n")
+    assert first_page_s(log, "outstanding") == math.inf
+    log.write_text(log.read_text() + "130.5 Required work is outstanding\n160.5 Required work is outstanding\n")
+    assert first_page_s(log, "outstanding") == 130.5
