@@ -1,0 +1,158 @@
+"""Searches the histories of a careless operator for a day that is paid twice or lost."""
+
+from collections import deque
+from itertools import product
+from random import Random
+from typing import NamedTuple
+
+from tests.explore.once import rules as model
+from tests.explore.once.bank import Bank, Launch
+from tests.explore.once.rules import EARLY, LATE, MIDNIGHT, STEPS_PER_DAY, Definition, State
+
+IDS = (None, "a", "b")
+COMMAND_SHARE = 0.55
+
+
+class Result(NamedTuple):
+    """The number of states, and the first violation with the history that leads to it."""
+
+    states: int
+    violation: str | None = None
+    history: tuple[str, ...] = ()
+
+
+def events(rules, state, bank, days):
+    """Yield what can happen without the operator, as a label, a state, a bank and any violation."""
+    if state.now < days * STEPS_PER_DAY:
+        after = model.advance(state)
+        yield "time passes", after, _after_time(state, after, _declare(after, bank)), None
+    for index, run in enumerate(state.runs):
+        launch = Launch(index, run.day)
+        if run.state == "pending":
+            after = model.permit(rules, state, index)
+            if after.runs[index].state != "running":
+                yield f"permit {index} is denied", after, bank, None
+            else:
+                violation = f"day {run.day} is paid twice" if bank.repeats(launch) else None
+                yield f"launch {index}", after, bank._replace(launches=bank.launches | {launch}), violation
+        if run.state == "running":
+            paid = bank.paid if run.is_test else bank.paid | {run.day}
+            yield f"{index} succeeds", state.with_run(index, state="succeeded"), bank._replace(paid=paid), None
+            yield f"{index} fails", state.with_run(index, state="failed"), bank, None
+
+
+def _declare(state, bank):
+    """Note that the schedule's `once` covers each run that it has had so far."""
+    if state.definition.once is None:
+        return bank
+    runs = [index for index, run in enumerate(state.runs) if run.row == state.row]
+    return bank._replace(declared=bank.declared | {(index, state.definition.once) for index in runs})
+
+
+def _after_time(before, after, bank):
+    definition = after.definition
+    is_declared = definition.once and not after.is_deleted and not after.is_paused
+    if not is_declared:
+        return bank._replace(owed=bank.owed - {before.today})
+    if before.now % STEPS_PER_DAY == MIDNIGHT and after.today >= definition.start_day:
+        return bank._replace(owed=bank.owed | {after.today})
+    return bank
+
+
+def edits(rules, state, bank):
+    former = state.definition
+    changed = [former._replace(time_of_day=at, once=once) for at, once in product((EARLY, LATE), IDS)]
+    changed += [former._replace(start_day=day) for day in (0, state.today + 1)]
+    for definition in dict.fromkeys(changed):
+        if definition == former and not state.is_deleted:
+            continue
+        after, left_out = model.apply(rules, state, definition)
+        noted = _declare(after, bank)._replace(warned=bank.warned | set(left_out[1:]))
+        is_another_payment = state.is_deleted and definition.once != former.once
+        if definition.once is None or is_another_payment:  # both are outside the guarantee
+            noted = noted._replace(owed=noted.owed - {state.today})
+        yield f"apply {definition}", after, noted
+    if not state.is_deleted:
+        yield "delete", state._replace(is_deleted=True), bank
+        yield "enable" if state.is_paused else "pause", state._replace(is_paused=not state.is_paused), bank
+
+
+def commands(rules, state, bank):
+    """Yield what the operator, or retention, can do, as a label, a state and a bank."""
+    yield from edits(rules, state, bank)
+    yield "retention", model.prune(rules, state), bank
+    yield "retention and compaction", model.compact(rules, model.prune(rules, state)), bank
+    for is_test in (False, True):
+        if not state.is_deleted and (after := model.trigger(rules, state, is_test)):
+            yield "trigger a test" if is_test else "trigger", after, _declare(after, bank)
+    for index, run in enumerate(state.runs):
+        if run.is_pruned:
+            continue
+        own = {Launch(index, run.day)} if run.time_of_day is not None else set()
+        decided = bank._replace(by_hand=bank.by_hand | own)
+        if run.state == "pending":
+            yield f"cancel {index}", model.decide(rules, state, index, state="cancelled"), decided
+        if run.resolution:
+            yield f"undo {index}", model.undo(rules, state, index), bank._replace(by_hand=bank.by_hand - own)
+        elif run.state in {"failed", "skipped", "gap"}:
+            yield f"rerun or backfill {index}", state.with_run(index, state="pending"), bank
+            for outcome in ("done", "not needed"):
+                yield f"resolve {index} as {outcome}", model.decide(rules, state, index, resolution=outcome), decided
+
+
+def lost_day(rules, state, bank):
+    """Return a violation if a past day is unpaid, and no payment of it is unfinished, listed or closed by a person."""
+    for day in bank.unpaid_days(state.today):
+        payments = [run for run in state.runs if run.day == day and not run.is_test]
+        is_open = any(run.state in model.UNFINISHED or model.is_outstanding(rules, state, run) for run in payments)
+        is_closed = any(each.day == day for each in bank.by_hand)
+        is_closed |= any(run.has_launched and (run.resolution or run.state == "cancelled") for run in payments)
+        if not is_open and not is_closed:
+            return f"day {day} is lost"
+    return None
+
+
+def starts():
+    """Return the first states: a schedule at either time, with `once` or without."""
+    return [
+        (State(Definition(at, once)), Bank(owed=frozenset([0] if once else [])))
+        for at, once in product((EARLY, LATE), IDS[:2])
+    ]
+
+
+def search(rules, max_commands, days):
+    """Try every history with at most this many commands, breadth first."""
+    fewest_commands = dict.fromkeys(starts(), 0)
+    queue = deque((state, bank, 0, (f"start with {state.definition}",)) for state, bank in starts())
+    while queue:
+        state, bank, used, history = queue.popleft()
+        steps = [(*each, used) for each in events(rules, state, bank, days)]
+        if used < max_commands:
+            steps += [(*each, None, used + 1) for each in commands(rules, state, bank)]
+        for label, after, noted, repeat, count in steps:
+            if violation := repeat or lost_day(rules, after, noted):
+                return Result(len(fewest_commands), violation, (*history, label))
+            if count < fewest_commands.get((after, noted), count + 1):
+                fewest_commands[after, noted] = count
+                queue.append((after, noted, count, (*history, label)))
+    return Result(len(fewest_commands))
+
+
+def walk(rules, seeds, days):
+    """Try a long, random history for each seed. Each kind of command is equally likely."""
+    states = 0
+    for seed in seeds:
+        random = Random(seed)
+        state, bank = random.choice(starts())
+        history = [f"start with {state.definition}"]
+        while steps := list(events(rules, state, bank, days)):
+            if random.random() < COMMAND_SHARE:
+                steps = [(*each, None) for each in commands(rules, state, bank)]
+                kind = random.choice(sorted({label.split()[0] for label, *_ in steps}))
+                steps = [each for each in steps if each[0].startswith(kind)]
+            label, state, bank, repeat = random.choice(steps)
+            history.append(label)
+            states += 1
+            if violation := repeat or lost_day(rules, state, bank):
+                return Result(states, violation, tuple(history))
+    return Result(states)
