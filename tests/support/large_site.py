@@ -4,6 +4,7 @@ The real state machine creates the first customer of each kind. The others are c
 twentieth as much. Only the first has the routine audit events of its run.
 """
 
+from contextlib import contextmanager
 from typing import NamedTuple
 
 from fencepost.runner import ids
@@ -16,7 +17,7 @@ from tests.support.required import DAY_MS, Site, schedule
 DUE_MINUTE = 31 * 24 * 60
 """The first of February. The site's clock shows the third."""
 KINDS = {
-    "healthy": "its run succeeded",
+    "healthy": "its run succeeded, and its earlier history was pruned",
     "killed": "its run succeeded, and left processes that were killed",
     "paused": "it has been paused for a month, without an end",
     "failed": "its run failed, and is outstanding",
@@ -27,7 +28,9 @@ KINDS = {
 }
 _MONTHLY = {"cron": "0 0 1 * *", "catch_up": {"window": "20d"}}
 _FIRST = "-000000"
-_MAX_EVENTS_PER_REVISION = 10
+_REVISIONS_PER_CUSTOMER = 50
+_FIRST_REVISION = 10_000_000
+"""It leaves room for the audit events of the copies, which are dated before those of the first customer."""
 
 
 class _Customer(NamedTuple):
@@ -51,6 +54,8 @@ def run_of(site, kind, n=0):
 async def large_site(**counts):
     """Return a site with this many schedules of each of `KINDS`, all in the namespace `demo`."""
     site = Site()
+    site.db.execute("UPDATE head SET revision = ?", (_FIRST_REVISION,))
+    site.voter.machine.clear_caches()
     kinds = sorted((kind for kind, count in counts.items() if count), key=list(KINDS).index)
     await _create_first_customers(site, kinds)
     originals = {table: _read_table(site.db, table) for table in schema.TABLES if table != "operations"}
@@ -67,6 +72,20 @@ async def large_site(**counts):
     return site
 
 
+@contextmanager
+def undoing_changes(site):
+    """Restore the tables and the clock afterwards, so that tests can share a site."""
+    now_ms = site.clock.now_ms
+    site.db.execute("SAVEPOINT before_test")
+    try:
+        yield
+    finally:
+        site.db.execute("ROLLBACK TO before_test")
+        site.db.execute("RELEASE before_test")
+        site.voter.machine.clear_caches()
+        site.clock.now_ms = now_ms
+
+
 async def _create_first_customers(site, kinds):
     for kind in kinds:
         when = {"after": name_of("late")} if kind == "dependant" else _MONTHLY
@@ -76,6 +95,8 @@ async def _create_first_customers(site, kinds):
     site.clock.now_ms = site.at_ms(DUE_MINUTE)
     if "healthy" in kinds:
         site.succeed(site.due(DUE_MINUTE, name_of("healthy")))
+        site.db.execute("UPDATE schedules SET pruned_before_ms = created_ms WHERE name = ?", (name_of("healthy"),))
+        site.voter.machine.clear_caches()
     if "killed" in kinds:
         run_id = site.launch(site.due(DUE_MINUTE, name_of("killed")))
         site.report(run_id, Accept, execution_id="x", started_ms=site.clock.now_ms)
@@ -106,7 +127,7 @@ def _copy_customer(site, kind, count, originals):
     for table, rows in originals.items():
         for each in rows:
             if _belongs_to(each, first, name_of(kind)):
-                copies = ", ".join(_copied(column, value, first) for column, value in each.items())
+                copies = ", ".join(_copied(table, column, value, first) for column, value in each.items())
                 db.execute(f"INSERT INTO {table} SELECT {copies} FROM customers", each)
     assert queries.schedule_named(db, "demo", name_of(kind, count - 1)) is not None
 
@@ -123,10 +144,10 @@ def _belongs_to(row, first, name):
     return any(mark in str(row) for mark in (name, first.schedule_id, first.run_id))
 
 
-def _copied(column, value, first):
+def _copied(table, column, value, first):
     """Return SQL for a column of a copy."""
-    if column in {"ordinal", "line_ordinal"}:
-        return f":{column} + n * {_MAX_EVENTS_PER_REVISION}"
+    if (table, column) in {("events", "revision"), ("skips", "line_revision")}:
+        return f":{column} - n * {_REVISIONS_PER_CUSTOMER}"
     sql = f":{column}"
     if not isinstance(value, str | bytes):
         return sql

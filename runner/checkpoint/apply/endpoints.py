@@ -31,7 +31,8 @@ _DELIVERED_MS: Final = (
 )
 """When the newest of an endpoint's successful deliveries finished, or NULL."""
 _SCHEDULES: Final = (
-    f"SELECT name FROM schedules WHERE namespace = ? AND deleted_ms IS NULL AND {TARGET_ENDPOINT} = ?"  # noqa: S608 -- a constant
+    "SELECT name FROM schedules INDEXED BY schedules_to_endpoint"  # noqa: S608 -- constants
+    f" WHERE namespace = ? AND deleted_ms IS NULL AND {TARGET_ENDPOINT} IS NOT NULL AND {TARGET_ENDPOINT} = ?"
     f" AND ({NOT_JOB} OR job_due_ms IS NOT NULL) ORDER BY name LIMIT 1"
 )
 _RUNS: Final = "SELECT run_id FROM runs WHERE namespace = ? AND endpoint = ? AND state IN ('Pending', 'Active', 'Cancelling') LIMIT 1"

@@ -84,7 +84,7 @@ def delete(commit: Commit, op: Delete) -> OpResult:
     if schedule is None:
         return OpResult("refused", NO_SUCH_SCHEDULE)
     schedule_id, is_deleted = schedule.schedule_id, schedule.deleted_ms is not None
-    if not is_deleted and (dependants := queries.dependants(commit.tables, op.namespace).get(op.name)):
+    if not is_deleted and (dependants := queries.dependants_of(commit.tables, op.namespace, op.name)):
         return _refused(HAS_DEPENDANTS, schedule=", ".join(f"{op.namespace}/{each}" for each in dependants))
     releasable = (RunState.PENDING, RunState.ACTIVE) if schedule.is_held else ()
     if any(queries.count_runs_in_state(commit.tables, schedule_id, state) for state in releasable):

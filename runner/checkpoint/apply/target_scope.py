@@ -59,7 +59,6 @@ class ScopeCheck:
         self._targets = targets
         self._checked: set[str] = set()
         self._idle: set[str] = set()  # known to have no unfinished run
-        self._dependants: dict[str, dict[str, dict[str, str]]] = {}
 
     @cached_property
     def _db(self) -> sqlite3.Connection:
@@ -149,10 +148,7 @@ class ScopeCheck:
         for needs, endpoint in self._db.execute(_OPEN_TARGETS, (row.schedule_id,)).fetchall() if has_open_run else ():
             if not matches(self._targets, kind_of_run(needs, endpoint), endpoint or needs):
                 return _scope_refusal("unfinished_run", row.spec)
-        namespace = row.spec.namespace
-        if namespace not in self._dependants:
-            self._dependants[namespace] = queries.dependants(self._db, namespace)
-        ids = self._dependants[namespace].get(row.spec.name, {}).values()
+        ids = queries.dependants_of(self._db, *row.spec.full_name).values()
         return _first_refusal(self._check_schedule(queries.schedule(self._db, each), "dependency") for each in ids)
 
     def _is_forbidden(self, row: Schedule) -> bool:

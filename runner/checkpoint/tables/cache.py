@@ -177,11 +177,11 @@ class Cache:
         return found
 
     def dependants(self, namespace: str, name: str) -> tuple[str, ...]:
-        """Return the IDs of the schedules that directly depend on this one, caching the namespace's dependencies."""
-        found = self._cached.dependants.get(namespace)
-        if found is None:
-            found = self._cached.dependants[namespace] = queries.dependants(self.db, namespace)
-        return tuple(found[name].values()) if name in found else ()
+        """Return the IDs of the schedules that directly depend on this one. Most namespaces need no query."""
+        has_any = self._cached.has_dependencies.get(namespace)
+        if has_any is None:
+            has_any = self._cached.has_dependencies[namespace] = queries.has_dependencies(self.db, namespace)
+        return tuple(queries.dependants_of(self.db, namespace, name).values()) if has_any else ()
 
     def run(self, run_id: str) -> Run | None:
         """Return the run with `holds_slot` refreshed, or None. A miss loads it and its attempts into the cache."""

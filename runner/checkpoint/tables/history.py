@@ -29,7 +29,14 @@ from fencepost.runner.checkpoint.tables.failure_times import (
     UNSUCCESSFUL_RUNS,
     UNSUCCESSFUL_STATES,
 )
-from fencepost.runner.checkpoint.tables.schema import JOB_RUN, JOB_TASK, RESCHEDULED, RESOLVED, RUN_TASK
+from fencepost.runner.checkpoint.tables.schema import (
+    HAS_PRUNED_HISTORY,
+    JOB_RUN,
+    JOB_TASK,
+    RESCHEDULED,
+    RESOLVED,
+    RUN_TASK,
+)
 from fencepost.runner.ids import MAX_TIMESTAMP_MS
 
 T = TypeVar("T")
@@ -70,9 +77,9 @@ _NEXT_RESCHEDULED: Final = (
 _TASK_OF_JOB: Final = f"IIF({JOB_RUN}, {RUN_TASK}, NULL)"
 _JOBS: Final = f"runs INDEXED BY runs_of_job_task WHERE {JOB_RUN}"
 _JOBS_IN_STATE: Final = f"{_JOBS} AND {JOB_TASK} = :task AND state = +:state"
-_PRUNED_SCHEDULES: Final = (
-    "SELECT namespace, MAX(pruned_before_ms) FROM schedules INDEXED BY schedules_pruned"
-    " WHERE pruned_before_ms >= :since_ms GROUP BY namespace"
+_PRUNED_UNTIL: Final = (
+    "SELECT pruned_before_ms FROM schedules INDEXED BY schedules_pruned_by_time"
+    f" WHERE {HAS_PRUNED_HISTORY} AND namespace = :namespace AND pruned_before_ms >= :since_ms ORDER BY 1 DESC LIMIT 1"
 )
 _RETENTION_OF_PREVIOUS_TASK: Final = f"""
     SELECT {JOB_TASK}, (SELECT json_extract(spec, '$.retention_s') FROM schedules WHERE schedule_id = runs.schedule_id)
@@ -143,7 +150,7 @@ class HistoryCount:
                 yield from self._count_uncertain(namespace, state)
         yield from self._count_retried()
         yield from self._count_due(RETRIED_STATES)
-        yield from self._mark_pruned_schedules()
+        yield from self._mark_pruned_schedules(namespaces)
         yield from self._mark_pruned_jobs(namespaces, now_ms)
         return self._buckets
 
@@ -228,12 +235,12 @@ class HistoryCount:
             )
             yield from self._read(scan, add)
 
-    def _mark_pruned_schedules(self) -> Queries[None]:
+    def _mark_pruned_schedules(self, namespaces: Sequence[str]) -> Queries[None]:
         if self._task is not None:
             return
-        rows = yield _PRUNED_SCHEDULES, {"since_ms": self._since_ms}
-        for namespace, until_ms in rows:
-            if self._includes(namespace, None):
+        for namespace in namespaces:
+            rows = yield _PRUNED_UNTIL, {"namespace": namespace, "since_ms": self._since_ms}
+            for (until_ms,) in rows:
                 self._mark_pruned(until_ms)
 
     def _mark_pruned_jobs(self, namespaces: Sequence[str], now_ms: int) -> Queries[None]:

@@ -162,6 +162,22 @@ def dependants(db: sqlite3.Connection, namespace: str) -> dict[str, dict[str, st
     return found
 
 
+def has_dependencies(db: sqlite3.Connection, namespace: str) -> bool:
+    """Return whether any schedule of a namespace, even a deleted one, runs after another."""
+    among = f"schedules INDEXED BY schedules_after WHERE namespace = ? AND {RUNS_AFTER} IS NOT NULL"
+    return db.execute(f"SELECT 1 FROM {among} LIMIT 1", (namespace,)).fetchone() is not None
+
+
+def dependants_of(db: sqlite3.Connection, namespace: str, name: str) -> dict[str, str]:
+    """Return the IDs, ordered by name, of the schedules that run directly after this one."""
+    among = (
+        f"schedules INDEXED BY schedules_after WHERE namespace = ? AND {RUNS_AFTER} IS NOT NULL AND {RUNS_AFTER} = ?"
+    )
+    return dict(
+        db.execute(f"SELECT name, schedule_id FROM {among} AND deleted_ms IS NULL ORDER BY name", (namespace, name))
+    )
+
+
 def waiting_pools(db: sqlite3.Connection) -> frozenset[str]:
     """Return the pools that have a Pending run."""
     has_runs = " OR ".join(f"EXISTS (SELECT 1 FROM {runs} AND pool = pools.name)" for runs in PENDING_BY_POOL)

@@ -23,8 +23,8 @@ REQUIRED_BY_NAME: Final = f"schedules_required WHERE {IS_REQUIRED} AND {IS_SCHED
 def chains_through(condition: str = "TRUE") -> str:
     """Return SQL that defines `chains` for the schedules in the JSON array `:ids` that meet a condition.
 
-    It has a row for each of these links and each required schedule that is the link, or runs after it. An apply allows
-    only a few dozen schedules below one link, so the cost follows the length of the array.
+    It has a row for each of these links and each required schedule that is the link, or runs after it. It reads only the
+    links and the schedules below them.
     """
     # Without the `+`, SQLite would not seek on the upstream's name.
     return f"""

@@ -72,24 +72,6 @@ def by_id(db: sqlite3.Connection, schedule_ids: Sequence[str]) -> list[ScheduleH
     return _select(db, where, (json.dumps(schedule_ids), len(schedule_ids)))
 
 
-def count_schedules(db: sqlite3.Connection, namespaces: Collection[str] | None) -> int:
-    """Count the live schedules in `namespaces` (None for all), excluding notification rules and one-off jobs."""
-    namespace_filter, values = _namespace_filter(namespaces)
-    stored = f"SELECT IFNULL(SUM(definitions), 0) FROM stored WHERE TRUE{namespace_filter}"
-    rules = f"SELECT COUNT(*) FROM schedules WHERE {IS_RULE} AND deleted_ms IS NULL{namespace_filter}"
-    endpoints = f"SELECT COUNT(*) FROM endpoints WHERE TRUE{namespace_filter}"
-    query = f"SELECT ({stored}) - ({rules}) - ({endpoints})"
-    count: int = db.execute(query, (*values, *values, *values)).fetchone()[0]
-    return count
-
-
-def _namespace_filter(namespaces: Collection[str] | None) -> tuple[str, tuple[str, ...]]:
-    """Return an SQL `AND` clause and its parameters that filter by namespace; None means no filter."""
-    if namespaces is None:
-        return "", ()
-    return f" AND namespace IN ({', '.join('?' * len(namespaces))})", tuple(sorted(namespaces))
-
-
 def _select(db: sqlite3.Connection, where: str, values: tuple[object, ...], hint: str = "") -> list[ScheduleHealth]:
     """Return health rows matching trusted SQL, by name. The last value is the limit; `hint` is an INDEXED BY clause."""
     rows = db.execute(f"{_SELECT_HEALTH} {hint} WHERE {where} ORDER BY namespace, name LIMIT ?", values)

@@ -7,7 +7,7 @@ import sqlite3
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from itertools import starmap
-from typing import Final, Literal, get_args
+from typing import Final, Literal
 
 from msgspec import Struct
 
@@ -16,21 +16,28 @@ from fencepost.runner.checkpoint.records import RunState, Schedule
 from fencepost.runner.checkpoint.run_end import RunEnd
 from fencepost.runner.checkpoint.tables.history import DELIBERATE_SKIPS
 from fencepost.runner.checkpoint.tables.rows import SCHEDULE_COLUMNS, listed_schedule_of, schedule_of
-from fencepost.runner.checkpoint.tables.schema import IS_RULE, IS_SCHEDULE, RUNS_AFTER, WATCHES_CLUSTER
-from fencepost.runner.checkpoint.tables.slices import NameScan, Sliced
+from fencepost.runner.checkpoint.tables.schema import DISABLED, IS_RULE, IS_SCHEDULE, RUNS_AFTER, WATCHES_CLUSTER
+from fencepost.runner.checkpoint.tables.slices import INDEX_SLICE_ROWS, SLICE_ROWS, NameScan, Sliced
 from fencepost.runner.checkpoint.tables.time_jumps import BEFORE_NOW, PRESENT_MS
 from fencepost.runner.schedule_spec import FullName
 
 Only = Literal["disabled", "troubled"]
 """Filters: disabled schedules, or those with a problem since their last success."""
-ONLY: Final[tuple[Only, ...]] = get_args(Only)
 
 _ALL: Final = f"deleted_ms IS NULL AND {IS_SCHEDULE}"
 PROBLEM: Final = "IIF(troubled_by = 'untold', 'failed', troubled_by)"
 """SQL: a schedule's problem as users see it. `untold` is a failure that a new notification rule has yet to report."""
-_FILTERS: Final[dict[Only, str]] = {"disabled": "enabled = 0", "troubled": "troubled_by IS NOT NULL AND enabled = 1"}
+_IS_TROUBLED: Final = "troubled_by IS NOT NULL AND enabled = 1"
+_ALL_BY_NAME: Final = f"schedules_by_name WHERE {_ALL}"
+_DISABLED_BY_NAME: Final = f"schedules_disabled WHERE {DISABLED}"
 _TROUBLED_BY_NAME: Final = "schedules_troubled WHERE troubled_by IS NOT NULL"
-_MATCH: Final = "INSTR(namespace || '/' || name, ?) > 0"
+_SOURCES: Final[dict[Only | None, tuple[str, str]]] = {
+    None: (_ALL_BY_NAME, "TRUE"),
+    "disabled": (_DISABLED_BY_NAME, "TRUE"),
+    "troubled": (_TROUBLED_BY_NAME, f"{_IS_TROUBLED} AND {_ALL}"),
+}
+"""SQL for each filter: its index, and the condition on that index's rows."""
+_MATCH: Final = "INSTR(namespace || '/' || name, :match) > 0"
 _SKIPS: Final = (
     f"SELECT last_ms, count FROM skips WHERE schedule_id = ? AND last_ms <= {PRESENT_MS}"
     f" AND reason NOT IN ({', '.join(repr(reason) for reason in DELIBERATE_SKIPS)}) ORDER BY last_ms DESC LIMIT ?"
@@ -61,8 +68,6 @@ def page(
     after: tuple[str, str] = ("", ""),
     limit: int = -1,
     rules: bool = False,
-    match: str = "",
-    only: Only | None = None,
 ) -> Iterator[Schedule]:
     """Fetch a page of schedules, ordered by namespace and name, and decode them lazily.
 
@@ -71,28 +76,53 @@ def page(
         after: the last namespace and name of the previous page.
         limit: how many; -1 for all.
         rules: list notification rules instead.
-        match: a substring of NAMESPACE/NAME.
-        only: list just the disabled or the unhealthy schedules.
     """
-    kind = IS_RULE if rules else IS_SCHEDULE  # matches the partial index
-    remaining, values = page_condition(namespaces, after)
-    where = ["deleted_ms IS NULL", kind, remaining, *([] if only is None else [_FILTERS[only]])]
-    if match:
-        where.append(_MATCH)
-        values.append(match)
     # Without the hint, a namespace filter makes SQLite scan that namespace's one-off jobs.
-    table = "schedules" if rules or only == "troubled" else "schedules INDEXED BY schedules_by_name"
-    found = f"SELECT {SCHEDULE_COLUMNS} FROM {table} WHERE {' AND '.join(where)} ORDER BY namespace, name LIMIT ?"
+    rows = f"schedules WHERE {IS_RULE} AND deleted_ms IS NULL" if rules else f"schedules INDEXED BY {_ALL_BY_NAME}"
+    remaining, values = page_condition(namespaces, after)
+    found = f"SELECT {SCHEDULE_COLUMNS} FROM {rows} AND {remaining} ORDER BY namespace, name LIMIT ?"
     return map(listed_schedule_of, db.execute(found, (*values, limit)).fetchall())
 
 
-def count(db: sqlite3.Connection, namespaces: Collection[str] | None, match: str) -> tuple[int, int, int]:
-    """Count all, disabled and unhealthy matching schedules, using only an index."""
-    sums = ", ".join(f"IFNULL(SUM({_FILTERS[only]}), 0)" for only in ONLY)
+def scan_ids(
+    namespaces: Collection[str] | None, after: FullName, limit: int, match: str, only: Only | None
+) -> Sliced[dict[FullName, str]]:
+    """Return the IDs, by name, of the first schedules after a name. `match` is a substring of NAMESPACE/NAME."""
+    index, condition = _SOURCES[only]
+    scan = NameScan(index, namespaces, after, INDEX_SLICE_ROWS if match else SLICE_ROWS)
+    rows = yield from scan.first(limit, "namespace, name, schedule_id", f"{condition} AND {_MATCH}", {"match": match})
+    return {(namespace, name): schedule_id for namespace, name, schedule_id in rows}
+
+
+def scan_counts(namespaces: Collection[str] | None, match: str) -> Sliced[tuple[int, int, int]]:
+    """Count all, disabled and unhealthy matching schedules. Only a `match` makes it read the healthy ones."""
+    disabled = yield from _scan_count(namespaces, match, "disabled")
+    troubled = yield from _scan_count(namespaces, match, "troubled")
+    if match:
+        return (yield from _scan_count(namespaces, match, None)), disabled, troubled
+    db = yield
+    return count_all(db, namespaces), disabled, troubled
+
+
+def _scan_count(namespaces: Collection[str] | None, match: str, only: Only | None) -> Sliced[int]:
+    index, condition = _SOURCES[only]
+    count, scan = 0, NameScan(index, namespaces, rows=INDEX_SLICE_ROWS)
+    while not scan.is_done:
+        db = yield
+        count += scan.select(db, "COUNT(*)", f"{condition} AND {_MATCH}", {"match": match})[0][0]
+    return count
+
+
+def count_all(db: sqlite3.Connection, namespaces: Collection[str] | None) -> int:
+    """Count the live schedules in `namespaces` (None for all) from the stored totals, without rules or one-off jobs."""
     namespace_filter = "" if namespaces is None else f" AND {_namespace_condition(namespaces)}"
-    found = f"SELECT COUNT(*), {sums} FROM schedules INDEXED BY schedules_by_name WHERE {_ALL} AND {_MATCH}{namespace_filter}"
-    counts: tuple[int, int, int] = db.execute(found, (match, *sorted(namespaces or ()))).fetchone()
-    return counts
+    stored = f"SELECT IFNULL(SUM(definitions), 0) FROM stored WHERE TRUE{namespace_filter}"
+    rules = f"SELECT COUNT(*) FROM schedules INDEXED BY schedules_listening WHERE {IS_RULE} AND deleted_ms IS NULL{namespace_filter}"
+    endpoints = f"SELECT COUNT(*) FROM endpoints WHERE TRUE{namespace_filter}"
+    count: int = db.execute(f"SELECT ({stored}) - ({rules}) - ({endpoints})", sorted(namespaces or ()) * 3).fetchone()[
+        0
+    ]
+    return count
 
 
 def scan_unhealthy(namespaces: Collection[str] | None, limit: int) -> Sliced[list[tuple[str, str, str]]]:

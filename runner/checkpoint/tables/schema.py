@@ -381,11 +381,12 @@ SHARES_PAYLOAD: Final = "has_own_payload IS NULL"
 PLANNED: Final = f"enabled = 1 AND {IS_SCHEDULE}"
 """SQL: the schedule plans work."""
 PAUSED: Final = f"enabled = 0 AND {IS_SCHEDULE} AND deleted_ms IS NULL AND resume_ms IS NULL"
-# These two are spelled unusually, so that their indexes cannot change the plan, and so the order, of another query.
+# These three are spelled unusually, so that their indexes cannot change the plan, and so the order, of another query.
 DISABLED: Final = f"enabled < 1 AND {IS_SCHEDULE} AND deleted_ms IS NULL"
 """SQL: the schedule is paused, with or without an end."""
 IS_DEFINED_SCHEDULE: Final = f"{IS_SCHEDULE} AND definition_revision + 1 > 0"
 """SQL: the same as `IS_SCHEDULE`."""
+HAS_PRUNED_HISTORY: Final = "pruned_before_ms + 1 > 0"
 REQUIRED_WITHIN_S: Final = "json_extract(spec, '$.required_within_s')"
 WORK_SCOPE: Final = "(json_extract(spec, '$.pool') || '/' || json_extract(spec, '$.target.kind') || '/' || namespace)"
 """SQL: POOL/KIND/NAMESPACE as one string, because SQLite seeks on only one expression."""
@@ -490,6 +491,7 @@ _INDEXES: Final = (
     f"CREATE INDEX schedules_by_limit ON schedules ({REQUIRED_WITHIN_S}) WHERE {IS_SCHEDULE} AND {REQUIRED_WITHIN_S} > 0",
     "CREATE INDEX schedules_held ON schedules (held_ms) WHERE held_ms IS NOT NULL",
     f"CREATE INDEX schedules_pruned ON schedules ({LAST_DIGEST}, pruned_before_ms) WHERE pruned_before_ms IS NOT NULL",
+    f"CREATE INDEX schedules_pruned_by_time ON schedules (namespace, pruned_before_ms) WHERE {HAS_PRUNED_HISTORY}",
     f"CREATE INDEX schedules_listening ON schedules (namespace, name) WHERE {IS_RULE}",
     "CREATE INDEX schedules_troubled ON schedules (namespace, name) WHERE troubled_by IS NOT NULL",
     # It omits jobs. A query needs to repeat only one of the alternatives.

@@ -19,7 +19,7 @@ Sliced: TypeAlias = Generator[None, sqlite3.Connection, T]
 
 SLICE_ROWS: Final = 250
 """For queries that take a few seeks for each row."""
-INDEX_SLICE_ROWS: Final = 2_000
+INDEX_SLICE_ROWS: Final = 1_000
 """For queries that only test or count the entries of an index."""
 _LAST: Final = "\U0010ffff"
 """Sorts after every name."""

@@ -3,7 +3,7 @@
 # ruff: noqa: S608 -- every statement is put together from constants of this package; values are always bound
 
 import sqlite3
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Collection, Iterable
 from typing import Final, NamedTuple
 
 from fencepost.models.schedules import StallKind
@@ -91,19 +91,6 @@ def scan_stalls(
         if name > after and match in "/".join(name) and (stall := find_stall(db, schedule_id, now_ms)):
             found.append((name, schedule_id, stall))
     return found
-
-
-def suspects(db: sqlite3.Connection, namespaces: Collection[str] | None, now_ms: int) -> dict[FullName, str]:
-    return slices.complete(db, scan_suspects(namespaces, now_ms))
-
-
-def stalled(
-    db: sqlite3.Connection, namespaces: Collection[str] | None, now_ms: int, after: FullName = ("", ""), match: str = ""
-) -> Iterator[tuple[FullName, str, Stall]]:
-    """Yield the name, ID and stall of schedules after a name, lazily. `match` is a substring of NAMESPACE/NAME."""
-    for name, schedule_id in suspects(db, namespaces, now_ms).items():
-        if name > after and match in "/".join(name) and (stall := find_stall(db, schedule_id, now_ms)):
-            yield name, schedule_id, stall
 
 
 def kinds_among(db: sqlite3.Connection, rows: Iterable[Schedule], now_ms: int) -> dict[str, StallKind]:

@@ -11,7 +11,7 @@ from fencepost.runner.checkpoint.ops.management_ops import RewindClock
 from fencepost.runner.checkpoint.ops.schedule_ops import Delete, SetEnabled
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.required_chains import chains_through
-from fencepost.runner.checkpoint.tables.schema import NOT_JOB, RUNS_AFTER
+from fencepost.runner.checkpoint.tables.schema import NOT_JOB
 from fencepost.runner.checkpoint.tables.slices import SLICE_ROWS, Sliced
 from fencepost.runner.ids import format_timestamp
 
@@ -22,10 +22,6 @@ _RECORDED_AHEAD: Final = f"""{chains_through()}, spans AS (
     UNION ALL SELECT chains.namespace, chains.name, json_extract(value, '$[0]'), json_extract(value, '$[1]')
     FROM chains CROSS JOIN schedules ON schedule_id = link_id, json_each(early_spans) WHERE json_extract(value, '$[1]') > :now)
     SELECT namespace || '/' || name, MAX(MIN(first_ms), :now), MAX(last_ms) FROM spans GROUP BY 1"""  # noqa: S608 -- constants
-_DEPENDANTS: Final = (
-    "SELECT namespace, name FROM schedules INDEXED BY schedules_after"  # noqa: S608 -- the same
-    f" WHERE namespace = ? AND {RUNS_AFTER} = ? AND {RUNS_AFTER} IS NOT NULL AND deleted_ms IS NULL"
-)
 _NEXT_IDS: Final = (
     f"SELECT schedule_id FROM schedules INDEXED BY schedules_defined WHERE {NOT_JOB} AND schedule_id > ?"  # noqa: S608 -- the same
     f" ORDER BY schedule_id LIMIT {SLICE_ROWS}"
@@ -55,7 +51,7 @@ def notes_on_stop(db: sqlite3.Connection, full_names: Iterable[tuple[str, str]])
         row = queries.schedule_named(db, namespace, name)
         if row is not None and row.spec.required and not row.spec.shadow:
             stopped.append(row.spec.qualified_name)
-        waiting += db.execute(_DEPENDANTS, full_name)
+        waiting += [(namespace, each) for each in queries.dependants_of(db, namespace, name)]
     if not stopped:
         return []
     names = ", ".join(sorted(stopped)) if len(stopped) <= MAX_NOTES else abbreviate(sorted(stopped))

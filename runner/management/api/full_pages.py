@@ -8,10 +8,12 @@ from itertools import chain
 from typing import Final, Generic, TypeVar
 
 from fencepost.runner.checkpoint.tables.selection import Selection
-from fencepost.runner.management.api.request_kinds import CHEAP_ROWS_PER_STEP, Page, Read, Steps, after_yield
+from fencepost.runner.management.api.request_kinds import Page, Read, Steps, after_yield
 
 MAX_SEARCHES: Final = 10
 """Searches per request, so that the response comes within any client's timeout."""
+ROWS_PER_STEP: Final = 50
+"""Most rows take microseconds, but any may be outstanding, and its advice takes about a millisecond."""
 
 R = TypeVar("R")
 C = TypeVar("C")
@@ -39,6 +41,5 @@ class PageSearch(Generic[R, C]):
         parts = [*parts, self.to_forms(db, rows)]
         if reached is None or len(rows) == limit or (len(parts) == MAX_SEARCHES and not self.must_fill):
             page = Page(chain(*parts), None if reached is None else str(reached))
-            # The advice for an outstanding row takes milliseconds.
-            return page if self.selection.outstanding else replace(page, rows_per_step=CHEAP_ROWS_PER_STEP)
+            return page if self.selection.outstanding else replace(page, rows_per_step=ROWS_PER_STEP)
         return after_yield(Read(partial(self.read, cursor=reached, limit=limit - len(rows), parts=parts)))

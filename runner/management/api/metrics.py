@@ -136,7 +136,7 @@ async def schedule_series(
             break
         after = (page[-1].namespace, page[-1].name)
         await asyncio.sleep(0)
-    total = await node.read(partial(schedule_health.count_schedules, namespaces=namespaces))
+    total = await node.read(partial(schedule_lists.count_all, namespaces=namespaces))
     return series.render(total)
 
 

@@ -93,6 +93,7 @@ def scan_status(management: Management, principal: Principal) -> Sliced[StatusFo
     db = yield
     now_ms = max(queries.head(db).now_ms, management.clock.wall_ms())
     namespaces, version = principal.namespaces, management.node.status().cluster_version
+    management.failures.get(db, management.clock.wall_ms(), management.clock.mono_s())  # if it is slow, it is reused
     # The long searches go first, so that the descriptions are as recent as possible.
     maybe_late = yield from late_work.scan_suspects(management, namespaces, now_ms)
     maybe_troubled = yield from schedule_problems.scan_suspects(namespaces, now_ms, MAX_LISTED + 1)

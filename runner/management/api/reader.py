@@ -117,6 +117,16 @@ class Reader:
             return step()
 
 
+def read_in_slices(search: Sliced[object]) -> object:
+    """Return a `Read` that continues with a search's next slice, for a route's query to return."""
+
+    def read_slice(db: sqlite3.Connection | None) -> object:
+        result = slices.advance(search, db)
+        return Read(read_slice) if result is None else result[0]
+
+    return read_slice(None)
+
+
 def _advance(steps: Steps[object]) -> tuple[object] | None:
     """Run a generator to its next yield and return None, or `(result,)` if it finishes instead."""
     try:

@@ -1,7 +1,7 @@
 """`fencepost top` on clusters whose lists exceed one page. `test_screens.py` checks its layout."""
 
 from fencepost.commands import top
-from fencepost.runner.management.api.resources import schedules
+from fencepost.runner.management.api.schedule_list import ScheduleList
 from tests.support.incident import NOW_MS, build_incident, client, render_page, voters
 
 
@@ -11,8 +11,8 @@ def table(voter, heading):
 
 
 def test_the_next_occurrence_may_belong_to_a_schedule_beyond_the_first_page(monkeypatch):
-    list_all = schedules.list_schedules
-    monkeypatch.setattr(schedules, "list_schedules", lambda *args, **kwargs: list_all(*args, **kwargs | {"limit": 2}))
+    scan_page = ScheduleList.scan_page
+    monkeypatch.setattr(ScheduleList, "scan_page", lambda listing, after, _: scan_page(listing, after, 2))
     owner, _ = voters(build_incident().db)
     assert table(owner, "NEXT").startswith("ops/ping")
 

@@ -337,7 +337,7 @@ def test_failed_job_notifies_but_has_no_listing_or_metrics():
     assert queries.count_open_runs(driver.db, rule.schedule_id) == 1
     assert [each.spec.name for each in schedule_lists.page(driver.db)] == ["tick"]
     assert [each.name for each in schedule_health.by_name(driver.db, None, ("", ""), 10)] == ["tick"]
-    assert schedule_health.count_schedules(driver.db, None) == 1
+    assert schedule_lists.count_all(driver.db, None) == 1
     assert slices.complete(driver.db, schedule_lists.scan_unhealthy(None, 10)) == []
     assert not driver.machine.run_counts()
 

@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from fencepost.runner.checkpoint.tables import stalls
+from fencepost.runner.checkpoint.tables import slices, stalls
 from fencepost.runner.ids import format_timestamp
 from tests.support.incident import NOW_MS
 from tests.support.shop import Shop
@@ -27,7 +27,7 @@ def test_the_search_for_stalls_does_not_grow_with_the_queues():
     def steps(hours):
         db, counted = backfilled(hours).db, []
         db.set_progress_handler(lambda: counted.append(1), 1)
-        assert list(stalls.suspects(db, None, NOW_MS)) == NAMES
+        assert list(slices.complete(db, stalls.scan_suspects(None, NOW_MS))) == NAMES
         return len(counted)
 
     assert steps(40) == steps(4)

@@ -3,8 +3,8 @@
 import pytest
 
 from fencepost.runner.checkpoint.ops.attempt_ops import LoseOp
-from fencepost.runner.checkpoint.tables import queries
-from fencepost.runner.management.api.schedule_problems import find_suspects, troubled_forms
+from fencepost.runner.checkpoint.tables import queries, slices
+from fencepost.runner.management.api.schedule_problems import scan_suspects, troubled_forms
 from tests.runner.management.test_queued_reruns import fail
 from tests.support.live_management import NAME
 from tests.support.occurrences import HOUR_MS, HOURLY, ScheduleDriver, at
@@ -31,7 +31,7 @@ def schedule(site):
 
 def problems(site):
     """Return the problem and run that `status` shows."""
-    found = troubled_forms(site.db, find_suspects(site.db, None, site.clock.now_ms), site.clock.now_ms)
+    found = troubled_forms(site.db, slices.complete(site.db, scan_suspects(None, site.clock.now_ms)), site.clock.now_ms)
     return [(each.problem, each.run_id) for each in found]
 
 

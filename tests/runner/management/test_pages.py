@@ -9,7 +9,8 @@ from msgspec import structs
 from fencepost.cluster.http.auth import Principal
 from fencepost.runner.checkpoint.ops.management_ops import AcceptClock, RewindClock, SetDrained
 from fencepost.runner.checkpoint.ops.schedule_ops import Delete, DeleteEndpoint, SetEnabled
-from fencepost.runner.management.api.resources.schedules import Filters, count_schedules, list_schedules
+from fencepost.runner.checkpoint.tables import slices
+from fencepost.runner.management.api.schedule_list import ScheduleList, scan_counts
 from fencepost.runner.schedule_spec import At, CatchUp, Manual, OnEvents, Retry
 from fencepost.worker.protocol import Interruption, Quiet, TaskTarget, WebhookTarget
 from tests.runner.management.test_condition_monitor import HOUR_MS, MAIL, failing, submit
@@ -147,11 +148,9 @@ async def test_a_hung_run_is_listed_and_cancelling_it_resolves_nothing_until_a_s
     (page,) = await serve(worker, 120, lambda _: asyncio.sleep(0))
     assert "demo/tick (blocked)" in text(page)
     db, now_ms = one.log.db, one.clock.wall_ms()
-    listed = list_schedules(db, OPERATOR, Filters(only="troubled"), ("", ""), 9, lambda *_, **__: None, now_ms=now_ms)
-    assert ([each.stalled for each in listed.rows], count_schedules(db, OPERATOR, "", now_ms).troubled) == (
-        ["blocked"],
-        1,
-    )
+    listing = ScheduleList(OPERATOR, "", "troubled", 0, lambda *_, **__: None, now_ms)
+    assert [each.stalled for each in slices.complete(db, listing.scan_page(("", ""), 9)).rows] == ["blocked"]
+    assert slices.complete(db, scan_counts(OPERATOR, "", now_ms)).troubled == 1
     await one.apply(spec("tick", Manual()), key="manual")
     await cancel(one, claim.binding.run_id)
     await worker.report(worker.stopped(claim))

@@ -9,8 +9,8 @@ from fencepost.runner.admission.listing import read_listing
 from fencepost.runner.checkpoint.ops.management_ops import Rerun
 from fencepost.runner.checkpoint.ops.resolution_ops import Resolve
 from fencepost.runner.checkpoint.ops.schedule_ops import Overdue
-from fencepost.runner.checkpoint.tables import queries
-from fencepost.runner.management.api.schedule_problems import find_suspects, troubled_forms
+from fencepost.runner.checkpoint.tables import queries, slices
+from fencepost.runner.management.api.schedule_problems import scan_suspects, troubled_forms
 from fencepost.runner.schedule_spec import After, Retry
 from fencepost.worker.protocol import ConfirmStopped, Held
 from tests.runner.management.test_pages import scenario, start
@@ -21,7 +21,9 @@ from tests.support.runner import cancel
 
 def findings(driver):
     """Return the label of each unhealthy schedule, and whether it refers to `recover`."""
-    troubled = list(troubled_forms(driver.db, find_suspects(driver.db, None, driver.now_ms), driver.now_ms))
+    troubled = list(
+        troubled_forms(driver.db, slices.complete(driver.db, scan_suspects(None, driver.now_ms)), driver.now_ms)
+    )
     form = SimpleNamespace(troubled=troubled, truncated=(), unresolved_hosts=(), failing_workers=(), workers=())
     return [(each.label, each.awaits_decision) for each in TYPES["unhealthy_schedules"].detect(form)]
 

@@ -1,0 +1,81 @@
+"""No iteration of the owner's event loop does work that grows with the number of schedules, runs or problems.
+
+Every route is called on a large, unhealthy site. Add a new route's requests to `support/route_requests.py`.
+"""
+
+import asyncio
+from unittest.mock import patch
+
+import pytest
+
+from fencepost.runner.authorization import MANAGEMENT
+from fencepost.runner.checkpoint.ops.management_ops import Operation, RewindClock
+from fencepost.runner.management.advice.stopped_work import notes_on
+from fencepost.runner.management.api.routes import management_routes
+from tests.support.large_site import large_site, undoing_changes
+from tests.support.management import OPERATOR, TOKENS, decoded
+from tests.support.required import DAY_MS
+from tests.support.route_requests import NEWCOMER, NEWCOMER_TOKEN, Call, add_other_work, requests
+from tests.support.step_meter import metering
+
+CUSTOMERS = {"healthy": 1_000, "killed": 500, "paused": 2_000, "failed": 4_000, "missed": 500, "late": 4_000}
+CUSTOMERS["dependant"] = CUSTOMERS["late"]
+
+
+@pytest.fixture(scope="module", params=[1, pytest.param(7, marks=pytest.mark.exhaustive)], ids="{}x".format)
+def shared_site(request):
+    async def build():
+        site = await large_site(**{kind: count * request.param for kind, count in CUSTOMERS.items()})
+        await add_other_work(site)
+        return site
+
+    return asyncio.run(build())
+
+
+@pytest.fixture
+def site(shared_site):
+    with undoing_changes(shared_site), patch.dict(TOKENS, {NEWCOMER: NEWCOMER_TOKEN}):
+        yield shared_site
+
+
+@pytest.mark.parametrize(("method", "path"), sorted(MANAGEMENT))
+async def test_no_route_exceeds_the_budget_of_a_step(site, method, path):
+    calls = requests(site).get((method, path), [Call()] if method == "GET" else [])
+    assert calls, f"add a request for {method} {path} to tests/support/route_requests.py"
+    for call in calls:
+        with undoing_changes(site):
+            for earlier_path, body in call.first:
+                await site.post(earlier_path, body)
+            site.clock.now_ms += call.after_ms
+            query = call.query if method == "GET" else call.query | {"because": "test"}
+            with metering(site) as meter:
+                reply = await site.voter.ask(
+                    method, call.path or path, call.body, principal=call.principal, key=site.key(), **query
+                )
+            assert reply.status == call.status, reply.body
+            meter.assert_within_budget(f"{method} {path} {call.query}", call.max_sql_steps)
+
+
+def test_every_route_and_no_other_is_enumerated(site):
+    served = {(each.method, each.path) for each in management_routes(site.voter.management)}
+    assert set(requests(site)) <= served == set(MANAGEMENT)
+
+
+async def test_the_notes_on_a_rewind_stay_within_the_budget(site):
+    op = RewindClock(Operation("olga", "k", "d"))
+    site.db.execute("UPDATE head SET now_ms = now_ms - ?", (10 * DAY_MS,))
+    with metering(site) as meter:
+        notes = await site.voter.management.reader(OPERATOR).scan(notes_on(op, {"finished": True}))
+    meter.assert_within_budget()
+    assert [each.split()[2] for each in notes[:100]] == [f"demo/missed-{n:06}" for n in range(100)]
+    assert notes[100].startswith("the same applies to")
+
+
+async def test_a_long_freeze_stays_within_the_budget():
+    site = await large_site(healthy=1_200, unplanned=150)
+    await site.post("/v1/freeze", {})
+    site.clock.now_ms += 2 * DAY_MS
+    with metering(site) as meter:
+        status = decoded(await site.voter.ask("GET", "/v1/status"))
+    meter.assert_within_budget()
+    assert [each["name"] for each in status["late"]] == [f"unplanned-{n:06}" for n in range(100)]
