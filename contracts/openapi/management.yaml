@@ -10577,6 +10577,11 @@ components:
           type: array
           items:
             type: string
+        warnings:
+          description: work that may run twice now that the schedule is enabled, in sentences.
+          type: array
+          items:
+            type: string
     SecretName:
       description: A reference to a secret, which the worker reads from `secrets/NAMESPACE/NAME`. Its value is never
         stored or shown.

@@ -287,7 +287,7 @@ def _describe_trigger(result: Triggered) -> str:
     return " ".join([queued, *(f"Warning: {each}." for each in result.warnings or ())])
 
 
-def _describe_warnings(result: RunMoved | Backfilled) -> str:
+def _describe_warnings(result: RunMoved | Backfilled | ScheduleSwitched) -> str:
     return " ".join(f"Warning: {each}." for each in result.warnings or ())
 
 
@@ -331,6 +331,10 @@ def _describe_paused_runs(result: ScheduleSwitched) -> str:
 
 
 def _describe_enable(result: ScheduleSwitched) -> str:
+    return f"{_describe_warnings(result)} {_describe_left_out(result)}".strip()
+
+
+def _describe_left_out(result: ScheduleSwitched) -> str:
     if not result.skipped:
         return ""
     left_out = plural(result.skipped.count, "occurrence")
@@ -409,7 +413,7 @@ ACTIONS: Final[Sequence[AnyAction]] = (
     Action("hold", DISABLE_SCHEDULE, _disable_body, describe=_describe_disable),
     Action("disable-all", DISABLE_SCHEDULE, _disable_body, _load_schedules, _describe_notes, bulk_field="schedule"),
     Action("enable", ENABLE_SCHEDULE, _enable_body, describe=_describe_enable),
-    Action("enable-all", ENABLE_SCHEDULE, _enable_body, _load_schedules, bulk_field="schedule"),
+    Action("enable-all", ENABLE_SCHEDULE, _enable_body, _load_schedules, _describe_warnings, bulk_field="schedule"),
     Action("endpoint-on", ENABLE_ENDPOINT, lambda form: ScheduleName(*_split_name(form["endpoint"]))),
     Action("drain", DRAIN, lambda form: WorkerBody(form["worker"]), describe=_describe_drain),
     Action("undrain", UNDRAIN, lambda form: WorkerBody(form["worker"])),

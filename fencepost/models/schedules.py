@@ -301,6 +301,7 @@ class ScheduleSwitched(Decided):
         held: none of its runs starts until it is enabled.
         skipped: the occurrences of a dependant that the pause left out, which a plain backfill runs; omitted if none.
         notes: the required work that the pause stops, in sentences.
+        warnings: work that may run twice now that the schedule is enabled, in sentences.
     """
 
     schedule_id: str
@@ -312,6 +313,7 @@ class ScheduleSwitched(Decided):
     held: bool | UnsetType = UNSET
     skipped: SkippedMeanwhile | UnsetType = UNSET
     notes: list[str] | UnsetType = UNSET
+    warnings: list[str] | UnsetType = UNSET
 
 
 class ScheduleDeleted(Decided):

@@ -48,11 +48,30 @@ def find_offset_s(db: sqlite3.Connection, memory: CheckpointCache, run: Run) -> 
     if (fixed_s := fixed_offset_s(run)) is not None:
         return fixed_s
     (schedule,) = memory.schedules(db, (run.schedule_id,))
-    at_ms = run.created_ms if run.scheduled_for_ms is None else run.scheduled_for_ms
+    return run_offset_s(db, schedule, run)
+
+
+def run_offset_s(db: sqlite3.Connection, schedule: Schedule, run: Run) -> int | None:
+    """Return `find_offset_s`, given the run's schedule."""
+    if (fixed_s := fixed_offset_s(run)) is not None:
+        return fixed_s
+    if run.scheduled_for_ms is None:
+        return _offset_s(db, schedule, run.created_ms, run.created_ms, is_manual=True)
+    return _offset_s(db, schedule, run.scheduled_for_ms, run.created_ms, is_manual=False)
+
+
+def occurrence_offset_s(db: sqlite3.Connection, schedule: Schedule, at_ms: int) -> int | None:
+    """Return the UTC offset of an occurrence that has no run, if it got one now; None if its zone is unknown."""
+    return _offset_s(db, schedule, at_ms, MAX_TIMESTAMP_MS, is_manual=False)
+
+
+def _offset_s(
+    db: sqlite3.Connection, schedule: Schedule, at_ms: int, created_ms: int, *, is_manual: bool
+) -> int | None:
     if at_ms > coverage_of(schedule).retimed_ms and not isinstance(schedule.spec.trigger, After):
         # The usual case, which needs no query or calendar.
         return zone_offset_s(schedule.spec.timezone, schedule.zone_offsets, at_ms)
-    return _Search(db, run, at_ms).in_schedule(schedule).seconds
+    return _Search(db, at_ms, created_ms, is_manual=is_manual).in_schedule(schedule).seconds
 
 
 def with_offset(db: sqlite3.Connection, memory: CheckpointCache, candidate: Claimable) -> Claimable:
@@ -67,9 +86,10 @@ def with_offset(db: sqlite3.Connection, memory: CheckpointCache, candidate: Clai
 class _Search:
     """Follows one run's time through former definitions and upstream schedules."""
 
-    def __init__(self, db: sqlite3.Connection, run: Run, at_ms: int) -> None:
+    def __init__(self, db: sqlite3.Connection, at_ms: int, created_ms: int, *, is_manual: bool) -> None:
         self._db = db
-        self._run = run
+        self._created_ms = created_ms
+        self._is_manual = is_manual
         self._at_ms = at_ms
         self._visited: set[str] = set()
 
@@ -88,13 +108,12 @@ class _Search:
     def _periods(self, schedule: Schedule) -> Iterator[ZonePeriod]:
         """Yield the definitions from the run's time until its creation. There is at least one."""
         # An occurrence at the very time of an edit is planned before it, whereas a manual run follows it.
-        is_manual = self._run.scheduled_for_ms is None
-        since_ms = self._at_ms + 1 if is_manual else self._at_ms
+        since_ms = self._at_ms + 1 if self._is_manual else self._at_ms
         for period in former_periods(schedule):
             if period.until_ms < since_ms:
                 continue
             yield period
-            if period.until_ms > self._run.created_ms:
+            if period.until_ms > self._created_ms:
                 return
         yield current_period(schedule, coverage.upstream_of(self._db, schedule), MAX_TIMESTAMP_MS)
 

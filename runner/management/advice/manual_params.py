@@ -5,6 +5,7 @@ them. They only keep advice from closing or cancelling one piece of work in favo
 """
 
 import sqlite3
+from collections.abc import Sequence
 
 from fencepost.runner.checkpoint.apply.follow_edit import trigger_values
 from fencepost.runner.checkpoint.records import Run, Schedule, SkipRange
@@ -27,5 +28,9 @@ def has_same_params(db: sqlite3.Connection, schedule: Schedule, manual: Run, oth
     if not has_default_params(db, schedule, manual):
         return False
     # An occurrence had the defaults of its own time.
-    edited_keys = edits_since(db, schedule, due_ms, queries.head(db).now_ms).keys
-    return "params" not in edited_keys
+    return "params" not in work_edited_since(db, schedule, due_ms)
+
+
+def work_edited_since(db: sqlite3.Connection, schedule: Schedule, due_ms: int) -> Sequence[str]:
+    """Return the keys in which a manual run may differ from an earlier occurrence. Limits do not count."""
+    return edits_since(db, schedule, due_ms, queries.head(db).now_ms).keys

@@ -16,6 +16,7 @@ from fencepost.runner.management.advice.offers import offer
 from fencepost.runner.management.advice.repeat_evidence import backfill_action, needs_single_rerun
 from fencepost.runner.management.advice.rerun_advice import rerun_action
 from fencepost.runner.management.advice.retry_now import remaining_obstacle
+from fencepost.runner.management.advice.second_run_warning import enable_warnings
 from fencepost.runner.management.advice.trigger_warning import trigger_warnings
 
 Fields: TypeAlias = Mapping[str, Any]
@@ -28,8 +29,14 @@ def _advise_trigger(commit: Commit, result: Fields) -> Fields:
 
 
 def _advise_enable(commit: Commit, result: Fields) -> Fields:
-    skipped = result.get("skipped")
-    return {"skipped": _with_backfill(commit, skipped, include_skipped=False)} if skipped else {}
+    fields: dict[str, Any] = {}
+    if skipped := result.get("skipped"):
+        fields["skipped"] = _with_backfill(commit, skipped, include_skipped=False)
+    has_enabled = result.get("enabled") and not result.get("unchanged")
+    schedule = queries.schedule(commit.tables, result.get("schedule_id", "")) if has_enabled else None
+    if schedule is not None and (warnings := enable_warnings(commit, schedule)):
+        fields["warnings"] = [*result.get("warnings", ()), *warnings]
+    return fields
 
 
 def _advise_retry_now(commit: Commit, result: Fields) -> Fields:

@@ -49,6 +49,12 @@ def find_waiting(commit: Commit, dependant: Schedule) -> AwaitingUpstreamForm | 
     )
 
 
+def resolve_waiting_command(dependant: Schedule, waiting: AwaitingUpstreamForm) -> str:
+    """Return the command that keeps the latest of the waiting occurrences from starting."""
+    span = f"--from {waiting.latest} --to {waiting.latest}"
+    return f"fencepost resolve {dependant.spec.qualified_name} {span} --done --because TEXT"
+
+
 def _may_still_succeed(commit: Commit, run: Run) -> bool:
     """A released run stays Unknown for good unless its worker returns, so it counts only until a later run exists."""
     if run.ended_ms is None:

@@ -139,11 +139,11 @@ async def test_a_resolved_occurrence_is_neither_late_nor_warned_of():
     assert "waits" not in await chain.paste("trigger demo/payout")
 
 
-async def test_a_manual_run_of_the_upstream_starts_nothing_and_raises_no_warning():
+async def test_a_manual_run_of_the_upstream_starts_nothing_that_a_trigger_would_wait_for():
     chain = await Chain().start()
     chain.finish_load()
     await chain.paste("trigger demo/load")
-    assert "warning" not in await chain.paste("trigger demo/payout")
+    assert "waits" not in await chain.paste("trigger demo/payout")
 
 
 async def test_a_trigger_with_other_parameters_is_offered_no_resolution():

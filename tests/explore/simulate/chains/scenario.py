@@ -5,6 +5,7 @@ import json
 import re
 from dataclasses import replace
 
+from fencepost.runner.checkpoint.ops.features import Feature
 from tests.explore.simulate.chains.oracle import Oracle
 from tests.explore.simulate.chains.plans import ROOT, STEP_S
 from tests.explore.simulate.jobs.deployment import TIMING, Deployment
@@ -13,7 +14,7 @@ from tests.explore.simulate.operations.scenario import NAMESPACE
 from tests.explore.simulate.operations.timetable import START_S, timestamp
 
 DAY_S = 86_400
-_RESOLVE = re.compile(r"`fencepost resolve \S+ --from (\S+) --to \1 --done ")
+_WAITING = re.compile(r"due ([^\s,]+),? waits for run ")
 
 
 class ChainScenario(Deployment):
@@ -65,13 +66,19 @@ class ChainScenario(Deployment):
         return at
 
     async def do_trigger_late(self, days_ago, name, outcome):
-        """Do a dependant's work by hand while the root's run is unfinished, and follow the trigger's warning."""
+        """Do a dependant's work by hand while the root's run is unfinished, and resolve the day that the warning names.
+
+        That day is in the past, so the warning offers no command. This operator's job does not work by date.
+        """
         at = await self.do_backfill(days_ago, {ROOT: outcome})
         reply = await self._require("trigger", {"namespace": NAMESPACE, "name": name})
-        offered = _RESOLVE.findall(" ".join(reply.get("warnings", ())))
+        named = _WAITING.findall(" ".join(reply.get("warnings", ())))
+        assert "fencepost resolve" not in str(reply), reply
         # The warning names the latest day that waits, which may be that of a lost run.
-        self.oracle.triggered(reply["run_id"], offered[0] if offered else at)
-        for each in offered:
+        self.oracle.triggered(reply["run_id"], named[0] if named else at)
+        if self.plan.version is not None and self.plan.version < Feature.WAITING_RESOLUTIONS.value:
+            return
+        for each in named:
             await self._resolve(name, each, "done")
 
     async def do_resolve_and_undo(self, days_ago, name, outcome):

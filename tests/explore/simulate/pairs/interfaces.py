@@ -33,9 +33,9 @@ _OTHER_RUN = re.compile(
     r"run \S+ (waits for a retry|is Unknown, so)|the latest occurrence, due|an? \w+ run .* this work"
     r"|it was backfilled|its success starts|the cluster was restored|the schedule('s times|'s history| has max_runs)"
     r"|the schedule was removed|(the schedule|its dependant \S+) (has|may have) been edited since[^;]*; check"
-    r"|\S+ required work is left out"
+    r"|\S+ required work is left out|\S+ is not idempotent, and may run twice for"
 )
-"""Starts the warning of a trigger, rerun or backfill about another run. It changes no period, so it excuses none."""
+"""Starts the warning of a trigger, enable, rerun or backfill about another run. It changes no period, so it excuses none."""
 _URL = "http://simulated.invalid"
 _parser = cache(parser)
 

@@ -1,0 +1,246 @@
+"""Warns that work under `idempotent = false` gets a manual run and another run in one period. Every search is bounded.
+
+It only warns, because a manual run may be meant as an extra one.
+"""
+
+import sqlite3
+from collections import deque
+from collections.abc import Callable, Iterator
+from itertools import islice
+from typing import Final, NamedTuple
+
+from fencepost.runner.calendar import next_run, plan
+from fencepost.runner.calendar.periods import Unit
+from fencepost.runner.calendar.timestamps import parse_utc_ms
+from fencepost.runner.calendar.wall import DAY_S
+from fencepost.runner.checkpoint.apply.new_runs.backfill import occurrence_run_id
+from fencepost.runner.checkpoint.apply.retry_now import check_retry_now
+from fencepost.runner.checkpoint.apply.write_run import effective_idempotent
+from fencepost.runner.checkpoint.ops import VERSION
+from fencepost.runner.checkpoint.ops.features import Feature
+from fencepost.runner.checkpoint.records import Run, RunState, Schedule
+from fencepost.runner.checkpoint.states.run import TERMINAL
+from fencepost.runner.checkpoint.tables import coverage, nearby_runs, queries, surplus
+from fencepost.runner.checkpoint.tables.nearby_runs import MAX_NEARBY, RunSummary
+from fencepost.runner.checkpoint.tables.transaction import Commit
+from fencepost.runner.ids import format_timestamp
+from fencepost.runner.management.advice.manual_params import has_default_params, has_same_params
+from fencepost.runner.management.advice.manual_period import LocalTime, ManualPeriod
+from fencepost.runner.management.advice.repeat_evidence import MAX_DEPENDANTS
+from fencepost.runner.management.advice.waiting_occurrences import find_waiting, resolve_waiting_command
+from fencepost.runner.schedule_spec import max_lateness_ms
+
+OTHER_PARAMS: Final = "this run has other parameters, so check whether it is the same work"
+MAX_ENABLE_WARNINGS: Final = 10
+_DAY_MS: Final = DAY_S * 1000
+
+
+class _Other(NamedTuple):
+    """Another run of a manual run's period.
+
+    Attributes:
+        remedy: keeps it from starting.
+        is_certain: no pause holds it back.
+    """
+
+    time: LocalTime
+    description: str
+    remedy: str | None = None
+    is_certain: bool = True
+
+
+def withdrawal(run: Run) -> str:
+    return f"withdraw this run before it starts with `fencepost cancel {run.run_id} --pending`"
+
+
+def waits_for_retry(db: sqlite3.Connection, run: Run) -> bool:
+    refusal = check_retry_now(Commit.read_only(db, 0, VERSION), run)
+    return refusal is None or refusal.reason == "retry_already_due"
+
+
+def warn_of_second_run(commit: Commit, period: ManualPeriod, *, makes_up: bool) -> str | None:
+    """Return the warning of `trigger`.
+
+    Args:
+        makes_up: the run may do the work of an undone occurrence, so the period's other occurrences are no repeats.
+    """
+    db, schedule, run = commit.tables, period.schedule, period.run
+    if not period.has_calendar or effective_idempotent(run, schedule.spec) is not False:
+        return None
+    occurrences: list[_Other] = []
+    if not makes_up:
+        occurrences += _scheduled_runs(db, period, lambda each: _may_do_work(each) and not _has_own_warning(db, each))
+        occurrences += _coming_occurrences(commit, period)
+    same_work = _other_manual_runs(db, period)
+    if has_default_params(db, schedule, run):
+        same_work = occurrences + same_work
+    other = min(same_work or occurrences, key=lambda each: each.time.date != period.time.date, default=None)
+    if other is None:
+        return None
+    advice = f"unless you meant an extra run, {withdrawal(run)}" if same_work else OTHER_PARAMS
+    return f"{_describe_repeat(period)}: {other.description}; {advice}"
+
+
+def enable_warnings(commit: Commit, enabled: Schedule) -> list[str]:
+    """Return the warnings of `enable`, for the schedule and for the dependants that its occurrences start."""
+    warnings = (each for schedule in _with_dependants(commit.tables, enabled) for each in _warn_of(commit, schedule))
+    return list(islice(warnings, MAX_ENABLE_WARNINGS))
+
+
+def _warn_of(commit: Commit, schedule: Schedule) -> Iterator[str]:
+    """Yield a warning for each period that has had a manual run, and whose occurrence is yet to finish."""
+    db = commit.tables
+    examined = set()
+    for summary in islice(filter(_may_do_work, nearby_runs.manual(db, schedule.schedule_id, 0)), MAX_NEARBY):
+        run = queries.run(db, summary.run_id)
+        if run is None or effective_idempotent(run, schedule.spec) is not False:
+            continue
+        period = ManualPeriod(db, schedule, run)
+        if not period.has_calendar or period.period in examined:
+            continue
+        examined.add(period.period)
+        others = [
+            *_scheduled_runs(db, period, lambda each: each.state not in TERMINAL),
+            *_waiting_occurrences(commit, period),
+            *(each for each in _coming_occurrences(commit, period) if each.is_certain),
+        ]
+        if not others:
+            continue
+        other = others[0]
+        warning = (
+            f"{_describe_repeat(period)}: manual run {run.run_id} {_describe_state(summary)}, and {other.description}"
+        )
+        if not has_default_params(db, schedule, run):
+            warning += "; the manual run has other parameters, so check whether it is the same work"
+        elif other.remedy is not None:
+            warning += f"; unless you meant an extra run, {other.remedy}"
+        yield warning
+
+
+def _with_dependants(db: sqlite3.Connection, first: Schedule) -> Iterator[Schedule]:
+    waiting = deque([first.schedule_id])
+    for _ in range(MAX_DEPENDANTS + 1):
+        schedule = queries.schedule(db, waiting.popleft()) if waiting else None
+        if schedule is not None and schedule.enabled:
+            yield schedule
+            waiting += nearby_runs.dependants(db, *schedule.spec.full_name)
+
+
+def _describe_repeat(period: ManualPeriod) -> str:
+    return f"{period.schedule.spec.qualified_name} is not idempotent, and may run twice for {period.name}"
+
+
+def _may_do_work(run: RunSummary) -> bool:
+    """A run that has failed is undone work, of which `trigger_warning` warns."""
+    return run.is_success or run.state not in TERMINAL
+
+
+def _has_own_warning(db: sqlite3.Connection, run: RunSummary) -> bool:
+    """Return whether `trigger_warning` names it already, as Unknown or as waiting for a retry."""
+    if run.state is RunState.PENDING:
+        pending = queries.run(db, run.run_id)
+        return pending is not None and waits_for_retry(db, pending)
+    return run.state is RunState.UNKNOWN and run.ended_ms is None
+
+
+def _describe_state(run: RunSummary) -> str:
+    if run.is_resolved_done:
+        return "is resolved as done"
+    return "has succeeded" if run.is_success else f"is {run.state.value}"
+
+
+def _other_manual_runs(db: sqlite3.Connection, period: ManualPeriod) -> list[_Other]:
+    """Return the period's other manual runs that have the same parameters."""
+    found = []
+    summaries = nearby_runs.manual(db, period.schedule.schedule_id, period.span.start_ms)
+    for summary in islice(filter(_may_do_work, summaries), MAX_NEARBY):
+        run = queries.run(db, summary.run_id)
+        if run is None or run.run_id == period.run.run_id or not has_same_params(db, period.schedule, period.run, run):
+            continue
+        if period.contains(time := period.time_of_run(run)):
+            triggered = f"manual run {run.run_id}, triggered at {format_timestamp(run.created_ms)},"
+            found.append(_Other(time, f"{triggered} {_describe_state(summary)}"))
+    return found
+
+
+def _scheduled_runs(
+    db: sqlite3.Connection, period: ManualPeriod, is_wanted: Callable[[RunSummary], bool]
+) -> Iterator[_Other]:
+    start_ms, end_ms = period.span
+    spans_ms = [(start_ms, end_ms)]
+    if period.unit >= Unit.DAY:  # a run from before a change of zone has the date of its own zone
+        spans_ms += [(start_ms - _DAY_MS, start_ms), (end_ms, end_ms + _DAY_MS)]
+    for first_ms, until_ms in spans_ms:
+        summaries = nearby_runs.scheduled_from(db, period.schedule.schedule_id, first_ms, until_ms - 1)
+        for summary in islice(filter(is_wanted, reversed(summaries)), MAX_NEARBY):
+            run = queries.run(db, summary.run_id)
+            if run is not None and period.contains(time := period.time_of_run(run)):
+                description = f"run {run.run_id}, due {format_timestamp(time.at_ms)}, {_describe_state(summary)}"
+                yield _Other(time, description, _cancellation(run.run_id) if run.state is RunState.PENDING else None)
+
+
+def _waiting_occurrences(commit: Commit, period: ManualPeriod) -> Iterator[_Other]:
+    waiting = find_waiting(commit, period.schedule)
+    due_ms = None if waiting is None else parse_utc_ms(waiting.latest)
+    if waiting is None or due_ms is None or not period.contains(time := period.time_of_occurrence(due_ms)):
+        return
+    description = f"the occurrence due {waiting.latest} will also run if run {waiting.run_id} succeeds"
+    can_resolve = commit.has(Feature.WAITING_RESOLUTIONS) and period.may_do_work_of(time)
+    remedy = f"resolve that occurrence now with `{resolve_waiting_command(period.schedule, waiting)}`"
+    yield _Other(time, description, remedy if can_resolve else None)
+
+
+def _coming_occurrences(commit: Commit, period: ManualPeriod) -> Iterator[_Other]:
+    """Yield the period's occurrences that are not planned yet: those that a catch-up would run, and the next one."""
+    db, head, root, timing = commit.tables, commit.head, period.root, period.timing
+    if timing is None or root.spec.shadow or period.schedule.spec.shadow:
+        return
+    after_ms = max(root.watermark_ms, head.now_ms - max_lateness_ms(root.spec) - 1)
+    times_ms = list(plan(timing, root.spec.catch_up, after_ms, head.now_ms).due)
+    if (following := next_run(timing, max(root.watermark_ms, head.now_ms))) is not None:
+        times_ms.append(following.at_ms)
+    for due_ms in islice(filter(period.span.covers, times_ms), MAX_NEARBY):
+        if surplus.is_surplus(db, head, period.schedule, due_ms):
+            continue
+        if (other := _describe_coming(commit, period, due_ms)) is not None:
+            yield other
+
+
+def _describe_coming(commit: Commit, period: ManualPeriod, due_ms: int) -> _Other | None:
+    """Return None if a pause with an end will leave the occurrence out."""
+    schedule, time = period.schedule, period.time_of_occurrence(due_ms)
+    occurrence = f"the occurrence due {format_timestamp(due_ms)}"
+    is_past = due_ms <= commit.head.now_ms
+    for link in _chain_of(commit.tables, schedule):
+        if link.enabled or (link.resume_ms is not None and link.resume_ms <= due_ms):
+            continue
+        if is_past and link.schedule_id == period.root.schedule_id:
+            condition = "with --catch-up"
+        elif link.resume_ms is None:
+            condition = "before then"
+        else:
+            return None
+        description = f"{occurrence} will also run if {link.spec.qualified_name} is enabled {condition}"
+        return _Other(time, description, is_certain=False)
+    if schedule.schedule_id != period.root.schedule_id:
+        remedy = f"run `fencepost disable {schedule.spec.qualified_name}` until its upstream has finished"
+        return _Other(time, f"{occurrence} will also run, after {period.root.spec.qualified_name}", remedy)
+    if is_past:
+        remedy = _cancellation(occurrence_run_id(commit.head, schedule, due_ms))
+    else:
+        until = format_timestamp(due_ms + 1_000)
+        remedy = f"skip that occurrence with `fencepost disable {schedule.spec.qualified_name} --until {until}`"
+    if commit.cache.dependants(*schedule.spec.full_name):
+        remedy += ", which leaves out its dependants too"
+    return _Other(time, f"{occurrence} will also run", remedy)
+
+
+def _chain_of(db: sqlite3.Connection, schedule: Schedule) -> Iterator[Schedule]:
+    link: Schedule | None = schedule
+    while link is not None:
+        yield link
+        link = coverage.upstream_of(db, link)
+
+
+def _cancellation(run_id: str) -> str:
+    return f"cancel that run before it starts with `fencepost cancel {run_id} --pending`"
