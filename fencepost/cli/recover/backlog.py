@@ -3,11 +3,12 @@
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
-from datetime import timedelta
+from datetime import datetime, timedelta
 from itertools import islice
 from typing import Final, NamedTuple
 
 from fencepost.cli.output import parse_time
+from fencepost.cli.recover.failures import MAX_HISTORY, Found, list_failures, list_failures_of
 from fencepost.cli.recover.session import Session
 from fencepost.client import api
 from fencepost.client.lost_hosts import UNKNOWN_PAGE
@@ -15,21 +16,19 @@ from fencepost.client.records import (
     IN_PROGRESS,
     blocking_run,
     first_due,
-    last_attempt,
+    is_of_job,
     last_due,
     occurrence_count,
     schedule_of,
 )
 from fencepost.errors import Failure
 from fencepost.models.cluster import StatusForm
-from fencepost.models.jobs import ALL_JOBS, JobForm
+from fencepost.models.jobs import JobForm
 from fencepost.models.queries import MAX_ROWS, RunOrRange
 from fencepost.models.resolutions import DONE
 from fencepost.models.runs import RangeForm, RunForm, ShowForm, UnknownForm
 from fencepost.models.schedules import REPLAYABLE
 
-MAX_HISTORY: Final = 5_000
-"""How many rows a search of history reads. Outstanding and stopped work is always listed in full."""
 MAX_BLOCKERS: Final = 10
 """How many of the runs that caused a schedule's skips are read. A lost run causes more skips than a slow one."""
 NOT_SUCCEEDED: Final = "not_succeeded"
@@ -38,23 +37,32 @@ _JOB_STATES: Final = {"failed": "Failed", "expired": "Skipped", "interrupted": "
 """By outcome in a status. Quiesced jobs are interrupted too, but are listed whatever their age."""
 
 
+class Work(NamedTuple):
+    """A schedule, or a task or endpoint in a namespace.
+
+    Attributes:
+        filters: the options of a bulk command that select it.
+    """
+
+    name: str
+    filters: tuple[str, ...]
+
+
 class ListedRun(NamedTuple):
     """A run that has no success and no resolution.
 
     Attributes:
-        work: its schedule or task, with the namespace.
-        error: a job's exception, or a scheduled run's exit code or HTTP status.
-        filters: the options of a bulk command that select `work`.
+        work: its schedule, or a job's task.
         label: a job's ID, or a scheduled run's time, by which lists are sorted.
+        shared: the task or endpoint of a scheduled run, which other schedules may have too.
     """
 
     run_id: str
-    work: str
+    work: Work
     state: str
     reason: str | None
-    error: str
-    filters: Sequence[str]
     label: str
+    shared: Work | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,34 +84,74 @@ def list_unconfirmed(session: Session) -> list[UnknownForm]:
 def find_unconfirmed(session: Session) -> list[UnknownForm]:
     """Fetch the attempts in the scope that need an attestation. A released one does only while `status` reports it."""
     rows = [row for row in list_unconfirmed(session) if session.scope.includes(f"{row.namespace}/{row.schedule}")]
-    if not any(row.released for row in rows):
-        return rows
-    reported = {each.run_id for each in find_backlog(session, with_skips=False).runs}
+    reported = _find_reported(session, [row for row in rows if row.released and not row.restored])
     return [row for row in rows if not row.released or row.restored or row.run_id in reported]
 
 
-def find_backlog(session: Session, *, with_skips: bool) -> Backlog:
+def _find_reported(session: Session, rows: Sequence[UnknownForm]) -> set[str]:
+    """Return the IDs of runs in the backlog, including all that these attempts have, without reading all of it."""
+    fetched = (fetch_run(session, row.run_id) for row in session.report_progress(rows, "released runs read"))
+    runs = [run for run in fetched if run is not None and not run.resolution]
+    reported = {run.run_id for run in runs if run.outstanding or run.state == "Quiesced"}
+    others = [run for run in runs if run.run_id not in reported]
+    if not others:
+        return reported
+    status = session.read(api.status())
+    if names := {schedule_of(run) for run in others if not is_of_job(run)}:
+        failures = (each.row for each in list_failures_of(session, status, names))
+        reported.update(row.run_id for row in failures if row.run_id and not row.resolution)
+    if any(map(is_of_job, others)):
+        reported.update(job.run_id for job in _list_jobs(session, status) if job.run_id and not job.resolution)
+    return reported
+
+
+def find_backlog(session: Session, *, with_skips: bool, max_runs: int | None = None) -> Backlog:
     """Fetch the work that is outstanding, was stopped without a result, or is a failure in `status`.
 
     Args:
         with_skips: also list skipped ranges, and what was skipped because of a lost run even if it is not required.
+        max_runs: stop reading after this many runs.
     """
-    status = session.read(api.status())
-    stopped = list(_list_scheduled(session, state="Quiesced"))
-    rows = [*stopped, *_list_scheduled(session, outstanding=True), *_list_failures(session, status)]
-    if with_skips:
-        rows += _list_skipped_meanwhile(session, stopped)
-    rows = [row for row in rows if not row.resolution]
-    runs = {row.run_id: _of_schedule(row) for row in rows if isinstance(row, RunForm)}
-    for job in _list_jobs(session, status):
-        if job.run_id is not None and not job.resolution:
-            runs[job.run_id] = _of_job(job, job.run_id)
-    ranges = {
-        (parse_time(row.scheduled_for), row.schedule_id): row
-        for row in rows
-        if with_skips and isinstance(row, RangeForm) and not awaits_upstream(session, row)
-    }
+    runs: dict[str, ListedRun] = {}
+    ranges: dict[tuple[datetime, str], RangeForm] = {}
+    for found in _list_unresolved(session, with_skips=with_skips):
+        if isinstance(found, ListedRun):
+            runs[found.run_id] = found
+        elif with_skips and not awaits_upstream(session, found):
+            ranges[parse_time(found.scheduled_for), found.schedule_id] = found
+        if len(runs) == max_runs:
+            break
     return Backlog([runs[each] for each in sorted(runs)], [ranges[each] for each in sorted(ranges)])
+
+
+def _list_unresolved(session: Session, *, with_skips: bool) -> Iterator[ListedRun | RangeForm]:
+    """Yield the backlog, reading no further than the caller. Work can appear more than once."""
+    status = session.read(api.status())
+    for row, task in _list_rows(session, status, with_skips=with_skips):
+        if not row.resolution:
+            yield _of_schedule(row, task) if isinstance(row, RunForm) else row
+    for job in session.report_progress(_list_jobs(session, status), "jobs listed"):
+        if job.run_id is not None and not job.resolution:
+            yield _of_job(job, job.run_id)
+
+
+def _list_rows(session: Session, status: StatusForm, *, with_skips: bool) -> Iterator[Found]:
+    stopped: list[RunOrRange] = []
+    for row in session.report_progress(session.list_scheduled(state="Quiesced"), "stopped runs listed"):
+        stopped.append(row)
+        yield _with_task(row)
+    outstanding_ids: set[str] = set()
+    for row in session.report_progress(session.list_scheduled(outstanding=True), "outstanding occurrences listed"):
+        if row.run_id is not None:
+            outstanding_ids.add(row.run_id)
+        yield _with_task(row)
+    yield from list_failures(session, status, outstanding_ids, with_skips=with_skips)
+    if with_skips:
+        yield from map(_with_task, _list_skipped_meanwhile(session, stopped))
+
+
+def _with_task(row: RunOrRange) -> Found:
+    return Found(row, row.outstanding.task if row.outstanding else None)
 
 
 def fetch_run(session: Session, run_id: str) -> ShowForm | None:
@@ -116,25 +164,20 @@ def fetch_run(session: Session, run_id: str) -> ShowForm | None:
         return None
 
 
-def _of_schedule(run: RunForm) -> ListedRun:
-    last = last_attempt(run)
-    code = last and (last.exit_code or last.http_status)
-    return ListedRun(
-        run.run_id,
-        schedule_of(run),
-        run.state,
-        run.reason,
-        str(code or ""),
-        ("--schedule", schedule_of(run)),
-        first_due(run),
-    )
+def _of_schedule(run: RunForm, task: str | None) -> ListedRun:
+    work = Work(schedule_of(run), ("--schedule", schedule_of(run)))
+    shared = _work_of_target(run.namespace, task, run.endpoint) if task or run.endpoint else None
+    return ListedRun(run.run_id, work, run.state, run.reason, first_due(run), shared)
 
 
 def _of_job(job: JobForm, run_id: str) -> ListedRun:
-    target = f"task {job.task}" if job.task else f"endpoint {job.endpoint}"
-    error = job.error if job.state == "Failed" else None
-    filters = ("--namespace", job.namespace, "--task", job.task or f"endpoint:{job.endpoint}", "--one-off")
-    return ListedRun(run_id, f"{target} in {job.namespace}", job.state, job.reason, error or "", filters, job.id)
+    name, filters = _work_of_target(job.namespace, job.task, job.endpoint)
+    return ListedRun(run_id, Work(name, (*filters, "--one-off")), job.state, job.reason, job.id)
+
+
+def _work_of_target(namespace: str, task: str | None, endpoint: str | None) -> Work:
+    target = f"task {task}" if task else f"endpoint {endpoint}"
+    return Work(f"{target} in {namespace}", ("--namespace", namespace, "--task", task or f"endpoint:{endpoint}"))
 
 
 def awaits_upstream(session: Session, skip: RangeForm) -> bool:
@@ -146,7 +189,7 @@ def awaits_upstream(session: Session, skip: RangeForm) -> bool:
         return False
     for upstream in _upstreams_of(session, skip):
         at = skip.scheduled_for
-        for row in _list_scheduled(session, schedule=upstream, since=at, until=at):
+        for row in session.list_scheduled(schedule=upstream, since=at, until=at):
             if row.resolution:
                 return False
             if isinstance(row, RunForm) and row.scheduled_for is not None:
@@ -165,12 +208,6 @@ def _upstreams_of(session: Session, skip: RangeForm) -> Iterator[str]:
             raise
 
 
-def _list_scheduled(session: Session, **filters: str | int) -> Iterator[RunOrRange]:
-    scope = session.scope
-    call = api.runs(namespace=scope.namespace, schedule=scope.schedule, exclude=ALL_JOBS, limit=MAX_ROWS)
-    return session.client.read_history(call.with_query(**filters))
-
-
 def _list_jobs(session: Session, status: StatusForm) -> Iterator[JobForm]:
     if session.scope.schedule is not None:
         return
@@ -185,28 +222,12 @@ def _list_jobs(session: Session, status: StatusForm) -> Iterator[JobForm]:
     if "unsuccessful_jobs" in status.truncated:
         calls += [recent.with_query(state=state) for state in _JOB_STATES.values()]
     for call in calls:
-        yield from session.client.read_all(call).value
-
-
-def _list_failures(session: Session, status: StatusForm) -> Iterator[RunOrRange]:
-    """Yield the failed, Unknown and missed occurrences of each unhealthy schedule, back to its last success."""
-    named_runs = {each.name: each.run_id for each in status.troubled}
-    if "troubled" in status.truncated:
-        for each in session.client.read_all(api.schedules(only="troubled")).value:
-            named_runs.setdefault(f"{each.namespace}/{each.name}", None)
-    for name in filter(session.scope.includes, named_runs):
-        named_run = named_runs[name]
-        for row in islice(_list_scheduled(session, schedule=name), MAX_HISTORY):
-            # A rerun's success settles only itself, so the failure that the status names may be older.
-            if row.state == "Succeeded" and (named_run is None or row.run_id < named_run):
-                break
-            if row.state in {"Failed", "Unknown"} or row.reason == "missed_window":
-                yield row
+        yield from (job for page in session.client.read_pages(call) for job in page.value)
 
 
 def _list_skipped_meanwhile(session: Session, stopped: Iterable[RunOrRange]) -> Iterator[RunOrRange]:
     """Yield the skips that a lost run caused, and those of the dependants of work that is resolved as done."""
-    recent = islice(_list_scheduled(session, state="Skipped"), MAX_HISTORY)
+    recent = islice(session.list_scheduled(state="Skipped"), MAX_HISTORY)
     skips = [row for row in recent if row.scheduled_for and not row.resolution and not row.outstanding]
     if not skips:
         return

@@ -1,6 +1,6 @@
 """The second step: asks whether the work of finished runs was done, and resolves or reruns them as answered."""
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Final
 
 from msgspec import UNSET
@@ -10,7 +10,7 @@ from fencepost.cli.recover import questions
 from fencepost.cli.recover.backlog import ListedRun, fetch_run
 from fencepost.cli.recover.questions import Answer, Item
 from fencepost.cli.recover.run_details import describe_output, describe_run, explain_overlap, fetch_arguments, shorten
-from fencepost.cli.recover.run_groups import group_runs
+from fencepost.cli.recover.run_groups import errors_of, group_by_work, spans_schedules, split_group, work_of
 from fencepost.cli.recover.session import Session
 from fencepost.cli.recover.wording import OVERRIDES, RESTORE_GUIDE, describe_answer, describe_skip, equivalent_command
 from fencepost.client import review
@@ -25,7 +25,7 @@ from fencepost.models.deliveries import REDELIVER, RedeliverBody
 from fencepost.models.marks import OUTDATED, Mark
 from fencepost.models.resolutions import RESOLVABLE
 from fencepost.models.runs import ShowForm
-from fencepost.models.wording import abbreviate, failure_line
+from fencepost.models.wording import abbreviate
 from fencepost.runner.ids import job_id
 from fencepost.worker.protocol import INTERRUPTED, PERMANENT
 
@@ -34,34 +34,75 @@ _TOO_LATE: Final = frozenset({OUTDATED, "resolved", "not_ended", "already_succee
 
 
 def ask_about_runs(session: Session, runs: Iterable[ListedRun]) -> None:
-    for group in group_runs(runs):
+    for group in group_by_work(runs):
         may_resolve = session.own.caller.role == "recovery" and group[0].state == "Quiesced"
         if session.is_operator or may_resolve:
-            questions.ask(session, RunTopic(session, group), range(1, len(group) + 1))
+            _ask_about_group(session, group)
         else:
             session.refer_to_operator()
 
 
+def _ask_about_group(session: Session, group: Sequence[ListedRun]) -> None:
+    reader = RunReader(session)
+    details = reader.read(group)
+    for listed in split_group(group, details):
+        questions.ask(session, RunTopic(session, listed, reader, details), range(1, len(listed) + 1))
+        details = {}  # the person took time to answer, so the next question reads its runs again
+
+
+class RunReader:
+    """Reads the details of runs, and shows its progress.
+
+    Attributes:
+        arguments: by run ID. They are read only once.
+    """
+
+    def __init__(self, session: Session) -> None:
+        self.arguments: dict[str, str] = {}
+        self._session = session
+
+    def read(self, listed: Sequence[ListedRun]) -> dict[str, ShowForm]:
+        """Return the runs that retention has not deleted, by ID."""
+        session, details = self._session, dict[str, ShowForm]()
+        if len(listed) > questions.MAX_PREVIEWED:
+            subject = f"{len(listed)} runs of {work_of(listed).name}"
+            session.dialog.show(f"Checking {subject} for changes..." if self.arguments else f"Reading {subject}...")
+        for each in session.report_progress(listed, f"of {len(listed):,} runs read"):
+            if (run := fetch_run(session, each.run_id)) is None:
+                continue
+            details[run.run_id] = run
+            if run.run_id not in self.arguments:
+                self.arguments[run.run_id] = fetch_arguments(session, run)
+        return details
+
+
 class RunTopic:
-    """The `Topic` of runs of one task or schedule that ended in the same way."""
+    """The `Topic` of runs of one task or schedule that ended in the same way.
+
+    Args:
+        just_read: the details with which to ask the first question; empty to read them then.
+    """
 
     headings: tuple[str, ...] = ("RUN", "WORK")
 
-    def __init__(self, session: Session, listed: Sequence[ListedRun]) -> None:
+    def __init__(
+        self, session: Session, listed: Sequence[ListedRun], reader: RunReader, just_read: Mapping[str, ShowForm]
+    ) -> None:
         self.run_help = "no; run it now" if listed[0].state == "Skipped" else "no; run it again, from the start"
         self._session = session
         self._listed = listed
-        self._arguments: dict[str, str] = {}
+        self._work = work_of(listed)
+        self._spans_schedules = spans_schedules(listed)
+        self._reader = reader
+        self._just_read = just_read
 
     def fetch(self, numbers: Sequence[int]) -> list[Item[ShowForm]]:
-        if len(numbers) > questions.MAX_PREVIEWED:
-            subject = f"{len(numbers)} runs of {self._listed[0].work}"
-            was_read = bool(self._arguments)
-            self._session.dialog.show(f"Checking {subject} for changes..." if was_read else f"Reading {subject}...")
+        details = self._just_read or self._reader.read([self._listed[number - 1] for number in numbers])
+        self._just_read = {}
         runs: dict[int, ShowForm] = {}
         settled: list[ShowForm] = []
         for number in numbers:
-            if (run := fetch_run(self._session, self._listed[number - 1].run_id)) is None:
+            if (run := details.get(self._listed[number - 1].run_id)) is None:
                 continue
             if run.resolution or run.state not in RESOLVABLE:
                 settled.append(run)
@@ -74,21 +115,22 @@ class RunTopic:
                 runs[number] = run
         for alike in group_by(settled, _describe_settled):
             self._session.dialog.show(f"{self._name(alike)}: {_describe_settled(alike[0])}")
-        results = {(_describe_result(run), _error_of(run)) for run in runs.values()}
+        results = {(_describe_result(run), *errors_of(run)) for run in runs.values()}
         return [self._item(number, run, with_result=len(results) > 1) for number, run in runs.items()]
 
     def _item(self, number: int, run: ShowForm, *, with_result: bool) -> Item[ShowForm]:
-        if run.run_id not in self._arguments:
-            self._arguments[run.run_id] = fetch_arguments(self._session, run)
         label = job_id(run.schedule) if is_of_job(run) else f"due {first_due(run)}"
-        result = (_error_of(run) or _describe_result(run)) if with_result else ""
-        texts = (label, self._arguments[run.run_id], result)
+        texts = [run.schedule if self._spans_schedules else "", label, self._reader.arguments[run.run_id]]
+        if with_result:
+            first, *later = errors_of(run) or [_describe_result(run)]
+            texts += [first, *(f"then: {each}" for each in later)]
         cautions = [*review.describe_doubts(run), *review.describe_rerun(run, in_group=len(self._listed) > 1)]
         for reason in run.reasons or ():
             if run.state == "Skipped" and reason.kind == "overlapping" and reason.run_id:
                 cautions += explain_overlap(self._session, reason.run_id)
         if run.definition_changed:
-            cautions.append(f"The schedule has been edited since; `fencepost show {schedule_of(run)}` prints it.")
+            name = f"{run.namespace}/NAME" if self._spans_schedules else schedule_of(run)  # one sentence for all
+            cautions.append(f"The schedule has been edited since; `fencepost show {name}` prints it.")
         return Item(
             number=number,
             work=run,
@@ -103,7 +145,7 @@ class RunTopic:
     def _name(self, runs: Sequence[ShowForm]) -> str:
         if len(runs) == 1:
             return f"{printed_name(runs[0])} (run {runs[0].run_id})"
-        return f"{plural(len(runs), 'job' if is_of_job(runs[0]) else 'run')} of {self._listed[0].work}"
+        return f"{plural(len(runs), 'job' if is_of_job(runs[0]) else 'run')} of {self._work.name}"
 
     def introduce(self, items: Sequence[Item[ShowForm]]) -> Iterator[Part]:
         runs, first = [each.work for each in items], items[0].work
@@ -111,11 +153,21 @@ class RunTopic:
             yield Bad(f"{printed_name(first)} {_describe_result(first)}.")
             yield from (f"It {last.interruption}." for last in first.attempts[-1:] if last.reason == INTERRUPTED)
             yield from filter(None, [describe_withdrawal(first)])
-            yield from describe_run(self._session, first, self._arguments[first.run_id])
+            yield from describe_run(self._session, first, self._reader.arguments[first.run_id])
+            if len(errors := errors_of(first)) > 1:
+                yield from ("", "Its attempts had these errors, oldest first:", *_quote(errors))
         else:
             yield Bad(f"{self._name(runs)} {' or '.join(dict.fromkeys(map(_describe_result, runs)))}.")
-            if len(set(map(_error_of, runs))) == 1 and _error_of(first):
-                yield from ("All have this error:", Verbatim(f"  | {shorten(_error_of(first))}"))
+            if (schedules := len({run.schedule_id for run in runs})) > 1 and self._spans_schedules:
+                yield f"They belong to {schedules} schedules. Your answer must hold for each of them."
+            errors = errors_of(first)
+            if errors and all(errors_of(run) == errors for run in runs):
+                yield (
+                    "All have this error:"
+                    if len(errors) == 1
+                    else "The attempts of each had these errors, oldest first:"
+                )
+                yield from _quote(errors)
             else:
                 yield from describe_output(self._session, first, f"The end of the output of #{items[0].number}:")
         if all(run.idempotent is True for run in runs):
@@ -124,7 +176,7 @@ class RunTopic:
             yield "The task raised PermanentError, so it expects to fail again."
         if items[0].runs_alone and len(runs) > 1:
             yield f"Run these again one at a time, or with --permanent; see {OVERRIDES}. To preview that:"
-            rerun = BulkAction(verb="rerun", filters=(*self._listed[0].filters, "--permanent"))
+            rerun = BulkAction(verb="rerun", filters=(*self._work.filters, "--permanent"))
             yield ShellCommand(f"  {rerun.preview_command}")
         elif first.state == "Failed":
             yield "Fix the cause before you run the work again."
@@ -142,10 +194,11 @@ class RunTopic:
     def send(self, items: Sequence[Item[ShowForm]], answer: Answer) -> list[int]:
         runs = {each.work.run_id: each.work for each in items}
         results: list[ItemResult] = []
+        progress = f"of {len(runs):,} answers sent"
         with self._session.changing(f"your answer for {self._name(list(runs.values()))}"):
             try:
-                for batch in self._send_batches(list(runs.values()), answer):
-                    results += batch
+                for result in self._session.report_progress(self._send_all(list(runs.values()), answer), progress):
+                    results.append(result)  # noqa: PERF402 - an interruption must leave the earlier results
             finally:  # earlier batches are committed, whatever happened to this one
                 self._record([runs[each.run_id] for each in results if each.run_id and not each.refusal], answer)
         for warning in dict.fromkeys(each.warning for each in results if each.warning):
@@ -153,9 +206,9 @@ class RunTopic:
         too_late = self._report_refusals(results)
         return [each.number for each in items if each.work.run_id in too_late]
 
-    def _send_batches(self, runs: Sequence[ShowForm], answer: Answer) -> Iterator[list[ItemResult]]:
+    def _send_all(self, runs: Sequence[ShowForm], answer: Answer) -> Iterator[ItemResult]:
         if answer.outcome is None:
-            yield from ([self._redeliver(run, answer)] for run in runs if run.endpoint)
+            yield from (self._redeliver(run, answer) for run in runs if run.endpoint)
             runs = [run for run in runs if not run.endpoint]
         # Each run was found unchanged after all these marks were read, so the latest hides no change to any of them.
         mark = max((run.mark for run in runs if run.mark), key=Mark.parse, default=None)
@@ -166,7 +219,7 @@ class RunTopic:
                 call = RERUN_BATCH.call(review.rerun_body(run_ids, mark, current=answer.current))
             else:
                 call = RESOLVE_BATCH.call(ResolveBatchBody(run_ids, answer.outcome))
-            yield self._session.client.change(call, key, answer.because).value.results
+            yield from self._session.client.change(call, key, answer.because).value.results
 
     def _redeliver(self, run: ShowForm, answer: Answer) -> ItemResult:
         call = REDELIVER.call(RedeliverBody(run.run_id, mark=run.mark or None))
@@ -229,8 +282,8 @@ def _raised_permanent_error(run: ShowForm) -> bool:
     return run.reason == PERMANENT and bool(failures) and not failures[-1].retry_excluded
 
 
-def _error_of(run: ShowForm) -> str:
-    return failure_line(run.attempts[-1].tail) if run.state == "Failed" and run.attempts else ""
+def _quote(lines: Iterable[str]) -> Iterator[Part]:
+    return (Verbatim(f"  | {shorten(line)}") for line in lines)
 
 
 def _describe_result(run: ShowForm) -> str:

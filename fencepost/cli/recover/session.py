@@ -1,23 +1,28 @@
 """What the steps of one call share: the terminal, the credentials, and the record for the summary."""
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
-from typing import NamedTuple, Self, TypeVar
+from typing import Final, NamedTuple, Self, TypeVar
 
 from fencepost.cli.arguments import schedule_name
 from fencepost.cli.output import Good, Part
 from fencepost.cli.recover.accounts import Account
 from fencepost.cli.recover.dialog import Dialog
+from fencepost.client import api
 from fencepost.client.sync import Client
 from fencepost.config.nearest import quoted
 from fencepost.errors import InputError, Uncertain
 from fencepost.models.calls import Read
 from fencepost.models.common import NAME_FORM
+from fencepost.models.jobs import ALL_JOBS
+from fencepost.models.queries import MAX_ROWS, RunOrRange
 from fencepost.models.runs import ShowForm
 from fencepost.runner.ids import NAME
 
 T = TypeVar("T")
+
+PROGRESS_ROWS: Final = 1_000
 
 
 @dataclass(frozen=True, slots=True)
@@ -103,6 +108,18 @@ class Session:
 
     def read(self, call: Read[T]) -> T:
         return self.client.read(call).value
+
+    def list_scheduled(self, **filters: str | int) -> Iterator[RunOrRange]:
+        """Yield the runs and skipped ranges of the schedules in the scope, reading each page when it is needed."""
+        call = api.runs(namespace=self.scope.namespace, schedule=self.scope.schedule, exclude=ALL_JOBS, limit=MAX_ROWS)
+        return self.client.read_history(call.with_query(**filters))
+
+    def report_progress(self, values: Iterable[T], description: str) -> Iterator[T]:
+        """Yield the values, and print a line such as "2,000 runs read..." after each `PROGRESS_ROWS`."""
+        for count, value in enumerate(values, 1):
+            yield value
+            if count % PROGRESS_ROWS == 0:
+                self.dialog.show(f"  {count:,} {description}...")
 
     def present(self, *parts: Part) -> None:
         """Show the subject of a question, set apart from the previous one."""

@@ -2,10 +2,11 @@
 
 from collections.abc import Iterator
 from contextlib import suppress
+from typing import Final
 
 from fencepost.cli.output import Bad, Part, Warn
 from fencepost.cli.recover import summary
-from fencepost.cli.recover.backlog import find_backlog
+from fencepost.cli.recover.backlog import Backlog, ListedRun, find_backlog
 from fencepost.cli.recover.dialog import Quit
 from fencepost.cli.recover.runs import ask_about_runs
 from fencepost.cli.recover.session import Session
@@ -16,6 +17,10 @@ from fencepost.client.records import is_of_job
 from fencepost.client.review import as_sentence
 from fencepost.errors import Exit, Failure, Uncertain
 from fencepost.manual import cite
+
+MANY_RUNS: Final = 1_000
+"""Reading more than this would delay the first question by more than a few seconds."""
+FIRST_RUNS: Final = 200
 
 
 def recover(session: Session) -> Exit:
@@ -78,9 +83,30 @@ def _ask_everything(session: Session) -> None:
     session.heading = "Has it stopped?"
     ask_about_stops(session)
     session.heading = "Was it done?"
-    backlog = find_backlog(session, with_skips=False)
-    ask_about_runs(session, [*backlog.runs_in("Quiesced"), *backlog.runs_in("Failed", "Cancelled")])
+    _ask_about_results(session)
     session.heading = "What was skipped meanwhile?"
     backlog = find_backlog(session, with_skips=True)
     ask_about_runs(session, backlog.runs_in("Skipped"))
     ask_about_skips(session, backlog.ranges)
+
+
+def _ask_about_results(session: Session) -> None:
+    """After a large outage, ask about some runs before reading the rest, so that the person sees its errors at once."""
+    backlog = find_backlog(session, with_skips=False, max_runs=MANY_RUNS)
+    if len(backlog.runs) < MANY_RUNS:
+        ask_about_runs(session, _finished_runs(backlog))
+        return
+    if first := _finished_runs(backlog)[:FIRST_RUNS]:
+        session.dialog.show(
+            f"At least {MANY_RUNS:,} runs have not succeeded. The first questions are about {len(first)} of them."
+            " The others are read afterwards, and are asked about in larger groups."
+        )
+        ask_about_runs(session, first)
+        session.dialog.show("", "Looking for the other runs...")
+    asked = {each.run_id for each in first}
+    others = _finished_runs(find_backlog(session, with_skips=False))
+    ask_about_runs(session, [each for each in others if each.run_id not in asked])
+
+
+def _finished_runs(backlog: Backlog) -> list[ListedRun]:
+    return [*backlog.runs_in("Quiesced"), *backlog.runs_in("Failed", "Cancelled")]

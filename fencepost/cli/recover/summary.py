@@ -8,6 +8,7 @@ from typing import Final
 
 from fencepost.cli.output import Bad, Good, Part, ShellCommand, Warn
 from fencepost.cli.recover.backlog import fetch_run, find_backlog, find_unconfirmed
+from fencepost.cli.recover.run_groups import group_by_work, work_of
 from fencepost.cli.recover.session import Session
 from fencepost.cli.recover.wording import RESTORE_GUIDE
 from fencepost.client import api
@@ -57,11 +58,14 @@ def list_remaining(session: Session, status: StatusForm) -> list[str]:
         if run.run_id not in stuck:
             counts[printed_name(run), "run", "being cancelled; give the worker a minute to confirm that"] += 1
     backlog = find_backlog(session, with_skips=True)
-    for listed in backlog.runs_in(*RESOLVABLE):
-        result = "stopped without a result" if listed.state == "Quiesced" else listed.state.lower()
-        if listed.state == "Failed" and listed.run_id in session.rerun_failures:
-            result = _describe_failed_rerun(session, listed.run_id)
-        counts[listed.work, "run", result] += 1
+    for group in group_by_work(backlog.runs_in(*RESOLVABLE)):
+        work = work_of(group).name
+        rerun_ids = [run.run_id for run in group if run.state == "Failed" and run.run_id in session.rerun_failures]
+        for run_id in session.report_progress(rerun_ids, "reruns read"):
+            counts[work, "run", _describe_failed_rerun(session, run_id)] += 1
+        if others := len(group) - len(rerun_ids):
+            result = "stopped without a result" if group[0].state == "Quiesced" else group[0].state.lower()
+            counts[work, "run", result] += others
     for skip in backlog.ranges:
         counts[schedule_of(skip), "occurrence", "skipped"] += skip.count
     for each in status.contradicted:

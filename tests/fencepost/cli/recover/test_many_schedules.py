@@ -1,0 +1,194 @@
+"""`fencepost recover` after one outage has failed the schedules of many customers."""
+
+import asyncio
+
+import pytest
+
+from fencepost.cli.recover import failures, session, steps
+from fencepost.runner.checkpoint.ops.attempt_ops import LoseOp
+from fencepost.worker.protocol import Accept
+from tests.support.management import RECOVERY
+from tests.support.recovering import DONE, RUN, Person, before_first_change
+from tests.support.required import site_with
+
+REFUSED = "ConnectionRefusedError: the bank is down"
+TIMED_OUT = "TimeoutError: no answer after sending"
+
+
+def customer(n, task="pay", **settings):
+    call = {"task": task, "args": {"customer": n}}
+    return {"namespace": "demo", "name": f"c{n}", "cron": "* * * * *", "call": call, "required": True} | settings
+
+
+def fail(site, run_id, error=REFUSED):
+    site.report(site.launch(run_id), Accept, execution_id="x", started_ms=site.clock.now_ms)
+    site.report(run_id, succeeded=False, reason="raised", exit_code=None, ended_ms=site.clock.now_ms, tail=error)
+    return run_id
+
+
+def outage(count, error_of=lambda _: REFUSED, **settings):
+    """Return a site on which minute 1 has failed for each customer, and the IDs of those runs."""
+    site = asyncio.run(site_with(*(customer(n, **settings) for n in range(count))))
+    return site, [fail(site, site.due(1, f"c{n}"), error_of(n)) for n in range(count)]
+
+
+def paid(site):
+    return sorted(int(name.removeprefix("c")) for name, _ in site.work())
+
+
+def recorder(requests):
+    def intercept(request, send):
+        requests.append(request)
+        return send(request)
+
+    return intercept
+
+
+def test_schedules_of_one_task_take_one_question_for_each_error():
+    site, _ = outage(8, lambda n: TIMED_OUT if n in {2, 5} else REFUSED)
+    person = Person(site.voter, *RUN, "6", *DONE, "2")
+    first, _, second = person.screen.partition("Type 6")
+    assert "6 runs of task pay in demo failed" in first
+    assert [n for n in range(8) if f"c{n}  due" in first] == [0, 1, 3, 4, 6, 7]
+    assert TIMED_OUT not in first
+    assert TIMED_OUT in second
+    assert (person.code, paid(site)) == (0, [0, 1, 3, 4, 6, 7])
+
+
+def test_other_tasks_and_a_few_schedules_are_not_merged():
+    site = asyncio.run(site_with(*(customer(n, "pay" if n < 4 else "refund") for n in range(7))))
+    for n in range(7):
+        fail(site, site.due(1 + n, f"c{n}"))
+    person = Person(site.voter, *RUN, "4", "", "", "")
+    assert person.screen.count("Was it done? [") == 3
+    assert paid(site) == [0, 1, 2, 3]
+
+
+def test_an_earlier_attempts_error_is_not_hidden_behind_the_last():
+    site, run_ids = outage(5, lambda n: TIMED_OUT if n == 3 else REFUSED)
+    asyncio.run(site.post("/v1/rerun", {"run_id": run_ids[3]}))
+    fail(site, run_ids[3])
+    screen = Person(site.voter, *RUN, "4", "").screen
+    assert f"oldest first:\n  | {TIMED_OUT}\n  | {REFUSED}" in screen.partition("Type 4")[2]
+    assert paid(site) == [0, 1, 2, 4]
+
+
+def test_jobs_are_also_grouped_by_the_errors_of_every_attempt():
+    site = asyncio.run(site_with())
+    for n in range(6):
+        job = {"namespace": "demo", "id": f"m{n}", "call": {"task": "mail"}, "retry": {"attempts": 1}}
+        run_id = fail(site, asyncio.run(site.post("/v1/jobs", job))["run_id"], TIMED_OUT if n < 2 else REFUSED)
+        asyncio.run(site.post("/v1/rerun", {"run_id": run_id}))
+        fail(site, run_id)
+    assert TIMED_OUT in Person(site.voter, *RUN, "4", "").screen.partition("Type 4")[2]
+    assert sorted(name for name, _ in site.work()) == ["job:m2", "job:m3", "job:m4", "job:m5"]
+
+
+@pytest.mark.parametrize("manual_run_succeeds", [True, False])
+def test_work_that_a_manual_run_may_have_done_is_asked_about_by_itself(manual_run_succeeds):
+    site, _ = outage(6)
+    site.clock.now_ms += 1_000
+    for name in ("c1", "c4"):
+        manual = asyncio.run(site.named("/v1/trigger", name))["run_id"]
+        site.succeed(manual) if manual_run_succeeds else fail(site, manual)
+    alone = 2 if manual_run_succeeds else 4
+    after_group = Person(site.voter, *RUN, "4", *[""] * alone).screen.partition("Type 4")[2]
+    assert after_group.count("Was it done? [") == alone
+    assert "it may have done this work" in after_group
+    assert paid(site) == [0, 2, 3, 5]
+
+
+def test_idempotent_schedules_do_not_share_a_question_with_the_others():
+    site = asyncio.run(site_with(*(customer(n, idempotent=n < 3, retry={"attempts": 1}) for n in range(5))))
+    for n in range(5):
+        fail(site, site.due(1, f"c{n}"))
+    assert "declared idempotent" in Person(site.voter, *RUN, "3", "").screen.partition("Type 3")[0]
+    assert paid(site) == [0, 1, 2]
+
+
+def test_one_caution_covers_the_edit_of_every_schedule():
+    site, _ = outage(5)
+    asyncio.run(
+        site.apply(*(customer(n, call={"task": "pay", "args": {"customer": n, "bank": "new"}}) for n in range(5)))
+    )
+    assert Person(site.voter, "").screen.count("`fencepost show demo/") == 1
+
+
+@pytest.mark.parametrize("is_last_moment", [False, True])
+def test_a_groups_answer_does_not_run_a_schedule_that_was_paid_by_hand_meanwhile(is_last_moment):
+    site, _ = outage(5)
+
+    def colleague():
+        site.succeed(asyncio.run(site.named("/v1/trigger", "c2"))["run_id"])
+
+    if is_last_moment:
+        person = Person(site.voter, *RUN, "5", "", intercept=before_first_change(colleague))
+    else:
+        person = Person(site.voter, colleague, *RUN, "5", "")
+    assert "it may have done this work" in person.screen.partition("Your answer was not used")[2]
+    assert paid(site) == ([0, 1, 3, 4] if is_last_moment else [])
+
+
+def test_the_first_question_of_a_large_outage_precedes_the_reading_of_the_rest(monkeypatch):
+    monkeypatch.setattr(steps, "MANY_RUNS", 10)
+    monkeypatch.setattr(steps, "FIRST_RUNS", 4)
+    monkeypatch.setattr(session, "PROGRESS_ROWS", 8)
+    site, run_ids = outage(20)
+    requests, before_question = [], []
+    answers = (lambda: before_question.extend(requests), "", *RUN, "16")
+    person = Person(site.voter, *answers, intercept=recorder(requests))
+    assert sum(run_id in each.target for each in before_question for run_id in run_ids) == 4
+    assert not any("schedule=" in each.target for each in before_question)
+    assert "16 of 16 runs read..." in person.screen
+    assert "task pay in demo: 4 runs failed." in person.summary
+    assert len(paid(site)) == 16
+
+
+@pytest.mark.parametrize("required", [True, False])
+def test_a_released_run_is_asked_about_without_listing_the_outage(required):
+    site, _ = outage(2)
+    asyncio.run(site.apply(customer(2, required=required, on_unknown="release")))
+    site.live.commit(LoseOp(run_id=site.launch(site.due(2, "c2")), attempt=1, why="worker_out_of_contact"))
+    requests, before_question = [], []
+    person = Person(site.voter, lambda: before_question.extend(requests), "q", intercept=recorder(requests))
+    assert "Has it stopped?" in person.screen
+    assert not any("outstanding=" in each.target for each in before_question)
+
+
+@pytest.fixture
+def short_status(monkeypatch):
+    """Let the status name only two unhealthy schedules, as it does with a hundred of thousands."""
+    monkeypatch.setattr("fencepost.runner.management.api.status.MAX_LISTED", 2)
+
+
+def varied_outage():
+    """Customers 0 to 11 have one outstanding failure. The others also have work that is not outstanding."""
+    names = [f"c{n}" for n in range(18)]
+    site = asyncio.run(site_with(*(customer(n, required=n < 12) for n in range(18))))
+    for name in ("c12", "c13", "c14"):
+        fail(site, site.due(1, name))
+    site.succeed(site.due(2, "c14"))  # so that failure needs no answer
+    site.skip(1, 2, name="c15")
+    fail(site, asyncio.run(site.named("/v1/trigger", "c16"))["run_id"])
+    asyncio.run(site.apply(*(customer(n) for n in (12, 15, 16))))
+    for name in names:
+        fail(site, site.due(3, name))
+    return site
+
+
+@pytest.mark.usefixtures("short_status")
+@pytest.mark.parametrize("own", [{}, {"own": RECOVERY}])
+def test_failures_that_are_not_outstanding_are_found_without_reading_every_history(own):
+    site, requests = varied_outage(), []
+    summary = Person(site.voter, *["q"] * (not own), intercept=recorder(requests), **own).summary
+    assert "task pay in demo: 21 runs failed." in summary
+    assert "demo/c15: 2 occurrences skipped." in summary
+    histories = {n for n in range(18) for each in requests if f"schedule=demo%2Fc{n}&" in f"{each.target}&"}
+    assert histories == {0, 1, 14, 15}
+
+
+@pytest.mark.usefixtures("short_status")
+def test_every_history_is_read_if_the_list_of_failed_runs_is_too_long(monkeypatch):
+    monkeypatch.setattr("fencepost.runner.management.api.resources.bulk.MAX_BATCH", 5)
+    monkeypatch.setattr(failures, "HISTORIES_PER_PAGE", 8)
+    assert "task pay in demo: 21 runs failed." in Person(varied_outage().voter, "q").summary
