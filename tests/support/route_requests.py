@@ -76,8 +76,7 @@ def requests(site):
 def _reads(site):
     failed = run_of(site, "failed")
     # One read of the status describes up to 120 outstanding items, and counts a tenant's runs up to `MAX_COUNTED`.
-    # The status gives the exact number of outstanding occurrences and the metrics that of Pending runs, so each is
-    # counted in one read. That takes 4 steps, or 0.1 microseconds, for each entry of an index.
+    # It also adds up the outstanding occurrences, to match those items, at 4 steps for each schedule that has some.
     (counted,) = site.db.execute("SELECT COUNT(*) FROM outstanding_totals").fetchone()
     status_steps = 130_000 + 4 * counted
     tenant_steps = status_steps + 9 * sum(min(MAX_COUNTED, each) for each in queries.counts_by_state(site.db).values())

@@ -73,10 +73,9 @@ class StepMeter:
 
 
 @contextmanager
-def metering(site):
-    """Measure what happens on a `Site`. Work yields where it would on a voter whose every read used up its time."""
-    meter, budget = StepMeter(), site.voter.management.read_budget
-    search, submit = timing._trigger_occurrences, site.live.submit
+def metering_tables(db):
+    """Measure the queries of a connection, and all calendar searches."""
+    meter, search = StepMeter(), timing._trigger_occurrences
 
     def counted_search(*arguments):
         found = search(*arguments)
@@ -86,6 +85,21 @@ def metering(site):
                 return
             yield occurrence
 
+    db.set_trace_callback(meter.on_statement)
+    db.set_progress_handler(meter.on_sql_steps, _STEPS_PER_CALL)
+    try:
+        with patch.object(timing, "_trigger_occurrences", counted_search):
+            yield meter
+    finally:
+        db.set_progress_handler(None, 0)
+        db.set_trace_callback(None)
+
+
+@contextmanager
+def metering(site):
+    """Measure what happens on a `Site`. Work yields where it would on a voter whose every read used up its time."""
+    budget, submit = site.voter.management.read_budget, site.live.submit
+
     async def submit_in_own_step(op):
         await asyncio.sleep(0)
         result = await submit(op)
@@ -93,12 +107,7 @@ def metering(site):
         return result
 
     with ExitStack() as stack:
-        stack.enter_context(patch.object(timing, "_trigger_occurrences", counted_search))
         stack.enter_context(patch.object(site.live, "submit", submit_in_own_step))
         stack.enter_context(patch.object(budget, "has_time_left", lambda name: name not in budget._used_s))
         stack.callback(budget._reset_budgets)  # the next test has another loop
-        stack.callback(site.db.set_trace_callback, None)
-        stack.callback(site.db.set_progress_handler, None, 0)
-        site.db.set_trace_callback(meter.on_statement)
-        site.db.set_progress_handler(meter.on_sql_steps, _STEPS_PER_CALL)
-        yield meter
+        yield stack.enter_context(metering_tables(site.db))

@@ -29,7 +29,7 @@ from fencepost.runner.checkpoint.tables import (
     time_jumps,
 )
 from fencepost.runner.checkpoint.tables.outstanding import TASK_PREFIX
-from fencepost.runner.checkpoint.tables.required_chains import chains_through
+from fencepost.runner.checkpoint.tables.required_chains import chains_through, shortest_limit_ms
 from fencepost.runner.checkpoint.tables.schema import JOB_RUN, JOB_TASK
 from fencepost.runner.checkpoint.tables.slices import Sliced
 from fencepost.runner.management.api.late_in_freeze import FreezeDeadlines, unplanned_times_ms
@@ -46,8 +46,9 @@ def _id_bound(at_ms: str) -> str:
 
 
 _OPEN: Final = "FROM runs INDEXED BY runs_open WHERE ended_ms IS NULL AND beside IN (0, 1) AND apart IN (0, 1)"
+_HAS_OLD_RUN: Final = f"EXISTS (SELECT 1 {_OPEN} AND schedule_id = value AND run_id < {_id_bound(':now - :shortest')})"
 _SUSPECTS: Final = (
-    f"{chains_through()} SELECT DISTINCT namespace, name, required_id FROM chains"
+    f"{chains_through(_HAS_OLD_RUN)} SELECT DISTINCT namespace, name, required_id FROM chains"
     f" WHERE EXISTS (SELECT 1 {_OPEN} AND schedule_id = link_id AND run_id < {_id_bound(':now - within_ms')})"
 )
 _IS_REPEAT: Final = (
@@ -100,7 +101,9 @@ class LateWork(NamedTuple):
 
 def scan_suspects(namespaces: Collection[str] | None, now_ms: int, freeze: FreezeDeadlines) -> Sliced[list[Suspect]]:
     """Return the schedules by name, and then the tasks, that `find` must examine."""
-    with_old_runs = yield from busy_schedules.select(_SUSPECTS, {"now": now_ms}, namespaces)
+    db = yield
+    values = {"now": now_ms, "shortest": shortest_limit_ms(db)}
+    with_old_runs = yield from busy_schedules.select(_SUSPECTS, values, namespaces)
     held_back = yield from freeze.suspects(namespaces, now_ms)
     schedules = yield from slices.merge(with_old_runs + held_back)
     found: list[Suspect] = []

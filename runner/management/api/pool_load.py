@@ -7,7 +7,8 @@ from collections.abc import Collection
 from typing import Final, NamedTuple
 
 from fencepost.runner.checkpoint.tables import queries
-from fencepost.runner.management.api.run_totals import pending_by_pool
+from fencepost.runner.checkpoint.tables.slices import Sliced
+from fencepost.runner.management.api.run_totals import scan_pending
 from fencepost.runner.owner.stranded import Survey
 
 _RUNNING: Final = """
@@ -27,9 +28,10 @@ class PoolLoad(NamedTuple):
     startable: dict[str, int] | None
 
 
-def read_pool_load(db: sqlite3.Connection, survey: Survey | None, namespaces: Collection[str] | None) -> PoolLoad:
+def scan_pool_load(survey: Survey | None, namespaces: Collection[str] | None) -> Sliced[PoolLoad]:
     """Count the runs of every pool; for a restricted caller, only its own, in the pools that have any."""
-    pending = pending_by_pool(db, namespaces)
+    pending = yield from scan_pending(namespaces)
+    db = yield
     scope = None if namespaces is None else json.dumps(sorted(namespaces))
     running = dict.fromkeys(pending, 0)
     running.update(db.execute(_RUNNING, {"namespaces": scope}))

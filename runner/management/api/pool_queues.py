@@ -1,19 +1,39 @@
 """Counts the runs that wait for the pool slot of an attempt that awaits attestation."""
 
 import sqlite3
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable, Mapping
+from typing import TypeVar
+
+from msgspec.structs import replace
 
 from fencepost.cluster.http.auth import Principal
-from fencepost.models.runs import PoolQueue
+from fencepost.models.runs import PoolQueue, ShowForm, UnknownForm
 from fencepost.runner.checkpoint.records import Attempt
 from fencepost.runner.checkpoint.states.attempt import is_attestable
 from fencepost.runner.checkpoint.tables.pool_queue import pools_held_up_by
-from fencepost.runner.management.api.run_totals import pending_by_pool
+from fencepost.runner.checkpoint.tables.slices import Sliced
+from fencepost.runner.management.api.reader import read_in_slices
+from fencepost.runner.management.api.run_totals import scan_pending
+
+F = TypeVar("F", ShowForm, UnknownForm)
 
 
-def pool_queues(db: sqlite3.Connection, principal: Principal, attempts: Iterable[Attempt]) -> dict[str, PoolQueue]:
-    """Return the queue of each pool that these attempts hold up, by the pool's name."""
-    if not (names := pools_held_up_by(db, filter(is_attestable, attempts))):
-        return {}
-    pending = pending_by_pool(db, principal.namespaces)
-    return {name: PoolQueue(name, pending.get(name, 0)) for name in names}
+def uncounted_queues(db: sqlite3.Connection, attempts: Iterable[Attempt]) -> dict[str, PoolQueue]:
+    """Return the queue of each pool that these attempts hold up, by the pool's name. `count_queues` completes them."""
+    return {name: PoolQueue(name, 0) for name in pools_held_up_by(db, filter(is_attestable, attempts))}
+
+
+def count_queues(principal: Principal, forms: list[F], respond: Callable[[list[F]], object]) -> object:
+    """Count the runs in the forms' pool queues, which may be very long. Return the response, or a `Read` of it."""
+
+    def search() -> Sliced[object]:
+        pending = yield from scan_pending(principal.namespaces)
+        return respond([_with_count(form, pending) for form in forms])
+
+    return read_in_slices(search()) if any(form.pool_queue for form in forms) else respond(forms)
+
+
+def _with_count(form: F, pending: Mapping[str, int]) -> F:
+    if not (queue := form.pool_queue):
+        return form
+    return replace(form, pool_queue=PoolQueue(queue.pool, pending.get(queue.pool, 0)))

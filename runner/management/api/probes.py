@@ -33,7 +33,7 @@ from fencepost.runner.management.api.metrics import (
 )
 from fencepost.runner.management.api.outstanding_params import with_params
 from fencepost.runner.management.api.parameters import decode_query
-from fencepost.runner.management.api.pool_load import read_pool_load
+from fencepost.runner.management.api.pool_load import scan_pool_load
 from fencepost.runner.management.api.replies import DISKS_LOW, json_reply
 from fencepost.runner.management.api.retrying import with_retrying
 from fencepost.runner.management.api.run_totals import uncapped_counts
@@ -73,7 +73,7 @@ async def get_metrics(management: Management, request: Request) -> Reply:
     wall_ms, valid_workers = management.clock.wall_ms(), management.bearers.names_with_role("worker")
     body = cluster_series(form, drained, valid_workers, wall_ms) + certificate_series(management.certificates())
     survey = None if form.survey is None else management.owner.last_survey()
-    load = await tables.read(partial(read_pool_load, survey=survey, namespaces=namespaces))
+    load = await tables.scan(scan_pool_load(survey, namespaces))
     body += load_series(load, form.survey, wall_ms, management.dropped_log_lines())
     body += await schedule_series(tables, management.memory.run_counts(), request.principal, limit, wall_ms)
     return Reply(body=body, content_type=CONTENT_TYPE)

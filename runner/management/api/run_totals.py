@@ -2,12 +2,14 @@
 
 import json
 import sqlite3
+from collections import Counter
 from collections.abc import Collection, Mapping
 from typing import Final, NamedTuple
 
 from fencepost.runner.checkpoint.records import RunState
 from fencepost.runner.checkpoint.tables import attestable, queries
 from fencepost.runner.checkpoint.tables.schema import ATTESTABLE, PENDING_BY_POOL
+from fencepost.runner.checkpoint.tables.slices import INDEX_SLICE_ROWS, Sliced
 from fencepost.runner.management.api.reader import Reader
 
 MAX_COUNTED: Final = 10_000
@@ -35,6 +37,12 @@ _NEXT_SKIPS: Final = """
         ORDER BY last_ms, schedule_id LIMIT :limit)
     SELECT (SELECT SUM(count) FROM slice), last_ms, MAX(schedule_id) FROM slice
     WHERE last_ms = (SELECT MAX(last_ms) FROM slice)"""
+_COUNT_BY_POOL: Final = (
+    "SELECT pool, COUNT(*), MAX(run_id) FROM (SELECT pool, run_id FROM runs INDEXED BY {}"  # noqa: S608 -- constants only
+    f" state = 'Pending' AND run_id > :after ORDER BY run_id LIMIT {INDEX_SLICE_ROWS}) GROUP BY pool"
+)
+_NEXT_PENDING: Final = _COUNT_BY_POOL.format("runs_by_state WHERE")
+_NEXT_PENDING_IN_NAMESPACE: Final = _COUNT_BY_POOL.format("runs_of_namespace WHERE namespace = :namespace AND")
 
 
 class RunTotals(NamedTuple):
@@ -78,9 +86,21 @@ async def _count(tables: Reader, query: str, namespace: str, state: str) -> int:
         total += count
 
 
-def pending_by_pool(db: sqlite3.Connection, namespaces: Collection[str] | None) -> dict[str, int]:
+def scan_pending(namespaces: Collection[str] | None) -> Sliced[dict[str, int]]:
     """Count the Pending runs of every pool; for a restricted caller, only its own, in the pools that have any."""
-    visible = "" if namespaces is None else f" AND {_VISIBLE}"
-    count = " + ".join(f"(SELECT COUNT(*) FROM {runs} AND pool = pools.name{visible})" for runs in PENDING_BY_POOL)  # noqa: S608 -- constants only
-    query, scope = f"SELECT name, ({count}) FROM pools ORDER BY name", json.dumps(sorted(namespaces or ()))  # noqa: S608 -- the same
-    return {name: runs for name, runs in db.execute(query, {"namespaces": scope}) if runs or namespaces is None}
+    db = yield
+    counts = Counter[str]()
+    if namespaces is None:
+        counts.update({name: 0 for (name,) in db.execute("SELECT name FROM pools")})
+        waiting = queries.waiting_pools(db)
+        if len(waiting) <= 1:  # the stored total is that pool's, however long its backlog
+            counts.update(dict.fromkeys(waiting, queries.counts_by_state(db)[RunState.PENDING.value]))
+            return dict(sorted(counts.items()))
+    for namespace in [None] if namespaces is None else sorted(namespaces):
+        query = _NEXT_PENDING if namespace is None else _NEXT_PENDING_IN_NAMESPACE
+        after = ""
+        while rows := db.execute(query, {"namespace": namespace, "after": after}).fetchall():
+            counts.update({pool: count for pool, count, _ in rows})
+            after = max(last_id for _, _, last_id in rows)
+            db = yield
+    return dict(sorted(counts.items()))

@@ -14,10 +14,10 @@ from fencepost.runner import job_quotas
 from fencepost.runner.checkpoint.ops.job_ops import JobQuota, SubmitJob
 from fencepost.runner.checkpoint.ops.management_ops import AcceptClock, Rerun, SetDrained
 from fencepost.runner.checkpoint.ops.schedule_ops import Delete, SetEnabled
-from fencepost.runner.checkpoint.tables import failures, queries
+from fencepost.runner.checkpoint.tables import failures, queries, slices
 from fencepost.runner.ids import job_name
 from fencepost.runner.management.api.metrics import load_series
-from fencepost.runner.management.api.pool_load import read_pool_load
+from fencepost.runner.management.api.pool_load import scan_pool_load
 from fencepost.runner.schedule_spec import At, NamedDates, Retry
 from fencepost.worker.protocol import Accept, TaskTarget, WebhookTarget
 from fencepost.worker.protocol.history import Witnessed
@@ -372,7 +372,7 @@ async def test_released_events_keep_their_keys_and_delays(one, worker):
 @scenario
 async def test_pending_runs_and_the_oldest_wait_are_exported_by_pool(one, worker):
     def samples():
-        load = read_pool_load(one.log.db, one.runner.last_survey(), None)
+        load = slices.complete(one.log.db, scan_pool_load(one.runner.last_survey(), None))
         text = load_series(load, status(one).survey, one.clock.wall_ms(), 0).decode()
         return [float(line.split()[1]) for line in text.splitlines() if '{pool="default"}' in line]
 
@@ -381,7 +381,7 @@ async def test_pending_runs_and_the_oldest_wait_are_exported_by_pool(one, worker
     await submit(one, 3)
     await serve(worker, 20)
     assert samples() == [3, 0, 0, pytest.approx(20, abs=4)]
-    assert read_pool_load(one.log.db, one.runner.last_survey(), {"other"}) == ({}, {}, {})
+    assert slices.complete(one.log.db, scan_pool_load(one.runner.last_survey(), {"other"})) == ({}, {}, {})
     worker.slots = 4
     await serve(worker, 1)
     assert samples() == [0, 0, 0, 0]
@@ -401,7 +401,7 @@ async def test_startable_deliveries_stop_at_their_endpoints_concurrency_limit(on
     deliveries = [spec(f"job:hook{n}", At((0,)), **fields) for n in range(6)]
     await one.runner.submit_all([SubmitJob(operation(each.name), each, 0, bounded=False) for each in deliveries])
     await serve(worker, 20)
-    load = read_pool_load(one.log.db, one.runner.last_survey(), None)
+    load = slices.complete(one.log.db, scan_pool_load(one.runner.last_survey(), None))
     assert load == ({"default": 2 + 6}, {"default": 1}, {"default": 2 + 4})
 
 

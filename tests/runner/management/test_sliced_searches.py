@@ -5,6 +5,7 @@ import pytest
 from fencepost.runner.checkpoint.tables import slices
 from fencepost.runner.checkpoint.tables.required_chains import REQUIRED_BY_NAME
 from fencepost.runner.management.api import killed_processes
+from fencepost.runner.management.api.run_totals import scan_pending
 from tests.support.large_site import large_site, name_of
 from tests.support.management import decoded
 from tests.support.required import DAY_MS, MINUTE_MS, schedule, site_with
@@ -52,6 +53,15 @@ async def test_a_page_stays_full_if_a_schedule_stops_matching_while_it_is_read()
     reply = await site.voter.ask("GET", "/v1/schedules", only="disabled", limit="100")
     assert [each["name"] for each in decoded(reply)] == [name_of("paused", n) for n in range(101) if n != 70]
     assert f"demo/{name_of('paused', 100)}" in reply.headers.values()
+
+
+@pytest.mark.parametrize("namespaces", [None, {"demo", "other"}])
+async def test_pending_runs_are_counted_by_pool_across_slices(namespaces):
+    site = await large_site(late=2_100)
+    assert slices.complete(site.db, scan_pending(namespaces)) == {"default": 2_100}
+    await site.post("/v1/apply", {"pools": [{"name": "slow", "limit": 1}]})
+    site.db.execute("UPDATE runs SET pool = 'slow' WHERE schedule GLOB '*7'")
+    assert slices.complete(site.db, scan_pending(namespaces)) == {"default": 1_890, "slow": 210}
 
 
 async def late_names(site):

@@ -47,7 +47,7 @@ from fencepost.runner.management.api.parameters import (
     check_statement,
 )
 from fencepost.runner.management.api.permissions import may_access, redact_output, require_visible_runs
-from fencepost.runner.management.api.pool_queues import pool_queues
+from fencepost.runner.management.api.pool_queues import count_queues, uncounted_queues
 from fencepost.runner.management.api.ports import Voter
 from fencepost.runner.management.api.replies import refusal_problem
 from fencepost.runner.management.api.request_kinds import Change, OwnerRequest, Page, ParsedRequest, Read
@@ -136,8 +136,8 @@ def list_attestable(
     after: attestable.Cursor,
     limit: int,
     host: str | None = None,
-) -> Page:
-    """Return a page of attestable attempts, optionally of one worker, incarnation or host."""
+) -> object:
+    """Return a page of attestable attempts, or a `Read` of it, optionally of one worker, incarnation or host."""
     if worker is not None:
         after = max(after, (worker, incarnation or "", "", 0))
     named = {"worker": worker, "incarnation": incarnation, "host": host}
@@ -145,7 +145,7 @@ def list_attestable(
     attempts = list(attestable.iter_attestable(db, after, limit, namespace=principal.namespaces, **filters))
     found: list[UnknownForm] = []
     commit = Commit.read_only(db, 0, VERSION)
-    generation, queues = commit.head.generation, pool_queues(db, principal, attempts)
+    generation, queues = commit.head.generation, uncounted_queues(db, attempts)
     for attempt in attempts:
         if (run := queries.run(db, attempt.run_id)) is None or not may_access(principal, run.namespace):
             continue
@@ -161,7 +161,8 @@ def list_attestable(
             found.append(replace(form, will_retry=True))
         else:
             found.append(replace(form, queued=queued_behind(commit, run) or UNSET))
-    return Page(found, _format_cursor(attempts[-1]) if len(attempts) == limit else None)
+    cursor = _format_cursor(attempts[-1]) if len(attempts) == limit else None
+    return count_queues(principal, found, lambda forms: Page(forms, cursor))
 
 
 def _format_cursor(attempt: Attempt) -> str:

@@ -83,7 +83,7 @@ from fencepost.runner.management.api.permissions import (
     redact_output,
     visible_run,
 )
-from fencepost.runner.management.api.pool_queues import pool_queues
+from fencepost.runner.management.api.pool_queues import count_queues, uncounted_queues
 from fencepost.runner.management.api.request_kinds import (
     Change,
     DeferredChange,
@@ -133,8 +133,11 @@ def get_run(request: Request, _: NoQuery) -> ParsedRequest:
     principal = request.principal
 
     def resolve(_: sqlite3.Connection, is_running: IsStillRunning) -> Read:
-        show = partial(show_run, is_running=is_running)
-        return resolve_run(request.params["id"], principal, lambda db, *rest: show(db, principal, *rest))
+        def show(db: sqlite3.Connection, run_id: str, diagnose: DiagnoseTarget, version: int) -> object:
+            form = show_run(db, principal, run_id, diagnose, version, is_running)
+            return count_queues(principal, [form], lambda forms: forms[0])
+
+        return resolve_run(request.params["id"], principal, show)
 
     return Read(resolve, needs_liveness=True)
 
@@ -346,7 +349,7 @@ def show_run(
         form = replace(form, definition_changed=True)
     if not will_retry:  # a retry keeps the overlap slot
         form = replace(form, queued=queued_behind(commit, run) or UNSET)
-    form = replace(form, pool_queue=next(iter(pool_queues(db, principal, attempts).values()), UNSET))
+    form = replace(form, pool_queue=next(iter(uncounted_queues(db, attempts).values()), UNSET))
     if run.state in TERMINAL and run.state is not RunState.SUCCEEDED:
         doubt = doubt_of_run(db, run)
         form = replace(form, caution=doubt.caution or UNSET, reasons=doubt.reasons or UNSET)
