@@ -1,8 +1,9 @@
 """The problems of a status on a terminal: one item for each incident, and then what to do."""
 
 from collections.abc import Iterator, Sequence
-from dataclasses import replace
 from typing import Final
+
+from msgspec.structs import replace
 
 from fencepost.cli.output import Bad, Dated, Part, Warn
 from fencepost.conditions import late, summarize
@@ -53,5 +54,5 @@ def _messages(conditions: Sequence[Condition], *, with_run: bool) -> list[str]:
         if finding.awaits_decision and each.name != "task_failing":  # which offers one rerun for all its jobs
             has_link = with_run and is_alone and finding.run_id
             finding = replace(finding, next_step=f"See {show_run(finding.run_id).text}." if has_link else "")
-        shortened.append(each._replace(finding=finding))
+        shortened.append(replace(each, finding=finding))
     return [message for _, message in summarize(shortened)]

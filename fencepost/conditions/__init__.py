@@ -3,9 +3,11 @@
 `status`, `top`, `doctor`, the console, the metrics and notifications all show this one list.
 """
 
+import dataclasses
 from collections.abc import Container, Iterable
-from dataclasses import replace
 from typing import Final
+
+from msgspec.structs import replace
 
 from fencepost.conditions import (
     consoles,
@@ -47,7 +49,7 @@ TYPES: Final[dict[str, ConditionType]] = {
 }
 """By name, in the order in which they are shown."""
 _KUBERNETES_TYPES: Final = TYPES | {
-    name: replace(TYPES[name], next_step=next_step) for name, next_step in kubernetes.NEXT_STEPS.items()
+    name: dataclasses.replace(TYPES[name], next_step=next_step) for name, next_step in kubernetes.NEXT_STEPS.items()
 }
 
 
@@ -69,8 +71,8 @@ def _types_for(status: StatusForm) -> dict[str, ConditionType]:
 
 
 def _with_cause(condition: Condition, present: Container[ConditionKey]) -> Condition:
-    cause = next(filter(present.__contains__, condition.finding.explained_by), None)
-    return Condition(condition.type, replace(condition.finding, explained_by=()), cause)  # the owner may keep many
+    cause = condition.best_cause(present)
+    return condition if cause is None else replace(condition, caused_by=ConditionKey(*cause))
 
 
 def needing_action(status: StatusForm) -> list[Condition]:

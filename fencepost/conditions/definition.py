@@ -1,8 +1,10 @@
 """How a condition is defined, and what its detector returns."""
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Container, Iterable, Sequence
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple, Self
+
+from msgspec import Struct
 
 from fencepost.models.cluster import StatusForm
 from fencepost.models.conditions import ConditionForm, ConditionKey, Severity
@@ -63,9 +65,10 @@ def on_cluster_page(command: str, path: str = "cluster") -> Link:
     return Link(f"with `fencepost {command}`", "on the Cluster page", path)
 
 
-@dataclass(frozen=True, slots=True)
-class Finding:
+class Finding(Struct, frozen=True, gc=False):
     """One occurrence of a condition.
+
+    The owner can keep several for each schedule. The garbage collector must not visit them, because it stops the loop.
 
     Attributes:
         cause: full sentences, with commands in backticks.
@@ -74,7 +77,7 @@ class Finding:
         label: fills `{}` in `cause`, which must then be constant. Findings that differ only in it share a line.
         names: the work, hosts or workers that its page names, unless that is the subject. The ending repeats them.
         count: the runs, jobs or schedules that it stands for.
-        explained_by: conditions that would explain it, best first. Only those that are present count.
+        explained_by: the keys of conditions that would explain it, best first. Only those that are present count.
         detail: further sentences for its page.
         shorter_details: returns ever shorter replacements of `detail`, for a page that is too long.
         run_id: the run to look at first.
@@ -86,6 +89,7 @@ class Finding:
         began: when its latest part began. If that is after its page, or `size` has grown, it is announced again.
         upstream: the schedule in its namespace that this required work waits for.
         was_late: if this outstanding work was late before it ended.
+        since_ms: when it began, if the checkpoint shows that. Its page then does not wait for a new owner to time it.
         at: when it last happened; None for a lasting state.
         summary: replaces `cause` on a terminal, if it has a line of its own.
         awaits_decision: `fencepost recover` asks about it.
@@ -98,7 +102,7 @@ class Finding:
     next_step: str | None = None
     label: str = ""
     count: int = 1
-    explained_by: Sequence[ConditionKey] = ()
+    explained_by: Sequence[tuple[str, str, str]] = ()
     detail: str = ""
     run_id: str | None = None
     example: str = ""
@@ -111,11 +115,12 @@ class Finding:
     part: str = ""
     upstream: str | None = None
     was_late: LateSpan | None = None
+    since_ms: int | None = None
     is_restored: bool = False
     at: str | None = None
     summary: str = ""
     awaits_decision: bool = False
-    shorter_details: Callable[[], Iterable[str]] = field(default=tuple, compare=False)
+    shorter_details: Callable[[], Iterable[str]] = tuple
 
 
 Detector = Callable[[StatusForm], Iterable[Finding]]
@@ -143,7 +148,7 @@ class ConditionType:
     is_failed_work: bool = False
 
 
-class Condition(NamedTuple):
+class Condition(Struct, frozen=True, gc=False):
     """A condition that is present now, and the key of a present one that explains it, if any."""
 
     type: ConditionType
@@ -153,6 +158,15 @@ class Condition(NamedTuple):
     @property
     def key(self) -> ConditionKey:
         return ConditionKey(self.name, self.finding.namespace, self.finding.subject)
+
+    @property
+    def plain_key(self) -> tuple[str, str, str]:
+        """Equal to `key`. The garbage collector stops tracking a plain tuple, so this suits large collections."""
+        return self.type.name, self.finding.namespace, self.finding.subject
+
+    def best_cause(self, present: Container[object]) -> tuple[str, str, str] | None:
+        """Return the first of the `present` keys that would explain it."""
+        return next(filter(present.__contains__, self.finding.explained_by), None)
 
     @property
     def is_symptom(self) -> bool:

@@ -3,11 +3,12 @@
 import re
 import shlex
 from collections.abc import Iterator
-from dataclasses import replace
 from datetime import datetime
 from functools import cache, partial
 from typing import Final
 from urllib.parse import urlencode
+
+from msgspec.structs import replace
 
 from fencepost.conditions import health, late, outstanding
 from fencepost.conditions.definition import SOON_S, Catalog, Finding, Link, Message, show_run

@@ -1,6 +1,7 @@
 """Words the page for conditions of one type that are announced together."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
+from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Final
 
@@ -20,53 +21,92 @@ _LISTS: Final = {
 }
 
 
-def page_names(found: Sequence[Condition]) -> str:
-    """Return the names in the page for these conditions, for its ending to repeat."""
-    names = abbreviate(list(dict.fromkeys(each.names for each in found)))
-    if not found or (first := found[0].finding).run_id is None:
-        return names
-    raised = f" raised {first.exception}" if first.exception else ""
-    return f"{names}; run {first.run_id}{raised}"
+@dataclass(slots=True)
+class PageContents:
+    """The conditions of a page. They are added one at a time, because a page can count every schedule.
 
-
-def page_text(key: ConditionKey, found: Sequence[Condition], *, is_reminder: bool = False, names: str = "") -> str:
-    """Name or count every condition, and give the details and next step of the first.
-
-    Without any, the problem is no longer listed, but no success has shown that it is fixed. `names` are then
-    those of its last page.
+    Attributes:
+        first: the one whose details and next step the page gives.
     """
-    if not found:
-        about = names or "/".join(filter(None, key[1:]))
-        return (
-            f"Still open: {title_of(key.name)} ({about}). Its work has not succeeded since. {TYPES[key.name].next_step}"
-        )
-    text = ""
-    for parts in _versions(found):
-        text = " ".join(filter(None, ("Still open:" if is_reminder else "", *parts)))
-        if len(text) <= MAX_TEXT_CHARS:
-            return text
-    return _shortened(text)
+
+    first: Condition
+    _names: dict[str, None] = field(default_factory=dict)
+    _labels: list[str] = field(default_factory=list)
+    _others: list[str] = field(default_factory=list)
+    _further_count: int = 0
+    _awaits_decision: bool = False
+
+    def __post_init__(self) -> None:
+        self._names[self.first.names] = None
+
+    def add(self, condition: Condition) -> None:
+        """Add a condition after the first. It shares the first's sentence if they differ only in their labels."""
+        first, finding = self.first.finding, condition.finding
+        self._names[condition.names] = None
+        if first.label and finding.cause == first.cause:
+            self._labels.append(finding.label)
+        else:
+            self._others.append(condition.names)
+        self._further_count += finding.count
+        self._awaits_decision |= finding.awaits_decision
+
+    @property
+    def count(self) -> int:
+        """The runs, jobs or schedules that the page stands for."""
+        return self.first.finding.count + self._further_count
+
+    @property
+    def names(self) -> str:
+        """The names in the page, for its ending to repeat."""
+        names, first = abbreviate(list(self._names)), self.first.finding
+        if first.run_id is None:
+            return names
+        raised = f" raised {first.exception}" if first.exception else ""
+        return f"{names}; run {first.run_id}{raised}"
+
+    @property
+    def console_path(self) -> str:
+        """The console page that shows these conditions."""
+        is_alone = not self._labels and not self._others
+        if is_alone and self.first.finding.run_id is not None and self.first.name != "unresolved":
+            return f"runs/{self.first.finding.run_id}"
+        return _LISTS.get(self.first.name, "")
+
+    def text(self, *, is_reminder: bool = False) -> str:
+        """Name or count every condition, and give the details and next step of the first."""
+        text = ""
+        for parts in self._versions():
+            text = " ".join(filter(None, ("Still open:" if is_reminder else "", *parts)))
+            if len(text) <= MAX_TEXT_CHARS:
+                return text
+        return _shortened(text)
+
+    def _versions(self) -> Iterator[tuple[str, ...]]:
+        """Yield the parts of the whole page, and then of ever shorter ones that keep its commands."""
+        first, next_step = self.first.finding, self.first.next_step
+        cause = first.cause.replace("{}", abbreviate([first.label, *self._labels])) if first.label else first.cause
+        also = f"Also affected: {abbreviate(self._others)}." if self._others else ""
+        subjects: list[tuple[str, ...]] = [(cause, also)]
+        if further := len(self._labels) + len(self._others):
+            subjects.append((self.first.cause, f"Also affected: {further} more."))
+        # The action comes early, because a phone shows only the start of a page.
+        action = RUN_RECOVER if first.awaits_decision or self._awaits_decision else ""
+        when = f"It last happened at {datetime.fromisoformat(first.at):%Y-%m-%dT%H:%M:%SZ}." if first.at else ""
+        for subject in subjects:
+            yield *subject, when, action, first.detail, next_step
+            yield *subject, action, first.detail, next_step
+            for detail in first.shorter_details():
+                yield *subject, action, detail  # which says where to read on
 
 
-def _versions(found: Sequence[Condition]) -> Iterator[tuple[str, ...]]:
-    """Yield the parts of the whole page, and then of ever shorter ones that keep its commands."""
-    first = found[0].finding
-    labels = [each.finding.label for each in found if first.label and each.finding.cause == first.cause]
-    others = [each.names for each in found[1:] if not first.label or each.finding.cause != first.cause]
-    cause = first.cause.replace("{}", abbreviate(labels)) if labels else first.cause
-    also = f"Also affected: {abbreviate(others)}." if others else ""
-    subjects: list[tuple[str, ...]] = [(cause, also)]
-    if len(found) > 1:
-        only_first = first.cause.replace("{}", first.label) if labels else first.cause
-        subjects.append((only_first, f"Also affected: {len(found) - 1} more."))
-    # The action comes early, because a phone shows only the start of a page.
-    action = RUN_RECOVER if any(each.finding.awaits_decision for each in found) else ""
-    when = f"It last happened at {datetime.fromisoformat(first.at):%Y-%m-%dT%H:%M:%SZ}." if first.at else ""
-    for subject in subjects:
-        yield *subject, when, action, first.detail, found[0].next_step
-        yield *subject, action, first.detail, found[0].next_step
-        for detail in first.shorter_details():
-            yield *subject, action, detail  # which says where to read on
+def unlisted_text(key: ConditionKey, names: str) -> str:
+    """Word the reminder of a problem that is no longer listed, although no success has shown that it is fixed.
+
+    Args:
+        names: those of its last page.
+    """
+    about = names or "/".join(filter(None, key[1:]))
+    return f"Still open: {title_of(key.name)} ({about}). Its work has not succeeded since. {TYPES[key.name].next_step}"
 
 
 def _shortened(text: str) -> str:
@@ -74,10 +114,3 @@ def _shortened(text: str) -> str:
     suffix = "… See `fencepost status`."
     kept = text[: MAX_TEXT_CHARS - len(suffix)]
     return (kept.rpartition("`")[0] if kept.count("`") % 2 else kept) + suffix
-
-
-def console_path(found: Sequence[Condition]) -> str:
-    """Return the console page that shows these conditions."""
-    if len(found) == 1 and found[0].finding.run_id is not None and found[0].name != "unresolved":
-        return f"runs/{found[0].finding.run_id}"
-    return _LISTS.get(found[0].name, "") if found else ""

@@ -5,7 +5,8 @@ The checkpoint records each open alert, so that a new owner neither repeats it n
 
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from itertools import islice
+from itertools import chain, islice
+from math import inf
 from typing import Final, cast
 
 from msgspec import UNSET
@@ -26,8 +27,8 @@ from fencepost.runner.checkpoint.ops.schedule_ops import (
 )
 from fencepost.runner.checkpoint.tables.alerts import LOG, OpenAlerts
 from fencepost.runner.checkpoint.tables.time_jumps import MIN_JUMP_MS
-from fencepost.runner.owner.problems import CLEAR_AFTER_S, Problem, advance, parse_ms
-from fencepost.runner.owner.rule_alerts import Check, RuleAlerts
+from fencepost.runner.owner.problems import CHECK_EVERY_S, CLEAR_AFTER_S, Problem, advance, late_problem_id, parse_ms
+from fencepost.runner.owner.rule_alerts import Check, PageDraft, RuleAlerts
 from fencepost.runner.schedule_spec import STRANDED
 
 MAX_CHANGES: Final = 100
@@ -46,30 +47,46 @@ class _EventTimer:
 
 @dataclass(slots=True, eq=False)
 class HealthWatch:
-    """Turns one owner's successive checks into the operations that open and end alerts."""
+    """Turns one owner's successive checks into the operations that open and end alerts.
+
+    Attributes:
+        next_due_s: the time from the last check until a problem pages or is over, if nothing changes.
+    """
 
     console_url: str | None = None
+    next_due_s: float = 0.0
     _problems: dict[str, Problem] = field(default_factory=dict)
     _events: dict[tuple[str, str], _EventTimer] = field(default_factory=dict)
     _paged_s: dict[str, dict[str, float]] = field(default_factory=dict)
     _undecided: Collection[str] = ()
+    _checks: int = 0
     _watched_s: float = 0.0
     _retried_s: float = 0.0
 
     def observe(
-        self, status: StatusForm, conditions: Sequence[Condition], elapsed_s: float, undecided: Collection[str] = ()
+        self,
+        status: StatusForm,
+        conditions: Sequence[Condition],
+        of_work: Iterable[Condition],
+        elapsed_s: float,
+        undecided: Collection[str] = (),
     ) -> Iterator[None]:
         """Record a check, `elapsed_s` after the previous one, in the steps of `advance`.
 
         Args:
-            undecided: names of conditions whose absence from `conditions` proves nothing.
+            conditions: those of the status.
+            of_work: those of single schedules and tasks, which can be many.
+            undecided: names of conditions whose absence proves nothing.
         """
+        self._checks += 1
         self._watched_s, self._undecided = self._watched_s + elapsed_s, undecided
         ranks_required = Feature.LATE_WORK.is_in(status.cluster_version)
-        yield from advance(self._problems, conditions, elapsed_s, ranks_required=ranks_required)
+        now_ms = parse_ms(status.checked_at or status.now) if status.clock == "ok" else None
+        found = chain(conditions, of_work)
+        yield from advance(self._problems, found, elapsed_s, now_ms, ranks_required=ranks_required)
         events = dict(_single_events(status, conditions))
         for key in self._events.keys() - events.keys():
-            self._events[key].absent_s += elapsed_s
+            self._events[key].absent_s += elapsed_s if self._events[key].absent_s else CHECK_EVERY_S
             if self._events[key].absent_s >= (CLEAR_AFTER_S if "/not_started/" in key[1] else 0.0):
                 del self._events[key]
         for key, count in events.items():
@@ -77,26 +94,33 @@ class HealthWatch:
                 count, self._events[key].present_s + elapsed_s if key in self._events else 0
             )
 
-    def absent_members(self, recorded: OpenAlerts) -> list[AlertMember]:
-        """Return the members of open alerts whose problem is over, and whose ending `changes` needs."""
-        continuing = [each for each in self._problems.values() if each.conditions[0].finding.was_late]
-        return [
-            member
-            for alerts in recorded.conditions.values()
-            for key, alert in alerts.items()
-            for member in (alert.members if self._is_decided(key.name) else ())
-            if member.ending is None
-            and (member.problem not in self._problems or self._problems[member.problem].is_over)
-            and not (key.name == "late" and any(each.continues(member) for each in continuing))
-        ]
+    def absent_members(self, recorded: OpenAlerts) -> Iterator[AlertMember | None]:
+        """Yield the members of open alerts whose problem is over, and whose ending `changes` needs.
+
+        None only lets the caller pause.
+        """
+        formerly_late: dict[str, tuple[Problem, ...]] = {}
+        for problem in self._problems.values():
+            if problem.conditions[0].finding.was_late:
+                name = late_problem_id(problem.conditions[0])
+                formerly_late[name] = (*formerly_late.get(name, ()), problem)
+            yield None
+        for alerts in recorded.conditions.values():
+            for key, alert in alerts.items():
+                for member in alert.members if self._is_decided(key.name) else ():
+                    is_over = member.problem not in self._problems or self._problems[member.problem].is_over
+                    continuing = formerly_late.get(member.problem, ())
+                    is_absent = is_over and not any(each.continues(member) for each in continuing)
+                    yield member if is_absent and member.ending is None else None
 
     def changes(
         self, status: StatusForm, recorded: OpenAlerts, endings: Mapping[AlertMember, Ending]
-    ) -> Iterator[Sequence[HealthOp]]:
+    ) -> Iterator[Sequence[HealthOp | PageDraft]]:
         """Yield the operations that are due after the last check, one change at a time.
 
         An empty sequence only lets the caller pause.
         """
+        yield from self._find_next_due(status, recorded)
         yield list(islice(self._event_changes(recorded), MAX_CHANGES))
         if not Feature.CONDITIONS.is_in(status.cluster_version):
             return
@@ -124,16 +148,39 @@ class HealthWatch:
                 yield change
                 if (changed := changed + bool(change)) == MAX_CHANGES:
                     break
+            self.next_due_s = min(self.next_due_s, alerts.next_page_s)
         for rule, keys in recorded.conditions.items():
             if rule not in self._paged_s and rule not in recorded.disabled:
                 update = AlertUpdate(ending="removed") if check.tracks_members else UNSET
                 yield [ConditionChanged(rule, *key, is_over=True, update=update) for key in islice(keys, MAX_CHANGES)]
         yield list(self._retries(status, recorded))
 
-    def _is_decided(self, name: str) -> bool:
+    def forget(self) -> Iterator[None]:
+        """Free the problems in steps. Dropping the watch would free them all in one."""
+        while self._problems:
+            self._problems.popitem()
+            yield
+
+    def _find_next_due(self, status: StatusForm, recorded: OpenAlerts) -> Iterator[tuple[()]]:
+        """Set `next_due_s` from all timers except those of pages, which depend on the rule."""
+        self.next_due_s = inf if self._is_settled() and status.clock == "ok" else 0.0
+        for key, timer in self._events.items():
+            if timer.absent_s:
+                self.next_due_s = 0.0
+            elif key not in recorded.events:
+                self.next_due_s = min(self.next_due_s, LASTING_S - timer.present_s)
+        for problem in self._problems.values():
+            if problem.is_clearing:
+                self.next_due_s = min(self.next_due_s, problem.clear_after_s - problem.absent_s)
+            yield ()
+
+    def _is_settled(self) -> bool:
         # A new owner knows too little to resolve anything: workers have yet to poll it, and to fail again.
-        is_settled = self._watched_s >= CLEAR_AFTER_S
-        return is_settled and name not in self._undecided
+        # Checks are counted, because they could not do that while this process was suspended.
+        return self._checks * CHECK_EVERY_S >= CLEAR_AFTER_S
+
+    def _is_decided(self, name: str) -> bool:
+        return self._is_settled() and name not in self._undecided
 
     def _event_changes(self, recorded: OpenAlerts) -> Iterator[HealthOp]:
         for key, timer in sorted(self._events.items()):
@@ -158,10 +205,11 @@ class HealthWatch:
 def _single_events(status: StatusForm, conditions: Iterable[Condition]) -> Iterator[tuple[tuple[str, str], int]]:
     """Yield the kind, subject and count of the conditions that also have an event type of their own."""
     yield from ((("no_worker", pool), 1) for pool in health.stalled_pools(status))
-    for kind, finding, _ in conditions:
-        if kind.name == "voter_unreachable":
+    for each in conditions:
+        finding = each.finding
+        if each.name == "voter_unreachable":
             yield ("voter_away", finding.subject), 1
-        elif kind.name == STRANDED:
+        elif each.name == STRANDED:
             yield (STRANDED, f"{finding.namespace}/{finding.subject}"), finding.count
 
 

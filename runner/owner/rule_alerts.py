@@ -4,23 +4,26 @@ An alert stands for the problems that its page announced, and for no others. A l
 key, because a pager ignores a trigger whose key is open.
 """
 
+import dataclasses
 from collections import Counter
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from itertools import count
+from itertools import count, islice
 from math import inf
-from typing import Final
+from typing import Final, TypeVar, get_args
 
 from msgspec.structs import replace
 
 from fencepost.conditions import TYPES
 from fencepost.conditions.definition import SOON_S
-from fencepost.conditions.pages import console_path, page_names, page_text
+from fencepost.conditions.pages import PageContents, unlisted_text
 from fencepost.models.conditions import ConditionKey
+from fencepost.models.outstanding import Stage
 from fencepost.runner.checkpoint.ops.schedule_ops import AlertMember, AlertUpdate, ConditionChanged, Ending
 from fencepost.runner.checkpoint.tables.alerts import LOG, OpenAlert
-from fencepost.runner.owner.problems import Problem, late_problem_id
+from fencepost.runner.owner.problems import REQUIRED_WORK, Problem, late_problem_id
 
+T = TypeVar("T")
 MAX_SEPARATE: Final = 5
 """The first subjects of a condition have an alert each, up to this many. More share the alert of `OTHERS`."""
 MAX_LOGGED_SEPARATELY: Final = 1_000
@@ -34,9 +37,6 @@ RESEND_AFTER_MS: Final = 300_000
 """The same if the page may have been lost. A command, such as one that sends email, gets only one attempt."""
 MEMBERS_PER_OP: Final = 200
 _LEAST_FIXED_FIRST: Final[tuple[Ending, ...]] = ("superseded", "expired", "stopped", "paused", "removed", "resolved")
-
-Change = list[ConditionChanged]
-"""The operations of one change to an alert. An empty one only lets the caller pause."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,6 +64,49 @@ class Check:
     console_url: str | None
 
 
+@dataclass(frozen=True, slots=True)
+class PageDraft:
+    """A page without its words, so that the caller can add the advice for the one condition that it describes.
+
+    Attributes:
+        contents: None if none of its problems is listed any more.
+        number: of its problems.
+        earlier_names: those of the alert's last page.
+        members: those that this operation stores.
+    """
+
+    check: Check
+    op: ConditionChanged
+    contents: PageContents | None
+    number: int
+    is_reminder: bool
+    earlier_names: str
+    members: tuple[AlertMember, ...] = ()
+
+    def finish(self) -> ConditionChanged:
+        """Return the operation that sends the page."""
+        key, contents = ConditionKey(self.op.name, self.op.namespace, self.op.subject), self.contents
+        if contents is None:
+            names, number, run_id, path = self.earlier_names, self.number, None, ""
+            text = unlisted_text(key, names)
+        else:
+            names, number = contents.names or self.earlier_names, contents.count or self.number
+            run_id, path = contents.first.finding.run_id, contents.console_path
+            text = contents.text(is_reminder=self.is_reminder)
+        page = replace(self.op, severity=TYPES[key.name].severity, count=number, text=text)
+        link = None if (url := self.check.console_url) is None else f"{url.rstrip('/')}/{path}"
+        update = AlertUpdate(self.members, is_reminder=self.is_reminder, run_id=run_id, link=link)
+        if names and self.check.tracks_names:
+            update = replace(update, names=names)
+        return replace(page, update=update) if self.check.tracks_members else page
+
+
+Change = list[ConditionChanged | PageDraft]
+"""The operations of one change to an alert. An empty one only lets the caller pause."""
+_Steps = Generator[Change, None, T]
+"""Returns a value after any number of pauses."""
+
+
 @dataclass(slots=True)
 class RuleAlerts:
     """Decides one check's changes for a rule, or for the log.
@@ -72,6 +115,7 @@ class RuleAlerts:
         namespace: the one that the rule watches; None for all.
         paged_s: by condition, `watched_s` of the rule's last page. It is updated.
         suffix: follows the subject in the key of each new alert.
+        next_page_s: set by `changes` to the time until the next problem needs a page, if nothing changes.
     """
 
     check: Check
@@ -80,67 +124,88 @@ class RuleAlerts:
     alerts: Mapping[ConditionKey, OpenAlert]
     paged_s: dict[str, float]
     suffix: str
-    _announced: dict[str, list[AlertMember]] = field(default_factory=dict)
+    next_page_s: float = inf
+    _announced: dict[str, tuple[AlertMember, ...]] = field(default_factory=dict)
 
     def changes(self) -> Iterator[Change]:
         """Yield new pages first, so that a limit on changes delays only the others."""
-        matching = self._matching() if any(not each.members for each in self.alerts.values()) else {}
-        members = {key: alert.members or self._members(matching.get(key, ())) for key, alert in self.alerts.items()}
-        for member in (each for found in members.values() for each in found if each.ending is None):
-            self._announced.setdefault(member.problem, []).append(member)
-            yield []
-        new: dict[str, dict[str, float]] = {}
-        for name, problem in self.check.problems.items():
-            if (wait_s := problem.wait_s.get(self.namespace, inf)) <= SOON_S and self._is_new(name, problem):
-                new.setdefault(problem.key.name, {})[name] = wait_s
-            yield []
+        adopted = yield from self._matching()
+        for key, alert in self.alerts.items():
+            for member in alert.members or adopted[key]:
+                if member.ending is None:
+                    self._announced[member.problem] = (*self._announced.get(member.problem, ()), member)
+                yield []
+        new = yield from self._nearly_due()
         for condition, waits_s in new.items():
             yield from self._announce(condition, waits_s)
         for key, alert in self.alerts.items():
             if not alert.members:
-                yield self._adopt(key, members[key])
+                yield from self._adopt(key, adopted[key])
             elif self.check.is_decided(key.name):
                 yield from self._follow(key, alert)
 
-    def _matching(self) -> dict[ConditionKey, list[str]]:
-        """Return the problems that each key stood for in release 0.4."""
-        found: dict[ConditionKey, list[str]] = {}
+    def _nearly_due(self) -> _Steps[dict[str, dict[str, float]]]:
+        """Return the time until the page of each problem that needs one now or soon, by condition and then by problem."""
+        new: dict[str, dict[str, float]] = {}
         for name, problem in self.check.problems.items():
+            wait_s = problem.wait_s.get(self.namespace)
+            if wait_s is not None and (backoff_s := self._backoff_s(name, problem)) is not None:
+                self.next_page_s = min(self.next_page_s, max(wait_s, backoff_s))
+                if wait_s <= SOON_S and backoff_s <= 0:
+                    new.setdefault(problem.conditions[0].name, {})[name] = wait_s
+            yield []
+        return new
+
+    def _matching(self) -> _Steps[dict[ConditionKey, list[AlertMember]]]:
+        """Return the problems that the key of each alert without stored members stood for in release 0.4."""
+        found = {key: list[AlertMember]() for key, alert in self.alerts.items() if not alert.members}
+        for name, problem in self.check.problems.items() if found else ():
             if not problem.is_over and self.namespace in {None, problem.key.namespace}:
                 for key in {problem.key, self._group_key(problem.key.name)}:
-                    found.setdefault(key, []).append(name)
+                    if key in found:
+                        found[key].append(self._member(name))
+            yield []
         return found
 
     def _group_key(self, condition: str) -> ConditionKey:
         return ConditionKey(condition, self.namespace or "", OTHERS)
 
-    def _is_new(self, name: str, problem: Problem) -> bool:
-        """Return whether no open alert has announced the problem, or it has grown or begun again since."""
-        if any(map(problem.continues, self._announced.get(late_problem_id(problem.conditions[0]), ()))):
-            return False
+    def _backoff_s(self, name: str, problem: Problem) -> float | None:
+        """Return the time until a problem may be announced; None if an open alert has, and it has not grown since."""
+        first = problem.conditions[0]
+        if first.finding.was_late and any(map(problem.continues, self._announced.get(late_problem_id(first), ()))):
+            return None
         if not (earlier := self._announced.get(name)):
-            return True
+            return 0.0
+        if self.rule == LOG:
+            return None
         seen_ms = max(each.seen_ms for each in earlier)
-        has_grown = seen_ms < problem.began_ms <= self.check.seen_ms or problem.size > max(
-            each.size for each in earlier
-        )
+        has_begun_again = seen_ms < problem.began_ms <= self.check.seen_ms
+        if not has_begun_again and problem.size <= max(each.size for each in earlier):
+            return None
         backoff_s = min(int(PAGE_EVERY_S) << len(earlier) - 1, MAX_BACKOFF_S)
-        return has_grown and self.rule != LOG and self.check.now_ms - seen_ms >= backoff_s * 1000
+        return backoff_s - (self.check.now_ms - seen_ms) / 1000
 
     def _announce(self, condition: str, waits_s: Mapping[str, float]) -> Iterator[Change]:
         """Open alerts for the due problems of a condition, after waiting briefly for those that are nearly due."""
         by_key: dict[ConditionKey, list[str]] = {}
-        for name in (name for name, wait_s in waits_s.items() if wait_s <= 0):
-            by_key.setdefault(self.check.problems[name].key, []).append(name)
+        for name, wait_s in waits_s.items():
+            if wait_s <= 0:
+                by_key.setdefault(self.check.problems[name].key, []).append(name)
+            if len(by_key) > MAX_LOGGED_SEPARATELY:
+                break  # they share an alert, whatever the rest are
             yield []
         limit = MAX_LOGGED_SEPARATELY
         if self.rule != LOG:
-            is_gathering = max(waits_s.values()) > 0 and min(waits_s.values()) > -PAGE_EVERY_S
+            # An outage that keeps failing payments always has more that are nearly due, and they will share an alert.
+            is_outage = condition in REQUIRED_WORK and bool(by_key) and self._have_many_keys(waits_s)
+            is_gathering = not is_outage and max(waits_s.values()) > 0 and min(waits_s.values()) > -PAGE_EVERY_S
             if is_gathering or self.check.watched_s < self.paged_s.get(condition, -inf) + PAGE_EVERY_S:
                 return
             self.paged_s[condition] = self.check.watched_s
             is_first = all(key.name != condition for key in self.alerts)
             limit = MAX_SEPARATE if is_first or not self.check.tracks_members else 1
+            limit = 0 if is_outage else limit
         if len(by_key) > limit:
             by_key = {self._group_key(condition): list(waits_s)}
         for key, names in by_key.items():
@@ -149,18 +214,23 @@ class RuleAlerts:
             unused = next(each for each in keys if each not in self.alerts)
             members = []
             for name in names:
-                members += self._members([name])
+                members.append(self._member(name))
                 yield []
-            yield self._with_members(self._page(unused, names), members)
+            page = yield from self._page(unused, names)
+            yield self._with_members(page, members)
 
-    def _adopt(self, key: ConditionKey, members: Sequence[AlertMember]) -> Change:
+    def _have_many_keys(self, names: Iterable[str]) -> bool:
+        """Return whether problems of required work have more than `MAX_SEPARATE` keys. A key has one for each stage."""
+        first = islice(names, (MAX_SEPARATE + 1) * len(get_args(Stage)))
+        return len({self.check.problems[name].key for name in first}) > MAX_SEPARATE
+
+    def _adopt(self, key: ConditionKey, members: Sequence[AlertMember]) -> Iterator[Change]:
         """Follow an alert without stored members. A group is sent again, because its page may have omitted members."""
         if not members:
-            return [self._op(key, is_over=True)] if self.check.is_decided(key.name) else []
-        if not self.check.tracks_members:
-            return []
-        page = self._page(key, [each.problem for each in members], is_reminder=key.subject == OTHERS)
-        return self._with_members(page, members)
+            yield [self._op(key, is_over=True)] if self.check.is_decided(key.name) else []
+        elif self.check.tracks_members:
+            page = yield from self._page(key, [each.problem for each in members], is_reminder=key.subject == OTHERS)
+            yield self._with_members(page, members)
 
     def _follow(self, key: ConditionKey, alert: OpenAlert) -> Iterator[Change]:
         """Record how an alert's members changed. Close the alert if none remains, or else send any reminder that is due."""
@@ -168,11 +238,13 @@ class RuleAlerts:
         is_resend_due = alert.may_be_lost and self.check.now_ms - alert.sent_ms >= RESEND_AFTER_MS
         is_resend_due |= alert.needs_resend
         changed, remaining, endings = list[AlertMember](), list[str](), Counter[Ending]()
+        is_lasting = False
         for before in alert.members:
             if (member := self._updated(before, is_due=is_old or is_resend_due)) != before:
                 changed.append(member)
             if member.ending is None:
                 remaining.append(member.problem)
+                is_lasting = is_lasting or not self._is_clearing(member.problem)
             else:
                 endings[member.ending] += 1
             yield []
@@ -180,14 +252,15 @@ class RuleAlerts:
             ending = next(each for each in _LEAST_FIXED_FIRST if each in endings)
             text = ", ".join(f"{number} {each}" for each, number in endings.items()) if len(endings) > 1 else ""
             yield [replace(self._op(key, is_over=True), text=text, update=AlertUpdate(ending=ending))]
-        elif (is_old or is_resend_due) and any(not self._is_clearing(name) for name in remaining):
-            yield self._with_members(self._page(key, remaining, is_reminder=True), changed)
+        elif (is_old or is_resend_due) and is_lasting:
+            page = yield from self._page(key, remaining, is_reminder=True)
+            yield self._with_members(page, changed)
         elif changed:
-            yield self._with_members(self._op(key), changed)
+            yield self._storing(self._op(key), changed)
 
     def _is_clearing(self, name: str) -> bool:
         problem = self.check.problems.get(name)
-        return problem is not None and 0 < problem.absent_s < problem.clear_after_s
+        return problem is not None and problem.is_clearing
 
     def _updated(self, member: AlertMember, *, is_due: bool) -> AlertMember:
         """Return a member's current state. If its alert `is_due` to be sent again, a later page of it supersedes it."""
@@ -200,42 +273,32 @@ class RuleAlerts:
         problem = self.check.problems.get(member.problem)
         return replace(member, size=problem.size) if member.size and problem and problem.size < member.size else member
 
-    def _members(self, names: Sequence[str]) -> list[AlertMember]:
-        return [
-            AlertMember(name, self.check.seen_ms, problem.size, finding.example or finding.run_id or "")
-            for name in names
-            for problem in (self.check.problems[name],)
-            for finding in (problem.conditions[0].finding,)
-        ]
+    def _member(self, name: str) -> AlertMember:
+        problem = self.check.problems[name]
+        finding = problem.conditions[0].finding
+        return AlertMember(name, self.check.seen_ms, problem.size, finding.example or finding.run_id or "")
 
     def _op(self, key: ConditionKey, *, is_over: bool = False) -> ConditionChanged:
         return ConditionChanged(self.rule, *key, is_over=is_over, is_immediate=not self.check.is_clock_ok)
 
-    def _page(self, key: ConditionKey, names: Sequence[str], *, is_reminder: bool = False) -> ConditionChanged:
-        problems, url = filter(None, map(self.check.problems.get, names)), self.check.console_url
-        found = [each for problem in problems if not problem.is_over for each in problem.conditions]
-        earlier = self.alerts[key].names if key in self.alerts else None
-        named = page_names(found) or earlier or ""
-        page = replace(
-            self._op(key),
-            severity=TYPES[key.name].severity,
-            count=sum(each.finding.count for each in found) or len(names),
-            text=page_text(key, found, is_reminder=is_reminder, names=named),
-        )
-        run_id = found[0].finding.run_id if found else None
-        link = None if url is None else f"{url.rstrip('/')}/{console_path(found)}"
-        update = AlertUpdate(is_reminder=is_reminder, run_id=run_id, link=link)
-        if named and self.check.tracks_names:
-            update = replace(update, names=named)
-        return replace(page, update=update) if self.check.tracks_members else page
+    def _page(self, key: ConditionKey, names: Sequence[str], *, is_reminder: bool = False) -> _Steps[PageDraft]:
+        contents = None
+        for problem in map(self.check.problems.get, names):
+            for condition in () if problem is None or problem.is_over else problem.conditions:
+                if contents is None:
+                    contents = PageContents(condition)
+                else:
+                    contents.add(condition)
+            yield []
+        earlier_names = self.alerts[key].names if key in self.alerts else None
+        return PageDraft(self.check, self._op(key), contents, len(names), is_reminder, earlier_names or "")
 
-    def _with_members(self, op: ConditionChanged, members: Sequence[AlertMember]) -> Change:
-        """Return `op` with the first members, and operations that only store the rest."""
-        if not self.check.tracks_members or not members:
-            return [op]
-        first, *rest = (tuple(members[n : n + MEMBERS_PER_OP]) for n in range(0, len(members), MEMBERS_PER_OP))
-        silent = self._op(ConditionKey(op.name, op.namespace, op.subject))
-        return [
-            replace(op, update=replace(op.update or AlertUpdate(), members=first)),
-            *(replace(silent, update=AlertUpdate(each)) for each in rest),
-        ]
+    def _with_members(self, page: PageDraft, members: Sequence[AlertMember]) -> Change:
+        """Return a page with the first members, and the operations that store the rest."""
+        first, rest = members[:MEMBERS_PER_OP], members[MEMBERS_PER_OP:]
+        return [dataclasses.replace(page, members=tuple(first)), *self._storing(page.op, rest)]
+
+    def _storing(self, op: ConditionChanged, members: Sequence[AlertMember]) -> Change:
+        """Return operations that store members of an alert, and notify nobody."""
+        starts = range(0, len(members), MEMBERS_PER_OP) if self.check.tracks_members else ()
+        return [replace(op, update=AlertUpdate(tuple(members[n : n + MEMBERS_PER_OP]))) for n in starts]

@@ -12,7 +12,6 @@ the columns `kind` and `of`:
 
 import sqlite3
 from collections.abc import Collection, Mapping
-from functools import cache, partial
 from typing import Final, NamedTuple
 
 from fencepost.models.conditions import ConditionKey
@@ -21,6 +20,7 @@ from fencepost.runner.checkpoint.ops.schedule_ops import AlertMember
 from fencepost.runner.checkpoint.tables import event_queue, queries, time_jumps
 from fencepost.runner.checkpoint.tables.notifications import is_alert, pagerduty_rule_ids
 from fencepost.runner.checkpoint.tables.schema import IS_GLOBAL_RULE, IS_RULE, TARGET_ENDPOINT
+from fencepost.runner.checkpoint.tables.slices import INDEX_SLICE_ROWS, Sliced
 from fencepost.runner.schedule_spec import CONDITION
 
 LOG: Final = ""
@@ -31,10 +31,9 @@ Members = dict[tuple[str, str], list[AlertMember]]
 
 _CONDITION_PREFIX: Final = f"{CONDITION}:"
 _NEVER_MS: Final = -1
-_MEMBERS_PER_READ: Final = 400
 _MEMBERS_AFTER: Final = (
     f"SELECT {MEMBER_COLUMNS} FROM alert_members WHERE (kind, of, problem) > (?, ?, ?)"  # noqa: S608 -- constants only
-    f" ORDER BY kind, of, problem LIMIT {_MEMBERS_PER_READ}"
+    f" ORDER BY kind, of, problem LIMIT {INDEX_SLICE_ROWS}"
 )
 _SUBSCRIBERS: Final = (
     f"SELECT schedule_id, IIF({IS_GLOBAL_RULE}, NULL, namespace), enabled"  # noqa: S608 -- constants only
@@ -42,7 +41,10 @@ _SUBSCRIBERS: Final = (
     f" WHERE {IS_RULE} AND deleted_ms IS NULL AND value = '{CONDITION}' ORDER BY schedule_id"
 )
 """Each rule for conditions: its ID, the namespace that it watches (NULL for all), and whether it is enabled."""
-_OPEN_ALERTS: Final = "SELECT kind, of, since_ms, names, needs_resend FROM troubles ORDER BY kind, of"
+_ALERTS_AFTER: Final = (
+    "SELECT kind, of, since_ms, names, needs_resend FROM troubles WHERE (kind, of) > (?, ?)"  # noqa: S608 -- constants only
+    f" ORDER BY kind, of LIMIT {INDEX_SLICE_ROWS}"
+)
 _RULES_OF_ENDPOINT: Final = (
     "SELECT schedule_id FROM schedules INDEXED BY schedules_listening"  # noqa: S608 -- constants only
     f" WHERE {IS_RULE} AND deleted_ms IS NULL AND namespace = ? AND {TARGET_ENDPOINT} = ? ORDER BY schedule_id"
@@ -98,31 +100,42 @@ def _parse_condition_key(of: str) -> ConditionKey:
     return ConditionKey(*of.split("/", 2))  # only the subject, which comes last, can contain a slash
 
 
-def read_members(db: sqlite3.Connection, members: Members) -> bool:
-    """Add the next slice of the open alerts' members to those read so far; return whether more may follow."""
-    cursor = ("", "", "")
-    if members:  # they were inserted in the query's order, so continue after the last one
-        last_alert = next(reversed(members))
-        cursor = (*last_alert, members[last_alert][-1].problem)
-    rows = db.execute(_MEMBERS_AFTER, cursor).fetchall()
-    for kind, of, *member in rows:
-        members.setdefault((kind, of), []).append(AlertMember(*member))
-    return len(rows) == _MEMBERS_PER_READ
+def scan_members() -> Sliced[Members]:
+    """Read the members of the open alerts. Only the owner's monitor, which calls this, opens and ends alerts."""
+    members: Members = {}
+    after = ("", "", "")
+    while True:
+        db = yield
+        rows = db.execute(_MEMBERS_AFTER, after).fetchall()
+        for kind, of, *member in rows:
+            members.setdefault((kind, of), []).append(AlertMember(*member))
+        if len(rows) < INDEX_SLICE_ROWS:
+            return members
+        after = rows[-1][:3]
 
 
-def open_alerts(db: sqlite3.Connection, members: Members) -> OpenAlerts:
-    """Read the open alerts and the rules for conditions. `members` is what `read_members` has collected."""
-    last_lost_ms = cache(partial(_last_lost_ms, db))  # once for each rule
+def scan_open_alerts(members: Members) -> Sliced[OpenAlerts]:
+    """Read the open alerts and the rules for conditions. `members` is the result of `scan_members`."""
+    last_lost_ms: dict[str, int] = {}
     events: set[tuple[str, str]] = set()
     conditions: dict[str, dict[ConditionKey, OpenAlert]] = {}
-    for kind, of, sent_ms, names, needs_resend in db.execute(_OPEN_ALERTS):
-        if not kind.startswith(_CONDITION_PREFIX):
-            events.add((kind, of))
-            continue
-        rule = kind.removeprefix(_CONDITION_PREFIX)
-        may_be_lost = last_lost_ms(rule) >= sent_ms
-        alert = OpenAlert(sent_ms, members.get((kind, of), []), names, may_be_lost, bool(needs_resend))
-        conditions.setdefault(rule, {})[_parse_condition_key(of)] = alert
+    after = ("", "")
+    while True:
+        db = yield
+        rows = db.execute(_ALERTS_AFTER, after).fetchall()
+        for kind, of, sent_ms, names, needs_resend in rows:
+            if not kind.startswith(_CONDITION_PREFIX):
+                events.add((kind, of))
+                continue
+            rule = kind.removeprefix(_CONDITION_PREFIX)
+            if rule not in last_lost_ms:
+                last_lost_ms[rule] = _last_lost_ms(db, rule)
+            may_be_lost = last_lost_ms[rule] >= sent_ms
+            alert = OpenAlert(sent_ms, members.get((kind, of), []), names, may_be_lost, bool(needs_resend))
+            conditions.setdefault(rule, {})[_parse_condition_key(of)] = alert
+        if len(rows) < INDEX_SLICE_ROWS:
+            break
+        after = rows[-1][:2]
     rules = db.execute(_SUBSCRIBERS).fetchall()
     subscribers = {rule: namespace for rule, namespace, enabled in rules if enabled}
     disabled = {rule for rule, _, enabled in rules if not enabled}

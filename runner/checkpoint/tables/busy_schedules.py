@@ -3,6 +3,7 @@
 # ruff: noqa: S608 -- statements are built from constants; values are always bound
 
 import json
+import sqlite3
 from collections.abc import Collection, Mapping
 from typing import Final
 
@@ -15,8 +16,14 @@ _NEXT_IDS: Final = f"""
         VALUES (?) UNION ALL SELECT (
             SELECT schedule_id FROM runs INDEXED BY runs_of_busy_schedules
             WHERE {KEEPS_SCHEDULE_BUSY} AND schedule_id > id ORDER BY schedule_id LIMIT 1
-        ) FROM busy WHERE id IS NOT NULL LIMIT {SLICE_ROWS + 1})
+        ) FROM busy WHERE id IS NOT NULL LIMIT ? + 1)
     SELECT id FROM busy WHERE id IS NOT NULL"""
+
+
+def ids_after(db: sqlite3.Connection, after: str, limit: int) -> list[str]:
+    """Return the next IDs of busy schedules, in order."""
+    _, *ids = (schedule_id for (schedule_id,) in db.execute(_NEXT_IDS, (after, limit)))
+    return ids
 
 
 def select(
@@ -30,7 +37,7 @@ def select(
     parts, after = [], ""
     while True:
         db = yield
-        _, *ids = (schedule_id for (schedule_id,) in db.execute(_NEXT_IDS, (after,)))
+        ids = ids_after(db, after, SLICE_ROWS)
         rows = db.execute(query, {**values, "ids": json.dumps(ids)}) if ids else ()
         parts.append(sorted(row for row in rows if namespaces is None or row[0] in namespaces))
         if len(ids) < SLICE_ROWS:

@@ -41,6 +41,19 @@ _NEWEST: Final = (
     f"SELECT revision, {_KEY} FROM outstanding INDEXED BY outstanding_by_revision WHERE {_OF_WORK} AND stage = ?"
     " ORDER BY revision DESC LIMIT 1"
 )
+_REVISION_OF_TOTAL: Final = (
+    "SELECT MAX(revision) FROM outstanding INDEXED BY outstanding_by_revision"
+    " WHERE namespace = totals.namespace AND work = totals.work AND stage = totals.stage"
+)
+# An occurrence that joins a group raises its revision, and one that leaves lowers its count.
+_VERSIONS_AFTER: Final = (
+    f"SELECT namespace, work, group_concat(count || '@' || ({_REVISION_OF_TOTAL})) FROM outstanding_totals AS totals"
+    " WHERE (namespace, work) > (?, ?) GROUP BY namespace, work ORDER BY namespace, work LIMIT ?"
+)
+_SINCE_MS: Final = (
+    "SELECT at_ms FROM events WHERE revision >= (SELECT MIN(revision) FROM outstanding INDEXED BY outstanding_by_revision"
+    f" WHERE {_OF_WORK} AND stage = ?) ORDER BY revision LIMIT 1"
+)
 
 
 class Group(NamedTuple):
@@ -107,6 +120,23 @@ def groups(db: sqlite3.Connection, namespaces: Collection[str] | None) -> Iterat
     for namespace in namespaces_with_work(db, namespaces):
         with closing(db.execute(query, (namespace,))) as rows:
             yield from (Group(*row) for row in rows)
+
+
+def groups_of_work(db: sqlite3.Connection, namespace: str, work: str) -> list[Group]:
+    """Return the groups of one schedule or task, in the order of `groups`."""
+    query = f"SELECT namespace, work, stage, count FROM outstanding_totals WHERE {_OF_WORK} ORDER BY stage"
+    return [Group(*row) for row in db.execute(query, (namespace, work))]
+
+
+def versions_after(db: sqlite3.Connection, after: tuple[str, str], limit: int) -> list[tuple[str, str, str]]:
+    """Return the next pairs of namespace and work, each with a text that changes whenever its groups do."""
+    return db.execute(_VERSIONS_AFTER, (*after, limit)).fetchall()
+
+
+def since_ms(db: sqlite3.Connection, group: Group) -> int:
+    """Return a time by which a group had its first occurrence; 0 if all events since then have been pruned."""
+    row = db.execute(_SINCE_MS, (group.namespace, group.work, group.stage)).fetchone()
+    return 0 if row is None else int(row[0])
 
 
 def namespaces_with_work(db: sqlite3.Connection, namespaces: Collection[str] | None) -> list[str]:

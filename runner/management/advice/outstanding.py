@@ -151,11 +151,25 @@ def describe(
 ) -> OutstandingForm:
     """Describe an outstanding run or skip range."""
     schedule = _schedule_of(db, record)
-    spec, advice = schedule.spec, _advise(db, schedule, record, is_running, version)
+    advice = _advise(db, schedule, record, is_running, version)
     action = advice.action
-    is_range = isinstance(record, SkipRange) and record.first_ms < record.last_ms
     is_withdrawn = isinstance(record, Run) and was_rerun_withdrawn(db, record)
-    form = OutstandingForm(
+    form = replace(
+        _without_advice(schedule, record),
+        may_have_run=advice.doubt.may_have_run,
+        reasons=advice.doubt.reasons,
+        guidance=_sentences(_WITHDRAWN if is_withdrawn else None, advice.note),
+        run_command=action.unmarked_command if action else None,
+        action=action or UNSET,
+    )
+    command = resolve_command(db, record, "--not-needed" if form.is_surplus else "--done")
+    return replace(form, resolve_command=command).with_note(advice.doubt.caution)
+
+
+def _without_advice(schedule: Schedule, record: Run | SkipRange) -> OutstandingForm:
+    spec = schedule.spec
+    is_range = isinstance(record, SkipRange) and record.first_ms < record.last_ms
+    return OutstandingForm(
         namespace=spec.namespace,
         schedule=None if spec.is_job else spec.name,
         job_id=job_id(spec.name) if spec.is_job else None,
@@ -166,14 +180,7 @@ def describe(
         count=record.count if isinstance(record, SkipRange) else 1,
         state=record.state.value if isinstance(record, Run) else RunState.SKIPPED.value,
         reason=plain_reason(record.reason),
-        may_have_run=advice.doubt.may_have_run,
-        reasons=advice.doubt.reasons,
-        guidance=_sentences(_WITHDRAWN if is_withdrawn else None, advice.note),
-        run_command=action.unmarked_command if action else None,
-        action=action or UNSET,
     )
-    command = resolve_command(db, record, "--not-needed" if form.is_surplus else "--done")
-    return replace(form, resolve_command=command).with_note(advice.doubt.caution)
 
 
 def resolve_command(db: sqlite3.Connection, record: Run | SkipRange, outcome: str = "--done") -> str | None:
@@ -406,17 +413,25 @@ def group_forms(
         if (newest := outstanding.newest(db, group)) is None:
             continue
         revision, record = newest
-        is_job = group.work.startswith(TASK_PREFIX)
-        form = OutstandingGroupForm(
-            namespace=group.namespace,
-            name=group.work.removeprefix(TASK_PREFIX) if is_job else record.schedule,
-            schedule_id=None if is_job else group.work,
-            stage=group.stage,
-            count=group.occurrences,
-            latest=describe(db, record, is_running, version),
-            revision=revision,
-        )
-        yield _with_run(db, form, record, now_ms) if isinstance(record, Run) else _with_upstream(db, form, record)
+        form = group_without_advice(db, group, revision, record, now_ms)
+        yield replace(form, latest=describe(db, record, is_running, version))
+
+
+def group_without_advice(
+    db: sqlite3.Connection, group: Group, revision: int, record: Run | SkipRange, now_ms: int
+) -> OutstandingGroupForm:
+    """Describe a group from its `outstanding.newest`, without the notes and commands, which cost far more."""
+    is_job = group.work.startswith(TASK_PREFIX)
+    form = OutstandingGroupForm(
+        namespace=group.namespace,
+        name=group.work.removeprefix(TASK_PREFIX) if is_job else record.schedule,
+        schedule_id=None if is_job else group.work,
+        stage=group.stage,
+        count=group.occurrences,
+        latest=_without_advice(_schedule_of(db, record), record),
+        revision=revision,
+    )
+    return _with_run(db, form, record, now_ms) if isinstance(record, Run) else _with_upstream(db, form, record)
 
 
 def _with_run(db: sqlite3.Connection, form: OutstandingGroupForm, run: Run, now_ms: int) -> OutstandingGroupForm:

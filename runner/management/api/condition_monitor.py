@@ -1,48 +1,49 @@
-"""Evaluates the conditions on the owner, from the same status that operators see, and submits their notifications."""
+"""Evaluates the conditions on the owner, from the same status that operators see, and submits their notifications.
+
+A check reads the status, updates the conditions of single schedules and tasks (`work_tracker.py`), and *compares* all
+conditions with the open alerts. Each part works in short steps, because every schedule can fail at once.
+"""
 
 import asyncio
-import dataclasses
 import sqlite3
 import sys
-from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import Final, NoReturn, TypeVar
-
-from msgspec.structs import replace
+from typing import Final, NamedTuple, NoReturn, TypeVar
 
 from fencepost.cluster.errors import NotApplied, OutcomeUnknown
 from fencepost.cluster.http.auth import Principal
-from fencepost.conditions import find_conditions, find_of_type
-from fencepost.conditions.definition import Condition, LateSpan
+from fencepost.conditions import find_conditions, health
+from fencepost.conditions.definition import Condition
 from fencepost.models.cluster import StatusForm
-from fencepost.models.conditions import PausedForm
-from fencepost.models.late import LateGroupForm
 from fencepost.runner.authorization import VIEWER
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.job_ops import TrackJobs
 from fencepost.runner.checkpoint.ops.schedule_ops import AlertMember, Ending
-from fencepost.runner.checkpoint.tables import job_deadlines, outstanding, queries
+from fencepost.runner.checkpoint.tables import job_deadlines, queries, slices
 from fencepost.runner.checkpoint.tables.alert_endings import find_ending
-from fencepost.runner.checkpoint.tables.alerts import Members, open_alerts, read_members
-from fencepost.runner.management.advice.outstanding import group_forms
-from fencepost.runner.management.api import late as late_work
-from fencepost.runner.management.api import late_search
+from fencepost.runner.checkpoint.tables.alerts import OpenAlerts, scan_members, scan_open_alerts
 from fencepost.runner.management.api.probes import status_query
-from fencepost.runner.management.api.schedule_problems import find_suspects, paused_forms, troubled_forms
 from fencepost.runner.management.api.service import Management
+from fencepost.runner.management.api.work_conditions import WorkReader
+from fencepost.runner.management.api.work_tracker import WorkTracker
 from fencepost.runner.management.forms.lost_work import is_under_review
-from fencepost.runner.owner.health_watch import HealthWatch
-from fencepost.runner.owner.problems import REQUIRED_WORK, parse_ms
+from fencepost.runner.owner.health_watch import HealthOp, HealthWatch
+from fencepost.runner.owner.problems import CHECK_EVERY_S, paging_facts, parse_ms
+from fencepost.runner.owner.rule_alerts import PageDraft
 
 T = TypeVar("T")
-R = TypeVar("R")
-CHECK_EVERY_S: Final = 10.0
-SLICE_ROWS: Final = 50
-ROWS_PER_READ: Final = 5
-"""Between reads, a slice yields if it has used its time: a schedule with a long backfill takes milliseconds."""
+MIN_REST_S: Final = 2.0
+"""Between checks, if one takes nearly `CHECK_EVERY_S` or longer."""
+TRACKING_S: Final = 4.0
+"""After reading schedules for this long, a check goes on with what it has, so that a long outage pages from its start."""
+COMPARED_PER_CHECK: Final = 5_000
+"""While nothing changes, a comparison of more schedules, tasks and members is followed by so many checks without one."""
 STEPS_PER_SLICE: Final = 2_000
-SLICE_REST_S: Final = 0.01
+SLICE_REST_S: Final = 0.005
+ENDINGS_PER_READ: Final = 5
+ENDINGS_PER_SLICE: Final = 100
 OPS_PER_COMMAND: Final = 20
 JOBS_PER_READ: Final = 200
 JOB_READS_PER_CHECK: Final = 100
@@ -51,19 +52,126 @@ _READER: Final = Principal("conditions", VIEWER)
 
 
 async def monitor_conditions(management: Management) -> NoReturn:
-    """Check every `CHECK_EVERY_S` while this voter is the owner. Cluster time may stand still, so checks are counted."""
-    epoch, watch = None, HealthWatch()
+    """Check every `CHECK_EVERY_S` while this voter is the owner. Cluster time may stand still, so it is not used."""
+    monitor: ConditionMonitor | None = None
     untracked_after: tuple[str, str] | None = None
+    took_s = 0.0
     while True:
-        await asyncio.sleep(CHECK_EVERY_S)
-        if management.owner.epoch != epoch:
-            epoch, watch = management.owner.epoch, HealthWatch(management.console_url)
-            untracked_after = ("", "")
-        if epoch is not None:
+        await asyncio.sleep(max(CHECK_EVERY_S - took_s, MIN_REST_S))
+        began_s = management.clock.mono_s()
+        if monitor is not None and monitor.epoch != management.owner.epoch:
+            await monitor.close()
+            monitor = None
+        if monitor is None and (epoch := management.owner.epoch) is not None:
+            monitor, untracked_after = ConditionMonitor(management, epoch), ("", "")
+        if monitor is not None:
             with suppress(NotApplied, OutcomeUnknown):  # the next check compares with what was recorded
-                await _check(management, watch, epoch)
+                await monitor.check()
                 if untracked_after is not None:
                     untracked_after = await _track_stored_jobs(management, untracked_after)
+        took_s = management.clock.mono_s() - began_s
+
+
+class _Inputs(NamedTuple):
+    """Everything but time that decides a comparison."""
+
+    of_status: list[object]
+    stalled_pools: list[str]
+    undecided: set[str]
+    work_changes: int
+    alerts: OpenAlerts
+
+
+class ConditionMonitor:
+    """The checks of one owner."""
+
+    def __init__(self, management: Management, epoch: int) -> None:
+        self.epoch = epoch
+        self._management = management
+        self._reader = management.reader(_READER)
+        self._tracker = WorkTracker(management, epoch)
+        self._watch = HealthWatch(management.console_url)
+        self._compared_s: float | None = None
+        # Those of the last comparison if it left nothing to do, and the checks that may therefore omit theirs.
+        self._settled_inputs: _Inputs | None = None
+        self._rest = 0
+
+    async def check(self) -> None:
+        began_s = self._management.clock.mono_s()
+        status = await self._reader.read(status_query(self._management, _READER, sys.maxsize))
+        undecided, conditions = _undecided(self._management, status), find_conditions(status)
+        work = WorkReader(self._management.owner, status, parse_ms(status.checked_at or status.now))
+        await self._track_work(work, until_s=began_s + TRACKING_S)
+        inputs = _Inputs(
+            of_status=[paging_facts(each) for each in conditions if each.type.notify_after_s is not None],
+            stalled_pools=list(health.stalled_pools(status)),
+            undecided=undecided.union(self._tracker.undecided),
+            work_changes=self._tracker.changes,
+            alerts=await self._reader.scan(scan_open_alerts({})),
+        )
+        if self._rest and inputs == self._settled_inputs and self._elapsed_s(began_s) < self._watch.next_due_s:
+            self._rest -= 1
+            return
+        self._settled_inputs = None
+        await self._observe(status, conditions, inputs.undecided, began_s)
+        ops = await self._compare(work)
+        if not ops:
+            self._settled_inputs = inputs
+        for batch in slices.batches(ops, OPS_PER_COMMAND):
+            if self._management.owner.epoch == self.epoch:
+                await self._management.owner.submit_all(batch)
+
+    async def close(self) -> None:
+        await _run_paced(self._watch.forget())
+        await _run_paced(self._tracker.forget())
+
+    async def _track_work(self, work: WorkReader, until_s: float) -> None:
+        for number, reads in enumerate(self._tracker.rounds(work)):
+            if number:
+                if self._management.clock.mono_s() >= until_s:
+                    return
+                await asyncio.sleep(SLICE_REST_S)
+            for query in reads:
+                await self._reader.read(query)
+
+    def _elapsed_s(self, now_s: float) -> float:
+        """Return the time since the last comparison. A timer's error must not leave a problem just short of its delay."""
+        since_s = 0.0 if self._compared_s is None else round(now_s - self._compared_s, 1)
+        return max(since_s, CHECK_EVERY_S)
+
+    async def _observe(
+        self, status: StatusForm, conditions: Sequence[Condition], undecided: set[str], began_s: float
+    ) -> None:
+        elapsed_s, self._compared_s = self._elapsed_s(began_s), began_s
+        await _run_paced(self._watch.observe(status, conditions, self._tracker.conditions(), elapsed_s, undecided))
+
+    async def _compare(self, work: WorkReader) -> list[HealthOp]:
+        """Return the operations that bring the open alerts into line with the problems."""
+        members = await self._reader.scan(scan_members())
+        recorded = await self._reader.scan(scan_open_alerts(members))
+        self._rest = (len(self._tracker) + sum(map(len, members.values()))) // COMPARED_PER_CHECK
+        absent = await _run_paced(self._watch.absent_members(recorded))
+        endings = await self._read_endings(absent, work.now_ms)
+        ops: list[HealthOp] = []
+        for change in await _run_paced(self._watch.changes(work.status, recorded, endings)):
+            for op in change:
+                ops.append(await self._finish(op, work) if isinstance(op, PageDraft) else op)  # noqa: PERF401 -- awaits
+        return ops
+
+    async def _read_endings(self, members: Sequence[AlertMember], now_ms: int) -> dict[AlertMember, Ending]:
+        endings: dict[AlertMember, Ending] = {}
+        for number, part in enumerate(slices.batches(members, ENDINGS_PER_SLICE)):
+            if number:
+                await asyncio.sleep(SLICE_REST_S)
+            for batch in slices.batches(part, ENDINGS_PER_READ):
+                endings.update(await self._reader.read(partial(_endings, members=batch, now_ms=now_ms)))
+        return endings
+
+    async def _finish(self, page: PageDraft, work: WorkReader) -> HealthOp:
+        """Word a page. Advice takes a millisecond or more, so only the condition that the page describes gets any."""
+        if page.contents is not None:
+            page.contents.first = await self._reader.read(partial(work.with_advice, condition=page.contents.first))
+        return await self._reader.run_budgeted(page.finish)
 
 
 async def _track_stored_jobs(management: Management, after: tuple[str, str]) -> tuple[str, str] | None:
@@ -83,23 +191,6 @@ async def _track_stored_jobs(management: Management, after: tuple[str, str]) -> 
     return after
 
 
-async def _check(management: Management, watch: HealthWatch, epoch: int) -> None:
-    read, members = management.node.read, Members()
-    status = await read(status_query(management, _READER, sys.maxsize))
-    undecided, now_ms = _undecided(management, status), parse_ms(status.checked_at or status.now)
-    conditions = await _all_conditions(management, status, now_ms)
-    async for _ in _paced(watch.observe(status, conditions, CHECK_EVERY_S, undecided)):
-        pass
-    while await read(partial(read_members, members=members)):  # noqa: ASYNC110 -- rests between slices
-        await asyncio.sleep(SLICE_REST_S)
-    recorded = await read(partial(open_alerts, members=members))
-    endings = await _read_in_slices(management, partial(_endings, now_ms=now_ms), watch.absent_members(recorded))
-    ops = [op async for change in _paced(watch.changes(status, recorded, dict(endings))) for op in change]
-    for start in range(0, len(ops), OPS_PER_COMMAND):
-        if management.owner.epoch == epoch:
-            await management.owner.submit_all(ops[start : start + OPS_PER_COMMAND])
-
-
 def _undecided(management: Management, status: StatusForm) -> set[str]:
     """Return the conditions whose absence from this status proves nothing."""
     undecided = {"stranded", "long_wait", "calendar_ending"} if status.survey is None else set()
@@ -114,84 +205,14 @@ def _undecided(management: Management, status: StatusForm) -> set[str]:
     return undecided
 
 
-async def _all_conditions(management: Management, status: StatusForm, now_ms: int) -> list[Condition]:
-    """Return the conditions of a status that lists no schedules, and those of every schedule and task that may page."""
-    groups = await management.node.read(lambda db: list(outstanding.groups(db, None)))
-    describe = partial(
-        group_forms, now_ms=now_ms, is_running=management.owner.is_still_running, version=status.cluster_version
-    )
-    described = await _read_in_slices(management, describe, groups)
-    status = replace(status, outstanding_groups=described, late=await _late_groups(management, status, now_ms))
-    conditions = find_conditions(status)
-    present = {each.key for each in conditions}
-
-    def unhealthy(db: sqlite3.Connection, ids: Sequence[str]) -> list[Condition]:
-        return find_of_type(
-            "unhealthy_schedules", replace(status, troubled=[*troubled_forms(db, ids, now_ms)]), present
-        )
-
-    def overdue(_: sqlite3.Connection, paused: Sequence[PausedForm]) -> list[Condition]:
-        return find_of_type("pause_overdue", replace(status, paused=list(paused)), present)
-
-    suspects = await management.node.read(partial(find_suspects, namespaces=None, now_ms=now_ms))
-    conditions += await _read_in_slices(management, unhealthy, suspects)
-    if any(each.upstream_problem == "unhealthy" for each in described) or any(each.upstream for each in status.late):
-        # Their cause was not among the conditions when they were first found.
-        present |= {each.key for each in conditions}
-        others = [each for each in conditions if each.name not in REQUIRED_WORK]
-        conditions = others + [each for name in sorted(REQUIRED_WORK) for each in find_of_type(name, status, present)]
-    if Feature.LATE_WORK.is_in(status.cluster_version):
-        spans = dict(await _read_in_slices(management, _late_spans, groups))
-        conditions = [_with_late_span(each, spans) if each.name == "outstanding" else each for each in conditions]
-    version = status.cluster_version
-    paused = await management.node.read(lambda db: list(paused_forms(db, None, now_ms, version, is_overdue=True)))
-    return conditions + await _read_in_slices(management, overdue, paused)
-
-
-async def _late_groups(management: Management, status: StatusForm, now_ms: int) -> list[LateGroupForm]:
-    def describe(db: sqlite3.Connection, suspects: Sequence[late_search.Suspect]) -> Iterable[LateGroupForm]:
-        fleet = management.owner.fleet(queries.drained_workers(db))
-        return late_work.late_forms(db, suspects, now_ms, fleet.diagnose, status.cluster_version)
-
-    suspects = await management.node.read(lambda db: late_work.find_suspects(db, status, None, now_ms))
-    return await _read_in_slices(management, describe, suspects)
-
-
-def _late_spans(
-    db: sqlite3.Connection, groups: Sequence[outstanding.Group]
-) -> Iterable[tuple[tuple[str, ...], LateSpan]]:
-    """Yield the namespace, work and stage of each outstanding group whose newest occurrence was late, and when."""
-    for group in groups:
-        newest = outstanding.newest(db, group)
-        if newest is not None and (span := late_search.late_span_ms(db, newest[1])) is not None:
-            yield (group.namespace, group.work, group.stage), LateSpan(*span)
-
-
-def _with_late_span(condition: Condition, spans: Mapping[tuple[str, ...], LateSpan]) -> Condition:
-    finding = condition.finding
-    work = finding.schedule_id or f"{outstanding.TASK_PREFIX}{finding.subject}"
-    span = spans.get((finding.namespace, work, finding.part))
-    return condition._replace(finding=dataclasses.replace(finding, was_late=span))
-
-
-async def _paced(steps: Iterable[T]) -> AsyncIterator[T]:
-    for n, step in enumerate(steps, 1):
-        yield step
-        if n % STEPS_PER_SLICE == 0:
+async def _run_paced(steps: Iterable[T | None]) -> list[T]:
+    """Take all steps, with rests in between, and return the results that are not empty."""
+    results: list[T] = []
+    for batch in slices.batches(steps, STEPS_PER_SLICE):
+        results += filter(None, batch)
+        if len(batch) == STEPS_PER_SLICE:
             await asyncio.sleep(SLICE_REST_S)
-
-
-async def _read_in_slices(
-    management: Management, query: Callable[[sqlite3.Connection, Sequence[T]], Iterable[R]], items: Sequence[T]
-) -> list[R]:
-    """Apply a query to every item, resting between slices so that a mass failure does not slow the owner."""
-    found: list[R] = []
-    read = management.reader(_READER).read
-    for start in range(0, len(items), ROWS_PER_READ):
-        if start and start % SLICE_ROWS == 0:
-            await asyncio.sleep(SLICE_REST_S)
-        await read(lambda db: found.extend(query(db, items[start : start + ROWS_PER_READ])))  # noqa: B023 -- awaited at once
-    return found
+    return results
 
 
 def _endings(db: sqlite3.Connection, members: Sequence[AlertMember], now_ms: int) -> list[tuple[AlertMember, Ending]]:

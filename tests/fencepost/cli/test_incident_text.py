@@ -6,10 +6,10 @@ import pytest
 
 from fencepost.client import api
 from fencepost.conditions import find_conditions
-from fencepost.conditions.pages import page_text
 from fencepost.worker.protocol import Accept, Interruption, Quiet
 from tests.support.idempotent import Payouts, payout, started
 from tests.support.incident import cli_output, client
+from tests.support.pages import page_text
 from tests.support.screens import screen
 
 MAX_WORDS = 150
@@ -25,7 +25,7 @@ def problems(site):
 
 def pages(site):
     status = client(site.voter).read(api.status()).value
-    return {each.name: page_text(each.key, [each]) for each in find_conditions(status)}
+    return {each.name: page_text(each) for each in find_conditions(status)}
 
 
 def killed_payout():

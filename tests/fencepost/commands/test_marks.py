@@ -6,7 +6,6 @@ import pytest
 from msgspec import convert
 
 from fencepost.conditions import find_conditions
-from fencepost.conditions.pages import page_text
 from fencepost.errors import Exit, InputError
 from fencepost.models.cluster import StatusForm
 from fencepost.models.marks import MARKS_SINCE, Mark
@@ -21,6 +20,7 @@ from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.management.advice.outstanding import describe_if_outstanding
 from tests.support.costs import counting
 from tests.support.management import decoded
+from tests.support.pages import page_text
 from tests.support.required import BANK, DAY_MS, JOB, Site, schedule, site_with
 
 COMMAND = r"fencepost (?:rerun|backfill|redeliver) [^`\n]+"
@@ -407,7 +407,7 @@ async def test_every_interface_prints_the_same_command_with_a_mark_only_if_the_c
     for line in ("status", "runs --outstanding", f"show {run_id}" if run_id else "why demo/payout"):
         assert await printed(site, line) == [command], line
     conditions = find_conditions(convert(await site.get("/v1/status"), StatusForm))
-    (page,) = (page_text(each.key, [each]) for each in conditions if each.name == "outstanding")
+    (page,) = (page_text(each) for each in conditions if each.name == "outstanding")
     assert re.findall(COMMAND, page) == [command]
     await do(site, command)
 

@@ -15,7 +15,7 @@ from fencepost.cli.change_text import format_outcome
 from fencepost.cli.output import plain
 from fencepost.client.results import Result
 from fencepost.conditions import find_conditions
-from fencepost.conditions.pages import MAX_TEXT_CHARS, page_text
+from fencepost.conditions.pages import MAX_TEXT_CHARS
 from fencepost.models.cluster import StatusForm
 from fencepost.models.reason_text import describe_reasons
 from fencepost.models.reasons import ReasonForm
@@ -25,6 +25,7 @@ from fencepost.runner.checkpoint.tables.nearby_runs import MAX_SUMMARIES
 from fencepost.worker.protocol import Interruption, Quiet
 from tests.support.console import console
 from tests.support.management import RECOVERY
+from tests.support.pages import page_text
 from tests.support.required import DAY_MS, JOB, schedule, site_with
 
 DUE = 6 * 60
@@ -69,7 +70,7 @@ class Bank:
 async def page_of(site):
     conditions = find_conditions(convert(await site.get("/v1/status"), StatusForm))
     found = [each for each in conditions if each.name == "outstanding"]
-    return page_text(found[0].key, found)
+    return page_text(*found)
 
 
 async def views_of(site, item):

@@ -18,7 +18,6 @@ from fencepost.cli.change_text import format_outcome
 from fencepost.cli.output import plain
 from fencepost.client.results import Result
 from fencepost.conditions import find_conditions
-from fencepost.conditions.pages import page_text
 from fencepost.errors import Exit
 from fencepost.models.cluster import StatusForm
 from fencepost.models.common import UNCHECKED
@@ -30,6 +29,7 @@ from fencepost.runner.checkpoint.tables import queries
 from fencepost.worker.protocol import Accept
 from tests.support.console import console
 from tests.support.management import RECOVERY
+from tests.support.pages import page_text
 from tests.support.required import BANK, DAY_MS, JOB, schedule, site_with
 
 DAY = 24 * 60
@@ -92,7 +92,7 @@ async def advice(site):
         for each in find_conditions(convert(await site.get("/v1/status"), StatusForm))
         if each.name == "outstanding"
     )
-    texts = [page_text(condition.key, [condition]), item["note"] + " " + (command or "")]  # 0.7.0 prints the latter
+    texts = [page_text(condition), item["note"] + " " + (command or "")]  # 0.7.0 prints the latter
     lines = ["status", "runs --outstanding", *([f"show {item['run_id']}"] if item["run_id"] else ())]
     texts += [(await site.cli(line)).out for line in lines]
     for text in texts:
@@ -386,7 +386,7 @@ async def test_a_range_that_may_be_partly_done_says_to_check_each_day_before_it_
     if is_in_doubt:
         await bank.trigger()
     conditions = find_conditions(convert(await site.get("/v1/status"), StatusForm))
-    pages = [page_text(each.key, [each]) for each in conditions if each.name == "outstanding"]
+    pages = [page_text(each) for each in conditions if each.name == "outstanding"]
     texts = [*pages, (await site.cli("status")).out, (await site.cli("runs --outstanding")).out]
     warned = ["Check each occurrence" in text.partition("fencepost resolve")[0] for text in texts]
     assert warned == [is_in_doubt and last_day > 0] * 3

@@ -7,13 +7,13 @@ import pytest
 from msgspec import convert
 
 from fencepost.conditions import find_conditions
-from fencepost.conditions.pages import page_text
 from fencepost.errors import Exit
 from fencepost.main import main
 from fencepost.models.cluster import StatusForm
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.events import RETENTION_MS
 from fencepost.runner.management.advice.edit_history import MAX_EDITS
+from tests.support.pages import page_text
 from tests.support.required import schedule, site_with
 from tests.support.scripted_voter import ScriptedVoter, responds_json, write_operator_config
 
@@ -88,7 +88,7 @@ async def test_after_an_edit_of_the_work_a_person_chooses_the_definition(batch, 
     assert not any("action" in each for each in items)
     new, old = re.findall(RERUN, items[0]["note"])
     conditions = find_conditions(convert(await site.get("/v1/status"), StatusForm))
-    texts = [page_text(each.key, [each]) for each in conditions if each.name == "outstanding"]
+    texts = [page_text(each) for each in conditions if each.name == "outstanding"]
     texts += [(await site.cli(line)).out for line in ("status", f"show {run_id}")[: 1 + is_required]]
     for text in texts:
         assert "edited since (command.argv, command.env)" in text

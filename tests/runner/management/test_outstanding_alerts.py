@@ -10,7 +10,8 @@ from fencepost.runner.checkpoint.apply.restore import Restore, restore
 from fencepost.runner.checkpoint.ops.job_ops import SubmitJob
 from fencepost.runner.checkpoint.ops.management_ops import Rerun
 from fencepost.runner.checkpoint.ops.resolution_ops import Resolve
-from fencepost.runner.checkpoint.tables.alerts import LOG, open_alerts
+from fencepost.runner.checkpoint.tables import slices
+from fencepost.runner.checkpoint.tables.alerts import LOG, scan_open_alerts
 from fencepost.runner.management.api.metrics import cluster_series
 from fencepost.runner.schedule_spec import After, At, Retry
 from fencepost.worker.protocol import TaskTarget
@@ -84,7 +85,7 @@ async def test_a_restore_sends_the_open_alerts_of_its_backup_again(one, worker):
         restore(backup, Restore(2, one.clock.wall_ms(), "olga", "gone"))
         resent = [
             alert.needs_resend
-            for rule_id, found in open_alerts(backup, {}).conditions.items()
+            for rule_id, found in slices.complete(backup, scan_open_alerts({})).conditions.items()
             if rule_id != LOG
             for alert in found.values()
         ]

@@ -1,6 +1,6 @@
 """No iteration of the owner's event loop does work that grows with the number of schedules, runs or problems.
 
-Every route is called on a large, unhealthy site. Add a new route's requests to `support/route_requests.py`.
+Every route and periodic check is called on a large, unhealthy site. Add a new route's requests to `support/route_requests.py`.
 """
 
 import asyncio
@@ -11,7 +11,9 @@ import pytest
 from fencepost.runner.authorization import MANAGEMENT
 from fencepost.runner.checkpoint.ops.management_ops import Operation, RewindClock
 from fencepost.runner.management.advice.stopped_work import notes_on
+from fencepost.runner.management.api import condition_monitor
 from fencepost.runner.management.api.routes import management_routes
+from fencepost.runner.owner.stranded import SLICE_ROWS, Survey
 from tests.support.large_site import large_site, undoing_changes
 from tests.support.management import OPERATOR, TOKENS, decoded
 from tests.support.required import DAY_MS
@@ -69,6 +71,30 @@ async def test_the_notes_on_a_rewind_stay_within_the_budget(site):
     meter.assert_within_budget()
     assert [each.split()[2] for each in notes[:100]] == [f"demo/missed-{n:06}" for n in range(100)]
     assert notes[100].startswith("the same applies to")
+
+
+async def test_the_checks_of_conditions_stay_within_the_budget(site, monkeypatch):
+    monkeypatch.setattr(condition_monitor, "TRACKING_S", 0.0)  # each check reads one round
+    monitor = condition_monitor.ConditionMonitor(site.voter.management, site.live.epoch)
+    logged = "SELECT DISTINCT substr(of, 1, instr(of, '/') - 1) FROM troubles"
+    expected = {("outstanding",), ("late",), ("pause_overdue",)}
+    with metering(site) as meter:
+        for _ in range(40):
+            await monitor.check()
+            if expected <= set(site.db.execute(logged)):
+                break
+    meter.assert_within_budget(max_sql_steps=70_000)  # a slice of late schedules that each have a dependant
+    assert expected <= set(site.db.execute(logged))
+
+
+async def test_the_survey_of_waiting_work_stays_within_the_budget(site):
+    survey = Survey({})
+    with metering(site) as meter:
+        while survey.position is not None:
+            survey.advance(site.db, site.live.fleet(), site.clock.now_ms)
+            await asyncio.sleep(0)
+    meter.assert_within_budget(max_sql_steps=SLICE_ROWS * 150)
+    assert survey.slices > 2 * CUSTOMERS["late"] // SLICE_ROWS, "it reads each late schedule and its run"
 
 
 async def test_a_long_freeze_stays_within_the_budget():

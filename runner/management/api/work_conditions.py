@@ -1,0 +1,119 @@
+"""Reads the conditions of one schedule, or of the one-off jobs of one task, with a few seeks.
+
+They are read together, so a symptom is never seen without its cause, nor late work without what became of it.
+"""
+
+import sqlite3
+from collections.abc import Iterator
+from dataclasses import dataclass
+from typing import Final
+
+from msgspec.structs import replace
+
+from fencepost.conditions import find_of_type, late, outstanding
+from fencepost.conditions.definition import Condition, LateSpan
+from fencepost.models.cluster import StatusForm
+from fencepost.models.conditions import PausedForm
+from fencepost.runner.checkpoint.ops.features import Feature
+from fencepost.runner.checkpoint.tables import outstanding as outstanding_table
+from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables.outstanding import TASK_PREFIX, Group
+from fencepost.runner.management.advice.outstanding import group_forms, group_without_advice
+from fencepost.runner.management.api import late_search
+from fencepost.runner.management.api.late import late_forms
+from fencepost.runner.management.api.ports import Owner
+from fencepost.runner.management.api.schedule_problems import troubled_forms
+
+OUTSTANDING: Final = outstanding.NAME
+LATE: Final = late.NAME
+UNHEALTHY: Final = "unhealthy_schedules"
+PAUSE_OVERDUE: Final = "pause_overdue"
+
+
+def work_id(namespace: str, work: str) -> str:
+    """Return a schedule's ID, or `NAMESPACE/task:NAME`. `work` is as in the table `outstanding`."""
+    return f"{namespace}/{work}" if work.startswith(TASK_PREFIX) else work
+
+
+@dataclass(frozen=True, slots=True)
+class WorkReader:
+    """Reads conditions for one check.
+
+    Attributes:
+        status: it lists no schedules, and supplies the causes that concern the cluster.
+    """
+
+    owner: Owner
+    status: StatusForm
+    now_ms: int
+
+    @property
+    def finds_late_work(self) -> bool:
+        """False while the clocks are in doubt, and before the cluster version that pages for it."""
+        return Feature.LATE_WORK.is_in(self.status.cluster_version) and self.status.clock in {None, "ok"}
+
+    def conditions(self, db: sqlite3.Connection, work: str, pause: PausedForm | None) -> list[Condition]:
+        """Return the conditions for a `work_id`, without the advice for outstanding work."""
+        namespace, is_task, subject = work.partition("/")
+        found: list[Condition] = []
+        if not is_task:
+            if (schedule := queries.schedule(db, work)) is None:
+                return []
+            namespace, subject = schedule.spec.namespace, work
+            if troubled := list(troubled_forms(db, [work], self.now_ms)):
+                found += find_of_type(UNHEALTHY, replace(self.status, troubled=troubled), ())
+        if pause is not None:
+            found += find_of_type(PAUSE_OVERDUE, replace(self.status, paused=[pause]), ())
+        for group in outstanding_table.groups_of_work(db, namespace, subject):
+            found += self._outstanding(db, group)
+        if self.finds_late_work:
+            found += self._late(db, late_search.Suspect(namespace, subject))
+        return list(map(_compact, found))
+
+    def with_advice(self, db: sqlite3.Connection, condition: Condition) -> Condition:
+        """Read outstanding work again, with its advice. If it has ended since, it gets none."""
+        if condition.name != OUTSTANDING:
+            return condition
+        finding = condition.finding
+        work = finding.schedule_id or f"{TASK_PREFIX}{finding.subject}"
+        groups = outstanding_table.groups_of_work(db, finding.namespace, work)
+        same_stage = (each for each in groups if each.stage == finding.part)
+        forms = group_forms(db, same_stage, self.now_ms, self.owner.is_still_running, self.status.cluster_version)
+        advised = find_of_type(OUTSTANDING, replace(self.status, outstanding_groups=list(forms)), ())
+        # The page has put other work into the sentence of this cause.
+        return next((each for each in advised if each.finding.cause == finding.cause), condition)
+
+    def _outstanding(self, db: sqlite3.Connection, group: Group) -> Iterator[Condition]:
+        newest = outstanding_table.newest(db, group)
+        assert newest is not None, "a group's total is deleted with its last entry"
+        revision, record = newest
+        form = group_without_advice(db, group, revision, record, self.now_ms)
+        has_late_work = Feature.LATE_WORK.is_in(self.status.cluster_version)
+        span = late_search.late_span_ms(db, record) if has_late_work else None
+        for each in find_of_type(OUTSTANDING, replace(self.status, outstanding_groups=[form]), ()):
+            finding = replace(
+                each.finding,
+                detail="",
+                shorter_details=tuple,
+                was_late=None if span is None else LateSpan(*span),
+                since_ms=outstanding_table.since_ms(db, group),
+            )
+            yield replace(each, finding=finding)
+
+    def _late(self, db: sqlite3.Connection, suspect: late_search.Suspect) -> list[Condition]:
+        fleet = self.owner.fleet(queries.drained_workers(db))
+        forms = list(late_forms(db, [suspect], self.now_ms, fleet.diagnose, self.status.cluster_version))
+        return find_of_type(LATE, replace(self.status, late=forms), ()) if forms else []
+
+
+def _compact(condition: Condition) -> Condition:
+    """Drop what no page uses, and keep the rest in plain strings and tuples, which the garbage collector ignores."""
+    finding = condition.finding
+    compact = replace(
+        finding,
+        summary="",
+        detail=str(finding.detail),
+        next_step=None if finding.next_step is None else str(finding.next_step),
+        explained_by=tuple((name, namespace, subject) for name, namespace, subject in finding.explained_by),
+    )
+    return replace(condition, finding=compact)

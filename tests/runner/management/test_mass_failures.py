@@ -1,0 +1,188 @@
+"""The pager rings, and stays truthful, when there are more problems than one check can read.
+
+The limits of a check are lowered, so that 150 schedules behave as 100,000 would.
+"""
+
+from contextlib import asynccontextmanager
+from unittest.mock import patch
+
+import pytest
+
+from fencepost.runner.checkpoint.ops.schedule_ops import Trigger
+from fencepost.runner.checkpoint.states.lateness import DEFAULT_WITHIN_MS
+from fencepost.runner.management.advice import outstanding as advice
+from fencepost.runner.management.api import condition_monitor, work_tracker
+from fencepost.runner.management.api.work_conditions import WorkReader
+from fencepost.runner.owner.health_watch import HealthWatch
+from fencepost.runner.owner.rule_alerts import PageDraft
+from fencepost.worker.protocol.resources import Resources
+from tests.runner.management.test_condition_monitor import reporting
+from tests.runner.management.test_outstanding_alerts import failing, resolve
+from tests.support.clock import simulate
+from tests.support.large_site import DUE_MINUTE, large_site
+from tests.support.monitored import PAGER, alerts, monitored, rule, serve
+from tests.support.runner import FakeWorker, operation, tick, voter
+
+CUSTOMERS = 150
+RECHECKED = 3
+
+
+@pytest.fixture
+def small_checks(monkeypatch):
+    """A check examines 25 schedules."""
+    monkeypatch.setattr(condition_monitor, "TRACKING_S", 0.0)
+    monkeypatch.setattr(condition_monitor, "COMPARED_PER_CHECK", 10)
+    monkeypatch.setattr(work_tracker, "READS_PER_ROUND", 5)
+    monkeypatch.setattr(work_tracker, "RECHECKED", RECHECKED)
+    monkeypatch.setattr(work_tracker, "SAMPLED", 6)
+
+
+@asynccontextmanager
+async def paged_cluster(site=None):
+    """Yield an owner with a standby and a PagerDuty rule, and a worker. It starts with the tables of a `large_site`."""
+    one = voter()
+    one.standby = voter(one.log, name="node2")
+    one.standby.standby = one
+    if site is not None:
+        site.db.backup(one.log.db)
+        one.log.machine.clear_caches()
+        one.clock.step_ms = one.standby.clock.step_ms = site.clock.now_ms
+    async with monitored(one, one.standby):
+        await one.apply(rule(), endpoints=(PAGER,), key="rule")
+        yield one, FakeWorker(one, slots=8, reserve=4)
+
+
+async def fail_over(worker):
+    old, new = worker.voter, worker.voter.standby
+    old.node.depose(new.node.name)
+    new.node.elect()
+    await new.wait_until_owner()
+    worker.voter = new
+
+
+def spying(owner, name):
+    return patch.object(owner, name, autospec=True, side_effect=getattr(owner, name))
+
+
+def paged_count(pages):
+    return sum(each["payload"]["custom_details"]["count"] for each in pages)
+
+
+async def fail_a_payment(one, worker, name, namespace="demo"):
+    await one.apply(tick(name, 86_400 * 365, required=True, namespace=namespace), key=f"apply {name}")
+    await one.runner.submit(Trigger(operation(f"trigger {name}"), namespace, name))
+    return await serve(worker, 1, failing(worker))
+
+
+def test_an_outage_that_keeps_failing_payments_pages_within_a_minute():
+    async def check():
+        async with paged_cluster() as (one, worker):
+            first_failure_s, pages = one.clock.mono_s(), []
+            for n in range(30):
+                if pages := await fail_a_payment(one, worker, f"pay-{n}"):
+                    break
+            assert alerts(pages) == [("trigger", "outstanding/*")]
+            assert one.clock.mono_s() - first_failure_s < 60
+
+    simulate(check)
+
+
+def test_owners_that_last_less_than_the_delay_page_for_outstanding_work_once():
+    async def check():
+        async with paged_cluster() as (one, worker):
+            pages = await fail_a_payment(one, worker, "pay")
+            for _ in range(6):
+                await fail_over(worker)
+                pages += await serve(worker, 16)
+            assert alerts(pages) == [("trigger", "demo/outstanding/pay")]
+
+    simulate(check)
+
+
+@pytest.mark.usefixtures("small_checks")
+def test_short_lived_owners_each_examine_other_schedules():
+    async def check():
+        async with paged_cluster(await large_site(failed=CUSTOMERS)) as (_, worker):
+            counts = []
+            for _ in range(3):
+                counts.append(paged_count(await serve(worker, 12)))
+                await fail_over(worker)
+            assert all(0 < each < CUSTOMERS for each in counts)
+
+    simulate(check)
+
+
+async def page_for_all(worker):
+    pages = await serve(worker, 20)
+    assert alerts(pages) == [("trigger", "outstanding/*")]
+    assert paged_count(pages) < CUSTOMERS, "the first page must not wait until all have been examined"
+    pages += await serve(worker, 150)
+    assert paged_count(pages) == CUSTOMERS
+    return pages
+
+
+@pytest.mark.usefixtures("small_checks")
+def test_a_mass_failure_is_paged_in_full_and_then_costs_little_until_it_is_resolved():
+    async def check():
+        async with paged_cluster(await large_site(failed=CUSTOMERS)) as (one, worker):
+            with spying(advice, "_advise") as advised, spying(PageDraft, "finish") as worded:
+                pages = await page_for_all(worker)
+            assert all("fencepost resolve" in str(each) for each in pages)
+            assert advised.call_count == worded.call_count
+            with (
+                spying(advice, "_advise") as advised,
+                spying(WorkReader, "conditions") as examined,
+                spying(HealthWatch, "observe") as compared,
+            ):
+                assert await serve(worker, 60) == []
+            assert (advised.call_count, compared.call_count) == (0, 0)
+            assert examined.call_count <= 7 * RECHECKED
+
+            reporting(worker, Resources(free_inodes=0))
+            assert alerts(await serve(worker, 48)) == [("trigger", "worker_disk/w1")]
+            await resolve(one, *(run.run_id for run in one.runs() if run.state.value == "Failed"))
+            opened = {key for _, key in alerts(pages)}
+            assert set(alerts(await serve(worker, 170))) == {("resolve", key) for key in opened}
+
+    simulate(check)
+
+
+@pytest.mark.usefixtures("small_checks")
+def test_a_new_owner_ends_no_alert_of_work_that_it_has_yet_to_examine(monkeypatch):
+    async def check():
+        async with paged_cluster(await large_site(failed=CUSTOMERS)) as (one, worker):
+            await page_for_all(worker)
+            monkeypatch.setattr(work_tracker, "READS_PER_ROUND", 1)
+            await fail_over(worker)
+            assert await serve(worker, 80) == []
+            assert one.log.db.execute("SELECT ending FROM alert_members WHERE ending IS NOT NULL").fetchall() == []
+
+    simulate(check)
+
+
+@pytest.mark.usefixtures("small_checks")
+def test_another_namespace_does_not_wait_until_an_outage_has_been_examined(monkeypatch):
+    async def check():
+        async with paged_cluster(await large_site(failed=CUSTOMERS)) as (one, worker):
+            await serve(worker, 12)
+            await fail_a_payment(one, worker, "salaries", "other")
+            await serve(worker, 48)
+            logged = [of for (of,) in one.log.db.execute("SELECT of FROM troubles")]
+            assert "outstanding/other/salaries" in logged
+
+    monkeypatch.setattr(work_tracker, "READS_PER_ROUND", 1)
+    simulate(check)
+
+
+@pytest.mark.usefixtures("small_checks")
+def test_work_that_becomes_late_together_pages_while_the_search_for_it_rests(monkeypatch):
+    async def check():
+        site = await large_site(late=CUSTOMERS)
+        site.clock.now_ms = site.at_ms(DUE_MINUTE) + DEFAULT_WITHIN_MS - 25_000
+        async with paged_cluster(site) as (_, worker):
+            worker.slots = 0
+            assert await serve(worker, 25) == []
+            assert ("trigger", "late/*") in alerts(await serve(worker, 56))
+
+    monkeypatch.setattr(work_tracker, "SEARCH_SLICES_PER_CHECK", 1)
+    simulate(check)
