@@ -41,8 +41,11 @@ SLICE_KEYS: Final = 2_000
 """Jobs that a slice counts without decoding them. SQLite may still look up each row."""
 MAX_COUNTING_SLICES: Final = 10
 SLICE_INTERVAL_S: Final = 0.2
+FAST_SLICES: Final = 10
+SLOW_SLICE_INTERVAL_S: Final = 1.0
+"""After `FAST_SLICES`. A slice takes up to 35 ms, so a survey of any length then uses a few percent of a core."""
 MIN_REST_S: Final = 5.0
-"""Between surveys. After a longer survey, the owner rests as long as it took."""
+"""Between surveys."""
 LONG_WAIT_MS: Final = LATENESS_MS
 MAX_SUBJECTS: Final = 20
 """Groups per namespace. Further work is counted by cause alone, under the subject `OTHERS`."""
@@ -215,10 +218,11 @@ class _Series:
     next_s: float = 0.0
 
     def record_slice(self, survey: Survey, served_s: float) -> None:
-        self.current, self.next_s = survey, served_s + SLICE_INTERVAL_S
+        interval_s = SLICE_INTERVAL_S if survey.slices < FAST_SLICES else SLOW_SLICE_INTERVAL_S
+        self.current, self.next_s = survey, served_s + interval_s
         if survey.position is None:
             self.latest, self.current = survey, None
-            self.next_s = served_s + max(MIN_REST_S, survey.slices * SLICE_INTERVAL_S)
+            self.next_s = served_s + MIN_REST_S
 
 
 @dataclass(slots=True, eq=False)
