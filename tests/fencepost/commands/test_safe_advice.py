@@ -627,7 +627,7 @@ async def test_the_console_warns_before_it_acts():
     async with console((site.voter, site.follower)) as browser:
         await browser.sign_in()
         dialog = html.unescape(await browser.get("act/trigger?schedule=demo/payout"))
-        assert ("does not settle" in dialog, f"fencepost resolve {failed} --done" in dialog) == (True, True)
+        assert ("does not settle" in dialog, "fencepost resolve" in dialog) == (True, False)
         await bank.trigger()
         await site.apply(daily(command={"argv": ["payout"], "timeout_ms": 60_000}))
         (button,) = re.findall(r'hx-get="[./]*(act/rerun\?[^"]+)"', await browser.get("runs?outstanding=true"))
