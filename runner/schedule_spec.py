@@ -10,6 +10,7 @@ from msgspec import UNSET, Meta, Struct, UnsetType, json, to_builtins
 from msgspec.structs import astuple
 
 from fencepost.models.common import DEFAULT_RETENTION_S, EventType, Overlap, Source
+from fencepost.models.once import Once
 from fencepost.models.params import Param
 from fencepost.runner.ids import MAX_TIMESTAMP_MS, format_timestamp, is_job
 from fencepost.worker.protocol import Endpoint, Target, TaskTarget
@@ -188,6 +189,7 @@ class ScheduleSpec(Struct, frozen=True):
         required: its occurrences can be outstanding; see `checkpoint.states.outstanding`. It is never False.
         idempotent: whether a repeat of its work is harmless; see `checkpoint.states.repeats`.
         required_within_s: required work is late after this long; see `checkpoint.states.lateness` for the default.
+        once: at most one run of its `id` launches for each period; see `checkpoint.apply.once`.
     """
 
     namespace: str
@@ -220,6 +222,7 @@ class ScheduleSpec(Struct, frozen=True):
     required: bool | UnsetType = UNSET
     idempotent: bool | UnsetType = UNSET
     required_within_s: Annotated[int, Meta(ge=1)] | UnsetType = UNSET
+    once: Once | UnsetType = UNSET
 
     @property
     def full_name(self) -> FullName:

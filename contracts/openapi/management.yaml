@@ -8183,6 +8183,26 @@ components:
           type:
           - string
           - 'null'
+    Once:
+      description: Declares that at most one run launches for each period.
+      type: object
+      required:
+      - id
+      - per
+      additionalProperties: false
+      properties:
+        id:
+          description: names the work within its namespace, whatever the schedule is called.
+          type: string
+          pattern: ^[a-z0-9]([a-z0-9._-]{0,62}[a-z0-9])?$
+        per:
+          description: the calendar period, in the local time that the job receives. A week begins on Monday.
+          enum:
+          - day
+          - month
+          - quarter
+          - week
+          - year
     OutputForm:
       description: A chunk of an attempt's output.
       type: object
@@ -10178,6 +10198,10 @@ components:
           description: required work that is unfinished this long after it fell due is late. By default 24 hours,
             or the timeout if that is longer.
           type: integer
+        once:
+          description: at most one run of this `id` launches for each period, unless a person forces another. Not
+            valid with `manual`.
+          $ref: '#/components/schemas/Once'
         command:
           anyOf:
           - $ref: '#/components/schemas/CommandTarget'
@@ -10419,6 +10443,10 @@ components:
           description: required work that is unfinished this long after it fell due is late. By default 24 hours,
             or the timeout if that is longer.
           type: integer
+        once:
+          description: at most one run of this `id` launches for each period, unless a person forces another. Not
+            valid with `manual`.
+          $ref: '#/components/schemas/Once'
         schedule_id:
           type: string
         enabled:

@@ -81,6 +81,8 @@ def _policies(schedule: ScheduleForm) -> Iterator[tuple[str, str, bool]]:
         yield "Late after", duration(schedule.required_within_s), False
     if schedule.idempotent is not UNSET:
         yield "Idempotent", describe_idempotent(idempotent=schedule.idempotent), False
+    if schedule.once:
+        yield "Once", f"per {schedule.once.per}, as {schedule.once.id}", False
     if schedule.overlap:
         yield "On overlap", _OVERLAP.get(schedule.overlap, schedule.overlap), False
     if late := schedule.catch_up:

@@ -25,6 +25,7 @@ from fencepost.models.common import (
     Name,
     Overlap,
 )
+from fencepost.models.once import Once
 from fencepost.models.params import Param
 from fencepost.worker.protocol.kinds import TARGET_KEYS
 from fencepost.worker.protocol.targets import (
@@ -123,6 +124,8 @@ class ScheduleSettings(Struct, frozen=True, forbid_unknown_fields=True, kw_only=
             If false, only a failure that asks for it is retried. Not valid for webhooks.
         required_within_s: required work that is unfinished this long after it fell due is late. By default 24 hours,
             or the timeout if that is longer.
+        once: at most one run of this `id` launches for each period, unless a person forces another. Not valid with
+            `manual`.
     """
 
     namespace: Name
@@ -158,6 +161,7 @@ class ScheduleSettings(Struct, frozen=True, forbid_unknown_fields=True, kw_only=
     required: bool | UnsetType = UNSET
     idempotent: bool | UnsetType = UNSET
     required_within_s: int | UnsetType = UNSET
+    once: Once | UnsetType = UNSET
 
 
 class ScheduleBody(ScheduleSettings, frozen=True, kw_only=True):

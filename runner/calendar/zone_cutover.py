@@ -43,7 +43,8 @@ def updated_offsets(
     crons = [trigger.expression for trigger in triggers if isinstance(trigger, Cron)]
     block_s = now_ms // 1000 // BLOCK_S * BLOCK_S
     until_s = block_s + 2 * BLOCK_S
-    if not crons or spec.timezone == "UTC" or until_s > LAST_S:
+    # The state machine reads the offsets of a schedule with `once`, whatever its trigger.
+    if not (crons or spec.once) or spec.timezone == "UTC" or until_s > LAST_S:
         return None
     pin = decode_pin(spec.timezone, stored)
     first_s = block_s - BLOCK_S if pin is None else pin.periods[0].from_s

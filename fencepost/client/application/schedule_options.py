@@ -49,6 +49,7 @@ class ScheduleOptions(TypedDict, total=False):
     required: bool | None
     required_within: Duration | None
     idempotent: bool | None
+    once: Mapping[str, str] | None
 
     # Its history
     retention: Duration | None

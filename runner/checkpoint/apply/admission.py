@@ -26,6 +26,8 @@ from msgspec.structs import replace
 
 from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint.apply import notification_runs
+from fencepost.runner.checkpoint.apply.once import permit as period_permit
+from fencepost.runner.checkpoint.apply.once.holders import is_under_once
 from fencepost.runner.checkpoint.apply.overlap import concurrency_limit
 from fencepost.runner.checkpoint.apply.recheck import withdraw_if_not_idempotent, withdraw_if_refused
 from fencepost.runner.checkpoint.apply.retry_lists import judge_retry_list
@@ -255,6 +257,9 @@ def admit(commit: Commit, op: AdmitOp) -> OpResult:
     if admitted.idempotent is False and (denial := _enforce_not_idempotent(commit, op)) is not None:
         return denial
 
+    if (denial := _enforce_once(commit, op)) is not None:
+        return denial
+
     # The counter advances in the command that stores the permit, so no two permits share a fencing token.
     commit.head = replace(commit.head, token_counter=commit.head.token_counter + 1)
     claimed = find_attempt(commit.cache.attempts(admitted.run_id), admitted.n)
@@ -355,6 +360,20 @@ def _recheck_rerun(commit: Commit, op: AdmitOp) -> OpResult | None:
     withdraw_if_refused(commit, run_id, commit.cache.attempts(run_id), is_listed=True)
     decided = decide_permit(commit, op)
     return decided if isinstance(decided, OpResult) else None
+
+
+def _enforce_once(commit: Commit, op: AdmitOp) -> OpResult | None:
+    """Return a denial if the run was skipped for its period; otherwise make it a holder. No check may follow this one."""
+    run = commit.cache.run(op.binding.run_id)
+    assert run is not None, "its permit was decided a moment ago"
+    if not is_under_once(commit, run):
+        return None
+    if not period_permit.skip_if_blocked(commit, run):
+        period_permit.take_period(commit, run)
+        return None
+    denial = decide_permit(commit, op)
+    assert isinstance(denial, OpResult), "its attempt is fenced"
+    return denial
 
 
 def _declared_by(op: AdmitOp) -> bool | None:

@@ -52,6 +52,7 @@ from fencepost.runner.checkpoint.apply import (
     short_path,
 )
 from fencepost.runner.checkpoint.apply.new_runs import backfill, dependants, inherited_skips, materialise, redeliver
+from fencepost.runner.checkpoint.apply.once.skips import judge_skips
 from fencepost.runner.checkpoint.apply.target_scope import ScopeCheck
 from fencepost.runner.checkpoint.limits import DEFAULT_POOL, DEFAULT_POOL_LIMIT, NO_POOL_LIMIT
 from fencepost.runner.checkpoint.ops import Op
@@ -301,6 +302,14 @@ def _apply_op(commit: Commit, op: Op) -> OpResult:
         result = _apply_change(commit, cast("ops.Change", op))
     else:
         result = _UNKEYED_OPS[type(op)](commit, op)
+    result = _follow_changes(commit, result)
+    return replace(result, changed=commit.take_changed(), news=commit.take_events())
+
+
+def _follow_changes(commit: Commit, result: OpResult) -> OpResult:
+    """Store what an operation means for other skips and for dependants, and return its result with their cancellations."""
+    # A skip is judged before its dependants record it, because they are kept for as long as it is outstanding.
+    judge_skips(commit)
     if commit.finished_runs:
         # In the same command, so that no failover can come between a run's result and the runs that depend on it.
         cancelled = dependants.trigger_dependants(commit)
@@ -309,7 +318,7 @@ def _apply_op(commit: Commit, op: Op) -> OpResult:
             result = replace(result, detail={**result.detail, "cancelled": all_cancelled})
     if commit.cache.dropped_skips or commit.skips_to_copy or commit.failure_skips:
         inherited_skips.follow_skips(commit)
-    return replace(result, changed=commit.take_changed(), news=commit.take_events())
+    return _follow_changes(commit, result) if commit.changed_periods else result
 
 
 def _apply_change(commit: Commit, op: ops.Change) -> OpResult:

@@ -1,7 +1,7 @@
 """Marks required work as outstanding in the command that finishes or skips it, and keeps its records from retention.
 
 `states.outstanding` decides. The marks are fields of `Run` and `SkipRange`. They need no check of the cluster version,
-because only a definition with `required` or a surplus occurrence sets the first, and each needs its own feature.
+because only `required`, `once` or a surplus occurrence sets the first, and each needs its own feature.
 """
 
 from typing import Final
@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from fencepost.runner.checkpoint.records import Run, RunState, Schedule, SkipRange
 from fencepost.runner.checkpoint.states.attempt import was_launched
 from fencepost.runner.checkpoint.states.occurrence import EARLIER_DEFINITION, NOT_SUCCEEDED, is_pruned
+from fencepost.runner.checkpoint.states.once import Verdict
 from fencepost.runner.checkpoint.states.outstanding import KEPT, Effect, Outcome, decide, is_outstanding
 from fencepost.runner.checkpoint.states.run import SUPERSEDED, WITHDRAWN, RunHistory
 from fencepost.runner.checkpoint.tables import coverage, surplus
@@ -33,13 +34,14 @@ def marked_run(commit: Commit, before: Run, after: Run, history: RunHistory, cau
     """Return a run that is about to be stored in a new status, with its marks brought up to date."""
     schedule = commit.cache.schedule_of(after)
     was_marked = after.outstanding_revision is not None
-    if not schedule.spec.required and not was_marked:
+    may_be_outstanding = schedule.spec.required or was_marked
+    if not may_be_outstanding and after.once is None:
         return after
     if after.cancelled != before.cancelled:
         # The stop may be confirmed much later, by a report that does not say who asked for it.
         by_policy = after.cancelled and cause.fact is not None and cause.fact.code == SUPERSEDED
         after = replace(after, superseded=by_policy or None)
-    if after.state is before.state and after.ended_ms == before.ended_ms:
+    if not may_be_outstanding or (after.state is before.state and after.ended_ms == before.ended_ms):
         return after
 
     effect = decide(_outcome_of(after, history))
@@ -51,6 +53,19 @@ def marked_run(commit: Commit, before: Run, after: Run, history: RunHistory, cau
         return after  # its rerun never launched, so the resolution still holds
     # An outstanding run whose rerun has ended needs a person again. The new revision makes it page.
     return _marked(commit, schedule, after) if effect is Effect.OUTSTANDING or was_marked else after
+
+
+def marked_period_skip(commit: Commit, run: Run, verdict: Verdict) -> Run:
+    """Return a run that was skipped for its period with the marks of its verdict, whether or not it is required."""
+    schedule = commit.cache.schedule_of(run)
+    if verdict == "outstanding":
+        return run if run.outstanding_revision is not None else _marked(commit, schedule, run)
+    run = replace(run, outstanding_revision=None)
+    if verdict == "settled":
+        return _released(commit, schedule, run) if run.retained_from_ms == KEPT else run
+    # Retention must leave it, because its holder may still end without success.
+    _note_kept_work(commit, schedule)
+    return replace(run, retained_from_ms=KEPT)
 
 
 def on_released(commit: Commit, run: Run) -> None:

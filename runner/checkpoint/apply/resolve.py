@@ -8,6 +8,7 @@ from msgspec.structs import replace
 from fencepost.models.facts import Fact
 from fencepost.models.resolutions import UNDO, Decision
 from fencepost.runner.checkpoint.apply import notifications, outstanding
+from fencepost.runner.checkpoint.apply.once import recording
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.management_ops import Operation
 from fencepost.runner.checkpoint.ops.resolution_ops import Resolve
@@ -84,6 +85,7 @@ def after_change(commit: Commit, schedule: Schedule, records: Sequence[Run | Ski
     notifications.on_resolved(commit, schedule, records)
     for record in records:
         outstanding.on_resolution_changed(commit, schedule, record)
+        recording.record_resolution(commit, schedule, record)
     commit.mark_changed(f"schedule:{schedule.schedule_id}")
 
 

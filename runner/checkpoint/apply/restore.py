@@ -15,6 +15,7 @@ from fencepost.runner.checkpoint.apply.freeze import current_rollback, set_froze
 from fencepost.runner.checkpoint.apply.jobs import create_run_if_due
 from fencepost.runner.checkpoint.apply.new_runs.inherited_skips import follow_skips
 from fencepost.runner.checkpoint.apply.new_runs.materialise import count_lost_runs_downstream
+from fencepost.runner.checkpoint.apply.once.skips import judge_skips
 from fencepost.runner.checkpoint.apply.write_run import run_with_history, write_transition
 from fencepost.runner.checkpoint.ops import VERSION
 from fencepost.runner.checkpoint.ops.features import Feature
@@ -107,6 +108,7 @@ def restore(db: sqlite3.Connection, declared: Restore) -> dict[str, int]:
         after, status = run_states.step(history, command, now_ms=now_ms)
         assert status is not None, "every run that has not ended can be restored"
         states[write_transition(commit, run, history, after, cause).state.value] += 1
+    judge_skips(commit)
     follow_skips(commit)
     if commit.has(Feature.REPAIRED_RULES):
         # An alert that is open in the backup may have been ended since, and its problem is now back.

@@ -20,6 +20,7 @@ from msgspec.structs import replace
 
 from fencepost.runner.checkpoint.apply import deadlines, notifications, outstanding
 from fencepost.runner.checkpoint.apply.new_runs.new_run import repeat_policy
+from fencepost.runner.checkpoint.apply.once import recording
 from fencepost.runner.checkpoint.ops import VERSION
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.records import Attempt, Run, RunState
@@ -116,7 +117,10 @@ def insert_run(commit: Commit, run: Run, cause: Cause) -> None:
     The caller has also established that the occurrence has no run. As a backstop, a duplicate violates the table's
     unique keys, and never replaces the stored run.
     """
-    commit.cache.insert_run(outstanding.marked_new_run(commit, run))
+    run = outstanding.marked_new_run(commit, run)
+    if run.once is not None and run.state is _SKIPPED:
+        run = recording.record_run(commit, run, ())
+    commit.cache.insert_run(run)
     commit.mark_changed(f"run:{run.run_id}")
     commit.audit(cause, run_id=run.run_id, to_state=run.state.value)
     if run.holds_slot:
@@ -221,6 +225,7 @@ def _put_run(
     if ended and run.resolution is not None and is_replaced_by_rerun(history.attempts, history.reopened_after):
         after = replace(after, resolution=None)
     after = outstanding.marked_run(commit, run, after, history, cause)
+    after = recording.record_run(commit, after, history.attempts)
     # This must precede passing the slot on, or a finished run would still be first in the queue.
     commit.cache.put_run(after)
     commit.mark_changed(f"run:{run.run_id}")

@@ -265,3 +265,5 @@ class Feature(Enum):
     """The resolution of a range can leave the occurrences that someone has already resolved."""
     FOUND_JOBS = 11
     """Submitting an unfinished or outstanding job again stores nothing, and does not count toward the rate limit."""
+    ONCE = 11
+    """A schedule can declare `once`, so that at most one run launches for each day, week, month, quarter or year."""

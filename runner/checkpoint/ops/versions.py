@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from fencepost.models.definitions import Caution
 from fencepost.models.marks import Mark
+from fencepost.models.once import Once
 from fencepost.runner.checkpoint.ops import Op
 from fencepost.runner.checkpoint.ops.attempt_ops import (
     AdmitOp,
@@ -197,6 +198,8 @@ SINCE: Final[Mapping[type[Struct] | tuple[type[Struct], str], Feature]] = {
     (Finish, "killed_processes"): Feature.KILLED_LEFTOVERS,
     (CannotTell, "never_launched"): Feature.UNLAUNCHED_REPORTS,
     (Quiet, "never_launched"): Feature.UNLAUNCHED_REPORTS,
+    Once: Feature.ONCE,
+    (ScheduleSpec, "once"): Feature.ONCE,
 }
 """The feature that introduced a struct or field. A field counts only when it is set."""
 EVENTS_SINCE: Final[Mapping[str, Feature]] = {STRANDED: Feature.STRANDED_WORK, CONDITION: Feature.CONDITIONS}

@@ -147,6 +147,7 @@ RUNS: Final = TableWriter(
         "first_error_ms",
         "last_error_ms",
         "utc_offset_s",
+        "once",
     ),
     derived=("holds_slot",),
 )

@@ -153,6 +153,7 @@ CREATE TABLE runs (
     outstanding_revision INTEGER, retained_from_ms INTEGER, superseded INTEGER, idempotent INTEGER,
     resolved_revision INTEGER, bulk_key TEXT, first_error_ms INTEGER, last_error_ms INTEGER,
     utc_offset_s INTEGER,
+    once TEXT,
     UNIQUE (schedule_id, scheduled_for_ms)
 ) STRICT, WITHOUT ROWID"""
 
@@ -180,6 +181,17 @@ CREATE TABLE outstanding_totals (
     namespace TEXT NOT NULL, work TEXT NOT NULL, stage TEXT NOT NULL, count INTEGER NOT NULL, kept_runs INTEGER NOT NULL,
     PRIMARY KEY (namespace, work, stage)
 ) STRICT, WITHOUT ROWID"""
+
+# See `period_records.py`, and `states.once.PeriodRecord` for the columns.
+_PERIOD_RECORDS: Final = """
+CREATE TABLE period_records (
+    namespace TEXT NOT NULL, once_id TEXT NOT NULL, last_day TEXT NOT NULL, ref TEXT NOT NULL, first_day TEXT NOT NULL,
+    role TEXT NOT NULL, result TEXT NOT NULL, schedule_id TEXT NOT NULL, at_ms INTEGER NOT NULL, until_ms INTEGER NOT NULL,
+    is_scheduled INTEGER NOT NULL, work TEXT, is_forced INTEGER NOT NULL,
+    PRIMARY KEY (namespace, once_id, last_day, ref)
+) STRICT, WITHOUT ROWID"""
+REVOCABLE: Final = "role != 'launched'"
+"""SQL: the period record can still be replaced or removed."""
 
 # See `job_deadlines.py`.
 _JOB_DEADLINES: Final = """
@@ -527,6 +539,7 @@ _INDEXES: Final = (
     "CREATE INDEX outstanding_by_time ON outstanding (namespace, at_ms, is_run, id)",
     "CREATE INDEX outstanding_of_work ON outstanding (namespace, work, at_ms, is_run, id)",
     "CREATE INDEX outstanding_by_revision ON outstanding (namespace, work, stage, revision)",
+    f"CREATE INDEX period_records_of_schedule ON period_records (schedule_id, until_ms) WHERE {REVOCABLE}",
     "CREATE INDEX removed_jobs_by_time ON removed_jobs (keys_before_ms)",
     "CREATE INDEX job_deadlines_of_task ON job_deadlines (namespace, task, is_repeat, late_ms)",
     f"CREATE INDEX attempts_holding ON attempts (authority) WHERE {HOLDING}",
@@ -587,6 +600,7 @@ STATEMENTS: Final = (
     _OUTSTANDING_TOTALS,
     _JOB_DEADLINES,
     _REMOVED_JOBS,
+    _PERIOD_RECORDS,
     *_INDEXES,
     *_TRIGGERS,
 )

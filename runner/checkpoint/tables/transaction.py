@@ -3,7 +3,7 @@
 import sqlite3
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
-from typing import Any, Final, Self, TypeVar, cast
+from typing import Any, Final, NamedTuple, Self, TypeVar, cast
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -20,6 +20,7 @@ from fencepost.runner.checkpoint.tables.cache import Cache
 from fencepost.runner.checkpoint.tables.events import encode_fact
 from fencepost.runner.checkpoint.tables.open_attempts import OpenAttempts
 from fencepost.runner.checkpoint.tables.run_counts import RunCounts
+from fencepost.runner.local_dates import Dates
 
 MAX_DISPLACED: Final = 1_200
 """How many occurrences one command may supersede, including those of dependent schedules.
@@ -49,6 +50,14 @@ class Cause(Struct, frozen=True, gc=False):
     fact: Fact | None = None
 
 
+class ChangedPeriod(NamedTuple):
+    """The local dates on which a schedule's runs or skips have changed, under one `id` of `once`."""
+
+    schedule_id: str
+    once_id: str
+    dates: Dates
+
+
 @dataclass(slots=True)
 class Commit:
     """The command being applied.
@@ -60,6 +69,7 @@ class Commit:
         finished_runs: planned runs that ended in the running op, for the schedules that run after theirs.
         skips_to_copy: ranges that the running op recorded, and that dependants with required work inherit.
         failure_skips: new or existing skips that wait for a run which ended without success in the running op.
+        changed_periods: those whose skips must be judged again at the end of the running op, in order.
         operation: the caller and key of the current operation, if it has them.
         displace_budget: the remaining budget of `MAX_DISPLACED`.
         revision: the revision that this command makes; every row it changes carries it.
@@ -72,6 +82,7 @@ class Commit:
     finished_runs: list[Run] = field(default_factory=list)
     skips_to_copy: list[SkipRange] = field(default_factory=list)
     failure_skips: list[SkipRange] = field(default_factory=list)
+    changed_periods: dict[ChangedPeriod, None] = field(default_factory=dict)
     operation: Operation | None = None
     displace_budget: int = MAX_DISPLACED
     now_ms: int = field(init=False)

@@ -9,6 +9,7 @@ import msgspec
 from fencepost.models.common import NAME_FORM
 from fencepost.models.conditions import is_calendar_ending
 from fencepost.models.definitions import CatchUpBody, ScheduleBody
+from fencepost.models.once import Once
 from fencepost.runner.calendar.zones import canonical_name
 from fencepost.runner.checkpoint.limits import MAX_TARGET_BYTES
 from fencepost.runner.ids import NAME, format_timestamp
@@ -107,7 +108,15 @@ def spec_of(body: ScheduleBody, calendars: Calendars, schedule_id: str) -> Sched
         required=body.required or msgspec.UNSET,
         idempotent=body.idempotent,
         required_within_s=checked_required_within(body.required_within_s, required=body.required),
+        once=_checked_once(body),
     )
+
+
+def _checked_once(body: ScheduleBody) -> Once | msgspec.UnsetType:
+    if body.once and body.manual:
+        message = "does not apply to a manual schedule, which has no periods; give it a trigger, or leave `once` out"
+        raise InvalidDefinition(("once",), message)
+    return body.once
 
 
 def former_names(body: ScheduleBody) -> tuple[str, ...]:

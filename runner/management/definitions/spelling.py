@@ -17,6 +17,7 @@ from fencepost.duration import MS_PER, BadDuration, parse_duration_ms
 from fencepost.models.common import MAX_SCHEDULES
 from fencepost.models.definitions import ApplyBody, RetryBody
 from fencepost.models.file_keys import DURATION_KEYS, FILE_KEYS
+from fencepost.models.once import Once, Per
 from fencepost.models.params import ParamType
 from fencepost.runner.calendar.errors import abbreviate
 from fencepost.runner.calendar.trigger import MAX_TRIGGERS
@@ -84,6 +85,8 @@ class Normalizer:
 
         Dates and the scalars in `STRING_MAPS` become strings, time zones get canonical names, and `params` are checked.
         """
+        if struct is Once and value is not None:
+            _check_once_spelling(value, keys)
         if struct is not None:
             if not isinstance(value, list) or struct is CommandTarget:
                 return self.normalize(value, struct, keys)
@@ -116,6 +119,16 @@ def _check_param_spelling(param: object, keys: Keys) -> None:
         raise InvalidDefinition(
             (*keys, "default"), "expected a string, an integer or a boolean; put other values in quotes"
         )
+
+
+def _check_once_spelling(once: object, keys: Keys) -> None:
+    """Raise `InvalidDefinition` for common mistakes in `once`, for which a type error would show no fix."""
+    if isinstance(once, Once):
+        return
+    if not isinstance(once, dict) or not {"id", "per"} <= once.keys():
+        raise InvalidDefinition(keys, 'expected a table with both keys, such as { id = "payout", per = "day" }')
+    if once["per"] not in get_args(Per):
+        raise InvalidDefinition((*keys, "per"), 'expected "day", "week", "month", "quarter" or "year"')
 
 
 def _dates_as_strings(value: object) -> object:

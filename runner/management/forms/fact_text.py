@@ -48,6 +48,8 @@ _WHY: Final = {
     "join_voter": "{voter}[, from {address}]",
     "lost": "{reason}",
     "notification": "{reason} [{namespace}/]{name}",
+    "period_held": "its period is already held[ by run {run_id}]",
+    "period_omitted": "an edit left its period without an occurrence",
     "permitted": "token {token}",
     "pools": "pools",
     "redelivered": "until {until}",

@@ -5,6 +5,8 @@ from fencepost.runner.checkpoint.apply.new_runs.backfill import clear_skips, enq
 from fencepost.runner.checkpoint.apply.new_runs.inherited_skips import queue_failure
 from fencepost.runner.checkpoint.apply.new_runs.materialise import insert_skip
 from fencepost.runner.checkpoint.apply.new_runs.new_run import NewRunPlacement, planned_run, start_at_once_ms
+from fencepost.runner.checkpoint.apply.once.holders import is_blocked
+from fencepost.runner.checkpoint.apply.once.skips import skip_held_occurrence
 from fencepost.runner.checkpoint.apply.outstanding import has_required_dependant, is_surplus
 from fencepost.runner.checkpoint.apply.overlap import Displaced, blocking_run, cancel_previous, slot_state_of
 from fencepost.runner.checkpoint.apply.write_run import insert_run
@@ -104,6 +106,9 @@ def _carry_out(
         assert decision.reason is not None, "a skip has one"
         blocked_by = upstream.run_id if decision.reason in {NOT_SUCCEEDED, DISABLED} else None
         insert_skip(commit, schedule, (at_ms, at_ms, 1), decision.reason, blocked_by)
+        return ()
+    if not records.has_run and is_blocked(commit, schedule, at_ms):
+        skip_held_occurrence(commit, schedule, at_ms, cause.op)
         return ()
     if action in {Action.BACKFILL, Action.REPLAY}:
         enqueue_past_run(commit, schedule, at_ms, "backfill", cause)

@@ -13,6 +13,9 @@ from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint.apply import notifications, outstanding
 from fencepost.runner.checkpoint.apply.freeze import FROZEN
 from fencepost.runner.checkpoint.apply.new_runs.new_run import NewRunPlacement, planned_run
+from fencepost.runner.checkpoint.apply.once import recording
+from fencepost.runner.checkpoint.apply.once.holders import is_blocked
+from fencepost.runner.checkpoint.apply.once.skips import judge_skips, skip_held_occurrence
 from fencepost.runner.checkpoint.apply.overlap import (
     Displaced,
     Placement,
@@ -98,8 +101,7 @@ def _store_plan(commit: Commit, schedule: Schedule, op: Materialise, in_order: I
             missed += each.count
         elif not commit.cache.has_run(op.schedule_id, each.at_ms):
             # One row per occurrence, regardless of the watermark.
-            if outstanding.is_surplus(commit, schedule, each.at_ms):
-                _write_surplus(commit, planning, each.at_ms)
+            if _skip_repeat(commit, planning, each.at_ms):
                 continue
             decision = planning.slot.place_next(caught_up=each.caught_up)
             if decision.skipped is None:
@@ -137,11 +139,34 @@ def _write_missed(commit: Commit, planning: _BatchState, each: Missed) -> None:
         count_lost_runs_downstream(commit, schedule, each.count)
 
 
-def _write_surplus(commit: Commit, planning: _BatchState, at_ms: int) -> None:
-    """Store the skip of a surplus occurrence in a range of its own, which keeps its time known after another edit."""
+def _is_repeat(commit: Commit, schedule: Schedule, at_ms: int) -> bool:
+    """Return whether an occurrence is skipped because its period has had a run, whatever the overlap policy."""
+    return is_blocked(commit, schedule, at_ms) or outstanding.is_surplus(commit, schedule, at_ms)
+
+
+def _skip_repeat(commit: Commit, planning: _BatchState, at_ms: int) -> bool:
+    """Store the skip of an occurrence that `_is_repeat`, and return whether it is one."""
+    schedule = planning.schedule
+    if not _is_repeat(commit, schedule, at_ms):
+        return False
     _write_blocked(commit, planning)
-    insert_skip(commit, planning.schedule, (at_ms, at_ms, 1), EARLIER_DEFINITION)
+    if is_blocked(commit, schedule, at_ms):
+        skip_held_occurrence(commit, schedule, at_ms, "materialise")
+        _judge_now(commit, planning)
+    else:
+        # A range of its own keeps its time known after another edit.
+        insert_skip(commit, schedule, (at_ms, at_ms, 1), EARLIER_DEFINITION)
     planning.tail_skip_ms = None
+    return True
+
+
+def _judge_now(commit: Commit, planning: _BatchState) -> None:
+    """Judge the batch's skips so far. One that a manual run replaces may be the last that `max_runs` allows."""
+    schedule_id = planning.schedule.schedule_id
+    commit.cache.update_schedule(schedule_id, planned_runs=planning.planned_runs, revision=commit.revision)
+    judge_skips(commit)
+    (schedule,) = commit.cache.load_schedules([schedule_id])
+    planning.planned_runs = schedule.planned_runs
 
 
 def count_lost_runs_downstream(commit: Commit, schedule: Schedule, possible_runs: int) -> None:
@@ -160,9 +185,7 @@ def _cancel_previous(commit: Commit, planning: _BatchState, op: Materialise) -> 
     if planning.reached_max_runs or not planning.slot.cancels_previous:
         return None
     unplanned = (at_ms for at_ms in op.due if not commit.cache.has_run(op.schedule_id, at_ms))
-    first_ms = next(
-        (at_ms for at_ms in unplanned if not outstanding.is_surplus(commit, planning.schedule, at_ms)), None
-    )
+    first_ms = next((at_ms for at_ms in unplanned if not _is_repeat(commit, planning.schedule, at_ms)), None)
     if first_ms is None:
         return None
     displaced = cancel_previous(
@@ -311,6 +334,7 @@ def _record_skip(
     # A range that dependants copy must keep the same occurrences as its copies.
     is_copied = bool(outstanding.heirs_of(commit, schedule, found))
     if tail_ms is not None and not is_copied and commit.cache.extend_skip(tail_ms, found):
+        recording.record_skip(commit, schedule, found)
         # No new audit event: one per occurrence would dominate storage.
         commit.mark_changed(f"skip:{schedule.schedule_id}.{tail_ms}")
         commit.cache.count_for_metrics(schedule.schedule_id, RunState.SKIPPED, skipped[2])
@@ -356,6 +380,7 @@ def _announce_range(commit: Commit, schedule: Schedule, skip: SkipRange) -> Skip
     """Audit a new range, mark it changed, count it and queue it for its heirs; return it linked to the audit event."""
     if outstanding.heirs_of(commit, schedule, skip):
         commit.skips_to_copy.append(skip)
+    recording.record_skip(commit, schedule, skip)
     fact = Fact("skipped", skip.reason, skip.namespace, skip.schedule, scheduled_for=format_timestamp(skip.first_ms))
     if skip.count != 1:
         fact = replace(fact, until=format_timestamp(skip.last_ms), count=skip.count)

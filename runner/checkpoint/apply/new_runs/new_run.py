@@ -5,8 +5,10 @@ from typing import Final
 from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
+from fencepost.runner.checkpoint.apply.once.holders import new_stamp
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.records import Backlog, Run, RunState, Schedule
+from fencepost.runner.checkpoint.states import once
 from fencepost.runner.checkpoint.states.repeats import RepeatPolicy
 from fencepost.runner.checkpoint.tables import payloads
 from fencepost.runner.checkpoint.tables.transaction import Commit
@@ -120,6 +122,7 @@ def _build_run(
     start_deadline_ms = from_ms + max_lateness_ms(spec) + 1  # the first millisecond that is too late
     if placement.backlog is not None and not spec.is_delivery:
         start_deadline_ms = MAX_TIMESTAMP_MS
+    stamp = new_stamp(commit, schedule, at_ms, is_manual=scheduled_for_ms is None) if spec.once else None
     return Run(
         run_id=run_id(commit.head.cluster_id, schedule.schedule_id, occurrence, at_ms),
         schedule_id=schedule.schedule_id,
@@ -160,4 +163,5 @@ def _build_run(
         revision=commit.revision,
         retained_from_ms=at_ms if schedule.has_kept_work else None,
         created_revision=commit.revision if commit.has(Feature.CREATION_REVISIONS) else None,
+        once=None if stamp is None else once.encode(stamp),
     )

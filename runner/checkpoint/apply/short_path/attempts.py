@@ -5,6 +5,10 @@ from msgspec.structs import replace
 
 from fencepost.runner.checkpoint.apply import notifications
 from fencepost.runner.checkpoint.apply.admission import decide_permit, with_utc_offset
+from fencepost.runner.checkpoint.apply.once import recording
+from fencepost.runner.checkpoint.apply.once.holders import current_stamp, is_under_once
+from fencepost.runner.checkpoint.apply.once.permit import take_unrecorded_period
+from fencepost.runner.checkpoint.apply.once.skips import may_settle_skips
 from fencepost.runner.checkpoint.apply.write_run import effective_idempotent, pass_slot_to_next_run
 from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp, ClaimOp, ReportOp
 from fencepost.runner.checkpoint.ops.features import Feature
@@ -12,6 +16,7 @@ from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.records import Attempt, AttemptState, Run, RunState
 from fencepost.runner.checkpoint.states.attempt_numbers import next_attempt_number
 from fencepost.runner.checkpoint.states.evidence import SUCCEEDED
+from fencepost.runner.checkpoint.states.once import with_stamp
 from fencepost.runner.checkpoint.tables import routine_events
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import MAX_TIMESTAMP_MS
@@ -90,6 +95,10 @@ def admit(commit: Commit, op: AdmitOp) -> OpResult | None:
         return None
     if admitted.idempotent is False and not _is_first_under_false(commit, admitted):
         return None  # the general path may withdraw it, or store the setting
+    run = commit.cache.run(admitted.run_id)
+    assert run is not None, "its permit was decided a moment ago"
+    if is_under_once(commit, run) and not take_unrecorded_period(commit, run):
+        return None  # the general path may skip it
     commit.head = replace(commit.head, token_counter=commit.head.token_counter + 1)
     commit.cache.put_attempt(replace(admitted, revision=commit.revision))
     commit.audit_routine(routine_events.ADMITTED, op.worker, admitted.run_id, admitted.n)
@@ -147,6 +156,9 @@ def _succeed(commit: Commit, run: Run, attempt: Attempt, finish: Finish) -> OpRe
         return None  # the general path clears that
     if not 0 <= finish.ended_ms <= MAX_TIMESTAMP_MS or cache.dependants(run.namespace, run.schedule):
         return None
+    stamp = current_stamp(commit, run) if is_under_once(commit, run) else None
+    if stamp is not None and (stamp.role != "launched" or may_settle_skips(commit, run, stamp)):
+        return None
     commit.put_attempt(
         replace(
             accepted,
@@ -162,6 +174,9 @@ def _succeed(commit: Commit, run: Run, attempt: Attempt, finish: Finish) -> OpRe
     kind = routine_events.SUCCEEDED if finish.accepted is None else routine_events.SUCCEEDED_AT_ONCE
     commit.audit_routine(kind, attempt.worker, run.run_id, attempt.n)
     succeeded = replace(run, state=_SUCCEEDED, ended_ms=commit.now_ms, resolution=None, revision=commit.revision)
+    if stamp is not None:
+        succeeded = with_stamp(succeeded, stamp)
+        recording.update_result(commit, succeeded, stamp)
     cache.put_run(succeeded)
     commit.mark_changed(f"run:{run.run_id}")
     notifications.on_success(commit, succeeded)

@@ -4,6 +4,7 @@ from operator import lt
 
 from fencepost.runner.checkpoint.apply.new_runs.materialise import buffer_skip, refusal_reason
 from fencepost.runner.checkpoint.apply.new_runs.new_run import NewRunPlacement, planned_run
+from fencepost.runner.checkpoint.apply.once.holders import is_blocked
 from fencepost.runner.checkpoint.apply.outstanding import has_required_dependant
 from fencepost.runner.checkpoint.apply.overlap import ALLOW, concurrency_limit
 from fencepost.runner.checkpoint.ops.results import OpResult
@@ -26,6 +27,8 @@ def materialise(commit: Commit, op: Materialise) -> OpResult | None:
         return None
     if overlapping and (schedule.spec.required or has_required_dependant(commit, schedule)):
         return None  # the general path copies the skip to dependants
+    if schedule.spec.once and (overlapping or is_blocked(commit, schedule, at_ms)):
+        return None
     start_ms = op.starts_ms[0] if op.starts_ms else None
     placement = NewRunPlacement(skipped=None, holds_slot=not concurrent, concurrent=concurrent, start_ms=start_ms)
     run = planned_run(commit, schedule, at_ms, placement)

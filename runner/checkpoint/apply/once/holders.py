@@ -1,0 +1,86 @@
+"""Reads who holds a period. Nothing here writes, so previews and advice can call it with `Commit.read_only`."""
+
+from datetime import date
+
+from msgspec.structs import replace
+
+from fencepost.models.once import Once
+from fencepost.runner.checkpoint.apply.once.local_days import day_at, day_of_run, due_ms
+from fencepost.runner.checkpoint.records import Run, Schedule
+from fencepost.runner.checkpoint.states import once as rules
+from fencepost.runner.checkpoint.states.once import Holding, Stamp
+from fencepost.runner.checkpoint.tables import period_records, queries
+from fencepost.runner.checkpoint.tables.transaction import Commit
+from fencepost.runner.local_dates import local_date, period_dates
+from fencepost.runner.params import default_target
+from fencepost.runner.schedule_spec import ScheduleSpec
+
+
+def is_under_once(commit: Commit, run: Run) -> bool:
+    """Return whether `once` applies to a run. This is all that other work pays for it."""
+    return run.once is not None or bool(commit.cache.schedule_of(run).spec.once)
+
+
+def new_stamp(commit: Commit, schedule: Schedule, at_ms: int, *, is_manual: bool = False) -> Stamp | None:
+    """Return the stamp of a run that is created now for a time; None if the schedule has no `once`."""
+    once = schedule.spec.once
+    if not once:
+        return None
+    day, is_guess = day_at(commit, schedule, at_ms, is_manual=is_manual)
+    return Stamp(day, (once,), created_under=once, is_guess=is_guess)
+
+
+def current_stamp(commit: Commit, run: Run) -> Stamp | None:
+    """Return a run's stamp with its schedule's current `once` and its claim's date; None if `once` does not apply."""
+    once = commit.cache.schedule_of(run).spec.once
+    stamp = rules.stamp_of(run)
+    if stamp is None:
+        return adopted_stamp(commit, run, once) if once else None
+    if once:
+        stamp = rules.with_check(stamp, once)
+    if stamp.role == "launched":
+        return stamp  # its records are stored under that date
+    if run.utc_offset_s is not None:
+        return replace(stamp, day=local_date(due_ms(run), run.utc_offset_s), is_guess=False)
+    if stamp.is_guess:
+        day, is_guess = day_of_run(commit, run)
+        return replace(stamp, day=day, is_guess=is_guess)
+    return stamp
+
+
+def adopted_stamp(commit: Commit, run: Run, once: Once) -> Stamp:
+    """Return the first stamp of a run that was created without `once`."""
+    day, is_guess = day_of_run(commit, run)
+    return Stamp(day, (once,), is_guess=is_guess)
+
+
+def holding_of(commit: Commit, namespace: str, once: Once, day: date) -> Holding:
+    """Return the records of the period that contains a local date."""
+    return Holding(period_records.within(commit.cache.db, namespace, once.id, period_dates(once.per, day)))
+
+
+def holding_for(commit: Commit, namespace: str, stamp: Stamp) -> Holding:
+    """Return the records of a run's period under each `once` that applies to it, its own included."""
+    records = [each for once in stamp.checks for each in holding_of(commit, namespace, once, stamp.day).records]
+    return Holding(records)
+
+
+def work_of_run(commit: Commit, run: Run, stamp: Stamp) -> str | None:
+    """Return a stored run's `work_key`; None if it matches no other run."""
+    if stamp.created_under is None or stamp.is_guess or stamp.is_second:
+        return None
+    target = queries.verified_target(commit.cache.db, run.schedule_id, run.digest)
+    return None if target is None else rules.work_key(stamp.created_under, stamp.day, target)
+
+
+def work_of_occurrence(spec: ScheduleSpec, day: date) -> str | None:
+    """Return the `work_key` of a definition's occurrence on a local date; None without `once`."""
+    return rules.work_key(spec.once, day, default_target(spec)) if spec.once else None
+
+
+def is_blocked(commit: Commit, schedule: Schedule, at_ms: int) -> bool:
+    """Return whether a new occurrence is skipped at once. If its date is a guess, that is left to its permit."""
+    stamp = new_stamp(commit, schedule, at_ms)
+    if stamp is None or stamp.is_guess:
+        return False
+    return holding_for(commit, schedule.spec.namespace, stamp).blocks()

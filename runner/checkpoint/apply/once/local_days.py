@@ -1,0 +1,112 @@
+"""Finds the local date of a time from stored UTC offsets, because the state machine has no tzdata.
+
+A run's first claim fixes the offset that its job receives (`owner.local_times`), and the permit uses that. This module
+serves until then, and for occurrences that are never claimed. It marks each date that a claim could contradict.
+"""
+
+from bisect import bisect_right
+from datetime import date
+from functools import lru_cache
+from typing import NamedTuple
+
+from msgspec import json
+
+from fencepost.runner.checkpoint.records import Run, Schedule
+from fencepost.runner.checkpoint.states.occurrence import coverage_of
+from fencepost.runner.checkpoint.states.zone_history import ZonePeriod, current_period, former_periods
+from fencepost.runner.checkpoint.tables import coverage, queries
+from fencepost.runner.checkpoint.tables.transaction import Commit
+from fencepost.runner.ids import MAX_TIMESTAMP_MS
+from fencepost.runner.local_dates import local_date
+from fencepost.runner.schedule_spec import After
+
+
+class LocalDay(NamedTuple):
+    """A local date. It is a guess if its zone's offsets are not stored, or if either of two zones may apply."""
+
+    day: date
+    is_guess: bool = False
+
+
+class _Pin(NamedTuple):
+    """The JSON of `calendar.pinned_zone.Pin`. Each period is a Unix second, and the offset from then on."""
+
+    zone: str
+    periods: tuple[tuple[int, int], ...]
+    until_s: int
+
+
+def due_ms(run: Run) -> int:
+    """Return the time whose local date a run's job receives."""
+    return run.created_ms if run.scheduled_for_ms is None else run.scheduled_for_ms
+
+
+def day_of_run(commit: Commit, run: Run) -> LocalDay:
+    if run.utc_offset_s is not None:
+        return LocalDay(local_date(due_ms(run), run.utc_offset_s))
+    return day_at(commit, commit.cache.schedule_of(run), due_ms(run), is_manual=run.scheduled_for_ms is None)
+
+
+def day_at(commit: Commit, schedule: Schedule, at_ms: int, *, is_manual: bool = False) -> LocalDay:
+    """Return the local date of a schedule's occurrence, or of a manual run, at a time."""
+    # An occurrence at the very time of an edit is planned before it, whereas a manual run follows it.
+    since_ms = at_ms + 1 if is_manual else at_ms
+    spec = schedule.spec
+    if since_ms > coverage_of(schedule).retimed_ms and not isinstance(spec.trigger, After):
+        return _day_in_zone(spec.timezone, schedule.zone_offsets, at_ms)  # the usual case, which needs no query
+    return _day_in_history(commit, schedule, at_ms, since_ms, set())
+
+
+def _day_in_history(commit: Commit, schedule: Schedule, at_ms: int, since_ms: int, visited: set[str]) -> LocalDay:
+    """Use the definition that was in force at the time. A backfill may use a later one, so they must all agree."""
+    visited.add(schedule.schedule_id)
+    periods = [each for each in former_periods(schedule) if each.until_ms >= since_ms]
+    periods.append(current_period(schedule, coverage.upstream_of(commit.tables, schedule), MAX_TIMESTAMP_MS))
+    # Former dependencies can form a cycle, and many can lead to one schedule.
+    found = [
+        day
+        for period in periods
+        if period.upstream_id not in visited
+        and (day := _day_in_period(commit, schedule, period, at_ms, since_ms, visited)) is not None
+    ]
+    if not found:
+        return LocalDay(local_date(at_ms, 0), is_guess=True)
+    first = found[0]
+    return LocalDay(first.day, first.is_guess or any(each.day != first.day for each in found))
+
+
+def _day_in_period(
+    commit: Commit, schedule: Schedule, period: ZonePeriod, at_ms: int, since_ms: int, visited: set[str]
+) -> LocalDay | None:
+    if period.timezone is not None:
+        is_current_zone = period.timezone == schedule.spec.timezone
+        offsets = (schedule.zone_offsets if is_current_zone else None) or period.offsets
+        return _day_in_zone(period.timezone, offsets, at_ms)
+    upstream = None if period.upstream_id is None else commit.cache.schedule(period.upstream_id)
+    if upstream is None:
+        return None
+    record = queries.run_or_skip_at(commit.tables, upstream.schedule_id, at_ms)
+    if isinstance(record, Run) and record.utc_offset_s is not None:
+        return LocalDay(local_date(at_ms, record.utc_offset_s))
+    return _day_in_history(commit, upstream, at_ms, since_ms, visited)
+
+
+def _day_in_zone(zone: str, offsets: str | None, at_ms: int) -> LocalDay:
+    if zone == "UTC":
+        return LocalDay(local_date(at_ms, 0))
+    pin = None if offsets is None else _decode_pin(offsets)
+    if pin is None or pin.zone != zone:
+        return LocalDay(local_date(at_ms, 0), is_guess=True)
+    at_s = at_ms // 1000
+    index = bisect_right(pin.periods, at_s, lo=1, key=lambda period: period[0]) - 1
+    is_pinned = pin.periods[0][0] <= at_s < pin.until_s
+    return LocalDay(local_date(at_ms, pin.periods[index][1]), is_guess=not is_pinned)
+
+
+@lru_cache(maxsize=1_024)
+def _decode_pin(offsets: str) -> _Pin | None:
+    try:
+        pin = json.decode(offsets, type=_Pin)
+    except ValueError:
+        return None  # `PinZone` stores any text
+    return pin if pin.periods else None

@@ -1,0 +1,55 @@
+"""Lets a permit take its run's period, or skips the run. Every launch needs a permit, so this alone is the guarantee."""
+
+from fencepost.models.facts import Fact
+from fencepost.models.once import PERIOD_HELD
+from fencepost.runner.checkpoint.apply.once import recording
+from fencepost.runner.checkpoint.apply.once.holders import current_stamp, holding_for
+from fencepost.runner.checkpoint.apply.write_run import history_of, write_transition
+from fencepost.runner.checkpoint.records import Run
+from fencepost.runner.checkpoint.states import once as rules
+from fencepost.runner.checkpoint.states import run as run_states
+from fencepost.runner.checkpoint.states.once import Stamp
+from fencepost.runner.checkpoint.tables.transaction import Cause, Commit
+
+
+def skip_if_blocked(commit: Commit, run: Run) -> bool:
+    """Skip a claimed run and fence its attempt, if its period is held or possibly held. Return whether it was."""
+    stamp = current_stamp(commit, run)
+    if stamp is None:
+        return False
+    attempts = commit.cache.attempts(run.run_id)
+    if rules.has_had_permit(stamp, attempts):
+        return False  # a retry or a rerun, which `idempotent` governs
+    # Its own cancellation or resolution does not block its rerun, but gives it no right against another holder.
+    holding = holding_for(commit, run.namespace, stamp).without(run.run_id)
+    if not holding.blocks(stamp.force):
+        return False
+    history = history_of(run, attempts, commit.version)
+    after, status = run_states.step(history, run_states.Displace(PERIOD_HELD), now_ms=commit.now_ms)
+    assert status is not None, "a run without a permit can be displaced"
+    holder_id = next((holder.run_id for holder in holding.holders), None)
+    cause = Cause(commit.voter, "displace", fact=Fact(PERIOD_HELD, run_id=holder_id))
+    write_transition(commit, run, history, after, cause)
+    return True
+
+
+def take_period(commit: Commit, run: Run) -> None:
+    """Make a run a holder of its period, in the operation that stores its permit."""
+    stamp = current_stamp(commit, run)
+    if stamp is not None:
+        recording.note_change(commit, run, stamp)
+        _hold(commit, run, stamp)
+
+
+def take_unrecorded_period(commit: Commit, run: Run) -> bool:
+    """Like `take_period`, for the short path. Write nothing and return False if the period has any record."""
+    stamp = current_stamp(commit, run)
+    assert stamp is not None, "the caller has checked that `once` applies"
+    if stamp.role is not None or holding_for(commit, run.namespace, stamp).records:
+        return False
+    _hold(commit, run, stamp)
+    return True
+
+
+def _hold(commit: Commit, run: Run, stamp: Stamp) -> None:
+    commit.cache.put_run(recording.put_records(commit, run, stamp, "launched"))

@@ -1,0 +1,173 @@
+"""Creates the skipped runs of `once`, and judges them whenever a holder of their period changes."""
+
+from typing import Final
+
+from msgspec.structs import replace
+
+from fencepost.models.facts import Fact
+from fencepost.models.once import PERIOD_HELD, PERIOD_OMITTED
+from fencepost.runner.checkpoint.apply import outstanding
+from fencepost.runner.checkpoint.apply.new_runs.new_run import NewRunPlacement, planned_run
+from fencepost.runner.checkpoint.apply.once import holders
+from fencepost.runner.checkpoint.apply.once.local_days import due_ms
+from fencepost.runner.checkpoint.apply.write_run import insert_run
+from fencepost.runner.checkpoint.limits import MAX_WAITING
+from fencepost.runner.checkpoint.records import Run, RunState, Schedule, SkipRange
+from fencepost.runner.checkpoint.states import once as rules
+from fencepost.runner.checkpoint.states.occurrence import DELIBERATE, UNKNOWN_TIMES, coverage_of
+from fencepost.runner.checkpoint.states.once import Holding, Judgement, Stamp
+from fencepost.runner.checkpoint.tables import coverage, period_records
+from fencepost.runner.checkpoint.tables.transaction import Cause, ChangedPeriod, Commit
+from fencepost.runner.local_dates import Dates, period_dates, times_in_any_zone
+
+_OWN_REASONS: Final = (PERIOD_HELD, PERIOD_OMITTED)
+
+
+def skip_held_occurrence(commit: Commit, schedule: Schedule, at_ms: int, op: str) -> None:
+    """Store a Skipped run for an occurrence that `holders.is_blocked`, and have its dependants record it."""
+    run = _skipped_run(commit, schedule, at_ms, PERIOD_HELD)
+    _insert(commit, run, op)
+    commit.finished_runs.append(run)
+
+
+def record_omitted_period(commit: Commit, schedule: Schedule, at_ms: int, utc_offset_s: int) -> str:
+    """Store a Skipped run for a period that an edit left without an occurrence, and return its ID.
+
+    It is outstanding unless a holder matches. A rerun or backfill gives its job the local date of that period.
+
+    Args:
+        schedule: it has `once`, and neither a run nor a skip at `at_ms`.
+        at_ms: the time of the former occurrence, which has passed.
+        utc_offset_s: of that occurrence.
+    """
+    run = replace(_skipped_run(commit, schedule, at_ms, PERIOD_OMITTED), utc_offset_s=utc_offset_s)
+    _insert(commit, run, "materialise")
+    commit.finished_runs.append(run)
+    return run.run_id
+
+
+def _skipped_run(commit: Commit, schedule: Schedule, at_ms: int, reason: str) -> Run:
+    run = planned_run(commit, schedule, at_ms, NewRunPlacement(skipped=reason, holds_slot=False))
+    stamp = rules.stamp_of(run)
+    assert stamp is not None, "its schedule has `once`"
+    return rules.with_stamp(run, replace(stamp, is_uncounted=True))
+
+
+def _insert(commit: Commit, run: Run, op: str) -> None:
+    stamp = rules.stamp_of(run)
+    assert stamp is not None, "it comes from `_skipped_run`"
+    holder_id = next((each.run_id for each in holders.holding_for(commit, run.namespace, stamp).holders), None)
+    insert_run(commit, run, Cause(commit.voter, op, fact=Fact(str(run.reason), run_id=holder_id)))
+
+
+def judge_skips(commit: Commit) -> None:
+    """Bring the skips of each changed period up to date. This empties `commit.changed_periods`."""
+    while commit.changed_periods:
+        changed = next(iter(commit.changed_periods))
+        schedule = commit.cache.schedule(changed.schedule_id)
+        assert schedule is not None, "it has changed in this operation"
+        _replace_settled_ranges(commit, schedule, changed)
+        del commit.changed_periods[changed]
+        namespace = schedule.spec.namespace
+        for run_id in period_records.skipped_run_ids(commit.cache.db, namespace, changed.once_id, changed.dates):
+            if (run := commit.cache.run(run_id)) is not None:
+                _judge(commit, run)
+
+
+def may_settle_skips(commit: Commit, run: Run, stamp: Stamp) -> bool:
+    """Return False if a holder's success needs no `judge_skips`, as that of an ordinary occurrence does not."""
+    if run.scheduled_for_ms is None or commit.cache.schedule_of(run).has_kept_work:
+        return True
+    day = Dates(stamp.day, stamp.day)
+    return any(period_records.skipped_run_ids(commit.cache.db, run.namespace, once.id, day) for once in stamp.checks)
+
+
+def _replace_settled_ranges(commit: Commit, schedule: Schedule, changed: ChangedPeriod) -> None:
+    """Turn the single skips of a period whose work has succeeded into Skipped runs, which can store that.
+
+    For example, today's occurrence was missed, and a person has triggered the schedule instead.
+    """
+    once = schedule.spec.once
+    if not once or once.id != changed.once_id or schedule.deleted_ms is not None:
+        return
+    day = changed.dates.last
+    holding = holders.holding_of(commit, schedule.spec.namespace, once, day)
+    holder = holding.judge(holders.work_of_occurrence(schedule.spec, day)).success
+    if holder is None:
+        return
+    if holder.is_scheduled and not schedule.has_kept_work:
+        return  # no skip is outstanding, and the holder has counted toward `max_runs`
+    period = period_dates(once.per, day)
+    for skip in coverage.skips_within(commit.tables, schedule.schedule_id, *times_in_any_zone(period), MAX_WAITING):
+        if _is_replaceable(commit, schedule, skip, period):
+            commit.cache.drop_skip(skip)
+            commit.mark_changed(f"skip:{skip.schedule_id}.{skip.first_ms}")
+            commit.cache.update_schedule(skip.schedule_id, tail_skip_ms=None, revision=commit.revision)
+            _insert(commit, _skipped_run(commit, schedule, skip.first_ms, PERIOD_HELD), "materialise")
+
+
+def _is_replaceable(commit: Commit, schedule: Schedule, skip: SkipRange, period: Dates) -> bool:
+    if skip.count > 1 or skip.first_ms != skip.last_ms or skip.resolution is not None:
+        return False
+    if skip.reason in {*DELIBERATE, UNKNOWN_TIMES} or commit.cache.has_run(skip.schedule_id, skip.first_ms):
+        return False
+    stamp = holders.new_stamp(commit, schedule, skip.first_ms)
+    return stamp is not None and not stamp.is_guess and period.includes(stamp.day)
+
+
+def _judge(commit: Commit, run: Run) -> None:
+    """Store a skipped run's verdict, and make it outstanding or not."""
+    stamp = rules.stamp_of(run)
+    assert stamp is not None, "it has a record"
+    if run.state is not RunState.SKIPPED or run.resolution is not None:
+        return
+    holding = holders.holding_for(commit, run.namespace, stamp).without(run.run_id)
+    if stamp.verdict is None and _is_second_occurrence(commit, run, holding):
+        stamp = replace(stamp, is_second=True)
+    judgement = holding.judge(holders.work_of_run(commit, run, stamp))
+    has_succeeded = judgement.success is not None
+    # Released rules decide about a run that was skipped for another reason, until its work has succeeded.
+    if stamp.is_final or not (has_succeeded or run.reason in _OWN_REASONS):
+        return
+    held_by = None if judgement.holder is None else judgement.holder.run_id
+    judged = replace(stamp, verdict=judgement.verdict, held_by=held_by, is_final=has_succeeded)
+    if judged.is_uncounted and _replaces_occurrence(judgement, holding, run):
+        _count_toward_max_runs(commit, run)
+        judged = replace(judged, is_uncounted=False)
+    marked = outstanding.marked_period_skip(commit, rules.with_stamp(run, judged), judgement.verdict)
+    if marked != run:
+        commit.cache.put_run(marked)
+        commit.mark_changed(f"run:{run.run_id}")
+
+
+def _is_second_occurrence(commit: Commit, run: Run, holding: Holding) -> bool:
+    """Return whether the calendar that gave a run its time gave the period another occurrence, which came first.
+
+    The two were then meant as separate work, or `per` is wrong. Only a person can tell.
+    """
+    if run.scheduled_for_ms is None or run.reason == PERIOD_OMITTED:
+        return False
+    schedule = commit.cache.schedule_of(run)
+    root = coverage.root_of(commit.tables, schedule)
+    retimed_ms = max(coverage_of(schedule).retimed_ms, coverage_of(root).retimed_ms)
+    if run.scheduled_for_ms <= retimed_ms:
+        return False
+    others = (each for each in holding.records if each.schedule_id == run.schedule_id and each.is_scheduled)
+    return any(
+        retimed_ms < each.at_ms != run.scheduled_for_ms and (each.is_holder or each.at_ms < run.scheduled_for_ms)
+        for each in others
+    )
+
+
+def _replaces_occurrence(judgement: Judgement, holding: Holding, run: Run) -> bool:
+    """Return whether a matching manual run takes the place of this occurrence, and of no earlier one."""
+    if judgement.verdict == "outstanding" or judgement.holder is None or judgement.holder.is_scheduled:
+        return False
+    occurrences = (each for each in holding.records if each.is_scheduled and each.run_id is not None)
+    return not any(each.is_holder or each.at_ms < due_ms(run) for each in occurrences)
+
+
+def _count_toward_max_runs(commit: Commit, run: Run) -> None:
+    planned_runs = commit.cache.schedule_of(run).planned_runs + 1
+    commit.cache.update_schedule(run.schedule_id, planned_runs=planned_runs, revision=commit.revision)
+    commit.mark_changed(f"schedule:{run.schedule_id}")

@@ -1,0 +1,241 @@
+"""The rules of `once`: which run may take a period, and what a skipped run needs. See `apply/once/DESIGN.md`."""
+
+import hashlib
+from collections.abc import Sequence
+from datetime import date
+from typing import Final, Literal, NamedTuple
+
+from msgspec import Struct, json
+from msgspec.structs import replace
+
+from fencepost.models.once import Once
+from fencepost.runner.checkpoint.records import Attempt, Run, RunState
+from fencepost.runner.checkpoint.states.attempt import was_launched
+from fencepost.runner.checkpoint.states.outstanding import is_outstanding
+from fencepost.runner.checkpoint.states.resolution import is_done
+from fencepost.runner.local_dates import Dates, period_dates
+from fencepost.runner.target_fields import work_of
+from fencepost.worker.protocol import Target
+
+MAX_CHECKS: Final = 8
+"""How many values of `id` one run is checked under. The oldest are dropped."""
+
+Role = Literal["launched", "decided", "possible", "skipped"]
+"""What a record means for its period.
+
+launched: its run has had a permit, and holds the period for good.
+decided: a person cancelled or resolved the scheduled occurrence, which holds the period.
+possible: an occurrence may have run in lost or pruned history, or under another scheduler.
+skipped: its run never launched, and holds nothing. The record finds the run when a holder changes.
+"""
+Result = Literal["unfinished", "succeeded", "resolved_done", "outstanding", "closed"]
+"""What became of a record's work. `closed` is any end without success that needs nobody."""
+Force = Literal["possible", "holder"]
+"""What a person overrode: only a possible hold, or any holder."""
+Verdict = Literal["settled", "waiting", "covered", "outstanding"]
+"""What a skipped run needs: nothing, its holder's result, nothing beyond its outstanding holder, or a person."""
+
+_VERDICTS: Final[dict[Result, Verdict]] = {
+    "succeeded": "settled",
+    "resolved_done": "settled",
+    "unfinished": "waiting",
+    "outstanding": "covered",
+}
+"""The verdict that a matching holder gives, in order of precedence."""
+
+
+class Stamp(Struct, frozen=True, omit_defaults=True):
+    """What a run stores about its period, as JSON in `Run.once`.
+
+    Attributes:
+        day: its local date.
+        checks: each `once` that its schedule has had since the run was created, oldest first, with one `per` for an `id`.
+        created_under: None if its schedule gained `once` later. It then matches no other run.
+        is_guess: the stored UTC offsets do not decide `day`. The run's first claim will.
+        role: that of its records; None if it has none.
+        is_second: it is skipped, and its calendar has another occurrence in the period. It then matches no other run.
+        is_uncounted: it was created as Skipped, and does not count toward `max_runs` yet.
+        verdict: set while it is skipped for its period, or is settled.
+        held_by: the run that the verdict rests on. None if the period is free, or is held without a run.
+        is_final: a success has settled it, which no later change of the holder takes back.
+    """
+
+    day: date
+    checks: tuple[Once, ...]
+    created_under: Once | None = None
+    is_guess: bool = False
+    force: Force | None = None
+    role: Role | None = None
+    is_second: bool = False
+    is_uncounted: bool = False
+    verdict: Verdict | None = None
+    held_by: str | None = None
+    is_final: bool = False
+
+    @property
+    def once(self) -> Once:
+        """The latest `once` that applies to the run."""
+        return self.checks[-1]
+
+    @property
+    def period(self) -> Dates:
+        return period_dates(self.once.per, self.day)
+
+
+class PeriodRecord(Struct, frozen=True, gc=False):
+    """A row of `period_records`. It outlives its run and its schedule.
+
+    Attributes:
+        first_day: with `last_day`, in ISO format. A run that holds has its local date, so that any `per` finds it. A
+            skipped run has its whole period, and a skip range or lost history has the dates of its two ends.
+        ref: the ID of its run, or else a key that begins with `~`.
+        at_ms: when its run was due or triggered. With `until_ms`, the ends of a range.
+        is_scheduled: it is not of a manual run.
+        work: from `work_key`; None matches nothing.
+        is_forced: a person forced its run.
+    """
+
+    namespace: str
+    once_id: str
+    last_day: str
+    ref: str
+    first_day: str
+    role: Role
+    result: Result
+    schedule_id: str
+    at_ms: int
+    until_ms: int
+    is_scheduled: bool
+    work: str | None
+    is_forced: bool = False
+
+    @property
+    def run_id(self) -> str | None:
+        """Its run, which may have been pruned."""
+        return None if self.ref.startswith("~") else self.ref
+
+    @property
+    def is_holder(self) -> bool:
+        """Whether it is known to hold its period."""
+        return self.role in {"launched", "decided"}
+
+    def matches(self, work: str | None) -> bool:
+        return work is not None and self.work == work
+
+
+class Judgement(NamedTuple):
+    """The verdict on a skip, and the holder that it rests on, if one is known."""
+
+    verdict: Verdict
+    holder: PeriodRecord | None
+
+    @property
+    def success(self) -> PeriodRecord | None:
+        """The matching holder, if it has succeeded. Unlike a resolution, that cannot be undone."""
+        has_succeeded = self.verdict == "settled" and self.holder is not None and self.holder.result == "succeeded"
+        return self.holder if has_succeeded else None
+
+
+class Holding(NamedTuple):
+    """The records of one period."""
+
+    records: Sequence[PeriodRecord]
+
+    @property
+    def holders(self) -> list[PeriodRecord]:
+        """The known holders: those that launched come first, and the earliest of them leads."""
+        found = (record for record in self.records if record.is_holder)
+        return sorted(found, key=lambda each: (each.role != "launched", each.is_forced, each.at_ms, each.ref))
+
+    @property
+    def state(self) -> Literal["held", "possibly_held", "free"]:
+        if any(record.is_holder for record in self.records):
+            return "held"
+        return "possibly_held" if any(record.role == "possible" for record in self.records) else "free"
+
+    def without(self, run_id: str) -> "Holding":
+        return Holding([record for record in self.records if record.ref != run_id])
+
+    def blocks(self, force: Force | None = None) -> bool:
+        """Return whether a run that has never had a permit must not get one."""
+        if force == "holder":
+            return False
+        if force == "possible":
+            return self.state == "held"
+        return self.state != "free"
+
+    def judge(self, work: str | None) -> Judgement:
+        """Return what a skip with this `work_key` needs. Only a matching holder spares a person the decision."""
+        holders = self.holders
+        for result, verdict in _VERDICTS.items():
+            for holder in holders:
+                if holder.result == result and holder.matches(work):
+                    return Judgement(verdict, holder)
+        return Judgement("outstanding", next(iter(holders), None))
+
+
+_encoder: Final = json.Encoder(order="sorted")  # the bytes must not depend on the order of the class's fields
+_decoder: Final = json.Decoder(Stamp)
+
+
+def stamp_of(run: Run) -> Stamp | None:
+    """Return a run's stamp; None if `once` has never applied to it."""
+    return None if run.once is None else _decoder.decode(run.once)
+
+
+def encode(stamp: Stamp) -> str:
+    return _encoder.encode(stamp).decode()
+
+
+def with_stamp(run: Run, stamp: Stamp) -> Run:
+    return replace(run, once=encode(stamp))
+
+
+def with_force(run: Run, force: Force) -> Run:
+    """Return a run that a person has forced, for the caller to store. A run without `once` is returned as it is."""
+    stamp = stamp_of(run)
+    return run if stamp is None else with_stamp(run, replace(stamp, force=force))
+
+
+def with_check(stamp: Stamp, once: Once) -> Stamp:
+    """Add a schedule's current `once`. Former values of `id` stay, or an edit would let two waiting runs launch."""
+    if stamp.once == once:
+        return stamp
+    others = [each for each in stamp.checks if each.id != once.id]
+    return replace(stamp, checks=(*others, once)[-MAX_CHECKS:])
+
+
+def work_key(once: Once, day: date, target: Target) -> str:
+    """Return a value that is equal for runs that *match*: they have the same `once`, period, work and parameters.
+
+    A run's target includes its parameters. The period counts, because an edit of `per` can put two days into one month.
+    """
+    prefix = f"{once.id} {once.per} {period_dates(once.per, day).first} "
+    return hashlib.sha256(prefix.encode() + work_of(target)).hexdigest()[:32]
+
+
+def has_had_permit(stamp: Stamp, attempts: Sequence[Attempt]) -> bool:
+    """Return whether a run has had a permit, or may have had one that a restore lost."""
+    if stamp.role == "launched":
+        return True  # the attempt may be gone: a run keeps only some of those that did not start
+    return any(attempt.token is not None or was_launched(attempt) for attempt in attempts)
+
+
+def role_of(run: Run, stamp: Stamp, attempts: Sequence[Attempt]) -> Role | None:
+    """Return what a run means for its period; None if nothing."""
+    if has_had_permit(stamp, attempts):
+        return "launched"
+    is_cancelled_by_person = run.cancelled and not run.superseded
+    if run.scheduled_for_ms is not None and (is_cancelled_by_person or run.resolution is not None):
+        return "decided"
+    return "skipped" if run.state is RunState.SKIPPED else None
+
+
+def result_of(run: Run) -> Result:
+    if run.state is RunState.SUCCEEDED:
+        return "succeeded"
+    if is_done(run):
+        return "resolved_done"
+    if run.ended_ms is None:
+        return "unfinished"
+    return "outstanding" if is_outstanding(run) else "closed"

@@ -1,0 +1,86 @@
+"""Stores who holds the periods of each `once`. The rows are not cached, so no access needs a flush.
+
+A search starts at its first date and passes the later records of one `id`, whose number `apply.once.retention` bounds.
+"""
+
+# ruff: noqa: S608 -- statements are built from constants; values are always bound
+
+import sqlite3
+from collections.abc import Iterable
+from typing import Final
+
+from msgspec.structs import astuple
+
+from fencepost.runner.checkpoint.states.once import PeriodRecord, Result
+from fencepost.runner.checkpoint.tables.schema import REVOCABLE
+from fencepost.runner.local_dates import Dates
+
+_COLUMNS: Final = ", ".join(PeriodRecord.__struct_fields__)
+_PLACEHOLDERS: Final = ", ".join("?" * len(PeriodRecord.__struct_fields__))
+_OF_ID: Final = "namespace = ? AND once_id = ?"
+_BY_KEY: Final = f"{_OF_ID} AND last_day = ? AND ref = ?"
+_OF_SCHEDULE: Final = f"period_records INDEXED BY period_records_of_schedule WHERE {REVOCABLE} AND schedule_id = ?"
+
+_PUT: Final = f"INSERT OR REPLACE INTO period_records ({_COLUMNS}) VALUES ({_PLACEHOLDERS})"
+_WITHIN: Final = (
+    f"SELECT {_COLUMNS} FROM period_records WHERE {_OF_ID} AND last_day >= ? AND first_day <= ? ORDER BY last_day, ref"
+)
+_SKIPPED_RUNS: Final = (
+    f"SELECT ref FROM period_records WHERE {_OF_ID} AND last_day >= ? AND first_day <= ? AND role = 'skipped'"
+    " ORDER BY last_day, ref"
+)
+_NEWEST: Final = f"SELECT {_COLUMNS} FROM period_records WHERE {_OF_ID} ORDER BY last_day DESC, ref DESC LIMIT ?"
+_RANGES: Final = (
+    f"SELECT {_COLUMNS} FROM {_OF_SCHEDULE} AND until_ms >= ? AND at_ms <= ? AND ref GLOB '~*'"
+    " ORDER BY until_ms, once_id, ref"
+)
+_OLD_WITHOUT_RUN: Final = f"""
+    SELECT {_COLUMNS} FROM (
+        SELECT * FROM period_records WHERE {_OF_ID} ORDER BY last_day DESC, ref DESC LIMIT -1 OFFSET ?
+    ) WHERE NOT EXISTS (SELECT 1 FROM runs WHERE run_id = ref) ORDER BY last_day, ref LIMIT ?"""
+
+
+def within(db: sqlite3.Connection, namespace: str, once_id: str, dates: Dates) -> list[PeriodRecord]:
+    """Return the records that overlap these dates, oldest first."""
+    values = (namespace, once_id, dates.first.isoformat(), dates.last.isoformat())
+    return [PeriodRecord(*row) for row in db.execute(_WITHIN, values)]
+
+
+def skipped_run_ids(db: sqlite3.Connection, namespace: str, once_id: str, dates: Dates) -> list[str]:
+    """Return the skipped runs whose periods overlap these dates. Some may have been pruned."""
+    values = (namespace, once_id, dates.first.isoformat(), dates.last.isoformat())
+    return [ref for (ref,) in db.execute(_SKIPPED_RUNS, values)]
+
+
+def newest(db: sqlite3.Connection, namespace: str, once_id: str, limit: int) -> list[PeriodRecord]:
+    """Return the latest records of an `id`, newest first."""
+    return [PeriodRecord(*row) for row in db.execute(_NEWEST, (namespace, once_id, limit))]
+
+
+def of_ranges(db: sqlite3.Connection, schedule_id: str, first_ms: int, last_ms: int) -> list[PeriodRecord]:
+    """Return a schedule's records without a run that overlap an inclusive span, under any `id`."""
+    return [PeriodRecord(*row) for row in db.execute(_RANGES, (schedule_id, first_ms, last_ms))]
+
+
+def old_without_run(db: sqlite3.Connection, namespace: str, once_id: str, kept: int, limit: int) -> list[PeriodRecord]:
+    """Return the oldest records that have no run, or whose run was pruned, apart from the newest `kept` of all."""
+    return [PeriodRecord(*row) for row in db.execute(_OLD_WITHOUT_RUN, (namespace, once_id, kept, limit))]
+
+
+def put(db: sqlite3.Connection, record: PeriodRecord) -> None:
+    db.execute(_PUT, astuple(record))
+
+
+def set_result(db: sqlite3.Connection, key: tuple[str, str, str, str], result: Result) -> bool:
+    """Update the record with this namespace, `id`, last day and `ref`; return False if there is none."""
+    return db.execute(f"UPDATE period_records SET result = ? WHERE {_BY_KEY}", (result, *key)).rowcount > 0
+
+
+def delete(db: sqlite3.Connection, records: Iterable[PeriodRecord]) -> None:
+    keys = [(each.namespace, each.once_id, each.last_day, each.ref) for each in records]
+    db.executemany(f"DELETE FROM period_records WHERE {_BY_KEY}", keys)
+
+
+def delete_of_run(db: sqlite3.Connection, schedule_id: str, at_ms: int, run_id: str) -> None:
+    """Delete a run's records under every `id`, unless it has launched."""
+    db.execute(f"DELETE FROM {_OF_SCHEDULE} AND until_ms = ? AND ref = ?", (schedule_id, at_ms, run_id))
