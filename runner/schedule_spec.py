@@ -6,13 +6,13 @@ from operator import ne
 from types import MappingProxyType
 from typing import Annotated, Final, Literal, NamedTuple, TypeAlias
 
-from msgspec import UNSET, Meta, Struct, UnsetType, json, to_builtins
+from msgspec import UNSET, Meta, Struct, UnsetType
 from msgspec.structs import astuple
 
 from fencepost.models.common import DEFAULT_RETENTION_S, EventType, Overlap, Source
 from fencepost.models.params import Param
 from fencepost.runner.ids import MAX_TIMESTAMP_MS, format_timestamp, is_job
-from fencepost.worker.protocol import Endpoint, Target, TaskTarget
+from fencepost.worker.protocol import Endpoint, Target
 from fencepost.worker.protocol.frozen_target import target_bytes
 from fencepost.worker.protocol.kinds import TARGET_KINDS, endpoint_of, kind_of
 
@@ -349,19 +349,6 @@ def changed_keys(old: ScheduleSpec, new: ScheduleSpec, *, exact: bool = True) ->
         differs[_TARGET] = target_bytes(new.target) != target_bytes(old.target)
     keys = compress(new.__struct_fields__, differs)
     return [_FILE_KEYS.get(key, key) for key in keys if key != "schedule_id"]
-
-
-def effect_of(target: Target) -> bytes:
-    """Return a value that is equal for two targets that differ only in `timeout` and `retry_on`."""
-    fields = to_builtins(target)
-    for name in ("timeout_ms", "retry_on"):
-        fields.pop(name, None)
-    return json.encode(fields, order="sorted")
-
-
-def program_of(target: Target) -> str | bytes:
-    """Like `effect_of`, but also equal for all calls of one task, whatever their arguments."""
-    return target.task if isinstance(target, TaskTarget) else effect_of(target)
 
 
 def last_occurrence_ms(spec: ScheduleSpec) -> int | None:

@@ -5944,14 +5944,14 @@ components:
         kind:
           description: '`inferred_rename`, `repeated_period`, `skipped_period`, `lost_restraint`, `moved_work`,
             `possible_copy`, `other_namespace`, `overwritten`, `concurrent_retiming`, `redefined`, `frozen_upstream`,
-            `repeated_time` or `omitted_copy`. Later releases may add kinds.'
+            `repeated_time`, `omitted_copy` or `more_runs`. Later releases may add kinds.'
           type: string
         schedule:
           type: string
         other:
-          description: the schedule that this one replaces or may copy; for `repeated_period`, the one that it runs
-            after; for `redefined`, the one whose unfinished run it stops waiting for; for `frozen_upstream`, the
-            one whose due occurrences it leaves out.
+          description: the schedule that this one replaces or may copy; for `repeated_period` and `more_runs`, its
+            upstream; for `redefined`, the one whose unfinished run it stops waiting for; for `frozen_upstream`,
+            the one whose due occurrences it leaves out.
           type:
           - string
           - 'null'

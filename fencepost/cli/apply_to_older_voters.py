@@ -19,7 +19,7 @@ from fencepost.models.schedules import DELETE_SCHEDULE, ScheduleForm
 from fencepost.models.wording import abbreviate
 from fencepost.runner.management.definitions.schedule import former_names
 from fencepost.runner.management.forms.deployment_text import explain_deployment_refusal
-from fencepost.runner.schedule_spec import program_of
+from fencepost.runner.target_fields import task_or_work_of
 
 
 def check_preview(arguments: Namespace, wanted: ApplyBody, preview: PreviewForm, client: Client) -> None:
@@ -62,7 +62,7 @@ def _read_schedules(client: Client) -> dict[str, ScheduleForm]:
 
 def _find_copy(new: Sequence[ScheduleBody], kept: Sequence[ScheduleForm], client: Client) -> tuple[str, str] | None:
     """Return the names of a new schedule and of a kept one that has the same task or target, or None."""
-    names = {program_of(target): f"{each.namespace}/{each.name}" for each in new for target in each.targets}
+    names = {task_or_work_of(target): f"{each.namespace}/{each.name}" for each in new for target in each.targets}
     has_only_tasks = all(each.call is not None for each in new)
     for row in kept:
         old_name = f"{row.namespace}/{row.name}"
@@ -72,7 +72,7 @@ def _find_copy(new: Sequence[ScheduleBody], kept: Sequence[ScheduleForm], client
             continue  # a credential that is limited to tasks could not read this one's definition
         else:
             (old,) = client.read(api.definition(old_name)).value.schedules
-            name = names.get(program_of(old.targets[0]))
+            name = names.get(task_or_work_of(old.targets[0]))
         if name is not None:
             return name, old_name
     return None

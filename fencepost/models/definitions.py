@@ -284,9 +284,9 @@ class Caution(Struct, frozen=True, omit_defaults=True):
 
     Attributes:
         kind: `inferred_rename`, `repeated_period`, `skipped_period`, `lost_restraint`, `moved_work`, `possible_copy`,
-            `other_namespace`, `overwritten`, `concurrent_retiming`, `redefined`, `frozen_upstream`, `repeated_time` or
-            `omitted_copy`. Later releases may add kinds.
-        other: the schedule that this one replaces or may copy; for `repeated_period`, the one that it runs after;
+            `other_namespace`, `overwritten`, `concurrent_retiming`, `redefined`, `frozen_upstream`, `repeated_time`,
+            `omitted_copy` or `more_runs`. Later releases may add kinds.
+        other: the schedule that this one replaces or may copy; for `repeated_period` and `more_runs`, its upstream;
             for `redefined`, the one whose unfinished run it stops waiting for; for `frozen_upstream`, the one whose due
             occurrences it leaves out.
         restraint: what limits `other`: `paused`, `held`, `max_runs` or `unfinished_run`.

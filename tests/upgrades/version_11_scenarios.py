@@ -4,7 +4,10 @@ Release 0.10.0 runs them too, so they use only what it had.
 """
 
 from fencepost.runner.checkpoint.ops.job_ops import CancelJob, PruneJobs
-from tests.support.checkpoint import owned_checkpoint
+from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Origin, Pruning, SetEnabled
+from fencepost.runner.schedule_spec import Cron
+from fencepost.worker.protocol import CommandTarget
+from tests.support.checkpoint import owned_checkpoint, spec
 from tests.support.jobs import submit
 
 WEEK_S = 7 * 86_400
@@ -18,6 +21,18 @@ def removal_of_a_job_after_a_week():
     driver.do(PruneJobs(driver.now_ms, 1))
 
 
+def rename_with_another_limit(cron):
+    """Prune a paused schedule, and add one that differs in its name and memory limit, and perhaps in its times."""
+    driver = owned_checkpoint()
+    options = {"origin": Origin("file"), "pruning": Pruning({"file": ("demo",)}, any_source=True)}
+    old = spec("old", schedule_id="old", trigger=Cron("0 6 * * *"), target=CommandTarget(("pay",)))
+    new = spec("new", schedule_id="new", trigger=Cron(cron), target=CommandTarget(("pay",), memory_mib=512))
+    driver.do(Apply(driver.operation(), (), (old,), **options))
+    driver.do(SetEnabled(driver.operation(), "demo", "old", enabled=False))
+    driver.do(Apply(driver.operation(), (), (new,), **options))
+
+
 SCENARIOS = {
+    rename_with_another_limit: [("0 6 * * *",), ("0 9 * * *",)],
     removal_of_a_job_after_a_week: [()],
 }

@@ -6,7 +6,7 @@ from collections.abc import Container, Iterable, Mapping
 from typing import Final
 
 from fencepost.runner.checkpoint.records import Schedule
-from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables import queries, schedule_lists
 from fencepost.runner.schedule_spec import After, FullName, Manual, OnEvents, ScheduleSpec
 
 MAX_DEPENDANTS: Final = 32
@@ -37,10 +37,39 @@ def find_invalid_dependency(
         elif isinstance(spec.trigger, Manual) and stored is not None and not _trigger_unchanged(spec, stored):
             new.setdefault(spec.namespace, {})  # its dependants would never run again
     for namespace, links in new.items():
-        found = _first_graph_error(db, namespace, specs[namespace], links, gone)
+        nearby = _read_nearby_links(db, namespace, specs[namespace])
+        if _first_graph_error(db, namespace, specs[namespace], links, gone, nearby) is None:
+            continue
+        # Which fault the result names depends on the order of all dependants, so only a refusal reads them all.
+        stored_links = {
+            name: upstream for upstream, names in queries.dependants(db, namespace).items() for name in names
+        }
+        found = _first_graph_error(db, namespace, specs[namespace], links, gone, stored_links)
         if found is not None:
             return found[0], f"{namespace}/{found[1]}"
     return None
+
+
+def _read_nearby_links(db: sqlite3.Connection, namespace: str, specs: Mapping[str, ScheduleSpec]) -> dict[str, str]:
+    """Return by name the upstream of each stored dependant in the chains of these definitions. Others cannot break."""
+    links: dict[str, str] = {}
+    upstreams = {spec.trigger.schedule for spec in specs.values() if isinstance(spec.trigger, After)}
+    above = upstreams
+    for _ in range(queries.MAX_CHAIN + 1):
+        rows = schedule_lists.by_name(db, ((namespace, name) for name in above)).values()
+        found = {
+            row.spec.name: row.spec.trigger.schedule
+            for row in rows
+            if row.deleted_ms is None and isinstance(row.spec.trigger, After)
+        }
+        links |= found
+        above = set(found.values())
+    below = {*specs, *upstreams}
+    for _ in range(queries.MAX_CHAIN + 1):
+        dependants = schedule_lists.dependants_among(db, ((namespace, name) for name in below))
+        links |= {name: upstream for (_, name), (_, upstream) in dependants.items()}
+        below = {name for _, name in dependants}
+    return links
 
 
 def _trigger_unchanged(spec: ScheduleSpec, stored: Schedule | None) -> bool:
@@ -54,6 +83,7 @@ def _first_graph_error(
     specs: Mapping[str, ScheduleSpec],
     new: Mapping[str, str],
     gone: Container[FullName],
+    stored_links: Mapping[str, str],
 ) -> tuple[str, str] | None:
     """Return the reason code and schedule name of the first fault in the resulting dependency graph, or None.
 
@@ -63,8 +93,7 @@ def _first_graph_error(
     for name, upstream in new.items():
         if not _can_be_upstream(specs[upstream] if upstream in specs else _live_spec(db, namespace, upstream)):
             return NO_PREDECESSOR, name
-    stored = queries.dependants(db, namespace).items()
-    links = {name: upstream for upstream, names in stored for name in names if name not in specs}
+    links = {name: upstream for name, upstream in stored_links.items() if name not in specs}
     links = {name: upstream for name, upstream in links.items() if (namespace, name) not in gone}
     links |= {name: spec.trigger.schedule for name, spec in specs.items() if isinstance(spec.trigger, After)}
     for name, upstream in links.items():

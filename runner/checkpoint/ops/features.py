@@ -265,3 +265,5 @@ class Feature(Enum):
     """The resolution of a range can leave the occurrences that someone has already resolved."""
     FOUND_JOBS = 11
     """Submitting an unfinished or outstanding job again stores nothing, and does not count toward the rate limit."""
+    WORK_WITHOUT_LIMITS = 11
+    """A change of a target's limits hides neither a rename nor a copy, and an apply's result may have `more_runs`."""

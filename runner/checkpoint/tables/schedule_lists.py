@@ -16,7 +16,15 @@ from fencepost.runner.checkpoint.records import RunState, Schedule
 from fencepost.runner.checkpoint.run_end import RunEnd
 from fencepost.runner.checkpoint.tables.history import DELIBERATE_SKIPS
 from fencepost.runner.checkpoint.tables.rows import SCHEDULE_COLUMNS, listed_schedule_of, schedule_of
-from fencepost.runner.checkpoint.tables.schema import DISABLED, IS_RULE, IS_SCHEDULE, RUNS_AFTER, WATCHES_CLUSTER
+from fencepost.runner.checkpoint.tables.schema import (
+    DISABLED,
+    IS_RULE,
+    IS_SCHEDULE,
+    LAST_DIGEST,
+    LIVE_DEFINITION,
+    RUNS_AFTER,
+    WATCHES_CLUSTER,
+)
 from fencepost.runner.checkpoint.tables.slices import INDEX_SLICE_ROWS, SLICE_ROWS, NameScan, Sliced
 from fencepost.runner.checkpoint.tables.time_jumps import BEFORE_NOW, PRESENT_MS
 from fencepost.runner.schedule_spec import FullName
@@ -237,13 +245,19 @@ class Summary(Struct, frozen=True, gc=False):
         return self.namespace, self.name
 
 
+_SUMMARY: Final = (
+    f"SELECT namespace, name, schedule_id, digest, source, set_name, {IS_RULE}, {WATCHES_CLUSTER},"
+    " NOT enabled OR slot_run_id IS NOT NULL OR (planned_runs > 0 AND json_extract(spec, '$.max_runs') IS NOT NULL),"
+    " former_names IS NOT NULL, IIF(source IS NULL, json_extract(spec, '$.target.task'), NULL) FROM schedules"
+)
+_OF_SET: Final = (
+    f"SELECT schedule_id FROM schedules INDEXED BY schedules_by_source WHERE {LIVE_DEFINITION}"
+    " AND namespace = ? AND set_name IS ?"
+)
+
+
 def summaries(db: sqlite3.Connection, namespaces: Sequence[str], except_ids: Collection[str] = ()) -> Iterator[Summary]:
     """Yield the schedules and then the rules of these namespaces, by name, without decoding their definitions."""
-    select = (
-        f"SELECT namespace, name, schedule_id, digest, source, set_name, {IS_RULE}, {WATCHES_CLUSTER},"
-        " NOT enabled OR slot_run_id IS NOT NULL OR (planned_runs > 0 AND json_extract(spec, '$.max_runs') IS NOT NULL),"
-        " former_names IS NOT NULL, IIF(source IS NULL, json_extract(spec, '$.target.task'), NULL) FROM schedules"
-    )
     among = (
         "deleted_ms IS NULL AND namespace IN (SELECT value FROM json_each(?))"
         " AND schedule_id NOT IN (SELECT value FROM json_each(?))"
@@ -252,21 +266,50 @@ def summaries(db: sqlite3.Connection, namespaces: Sequence[str], except_ids: Col
     for kind in (f"schedules_by_name WHERE {IS_SCHEDULE}", f"schedules_listening WHERE {IS_RULE}"):
         # A subquery, because SQLite would otherwise read each excepted row, definition and all, before it tests the ID.
         ids = f"SELECT schedule_id FROM schedules INDEXED BY {kind} AND {among}"
-        rows = db.execute(f"{select} WHERE schedule_id IN ({ids}) ORDER BY namespace, name", values)
+        rows = db.execute(f"{_SUMMARY} WHERE schedule_id IN ({ids}) ORDER BY namespace, name", values)
         yield from starmap(Summary, rows)
 
 
-def namesakes(
-    db: sqlite3.Connection, names: Collection[str], set_name: str | None, namespaces: Collection[str] | None
-) -> dict[FullName, str]:
-    """Return the IDs of a set's schedules that have one of these names, in `namespaces` (None for all)."""
-    namespace_filter = "" if namespaces is None else f" AND {_namespace_condition(namespaces)}"
+def summaries_by_id(db: sqlite3.Connection, schedule_ids: Collection[str]) -> Iterator[Summary]:
+    """Like `summaries`, for those of these rows that are neither deleted nor jobs."""
+    among = f"schedule_id IN (SELECT value FROM json_each(?)) AND {LIVE_DEFINITION}"
+    query = f"{_SUMMARY} WHERE {among} ORDER BY {IS_RULE}, namespace, name"
+    return starmap(Summary, db.execute(query, (json.dumps(sorted(schedule_ids)),)))
+
+
+def ids_of_set(db: sqlite3.Connection, namespace: str, set_name: str | None) -> list[str]:
+    """Return the schedules and rules that were last applied with this set name, or with none."""
+    return [row[0] for row in db.execute(_OF_SET, (namespace, set_name))]
+
+
+def ids_of_source(db: sqlite3.Connection, namespace: str, set_name: str | None, source: Source | None) -> list[str]:
+    return [row[0] for row in db.execute(f"{_OF_SET} AND source IS ?", (namespace, set_name, source))]
+
+
+def ids_of_renamed(db: sqlite3.Connection, namespace: str) -> list[str]:
+    query = "SELECT schedule_id FROM schedules INDEXED BY schedules_renamed WHERE namespace = ?"
+    return [row[0] for row in db.execute(f"{query} AND former_names IS NOT NULL", (namespace,))]
+
+
+def ids_with_digests(db: sqlite3.Connection, namespace: str, digests: Collection[str]) -> list[str]:
     query = (
-        f"SELECT namespace, name, schedule_id FROM schedules INDEXED BY schedules_by_name WHERE {_ALL}"
-        f" AND name IN (SELECT value FROM json_each(?)) AND set_name IS ?{namespace_filter} ORDER BY namespace, name"
+        f"SELECT schedule_id FROM schedules INDEXED BY schedules_by_work WHERE {IS_SCHEDULE}"
+        f" AND {LAST_DIGEST} IN (SELECT value FROM json_each(?)) AND namespace = ?"
     )
-    rows = db.execute(query, (json.dumps(sorted(names)), set_name, *sorted(namespaces or ())))
-    return {(namespace, name): schedule_id for namespace, name, schedule_id in rows}
+    return [row[0] for row in db.execute(query, (json.dumps(sorted(digests)), namespace))] if digests else []
+
+
+def dependants_among(db: sqlite3.Connection, upstreams: Iterable[FullName]) -> dict[FullName, tuple[str, str]]:
+    """Return the ID and the upstream's name of each schedule that runs directly after one of these, by its own name."""
+    query = (
+        f"SELECT name, schedule_id, {RUNS_AFTER} FROM schedules INDEXED BY schedules_after WHERE namespace = ?"
+        f" AND {RUNS_AFTER} IS NOT NULL AND {RUNS_AFTER} IN (SELECT value FROM json_each(?)) AND deleted_ms IS NULL"
+    )
+    return {
+        (namespace, name): (schedule_id, upstream)
+        for namespace, names in _by_namespace(upstreams)
+        for name, schedule_id, upstream in db.execute(query, (namespace, json.dumps(names)))
+    }
 
 
 def with_open_runs(db: sqlite3.Connection, schedule_ids: Sequence[str]) -> set[str]:

@@ -10,6 +10,7 @@ from typing import Final
 from fencepost.runner.checkpoint.states.attempt_numbers import PER_GENERATION
 from fencepost.runner.ids import JOB_PREFIX, NOTIFICATION_PREFIX
 from fencepost.runner.schedule_spec import OnEvents, ScheduleSpec
+from fencepost.runner.target_fields import CONTAINER_LISTS, FIELD_ROLES, POD_SPEC_LIMITS, Role
 
 _HEAD: Final = """
 CREATE TABLE head (
@@ -401,6 +402,27 @@ PLACEMENT: Final = (
     f" || IIF({RUNS_AFTER} IS NULL, json_extract(spec, '$.trigger'), 'after'))"
 )
 """SQL: where and when a schedule runs, as its pool, time zone and trigger. An upstream's name is left out."""
+_LIMIT_PATHS: Final = (
+    *sorted({name for roles in FIELD_ROLES.values() for name, role in roles.items() if role is Role.LIMIT}),
+    *(f"spec.{name}" for name in POD_SPEC_LIMITS),
+    # A path has no wildcard, so the resources of any further containers count as work here.
+    *(f"spec.{name}[{index}].resources" for name in CONTAINER_LISTS for index in range(8)),
+)
+
+
+def work_key(spec: str) -> str:
+    """Return the SQL for the target and parameters of an encoded definition, without the target's limits."""
+    paths = ", ".join(f"'$.{path}'" for path in _LIMIT_PATHS)
+    return f"(json_remove(json_extract({spec}, '$.target'), {paths}) || IFNULL(json_extract({spec}, '$.params'), ''))"
+
+
+WORK_KEY: Final = work_key("spec")
+_NOT_DELETED: Final = "IFNULL(deleted_ms, -1) < 0"
+"""SQL: `deleted_ms IS NULL`, spelled such that its indexes cannot change the plan, and so the order, of another query."""
+LIVE_SCHEDULE: Final = f"{IS_SCHEDULE} AND {_NOT_DELETED}"
+LIVE_DEFINITION: Final = f"{NOT_JOB} AND {_NOT_DELETED}"
+PAYMENT_OF_SET: Final = f"{LIVE_SCHEDULE} AND set_name IS NOT NULL AND {SPEC_NOT_IDEMPOTENT}"
+"""SQL: the schedule belongs to a named set, and is not idempotent."""
 
 # Occurrences per run state, stored because counting them would scan all retained runs.
 # `rows.add_to_run_totals` counts runs, which are written and deleted in sets; triggers count skips.
@@ -482,6 +504,13 @@ _INDEXES: Final = (
         f"CREATE INDEX schedules_by_work ON schedules ({LAST_DIGEST}, namespace, ({SPEC_NOT_IDEMPOTENT}), {PLACEMENT})"
         f" WHERE {IS_SCHEDULE}"
     ),
+    (
+        f"CREATE INDEX schedules_by_work_key ON schedules (namespace, {WORK_KEY}, ({SPEC_NOT_IDEMPOTENT}), {PLACEMENT})"
+        f" WHERE {LIVE_SCHEDULE}"
+    ),
+    f"CREATE INDEX payments_of_set ON schedules (set_name, {WORK_KEY}, namespace) WHERE {PAYMENT_OF_SET}",
+    f"CREATE INDEX schedules_by_bare_name ON schedules (name, set_name, namespace) WHERE {LIVE_SCHEDULE}",
+    f"CREATE INDEX schedules_by_source ON schedules (namespace, set_name, source) WHERE {LIVE_DEFINITION}",
     "CREATE INDEX schedules_overdue ON schedules (overdue_ms) WHERE overdue_ms IS NOT NULL",
     "CREATE INDEX schedules_resuming ON schedules (resume_ms) WHERE resume_ms IS NOT NULL",
     "CREATE INDEX schedules_renamed ON schedules (namespace, former_names) WHERE former_names IS NOT NULL",

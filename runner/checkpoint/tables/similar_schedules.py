@@ -1,56 +1,158 @@
-"""Finds the stored schedules that have the target and the times of given definitions.
+"""Finds the stored schedules that do the work of given definitions, or have their names.
 
-An application may give thousands of schedules one target, and put each at every start. The search therefore seeks on
-the index's columns instead of parsing definitions, and reads only as many rows as its caller takes.
+An application may give thousands of schedules one target, and put each at every start. The searches therefore seek on
+an index's columns instead of parsing definitions, and read a bounded number of rows.
 """
 
+# ruff: noqa: S608 -- statements are built from constants; values are always bound
+
 import sqlite3
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from contextlib import closing
 from typing import Final
 
-from msgspec import json
+from msgspec import UNSET, json
 
-from fencepost.runner.checkpoint.tables.schema import IS_SCHEDULE, LAST_DIGEST, PLACEMENT, SPEC_NOT_IDEMPOTENT
+from fencepost.runner.checkpoint.tables.schema import (
+    IS_SCHEDULE,
+    LAST_DIGEST,
+    LIVE_SCHEDULE,
+    PAYMENT_OF_SET,
+    PLACEMENT,
+    SPEC_NOT_IDEMPOTENT,
+    WORK_KEY,
+    work_key,
+)
 from fencepost.runner.schedule_spec import After, FullName, ScheduleSpec
 
-_SAME_TARGET: Final = f"""
-    SELECT schedule_id FROM json_each(:wanted) AS wanted CROSS JOIN schedules INDEXED BY schedules_by_work
-    WHERE {IS_SCHEDULE} AND deleted_ms IS NULL
-        AND {LAST_DIGEST} = json_extract(wanted.value, '$[0]') AND namespace = json_extract(wanted.value, '$[1]')
-        AND ({SPEC_NOT_IDEMPOTENT}) = :not_idempotent
-        AND namespace || '/' || name NOT IN (SELECT value FROM json_each(:ignored))
-"""  # noqa: S608 -- constants
-_SAME_PLACEMENT: Final = f"{_SAME_TARGET} AND {PLACEMENT} = json_extract(wanted.value, '$[2]')"
+MAX_SCANNED: Final = 2_000
+"""The rows that one search reads. It is more than its caller decodes, so that the most harmful can come first."""
+
+_KEY: Final = "json_extract(wanted.value, '$[0]')"
+_NAMESPACE: Final = "json_extract(wanted.value, '$[1]')"
+_EACH_WANTED: Final = "json_each(:wanted) AS wanted CROSS JOIN schedules INDEXED BY"
+_SAME_WORK: Final = (
+    f"{_EACH_WANTED} schedules_by_work_key WHERE {LIVE_SCHEDULE}"
+    f" AND namespace = {_NAMESPACE} AND {WORK_KEY} = {work_key(_KEY)}"
+)
+_SAME_DIGEST: Final = (
+    f"{_EACH_WANTED} schedules_by_work WHERE {IS_SCHEDULE} AND {LAST_DIGEST} = {_KEY} AND namespace = {_NAMESPACE}"
+)
+_SAME_PLACEMENT: Final = f"{PLACEMENT} = json_extract(wanted.value, '$[2]')"
+_NOT_IGNORED: Final = "namespace || '/' || name NOT IN (SELECT value FROM json_each(:ignored))"
+_IS_VISIBLE: Final = "(:namespaces IS NULL OR namespace IN (SELECT value FROM json_each(:namespaces)))"
+
+_encoder = json.Encoder(order="deterministic")  # as a definition is stored
 
 
 def find_similar_ids(
     db: sqlite3.Connection,
-    wanted: Sequence[tuple[ScheduleSpec, str]],
+    wanted: Sequence[tuple[ScheduleSpec, Sequence[str]]],
     ignored: Collection[FullName],
     *,
     set_name: str | None,
     any_times: bool = False,
 ) -> Iterator[str]:
-    """Yield the schedules with a definition's namespace, target, pool, time zone and trigger. Any `after` matches.
+    """Yield the schedules with a definition's namespace, work, pool, time zone and trigger. Any `after` matches.
 
     Args:
-        wanted: definitions, each with a digest of its target.
-        set_name: schedules that are not idempotent come first, and among equals those of this set.
-        any_times: the namespace and target are enough.
+        wanted: definitions, each with the digests under which an earlier release may have stored its target.
+        set_name: schedules that are not idempotent come first, and among equals the unpaused ones of this set.
+        any_times: the namespace and work are enough.
     """
-    keys = {(digest, spec.namespace, "" if any_times else _placement_of(spec)) for spec, digest in wanted}
-    values = {
-        "wanted": json.encode(sorted(keys)).decode(),
-        "ignored": json.encode(["/".join(name) for name in ignored]).decode(),
-        "set_name": set_name,
-    }
-    query = _SAME_TARGET if any_times else _SAME_PLACEMENT
-    if set_name is not None:  # sorting reads every match
-        query += " ORDER BY set_name IS :set_name DESC, name"
+    by_work = [(_encode_work(spec), spec) for spec, _ in wanted]
+    by_digest = [(digest, spec) for spec, digests in wanted for digest in digests]
+    searches = [
+        (
+            _similar_query(source, is_sorted=set_name is not None, any_times=any_times),
+            _encode_keys(keys, any_times=any_times),
+        )
+        for source, keys in ((_SAME_WORK, by_work), (_SAME_DIGEST, by_digest))
+    ]
+    values = {"ignored": _encode_names(ignored), "set_name": set_name}
+    seen: set[str] = set()
     for not_idempotent in (True, False):
-        with closing(db.execute(query, values | {"not_idempotent": not_idempotent})) as rows:
-            yield from (schedule_id for (schedule_id,) in rows)
+        for query, keys in searches:
+            with closing(db.execute(query, values | {"wanted": keys, "not_idempotent": not_idempotent})) as rows:
+                for (schedule_id,) in rows:
+                    if schedule_id not in seen:
+                        seen.add(schedule_id)
+                        yield schedule_id
+
+
+def _similar_query(source: str, *, is_sorted: bool, any_times: bool) -> str:
+    conditions = [source, f"({SPEC_NOT_IDEMPOTENT}) = :not_idempotent", _NOT_IGNORED]
+    if not any_times:
+        conditions.append(_SAME_PLACEMENT)
+    columns = "schedule_id, name, set_name, deleted_ms, enabled OR resume_ms IS NOT NULL AS will_run"
+    scanned = f"SELECT {columns} FROM {' AND '.join(conditions)} LIMIT {MAX_SCANNED}"
+    query = f"SELECT schedule_id FROM ({scanned}) WHERE deleted_ms IS NULL"
+    # Sorting reads every match, while a caller may need only the first few.
+    return f"{query} ORDER BY set_name IS :set_name DESC, will_run DESC, name" if is_sorted else query
+
+
+def ids_with_work(db: sqlite3.Connection, specs: Iterable[ScheduleSpec]) -> set[str]:
+    """Return all schedules with the namespace, work and parameters of one of these definitions."""
+    wanted = _encode_keys(((_encode_work(spec), spec) for spec in specs), any_times=True)
+    return {schedule_id for (schedule_id,) in db.execute(f"SELECT schedule_id FROM {_SAME_WORK}", {"wanted": wanted})}
+
+
+def find_payment_elsewhere(
+    db: sqlite3.Connection,
+    specs: Iterable[ScheduleSpec],
+    ignored: Collection[FullName],
+    set_name: str,
+    namespaces: Collection[str] | None,
+    limit: int,
+) -> list[str]:
+    """Return a set's schedules that are not idempotent, and do the work of a definition in another of `namespaces`."""
+    same_work = (
+        f"SELECT schedule_id FROM {_EACH_WANTED} payments_of_set WHERE {PAYMENT_OF_SET} AND set_name = :set_name"
+        f" AND {WORK_KEY} = {work_key(_KEY)} AND {_IS_VISIBLE} AND {_NOT_IGNORED}"
+    )
+    # Unlike `!=`, two ranges pass over the definition's own namespace without reading it.
+    query = f"{same_work} AND namespace < {_NAMESPACE} UNION ALL {same_work} AND namespace > {_NAMESPACE} LIMIT :limit"
+    wanted = _encode_keys(((_encode_work(spec), spec) for spec in specs), any_times=True)
+    values = _scope_values(ignored, set_name, namespaces, limit) | {"wanted": wanted}
+    return [schedule_id for (schedule_id,) in db.execute(query, values)]
+
+
+def find_namesakes(
+    db: sqlite3.Connection,
+    names: Collection[str],
+    ignored: Collection[FullName],
+    set_name: str | None,
+    namespaces: Collection[str] | None,
+    limit: int,
+) -> list[str]:
+    """Return a set's schedules that have one of these names, in `namespaces` (None for all)."""
+    query = (
+        f"SELECT schedule_id FROM {_EACH_WANTED} schedules_by_bare_name WHERE {LIVE_SCHEDULE} AND name = wanted.value"
+        f" AND set_name IS :set_name AND {_IS_VISIBLE} AND {_NOT_IGNORED} LIMIT :limit"
+    )
+    values = _scope_values(ignored, set_name, namespaces, limit) | {"wanted": json.encode(sorted(names)).decode()}
+    return [schedule_id for (schedule_id,) in db.execute(query, values)]
+
+
+def _scope_values(
+    ignored: Collection[FullName], set_name: str | None, namespaces: Collection[str] | None, limit: int
+) -> dict[str, object]:
+    visible = None if namespaces is None else json.encode(sorted(namespaces)).decode()
+    return {"ignored": _encode_names(ignored), "set_name": set_name, "namespaces": visible, "limit": limit}
+
+
+def _encode_names(names: Collection[FullName]) -> str:
+    return json.encode(["/".join(name) for name in names]).decode()
+
+
+def _encode_work(spec: ScheduleSpec) -> str:
+    """Return the part of a stored definition that `work_key` reads."""
+    return _encoder.encode({"target": spec.target, "params": None if spec.params is UNSET else spec.params}).decode()
+
+
+def _encode_keys(keys: Iterable[tuple[str, ScheduleSpec]], *, any_times: bool) -> str:
+    distinct = {(key, spec.namespace, "" if any_times else _placement_of(spec)) for key, spec in keys}
+    return json.encode(sorted(distinct)).decode()
 
 
 def _placement_of(spec: ScheduleSpec) -> str:

@@ -6,13 +6,19 @@ from typing import Any, Final
 
 from fencepost.cluster.http.listener import Request
 from fencepost.models.calls import Subject
+from fencepost.models.schedules import ENABLE_SCHEDULE
 from fencepost.runner.checkpoint.ops import Op, job_ops, management_ops, schedule_ops
 from fencepost.runner.checkpoint.ops.management_ops import DeclaredRoute
+from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables.transaction import Commit
+from fencepost.runner.management.advice.result_advice import ADVISERS
 from fencepost.runner.management.api.parameters import body_without_query
 from fencepost.runner.management.api.permissions import protect_global_rules, require_access, require_visible_runs
 from fencepost.runner.management.api.request_kinds import Change
 from fencepost.runner.management.api.resources.cluster import require_known_worker
 from fencepost.runner.management.api.router import Precondition, Router
+from fencepost.runner.management.deployment.checks.copies import check_enabled_copies
+from fencepost.runner.management.deployment.wording import describe
 
 ROUTES: Final[tuple[DeclaredRoute[Any, Op], ...]] = (*job_ops.ROUTES, *management_ops.ROUTES, *schedule_ops.ROUTES)
 
@@ -30,7 +36,16 @@ def _parse_change(route: DeclaredRoute[Any, Op], request: Request) -> Change:
     body = body_without_query(request, route.mutation.body)
     if route.mutation.subject in _NAMESPACED:
         require_access(request.principal, body.namespace)
-    return Change(lambda operation, _: route.build(operation, body))
+    advise = _advise_enable if route.mutation is ENABLE_SCHEDULE else None
+    return Change(lambda operation, _: route.build(operation, body), advise=advise)
+
+
+def _advise_enable(commit: Commit, result: Mapping[str, Any]) -> Mapping[str, object]:
+    """Add the warnings about copies to the usual advice, whose package cannot import the checks of a deployment."""
+    fields = ADVISERS[schedule_ops.SetEnabled](commit, result)
+    schedule = None if result.get("unchanged") else queries.schedule(commit.tables, result["schedule_id"])
+    warnings = [] if schedule is None else [describe(each) for each in check_enabled_copies(commit, schedule)]
+    return {**fields, "warnings": [*fields.get("warnings", ()), *warnings]} if warnings else fields
 
 
 router: Final = Router()

@@ -32,6 +32,7 @@ class Code(StrEnum):
     FROZEN_UPSTREAM = auto()
     INFERRED_RENAME = auto()
     LOST_RESTRAINT = auto()
+    MORE_RUNS = auto()
     MOVED_WORK = auto()
     OMITTED_COPY = auto()
     OTHER_NAMESPACE = auto()
@@ -44,11 +45,13 @@ class Code(StrEnum):
 
     # Copies and replacements
     COPY_IN_SET = auto()
+    ENABLED_COPY = auto()
     EXISTING_COPY = auto()
     HARMLESS_COPY = auto()
     POSSIBLE_REPLACEMENT = auto()
     RETIMED_COPY = auto()
     REUSED_NAME = auto()
+    UNCHECKED_COPIES = auto()
 
     # Sources and pruning
     OUTSTANDING_DELETED = auto()
@@ -114,6 +117,7 @@ RULES: Final[Mapping[Code, Rule]] = {
     Code.FROZEN_UPSTREAM: _CAUTION,
     Code.INFERRED_RENAME: _CAUTION,
     Code.LOST_RESTRAINT: _CAUTION,
+    Code.MORE_RUNS: _CAUTION,
     Code.MOVED_WORK: _CAUTION,
     Code.OMITTED_COPY: Rule(Level.CAUTION, is_forcible=True),
     Code.OTHER_NAMESPACE: _CAUTION,
@@ -125,11 +129,13 @@ RULES: Final[Mapping[Code, Rule]] = {
     Code.SKIPPED_PERIOD: _CAUTION,
     # Copies and replacements
     Code.COPY_IN_SET: Rule(Level.REFUSAL, is_forcible=True),
+    Code.ENABLED_COPY: _WARNING,
     Code.EXISTING_COPY: _NOTE,
     Code.HARMLESS_COPY: _NOTE,
     Code.POSSIBLE_REPLACEMENT: _NOTE,  # one tenant leaving as another arrives looks the same
     Code.RETIMED_COPY: _NOTE,
     Code.REUSED_NAME: _WARNING,
+    Code.UNCHECKED_COPIES: _WARNING,
     # Sources and pruning
     Code.OUTSTANDING_DELETED: _WARNING,
     Code.PRUNED_FROM_OTHER_SOURCE: _WARNING,

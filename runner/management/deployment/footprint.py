@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from fencepost.models.definitions import ApplyBody
 from fencepost.models.queries import ApplyQuery
 from fencepost.runner.checkpoint.apply.deployment.inventory import digests_of
-from fencepost.runner.checkpoint.apply.deployment.pruning import identity_of
+from fencepost.runner.checkpoint.apply.deployment.pruning import identity_of, work_identity_of
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.tables import queries, schedule_lists
 from fencepost.runner.management.definitions.policies import InvalidDefinition
@@ -42,7 +42,7 @@ def read_footprint(db: sqlite3.Connection, body: ApplyBody, options: ApplyQuery)
     if isinstance(spec.trigger, After) or _was_linked(db, spec, row):
         return None
     name = frozenset({spec.qualified_name})
-    work = frozenset(identity_of(spec, digest) for digest in digests_of(spec))
+    work = frozenset({work_identity_of(spec), *(identity_of(spec, digest) for digest in digests_of(spec))})
     # A copy is refused or warned about only if it is new, and one of the two is not idempotent. Others get a note,
     # which is not worth a wait, because the next apply of either prints it too.
     if spec.idempotent is False and row is None:

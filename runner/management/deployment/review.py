@@ -20,6 +20,7 @@ from fencepost.runner.checkpoint.tables import schedule_lists
 from fencepost.runner.management.definitions.notes.schedule import collect_notes
 from fencepost.runner.management.deployment.checks import (
     copies,
+    dependant_frequency,
     other_namespaces,
     past_times,
     predecessors,
@@ -63,6 +64,13 @@ class Check(NamedTuple, Generic[T]):
 
     first_try: T
     retry: T | None = None
+
+
+class _Retimed(NamedTuple):
+    """A retiming, with the dependants that follow it and are not idempotent."""
+
+    retiming: Retiming
+    payments: list[ScheduleSpec]
 
 
 def _check_plan(context: Context) -> Iterator[Finding]:
@@ -117,9 +125,9 @@ def review_apply(request: ApplyRequest, op: Apply) -> ReviewSteps[Report | OpRes
         return refusal
     for start in range(0, len(op.schedules) or 1, SLICE):
         specs = op.schedules[start : start + SLICE]
-        retimings: list[Retiming | None] = yield Query(partial(_check_slice, report, specs))
-        for spec, retiming in zip(specs, retimings, strict=True):
-            _check_definition(report, spec, retiming)
+        retimings: list[_Retimed | None] = yield Query(partial(_check_slice, report, specs))
+        for spec, retimed in zip(specs, retimings, strict=True):
+            _check_definition(report, spec, retimed)
             yield None
     return report
 
@@ -184,7 +192,7 @@ def _check_scope(patterns: Sequence[str], pruned_ids: Sequence[str], state: Stat
     return ScopeCheck(state.commit, patterns).check_removals(pruned_ids)
 
 
-def _check_slice(report: Report, specs: Sequence[ScheduleSpec], state: State) -> list[Retiming | None]:
+def _check_slice(report: Report, specs: Sequence[ScheduleSpec], state: State) -> list[_Retimed | None]:
     """Check some definitions against the current state, and read what the comparison of their calendars needs."""
     context = report.context = dataclasses.replace(report.context, state=state)
     for check in _select(_SLICE_CHECKS, context.request):
@@ -194,7 +202,12 @@ def _check_slice(report: Report, specs: Sequence[ScheduleSpec], state: State) ->
     if _repeats_time_on_version_1(context, specs):
         # A set field keeps the operation from that version.
         report.context = dataclasses.replace(context, op=replace(context.op, force=False))
-    return [read_retiming(state.commit, spec, context.plan, context.declared) for spec in specs]
+    return [_read_retimed(context, spec) for spec in specs]
+
+
+def _read_retimed(context: Context, spec: ScheduleSpec) -> _Retimed | None:
+    retiming = read_retiming(context.commit, spec, context.plan, context.declared)
+    return None if retiming is None else _Retimed(retiming, dependant_frequency.read_payments(context, retiming))
 
 
 def _repeats_time_on_version_1(context: Context, specs: Sequence[ScheduleSpec]) -> bool:
@@ -207,11 +220,12 @@ def _repeats_time_on_version_1(context: Context, specs: Sequence[ScheduleSpec]) 
     )
 
 
-def _check_definition(report: Report, spec: ScheduleSpec, retiming: Retiming | None) -> None:
+def _check_definition(report: Report, spec: ScheduleSpec, retimed: _Retimed | None) -> None:
     context = report.context
     for check in _select(_DEFINITION_CHECKS, context.request):
         report.add(check(context, spec))
-    if retiming is not None:
-        findings, served = check_retiming(retiming, context.commit.head)
+    if retimed is not None:
+        findings, served = check_retiming(retimed.retiming, context.commit.head)
         report.add(findings)
         report.served += served
+        report.add(dependant_frequency.check_frequency(context, retimed.retiming, retimed.payments))

@@ -18,6 +18,14 @@ from fencepost.runner.management.forms.deployment_text import (
 _SKIP_LIMIT: Final = f"one apply records at most {MAX_DISPLACED:,} skipped occurrences of dependants"
 
 _TEMPLATES: Final[Mapping[Code, str]] = {
+    Code.ENABLED_COPY: (
+        "{schedule}: does the same work at the same times as {other}, which is enabled or due to resume, so that work"
+        " runs twice although it is not idempotent; unless both should run, run `fencepost disable {other}`"
+    ),
+    Code.UNCHECKED_COPIES: (
+        "{schedule}: too many similar schedules are stored to compare them all, so it may run beside"
+        " a copy; if it replaces another schedule, remove that one with `fencepost delete`"
+    ),
     Code.REUSED_NAME: (
         "{schedule}: a new schedule under a former name of {other}, which remains;"
         " if they do the same work, remove one with `fencepost delete`"

@@ -128,6 +128,11 @@ def _word_caution(caution: Caution, offer: Offer | None, restored_ms: int | None
                 f"if it is other work, choose another name; otherwise apply with --set {caution.set}",
                 f"if it is other work, choose another name, and apply set {caution.set} again",
             )
+        case "more_runs":
+            problem = f"is not idempotent, and this change makes it run more often, after each run of {old}"
+            before = "if one run does a whole period's work, keep the old times, or give it an upstream that keeps them"
+            after = f"if one run does a whole period's work, run `fencepost disable {new}`, and restore the old times"
+            wording = _Wording(problem, before, after)
         case "concurrent_retiming":
             problem = "another apply changed it at the same time, so the new times may repeat or leave out a run"
             wording = _Wording(problem, "apply again", f"compare them with the runs in `fencepost why {new}`")

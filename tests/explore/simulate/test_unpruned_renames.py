@@ -33,6 +33,12 @@ def test_the_printed_advice_renames_it_and_nothing_is_paid_twice(interface, stat
     assert "renamed from shop/payout" in "\n".join(result.transcript)
 
 
+def test_a_new_timeout_does_not_hide_the_copy():
+    result = rename(set_name="payments", idempotent=False, edits_limits=True)
+    assert not result.violations, "\n".join(result.transcript)
+    assert "renamed from shop/payout" in "\n".join(result.transcript)
+
+
 def test_the_bank_detects_a_copy_that_the_apply_overlooks(monkeypatch):
     monkeypatch.setattr(copies._CopyFinder, "find", lambda *_: ())
     result = rename(set_name="payments", idempotent=False)

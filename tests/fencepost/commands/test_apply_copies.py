@@ -7,6 +7,7 @@ import pytest
 
 from fencepost.process.schedule_follower import ScheduleFollower
 from fencepost.runner.ids import uuid7
+from fencepost.runner.management.deployment.checks import copies
 from tests.support import incident
 from tests.support.costs import counting
 from tests.support.deployments import Site, advised_keys, hourly, toml_file
@@ -86,14 +87,65 @@ def test_other_work_gets_a_note(site, settings):
 def test_a_paused_schedule_is_a_copy_with_any_trigger(site, settings):
     site.deploy(file=[payment("old", **settings)], options=SHOP)
     site.cli("disable demo/old")
-    assert COPY in site.refused(SHOP, file=[payment("new", **settings)])
+    assert COPY in site.refused(f"{SHOP} --strict", file=[payment("new", **settings)])
+
+
+@pytest.mark.parametrize("pause", ["", "--hold"])
+def test_a_copy_that_is_paused_without_an_end_gets_only_a_warning(site, pause):
+    site.deploy(file=[payment("old")], options=SHOP)
+    site.cli(f"disable demo/old {pause}")
+    assert f"warnings: {COPY}" in site.deploy(file=[payment("new")], options=SHOP)
+    assert payments_at(site, 1) == 1
+
+
+def test_a_copy_whose_pause_ends_by_itself_is_refused(site):
+    site.deploy(file=[payment("old")], options=SHOP)
+    site.cli(f"disable demo/old --until {at(5)}")
+    assert COPY in site.refused(SHOP, file=[payment("new")])
+
+
+def test_paused_copies_do_not_hide_one_that_runs(site):
+    paused = [f"blue-{n}" for n in range(12)]
+    site.deploy(file=[*map(payment, paused), payment("old")], options=SHOP)
+    for name in paused:
+        site.cli(f"disable demo/{name}")
+    assert COPY in site.refused(SHOP, file=[payment("new")])
+
+
+def test_a_dependant_is_paused_with_an_upstream_that_the_copy_does_not_share(site):
+    site.deploy(file=[hourly("blue", "load"), payment("old", after="blue")], options=SHOP)
+    site.cli("disable demo/blue")
+    assert COPY in site.refused(SHOP, file=[payment("new", after="blue")])
+    green = [hourly("green", "load"), payment("new", after="green")]
+    assert f"warnings: {COPY}" in site.deploy(file=green, options=SHOP)
+    assert payments_at(site, 1) == 1
+
+
+@pytest.mark.parametrize("enabled", ["old", "blue"])
+def test_enabling_one_of_two_copies_warns_while_the_other_is_enabled(site, enabled):
+    site.deploy(file=[hourly("blue", "load"), payment("old", after="blue")], options=SHOP)
+    site.cli(f"disable demo/{enabled}")
+    site.deploy(file=[hourly("green", "load"), payment("new", after="green")], options=SHOP)
+    output = site.cli(f"enable demo/{enabled}")
+    assert "demo/old: does the same work at the same times as demo/new" in output
+    assert "demo/blue: does" not in output, "that work is idempotent"
+    site.follow(output, "disable")
+    assert payments_at(site, 1) == 1
+    site.cli(f"disable demo/{enabled}")
+    assert "same work" not in site.cli(f"enable demo/{enabled}")
+
+
+def test_a_search_that_stops_early_says_so(site, monkeypatch):
+    monkeypatch.setattr(copies, "MAX_ROWS", 3)
+    site.deploy(file=[payment(f"ended-{n}", end=at(1.5)) for n in range(3)] + [payment("old")], options=SHOP)
+    site.advance(2, work=True)
+    assert "warnings: demo/new: too many similar schedules" in site.deploy(file=[payment("new")], options=SHOP)
 
 
 @pytest.mark.parametrize(
     ("old", "new"),
     [
         ({}, {"cron": "5 * * * *", "idempotent": True}),
-        ({}, {"namespace": "other"}),
         ({}, {"command": {"argv": ["pay", "eu"]}}),
         ({}, {"shadow": True}),
         ({"shadow": True}, {}),

@@ -316,11 +316,14 @@ def test_an_invalid_former_name_is_rejected_with_its_line(site, value, message):
 @pytest.mark.parametrize(
     ("after", "message"),
     [
-        ([hourly("other"), hourly("new", command={"argv": ["pay"], "timeout": "5m"})], "add renamed_from"),
+        (
+            [hourly("other"), hourly("new", cron="5 * * * *", command={"argv": ["pay"], "timeout": "5m"})],
+            "add renamed_from",
+        ),
         ([hourly("other", "pay")], "in an apply of its own"),
         ([hourly("old", "other"), hourly("new", "pay")], "in an apply of its own"),
     ],
-    ids=["new timeout", "to an existing name", "old name reused"],
+    ids=["new timeout and time", "to an existing name", "old name reused"],
 )
 def test_paused_work_cannot_move_to_another_schedule(site, after, message):
     site.deploy(code=[OLD, hourly("other")])

@@ -1,17 +1,18 @@
 """Reads the stored state that `rules.plan_deployment` decides by."""
 
 import sqlite3
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from itertools import chain
 
 from fencepost.runner.checkpoint.apply.deployment import pruning
 from fencepost.runner.checkpoint.apply.deployment.former_names import names_to_look_up
 from fencepost.runner.checkpoint.apply.restraints import has_progress, is_paused
-from fencepost.runner.checkpoint.ops.schedule_ops import Apply
+from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Pruning
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.tables import schedule_lists
 from fencepost.runner.checkpoint.tables.schedule_lists import Summary
+from fencepost.runner.checkpoint.tables.similar_schedules import ids_with_work
 from fencepost.runner.params import default_target
 from fencepost.runner.schedule_spec import FullName, ScheduleSpec
 from fencepost.worker.protocol.unset_fields import equivalent_digests
@@ -25,10 +26,12 @@ class Inventory:
         named: the rows, tombstones too, whose names it declares or gives in `renamed_from`.
         formerly_named: the rows that once had such a name.
         omitted: the definitions of its source that it leaves out, and therefore prunes or withdraws.
-        others: the schedules of other sources in the namespaces that it prunes.
+        others: in the namespaces that it prunes, the schedules of other sources that a rule may concern.
         decoded: by ID, the rows of the first two, and those of the last two that one command can handle.
-        upstreams: in a large apply, the schedules that others run after.
+        upstreams: in a large apply, the omitted schedules that others run after.
         busy: the IDs of the decoded rows that have an unfinished or Unknown run.
+        ignores_limits: the cluster version has `Feature.WORK_WITHOUT_LIMITS`.
+        same_work: in such a version, the IDs of the schedules that do the work of a new definition.
     """
 
     named: dict[FullName, Schedule]
@@ -38,6 +41,8 @@ class Inventory:
     decoded: dict[str, Schedule] = field(default_factory=dict)
     upstreams: set[FullName] = field(default_factory=set)
     busy: set[str] = field(default_factory=set)
+    ignores_limits: bool = False
+    same_work: set[str] = field(default_factory=set)
 
     def restraint_of(self, row: Schedule) -> str | None:
         """Return what limits a schedule's runs and would not limit those of a copy, or None."""
@@ -58,7 +63,7 @@ def digests_of(*specs: ScheduleSpec) -> list[str]:
     return [digest for spec in specs for digest in equivalent_digests(default_target(spec))]
 
 
-def read_inventory(db: sqlite3.Connection, op: Apply) -> Inventory:
+def read_inventory(db: sqlite3.Connection, op: Apply, *, ignores_limits: bool = False) -> Inventory:
     """Read the rows that an apply names, may rename or omits."""
     declared = {spec.full_name for spec in op.schedules}
     named = schedule_lists.by_name(db, declared)
@@ -69,33 +74,62 @@ def read_inventory(db: sqlite3.Connection, op: Apply) -> Inventory:
     }
     stored = Inventory(named | schedule_lists.by_name(db, wanted - declared), schedule_lists.by_former_name(db, wanted))
     stored.decoded = {row.schedule_id: row for row in chain(stored.named.values(), *stored.formerly_named.values())}
+    stored.ignores_limits = ignores_limits
+    new = [spec for spec in op.schedules if spec.full_name not in named or named[spec.full_name].deleted_ms is not None]
+    if ignores_limits and (op.pruning or op.withdrawn):
+        stored.same_work = ids_with_work(db, new)
     if op.pruning:
-        declared_ids = {row.schedule_id for row in named.values()}
-        stored.omitted, stored.others = pruning.find_omitted(db, op, op.pruning, declared_ids)
+        ids = _ids_to_summarize(db, op, op.pruning, new, stored).difference(row.schedule_id for row in named.values())
+        namespaces = set(pruning.namespaces_of(op.pruning))
+        omitted = (row for row in schedule_lists.summaries_by_id(db, ids) if row.namespace in namespaces)
+        stored.omitted, stored.others = pruning.split_omitted(op, op.pruning, omitted)
     elif op.withdrawn:
-        withdrawn = set(op.withdrawn) - declared
-        namespaces = sorted({namespace for namespace, _ in withdrawn})
-        stored.omitted = [row for row in schedule_lists.summaries(db, namespaces) if row.full_name in withdrawn]
+        withdrawn = schedule_lists.by_name(db, set(op.withdrawn) - declared).values()
+        stored.omitted = list(schedule_lists.summaries_by_id(db, [row.schedule_id for row in withdrawn]))
     if len(op.schedules) + len(stored.omitted) > pruning.MAX_ROWS:
         stored.upstreams = pruning.upstreams_among(db, stored.omitted)
     if stored.omitted or stored.others:
-        stored.decoded |= {row.schedule_id: row for row in schedule_lists.by_id(db, _ids_to_decode(op, stored))}
+        stored.decoded |= {row.schedule_id: row for row in schedule_lists.by_id(db, _ids_to_decode(new, stored))}
     stored.busy = schedule_lists.with_open_runs(db, list(stored.decoded))
     return stored
 
 
-def _ids_to_decode(op: Apply, stored: Inventory) -> list[str]:
+def _ids_to_summarize(
+    db: sqlite3.Connection, op: Apply, scope: Pruning, new: Sequence[ScheduleSpec], stored: Inventory
+) -> set[str]:
+    """Select what an apply may prune, and the few others that its rules can concern, out of perhaps 100,000."""
+    set_name = op.origin.set_name if op.origin else None
+    new_digests = set(digests_of(*new))
+    ids = {*stored.decoded, *stored.same_work}
+    for source, namespaces in scope.namespaces.items():
+        for namespace in namespaces:
+            if scope.any_source:
+                ids.update(schedule_lists.ids_of_set(db, namespace, set_name))
+            else:
+                ids.update(schedule_lists.ids_of_source(db, namespace, set_name, source))
+    for namespace in pruning.namespaces_of(scope):
+        ids.update(schedule_lists.ids_of_source(db, namespace, None, None))
+        if new:
+            ids.update(schedule_lists.ids_of_renamed(db, namespace))
+            ids.update(schedule_lists.ids_with_digests(db, namespace, new_digests))
+    return ids
+
+
+def _ids_to_decode(new: Sequence[ScheduleSpec], stored: Inventory) -> list[str]:
     """Select the rows to prune next, and those that a new schedule may replace or copy."""
-    live = {name for name, row in stored.named.items() if row.deleted_ms is None}
-    new_digests = set(digests_of(*(spec for spec in op.schedules if spec.full_name not in live)))
+    new_digests = set(digests_of(*new))
+
+    def resembles_new(row: Summary) -> bool:
+        return row.digest in new_digests or row.schedule_id in stored.same_work
+
     omitted = [row for row in stored.omitted if row.schedule_id not in stored.decoded]
     # An upstream has to wait for its dependants, which this apply may be about to edit.
-    omitted.sort(key=lambda row: (row.full_name in stored.upstreams, row.digest in new_digests))
+    omitted.sort(key=lambda row: (row.full_name in stored.upstreams, resembles_new(row)))
     groups = [omitted]
     if new_digests:
-        groups.append([row for row in omitted if row.digest in new_digests])
+        groups.append([row for row in omitted if resembles_new(row)])
         groups.append([row for row in omitted if row.may_be_restrained])
-        groups.append([row for row in stored.others if row.digest in new_digests])
+        groups.append([row for row in stored.others if resembles_new(row)])
         groups.append([row for row in stored.others if row.has_former_names])
         # A task may have thousands of schedules, such as one for each customer, and one of them shows that it is in use.
         others = [row for row in stored.others if row.schedule_id not in stored.decoded]

@@ -33,7 +33,8 @@ def check_before_proposing(commit: Commit, op: Apply) -> Deployment | OpResult:
 
 
 def _plan_by_current_rules(commit: Commit, op: Apply) -> Deployment | OpResult:
-    plan = plan_deployment(op, read_inventory(commit.tables, op), commit.now_ms)
+    stored = read_inventory(commit.tables, op, ignores_limits=commit.has(Feature.WORK_WITHOUT_LIMITS))
+    plan = plan_deployment(op, stored, commit.now_ms)
     return plan if isinstance(plan, OpResult) else check_waiting_work(commit, op, plan)
 
 

@@ -4,6 +4,8 @@ from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
+from msgspec import json, to_builtins
+
 from fencepost.models.definitions import Caution
 from fencepost.runner.checkpoint.apply.deployment.former_names import name_entry, source_of
 from fencepost.runner.checkpoint.apply.deployment.inventory import Inventory, digests_of
@@ -14,12 +16,14 @@ from fencepost.runner.checkpoint.apply.deployment.plan import (
     Deployment,
     target_refusal,
 )
-from fencepost.runner.checkpoint.apply.deployment.pruning import identity_of
+from fencepost.runner.checkpoint.apply.deployment.pruning import identity_of, work_identity_of
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.params import default_target
-from fencepost.runner.schedule_spec import ScheduleSpec, effect_of, program_of
+from fencepost.runner.schedule_spec import ScheduleSpec
+from fencepost.runner.target_fields import work_of
+from fencepost.worker.protocol import Target, TaskTarget
 
 
 class _Move(NamedTuple):
@@ -34,7 +38,7 @@ def check_moves(op: Apply, stored: Inventory, plan: Deployment) -> OpResult | No
     continued_ids = plan.continued_ids
     removed = [row for row in stored.rows_of(stored.omitted) if row.schedule_id not in continued_ids]
     removed = [row for row in removed if not row.spec.is_rule]
-    for old, new in _find_moves(op, plan, removed):
+    for old, new in _find_moves(op, stored, plan, removed):
         is_removed = old.schedule_id not in continued_ids
         is_created = plan.live_row(new) is None
         restraint = stored.restraint_of(old)
@@ -57,27 +61,27 @@ def check_moves(op: Apply, stored: Inventory, plan: Deployment) -> OpResult | No
     return None
 
 
-def _find_moves(op: Apply, plan: Deployment, removed: Sequence[Schedule]) -> Iterator[_Move]:
-    """Pair each removed or retargeted schedule with a new or retargeted one whose target has the same effect."""
+def _find_moves(op: Apply, stored: Inventory, plan: Deployment, removed: Sequence[Schedule]) -> Iterator[_Move]:
+    """Pair each removed or retargeted schedule with a new or retargeted one that does the same work."""
     leaving = list(removed)
     arriving = plan.created(op.schedules)
     for spec in op.schedules:
         row = plan.live_row(spec)
         if row is None or spec.is_rule or row.spec.target == spec.target:
             continue
-        if _effect(row.spec) != _effect(spec):
+        if _work(row.spec, stored) != _work(spec, stored):
             leaving.append(row)
             arriving.append(spec)
     if not leaving:
         return
     takers = defaultdict[bytes | str, dict[str, ScheduleSpec]](dict)
     for spec in arriving:
-        takers[_effect(spec)].setdefault(spec.namespace, spec)
+        takers[_work(spec, stored)].setdefault(spec.namespace, spec)
         # An earlier release may have stored the same call in another form, which only its digest reveals.
         for digest in digests_of(spec):
             takers[digest].setdefault(spec.namespace, spec)
     for row in leaving:
-        if by_namespace := takers.get(_effect(row.spec)) or takers.get(row.digest):
+        if by_namespace := takers.get(_work(row.spec, stored)) or takers.get(row.digest):
             spec = by_namespace.get(row.spec.namespace) or next(iter(by_namespace.values()))
             if plan.live_row(spec) is not row:
                 yield _Move(row, spec)
@@ -92,13 +96,15 @@ def check_copies(op: Apply, stored: Inventory, plan: Deployment) -> OpResult | N
     if not (others and created):
         return None
     by_identity = {identity_of(spec, digest): spec for spec in created for digest in digests_of(spec)}
-    by_program = {program_of(default_target(spec)): spec for spec in created}
+    if stored.ignores_limits:
+        by_identity |= {work_identity_of(spec): spec for spec in created}
+    by_program = {_task_or_work(spec, stored): spec for spec in created}
     sources = {spec.full_name: source_of(op, index) for index, spec in enumerate(op.schedules)}
     for row in stored.rows_of(others):
-        twin = by_identity.get(identity_of(row.spec, row.digest))
+        twin = by_identity.get(identity_of(row.spec, row.digest)) or by_identity.get(work_identity_of(row.spec))
         if twin is not None and twin.trigger == row.spec.trigger:
             return target_refusal(POSSIBLE_DUPLICATE, twin, row.spec.full_name)
-        spec = by_program.get(program_of(default_target(row.spec)))
+        spec = by_program.get(_task_or_work(row.spec, stored))
         if spec is None:
             continue
         if row.source is None:
@@ -111,5 +117,18 @@ def check_copies(op: Apply, stored: Inventory, plan: Deployment) -> OpResult | N
     return None
 
 
-def _effect(spec: ScheduleSpec) -> bytes:
-    return effect_of(default_target(spec))
+def _work(spec: ScheduleSpec, stored: Inventory) -> bytes:
+    target = default_target(spec)
+    return work_of(target) if stored.ignores_limits else _work_before_version_11(target)
+
+
+def _task_or_work(spec: ScheduleSpec, stored: Inventory) -> str | bytes:
+    return spec.target.task if isinstance(spec.target, TaskTarget) else _work(spec, stored)
+
+
+def _work_before_version_11(target: Target) -> bytes:
+    """Return a value that is equal for two targets that differ only in `timeout` and `retry_on`."""
+    fields = to_builtins(target)
+    for name in ("timeout_ms", "retry_on"):
+        fields.pop(name, None)
+    return json.encode(fields, order="sorted")

@@ -2,14 +2,16 @@
 
 import sqlite3
 from collections import defaultdict
-from collections.abc import Collection, Container, Hashable, Iterable, Sequence
+from collections.abc import Container, Hashable, Iterable, Mapping, Sequence
 from typing import Final
 
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Pruning
 from fencepost.runner.checkpoint.records import Schedule
-from fencepost.runner.checkpoint.tables import queries, schedule_lists
+from fencepost.runner.checkpoint.tables import schedule_lists
 from fencepost.runner.checkpoint.tables.schedule_lists import Summary
+from fencepost.runner.params import default_target
 from fencepost.runner.schedule_spec import After, FullName, ScheduleSpec
+from fencepost.runner.target_fields import work_of
 
 MAX_ROWS: Final = 1_050
 """The definitions that one command may apply and prune together."""
@@ -17,13 +19,15 @@ DELETIONS_PER_STEP: Final = 500
 """A larger apply first prunes in steps of this size, so that no old schedule runs beside a new one."""
 
 
-def find_omitted(
-    db: sqlite3.Connection, op: Apply, pruning: Pruning, kept_ids: Collection[str]
-) -> tuple[list[Summary], list[Summary]]:
+def namespaces_of(pruning: Pruning) -> list[str]:
+    return sorted({namespace for each in pruning.namespaces.values() for namespace in each})
+
+
+def split_omitted(op: Apply, pruning: Pruning, omitted: Iterable[Summary]) -> tuple[list[Summary], list[Summary]]:
     """Return the omitted definitions that an apply prunes, and the omitted schedules of other sources."""
     reach = {(source, namespace) for source, each in pruning.namespaces.items() for namespace in each}
     set_name, prunable, others = op.origin.set_name if op.origin else None, list[Summary](), list[Summary]()
-    for each in schedule_lists.summaries(db, sorted({namespace for _, namespace in reach}), kept_ids):
+    for each in omitted:
         if _is_prunable(each, pruning, set_name, reach):
             prunable.append(each)
         elif not each.is_rule:
@@ -43,22 +47,44 @@ def _is_prunable(
 
 
 def upstreams_among(db: sqlite3.Connection, rows: Iterable[Summary]) -> set[FullName]:
-    """Return the schedules that others run after, in the namespaces of these rows."""
-    namespaces = {row.namespace for row in rows}
-    return {(namespace, name) for namespace in namespaces for name in queries.dependants(db, namespace)}
+    """Return the schedules that others run after, among these rows."""
+    dependants = schedule_lists.dependants_among(db, (row.full_name for row in rows))
+    return {(namespace, upstream) for (namespace, _), (_, upstream) in dependants.items()}
 
 
 def first_step(removable: Sequence[Schedule], new_digests: Container[str]) -> list[Schedule]:
     """Return what to prune first. It never leaves just one of several equal schedules, which would then be renamed."""
-    step = removable[:DELETIONS_PER_STEP]
-    rest = defaultdict[Hashable, list[Schedule]](list)
-    for row in removable[DELETIONS_PER_STEP:]:
-        if row.digest in new_digests:
-            rest[identity_of(row.spec, row.digest)].append(row)
-    begun = dict.fromkeys(identity_of(row.spec, row.digest) for row in step if row.digest in new_digests)
-    return [*step, *(rest[identity][0] for identity in begun if len(rest[identity]) == 1)]
+    identities = {row.schedule_id: identity_of(row.spec, row.digest) for row in removable if row.digest in new_digests}
+    return _with_last_of_begun(removable[:DELETIONS_PER_STEP], removable[DELETIONS_PER_STEP:], identities)
 
 
-def identity_of(spec: ScheduleSpec, digest: str) -> Hashable:
-    """Return what a schedule runs, where and when. An upstream's name is left out, because it may change too."""
-    return spec.namespace, digest, spec.pool, spec.timezone, None if type(spec.trigger) is After else spec.trigger
+def extend_by_work(step: Sequence[Schedule], removable: Sequence[Schedule], ids: Container[str]) -> list[Schedule]:
+    """Extend a first step such that it does not leave just one of several schedules that differ only in limits."""
+    identities = {row.schedule_id: work_identity_of(row.spec) for row in removable if row.schedule_id in ids}
+    step_ids = {row.schedule_id for row in step}
+    return _with_last_of_begun(step, [row for row in removable if row.schedule_id not in step_ids], identities)
+
+
+def _with_last_of_begun(
+    step: Sequence[Schedule], rest: Sequence[Schedule], identities: Mapping[str, Hashable]
+) -> list[Schedule]:
+    left = defaultdict[Hashable, list[Schedule]](list)
+    for row in rest:
+        if row.schedule_id in identities:
+            left[identities[row.schedule_id]].append(row)
+    begun = dict.fromkeys(identities[row.schedule_id] for row in step if row.schedule_id in identities)
+    return [*step, *(left[identity][0] for identity in begun if len(left[identity]) == 1)]
+
+
+def identity_of(spec: ScheduleSpec, target: str | bytes) -> Hashable:
+    """Return what a schedule runs, where and when. An upstream's name is left out, because it may change too.
+
+    Args:
+        target: its target's digest, or its work.
+    """
+    return spec.namespace, target, spec.pool, spec.timezone, None if type(spec.trigger) is After else spec.trigger
+
+
+def work_identity_of(spec: ScheduleSpec) -> Hashable:
+    """Return an identity that a change of limits keeps."""
+    return identity_of(spec, work_of(default_target(spec)))

@@ -1,7 +1,7 @@
 """The three ways in which a definition continues a schedule of another name: `renamed_from`, its rollback, inference."""
 
 from collections import defaultdict
-from collections.abc import Container, Hashable, Iterator
+from collections.abc import Callable, Container, Hashable, Iterable, Iterator
 
 from fencepost.models.definitions import Caution
 from fencepost.runner.checkpoint.apply.deployment.former_names import (
@@ -18,7 +18,7 @@ from fencepost.runner.checkpoint.apply.deployment.plan import (
     name_refusal,
     target_refusal,
 )
-from fencepost.runner.checkpoint.apply.deployment.pruning import identity_of
+from fencepost.runner.checkpoint.apply.deployment.pruning import identity_of, work_identity_of
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply
 from fencepost.runner.checkpoint.records import Schedule
@@ -56,17 +56,25 @@ def add_explicit_renames(op: Apply, stored: Inventory, plan: Deployment) -> OpRe
 
 def add_inferred_renames(op: Apply, stored: Inventory, plan: Deployment, now_ms: int) -> OpResult | None:
     """Rename each omitted schedule that exactly one new one replaces, in `plan`; refuse one that would never run."""
-    for row, spec in _pair_by_identity(op, stored, plan):
-        tombstone = plan.rows.get(spec.full_name)
-        if tombstone is not None and (tombstone.spec.name != spec.name or stored.restraint_of(tombstone)):
-            continue  # the definition brings back a schedule of its own
+    for row, spec in _find_pairs(op, stored, plan, _identity_of_row, _identities_of_spec):
         if _would_never_run(spec, row, now_ms):
             return target_refusal(NEVER_RUNS, spec, row.spec.full_name)
-        _rename(plan, row, spec)
-        plan.inferred.add(spec.full_name)
-        restraint = stored.restraint_of(row)
-        plan.cautions.append(Caution("inferred_rename", spec.qualified_name, row.spec.qualified_name, restraint))
+        _infer_rename(stored, plan, row, spec)
+    if not stored.ignores_limits:
+        return None
+    # Equal targets come first, because only their limits may tell two renamed schedules apart.
+    pairs = _find_pairs(op, stored, plan, lambda row: work_identity_of(row.spec), lambda spec: [work_identity_of(spec)])
+    for row, spec in pairs:
+        if not _would_never_run(spec, row, now_ms):  # otherwise it is checked as a replacement
+            _infer_rename(stored, plan, row, spec)
     return None
+
+
+def _infer_rename(stored: Inventory, plan: Deployment, row: Schedule, spec: ScheduleSpec) -> None:
+    _rename(plan, row, spec)
+    plan.inferred.add(spec.full_name)
+    restraint = stored.restraint_of(row)
+    plan.cautions.append(Caution("inferred_rename", spec.qualified_name, row.spec.qualified_name, restraint))
 
 
 def refuse_unclear_rollback(op: Apply, stored: Inventory, plan: Deployment) -> OpResult | None:
@@ -147,20 +155,41 @@ def _rename(plan: Deployment, row: Schedule, spec: ScheduleSpec) -> None:
     plan.rows[spec.full_name] = row
 
 
-def _pair_by_identity(op: Apply, stored: Inventory, plan: Deployment) -> list[tuple[Schedule, ScheduleSpec]]:
-    """Pair each omitted schedule with the new one that has its `identity_of`, unless a third has that too."""
+def _identity_of_row(row: Schedule) -> Hashable:
+    return identity_of(row.spec, row.digest)
+
+
+def _identities_of_spec(spec: ScheduleSpec) -> list[Hashable]:
+    return [identity_of(spec, digest) for digest in digests_of(spec)]
+
+
+def _find_pairs(
+    op: Apply,
+    stored: Inventory,
+    plan: Deployment,
+    identity_of_row: Callable[[Schedule], Hashable],
+    identities_of_spec: Callable[[ScheduleSpec], Iterable[Hashable]],
+) -> Iterator[tuple[Schedule, ScheduleSpec]]:
+    """Pair each omitted schedule with the new one that has its identity, unless a third has that too."""
     continued_ids = plan.continued_ids
     old = defaultdict[Hashable, list[Schedule]](list)
     for row in stored.rows_of(stored.omitted):
         if row.schedule_id not in continued_ids and not row.spec.is_rule:
-            old[identity_of(row.spec, row.digest)].append(row)
+            old[identity_of_row(row)].append(row)
     if not old:
-        return []
+        return
     new = defaultdict[Hashable, list[ScheduleSpec]](list)
     for spec in plan.created(op.schedules):
-        for digest in digests_of(spec):
-            new[identity_of(spec, digest)].append(spec)
-    return [(rows[0], new[identity][0]) for identity, rows in old.items() if len(rows) == len(new[identity]) == 1]
+        for identity in identities_of_spec(spec):
+            new[identity].append(spec)
+    for identity, rows in old.items():
+        if len(rows) != 1 or len(new[identity]) != 1:
+            continue
+        (spec,) = new[identity]
+        tombstone = plan.rows.get(spec.full_name)
+        if tombstone is not None and (tombstone.spec.name != spec.name or stored.restraint_of(tombstone)):
+            continue  # the definition brings back a schedule of its own
+        yield rows[0], spec
 
 
 def _would_never_run(spec: ScheduleSpec, row: Schedule, now_ms: int) -> bool:

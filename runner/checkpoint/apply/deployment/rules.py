@@ -62,7 +62,8 @@ def _refuse_uncompared(op: Apply, stored: Inventory, plan: Deployment) -> OpResu
     if len(stored.omitted) <= pruning.MAX_ROWS:
         return None
     new_digests = set(digests_of(*plan.created(op.schedules)))
-    if any(row.digest in new_digests and row.schedule_id not in stored.decoded for row in stored.omitted):
+    uncompared = [row for row in stored.omitted if row.schedule_id not in stored.decoded]
+    if any(row.digest in new_digests or row.schedule_id in stored.same_work for row in uncompared):
         return OpResult("refused", TOO_MANY_DELETIONS)
     return None
 
@@ -77,7 +78,8 @@ def _add_removals(op: Apply, stored: Inventory, plan: Deployment) -> OpResult | 
     plan.remaining = [row for row in omitted if row.schedule_id not in stored.decoded]
     if len(op.schedules) + len(omitted) > pruning.MAX_ROWS:
         removable = [row for row in plan.removed if row.spec.full_name not in stored.upstreams]
-        plan.first_step = pruning.first_step(removable, set(digests_of(*plan.created(op.schedules))))
+        step = pruning.first_step(removable, set(digests_of(*plan.created(op.schedules))))
+        plan.first_step = pruning.extend_by_work(step, removable, stored.same_work)
     if plan.remaining and not plan.first_step:
         return OpResult("refused", TOO_MANY_DELETIONS)
     if op.pruning.limit is not None and len(omitted) > op.pruning.limit:

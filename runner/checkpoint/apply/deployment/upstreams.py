@@ -78,14 +78,8 @@ def other_dependants(
     db: sqlite3.Connection, new_names: Mapping[FullName, str], handled: Container[str]
 ) -> list[Schedule]:
     """Return the schedules that run after a renamed one, except those whose IDs are `handled`."""
-    ids = [
-        schedule_id
-        for namespace in sorted({namespace for namespace, _ in new_names})
-        for upstream, dependants in queries.dependants(db, namespace).items()
-        if (namespace, upstream) in new_names
-        for schedule_id in dependants.values()
-        if schedule_id not in handled
-    ]
+    dependants = schedule_lists.dependants_among(db, new_names)
+    ids = [schedule_id for schedule_id, _ in dependants.values() if schedule_id not in handled]
     return schedule_lists.by_id(db, ids)
 
 
@@ -99,6 +93,12 @@ def find_orphan(
         gone: the names that it prunes or renames.
     """
     pruned = found.pruned_names
+    declared = {spec.full_name for spec in specs}
+    remaining = (name for name in schedule_lists.dependants_among(db, pruned) if name not in gone)
+    upstreams = ((spec.namespace, spec.trigger.schedule) for spec in specs if type(spec.trigger) is After)
+    if declared.issuperset(remaining) and pruned.isdisjoint(upstreams):
+        return None
+    # Which orphan the result names depends on the order of all dependants, so only a refusal reads them all.
     links = {
         (namespace, name): upstream
         for namespace in sorted({namespace for namespace, _ in pruned})

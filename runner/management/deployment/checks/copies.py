@@ -23,9 +23,13 @@ from fencepost.runner.checkpoint.ops.schedule_ops import Apply
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.tables import queries, schedule_lists
 from fencepost.runner.checkpoint.tables.similar_schedules import find_similar_ids
+from fencepost.runner.checkpoint.tables.transaction import Commit
+from fencepost.runner.management.advice.ports import UNSENT
 from fencepost.runner.management.deployment.context import Context
-from fencepost.runner.management.deployment.findings import RULES, Code, Finding
+from fencepost.runner.management.deployment.findings import RULES, Code, Finding, group_findings
+from fencepost.runner.params import default_target
 from fencepost.runner.schedule_spec import After, Cron, Every, FullName, ScheduleSpec
+from fencepost.runner.target_fields import work_of
 
 _MAX_COMPARED: Final = 10
 """The copies that one definition is compared with. Only the most harmful is reported."""
@@ -35,8 +39,20 @@ class _Link(NamedTuple):
     """A schedule as the apply leaves it, with its stored row unless it is new."""
 
     spec: ScheduleSpec
-    digest: str
+    work: bytes
     row: Schedule | None
+
+
+class _Copy(NamedTuple):
+    """A definition, and an omitted schedule that does its work at its times.
+
+    Attributes:
+        is_paused: that schedule, or an upstream that the two do not share, is paused without an end.
+    """
+
+    spec: ScheduleSpec
+    row: Schedule
+    is_paused: bool
 
 
 def check_copies(context: Context) -> Iterator[Finding]:
@@ -44,30 +60,58 @@ def check_copies(context: Context) -> Iterator[Finding]:
     finder = _CopyFinder(context.db, context.op, context.plan, context.commit.now_ms)
     unmatched = set(context.created)
     # Two searches, so that existing pairs cannot use up the limit on rows and hide a new one.
-    for spec, row in finder.find(context.created):
-        unmatched.discard(spec.full_name)
-        yield Finding.of_caution(_caution_of(spec, row), _code_of(spec, row, finder.set_name))
-    for spec, row in finder.find(context.declared.keys() - context.created):
-        yield Finding.of_caution(_caution_of(spec, row), Code.EXISTING_COPY)
+    for copy in finder.find(context.created):
+        unmatched.discard(copy.spec.full_name)
+        yield Finding.of_caution(_caution_of(copy), _code_of(copy, finder.set_name))
+    if finder.has_stopped_early:
+        unchecked = [spec for spec in context.op.schedules if spec.full_name in unmatched and spec.idempotent is False]
+        yield from group_findings(Finding(Code.UNCHECKED_COPIES, spec.qualified_name) for spec in unchecked)
+    for copy in finder.find(context.declared.keys() - context.created):
+        yield Finding.of_caution(_caution_of(copy), Code.EXISTING_COPY)
     for spec, row in finder.find_retimed(unmatched):
         yield Finding(Code.RETIMED_COPY, spec.qualified_name, {"other": row.spec.qualified_name})
 
 
-def _code_of(new: ScheduleSpec, old: Schedule, set_name: str | None) -> Code:
-    if new.idempotent is not False and old.spec.idempotent is not False:
+def check_enabled_copies(commit: Commit, row: Schedule) -> Iterator[Finding]:
+    """Find the work that is not idempotent, and that runs twice now that this schedule is enabled."""
+    rows = {each.spec.full_name: each for each in _with_dependants(commit, row)}
+    op = Apply(UNSENT, (), tuple(each.spec for each in rows.values()))
+    finder = _CopyFinder(commit.tables, op, Deployment(rows), commit.now_ms)
+    for copy in finder.find(rows):
+        if _is_payment(copy) and not copy.is_paused:
+            yield Finding(Code.ENABLED_COPY, copy.spec.qualified_name, {"other": copy.row.spec.qualified_name})
+    if finder.has_stopped_early and any(spec.idempotent is False for spec in op.schedules):
+        yield Finding(Code.UNCHECKED_COPIES, row.spec.qualified_name)
+
+
+def _with_dependants(commit: Commit, row: Schedule) -> Iterator[Schedule]:
+    """Yield an enabled schedule, and the enabled ones that it leads to."""
+    if row.enabled:
+        yield row
+        for dependant in commit.cache.load_schedules(commit.cache.dependants(*row.spec.full_name)):
+            yield from _with_dependants(commit, dependant)
+
+
+def _is_payment(copy: _Copy) -> bool:
+    return copy.spec.idempotent is False or copy.row.spec.idempotent is False
+
+
+def _code_of(copy: _Copy, set_name: str | None) -> Code:
+    if not _is_payment(copy):
         return Code.HARMLESS_COPY
     # Only a named set shows that one author declared both, and has stopped declaring one.
-    is_same_set = set_name is not None and old.set_name == set_name
-    return Code.COPY_IN_SET if is_same_set else Code.OMITTED_COPY
+    is_same_set = set_name is not None and copy.row.set_name == set_name
+    return Code.COPY_IN_SET if is_same_set and not copy.is_paused else Code.OMITTED_COPY
 
 
-def _harm_of(new: ScheduleSpec, old: Schedule, set_name: str | None) -> int:
-    return RULES[_code_of(new, old, set_name)].level.value
+def _harm_of(copy: _Copy, set_name: str | None) -> tuple[int, bool]:
+    return RULES[_code_of(copy, set_name)].level.value, not copy.is_paused
 
 
-def _caution_of(spec: ScheduleSpec, row: Schedule) -> Caution:
-    restraint = None if row.enabled else "held" if row.is_held else "paused"
-    return Caution("omitted_copy", spec.qualified_name, row.spec.qualified_name, restraint)
+def _caution_of(copy: _Copy) -> Caution:
+    row = copy.row
+    restraint = "held" if row.is_held else "paused" if copy.is_paused or not row.enabled else None
+    return Caution("omitted_copy", copy.spec.qualified_name, row.spec.qualified_name, restraint)
 
 
 class _CopyFinder:
@@ -75,23 +119,26 @@ class _CopyFinder:
 
     def __init__(self, db: sqlite3.Connection, op: Apply, plan: Deployment, now_ms: int) -> None:
         self.set_name = op.origin.set_name if op.origin else None
+        self.has_stopped_early = False
         self._db = db
         self._now_ms = now_ms
         self._specs = [spec for spec in with_current_upstreams(db, op.schedules, plan.new_names) if not spec.is_rule]
         self._digests = {spec.full_name: digests_of(spec) for spec in self._specs}
-        # An earlier release may have stored the same target under another digest.
-        self._current_digests = {each: digests[0] for digests in self._digests.values() for each in digests}
+        self._links: dict[FullName, _Link | None] = {}
+        # An earlier release may have stored the same call in another form, which only its digest reveals.
+        self._work_by_digest: dict[str, bytes] = {}
+        for spec in self._specs:
+            work = work_of(default_target(spec))
+            self._links[spec.full_name] = _Link(spec, work, plan.live_row(spec))
+            self._work_by_digest |= dict.fromkeys(self._digests[spec.full_name], work)
         declared = {spec.full_name for spec in op.schedules}
         self._handled = {*declared, *plan.new_names, *plan.pruned_names, *(op.withdrawn or ())}
-        self._links: dict[FullName, _Link | None] = {
-            spec.full_name: _Link(spec, self._digests[spec.full_name][0], plan.live_row(spec)) for spec in self._specs
-        }
         # A dependant that the apply omits still has the old name of a renamed upstream.
         for (namespace, old_name), new_name in plan.new_names.items():
             self._links.setdefault((namespace, old_name), self._links[namespace, new_name])
 
-    def find(self, names: Collection[FullName]) -> Iterator[tuple[ScheduleSpec, Schedule]]:
-        """Yield each of these definitions that has copies, with the most harmful one."""
+    def find(self, names: Collection[FullName]) -> Iterator[_Copy]:
+        """Yield the most harmful copy of each of these definitions that has one."""
         specs = [spec for spec in self._specs if spec.full_name in names]
         omitted = self._read_omitted(specs) if specs else {}
         if not omitted:
@@ -100,11 +147,18 @@ class _CopyFinder:
             chain = self._chain_of(spec.full_name)
             if not self._can_run(chain):
                 continue
-            similar = omitted.get(self._identity_of(chain), ())[:_MAX_COMPARED]
-            for row in sorted(similar, key=partial(_harm_of, spec, set_name=self.set_name), reverse=True):
-                if self._can_run(self._chain_of(row.spec.full_name), beside=chain):
-                    yield spec, row
+            rows = omitted.get(self._identity_of(chain), ())
+            similar = [_Copy(spec, row, self._is_paused(row, beside=chain)) for row in rows]
+            similar.sort(key=partial(_harm_of, set_name=self.set_name), reverse=True)
+            for copy in similar[:_MAX_COMPARED]:
+                if self._can_run(self._chain_of(copy.row.spec.full_name), beside=chain):
+                    yield copy
                     break
+
+    def _is_paused(self, row: Schedule, beside: Sequence[_Link]) -> bool:
+        shared = {link.spec.full_name for link in beside}
+        own = [link.row for link in self._chain_of(row.spec.full_name) if link.spec.full_name not in shared]
+        return any(each is not None and not each.enabled and each.resume_ms is None for each in own)
 
     def find_retimed(self, names: Collection[FullName]) -> Iterator[tuple[ScheduleSpec, Schedule]]:
         """Yield each of these definitions that may be both a rename and a retiming of a payment."""
@@ -113,9 +167,9 @@ class _CopyFinder:
             return
         by_target = defaultdict[Hashable, list[Schedule]](list)
         for row in self._read_similar(specs, any_times=True):
-            by_target[row.spec.namespace, row.spec.pool, self._current_digests.get(row.digest)].append(row)
+            by_target[row.spec.namespace, row.spec.pool, self._link_of(row).work].append(row)
         for spec in specs:
-            similar = by_target[spec.namespace, spec.pool, self._digests[spec.full_name][0]][:_MAX_COMPARED]
+            similar = by_target[spec.namespace, spec.pool, work_of(default_target(spec))][:_MAX_COMPARED]
             running = [row for row in similar if self._runs_beside(spec, row)]
             of_set = [row for row in running if self.set_name is not None and row.set_name == self.set_name]
             if of_set:
@@ -132,7 +186,7 @@ class _CopyFinder:
 
     def _read_similar(self, specs: Sequence[ScheduleSpec], *, any_times: bool = False) -> Iterator[Schedule]:
         """Yield the rows in order of harm, and decode only as many as the caller takes."""
-        wanted = [(spec, digest) for spec in specs for digest in self._digests[spec.full_name]]
+        wanted = [(spec, self._digests[spec.full_name]) for spec in specs]
         # Many schedules can share a target, and a note is not worth decoding them all at each apply.
         limit = min(MAX_ROWS, _MAX_COMPARED * len(specs)) if any_times else MAX_ROWS
         ids = islice(
@@ -140,26 +194,29 @@ class _CopyFinder:
         )
         while batch := list(islice(ids, _MAX_COMPARED)):
             rows = {row.schedule_id: row for row in schedule_lists.by_id(self._db, batch)}
-            self._links |= {row.spec.full_name: _Link(row.spec, row.digest, row) for row in rows.values()}
+            self._links |= {row.spec.full_name: self._link_of(row) for row in rows.values()}
             yield from (rows[schedule_id] for schedule_id in batch)
 
     def _read_omitted(self, specs: Sequence[ScheduleSpec]) -> Mapping[Hashable, Sequence[Schedule]]:
         """Return the omitted schedules that resemble these definitions and can still run, by their chain's identity."""
         found = defaultdict[Hashable, list[Schedule]](list)
-        for row in self._read_similar(specs):
+        for count, row in enumerate(self._read_similar(specs), start=1):
+            self.has_stopped_early |= count == MAX_ROWS
             chain = self._chain_of(row.spec.full_name)
             if not self._can_run(chain):
                 continue
             copies = found[self._identity_of(chain)]
-            copies.append(row)
-            if len(copies) == _MAX_COMPARED and self._has_enough(found, specs):
-                break
+            # Paused copies must not crowd out one that runs.
+            if len(copies) < _MAX_COMPARED or (row.enabled and not any(each.enabled for each in copies)):
+                copies.append(row)
+                if len(copies) >= _MAX_COMPARED and self._has_enough(found, specs):
+                    break
         return found
 
     def _has_enough(self, found: Mapping[Hashable, Sequence[Schedule]], specs: Sequence[ScheduleSpec]) -> bool:
-        """Return whether each definition has as many copies as it is compared with."""
-        identities = (self._identity_of(self._chain_of(spec.full_name)) for spec in specs)
-        return all(len(found.get(each, ())) >= _MAX_COMPARED for each in identities)
+        """Return whether each definition has as many copies as it is compared with, and one of them is enabled."""
+        copies = (found.get(self._identity_of(self._chain_of(spec.full_name)), ()) for spec in specs)
+        return all(len(rows) >= _MAX_COMPARED and any(row.enabled for row in rows) for rows in copies)
 
     def _chain_of(self, name: FullName) -> list[_Link]:
         """Return a schedule and its upstreams. A broken or cyclic chain, which the state machine refuses, is empty."""
@@ -174,11 +231,14 @@ class _CopyFinder:
     def _link_named(self, name: FullName) -> _Link | None:
         if name not in self._links:
             row = queries.schedule_named(self._db, *name)
-            self._links[name] = None if row is None or row.deleted_ms is not None else _Link(row.spec, row.digest, row)
+            self._links[name] = None if row is None or row.deleted_ms is not None else self._link_of(row)
         return self._links[name]
 
+    def _link_of(self, row: Schedule) -> _Link:
+        return _Link(row.spec, self._work_by_digest.get(row.digest) or work_of(default_target(row.spec)), row)
+
     def _identity_of(self, chain: Sequence[_Link]) -> Hashable:
-        return tuple(identity_of(link.spec, self._current_digests.get(link.digest, link.digest)) for link in chain)
+        return tuple(identity_of(link.spec, link.work) for link in chain)
 
     def _can_run(self, chain: Sequence[_Link], beside: Sequence[_Link] = ()) -> bool:
         """Return whether a chain has a run left within the `start` and `end` of both chains. A pause does not count."""

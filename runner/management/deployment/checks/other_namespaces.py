@@ -1,48 +1,108 @@
 """Finds the schedules that a set keeps in another namespace, although it may have moved them."""
 
-from collections.abc import Iterator
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping
 
 from fencepost.models.definitions import Caution
+from fencepost.runner.calendar import BadExpression
 from fencepost.runner.checkpoint.apply.deployment.former_names import declared_former_names, source_of
+from fencepost.runner.checkpoint.apply.deployment.plan import Deployment
 from fencepost.runner.checkpoint.apply.deployment.pruning import MAX_ROWS
 from fencepost.runner.checkpoint.ops import schedule_ops
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.tables import schedule_lists
+from fencepost.runner.checkpoint.tables.similar_schedules import find_namesakes, find_payment_elsewhere
+from fencepost.runner.management.deployment.checks.times import has_ended
 from fencepost.runner.management.deployment.context import Context
-from fencepost.runner.management.deployment.findings import Finding
+from fencepost.runner.management.deployment.findings import Code, Finding, group_findings
 from fencepost.runner.params import default_target
 from fencepost.runner.schedule_spec import (
+    AppliedBy,
+    Manual,
     ScheduleSpec,
-    effect_of,
-    program_of,
 )
+from fencepost.runner.target_fields import task_or_work_of, work_of
 
 
 def check_other_namespaces(context: Context) -> Iterator[Finding]:
-    """Find each schedule that its set also keeps in another namespace, if the caller can see that."""
-    db, op, plan, principal = context.db, context.op, context.plan, context.request.principal
+    """Find each schedule whose name or work its set also keeps in another namespace, if the caller can see that."""
+    op, plan = context.op, context.plan
     if not op.origin or op.origin.source == "client":
         return
-    declared = {
+    handled = {*plan.rows, *plan.new_names, *plan.pruned_names, *context.declared, *(op.withdrawn or ())}
+    set_name, visible = op.origin.set_name, context.request.principal.namespaces
+    by_name = {
         (name, source_of(op, index)): spec
         for index, spec in enumerate(op.schedules)
-        if not spec.is_rule and (op.origin.set_name or plan.live_row(spec) is None)
+        if not spec.is_rule and (set_name or plan.live_row(spec) is None)
         for name in (spec.name, *declared_former_names(op, spec))
     }
-    if not declared:
-        return
-    handled = {*plan.rows, *plan.new_names, *plan.pruned_names, *(op.withdrawn or ())}
-    found = schedule_lists.namesakes(db, {name for name, _ in declared}, op.origin.set_name, principal.namespaces)
-    ids = [schedule_id for full_name, schedule_id in found.items() if full_name not in handled]
-    for row in schedule_lists.by_id(db, ids[:MAX_ROWS]):
+    names = {name for name, _ in by_name}
+    namesake_ids = find_namesakes(context.db, names, handled, set_name, visible, MAX_ROWS) if names else []
+    pairs = list(_pair_by_name(plan, by_name, schedule_lists.by_id(context.db, namesake_ids)))
+
+    reported = {spec.full_name for spec, _ in pairs}
+    arriving = [spec for spec in op.schedules if spec.full_name not in reported and _takes_on_work(plan, spec)]
+    payment_ids = []
+    if set_name is not None and arriving:
+        payment_ids = find_payment_elsewhere(context.db, arriving, handled, set_name, visible, MAX_ROWS)
+        pairs += _pair_by_work(arriving, schedule_lists.by_id(context.db, payment_ids), context.commit.now_ms)
+
+    for spec, row in pairs:
+        caution = Caution("other_namespace", spec.qualified_name, row.spec.qualified_name)
+        yield Finding.to_record(schedule_ops.Finding(caution))
+    if set_name is not None and MAX_ROWS in {len(namesake_ids), len(payment_ids)}:
+        reported = {spec.full_name for spec, _ in pairs}
+        unchecked = [spec for spec in arriving if spec.full_name not in reported and spec.idempotent is False]
+        yield from group_findings(Finding(Code.UNCHECKED_COPIES, spec.qualified_name) for spec in unchecked)
+
+
+def _pair_by_name(
+    plan: Deployment, by_name: Mapping[tuple[str, AppliedBy | None], ScheduleSpec], rows: Iterable[Schedule]
+) -> Iterator[tuple[ScheduleSpec, Schedule]]:
+    unpaired = dict(by_name)
+    for row in rows:
         key = (row.spec.name, row.applied_by)
-        spec = declared.get(key)
+        spec = unpaired.get(key)
         if spec is None or spec.namespace == row.spec.namespace:
             continue
         if _may_be_copy(spec, row, is_new=plan.live_row(spec) is None):
-            del declared[key]
-            caution = Caution("other_namespace", spec.qualified_name, row.spec.qualified_name)
-            yield Finding.to_record(schedule_ops.Finding(caution))
+            del unpaired[key]
+            yield spec, row
+
+
+def _takes_on_work(plan: Deployment, spec: ScheduleSpec) -> bool:
+    """Return whether a definition starts to do its work with this apply. Only that apply warns of the work's old place."""
+    if not _runs_by_itself(spec):
+        return False
+    row = plan.live_row(spec)
+    if row is None or not _runs_by_itself(row.spec):
+        return True
+    return work_of(default_target(row.spec)) != work_of(default_target(spec))
+
+
+def _runs_by_itself(spec: ScheduleSpec) -> bool:
+    return not (spec.is_rule or spec.shadow or isinstance(spec.trigger, Manual))
+
+
+def _pair_by_work(
+    specs: Iterable[ScheduleSpec], rows: Iterable[Schedule], now_ms: int
+) -> Iterator[tuple[ScheduleSpec, Schedule]]:
+    by_work = defaultdict[bytes, list[Schedule]](list)
+    for row in rows:
+        by_work[work_of(default_target(row.spec))].append(row)
+    for spec in specs:
+        others = (row for row in by_work[work_of(default_target(spec))] if row.spec.namespace != spec.namespace)
+        if running := next((row for row in others if _runs_beside(spec, row, now_ms)), None):
+            yield spec, running
+
+
+def _runs_beside(spec: ScheduleSpec, row: Schedule, now_ms: int) -> bool:
+    """Return whether a schedule has a run left once a definition has started. A pause does not count."""
+    try:
+        return _runs_by_itself(row.spec) and not has_ended(row.spec, row, max(now_ms, (spec.start_ms or 0) - 1))
+    except BadExpression:  # its time zone is not installed any more, and may be installed again
+        return True
 
 
 def _may_be_copy(spec: ScheduleSpec, row: Schedule, *, is_new: bool) -> bool:
@@ -50,6 +110,6 @@ def _may_be_copy(spec: ScheduleSpec, row: Schedule, *, is_new: bool) -> bool:
     target = default_target(spec)
     other = default_target(row.spec)
     if row.set_name is None:  # only the target shows that they are related
-        return effect_of(target) == effect_of(other)
+        return work_of(target) == work_of(other)
     # A move may come with an edit. Later applies keep warning for as long as both run one task or command.
-    return is_new or program_of(target) == program_of(other)
+    return is_new or task_or_work_of(target) == task_or_work_of(other)

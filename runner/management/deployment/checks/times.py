@@ -89,10 +89,10 @@ def stays_ended(spec: ScheduleSpec, row: Schedule | None, now_ms: int) -> bool:
         return False
     if not {*at_times(spec.trigger)} <= {*at_times(row.spec.trigger)}:
         return False  # a new time is meant to run, even if it is past
-    return all(_has_ended(each, row, now_ms) for each in (row.spec, spec))
+    return all(has_ended(each, row, now_ms) for each in (row.spec, spec))
 
 
-def _has_ended(spec: ScheduleSpec, row: Schedule, now_ms: int) -> bool:
+def has_ended(spec: ScheduleSpec, row: Schedule, now_ms: int) -> bool:
     if spec.max_runs is not None and row.planned_runs >= spec.max_runs:
         return True
     if isinstance(spec.trigger, After | Manual | OnEvents):

@@ -154,7 +154,8 @@ def draw_pairs(seed):
     if seed % 2:
         return _draw_required(seed, random)
     policies, state = random.choice(_POLICIES), random.choice(list(STATES))
-    steps = [*_with_settings(STATES[state], policies=policies), *_draw_steps(random, _THEMES, _EVENTS)]
+    settings = {"policies": policies, "edits_limits": seed % 3 == 0}
+    steps = [*_with_settings(STATES[state], **settings), *_draw_steps(random, _THEMES, _EVENTS)]
     return _plan(seed, random.choice(INTERFACES), steps)
 
 
@@ -167,6 +168,7 @@ def _draw_required(seed, random):
         steps = [*_with_settings(state, **settings), ("upgrade",), ("operator", "toggle required")]
     else:
         state = STATES[random.choice(list(STATES))]
+        settings["edits_limits"] = seed % 3 == 0
         settings["required"] = random.choice((REQUIRED, REQUIRED, (DEPENDANT,), (SCHEDULE,)))
         if seed % 4 == 3:
             settings["within_s"] = 60

@@ -4,7 +4,7 @@ import json
 from dataclasses import dataclass, field, replace
 
 from tests.explore.simulate.pairs.oracle import CHECK, DEPENDANT, FIRST_CALL, PREDECESSOR, SCHEDULE, TASK, Call
-from tests.explore.simulate.pairs.timetable import Timetable
+from tests.explore.simulate.pairs.timetable import DAY_S, Timetable
 
 NAMESPACE = "shop"
 WEBHOOK_NAMESPACE = "partners"
@@ -28,6 +28,7 @@ class Release:
     Attributes:
         name: of the schedule; None if it declares none.
         required: the schedules that are.
+        timeout_s: of the schedule, unless the project has one. No run lasts that long.
     """
 
     name: str | None = SCHEDULE
@@ -35,6 +36,7 @@ class Release:
     renamed_from: str | None = None
     timetable: Timetable = field(default_factory=Timetable)
     required: tuple = ()
+    timeout_s: int | None = None
 
 
 class Project:
@@ -45,6 +47,7 @@ class Project:
         policies: further keys of the schedule.
         set_name: for `apply --set`.
         within_s: the `required_within` of all required work.
+        edits_limits: each rename comes with a new timeout.
 
     Attributes:
         as_required: the settings of required work.
@@ -68,7 +71,9 @@ class Project:
         required=(),
         idempotent=None,
         within_s=None,
+        edits_limits=False,
     ):
+        self._edits_limits = edits_limits
         self.idempotent = idempotent
         self.as_required = {"required": True} | ({"required_within": f"{within_s}s"} if within_s else {})
         self._folder, self.attempts, self._timeout_s, self.has_dependant = folder, attempts, timeout_s, has_dependant
@@ -97,7 +102,8 @@ class Project:
 
     def renamed(self):
         self._changes += 1
-        return replace(self.latest, name=f"{SCHEDULE}-{self._changes}", renamed_from=None)
+        timeout_s = 20 * DAY_S + self._changes if self._edits_limits else None
+        return replace(self.latest, name=f"{SCHEDULE}-{self._changes}", renamed_from=None, timeout_s=timeout_s)
 
     def settings(self, name, call=FIRST_CALL):
         """Return the arguments that `submit`, `put_schedule` and `fencepost.schedule` share."""
@@ -113,8 +119,9 @@ class Project:
         found = {"report": self.settings("report") | {"manual": True}}
         if release.name is not None:
             former = {"renamed_from": release.renamed_from} if release.renamed_from else {}
+            limits = {"run_timeout": release.timeout_s} if release.timeout_s else {}
             found[release.name] = (
-                self.settings(SCHEDULE, release.call) | release.timetable.keys() | self.policies | former
+                limits | self.settings(SCHEDULE, release.call) | release.timetable.keys() | self.policies | former
             )
             if self.has_check:
                 found[CHECK] = self.settings(CHECK) | {"after": release.name}

@@ -16,9 +16,10 @@ from fencepost.runner.checkpoint.apply.deployment.plan import (
 )
 from fencepost.runner.checkpoint.apply.deployment.pruning import (
     MAX_ROWS,
-    find_omitted,
     first_step,
     identity_of,
+    namespaces_of,
+    split_omitted,
     upstreams_among,
 )
 from fencepost.runner.checkpoint.apply.deployment.version5 import renames
@@ -50,7 +51,8 @@ def match_rows(db: sqlite3.Connection, op: Apply) -> Deployment | OpResult:
 
 def _select_removals(db: sqlite3.Connection, op: Apply, pruning: Pruning, found: Deployment) -> OpResult | None:
     """Add what the apply prunes to `found`, and the renames that this implies; or return a refusal."""
-    omitted, others = find_omitted(db, op, pruning, {row.schedule_id for row in found.rows.values()})
+    kept_ids = {row.schedule_id for row in found.rows.values()}
+    omitted, others = split_omitted(op, pruning, schedule_lists.summaries(db, namespaces_of(pruning), kept_ids))
     arrivals = _arrivals_by_digest(op.schedules, found.rows) if omitted or others else {}
     for each in (row for row in others if row.source is None):
         for spec in (spec for spec in arrivals.get(each.digest, ()) if spec.namespace == each.namespace):
