@@ -105,7 +105,7 @@ def _reads(site):
         ],
         "/v1/runs/{id}": [Call(path=f"/v1/runs/{run_of(site, kind, 1)}") for kind in ("failed", "late")],
         "/v1/runs/{id}/output": [Call(path=f"/v1/runs/{failed}/output")],
-        "/v1/history": [get(span_s=86_400), get(TENANT, span_s=86_400, by_failure="true")],
+        "/v1/history": [get(span_s=86_400), get(TENANT, 200_000, span_s=86_400, by_failure="true")],
         "/v1/matches": [
             get(OPERATOR, 300_000, action="rerun", outstanding="true"),
             get(action="resolve"),
@@ -183,6 +183,12 @@ def _applies():
     return {
         "/v1/apply": [
             applying(customer("new", 0)),
+            applying(
+                *(
+                    customer("new", n, cron=None, triggers=[{"cron": f"{n} {day} {day} * *"} for day in range(1, 17)])
+                    for n in range(5)
+                )
+            ),
             applying(*(customer("failed", n) for n in range(20))),
             applying(*(customer("late", n, cron="0 0 2 * *") for n in range(20))),
             applying(customer("failed", 0, cron="0 0 2 * *"), dry_run="true"),

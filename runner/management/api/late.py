@@ -21,7 +21,6 @@ from fencepost.runner.checkpoint.tables.slices import Sliced
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.advice.ports import DiagnoseTarget
 from fencepost.runner.management.api import late_search
-from fencepost.runner.management.api.late_in_freeze import FreezeDeadlines
 from fencepost.runner.management.api.resources.runs import read_waiting_reason
 from fencepost.runner.management.api.service import Management
 from fencepost.runner.management.forms.explain import frozen_waiting_reason, waiting_text
@@ -51,14 +50,6 @@ def scan_suspects(
     if is_clock_in_doubt or not Feature.LATE_WORK.is_in(management.node.status().cluster_version):
         return []
     return (yield from late_search.scan_suspects(namespaces, now_ms, management.freeze_deadlines))
-
-
-def find_suspects(
-    db: sqlite3.Connection, status: StatusForm, namespaces: Collection[str] | None, now_ms: int
-) -> list[late_search.Suspect]:
-    if not Feature.LATE_WORK.is_in(status.cluster_version) or status.clock not in {None, "ok"}:
-        return []
-    return slices.complete(db, late_search.scan_suspects(namespaces, now_ms, FreezeDeadlines()))
 
 
 def scan_late(

@@ -93,10 +93,6 @@ def scan_troubled(suspects: Iterable[str], now_ms: int, limit: int) -> Sliced[li
     return found
 
 
-def find_suspects(db: sqlite3.Connection, namespaces: Collection[str] | None, now_ms: int) -> list[str]:
-    return slices.complete(db, scan_suspects(namespaces, now_ms))
-
-
 def troubled_forms(db: sqlite3.Connection, schedule_ids: Iterable[str], now_ms: int) -> Iterator[TroubledForm]:
     """Describe those of these schedules that are enabled and unhealthy, lazily and with a few seeks each."""
     chains = DependencyChains(db, lambda *_, **__: None)
@@ -138,13 +134,6 @@ def scan_paused(
             form = PausedForm(f"{namespace}/{name}", schedule_id, since, bool(has_expect), stopped.get(schedule_id, []))
             (overdue if form.has_expect or form.stops else others).append(form)
     return (overdue + others)[:limit]
-
-
-def paused_forms(
-    db: sqlite3.Connection, namespaces: Collection[str] | None, now_ms: int, version: int, *, is_overdue: bool
-) -> Iterator[PausedForm]:
-    found = slices.complete(db, scan_paused(namespaces, now_ms, version))
-    return (each for each in found if bool(each.has_expect or each.stops) == is_overdue)
 
 
 @dataclass(frozen=True, slots=True)

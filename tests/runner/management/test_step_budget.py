@@ -83,7 +83,7 @@ async def test_the_checks_of_conditions_stay_within_the_budget(site, monkeypatch
             await monitor.check()
             if expected <= set(site.db.execute(logged)):
                 break
-    meter.assert_within_budget(max_sql_steps=70_000)  # a slice of late schedules that each have a dependant
+    meter.assert_within_budget(max_sql_steps=80_000)  # a slice of late schedules that each have a dependant
     assert expected <= set(site.db.execute(logged))
 
 

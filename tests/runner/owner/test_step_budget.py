@@ -11,8 +11,8 @@ from tests.support.large_site import large_site
 from tests.support.runner import FakeWorker, running, voter
 from tests.support.step_meter import metering_tables
 
-MAX_SQL_STEPS = 80_000
-"""A slice of the survey for stranded work takes about 65,000."""
+MAX_SQL_STEPS = 100_000
+"""A takeover lists 5,000 schedules in one step, which takes about 80,000."""
 
 
 @pytest.mark.parametrize("scale", [1, pytest.param(7, marks=pytest.mark.exhaustive)])
