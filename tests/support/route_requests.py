@@ -6,6 +6,7 @@ from dataclasses import dataclass, field
 from fencepost.cluster.http.auth import INVITED, Principal
 from fencepost.runner.checkpoint.ops.attempt_ops import LoseOp
 from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables.history import RUN_LIMITS
 from fencepost.runner.management.api.run_totals import MAX_COUNTED
 from tests.support.large_site import name_of, run_of
 from tests.support.management import OPERATOR, RECOVERY, TENANT
@@ -105,7 +106,8 @@ def _reads(site):
         ],
         "/v1/runs/{id}": [Call(path=f"/v1/runs/{run_of(site, kind, 1)}") for kind in ("failed", "late")],
         "/v1/runs/{id}/output": [Call(path=f"/v1/runs/{failed}/output")],
-        "/v1/history": [get(span_s=86_400), get(TENANT, 200_000, span_s=86_400, by_failure="true")],
+        # Each query of the second call passes over the failures of the same millisecond that it has already read.
+        "/v1/history": [get(span_s=86_400), get(TENANT, 15 * RUN_LIMITS.total, span_s=86_400, by_failure="true")],
         "/v1/matches": [
             get(OPERATOR, 300_000, action="rerun", outstanding="true"),
             get(action="resolve"),
