@@ -102,9 +102,7 @@ def test_a_large_apply_renames_only_what_a_small_one_would(site, monkeypatch, eq
     monkeypatch.setattr(pruning, "DELETIONS_PER_STEP", 2)
     old = [payment("a"), payment("z")][-equal:]
     site.deploy(file=[*old, *(hourly(name) for name in "bcdef")])
-    old_id = site.row("z").schedule_id
-    site.deploy(file=[payment("new", **MEMORY)])
-    assert (site.row("new").schedule_id == old_id) == is_renamed
+    assert ("taken for a rename" in site.deploy(file=[payment("new", **MEMORY)])) == is_renamed
 
 
 def test_a_pruning_apply_does_not_copy_another_set(site):
