@@ -7,7 +7,7 @@ conditions with the open alerts. Each part works in short steps, because every s
 import asyncio
 import sqlite3
 import sys
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import Final, NamedTuple, NoReturn, TypeVar
@@ -20,7 +20,7 @@ from fencepost.models.cluster import StatusForm
 from fencepost.runner.authorization import VIEWER
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.job_ops import TrackJobs
-from fencepost.runner.checkpoint.ops.schedule_ops import AlertMember, Ending
+from fencepost.runner.checkpoint.ops.schedule_ops import AlertMember, ConditionChanged, Ending
 from fencepost.runner.checkpoint.tables import job_deadlines, queries, slices
 from fencepost.runner.checkpoint.tables.alert_endings import find_ending
 from fencepost.runner.checkpoint.tables.alerts import OpenAlerts, scan_members, scan_open_alerts
@@ -45,6 +45,7 @@ SLICE_REST_S: Final = 0.005
 ENDINGS_PER_READ: Final = 5
 ENDINGS_PER_SLICE: Final = 100
 OPS_PER_COMMAND: Final = 20
+MEMBERS_PER_COMMAND: Final = 1_000
 JOBS_PER_READ: Final = 200
 JOB_READS_PER_CHECK: Final = 100
 _READER: Final = Principal("conditions", VIEWER)
@@ -117,7 +118,7 @@ class ConditionMonitor:
         ops = await self._compare(work)
         if not ops:
             self._settled_inputs = inputs
-        for batch in slices.batches(ops, OPS_PER_COMMAND):
+        for batch in _commands(ops):
             if self._management.owner.epoch == self.epoch:
                 await self._management.owner.submit_all(batch)
 
@@ -203,6 +204,20 @@ def _undecided(management: Management, status: StatusForm) -> set[str]:
     if any(each.certificate_days is None for each in status.consoles):
         undecided.add("console_certificate")
     return undecided
+
+
+def _commands(ops: Iterable[HealthOp]) -> Iterator[list[HealthOp]]:
+    """Split operations into commands that apply quickly. Each member of an alert is a row to write."""
+    command, members = list[HealthOp](), 0
+    for op in ops:
+        command.append(op)
+        if isinstance(op, ConditionChanged) and op.update:
+            members += len(op.update.members)
+        if len(command) == OPS_PER_COMMAND or members >= MEMBERS_PER_COMMAND:
+            yield command
+            command, members = [], 0
+    if command:
+        yield command
 
 
 async def _run_paced(steps: Iterable[T | None]) -> list[T]:
