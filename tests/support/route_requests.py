@@ -6,6 +6,7 @@ from dataclasses import dataclass, field
 from fencepost.cluster.http.auth import INVITED, Principal
 from fencepost.runner.checkpoint.ops.attempt_ops import LoseOp
 from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables.history import RUN_LIMITS
 from fencepost.runner.management.api.run_totals import MAX_COUNTED
 from tests.support.large_site import name_of, run_of
 from tests.support.management import OPERATOR, RECOVERY, TENANT
@@ -105,7 +106,8 @@ def _reads(site):
         ],
         "/v1/runs/{id}": [Call(path=f"/v1/runs/{run_of(site, kind, 1)}") for kind in ("failed", "late")],
         "/v1/runs/{id}/output": [Call(path=f"/v1/runs/{failed}/output")],
-        "/v1/history": [get(span_s=86_400), get(TENANT, span_s=86_400, by_failure="true")],
+        # Each query of the second call passes over the failures of the same millisecond that it has already read.
+        "/v1/history": [get(span_s=86_400), get(TENANT, 15 * RUN_LIMITS.total, span_s=86_400, by_failure="true")],
         "/v1/matches": [
             get(OPERATOR, 300_000, action="rerun", outstanding="true"),
             get(action="resolve"),
@@ -183,6 +185,12 @@ def _applies():
     return {
         "/v1/apply": [
             applying(customer("new", 0)),
+            applying(
+                *(
+                    customer("new", n, cron=None, triggers=[{"cron": f"{n} {day} {day} * *"} for day in range(1, 17)])
+                    for n in range(5)
+                )
+            ),
             applying(*(customer("failed", n) for n in range(20))),
             applying(*(customer("late", n, cron="0 0 2 * *") for n in range(20))),
             applying(customer("failed", 0, cron="0 0 2 * *"), dry_run="true"),
