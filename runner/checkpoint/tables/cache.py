@@ -38,6 +38,7 @@ from fencepost.runner.checkpoint.tables.insert_buffer import InsertBuffer, JobRo
 from fencepost.runner.checkpoint.tables.open_attempts import OpenAttempts
 from fencepost.runner.checkpoint.tables.run_counts import COUNTED, RunCounts
 from fencepost.runner.checkpoint.tables.slot_queue import QueueCounts
+from fencepost.runner.ids import is_job
 
 MAX_CACHED: Final = 20_000
 """The cache is trimmed after a flush, or before a read between commands, if it holds more runs and schedules than this."""
@@ -181,7 +182,13 @@ class Cache:
         has_any = self._cached.has_dependencies.get(namespace)
         if has_any is None:
             has_any = self._cached.has_dependencies[namespace] = queries.has_dependencies(self.db, namespace)
-        return tuple(queries.dependants_of(self.db, namespace, name).values()) if has_any else ()
+        if not has_any or is_job(name):  # no schedule runs after a job, and their names would fill the cache
+            return ()
+        found = self._cached.dependants.get((namespace, name))
+        if found is None:
+            found = tuple(queries.dependants_of(self.db, namespace, name).values())
+            self._cached.dependants[namespace, name] = found
+        return found
 
     def run(self, run_id: str) -> Run | None:
         """Return the run with `holds_slot` refreshed, or None. A miss loads it and its attempts into the cache."""

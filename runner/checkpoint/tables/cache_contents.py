@@ -36,6 +36,7 @@ class CachedRows:
     endpoints: dict[tuple[str, str], Endpoint] = field(default_factory=dict)
     retired: dict[tuple[str, str], bool] = field(default_factory=dict)
     rules: dict[str | None, tuple[Schedule, ...]] = field(default_factory=dict)
+    dependants: dict[tuple[str, str], tuple[str, ...]] = field(default_factory=dict)
     has_dependencies: dict[str, bool] = field(default_factory=dict)
     job_usage: dict[str, tuple[int, int]] = field(default_factory=dict)
 
