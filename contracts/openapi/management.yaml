@@ -5944,7 +5944,8 @@ components:
         kind:
           description: '`inferred_rename`, `repeated_period`, `skipped_period`, `lost_restraint`, `moved_work`,
             `possible_copy`, `other_namespace`, `overwritten`, `concurrent_retiming`, `redefined`, `frozen_upstream`,
-            `repeated_time`, `omitted_copy` or `more_runs`. Later releases may add kinds.'
+            `repeated_time`, `omitted_copy`, `more_runs`, `skipped_date` or `shifted_period`. Later releases may
+            add kinds.'
           type: string
         schedule:
           type: string
@@ -5976,7 +5977,8 @@ components:
           - string
           - 'null'
         start:
-          description: the first occurrence that repeats nothing.
+          description: the first occurrence that repeats no local period; for `skipped_period`, the `start` or `origin`
+            that causes the gap, if one does.
           type:
           - string
           - 'null'

@@ -285,7 +285,7 @@ class Caution(Struct, frozen=True, omit_defaults=True):
     Attributes:
         kind: `inferred_rename`, `repeated_period`, `skipped_period`, `lost_restraint`, `moved_work`, `possible_copy`,
             `other_namespace`, `overwritten`, `concurrent_retiming`, `redefined`, `frozen_upstream`, `repeated_time`,
-            `omitted_copy` or `more_runs`. Later releases may add kinds.
+            `omitted_copy`, `more_runs`, `skipped_date` or `shifted_period`. Later releases may add kinds.
         other: the schedule that this one replaces or may copy; for `repeated_period` and `more_runs`, its upstream;
             for `redefined`, the one whose unfinished run it stops waiting for; for `frozen_upstream`, the one whose due
             occurrences it leaves out.
@@ -293,7 +293,8 @@ class Caution(Struct, frozen=True, omit_defaults=True):
         set: the set whose schedule is overwritten.
         old_time: the occurrence of the old trigger that is repeated or dropped.
         new_time: the next occurrence of the new trigger.
-        start: the first occurrence that repeats nothing.
+        start: the first occurrence that repeats no local period; for `skipped_period`, the `start` or `origin` that
+            causes the gap, if one does.
         first_missed: the first occurrence to backfill, if there is one.
         last_missed: the last one.
         needs_force: an earlier run may have done the work of those.

@@ -21,7 +21,8 @@ from msgspec.structs import replace
 from fencepost.runner.calendar.expression import parse
 from fencepost.runner.calendar.fire_times import offset_s
 from fencepost.runner.calendar.months import selected_months
-from fencepost.runner.calendar.timing import Timing, next_run, occurrences
+from fencepost.runner.calendar.searches import next_run, occurrences
+from fencepost.runner.calendar.timing import Timing
 from fencepost.runner.calendar.wall import DAY_S, EPOCH_ORDINAL
 from fencepost.runner.schedule_spec import AnyOf, At, Cron, Every, TriggerSpec, at_times
 
@@ -46,6 +47,8 @@ class Unit(IntEnum):
 _SECONDS: Final = {Unit.MINUTE: 60, Unit.HOUR: 3_600}
 _MONTHS: Final = {Unit.MONTH: 1, Unit.QUARTER: 3, Unit.YEAR: 12}
 _WEEK_DAYS: Final = 7
+_MAX_CURRENT: Final = 3
+"""The world has at most this many dates at once."""
 _SAMPLE_YEAR: Final = date(2028, 1, 1)
 """Cron expressions are judged by their dates in this year. It is a leap year, so every date has a match."""
 _INTERVALS_BELOW_S: Final = {
@@ -163,7 +166,7 @@ def units_of_edit(old: TriggerSpec, new: TriggerSpec) -> list[Unit]:
     return [unit for unit in Unit if unit is not Unit.WEEK or shorter <= Unit.WEEK]
 
 
-def is_last_unit(unit: Unit, old: TriggerSpec, new: TriggerSpec) -> bool:
+def _is_last_unit(unit: Unit, old: TriggerSpec, new: TriggerSpec) -> bool:
     """Return whether a shared period of this unit ends a comparison, because one of the calendars recurs in it.
 
     Longer ones would mislead: a month has four or five Mondays.
@@ -182,8 +185,9 @@ def shared_periods(
     utc_offset_s = offset_s(zone, now_ms // 1000)
     units = units_of_edit(old.trigger, new.trigger)
     only_date_unit = Unit.DAY if units[-1] is Unit.DAY else None
+    # Asking for the day first lets one search answer for the minute and the hour too.
     if times_within(new, period_of(Unit.DAY, now_ms, utc_offset_s).span_in(zone)) == ():
-        units = [unit for unit in units if unit >= Unit.DAY]  # which saves two searches
+        units = [unit for unit in units if unit >= Unit.DAY]
     for unit in units:
         span = period_of(unit, now_ms, utc_offset_s).span_in(zone)
         new_times = times_within(new, span)
@@ -197,17 +201,48 @@ def shared_periods(
             return
         if old_times or (last_ms is not None and last_ms >= span.start_ms):
             yield SharedPeriod(span, old_times, new_times)
-            if is_last_unit(unit, old.trigger, new.trigger):
+            if _is_last_unit(unit, old.trigger, new.trigger):
                 return
+
+
+def local_periods(
+    old: Timing, new: Timing, now_ms: int, last: tuple[int, int] | None
+) -> Iterator[dict[Period, SharedPeriod]]:
+    """Like `shared_periods`, but read each calendar in its own zone, as its jobs do. Only units of dates are yielded.
+
+    A change of zone moves the local clock, so each unit can have several current periods. They are in order.
+
+    Args:
+        last: the time and UTC offset of the last run, which an earlier zone may have put in a later period.
+    """
+    old_zone, new_zone = old.zone, new.zone
+    for unit in units_of_edit(old.trigger, new.trigger):
+        if unit < Unit.DAY:
+            continue
+        current = [period_in(unit, now_ms, zone) for zone in (old_zone, new_zone)]
+        latest = max(current if last is None else [*current, period_of(unit, *last)])
+        shared = {}
+        period = min(current)
+        for _ in range(_MAX_CURRENT):
+            span = period.span_in(old_zone)
+            new_times = times_within(new, period.span_in(new_zone))
+            if new_times and (old_times := times_within(old, span)):
+                shared[period] = SharedPeriod(span, old_times, new_times)
+            if period == latest:
+                break
+            period = period.following()
+        yield shared
+        if shared and _is_last_unit(unit, old.trigger, new.trigger):
+            return
+
+
+def has_date_periods(old: TriggerSpec, new: TriggerSpec) -> bool:
+    """Return whether the runs of both triggers stand for dates. An hourly job has its runs whatever the date."""
+    return all((unit_of(trigger) or Unit.YEAR) >= Unit.DAY for trigger in (old, new))
 
 
 def times_within(timing: Timing, span: Span) -> Sequence[int] | None:
     """Return the times that run within a span; None if there are too many to compare."""
-    return _times_within(timing, span, timing.zone)
-
-
-@lru_cache(maxsize=128)  # the checks of one edit ask for each period several times
-def _times_within(timing: Timing, span: Span, _rules: tzinfo) -> Sequence[int] | None:
     within = takewhile(lambda each: each.at_ms < span.end_ms, occurrences(timing, span.start_ms - 1))
     found = list(islice(within, MAX_PER_PERIOD + 1))
     if len(found) > MAX_PER_PERIOD:

@@ -17,7 +17,8 @@ from fencepost.runner.calendar.periods import (
     unbounded,
 )
 from fencepost.runner.calendar.retiming import History, count_passed, last_occurrence_ms
-from fencepost.runner.calendar.timing import Timing, next_run
+from fencepost.runner.calendar.searches import next_run
+from fencepost.runner.calendar.timing import Timing
 from fencepost.runner.schedule_spec import AnyOf, At, Every, ServedPeriod, at_times, counts_from_apply
 
 

@@ -67,6 +67,11 @@ def has_served_period(db: sqlite3.Connection, head: Head, schedule: Schedule, at
     return any(period.covers(at_ms) and _may_have_run_in(db, head, schedule, period) for period in periods)
 
 
+def periods_covering(db: sqlite3.Connection, schedule: Schedule, at_ms: int) -> list[ServedPeriod]:
+    """Return the served periods that have no room for an occurrence. A surplus one has at least one."""
+    return [period for period in _periods_of(schedule, list(_upstreams_of(db, schedule))) if period.covers(at_ms)]
+
+
 def counterparts(
     db: sqlite3.Connection, schedule: Schedule, first_ms: int, last_ms: int
 ) -> Iterator[tuple[str, int, int]]:

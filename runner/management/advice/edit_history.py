@@ -4,12 +4,12 @@ An edit of what a job executes or receives may be a repair, or the next period's
 """
 
 import sqlite3
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from typing import Final
 
 from msgspec import json
 
-from fencepost.models.facts import Fact
+from fencepost.models.facts import Fact, ValueChange
 from fencepost.runner.checkpoint.apply.value_changes import ELLIPSIS
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.states.occurrence import coverage_of
@@ -34,7 +34,7 @@ _APPLIES: Final = (
     f"FROM events INDEXED BY events_of_applies WHERE op = 'apply' AND {FACT_NAME} = :name AND at_ms >= :since"
     " AND json_extract(fact, '$.code') = 'schedule'"
 )
-_EDITS: Final = f"SELECT fact {_APPLIES} AND to_state != 'created' LIMIT {MAX_EDITS}"
+_EDITS: Final = f"SELECT revision, fact {_APPLIES} AND to_state != 'created' LIMIT {MAX_EDITS}"
 _REVIVAL: Final = f"SELECT 1 {_APPLIES} AND at_ms < :before AND revision > :revision LIMIT 1"
 _DELETION: Final = (
     "SELECT at_ms, revision FROM events INDEXED BY events_of_deletions WHERE op = 'delete' AND why = ? AND at_ms < ?"
@@ -48,19 +48,34 @@ def edited_keys(old: Target, new: Target) -> list[str]:
     if old_key != new_key:
         return [old_key, new_key]
     before, after = _encode_fields(old), _encode_fields(new)
-    return _keys_of_work(f"{new_key}.{name}" for name in before | after if before.get(name) != after.get(name))
+    return keys_of_work(f"{new_key}.{name}" for name in before | after if before.get(name) != after.get(name))
 
 
 def edits_since(db: sqlite3.Connection, schedule: Schedule, since_ms: int, now_ms: int) -> Edits:
     """Return what the audit log has on edits of a schedule's work. An occurrence without a run stores no target."""
     since_ms = max(since_ms, coverage_of(schedule).created_ms)
-    rows = [row for name in _names(schedule) for row in db.execute(_EDITS, {"name": name, "since": since_ms})]
-    facts = [json.decode(text, type=Fact) for (text,) in rows]
+    facts = _read_edits(db, schedule, since_ms)
     keys = [change.key for fact in facts for change in fact.changes or ()]
+    is_expired = since_ms < now_ms - RETENTION_MS
+    return Edits(keys_of_work(keys), is_incomplete=is_expired or not _are_complete(facts))
+
+
+def changes_since(db: sqlite3.Connection, schedule: Schedule, since_ms: int) -> list[ValueChange] | None:
+    """Return the values that edits have changed, oldest first; None if the audit log lacks some."""
+    facts = _read_edits(db, schedule, max(since_ms, coverage_of(schedule).created_ms))
+    return [change for fact in facts for change in fact.changes or ()] if _are_complete(facts) else None
+
+
+def _read_edits(db: sqlite3.Connection, schedule: Schedule, since_ms: int) -> list[Fact]:
+    rows = [row for name in _names(schedule) for row in db.execute(_EDITS, {"name": name, "since": since_ms})]
+    return [json.decode(text, type=Fact) for _, text in sorted(rows)]
+
+
+def _are_complete(facts: Sequence[Fact]) -> bool:
     # A revival records no changes, because a deleted schedule has no target. Nor did early cluster versions.
-    lacks_changes = ELLIPSIS in keys or any(fact.changes is None for fact in facts)
-    lacks_edits = len(facts) >= MAX_EDITS or since_ms < now_ms - RETENTION_MS
-    return Edits(_keys_of_work(keys), is_incomplete=lacks_changes or lacks_edits)
+    if len(facts) >= MAX_EDITS or any(fact.changes is None for fact in facts):
+        return False
+    return all(change.key != ELLIPSIS for fact in facts for change in fact.changes or ())
 
 
 def removal_ms(db: sqlite3.Connection, schedule: Schedule, first_ms: int, last_ms: int) -> int | None:
@@ -82,7 +97,7 @@ def _encode_fields(target: Target) -> dict[str, bytes]:
     return {name: json.encode(value, order="sorted") for name, value in work_fields(target).items()}
 
 
-def _keys_of_work(dotted_keys: Iterable[str]) -> list[str]:
+def keys_of_work(dotted_keys: Iterable[str]) -> list[str]:
     """Keep the keys that define the work. The names of variables and arguments are cut off: viewers read advice."""
     found = set()
     for key in dotted_keys:

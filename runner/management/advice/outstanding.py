@@ -52,6 +52,7 @@ from fencepost.runner.management.advice.repeat_evidence import (
     doubt_of_run,
 )
 from fencepost.runner.management.advice.rerun_advice import EDITED, rerun_action
+from fencepost.runner.management.advice.surplus import advise_on_surplus
 from fencepost.runner.management.forms import lost_work
 from fencepost.runner.management.forms.interruptions import was_rerun_withdrawn
 from fencepost.worker.protocol import TaskTarget
@@ -62,7 +63,6 @@ FIRST_BACKFILLED: Final = 100
 """How many occurrences the printed backfill covers, if the range is too long for one."""
 
 _OVERRIDES: Final = "If it was not done, `fencepost docs reference/overrides` explains how to run it."
-_SURPLUS: Final = "If it was meant as a further run, backfill it with --force; otherwise resolve it as not needed."
 _WITHDRAWN: Final = "Its rerun was withdrawn before it started."
 _ASK_OWNER: Final = (
     "Only the owner knows whether it is still running: run `fencepost show {}` when the owner is reachable."
@@ -254,7 +254,7 @@ def _advise_backfill(
     if isinstance(verdict.record, Run):
         return _Advice("The schedule's times have changed since, so those of these occurrences are unknown.")
     if verdict.launch is Launch.POSSIBLE:
-        return _advise_override(db, schedule, skip, verdict.reason)
+        return _advise_override(db, schedule, skip, verdict.reason, version)
     obstacles = {
         _DELETED: schedule.deleted_ms is not None,
         "A clock rewind left it in the future. It can be run or resolved after its time.": skip.last_ms > head.now_ms,
@@ -271,11 +271,13 @@ def _advise_backfill(
     return _backfill(db, schedule, skip, version)
 
 
-def _advise_override(db: sqlite3.Connection, schedule: Schedule, skip: SkipRange, reason: str | None) -> _Advice:
+def _advise_override(
+    db: sqlite3.Connection, schedule: Schedule, skip: SkipRange, reason: str | None, version: int
+) -> _Advice:
     """Return the advice for a range that only a forced backfill runs."""
     is_covered = reason == EARLIER_DEFINITION and skip.reason in {EARLIER_DEFINITION, NOT_SUCCEEDED}
     if is_covered and surplus.is_surplus(db, queries.head(db), schedule, skip.first_ms):
-        return _Advice(_SURPLUS, None, _doubt_for("repeats_period"))
+        return _Advice(advise_on_surplus(db, schedule, skip, version), None, _doubt_for("repeats_period"))
     return _Advice(_OVERRIDES, None, _doubt_for("after_backup" if reason == RESTORED else "possibly_launched"))
 
 

@@ -41,6 +41,8 @@ class Code(StrEnum):
     REDEFINED = auto()
     REPEATED_PERIOD = auto()
     REPEATED_TIME = auto()
+    SHIFTED_PERIOD = auto()
+    SKIPPED_DATE = auto()
     SKIPPED_PERIOD = auto()
 
     # Copies and replacements
@@ -81,6 +83,7 @@ class Code(StrEnum):
     PAST_TIME = auto()
     PAST_TIME_WHILE_PAUSED = auto()
     SURPLUS_AFTER_MANUAL_RUN = auto()
+    SURPLUS_OF_OTHER_WORK = auto()
 
     # Definitions and workers
     DEFINITION_NOTE = auto()
@@ -126,6 +129,8 @@ RULES: Final[Mapping[Code, Rule]] = {
     Code.REDEFINED: _CAUTION,
     Code.REPEATED_PERIOD: _CAUTION,
     Code.REPEATED_TIME: _CAUTION,
+    Code.SHIFTED_PERIOD: _CAUTION,
+    Code.SKIPPED_DATE: _CAUTION,
     Code.SKIPPED_PERIOD: _CAUTION,
     # Copies and replacements
     Code.COPY_IN_SET: Rule(Level.REFUSAL, is_forcible=True),
@@ -161,6 +166,7 @@ RULES: Final[Mapping[Code, Rule]] = {
     Code.PAST_TIME: _WARNING,
     Code.PAST_TIME_WHILE_PAUSED: _WARNING,
     Code.SURPLUS_AFTER_MANUAL_RUN: _WARNING,  # `strict` has always accepted it
+    Code.SURPLUS_OF_OTHER_WORK: _WARNING,  # it adds to the finding about that skip
     # Definitions and workers
     Code.DEFINITION_NOTE: _NOTE,
     Code.MISREAD_BASE64: Rule(Level.REFUSAL, status=422, error_code=BASE64_NOT_DECODED),

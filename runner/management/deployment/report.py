@@ -15,7 +15,7 @@ from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Review, Served
 from fencepost.runner.management.advice.stopped_work import MAX_NOTES
 from fencepost.runner.management.deployment.context import Context
-from fencepost.runner.management.deployment.findings import Finding, Level
+from fencepost.runner.management.deployment.findings import Code, Finding, Level
 from fencepost.runner.management.deployment.wording import describe
 from fencepost.runner.management.forms.advice import Advice, Offer
 from fencepost.runner.management.forms.deployment_text import explain_copies, explain_strict_refusal
@@ -64,7 +64,9 @@ class Report:
         if is_strict and not all(each.rule.is_forcible for each in findings):
             # This lists the forcible ones too, or omitting `--strict` for another reason would accept them unseen.
             listed = {spec.qualified_name for spec in self.context.op.schedules if isinstance(spec.trigger, At)}
-            advice = explain_strict_refusal(cautions, listed, self.context.commit.head.restored_ms)
+            # The advised `start` would drop a separate payment unseen.
+            questions = [describe(each) for each in self.findings if each.code is Code.SURPLUS_OF_OTHER_WORK]
+            advice = explain_strict_refusal(cautions, listed, self.context.commit.head.restored_ms, questions)
             return Refusal(strict_refusal(cautions), advice)
         if copies := [each.caution for each in findings if each.caution and each.rule.level is Level.REFUSAL]:
             detail = {"schedule": copies[0].schedule, "same_target_as": copies[0].other}

@@ -225,7 +225,9 @@ def _check_definition(report: Report, spec: ScheduleSpec, retimed: _Retimed | No
     for check in _select(_DEFINITION_CHECKS, context.request):
         report.add(check(context, spec))
     if retimed is not None:
-        findings, served = check_retiming(retimed.retiming, context.commit.head)
+        # A credential that is limited to some targets may not read the others.
+        with_values = context.request.principal.targets is None
+        findings, served = check_retiming(retimed.retiming, context.commit.head, with_values=with_values)
         report.add(findings)
         report.served += served
         report.add(dependant_frequency.check_frequency(context, retimed.retiming, retimed.payments))

@@ -8,6 +8,7 @@ from fencepost.runner.checkpoint.tables.transaction import MAX_DISPLACED
 from fencepost.runner.management.deployment.findings import Code, Finding
 from fencepost.runner.management.forms.advice import Offer
 from fencepost.runner.management.forms.deployment_text import (
+    DO_BY_HAND,
     advise_action,
     advise_on_frozen_upstream,
     advise_rename,
@@ -143,9 +144,19 @@ def _describe_missed(finding: Finding, offer: Offer | None) -> str:
 
 
 def _describe_revival_gap(finding: Finding, offer: Offer | None) -> str:
-    assert finding.action is not None, "the check offers a trigger"
     gap = f"it no longer runs at {finding.facts['dropped']}, and next runs at {finding.facts['following']}"
-    return f"required work is left out: {gap}; {advise_action(finding.action, 'to make up for it', offer)}"
+    advice = DO_BY_HAND if finding.action is None else advise_action(finding.action, "to make up for it", offer)
+    return f"required work is left out: {gap}; {advice}"
+
+
+def _describe_other_work(finding: Finding, _: Offer | None) -> str:
+    assert finding.action is not None, "the check offers a backfill"
+    # The occurrence is not due yet, so there is nothing that a mark could vouch for.
+    advice = finding.action.advise("If it is, set no start, and once it has been skipped run")
+    return (
+        f"the occurrence of {finding.facts['skipped']} counts as a repeat, but may be other work than the earlier run:"
+        f" {finding.facts['targets']}. Is it a separate payment? {advice}"
+    )
 
 
 def _describe_past_time(finding: Finding, _: Offer | None) -> str:
@@ -164,4 +175,5 @@ _FUNCTIONS: Final[Mapping[Code, Callable[[Finding, Offer | None], str]]] = {
     Code.POSSIBLE_REPLACEMENT: _describe_replacement,
     Code.RETIMED_COPY: _describe_retimed_copy,
     Code.REVIVAL_GAP: _describe_revival_gap,
+    Code.SURPLUS_OF_OTHER_WORK: _describe_other_work,
 }

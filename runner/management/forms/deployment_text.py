@@ -20,6 +20,7 @@ _RESTRAINTS: Final[Mapping[str | None, str]] = {
     "max_runs": "has used some of its max_runs",
     "unfinished_run": "has an unfinished or Unknown run",
 }
+DO_BY_HAND: Final = "no command can give a run the date of that period, so do its work by other means"
 
 
 class _Wording(NamedTuple):
@@ -57,12 +58,16 @@ def advise_on_frozen_upstream(upstream: str) -> str:
 
 
 def explain_strict_refusal(
-    cautions: Sequence[Caution], listed: Container[str] = (), restored_ms: int | None = None
+    cautions: Sequence[Caution],
+    listed: Container[str] = (),
+    restored_ms: int | None = None,
+    questions: Sequence[str] = (),
 ) -> Advice:
     """Return the advice for a refusal by `--strict`. `listed` names the definitions whose trigger is `at`, if known."""
     texts = [_describe_refused(each, restored_ms, is_listed=each.schedule in listed) for each in cautions[:MAX_NAMED]]
     if unlisted := len(cautions) - len(texts):
         texts.append(f"A dry run without --strict lists {unlisted} more")
+    texts += questions[:MAX_NAMED]
     texts.append("If this is intended, apply once without --strict")
     return Advice(". ".join(["--strict allows no guess, and no repeated or dropped work", *texts]))
 
@@ -144,16 +149,23 @@ def _word_caution(caution: Caution, offer: Offer | None, restored_ms: int | None
 def _word_occurrences(caution: Caution, offer: Offer | None, restored_ms: int | None) -> _Wording:
     """Word a caution about occurrences that are repeated or left out."""
     match caution.kind:
+        case "repeated_period" if caution.start == caution.new_time:
+            wording = _word_next_period(caution)
         case "repeated_period":
-            return _word_surplus(caution, caution.skipped) if caution.skipped else _word_repeat(caution)
+            wording = _word_surplus(caution, caution.skipped) if caution.skipped else _word_repeat(caution)
         case "repeated_time":
-            return _word_repeated_time(caution)
+            wording = _word_repeated_time(caution)
         case "redefined" | "frozen_upstream":
-            return _word_redefined(caution, offer)
+            wording = _word_redefined(caution, offer)
+        case "shifted_period" | "skipped_date":
+            wording = _word_zone_gap(caution)
+        case "skipped_period" if caution.start is not None:
+            wording = _word_delay(caution)
         case "skipped_period" if _was_due_before_restore(caution, restored_ms):
-            return _word_restored_gap(caution, offer)
+            wording = _word_restored_gap(caution, offer)
         case _:
-            return _word_gap(caution, offer)
+            wording = _word_gap(caution, offer)
+    return wording
 
 
 def _word_repeat(caution: Caution) -> _Wording:
@@ -169,9 +181,7 @@ def _word_repeat(caution: Caution) -> _Wording:
 def _word_surplus(caution: Caution, skipped: Sequence[str]) -> _Wording:
     is_single = caution.last_skipped == caution.new_time
     times = caution.new_time if is_single else f"{caution.new_time} to {caution.last_skipped}"
-    names = ", ".join(skipped[:MAX_NAMED])
-    if unnamed := len(skipped[MAX_NAMED:]):
-        names += f" and {unnamed} more"
+    names = _list_names(skipped)
     repeat = "is due" if caution.schedule in skipped else "will run"
     problem = (
         f"ran or may have run at {caution.old_time}, and {repeat} again in the same period."
@@ -183,6 +193,27 @@ def _word_surplus(caution: Caution, skipped: Sequence[str]) -> _Wording:
         return _Wording(problem, fix, fix)
     after = f"{purpose}, run `fencepost disable {caution.schedule} --until {caution.start}`"
     return _Wording(problem, f"{purpose}, apply after {caution.last_skipped}", after)
+
+
+def _word_next_period(caution: Caution) -> _Wording:
+    """Word a run that looks like a repeat, but has a local period of its own. A later `start` would lose that period."""
+    times = f"ran or may have run at {caution.old_time}, and is due again at {caution.new_time}"
+    problem = f"{times}. By the local dates that the job receives, that is the next period's run"
+    if not caution.skipped:
+        fix = "if the job works out its date in another way, such as in UTC, check that it does not repeat its work"
+        return _Wording(problem, fix, fix)
+    problem += (
+        f", but under idempotent = false, {_list_names(caution.skipped)} will skip it, which then pages as outstanding"
+    )
+    name, last = caution.skipped[0], caution.last_skipped or None
+    backfill = ActionForm(verb="backfill", schedule=name, first=caution.new_time, last=last, force=True)
+    fix = backfill.advise_in_clause("if the job uses its local date, then once it has been skipped")
+    return _Wording(problem, fix, fix)
+
+
+def _list_names(names: Sequence[str]) -> str:
+    listed = ", ".join(names[:MAX_NAMED])
+    return f"{listed} and {unnamed} more" if (unnamed := len(names[MAX_NAMED:])) else listed
 
 
 def _word_repeated_time(caution: Caution) -> _Wording:
@@ -219,7 +250,35 @@ def _word_gap(caution: Caution, offer: Offer | None) -> _Wording:
     else:
         action = _backfill(caution, force=bool(caution.needs_force))
     after = advise_action(action, "to make up for it", offer)
-    return _Wording(problem, f"to keep that run, apply after {caution.old_time}", after)
+    if action.verb == "trigger":
+        after += ", and then trigger any schedule that runs after it"
+    if (caution.new_time or "") > (caution.old_time or ""):
+        return _Wording(problem, f"to keep that run, apply after {caution.old_time}", after)
+    # The new times are ahead of the old ones, so waiting for that run only moves the gap to the next period.
+    problem = (
+        f"a period is left out: the run at {caution.old_time} is replaced by one at {caution.new_time},"
+        " which belongs to a later period or was due anyway"
+    )
+    return _Wording(problem, "an apply without --strict prints the command that makes up for it", after)
+
+
+def _word_zone_gap(caution: Caution) -> _Wording:
+    times = f"it no longer has its old run at {caution.old_time}, and next runs at {caution.new_time}"
+    if caution.kind == "skipped_date":
+        before = "apply it while the old and the new time zone have the same date, so that a command can make up for it"
+        return _Wording(f"a local period is left out: {times}", before, DO_BY_HAND)
+    problem = f"{times}. By the local dates that the job receives, no period is left out"
+    fix = "if the job works out its period in another way, such as in UTC, check whether it misses one"
+    return _Wording(problem, fix, fix)
+
+
+def _word_delay(caution: Caution) -> _Wording:
+    problem = (
+        f"it begins only at {caution.start}, which leaves out at least one period:"
+        f" it no longer runs at {caution.old_time}, and next runs at {caution.new_time}"
+    )
+    fix = "to keep those runs, apply it without that start or with an earlier origin"
+    return _Wording(problem, f"{fix}, or apply it shortly before it is to begin", fix)
 
 
 def _was_due_before_restore(caution: Caution, restored_ms: int | None) -> bool:

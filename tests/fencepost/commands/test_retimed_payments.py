@@ -380,7 +380,7 @@ def test_other_work_and_other_triggers_run(paid, moved, payments):
 def test_a_close_run_on_the_next_day_is_paid(site):
     site.deploy(file=[payment(23)])
     site.advance(23, work=True)
-    assert "will run again" in site.deploy(file=[payment(0)])
+    assert "that is the next period's run" in site.deploy(file=[payment(0)])
     assert paid_until(site, 24) == [23, 24]
 
 

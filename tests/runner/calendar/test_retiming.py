@@ -61,7 +61,7 @@ def test_a_daily_job_is_flagged_exactly_if_that_day_has_no_run_or_two():
         ("0 2 * * *", "0 2 * * * in America/Los_Angeles", "10T02:00", "10T03:00", "repeat"),
         ("0 2 * * *", "0 2 * * * in America/Los_Angeles", "10T02:00", "10T12:00", "possible gap"),
         ("0 6 * * *", "0 6 * * * in Europe/Berlin", "09T06:00", "10T05:00", "gap"),
-        ("0 23 * * *", "0 1 * * * in Europe/Berlin", "09T23:00", "10T12:00", None),
+        ("0 23 * * *", "0 1 * * * in Europe/Berlin", "09T23:00", "10T12:00", "possible gap"),
         # Another frequency is meant to change the number of runs.
         ("0 6 * * *", "0 * * * *", "10T06:00", "10T06:30", None),
         ("0 6 * * *", "0 6,7 * * *", "10T06:00", "10T06:30", None),

@@ -1,7 +1,7 @@
 """Finds the periods that a change of times repeats or leaves out. The state machine evaluates no calendar."""
 
 import dataclasses
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import NamedTuple
 
@@ -9,8 +9,18 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from fencepost.models.definitions import Caution
-from fencepost.runner.calendar import BadExpression, Timing, next_run, timing_of
-from fencepost.runner.calendar.retiming import Gap, History, Repeat, compare_calendars, last_occurrence_ms
+from fencepost.runner.calendar import BadExpression, Timing, timing_of
+from fencepost.runner.calendar.periods import unbounded
+from fencepost.runner.calendar.retiming import (
+    Gap,
+    History,
+    Repeat,
+    compare_calendars,
+    find_delay,
+    has_own_period,
+    last_occurrence_ms,
+)
+from fencepost.runner.calendar.searches import next_run
 from fencepost.runner.calendar.served_periods import find_served_periods, surplus_times
 from fencepost.runner.checkpoint.apply.deployment.plan import Deployment
 from fencepost.runner.checkpoint.apply.new_runs.first_watermark import new_past_times, planning_start
@@ -24,7 +34,14 @@ from fencepost.runner.checkpoint.states.resolution import is_done
 from fencepost.runner.checkpoint.tables import coverage, queries
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import format_timestamp
-from fencepost.runner.management.deployment.checks.surplus import GuardedWork, caution_of_surplus, read_guarded_work
+from fencepost.runner.management.advice.surplus import offset_of_occurrence_s
+from fencepost.runner.management.deployment.checks.surplus import (
+    GuardedWork,
+    caution_of_surplus,
+    chain_after_apply,
+    check_other_work,
+    read_guarded_work,
+)
 from fencepost.runner.management.deployment.findings import Code, Finding
 from fencepost.runner.schedule_spec import (
     After,
@@ -47,6 +64,9 @@ class Retiming:
         overdue_ms: the first past `at` time that the new definition still runs, if any.
         is_required: it has a calendar of its own, and is required or leads to required work.
         guarded: None if the cluster version cannot skip a surplus occurrence.
+        is_critical: it or a dependant is required, or is under `idempotent = false`.
+        is_only_delayed: its times stay, but it has a later `start`.
+        offsets_s: the UTC offsets of the last occurrence on record and of the last before an earlier edit, by time.
     """
 
     spec: ScheduleSpec
@@ -57,6 +77,9 @@ class Retiming:
     overdue_ms: int | None = None
     is_required: bool = False
     guarded: GuardedWork | None = None
+    is_critical: bool = False
+    is_only_delayed: bool = False
+    offsets_s: Mapping[int, int | None] = dataclasses.field(default_factory=dict)
 
 
 def read_retiming(
@@ -72,7 +95,9 @@ def read_retiming(
     inherits_periods = spec.full_name in plan.replaced and any(
         commit.now_ms < each.end_ms for each in row.served_periods
     )
-    if has_same_times(spec, row) and not (starts_sooner or inherits_periods):
+    starts_later = (spec.start_ms or 0) > max(row.spec.start_ms or 0, commit.now_ms)
+    is_only_delayed = has_same_times(spec, row) and not (starts_sooner or inherits_periods)
+    if is_only_delayed and not starts_later:
         return None
     if plan.live_row(spec) and spec.max_runs is not None and row.planned_runs >= spec.max_runs:
         return None
@@ -86,7 +111,13 @@ def read_retiming(
     # A dependant inherits the skips of its upstream.
     is_required = not isinstance(spec.trigger, After) and bool(spec.required or has_required_dependant(commit, row))
     guarded = read_guarded_work(commit, spec, row, plan, declared) if commit.has(Feature.SERVED_PERIODS) else None
-    return Retiming(spec, row, old, new, last, overdue_ms, is_required, guarded)
+    chain = chain_after_apply(commit, spec, row, plan, declared)
+    is_critical = is_required or any(each.required or each.idempotent is False for each, _ in chain)
+    known_ms = {*times, *(each.last_ms for each in row.served_periods[-1:] if each.last_ms is not None)}
+    offsets_s = {at_ms: offset_of_occurrence_s(commit.tables, row, at_ms) for at_ms in known_ms}
+    return Retiming(
+        spec, row, old, new, last, overdue_ms, is_required, guarded, is_critical, is_only_delayed, offsets_s
+    )
 
 
 def _has_periods(old: Timing, new: Timing) -> bool:
@@ -123,10 +154,19 @@ class RetimingReview(NamedTuple):
     served: tuple[Served, ...] = ()
 
 
-def check_retiming(retiming: Retiming, head: Head) -> RetimingReview:
-    """Compare the old and the new times. This reads no table, and may take some milliseconds."""
+def check_retiming(retiming: Retiming, head: Head, *, with_values: bool) -> RetimingReview:
+    """Compare the old and the new times. This reads no table, and may take some milliseconds.
+
+    Args:
+        with_values: the caller may read the arguments of earlier targets.
+    """
     review = _review_commit_times(retiming, head)
-    return review._replace(findings=(*review.findings, *_check_manual_runs(retiming, head)))
+    findings = [*review.findings, *_check_manual_runs(retiming, head)]
+    if retiming.guarded is not None:
+        current = (each for each in findings if each.recorded is None or each.recorded.holds_at(head.now_ms))
+        for caution in [each.caution for each in current if each.caution]:
+            findings += check_other_work(caution, retiming.guarded, with_values=with_values)
+    return review._replace(findings=tuple(findings))
 
 
 def _review_commit_times(retiming: Retiming, head: Head) -> RetimingReview:
@@ -143,13 +183,15 @@ def _review_commit_times(retiming: Retiming, head: Head) -> RetimingReview:
 
 def _check_manual_runs(retiming: Retiming, head: Head) -> Iterator[Finding]:
     """Find the skips that only a manual run causes."""
-    if retiming.guarded is None or all(at_ms < 0 for at_ms in retiming.guarded.manual_runs_ms.values()):
+    if retiming.guarded is None or retiming.is_only_delayed:
+        return
+    if all(at_ms < 0 for at_ms in retiming.guarded.manual_runs_ms.values()):
         return
     try:
         periods, surplus = _find_surplus(retiming, head, head.now_ms)
         reported = (surplus.skipped or ()) if surplus else ()
         runs_ms = {name: at_ms for name, at_ms in retiming.guarded.manual_runs_ms.items() if name not in reported}
-        caution = caution_of_surplus(retiming.spec, retiming.new, periods, runs_ms)
+        caution = _caution_of_surplus(retiming, head, head.now_ms, periods, runs_ms)
     except BadExpression:  # as in `_review_commit_times`
         return
     if caution is not None:
@@ -164,7 +206,7 @@ def gap_of_revival(retiming: Retiming, head: Head) -> Gap | None:
         found = _compare(revived, head, head.now_ms)
     except BadExpression:  # as in `_review_commit_times`
         return None
-    return found if isinstance(found, Gap) else None
+    return found if isinstance(found, Gap) and found.is_local else None
 
 
 def find_repeat(retiming: Retiming, head: Head) -> Repeat | None:
@@ -173,39 +215,88 @@ def find_repeat(retiming: Retiming, head: Head) -> Repeat | None:
         found = _compare(retiming, head, head.now_ms)
     except BadExpression:  # as in `_review_commit_times`
         return None
-    return found if isinstance(found, Repeat) else None
+    return found if isinstance(found, Repeat) and found.at_ms < found.start_ms else None
 
 
 def _review_commit_between(retiming: Retiming, head: Head, from_ms: int, until_ms: int | None) -> RetimingReview:
     """Return what holds if the apply commits between two times."""
     now_ms = max(head.now_ms, from_ms)
     periods, surplus = _find_surplus(retiming, head, now_ms)
-    findings = [] if surplus is None else [schedule_ops.Finding(surplus, from_ms, until_ms)]
+    findings = []
     found = _compare(retiming, head, now_ms)
-    if isinstance(found, Gap):
-        # No run is left out once the old calendar has had it.
-        findings.append(_finding_of(retiming, found, from_ms, until_ms or found.dropped_ms))
-    elif found is not None and surplus is None:
+    if isinstance(found, Repeat) and _is_unskipped(found, surplus):
         findings.append(_finding_of(retiming, found, from_ms, until_ms))
+        surplus = surplus and replace(surplus, start=max(surplus.start or "", format_timestamp(found.start_ms)))
+    if surplus is not None:
+        findings.insert(0, schedule_ops.Finding(surplus, from_ms, until_ms))
+    gaps = [each for each in (found, _find_delay(retiming, head, now_ms)) if isinstance(each, Gap)]
+    if gaps:
+        gap = min(gaps, key=lambda each: (not each.is_local, each.dropped_ms))
+        # No run is left out once the old calendar has had it.
+        findings.append(_finding_of(retiming, gap, from_ms, until_ms or gap.dropped_ms))
     served = (Served(retiming.spec.qualified_name, from_ms, periods),) if periods else ()
     return RetimingReview(tuple(map(Finding.to_record, findings)), served)
+
+
+def _is_unskipped(repeat: Repeat, surplus: Caution | None) -> bool:
+    """Return whether a repeat has a run that the skip does not cover. The two count in different zones."""
+    if surplus is None:
+        return True
+    if repeat.at_ms == repeat.start_ms:
+        return False
+    starts_earlier = format_timestamp(repeat.at_ms) < (surplus.new_time or "")
+    return starts_earlier or format_timestamp(repeat.start_ms) > (surplus.start or "")
+
+
+def _find_delay(retiming: Retiming, head: Head, now_ms: int) -> Gap | None:
+    row = retiming.row
+    if not retiming.is_critical or isinstance(retiming.spec.trigger, After):
+        return None
+    if row.deleted_ms is not None or row.reached_max_runs:
+        return None  # the old calendar would not have run either
+    history = _possible_history(retiming, head, now_ms)
+    # A start may also avoid repeating a manual run.
+    if _last_manual_run_ms(retiming) > (history.last_ms or 0):
+        history = History(_last_manual_run_ms(retiming), has_run=True, old_since_ms=history.old_since_ms)
+    return find_delay(retiming.old, retiming.new, history, now_ms)
+
+
+def _last_manual_run_ms(retiming: Retiming) -> int:
+    """Return when the last manual run under `idempotent = false` was triggered, or -1."""
+    return -1 if retiming.guarded is None else max(retiming.guarded.manual_runs_ms.values(), default=-1)
 
 
 def _find_surplus(retiming: Retiming, head: Head, now_ms: int) -> tuple[tuple[ServedPeriod, ...], Caution | None]:
     """Return the served periods to store, and the caution about the occurrences that they will have skipped."""
     guarded = retiming.guarded
-    if guarded is None:
+    if guarded is None or retiming.is_only_delayed:
         return (), None
     history = _history_of(retiming, head, now_ms)
     found = find_served_periods(retiming.old, retiming.new, history, retiming.row.served_periods, now_ms)
     if isinstance(retiming.spec.trigger, After):
         # An edit of its upstream cannot update these, and may add a run on purpose.
         found = [each for each in found if surplus_times(retiming.new, each)]
-    periods = tuple(replace(each, former_ids=guarded.former_ids) for each in found)
+    last_ms = _possible_history(retiming, head, now_ms).last_ms
+    periods = tuple(
+        replace(each, former_ids=guarded.former_ids, last_ms=max(last_ms or 0, each.last_ms or 0) or None)
+        for each in found
+    )
     last_runs_ms = guarded.last_runs_ms
     if history.has_run and history.last_ms is not None and history.last_ms > retiming.row.watermark_ms:
         last_runs_ms = dict.fromkeys(last_runs_ms, history.last_ms)  # it is planned before the apply commits
-    return periods, caution_of_surplus(retiming.spec, retiming.new, periods, last_runs_ms)
+    return periods, _caution_of_surplus(retiming, head, now_ms, periods, last_runs_ms)
+
+
+def _caution_of_surplus(
+    retiming: Retiming, head: Head, now_ms: int, periods: Sequence[ServedPeriod], runs_ms: Mapping[str, int]
+) -> Caution | None:
+    manual_ms = _last_manual_run_ms(retiming)
+
+    def is_no_repeat(at_ms: int) -> bool:
+        history = _possible_history(retiming, head, now_ms)
+        return has_own_period(retiming.old, retiming.new, history, now_ms, at_ms=at_ms, manual_ms=manual_ms)
+
+    return caution_of_surplus(retiming.spec, retiming.new, periods, runs_ms, is_no_repeat)
 
 
 def _finding_of(retiming: Retiming, found: Repeat | Gap, from_ms: int, until_ms: int | None) -> schedule_ops.Finding:
@@ -217,21 +308,24 @@ def _finding_of(retiming: Retiming, found: Repeat | Gap, from_ms: int, until_ms:
 
 
 def _compare(retiming: Retiming, head: Head, now_ms: int) -> Repeat | Gap | None:
+    if retiming.is_only_delayed:
+        return None
     row = retiming.row
-    history = _history_of(retiming, head, now_ms)
+    recorded_ms = _history_of(retiming, head, now_ms).last_ms
+    history = _possible_history(retiming, head, now_ms)
     if retiming.overdue_ms is not None:
         now_ms = retiming.overdue_ms - 1  # that run is still to come
-    found = compare_calendars(retiming.old, retiming.new, history, now_ms)
+    found = compare_calendars(retiming.old, retiming.new, history, now_ms, counts_origin=retiming.is_critical)
     if not isinstance(found, Gap):
         return found
     if row.deleted_ms is not None or row.reached_max_runs:
         return None  # the old calendar would not have run either
     if isinstance(retiming.spec.trigger, After):
-        return Gap(found.dropped_ms, found.next_ms)  # it has no occurrences of its own to backfill
+        return found._replace(missed_ms=(), is_certain=False)  # it has no occurrences of its own to backfill
     # Missing history may hide a run at the missed time itself, or one of a calendar before the old one.
     created_ms, retimed_ms, _ = coverage_of(row)
     lost_until_ms = _lost_until_ms(row, head)
-    may_hide_run = created_ms < retimed_ms and (history.last_ms or 0) < min(lost_until_ms, retimed_ms)
+    may_hide_run = created_ms < retimed_ms and (recorded_ms or 0) < min(lost_until_ms, retimed_ms)
     if row.spec.shadow or may_hide_run or any(at_ms <= lost_until_ms for at_ms in found.missed_ms):
         return found._replace(is_certain=False)
     return found
@@ -249,6 +343,7 @@ def _history_of(retiming: Retiming, head: Head, now_ms: int) -> History:
             history = History(skip.last_ms, skip.reason in {"shadow", "restored"} or is_done(skip), since_ms)
         case None:
             history = History(None, has_run=False, old_since_ms=since_ms)
+    history = history._replace(last_offset_s=retiming.offsets_s.get(history.last_ms or -1))
     unrecorded = next_run(retiming.old, max(history.last_ms or 0, retimed_ms))
     if unrecorded is None or unrecorded.at_ms > now_ms:
         return history
@@ -257,6 +352,25 @@ def _history_of(retiming: Retiming, head: Head, now_ms: int) -> History:
     if is_due or last_ms <= _lost_until_ms(row, head):
         return History(last_ms, has_run=True, old_since_ms=since_ms)
     return history
+
+
+def _possible_history(retiming: Retiming, head: Head, now_ms: int) -> History:
+    """Like `_history_of`, but also allow for a run from before the previous edit whose record is lost."""
+    history = _history_of(retiming, head, now_ms)
+    if history.last_ms is None and retiming.offsets_s:
+        noted_ms = max(retiming.offsets_s)
+        history = history._replace(last_ms=noted_ms, has_run=True, last_offset_s=retiming.offsets_s[noted_ms])
+    until_ms = min(_lost_until_ms(retiming.row, head), coverage_of(retiming.row).retimed_ms)
+    if history.last_ms is None or until_ms <= history.last_ms or isinstance(retiming.old.trigger, Every):
+        return history
+    # The previous edit may have left this occurrence out, and advised its backfill.
+    old = unbounded(retiming.old)
+    left_out = next_run(old, history.last_ms)
+    if left_out is None or left_out.at_ms > until_ms:
+        return history
+    left_out_ms = last_occurrence_ms(old, left_out.at_ms, until_ms)
+    backfilled = History(left_out_ms, has_run=True, old_since_ms=history.old_since_ms)
+    return max(history, backfilled, key=lambda each: each.wall_time_ms(retiming.old))
 
 
 def _lost_until_ms(row: Schedule, head: Head) -> int:
@@ -275,11 +389,19 @@ def _caution_of(spec: ScheduleSpec, found: Repeat | Gap) -> Caution:
             start=format_timestamp(found.start_ms),
         )
     return Caution(
-        "skipped_period",
+        _kind_of_gap(found).value,
         spec.qualified_name,
         old_time=format_timestamp(found.dropped_ms),
         new_time=format_timestamp(found.next_ms),
+        start=None if found.start_ms is None else format_timestamp(found.start_ms),
         first_missed=format_timestamp(found.missed_ms[0]) if found.missed_ms else None,
         last_missed=format_timestamp(found.missed_ms[-1]) if found.missed_ms else None,
         needs_force=bool(found.missed_ms) and not found.is_certain,
     )
+
+
+def _kind_of_gap(gap: Gap) -> Code:
+    """All of these may be recorded at any cluster version, because older voters word an unknown kind as a gap."""
+    if not gap.is_local:
+        return Code.SHIFTED_PERIOD
+    return Code.SKIPPED_PERIOD if gap.missed_ms or gap.is_current else Code.SKIPPED_DATE

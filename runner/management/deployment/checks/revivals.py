@@ -64,7 +64,7 @@ def _find_gap(commit: Commit, op: Apply, plan: Deployment, spec: ScheduleSpec, r
     if (gap := gap_of_revival(retiming, commit.head)) is None:
         return None
     facts = {"dropped": format_timestamp(gap.dropped_ms), "following": format_timestamp(gap.next_ms)}
-    trigger = ActionForm(verb="trigger", schedule=spec.qualified_name)
+    trigger = ActionForm(verb="trigger", schedule=spec.qualified_name) if gap.is_current else None
     return Finding(Code.REVIVAL_GAP, spec.qualified_name, facts, trigger)
 
 

@@ -1,8 +1,9 @@
 """Predicts the occurrences that a retiming will skip, for the apply's warning."""
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
+from fencepost.models.common import ActionForm
 from fencepost.models.definitions import Caution
 from fencepost.runner.calendar import Timing
 from fencepost.runner.calendar.retiming import start_after
@@ -12,6 +13,8 @@ from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.tables.surplus import MAX_FORMER_IDS, last_manual_run_ms, last_possible_run_ms
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import format_timestamp
+from fencepost.runner.management.advice.other_work import OtherWork, find_other_work
+from fencepost.runner.management.deployment.findings import Code, Finding
 from fencepost.runner.schedule_spec import After, FullName, ScheduleSpec, ServedPeriod
 
 
@@ -22,11 +25,13 @@ class GuardedWork(NamedTuple):
         last_runs_ms: the `last_possible_run_ms` of each such schedule, by NAMESPACE/NAME.
         manual_runs_ms: likewise, their `last_manual_run_ms`.
         former_ids: see `ServedPeriod`.
+        other_work: those of them that would now do other work than in their last run.
     """
 
     last_runs_ms: Mapping[str, int]
     manual_runs_ms: Mapping[str, int]
     former_ids: tuple[str, ...]
+    other_work: Mapping[str, OtherWork]
 
 
 def read_guarded_work(
@@ -39,13 +44,17 @@ def read_guarded_work(
     former_ids = tuple(dict.fromkeys(ids))[-MAX_FORMER_IDS:]
     last_runs_ms = {}
     manual_runs_ms = {}
+    other_work = {}
     for definition, link in chain_after_apply(commit, spec, row, plan, declared):
         if definition.idempotent is False and not definition.shadow:
             own_ids = former_ids if link is row else ()
             name = definition.qualified_name
             last_runs_ms[name] = last_possible_run_ms(commit.tables, commit.head, link, own_ids, commit.now_ms + 1)
             manual_runs_ms[name] = last_manual_run_ms(commit.tables, commit.head, link, own_ids, commit.now_ms + 1)
-    return GuardedWork(last_runs_ms, manual_runs_ms, former_ids)
+            has_run = max(last_runs_ms[name], manual_runs_ms[name]) >= 0
+            if has_run and (other := find_other_work(commit.tables, link, definition, last_runs_ms[name], own_ids)):
+                other_work[name] = other
+    return GuardedWork(last_runs_ms, manual_runs_ms, former_ids, other_work)
 
 
 def chain_after_apply(
@@ -66,9 +75,17 @@ def chain_after_apply(
 
 
 def caution_of_surplus(
-    spec: ScheduleSpec, new: Timing, periods: Sequence[ServedPeriod], last_runs_ms: Mapping[str, int]
+    spec: ScheduleSpec,
+    new: Timing,
+    periods: Sequence[ServedPeriod],
+    last_runs_ms: Mapping[str, int],
+    has_own_period: Callable[[int], bool],
 ) -> Caution | None:
-    """Return the caution that names what will be skipped as things stand; None if nothing will."""
+    """Return the caution that names what will be skipped as things stand; None if nothing will.
+
+    Args:
+        has_own_period: whether an occurrence repeats no local period. The advised `start` keeps such a one.
+    """
     times_ms: list[int] = []
     skipped: dict[str, int] = {}
     for period in periods:
@@ -79,13 +96,25 @@ def caution_of_surplus(
             skipped |= {name: min(at_ms, period.last_ms or at_ms) for name, at_ms in served.items()}
     if not skipped:
         return None
+    repeats_ms = [at_ms for at_ms in times_ms if not has_own_period(at_ms)]
+    start_ms = start_after(new, max(repeats_ms)) if repeats_ms else min(times_ms)
     return Caution(
         "repeated_period",
         spec.qualified_name,
         other=f"{spec.namespace}/{spec.trigger.schedule}" if isinstance(spec.trigger, After) else None,
         old_time=format_timestamp(max(skipped.values())),
         new_time=format_timestamp(min(times_ms)),
-        start=format_timestamp(start_after(new, max(times_ms))),
+        start=format_timestamp(start_ms),
         skipped=tuple(skipped),
         last_skipped=format_timestamp(max(times_ms)),
     )
+
+
+def check_other_work(surplus: Caution, guarded: GuardedWork, *, with_values: bool) -> Iterator[Finding]:
+    """Find the schedules that will skip an occurrence although it would do other work than the earlier run."""
+    for name in surplus.skipped or ():
+        if (other := guarded.other_work.get(name)) is not None:
+            first, last = surplus.new_time, surplus.last_skipped or None
+            backfill = ActionForm(verb="backfill", schedule=name, first=first, last=last, force=True)
+            facts = {"skipped": first or "", "targets": other.describe(with_values=with_values)}
+            yield Finding(Code.SURPLUS_OF_OTHER_WORK, name, facts, backfill)

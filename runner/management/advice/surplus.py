@@ -1,0 +1,76 @@
+"""Advises on an occurrence that was skipped because a retiming would have repeated its period.
+
+A command in this advice may repeat a payment. It is therefore only text, and no script finds it in a field.
+"""
+
+import sqlite3
+from typing import Final
+
+from fencepost.models.common import ActionForm
+from fencepost.runner.calendar.periods import Unit, local_date, period_of, unit_of
+from fencepost.runner.calendar.retiming import is_counted_by_date
+from fencepost.runner.checkpoint.records import Run, Schedule, SkipRange
+from fencepost.runner.checkpoint.tables import coverage, queries, surplus
+from fencepost.runner.checkpoint.tables.transaction import Commit
+from fencepost.runner.ids import format_timestamp
+from fencepost.runner.management.advice.offers import offer
+from fencepost.runner.management.advice.other_work import find_other_work
+from fencepost.runner.owner.local_times import occurrence_offset_s, run_offset_s
+from fencepost.runner.schedule_spec import ServedPeriod
+
+_SAME_WORK: Final = "If it was meant as a further run, backfill it with --force; otherwise resolve it as not needed."
+
+
+def advise_on_surplus(db: sqlite3.Connection, schedule: Schedule, skip: SkipRange, version: int) -> str:
+    """Return the guidance for a skip, with its backfill if there is reason to think that it is no repeat."""
+    periods = surplus.periods_covering(db, schedule, skip.first_ms)
+    period = max(periods, key=lambda each: each.last_ms or 0)
+    signs = [_describe_other_work(db, schedule, period), _describe_own_period(db, schedule, period, skip.first_ms)]
+    if not any(signs):
+        return _SAME_WORK
+    first, last = format_timestamp(skip.first_ms), format_timestamp(skip.last_ms)
+    backfill = ActionForm(verb="backfill", schedule=schedule.spec.qualified_name, first=first, last=last, force=True)
+    advice = offer(Commit.read_only(db, 0, version), backfill).advise("If it is, run")
+    return " ".join([*filter(None, signs), "Is it a separate payment?", f"{advice}."])
+
+
+def _describe_other_work(db: sqlite3.Connection, schedule: Schedule, period: ServedPeriod) -> str | None:
+    ran_ms = period.start_ms if period.last_ms is None else period.last_ms
+    other = find_other_work(db, schedule, schedule.spec, ran_ms, period.former_ids)
+    if other is None:
+        return None
+    return (
+        f"It may be other work than the run of {format_timestamp(ran_ms)}: {other.describe(with_values=False)}."
+        " `fencepost events` shows the edit."
+    )
+
+
+def _describe_own_period(db: sqlite3.Connection, schedule: Schedule, period: ServedPeriod, at_ms: int) -> str | None:
+    """The skip counts in one zone at a time, so it also stops a run whose job would receive the next period's date."""
+    trigger = coverage.root_of(db, schedule).spec.trigger
+    unit = unit_of(trigger)
+    if period.last_ms is None or unit is None or unit < Unit.DAY or not is_counted_by_date(trigger):
+        return None
+    offset_s = occurrence_offset_s(db, schedule, at_ms)
+    last_offset_s = offset_of_occurrence_s(db, schedule, period.last_ms)
+    if offset_s is None or last_offset_s is None:
+        return None
+    own = period_of(unit, at_ms, offset_s)
+    if own <= period_of(unit, period.last_ms, last_offset_s):
+        return None
+    # A manual run may have had either zone.
+    manual_ms = surplus.last_manual_run_ms(db, queries.head(db), schedule, period.former_ids, period.end_ms)
+    if manual_ms >= 0 and own <= period_of(unit, manual_ms, max(offset_s, last_offset_s)):
+        return None
+    return (
+        f"Its job would receive the local date {local_date(at_ms, offset_s)}, which is in a later {unit.name.lower()}"
+        f" than that of the earlier run, {local_date(period.last_ms, last_offset_s)}."
+    )
+
+
+def offset_of_occurrence_s(db: sqlite3.Connection, schedule: Schedule, at_ms: int) -> int | None:
+    """Return the UTC offset that a past occurrence's job received, or would receive; None if its zone is unknown."""
+    record = queries.run_or_skip_at(db, schedule.schedule_id, at_ms)
+    if isinstance(record, Run):
+        return run_offset_s(db, schedule, record)
+    return occurrence_offset_s(db, schedule, at_ms)
