@@ -23,6 +23,8 @@ from tests.explore.simulate.bank.plans import with_charges, with_command_bank, w
 from tests.explore.simulate.bursts.plans import draw_bursts
 from tests.explore.simulate.chains.plans import draw_chains
 from tests.explore.simulate.chains.scenario import ChainScenario
+from tests.explore.simulate.dates.plans import draw_dates
+from tests.explore.simulate.dates.scenario import DateScenario
 from tests.explore.simulate.edits.plans import draw_edits
 from tests.explore.simulate.edits.scenario import EditScenario
 from tests.explore.simulate.healing import Healing
@@ -54,6 +56,7 @@ DRAW = {
     "edits": lambda seed: with_cache_size(draw_edits(seed)),
     "chains": lambda seed: with_cache_size(draw_chains(seed)),
     "retimings": lambda seed: with_cache_size(draw_retimings(seed)),
+    "dates": lambda seed: with_cache_size(draw_dates(seed)),
     "alerts": lambda seed: with_cache_size(draw_alerts(seed)),
     "reverts": draw_reverts,
     "pairs": lambda seed: with_cache_size(with_charges(draw_pairs(seed))),
@@ -69,6 +72,7 @@ _SCENARIOS = {
     "edits": EditScenario,
     "chains": ChainScenario,
     "retimings": RetimingScenario,
+    "dates": DateScenario,
     "alerts": AlertScenario,
     "reverts": RevertScenario,
     "pairs": PairScenario,

@@ -13,6 +13,7 @@ from tests.explore.simulate import overload, simulate
 from tests.explore.simulate.alerts.oracle import Oracle as AlertOracle
 from tests.explore.simulate.backlog.oracle import Oracle as BacklogOracle
 from tests.explore.simulate.chains.oracle import Oracle as ChainOracle
+from tests.explore.simulate.dates.oracle import Oracle as DateOracle
 from tests.explore.simulate.edits.oracle import Oracle as EditOracle
 from tests.explore.simulate.jobs.oracle import Oracle as JobOracle
 from tests.explore.simulate.operations.oracle import Oracle as OperationsOracle
@@ -26,7 +27,7 @@ from tests.explore.simulate.shrink import kind_of, shrink
 from tests.explore.simulate.volumes.oracle import Oracle as VolumeOracle
 
 SEEDS = (2, *(pytest.param(seed, marks=pytest.mark.exhaustive) for seed in (10, 49)))
-LONG = ("bursts", "backlog", "alerts", "overload")
+LONG = ("bursts", "backlog", "alerts", "overload", "dates")
 SAVED_PLANS = [pytest.param(path, id=path.stem) for path in sorted(simulate.REGRESSIONS.glob("*.json"))]
 PLANTED_IN = {
     "operations": OperationsOracle,
@@ -36,6 +37,7 @@ PLANTED_IN = {
     "edits": EditOracle,
     "chains": ChainOracle,
     "retimings": RetimingOracle,
+    "dates": DateOracle,
     "reverts": RevertOracle,
     "pairs": PairOracle,
     "volumes": VolumeOracle,

@@ -33,6 +33,11 @@ def test_a_manual_payment_is_not_repeated_at_the_new_time(traits):
     assert (result.violations, result.oracle.counts["manual payments"]) == ([], 1)
 
 
+def test_an_interval_pays_every_hour():
+    result = result_of(retiming_plan([define(5, "has_origin", "is_pruned"), ("retime", 20, "UTC")]))
+    assert result.violations == []
+
+
 def test_a_kept_backfill_does_not_repeat_a_pruned_payment():
     steps = [*missed_payment(5), ("retime", 33, "UTC"), ("read_advice",), ("until", 58), ("paste",)]
     result = result_of(retiming_plan([define(5, "is_required", "is_pruned"), *steps]))

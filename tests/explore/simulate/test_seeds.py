@@ -21,6 +21,7 @@ SEEDS = {
     "edits": 40,
     "chains": 40,
     "retimings": 40,
+    "dates": 120,
     "reverts": 60,
     "pairs": 400,
     "adoption": 20,

@@ -29,6 +29,7 @@ class Deployment:
     """Runs a plan, whose actions are the `do_` methods. Subclasses add `_create_oracle`, `_set_up` and `_finish`."""
 
     timing, cluster_type = TIMING, Cluster
+    watches_idle_slots = True
 
     def __init__(self, plan):
         self.plan, self.violations, self.transcript, self.hosts = plan, [], [], {}
@@ -57,14 +58,17 @@ class Deployment:
             self.application = Application(self.cluster.now_s, self)
             await self.cluster.start()
             await self._set_up()
-            watch = watch_idle_slots(self.cluster, self._calm_slots, self.oracle.counts, self.report)
-            watching = tasks.create_task(watch)
+            watching = tasks.create_task(self._watch_idle_slots())
             for action in self.plan.actions:
                 await asyncio.sleep(action.at_s - self.cluster.clock.mono_s())
                 await self._act(action.kind, *action.args)
             await self._finish()
             watching.cancel()
             self.cluster.stop()
+
+    async def _watch_idle_slots(self):
+        if self.watches_idle_slots:
+            await watch_idle_slots(self.cluster, self._calm_slots, self.oracle.counts, self.report)
 
     def _calm_slots(self):
         """Return the slots that any task can use, or 0 if a worker is stopping or has just started."""

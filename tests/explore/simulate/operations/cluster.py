@@ -111,10 +111,10 @@ class Cluster:
         """Return an idempotency key with the current time."""
         return uuid7(self.clock.wall_ms(), self._random)
 
-    async def post(self, path, body, key=None):
+    async def post(self, path, body, key=None, **query):
         """Return the status and body. After a lost reply, retry under the same key with the next owner."""
         headers = {"idempotency-key": key or self.new_key()}
-        request = ("POST", path, {}, json.dumps(body).encode(), headers)
+        request = ("POST", path, query, json.dumps(body).encode(), headers)
         if self.loses_reply and not body.get("dry_run"):
             self.loses_reply, self._node.fail = False, self._node.lose_reply
             await self._request(*request)
@@ -142,6 +142,8 @@ class Worker:
         outcomes: by schedule, how its next run ends if not in success: "failed", or "lost" for Unknown.
     """
 
+    poll_s = TIMING.poll_s
+
     def __init__(self, cluster, oracle, note):
         self._cluster, self._oracle, self._note = cluster, oracle, note
         self._client = FakeWorker(cluster, slots=SLOTS)
@@ -151,7 +153,7 @@ class Worker:
         client = self._client
         async with asyncio.TaskGroup() as jobs:
             while True:
-                reply = await self._cluster.admission.poll(client.principal, client.message(TIMING.poll_s))
+                reply = await self._cluster.admission.poll(client.principal, client.message(self.poll_s))
                 if not isinstance(reply, PollReply):
                     await asyncio.sleep(0.02)
                     continue
@@ -166,9 +168,7 @@ class Worker:
         if (await self._retried(client.permit, claim)).kind == "granted":
             async with self._cluster.acting:
                 self._note(f"launch {name} {claim.scheduled_for} attempt {claim.binding.attempt}")
-                launch = self._oracle.launched(
-                    name, claim.scheduled_for, claim.idempotency_key, claim.binding.run_id, argv
-                )
+                launch = self._launched(claim)
             attempt = client._of(claim.binding.run_id, claim.binding.attempt)
             await self._retried(
                 client.report, Accept(**attempt, execution_id="job", started_ms=round(launch.started_s * 1000))
@@ -181,6 +181,10 @@ class Worker:
             await self._retried(client.report, client.cannot_tell(claim) if outcome == "lost" else report)
         client.drop(claim)
         await self._cluster.admission.poll(client.principal, client.message())  # replaces the poll that lists it
+
+    def _launched(self, claim):
+        key, run_id = claim.idempotency_key, claim.binding.run_id
+        return self._oracle.launched(claim.schedule, claim.scheduled_for, key, run_id, claim.target.argv)
 
     async def _retried(self, send, message):
         for _ in range(20):

@@ -2,12 +2,15 @@
 
 from collections import Counter
 from datetime import datetime
+from itertools import pairwise
 from typing import NamedTuple
 
 from tests.explore.simulate.operations.timetable import timestamp
 
 HOUR_S = 3_600
 PAYMENT = "payment"
+LONGEST_GAP_S = 1.75 * HOUR_S
+"""An apply warns of a longer gap between two runs of an interval."""
 
 
 class Launch(NamedTuple):
@@ -45,6 +48,7 @@ class Oracle:
         self._launches, self._paid, self._excused, self._restored = [], [], set(), set()
         self.has_origin = self.is_pruned = False
         self.made_up = {}
+        self._edits_s = []
 
     def launches(self):
         return self._launches
@@ -72,6 +76,9 @@ class Oracle:
         """Record that an apply has named an occurrence that it leaves out, or that the operator let one pass."""
         self._excused.add(hour_of(at))
 
+    def edited(self):
+        self._edits_s.append(self._now_s())
+
     def restored(self):
         self._restored.add(int(self._now_s() // HOUR_S))
 
@@ -87,10 +94,25 @@ class Oracle:
             if not self.is_pruned and hour_of(at) not in self._served_by(paid | self._restored):
                 self._report(f"the occurrence of {at} was skipped, although nothing had paid its period")
         if self.has_origin:
-            # An interval's gap counts from its last run, so there is none before the first or once that is pruned.
-            hours = [] if self.is_pruned else [hour for hour in hours if hour >= min(paid, default=0)]
-        for hour in sorted(set(hours) - self._served_by(paid | self._excused | outstanding)):
+            self._check_gaps(self._excused | outstanding)
+            return
+        for hour in sorted(set(hours) - paid - self._excused - outstanding):
             self._report(f"the period from {timestamp(hour * HOUR_S)} is neither paid nor outstanding")
+
+    def _check_gaps(self, explained_hours):
+        """Bound the time between the payments of an interval. An hour that is explained ends a gap like a payment."""
+        paid_s = list(map(seconds_of, self._paid))
+        times_s = [*paid_s, self._now_s(), *(edge * HOUR_S for hour in explained_hours for edge in (hour, hour + 1))]
+        # Whatever came before, an hour without an edit has an occurrence.
+        self._report_gaps([*times_s, *self._edits_s], HOUR_S)
+        # An edit's warning counts from the last run, so there is none before the first or once that is pruned.
+        if paid_s and not self.is_pruned:
+            self._report_gaps([at_s for at_s in times_s if at_s >= min(paid_s)], LONGEST_GAP_S)
+
+    def _report_gaps(self, times_s, longest_s):
+        for at_s, next_s in pairwise(sorted(times_s)):
+            if next_s - at_s > longest_s:
+                self._report(f"nothing is paid or outstanding from {timestamp(at_s)} until {timestamp(next_s)}")
 
     def _served_by(self, hours):
         """An interval begins at its occurrence, so it reaches into the next clock hour."""

@@ -39,12 +39,14 @@ class RetimingScenario(Deployment):
 
     async def _finish(self):
         await self.do_unfreeze()  # a shrunk plan may lack that step
-        await asyncio.sleep(2 * HOUR_S)
+        # The last steps may explain two hours, so a gap between an interval's payments needs two more to show.
+        await asyncio.sleep((4 if self.oracle.has_origin else 2) * HOUR_S)
         self.oracle.check(range(self._first_hour, self._hour()), await self.cluster.list_runs())
         self._working.cancel()
 
     async def _apply(self, *dependants):
         reply = await self._require("apply", {"schedules": [self._root | self._trigger(), *dependants]})
+        self.oracle.edited()
         for caution in reply.get("cautions", ()):
             if caution["kind"] == "skipped_period":
                 self.oracle.left_out(caution["old_time"])
