@@ -28,6 +28,7 @@ voters. Each checker yields violations, prefixed with the invariant's number.
 | 32 | `check_single_effect` | `simulate` |
 | 33 | `check_retry_follows_stop` | `simulate` |
 | 34 | `check_pasted_command` | `simulate` |
+| 35 | `check_single_run_per_period` | `search`, `simulate` |
 
 9 and 11 concern future behaviour, so each caller tests them by sending a late proposal and running to quiescence.
 """
@@ -335,6 +336,12 @@ def check_required_work(work: str, occurrence: Occurrence) -> Iterator[str]:
     """Yield a violation if required work is forgotten. The caller waits for the pages of outstanding work."""
     if not any(occurrence):
         yield f"invariant 29: required work was forgotten: {work}"
+
+
+def check_single_run_per_period(period: str, run_ids: Iterable[str]) -> Iterator[str]:
+    """Yield a violation if several runs launched for a period of one `id`. The caller leaves out the forced ones."""
+    if len(launched := sorted(set(run_ids))) > 1:
+        yield f"invariant 35: {period} was paid by {len(launched)} runs: {', '.join(launched)}"
 
 
 def check_stall_is_reported(stalled: str | None, conditions: Iterable[str]) -> Iterator[str]:

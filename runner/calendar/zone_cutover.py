@@ -60,6 +60,13 @@ def updated_offsets(
     return None if updated == pin else msgspec.json.encode(updated).decode()
 
 
+def first_offsets(zone: str, now_ms: int) -> str:
+    """Return what `updated_offsets` gives a schedule in this zone that has no offsets yet."""
+    block_s = min(now_ms // 1000, LAST_S - 2 * BLOCK_S) // BLOCK_S * BLOCK_S
+    until_s = block_s + 2 * BLOCK_S
+    return msgspec.json.encode(Pin(zone, periods_of(zones.zone(zone), block_s - BLOCK_S, until_s), until_s)).decode()
+
+
 def _past_only_under(one: _Periods, other: _Periods, expressions: Sequence[Expression], at_s: int) -> bool:
     """Return whether some cron match precedes `at_s` under the UTC offsets `one`, but not under `other`."""
     from_s, to_s = at_s + offset_at(other, at_s), at_s + offset_at(one, at_s)

@@ -17,6 +17,7 @@ from tests.promises import (
     check_run_work,
     check_scope,
     check_shadow,
+    check_single_run_per_period,
     check_stop_cause,
     check_views,
 )
@@ -142,6 +143,11 @@ def test_overlap_counts_all_open_attempts_except_vouched_ones() -> None:
     assert list(check_overlap({"r1": 1, "r2": 1}, 2)) == []
     assert list(check_overlap({"r1": 1, "r2": 1}, 1))
     assert list(check_overlap({"r1": 2}, 2))
+
+
+def test_detects_a_period_that_two_runs_paid() -> None:
+    assert list(check_single_run_per_period("2026-01-05", ["r1", "r1"])) == []
+    assert list(check_single_run_per_period("2026-01-05", ["r1", "r2"]))
 
 
 def test_detects_a_divergent_digest() -> None:

@@ -3,11 +3,14 @@
 Release 0.10.0 runs them too, so they use only what it had.
 """
 
+from random import Random
+
 from fencepost.runner.checkpoint.ops.job_ops import CancelJob, PruneJobs
-from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Origin, Pruning, SetEnabled
+from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Origin, Prune, Pruning, SetEnabled, Trigger
+from fencepost.runner.ids import uuid7
 from fencepost.runner.schedule_spec import Cron
 from fencepost.worker.protocol import CommandTarget
-from tests.support.checkpoint import owned_checkpoint, spec
+from tests.support.checkpoint import SCHEDULE, owned_checkpoint, spec
 from tests.support.jobs import submit
 
 WEEK_S = 7 * 86_400
@@ -32,7 +35,20 @@ def rename_with_another_limit(cron):
     driver.do(Apply(driver.operation(), (), (new,), **options))
 
 
+def pruning_of_a_manual_run():
+    driver = owned_checkpoint(spec(retention_s=1))
+    driver.now_ms = 1_000
+    key = uuid7(driver.now_ms, Random(1))
+    run_id = driver.do(Trigger(driver.operation(key), "demo", "tick")).detail["run_id"]
+    driver.claim(run_id)
+    driver.admit(run_id)
+    driver.finish(run_id)
+    driver.now_ms += 2 * WEEK_S * 1_000
+    driver.do(Prune(SCHEDULE, driver.now_ms, 10))
+
+
 SCENARIOS = {
     rename_with_another_limit: [("0 6 * * *",), ("0 9 * * *",)],
+    pruning_of_a_manual_run: [()],
     removal_of_a_job_after_a_week: [()],
 }

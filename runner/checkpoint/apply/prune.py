@@ -7,6 +7,7 @@ from typing import Final
 import msgspec
 
 from fencepost.runner.checkpoint.apply.expired import ExpiredHistory, ExpiredRun, expired_history, is_tombstone_expired
+from fencepost.runner.checkpoint.apply.once import retention
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Prune
@@ -44,11 +45,13 @@ def prune(commit: Commit, op: Prune) -> OpResult:
     expired = expired_history(commit.tables, schedule, op.before_ms, commit.now_ms, op.limit, version=commit.version)
     if commit.has(Feature.MARKS):
         _keep_revisions(commit, schedule, expired)
+    once_ids = retention.before_pruning(commit, schedule, expired)
     runs = expired.planned + expired.manual
     if runs:
         delete_runs(commit, schedule, runs)
     if expired.skips:
         _delete_skips(commit, schedule, expired.skips)
+    retention.merge_old_records(commit, schedule.spec.namespace, once_ids)
     pruned_before_ms = _advance_pruned_before(commit, schedule, expired)
     if is_tombstone_expired(commit.tables, schedule, commit.now_ms):
         for statement in _DELETE_SCHEDULE:

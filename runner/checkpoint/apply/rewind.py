@@ -17,6 +17,7 @@ from msgspec.structs import replace
 from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint.apply.new_runs import skip_ranges
 from fencepost.runner.checkpoint.apply.new_runs.inherited_skips import all_copies, follow_skips
+from fencepost.runner.checkpoint.apply.once.retention import rewind_possible
 from fencepost.runner.checkpoint.apply.outstanding import without_marks
 from fencepost.runner.checkpoint.apply.reopen import reopen_run
 from fencepost.runner.checkpoint.apply.write_run import run_with_history, write_transition
@@ -217,6 +218,7 @@ def _rewind_schedule(commit: Commit, schedule_id: str, to_ms: int, cause: Cause)
     assert schedule is not None, "it was listed a moment ago"
     skips = coverage.skips_within(commit.tables, schedule_id, to_ms + 1, MAX_TIMESTAMP_MS, -1)
     early_ms = _first_early_ms(commit, schedule, skips, to_ms)
+    rewind_possible(commit, schedule, to_ms, early_ms)
     watermark_ms = min(schedule.watermark_ms, to_ms)
     for skip in skips:
         if _is_undone(skip) and (early_ms is None or skip.first_ms < early_ms):

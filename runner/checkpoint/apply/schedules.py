@@ -31,6 +31,7 @@ from fencepost.runner.checkpoint.apply.deployment.served_periods import served_a
 from fencepost.runner.checkpoint.apply.freeze import FROZEN
 from fencepost.runner.checkpoint.apply.new_runs import first_watermark
 from fencepost.runner.checkpoint.apply.new_runs.new_run import NewRunPlacement, manual_run
+from fencepost.runner.checkpoint.apply.once import edits as once_edits
 from fencepost.runner.checkpoint.apply.overlap import (
     Placement,
     blocking_run,
@@ -180,6 +181,7 @@ def apply(commit: Commit, op: Apply) -> OpResult:
     if limits := {pool.name: pool.limit for pool in plan.pools}:
         _store_pools(commit, limits, principal)
     endpoint_names = [endpoints.store(commit, spec, stored, principal) for spec, stored in plan.endpoints]
+    once_sources = once_edits.find_sources(commit, op, plan.edits)
     write_schedules.rename_tombstones(commit, found.displaced, found.temporary_names)
     outcomes = write_schedules.put_schedules(commit, plan.edits, principal)
     freed = {row.spec.full_name: found.rows[row.spec.full_name].spec.name for row in found.displaced}
@@ -190,6 +192,7 @@ def apply(commit: Commit, op: Apply) -> OpResult:
     if commit.has(Feature.DEPENDANTS_FOLLOW) and (new_names := found.new_names | freed):
         # After the pruning, which may have removed a dependant of a renamed schedule.
         write_schedules.update_tombstones(commit, upstreams.deleted_dependants(commit.tables, new_names))
+    once_edits.follow_edits(commit, op, plan.edits, once_sources)
     recheck.withdraw_retries_of(commit, _edited_to_false(plan.edits))
     if found.cautions:  # stored with the result, so that the retry of a lost response still warns
         detail["cautions"] = msgspec.to_builtins(found.cautions)

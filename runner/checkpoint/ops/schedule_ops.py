@@ -93,6 +93,7 @@ class Apply(Struct, frozen=True, tag="apply"):
         affected: the other schedules that it is expected to rename or prune, or that required work stops following.
             The owner plans their due occurrences first. The state machine ignores it.
         withdrawn: without `pruning`, schedules that count as pruned for renames and cautions, but are not deleted.
+        zone_offsets: by time zone, the `PinZone.offsets` for schedules with `once` that have none yet.
     """
 
     operation: Operation
@@ -107,6 +108,7 @@ class Apply(Struct, frozen=True, tag="apply"):
     affected: tuple[tuple[str, str], ...] | UnsetType = UNSET
     withdrawn: tuple[tuple[str, str], ...] | UnsetType = UNSET
     review: Review | UnsetType = UNSET
+    zone_offsets: dict[str, str] | UnsetType = UNSET
 
 
 class SetEnabled(Struct, frozen=True, tag="set_enabled"):

@@ -199,6 +199,7 @@ SINCE: Final[Mapping[type[Struct] | tuple[type[Struct], str], Feature]] = {
     (CannotTell, "never_launched"): Feature.UNLAUNCHED_REPORTS,
     (Quiet, "never_launched"): Feature.UNLAUNCHED_REPORTS,
     Once: Feature.ONCE,
+    (Apply, "zone_offsets"): Feature.ONCE,
     (ScheduleSpec, "once"): Feature.ONCE,
 }
 """The feature that introduced a struct or field. A field counts only when it is set."""

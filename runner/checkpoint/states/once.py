@@ -9,7 +9,7 @@ from msgspec import Struct, json
 from msgspec.structs import replace
 
 from fencepost.models.once import Once
-from fencepost.runner.checkpoint.records import Attempt, Run, RunState
+from fencepost.runner.checkpoint.records import Attempt, Run, RunState, Schedule
 from fencepost.runner.checkpoint.states.attempt import was_launched
 from fencepost.runner.checkpoint.states.outstanding import is_outstanding
 from fencepost.runner.checkpoint.states.resolution import is_done
@@ -82,13 +82,35 @@ class Stamp(Struct, frozen=True, omit_defaults=True):
         return period_dates(self.once.per, self.day)
 
 
+class Replaced(Struct, frozen=True):
+    """A period whose occurrence a manual run had replaced when `once` was changed or removed.
+
+    That occurrence is still checked under the former `once`, unless the schedule is retimed after `retimed_ms`.
+    """
+
+    once: Once
+    day: date
+    retimed_ms: int
+
+
+class History(Struct, frozen=True, omit_defaults=True):
+    """What a schedule stores about its edits of `once`, as JSON in `Schedule.once_history`.
+
+    Attributes:
+        since_ms: when `once` was last added, changed or removed.
+    """
+
+    since_ms: int
+    replaced: Replaced | None = None
+
+
 class PeriodRecord(Struct, frozen=True, gc=False):
     """A row of `period_records`. It outlives its run and its schedule.
 
     Attributes:
         first_day: with `last_day`, in ISO format. A run that holds has its local date, so that any `per` finds it. A
             skipped run has its whole period, and a skip range or lost history has the dates of its two ends.
-        ref: the ID of its run, or else a key that begins with `~`.
+        ref: `ref_of` its run, or else a key that begins with `~`.
         at_ms: when its run was due or triggered. With `until_ms`, the ends of a range.
         is_scheduled: it is not of a manual run.
         work: from `work_key`; None matches nothing.
@@ -112,7 +134,7 @@ class PeriodRecord(Struct, frozen=True, gc=False):
     @property
     def run_id(self) -> str | None:
         """Its run, which may have been pruned."""
-        return None if self.ref.startswith("~") else self.ref
+        return None if self.ref.startswith("~") else self.ref.partition("/")[0]
 
     @property
     def is_holder(self) -> bool:
@@ -153,8 +175,8 @@ class Holding(NamedTuple):
             return "held"
         return "possibly_held" if any(record.role == "possible" for record in self.records) else "free"
 
-    def without(self, run_id: str) -> "Holding":
-        return Holding([record for record in self.records if record.ref != run_id])
+    def without(self, run: Run) -> "Holding":
+        return Holding([record for record in self.records if record.ref != ref_of(run)])
 
     def blocks(self, force: Force | None = None) -> bool:
         """Return whether a run that has never had a permit must not get one."""
@@ -176,6 +198,12 @@ class Holding(NamedTuple):
 
 _encoder: Final = json.Encoder(order="sorted")  # the bytes must not depend on the order of the class's fields
 _decoder: Final = json.Decoder(Stamp)
+_history_decoder: Final = json.Decoder(History)
+
+
+def ref_of(run: Run) -> str:
+    """Return the key of a run's records. Its ID is not enough, because a backfill can give that to another run."""
+    return f"{run.run_id}/{run.created_revision or 0}"
 
 
 def stamp_of(run: Run) -> Stamp | None:
@@ -183,8 +211,13 @@ def stamp_of(run: Run) -> Stamp | None:
     return None if run.once is None else _decoder.decode(run.once)
 
 
-def encode(stamp: Stamp) -> str:
-    return _encoder.encode(stamp).decode()
+def history_of(schedule: Schedule) -> History | None:
+    """Return a schedule's history; None if it has never had `once`."""
+    return None if schedule.once_history is None else _history_decoder.decode(schedule.once_history)
+
+
+def encode(value: Stamp | History) -> str:
+    return _encoder.encode(value).decode()
 
 
 def with_stamp(run: Run, stamp: Stamp) -> Run:

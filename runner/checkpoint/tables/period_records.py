@@ -37,7 +37,7 @@ _RANGES: Final = (
 _OLD_WITHOUT_RUN: Final = f"""
     SELECT {_COLUMNS} FROM (
         SELECT * FROM period_records WHERE {_OF_ID} ORDER BY last_day DESC, ref DESC LIMIT -1 OFFSET ?
-    ) WHERE NOT EXISTS (SELECT 1 FROM runs WHERE run_id = ref) ORDER BY last_day, ref LIMIT ?"""
+    ) WHERE NOT EXISTS (SELECT 1 FROM runs WHERE run_id = substr(ref, 1, instr(ref, '/') - 1)) ORDER BY last_day, ref LIMIT ?"""
 
 
 def within(db: sqlite3.Connection, namespace: str, once_id: str, dates: Dates) -> list[PeriodRecord]:
@@ -49,7 +49,7 @@ def within(db: sqlite3.Connection, namespace: str, once_id: str, dates: Dates) -
 def skipped_run_ids(db: sqlite3.Connection, namespace: str, once_id: str, dates: Dates) -> list[str]:
     """Return the skipped runs whose periods overlap these dates. Some may have been pruned."""
     values = (namespace, once_id, dates.first.isoformat(), dates.last.isoformat())
-    return [ref for (ref,) in db.execute(_SKIPPED_RUNS, values)]
+    return [ref.partition("/")[0] for (ref,) in db.execute(_SKIPPED_RUNS, values)]
 
 
 def newest(db: sqlite3.Connection, namespace: str, once_id: str, limit: int) -> list[PeriodRecord]:
@@ -81,6 +81,6 @@ def delete(db: sqlite3.Connection, records: Iterable[PeriodRecord]) -> None:
     db.executemany(f"DELETE FROM period_records WHERE {_BY_KEY}", keys)
 
 
-def delete_of_run(db: sqlite3.Connection, schedule_id: str, at_ms: int, run_id: str) -> None:
+def delete_of_run(db: sqlite3.Connection, schedule_id: str, at_ms: int, ref: str) -> None:
     """Delete a run's records under every `id`, unless it has launched."""
-    db.execute(f"DELETE FROM {_OF_SCHEDULE} AND until_ms = ? AND ref = ?", (schedule_id, at_ms, run_id))
+    db.execute(f"DELETE FROM {_OF_SCHEDULE} AND until_ms = ? AND ref = ?", (schedule_id, at_ms, ref))

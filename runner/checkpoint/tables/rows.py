@@ -35,7 +35,8 @@ SCHEDULE_COLUMNS: Final = (
     " digest, tail_skip_ms, pruned_before_ms, deleted_ms, planned_runs, defined_ms, kept_runs, troubled_by, well_ms, overdue_ms,"
     " created_ms, retimed_ms, served_until_ms, paused_ms, resume_ms, forced_backfills,"
     " zone_offsets, held_ms, job_troubled_by, early_spans, source, set_name, former_names, pruned_enabled, pruned_resume_ms,"
-    " deleted_digest, former_targets, left_out_ms, predecessor_until_ms, has_kept_work, served, former_zones"
+    " deleted_digest, former_targets, left_out_ms, predecessor_until_ms, has_kept_work, served, former_zones,"
+    " once_history, pruned_manual_ms"
 )
 
 _spec_decoder = msgspec.json.Decoder(ScheduleSpec)

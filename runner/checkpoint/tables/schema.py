@@ -63,6 +63,7 @@ CREATE TABLE schedules (
     pruned_revision INTEGER, forgotten_revision INTEGER,
     former_zones TEXT,
     served TEXT,
+    once_history TEXT, pruned_manual_ms INTEGER,
     UNIQUE (namespace, name)
 ) STRICT, WITHOUT ROWID"""
 

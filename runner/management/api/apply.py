@@ -29,6 +29,7 @@ from fencepost.runner.management.api.dry_run import dry_run
 from fencepost.runner.management.api.permissions import protect_global_rules
 from fencepost.runner.management.api.replies import TITLES, refusal_problem
 from fencepost.runner.management.api.request_kinds import Change, NewId, Read, Steps
+from fencepost.runner.management.api.zone_pins import with_zone_offsets
 from fencepost.runner.management.definitions.base64_arguments import find_base64_problem
 from fencepost.runner.management.deployment.context import ApplyRequest, State
 from fencepost.runner.management.deployment.preview import build_preview, check_listing_names
@@ -93,7 +94,7 @@ def _resume(review: ReviewSteps[Report | OpResult], answer: object = None) -> St
             yield
             query = next(review)
     except StopIteration as end:
-        return _conclude(end.value)
+        return (yield from _conclude(end.value))
     run = partial(_run_query, review, query)
     return Read(run, needs_commit=True, needs_fleet=True, needs_diagnosis=True, is_long=query.is_long)
 
@@ -110,7 +111,7 @@ def _run_query(
     return _resume(review, query.run(State(commit, queries.head(db), fleet, diagnose)))
 
 
-def _conclude(report: Report | OpResult) -> Change | Read:
+def _conclude(report: Report | OpResult) -> Steps[Change | Read]:
     """Return the change or preview of a reviewed apply, or lead to its refusal."""
     if isinstance(report, OpResult):
         _refuse(Refusal(report))
@@ -122,7 +123,9 @@ def _conclude(report: Report | OpResult) -> Change | Read:
         return Read(partial(_refuse_last, report, refusal), needs_commit=True, is_long=is_long)
     if request.options.dry_run:
         return Read(partial(_preview, report), needs_commit=True, needs_clock=True, is_long=is_long)
-    op = _EMPTY if request.is_retry else report.operation()
+    op = (
+        _EMPTY if request.is_retry else (yield from with_zone_offsets(report.operation(), report.context.commit.now_ms))
+    )
     return Change(partial(_with_ids, op), advise=partial(_advise, report))
 
 

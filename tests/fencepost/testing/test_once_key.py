@@ -65,6 +65,6 @@ def test_a_test_run_makes_the_occurrence_outstanding_although_it_is_not_required
 )
 @pytest.mark.usefixtures("paid")
 def test_a_mistake_is_refused_with_its_fix(client, options, message):
-    with pytest.raises((fencepost.InputError, fencepost.Failure)) as raised:
+    with pytest.raises(fencepost.Refused) as raised:
         client.put_schedule("shop/pay", task="pay", **options)
     assert message in str(raised.value)

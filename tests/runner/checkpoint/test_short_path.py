@@ -1,14 +1,10 @@
 """The short path serves ordinary runs, and its results and rows are those of the general handlers."""
 
-from dataclasses import dataclass, field
-
 import pytest
 from msgspec.structs import replace
 
-from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.apply import machine
 from fencepost.runner.checkpoint.apply.admission import binding_of
-from fencepost.runner.checkpoint.apply.machine import TABLES, Checkpoint
 from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp, ClaimOp, FenceOp, ReportOp
 from fencepost.runner.checkpoint.ops.management_ops import Rerun, SetFrozen
 from fencepost.runner.checkpoint.ops.schedule_ops import Materialise, SetEnabled, Trigger
@@ -19,44 +15,15 @@ from fencepost.runner.notification_text import render
 from fencepost.runner.schedule_spec import After, Missed, OnEvents, PoolSpec, Retry
 from fencepost.worker.protocol import Accept, Acceptance, CannotTell, CommandTarget, Finish, TaskTarget, WebhookTarget
 from tests.support import rows
-from tests.support.checkpoint import CLUSTER, HOUR_MS, SCHEDULE, CheckpointDriver, spec, webhook_spec
+from tests.support.checkpoint import HOUR_MS, SCHEDULE, spec, webhook_spec
 from tests.support.jobs import submit
+from tests.support.short_path import ComparingDriver
 
 CATCH_ALL = replace(
     rows.rule(), trigger=OnEvents(("failed", "recovered", "unknown", "missed", "overdue"), all_namespaces=True)
 )
 STARTED = Acceptance("process 7", 900)
 TOO_LATE_MS = MAX_TIMESTAMP_MS + 1
-
-
-@dataclass
-class ComparingDriver(CheckpointDriver):
-    """Tries each command on both paths before it applies it."""
-
-    version: int = ops.VERSION
-    short: Checkpoint = field(default_factory=lambda: Checkpoint(CLUSTER))
-    general: Checkpoint = field(default_factory=lambda: Checkpoint(CLUSTER, use_short_path=False))
-
-    def send(self, *operations, **expected):
-        self.compare(*operations)
-        return super().send(*operations, **expected)
-
-    def compare(self, *operations):
-        head = queries.head(self.db)
-        command = ops.encode(ops.Command(self.version, head.epoch, head.revision, self.now_ms, self.voter, operations))
-        assert self._outcome(self.short, command) == self._outcome(self.general, command), operations
-
-    def _outcome(self, checkpoint, command):
-        checkpoint.clear_caches()
-        self.db.execute("BEGIN")
-        try:
-            result = checkpoint.apply(self.db, command)
-            checkpoint.flush(self.db)
-            checkpoint.committed()
-            tables = {table: self.db.execute(f"SELECT * FROM {table}").fetchall() for table in TABLES}
-            return result, tables, dict(checkpoint.run_counts())
-        finally:
-            self.db.execute("ROLLBACK")
 
 
 def cluster(*definitions):

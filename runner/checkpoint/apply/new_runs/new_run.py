@@ -122,7 +122,7 @@ def _build_run(
     start_deadline_ms = from_ms + max_lateness_ms(spec) + 1  # the first millisecond that is too late
     if placement.backlog is not None and not spec.is_delivery:
         start_deadline_ms = MAX_TIMESTAMP_MS
-    stamp = new_stamp(commit, schedule, at_ms, is_manual=scheduled_for_ms is None) if spec.once else None
+    stamp = new_stamp(commit, schedule, at_ms, is_manual=scheduled_for_ms is None)
     return Run(
         run_id=run_id(commit.head.cluster_id, schedule.schedule_id, occurrence, at_ms),
         schedule_id=schedule.schedule_id,

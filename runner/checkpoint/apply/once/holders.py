@@ -8,6 +8,7 @@ from fencepost.models.once import Once
 from fencepost.runner.checkpoint.apply.once.local_days import day_at, day_of_run, due_ms
 from fencepost.runner.checkpoint.records import Run, Schedule
 from fencepost.runner.checkpoint.states import once as rules
+from fencepost.runner.checkpoint.states.occurrence import coverage_of
 from fencepost.runner.checkpoint.states.once import Holding, Stamp
 from fencepost.runner.checkpoint.tables import period_records, queries
 from fencepost.runner.checkpoint.tables.transaction import Commit
@@ -22,12 +23,25 @@ def is_under_once(commit: Commit, run: Run) -> bool:
 
 
 def new_stamp(commit: Commit, schedule: Schedule, at_ms: int, *, is_manual: bool = False) -> Stamp | None:
-    """Return the stamp of a run that is created now for a time; None if the schedule has no `once`."""
-    once = schedule.spec.once
-    if not once:
+    """Return the stamp of a run that is created now for a time; None if `once` does not apply to it."""
+    if schedule.once_history is None and not schedule.spec.once:
         return None
     day, is_guess = day_at(commit, schedule, at_ms, is_manual=is_manual)
-    return Stamp(day, (once,), created_under=once, is_guess=is_guess)
+    current = schedule.spec.once or None
+    once = (None if is_manual else _former_once(schedule, day)) or current
+    if once is None:
+        return None
+    stamp = Stamp(day, (once,), created_under=once, is_guess=is_guess)
+    return stamp if current is None else rules.with_check(stamp, current)
+
+
+def _former_once(schedule: Schedule, day: date) -> Once | None:
+    """Return the `once` under which a manual run replaced the occurrence of a date, if that has been edited since."""
+    history = rules.history_of(schedule)
+    replaced = None if history is None else history.replaced
+    if replaced is None or replaced.retimed_ms != coverage_of(schedule).retimed_ms:
+        return None
+    return replaced.once if period_dates(replaced.once.per, replaced.day).includes(day) else None
 
 
 def current_stamp(commit: Commit, run: Run) -> Stamp | None:
@@ -46,6 +60,14 @@ def current_stamp(commit: Commit, run: Run) -> Stamp | None:
         day, is_guess = day_of_run(commit, run)
         return replace(stamp, day=day, is_guess=is_guess)
     return stamp
+
+
+def has_current_stamp(commit: Commit, run: Run) -> bool:
+    """Return whether a step that changes no result can leave a run's stamp and records alone."""
+    if not is_under_once(commit, run):
+        return True
+    stamp = rules.stamp_of(run)
+    return stamp is not None and stamp.role in {None, "launched"} and stamp == current_stamp(commit, run)
 
 
 def adopted_stamp(commit: Commit, run: Run, once: Once) -> Stamp:

@@ -57,6 +57,12 @@ def day_at(commit: Commit, schedule: Schedule, at_ms: int, *, is_manual: bool = 
     return _day_in_history(commit, schedule, at_ms, since_ms, set())
 
 
+def has_pin(schedule: Schedule) -> bool:
+    """Return whether the UTC offsets of a schedule's current zone are stored."""
+    pin = None if schedule.zone_offsets is None else _decode_pin(schedule.zone_offsets)
+    return pin is not None and pin.zone == schedule.spec.timezone
+
+
 def _day_in_history(commit: Commit, schedule: Schedule, at_ms: int, since_ms: int, visited: set[str]) -> LocalDay:
     """Use the definition that was in force at the time. A backfill may use a later one, so they must all agree."""
     visited.add(schedule.schedule_id)

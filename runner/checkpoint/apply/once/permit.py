@@ -21,7 +21,7 @@ def skip_if_blocked(commit: Commit, run: Run) -> bool:
     if rules.has_had_permit(stamp, attempts):
         return False  # a retry or a rerun, which `idempotent` governs
     # Its own cancellation or resolution does not block its rerun, but gives it no right against another holder.
-    holding = holding_for(commit, run.namespace, stamp).without(run.run_id)
+    holding = holding_for(commit, run.namespace, stamp).without(run)
     if not holding.blocks(stamp.force):
         return False
     history = history_of(run, attempts, commit.version)

@@ -18,6 +18,7 @@ from fencepost.runner.checkpoint.records import Attempt, Run, Schedule, SkipRang
 from fencepost.runner.checkpoint.states import once as rules
 from fencepost.runner.checkpoint.states.occurrence import PRUNED, RESTORED
 from fencepost.runner.checkpoint.states.once import PeriodRecord, Role, Stamp
+from fencepost.runner.checkpoint.states.outstanding import KEPT
 from fencepost.runner.checkpoint.states.resolution import is_done
 from fencepost.runner.checkpoint.tables import coverage, period_records
 from fencepost.runner.checkpoint.tables.transaction import ChangedPeriod, Commit
@@ -48,7 +49,7 @@ def update_result(commit: Commit, run: Run, stamp: Stamp) -> None:
     """Store the result of a run that has launched. Its records keep the work that its last permit covered."""
     result = rules.result_of(run)
     for once in stamp.checks:
-        key = (run.namespace, once.id, stamp.day.isoformat(), run.run_id)
+        key = (run.namespace, once.id, stamp.day.isoformat(), rules.ref_of(run))
         if not period_records.set_result(commit.cache.db, key, result):
             period_records.put(commit.cache.db, _record_of(run, stamp, once, "launched", None))
 
@@ -56,7 +57,9 @@ def update_result(commit: Commit, run: Run, stamp: Stamp) -> None:
 def put_records(commit: Commit, run: Run, stamp: Stamp, role: Role | None) -> Run:
     """Replace a run's records by those of a role, and return it with its new stamp."""
     if stamp.role in {"decided", "skipped"}:
-        period_records.delete_of_run(commit.cache.db, run.schedule_id, due_ms(run), run.run_id)
+        period_records.delete_of_run(commit.cache.db, run.schedule_id, due_ms(run), rules.ref_of(run))
+    if stamp.role == "skipped" != role and run.outstanding_revision is None and run.retained_from_ms == KEPT:
+        run = replace(run, retained_from_ms=commit.now_ms)  # it was kept only while it waited for its holder
     stamp = replace(stamp, role=role)
     if role in {None, "launched"}:
         stamp = replace(stamp, verdict=None, held_by=None, is_final=False)
@@ -73,7 +76,7 @@ def _record_of(run: Run, stamp: Stamp, once: Once, role: Role, work: str | None)
         namespace=run.namespace,
         once_id=once.id,
         last_day=dates.last.isoformat(),
-        ref=run.run_id,
+        ref=rules.ref_of(run),
         first_day=dates.first.isoformat(),
         role=role,
         result=rules.result_of(run),
@@ -94,6 +97,8 @@ def note_change(commit: Commit, run: Run, stamp: Stamp) -> None:
 
 def record_skip(commit: Commit, schedule: Schedule, skip: SkipRange) -> None:
     """Note occurrences that have just been skipped without a run. A manual run may have done their work."""
+    if skip.reason == RESTORED:
+        _record_lost_dependants(commit, schedule, (skip.first_ms, skip.last_ms))
     once = schedule.spec.once
     if not once:
         return
@@ -101,6 +106,14 @@ def record_skip(commit: Commit, schedule: Schedule, skip: SkipRange) -> None:
     commit.changed_periods[ChangedPeriod(schedule.schedule_id, once.id, Dates(dates.last, dates.last))] = None
     if skip.reason in MAY_HAVE_RUN:
         put_possible(commit, schedule, once.id, (skip.first_ms, skip.last_ms), dates)
+
+
+def _record_lost_dependants(commit: Commit, schedule: Schedule, span_ms: tuple[int, int]) -> None:
+    """Make a span possibly held all the way down a chain. A run that a restore lost may have started its dependants."""
+    for dependant in commit.cache.load_schedules(commit.cache.dependants(*schedule.spec.full_name)):
+        if once := dependant.spec.once:
+            put_possible(commit, dependant, once.id, span_ms, dates_between(commit, dependant, *span_ms))
+        _record_lost_dependants(commit, dependant, span_ms)
 
 
 def dates_between(commit: Commit, schedule: Schedule, first_ms: int, last_ms: int) -> Dates:

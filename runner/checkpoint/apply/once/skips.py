@@ -14,7 +14,7 @@ from fencepost.runner.checkpoint.apply.write_run import insert_run
 from fencepost.runner.checkpoint.limits import MAX_WAITING
 from fencepost.runner.checkpoint.records import Run, RunState, Schedule, SkipRange
 from fencepost.runner.checkpoint.states import once as rules
-from fencepost.runner.checkpoint.states.occurrence import DELIBERATE, UNKNOWN_TIMES, coverage_of
+from fencepost.runner.checkpoint.states.occurrence import DELIBERATE, RETIMED, UNKNOWN_TIMES, coverage_of
 from fencepost.runner.checkpoint.states.once import Holding, Judgement, Stamp
 from fencepost.runner.checkpoint.tables import coverage, period_records
 from fencepost.runner.checkpoint.tables.transaction import Cause, ChangedPeriod, Commit
@@ -92,6 +92,8 @@ def _replace_settled_ranges(commit: Commit, schedule: Schedule, changed: Changed
         return
     day = changed.dates.last
     holding = holders.holding_of(commit, schedule.spec.namespace, once, day)
+    if all(record.work is None for record in holding.records):
+        return  # which spares an adoption the hashing
     holder = holding.judge(holders.work_of_occurrence(schedule.spec, day)).success
     if holder is None:
         return
@@ -111,6 +113,8 @@ def _is_replaceable(commit: Commit, schedule: Schedule, skip: SkipRange, period:
         return False
     if skip.reason in {*DELIBERATE, UNKNOWN_TIMES} or commit.cache.has_run(skip.schedule_id, skip.first_ms):
         return False
+    if skip.reason != RETIMED and skip.first_ms <= min(_retimed_ms(commit, schedule), _declared_ms(schedule)):
+        return False  # it may be one of several, as of a daily job that has become monthly
     stamp = holders.new_stamp(commit, schedule, skip.first_ms)
     return stamp is not None and not stamp.is_guess and period.includes(stamp.day)
 
@@ -118,10 +122,9 @@ def _is_replaceable(commit: Commit, schedule: Schedule, skip: SkipRange, period:
 def _judge(commit: Commit, run: Run) -> None:
     """Store a skipped run's verdict, and make it outstanding or not."""
     stamp = rules.stamp_of(run)
-    assert stamp is not None, "it has a record"
-    if run.state is not RunState.SKIPPED or run.resolution is not None:
+    if stamp is None or run.state is not RunState.SKIPPED or run.resolution is not None:
         return
-    holding = holders.holding_for(commit, run.namespace, stamp).without(run.run_id)
+    holding = holders.holding_for(commit, run.namespace, stamp).without(run)
     if stamp.verdict is None and _is_second_occurrence(commit, run, holding):
         stamp = replace(stamp, is_second=True)
     judgement = holding.judge(holders.work_of_run(commit, run, stamp))
@@ -147,9 +150,7 @@ def _is_second_occurrence(commit: Commit, run: Run, holding: Holding) -> bool:
     """
     if run.scheduled_for_ms is None or run.reason == PERIOD_OMITTED:
         return False
-    schedule = commit.cache.schedule_of(run)
-    root = coverage.root_of(commit.tables, schedule)
-    retimed_ms = max(coverage_of(schedule).retimed_ms, coverage_of(root).retimed_ms)
+    retimed_ms = _retimed_ms(commit, commit.cache.schedule_of(run))
     if run.scheduled_for_ms <= retimed_ms:
         return False
     others = (each for each in holding.records if each.schedule_id == run.schedule_id and each.is_scheduled)
@@ -157,6 +158,18 @@ def _is_second_occurrence(commit: Commit, run: Run, holding: Holding) -> bool:
         retimed_ms < each.at_ms != run.scheduled_for_ms and (each.is_holder or each.at_ms < run.scheduled_for_ms)
         for each in others
     )
+
+
+def _retimed_ms(commit: Commit, schedule: Schedule) -> int:
+    """Return since when a schedule has had its times, which for a dependant are those of its chain."""
+    root = coverage.root_of(commit.tables, schedule)
+    return max(coverage_of(schedule).retimed_ms, coverage_of(root).retimed_ms)
+
+
+def _declared_ms(schedule: Schedule) -> int:
+    history = rules.history_of(schedule)
+    assert history is not None, "the schedule has `once`"
+    return history.since_ms
 
 
 def _replaces_occurrence(judgement: Judgement, holding: Holding, run: Run) -> bool:

@@ -6,7 +6,7 @@ from msgspec.structs import replace
 from fencepost.runner.checkpoint.apply import notifications
 from fencepost.runner.checkpoint.apply.admission import decide_permit, with_utc_offset
 from fencepost.runner.checkpoint.apply.once import recording
-from fencepost.runner.checkpoint.apply.once.holders import current_stamp, is_under_once
+from fencepost.runner.checkpoint.apply.once.holders import has_current_stamp, is_under_once
 from fencepost.runner.checkpoint.apply.once.permit import take_unrecorded_period
 from fencepost.runner.checkpoint.apply.once.skips import may_settle_skips
 from fencepost.runner.checkpoint.apply.write_run import effective_idempotent, pass_slot_to_next_run
@@ -16,7 +16,7 @@ from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.records import Attempt, AttemptState, Run, RunState
 from fencepost.runner.checkpoint.states.attempt_numbers import next_attempt_number
 from fencepost.runner.checkpoint.states.evidence import SUCCEEDED
-from fencepost.runner.checkpoint.states.once import with_stamp
+from fencepost.runner.checkpoint.states.once import stamp_of
 from fencepost.runner.checkpoint.tables import routine_events
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import MAX_TIMESTAMP_MS
@@ -33,6 +33,9 @@ def claim(commit: Commit, op: ClaimOp) -> OpResult | None:
     cache, head = commit.cache, commit.head
     run = cache.run(op.run_id)
     if run is None or op.without_unset or not _is_ready(commit, run) or not _may_claim(commit, run, op):
+        return None
+    run = with_utc_offset(run, op)
+    if not has_current_stamp(commit, run):
         return None
     assert head.owner is not None, "see `applies_to`"
     attempt = Attempt(
@@ -55,7 +58,6 @@ def claim(commit: Commit, op: ClaimOp) -> OpResult | None:
         revision=commit.revision,
     )
     cache.put_attempt(attempt)
-    run = with_utc_offset(run, op)
     cache.put_run(replace(run, state=_ACTIVE, expires_ms=None, revision=commit.revision))
     commit.audit_routine(routine_events.CLAIMED, commit.voter, run.run_id, op.attempt)
     return OpResult("claimed", changed=(f"attempt:{run.run_id}.{op.attempt}", f"run:{run.run_id}"))
@@ -121,7 +123,8 @@ def report(commit: Commit, op: ReportOp) -> OpResult | None:
     reporter = (sent.attempt, op.worker, sent.ledger, commit.head.generation)
     if reporter != (attempt.n, attempt.worker, attempt.ledger, attempt.generation) or sent.host is not UNSET:
         return None
-    if effective_idempotent(run, commit.cache.schedule_of(run).spec) is not run.idempotent:
+    is_edited = effective_idempotent(run, commit.cache.schedule_of(run).spec) is not run.idempotent
+    if is_edited or not has_current_stamp(commit, run):
         return None  # the general path stores the edit
     if type(sent) is Finish:
         return _succeed(commit, run, attempt, sent)
@@ -156,7 +159,7 @@ def _succeed(commit: Commit, run: Run, attempt: Attempt, finish: Finish) -> OpRe
         return None  # the general path clears that
     if not 0 <= finish.ended_ms <= MAX_TIMESTAMP_MS or cache.dependants(run.namespace, run.schedule):
         return None
-    stamp = current_stamp(commit, run) if is_under_once(commit, run) else None
+    stamp = stamp_of(run)
     if stamp is not None and (stamp.role != "launched" or may_settle_skips(commit, run, stamp)):
         return None
     commit.put_attempt(
@@ -175,7 +178,6 @@ def _succeed(commit: Commit, run: Run, attempt: Attempt, finish: Finish) -> OpRe
     commit.audit_routine(kind, attempt.worker, run.run_id, attempt.n)
     succeeded = replace(run, state=_SUCCEEDED, ended_ms=commit.now_ms, resolution=None, revision=commit.revision)
     if stamp is not None:
-        succeeded = with_stamp(succeeded, stamp)
         recording.update_result(commit, succeeded, stamp)
     cache.put_run(succeeded)
     commit.mark_changed(f"run:{run.run_id}")

@@ -27,7 +27,7 @@ def materialise(commit: Commit, op: Materialise) -> OpResult | None:
         return None
     if overlapping and (schedule.spec.required or has_required_dependant(commit, schedule)):
         return None  # the general path copies the skip to dependants
-    if schedule.spec.once and (overlapping or is_blocked(commit, schedule, at_ms)):
+    if schedule.once_history is not None and (overlapping or is_blocked(commit, schedule, at_ms)):
         return None
     start_ms = op.starts_ms[0] if op.starts_ms else None
     placement = NewRunPlacement(skipped=None, holds_slot=not concurrent, concurrent=concurrent, start_ms=start_ms)

@@ -1,0 +1,89 @@
+"""Records a schedule's earlier runs and resolutions under an `id` that it has just gained.
+
+It reads only the newest. Older history is possibly held, up to the newest record that was not read, and no further.
+"""
+
+# ruff: noqa: S608 -- statements are built from constants; values are always bound
+
+from datetime import date
+from typing import Final
+
+from fencepost.models.once import Once
+from fencepost.runner.checkpoint.apply.once import holders, recording
+from fencepost.runner.checkpoint.apply.once.local_days import day_at, day_of_run, due_ms
+from fencepost.runner.checkpoint.records import RunState, Schedule, SkipRange
+from fencepost.runner.checkpoint.states import once as rules
+from fencepost.runner.checkpoint.tables.rows import SKIP_COLUMNS
+from fencepost.runner.checkpoint.tables.transaction import Commit
+from fencepost.runner.local_dates import Dates
+
+MAX_PER_APPLY: Final = 5_000
+"""The runs of one state that all schedules of an apply share. Each gets at least one."""
+MAX_PER_SCHEDULE: Final = 400
+MIN_DOUBTFUL: Final = 8
+"""How many records are read at least, of a kind that may hold nothing. Unread ones block their period all the same."""
+
+_LAUNCHED_STATES: Final = (RunState.SUCCEEDED, RunState.FAILED, RunState.QUIESCED)
+_NEWEST_RUNS: Final = " UNION ALL ".join(
+    "SELECT * FROM (SELECT state, run_id FROM runs INDEXED BY runs_of_schedule"
+    f" WHERE schedule_id = :id AND state = '{state.value}' ORDER BY run_id DESC"
+    f" LIMIT {':launched' if state in _LAUNCHED_STATES else ':doubtful'} + 1)"
+    for state in RunState
+)
+_NEWEST_SKIPS: Final = (
+    f"SELECT {SKIP_COLUMNS} FROM skips INDEXED BY skips_of_schedule WHERE schedule_id = ? ORDER BY last_ms DESC LIMIT ?"
+)
+
+
+def limit_for(schedules: int) -> int:
+    """Return how many runs of one state each of this many schedules adopts."""
+    return min(max(MAX_PER_APPLY // max(schedules, 1), 1), MAX_PER_SCHEDULE)
+
+
+def adopt(commit: Commit, source: Schedule, once: Once, limit: int) -> None:
+    """Put a schedule's history under `once`. Its runs that have yet to launch are then checked under it too."""
+    unread = [*_adopt_runs(commit, source, once, limit), *_adopt_skips(commit, source, once, limit)]
+    if source.pruned_before_ms is not None:
+        unread.append((day_at(commit, source, source.pruned_before_ms).day, source.pruned_before_ms))
+    if source.pruned_manual_ms is not None:
+        unread.append((day_at(commit, source, source.pruned_manual_ms, is_manual=True).day, source.pruned_manual_ms))
+    if unread:
+        day, until_ms = max(unread)
+        recording.put_possible(commit, source, once.id, (0, until_ms), Dates(date.min, day))
+    for span_ms in source.early_spans_ms:
+        recording.put_possible(commit, source, once.id, span_ms, recording.dates_between(commit, source, *span_ms))
+
+
+def _adopt_runs(commit: Commit, source: Schedule, once: Once, limit: int) -> list[tuple[date, int]]:
+    """Stamp and record the newest runs of each state. Return the date and time of each state's newest unread run."""
+    limits = {"launched": limit, "doubtful": max(limit, MIN_DOUBTFUL)}
+    by_state: dict[RunState, list[str]] = {}
+    for state, run_id in sorted(commit.tables.execute(_NEWEST_RUNS, {"id": source.schedule_id, **limits})):
+        by_state.setdefault(RunState(state), []).append(run_id)
+    unread = []
+    for state, run_ids in by_state.items():
+        commit.cache.load_runs(run_ids)
+        is_complete = len(run_ids) <= limits["launched" if state in _LAUNCHED_STATES else "doubtful"]
+        for run_id in run_ids:
+            run = commit.cache.run(run_id)
+            assert run is not None, "it was listed a moment ago"
+            if not is_complete and run_id == run_ids[0]:
+                unread.append((day_of_run(commit, run).day, due_ms(run)))
+                continue
+            stamp = holders.current_stamp(commit, run) or holders.adopted_stamp(commit, run, once)
+            stamp = rules.with_check(stamp, once)
+            commit.cache.put_run(recording.record_stamped_run(commit, run, stamp, commit.cache.attempts(run_id)))
+    return unread
+
+
+def _adopt_skips(commit: Commit, source: Schedule, once: Once, limit: int) -> list[tuple[date, int]]:
+    """Record the newest skip ranges that were resolved or may have run. Return the end of the newest unread one."""
+    limit = max(limit, MIN_DOUBTFUL)
+    skips = [SkipRange(*row) for row in commit.cache.db.execute(_NEWEST_SKIPS, (source.schedule_id, limit + 1))]
+    for skip in skips[:limit]:
+        if skip.resolution is not None:
+            recording.put_resolved_range(commit, source, once.id, skip, work=None)
+        if skip.reason in recording.MAY_HAVE_RUN:
+            dates = recording.dates_between(commit, source, skip.first_ms, skip.last_ms)
+            recording.put_possible(commit, source, once.id, (skip.first_ms, skip.last_ms), dates)
+    return [(day_at(commit, source, skip.last_ms).day, skip.last_ms) for skip in skips[limit:]]

@@ -1,0 +1,174 @@
+"""`once` across its own edits, renames, retention, restores and clock rewinds."""
+
+import pytest
+from msgspec import UNSET
+
+from fencepost.models.once import Once
+from fencepost.runner.checkpoint.apply.once import adoption, holders, retention
+from fencepost.runner.checkpoint.ops.management_ops import RewindClock
+from fencepost.runner.checkpoint.ops.schedule_ops import Delete
+from fencepost.runner.checkpoint.tables.transaction import Commit
+from fencepost.runner.local_dates import local_date
+from fencepost.runner.schedule_spec import After, Cron
+from tests.support.checkpoint import spec
+from tests.support.once import DAILY, MONTHLY, Payout, at
+
+OTHER = Once("other", "day")
+NEW_ID = "0190a0a0-0000-7000-8000-00000000000c"
+
+
+def states(payout, *days, once=DAILY):
+    commit = Commit.read_only(payout.db, payout.now_ms, payout.version)
+    return [holders.holding_of(commit, "demo", once, local_date(at(day), 0)).state for day in days]
+
+
+def delete(payout):
+    assert payout.do(Delete(payout.operation(), "demo", payout.name)).kind == "done"
+
+
+@pytest.mark.parametrize("former", [UNSET, OTHER])
+def test_earlier_runs_and_resolutions_hold_their_periods_and_no_others(former):
+    payout = Payout.declared(once=former)
+    payout.pay(payout.due(1), succeeded=False)
+    payout.cancel(payout.due(2))
+    payout.miss(3)
+    payout.resolve_range(at(3), at(3, 6), "not_needed")
+    payout.miss(4)
+    payout.cancel(payout.trigger(5, 1))
+    payout.miss(6, reason="shadow")
+    payout.pay(payout.trigger(7, 1))
+    payout.edit(once=DAILY)
+    assert states(payout, *range(1, 9)) == ["held", "held", "held", "free", "free", "possibly_held", "held", "free"]
+
+
+def test_a_run_from_before_once_does_not_match():
+    payout = Payout.declared(once=UNSET)
+    payout.pay(payout.due(1))
+    payout.edit(once=DAILY, hour=8)
+    assert payout.verdict(payout.due(1, 8)) == "outstanding"
+
+
+def test_a_longer_per_is_held_by_an_earlier_day_and_a_shorter_one_is_not():
+    payout = Payout.declared()
+    payout.pay(payout.due(3))
+    payout.edit(once=MONTHLY, trigger=Cron("0 6 25 * *"))
+    assert payout.verdict(payout.due(25)) == "outstanding"
+    payout.edit(once=DAILY, hour=6)
+    payout.pay(payout.due(26))
+    assert payout.paid == [3, 26]
+
+
+def test_a_day_that_waited_is_not_settled_by_another_day_of_its_new_month():
+    payout = Payout.declared()
+    payout.pay(payout.due(1))
+    waiting = payout.due(2)
+    payout.edit(once=MONTHLY)
+    payout.start(waiting)
+    assert payout.verdict(waiting) == "outstanding"
+
+
+@pytest.mark.parametrize("edits", [(UNSET, DAILY), (DAILY, UNSET), (DAILY, OTHER), (UNSET, DAILY, OTHER, UNSET)])
+def test_two_waiting_runs_launch_once_across_edits_of_once(edits):
+    payout = Payout.declared(once=edits[0], overlap="allow")
+    waiting = [payout.trigger(1, 5.9), payout.due(1)]
+    for once in edits[1:]:
+        payout.edit(once=once)
+    assert [payout.start(each) for each in waiting] == [True, False]
+
+
+def test_a_period_stays_held_for_another_schedule_with_the_id():
+    payout = Payout.declared(retention_s=1)
+    payout.pay(payout.due(1))
+    assert payout.prune(1, 7) == 1
+    delete(payout)
+    payout.edit(name="renamed", hour=8, schedule_id=NEW_ID)
+    assert payout.verdict(payout.due(1, 8)) == "settled"
+
+
+def test_every_deleted_schedule_in_renamed_from_is_adopted():
+    payout = Payout.declared(once=UNSET)
+    payout.pay(payout.due(1))
+    delete(payout)
+    payout.edit(name="second", hour=7, schedule_id=NEW_ID)
+    payout.edit(name="third", hour=8, once=DAILY, renamed_from=("second", "tick"))
+    assert not payout.start(payout.due(1, 8))
+
+
+def test_pruned_history_is_possibly_held_only_as_far_as_it_reaches():
+    payout = Payout.declared(once=UNSET, retention_s=60, trigger=Cron("0 6 25 * *"))
+    payout.pay(payout.due(25))
+    assert payout.prune(40) == 1
+    payout.edit(once=MONTHLY)
+    assert states(payout, 1, 40, once=MONTHLY) == ["possibly_held", "free"]
+
+
+def test_a_pruned_manual_run_makes_its_period_possibly_held():
+    payout = Payout.declared(once=UNSET, retention_s=60, trigger=Cron("0 6 25 * *"))
+    payout.pay(payout.trigger(33, 1))
+    assert payout.prune(45) == 1
+    payout.edit(once=MONTHLY)
+    assert payout.verdict(payout.due(56)) == "outstanding"
+
+
+def test_adoption_reads_only_the_newest_runs(monkeypatch):
+    monkeypatch.setattr(adoption, "MAX_PER_SCHEDULE", 2)
+    payout = Payout.declared(once=UNSET)
+    for day in range(1, 5):
+        payout.pay(payout.due(day))
+    payout.edit(once=DAILY)
+    assert states(payout, 1, 2, 3, 4, 5) == ["possibly_held", "possibly_held", "held", "held", "free"]
+
+
+def test_retention_bounds_the_records_and_frees_no_period(monkeypatch):
+    monkeypatch.setattr(retention, "MAX_RECORDS", 2)
+    payout = Payout.declared(retention_s=60)
+    for day in range(1, 7):
+        payout.pay(payout.due(day))
+        payout.prune(day, 7)
+    assert payout.db.execute("SELECT COUNT(*) FROM period_records").fetchone() == (3,)
+    assert states(payout, *range(1, 8)) == [*["possibly_held"] * 4, "held", "held", "free"]
+
+
+@pytest.mark.parametrize("is_cancelled", [False, True])
+def test_a_new_run_with_the_id_of_a_pruned_holder_is_not_that_holder(is_cancelled):
+    payout = Payout.declared(retention_s=60)
+    holder = payout.due(1)
+    (payout.cancel if is_cancelled else payout.pay)(holder)
+    payout.prune(2)
+    payout.pay(payout.due(2))
+    # A forced backfill of a range passes over a pruned occurrence, but not over its holder.
+    for run_id in payout.backfill(at(1, 6), force=True, span_ms=(at(1), at(2))):
+        assert not payout.start(run_id)
+    assert states(payout, 1) == ["held"]
+
+
+def test_occurrences_that_a_restore_lost_are_possibly_held_down_the_chain():
+    payout = Payout.declared()
+    payout.edit(spec("report", trigger=After("tick"), once=OTHER))
+    payout.now_ms = at(2, 7)
+    payout.restore()
+    payout.miss(1, 2, reason="restored")
+    assert states(payout, 1, 2, 3) == states(payout, 1, 2, 3, once=OTHER) == ["possibly_held", "possibly_held", "free"]
+    payout.edit(hour=8)
+    assert payout.verdict(payout.due(2, 8)) == "outstanding"
+
+
+def test_a_run_that_waited_in_a_backup_holds_its_period():
+    payout = Payout.declared()
+    payout.trigger(1, 5)
+    payout.restore()
+    assert payout.verdict(payout.due(1)) == "waiting"
+
+
+def rewind(payout, to_ms):
+    while not payout.do(RewindClock(payout.operation(), to_ms)).detail["finished"]:
+        pass
+    payout.now_ms = to_ms
+
+
+def test_a_rewind_frees_the_shadowed_future_and_keeps_a_period_that_was_paid_early():
+    payout = Payout.declared(shadow=True)
+    payout.miss(1, 9, reason="shadow")
+    payout.pay(payout.trigger(10, 1))
+    rewind(payout, at(2, 12))
+    assert states(payout, 2, 3, 9, 10) == ["possibly_held", "free", "free", "held"]
