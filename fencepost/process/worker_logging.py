@@ -12,9 +12,15 @@ from fencepost.worker.engine.task_result import EscapingFormatter
 
 
 def configure_worker_logging(name: str) -> None:
-    """Write the worker's own events as JSON lines, and the application's too until it configures structlog."""
-    use_own_logger(_create_own_logger(name))
-    if not structlog.is_configured():  # under manage.py, the project may have configured it
+    """Write the worker's own events as JSON lines, and the application's too until it configures structlog.
+
+    Under manage.py, the project may have configured structlog already. It then gets the worker's events too, as with
+    an embedded worker, except under `dev`, which must recognize them.
+    """
+    is_configured = structlog.is_configured()
+    if not is_configured or dev_log_processors():
+        use_own_logger(_create_own_logger(name))
+    if not is_configured:
         _replace_structlog_defaults(name)
     if logging.lastResort:  # prints task tracebacks unless a task module configures logging
         logging.lastResort.setFormatter(EscapingFormatter())

@@ -79,21 +79,20 @@ def test_the_application_can_extend_the_default_processors(lines_of):
     assert json.loads(line)["card"] == "****"
 
 
-@pytest.mark.parametrize("is_configured_first", [False, True], ids=["at import", "as under manage.py"])
-def test_the_workers_lines_take_nothing_from_the_application(lines_of, is_configured_first):
-    def configure():
+def test_a_project_that_configured_structlog_before_the_worker_gets_its_events(lines_of):
+    with structlog.testing.capture_logs() as events:
+        assert lines_of(lambda: get_logger("worker").info("working", slots=1)) == []
+    assert events == [{"event": "working", "log_level": "info", "slots": 1}]
+
+
+def test_the_workers_lines_take_nothing_from_a_later_configuration(lines_of):
+    def application():
         configure_shop()
         structlog.configure(wrapper_class=structlog.make_filtering_bound_logger(logging.ERROR))
-
-    def application():
-        if not is_configured_first:
-            configure()
         structlog.contextvars.clear_contextvars()
         structlog.contextvars.bind_contextvars(card=CARD)
         get_logger("worker").info("working", slots=1)
 
-    if is_configured_first:
-        configure()
     (line,) = lines_of(application)
     assert without_time(line) == [("slots", 1), ("event", "working"), ("worker", "worker1"), ("level", "info")]
     assert structlog.get_config()["processors"] == [mask_card, render]
