@@ -51,8 +51,11 @@ MAX_UNSAVED_BYTES: Final = 2 << 20
 A commit writes each changed page once: about 12 KiB per run if all runs belong to different schedules.
 """
 MIN_UNSAVED_BYTES: Final = 32 << 10
-TARGET_SAVE_S: Final = 0.075
-"""A save blocks heartbeats. Saves that would take longer than this come sooner instead (`next_save_bytes`)."""
+TARGET_SAVE_S: Final = 0.05
+"""Saves that would take longer than this come sooner instead (`next_save_bytes`).
+
+A save blocks heartbeats, and a follower may spend as long again on copying its pages from the WAL.
+"""
 LARGE_SAVE_BYTES: Final = 128 << 10
 """Saving this much blocks a voter noticeably, so voters take turns (`staggered_save_delay_s`)."""
 LONG_TICK_S: Final = 0.05

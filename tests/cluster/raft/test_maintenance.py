@@ -88,7 +88,7 @@ def test_a_slow_save_does_not_shift_the_next_one(follower, monkeypatch):
     assert saves_ms == [200, 2_300, 4_200]  # the first ticks after 150 ms past an even second
 
 
-@pytest.mark.parametrize(("save_s_per_mib", "expected_saves"), [(1.0, range(13, 17)), (0.01, range(1, 3))])
+@pytest.mark.parametrize(("save_s_per_mib", "expected_saves"), [(1.0, range(19, 24)), (0.01, range(1, 3))])
 def test_saves_come_sooner_only_if_they_would_take_long(follower, monkeypatch, save_s_per_mib, expected_saves):
     clock, checkpoint, commit, saves_s = follower.clock, follower.checkpoint, follower.checkpoint.commit, []
     command = b"\x00" + b"a" * 8_191
