@@ -2,7 +2,6 @@
 
 import asyncio
 import dataclasses
-import gc
 import os
 import secrets
 import shutil
@@ -41,6 +40,7 @@ from fencepost.models.calls import Change
 from fencepost.process.certificates import load_voter_tls
 from fencepost.process.console_watch import ConsoleWatch
 from fencepost.process.file_credentials import FileCredentials
+from fencepost.process.garbage_collection import announce_full_collections, limit_collection_pauses
 from fencepost.process.host_limits import reserve_connection_pool
 from fencepost.process.shutdown import exit_on, log_failures, on_signal, run_forever
 from fencepost.process.standard_streams import Streams, open_standard_streams
@@ -126,7 +126,7 @@ def run(
     sys.setswitchinterval(GIL_SWITCH_INTERVAL_S)
     streams = open_standard_streams()
     open_input = None if streams is None else partial(load_input(), streams)
-    gc.freeze()  # keeps imported objects out of collections, which stop the loop
+    limit_collection_pauses()
     try:
         asyncio.run(_serve(config, config_file, open_input, trust_clock=trust_clock))
     except BaseExceptionGroup as errors:
@@ -185,6 +185,7 @@ async def _serve(
             "the audit log of denied requests": refusals.run,
             "the invitations": invitations.run,
             "the console watch": consoles.run,
+            "the garbage collector": partial(announce_full_collections, node.long_work),
         }
         await _run_components(config, node, runner, shared, services, workers.watch, listeners, stdin, tls)
 
