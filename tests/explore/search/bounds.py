@@ -14,6 +14,7 @@ class Bounds:
         webhook: each run is a delivery, retried until its deadline.
         on_unknown: the schedule's policy, unless it is a webhook.
         idempotent: the schedule declares `idempotent = true`.
+        once: the schedule declares `once` per day, and all its occurrences fall on one day.
         confirms_exits: a later incarnation can confirm the exit of lost work's main process, but finds no result.
         workers: the number of workers, each initially running.
         lives: worker incarnations in total, counting the initial ones as one.
@@ -42,6 +43,7 @@ class Bounds:
     webhook: bool = False
     on_unknown: str = "hold"
     idempotent: bool = False
+    once: bool = False
     confirms_exits: bool = False
     workers: int = 1
     lives: int = 2

@@ -17,6 +17,7 @@ CLOSING = {"closes_ms", "closing_ms", "deadline_ms"}
 KEPT = {"scheduled_for_ms", "watermark_ms", "anchor_ms", "first_ms", "last_ms", "pruned_before_ms", "restored_ms"}
 KEPT |= {"backoff_ms", "max_backoff_ms"}
 CLOCK = {*CLOSING, "now_ms", "not_before_ms", "from_ms", "to_ms"}
+PERIODS = {"created_revision", "at_ms", "until_ms"}  # they identify the records of a run
 TOKENS = {"token", "token_counter"}
 SIGNIFICANT_REASONS = {
     PROCESS_EXITED,
@@ -26,6 +27,7 @@ SIGNIFICANT_REASONS = {
     RESTORED,
     "missed_window",
     "superseded",
+    "period_held",
     "no_answer",
     "overlap",
     "queue_full",
@@ -56,6 +58,7 @@ def rules_of(names: list[str], bounds: Bounds) -> list[Rule]:
     """Return (column index, normalizer) pairs. Unrecognized columns are left unchanged."""
     found: list[Rule] = []
     exact = (CLOCK if bounds.has_clock else set()) | (TOKENS if bounds.witnesses else set())
+    exact |= PERIODS if bounds.once else set()
     for at, name in (each for each in enumerate(names) if each[1] not in exact):
         if name in CLOSING:
             found.append((at, _deadline))

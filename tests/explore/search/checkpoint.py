@@ -8,6 +8,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from itertools import starmap
 
+from fencepost.models.once import Once
 from fencepost.runner import schedule_spec
 from fencepost.runner.admission.listing import Listing, read_listing
 from fencepost.runner.admission.offers import _read_offers
@@ -48,6 +49,7 @@ TABLES = {
     "retired": "worker, incarnation",
     "rollbacks": "generation",
     "time_jumps": "from_ms",
+    "period_records": "last_day, ref",
 }
 TOO_LARGE = "beyond the bounds"
 REPORTS = (ReportOp, LoseOp)
@@ -300,6 +302,8 @@ def interval_ms(bounds: Bounds) -> int:
 def _spec(bounds: Bounds) -> schedule_spec.ScheduleSpec:
     """Return the definition of the search's only schedule."""
     when = {"trigger": schedule_spec.Every(interval_s=interval_ms(bounds) // 1_000), "schedule_id": SCHEDULE}
+    if bounds.once:
+        when["once"] = Once("payout", "day")
     if bounds.webhook:
         return rows.webhook(**when)
     if bounds.elsewhere:

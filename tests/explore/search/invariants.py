@@ -37,7 +37,7 @@ CheckedRows = tuple[str, list[tuple[Run, list[tuple[int, promises.Attempt]]]]]
 
 def first_violation(world: World, s: State) -> str:
     """Return a state's first violation, or an empty string."""
-    checks = (_check_ledgers, rollback.violations, clock.violations, offers.violations)
+    checks = (_check_ledgers, _check_period, rollback.violations, clock.violations, offers.violations)
     found = next((wrong for check in checks for wrong in check(world, s)), "")
     if found or s.reverted:
         return found
@@ -64,6 +64,13 @@ def _check_ledgers(world: World, s: State) -> Iterator[str]:
         row = world.ledgers.row(task)
         if task.submissions and (row is None or not (row.is_compact or row.consumed_ms is not None)):
             yield "promise 2: submitted, but its ledger shows no consumed permit"
+
+
+def _check_period(world: World, s: State) -> Iterator[str]:
+    """Yield a violation if the workers have received permits for two runs of the one day."""
+    if world.bounds.once:
+        permitted = [world.key(at)[0] for at, task in enumerate(s.tasks) if task.permits]
+        yield from promises.check_single_run_per_period("the day", permitted)
 
 
 def _check_rows(world: World, s: State) -> CheckedRows:

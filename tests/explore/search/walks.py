@@ -17,6 +17,9 @@ _REMOTE: Final = replace(_PLAIN, remote=True, elsewhere=True)
 _WITNESS: Final = replace(_PLAIN, lives=1, witnesses=True)
 _IDEMPOTENT: Final = Bounds("idempotent", idempotent=True, slots=2, ends="S", late_messages=False)
 _EXIT: Final = replace(_IDEMPOTENT, name="exit", confirms_exits=True, on_unknown="prove", budget={"crash": 1})
+_ONCE: Final = replace(
+    _TWO, name="once", once=True, overlap="allow", concurrent=2, slots=2, ends="S", late_messages=False, timeouts=False
+)
 
 SHORT: Final = (
     replace(_ONE, remote=True, expiry=True, budget={"crash": 1, "cancel": 1}),
@@ -60,6 +63,7 @@ SHORT: Final = (
     replace(_PLAIN, name="offer-cancel", lives=1, expiry=True, budget={"offer": 1, "cancel": 1}),
     replace(_IDEMPOTENT, lives=1, budget={"attest": 1}),
     _EXIT,
+    _ONCE,
 )
 
 FULL: Final = (
@@ -125,6 +129,10 @@ FULL: Final = (
     ),
     replace(_EXIT, name="exit+", budget={"crash": 1, "cancel": 1}),
     replace(_IDEMPOTENT, name="idempotent-crash", keeps=True, on_unknown="prove", budget={"crash": 1, "attest": 1}),
+    replace(_ONCE, name="once+", timeouts=True, budget={"cancel": 1, "takeover": 1}),
+    replace(_ONCE, name="once-rerun", attempts=2, ends="SF", budget={"rerun": 1}),
+    replace(_ONCE, name="once-offer", lives=2, budget={"offer": 1, "crash": 1}),
+    replace(_ONCE, name="once-webhook", webhook=True, attempts=2, ends="SF"),
 )
 
 _LARGER: Final = MappingProxyType(
