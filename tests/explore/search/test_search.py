@@ -39,6 +39,7 @@ STATES = {
     "offer-cancel": 2_076,
     "exit": 10_515,
     "idempotent": 3_492,
+    "once": 600,
 }
 
 

@@ -131,7 +131,7 @@ FULL: Final = (
     replace(_IDEMPOTENT, name="idempotent-crash", keeps=True, on_unknown="prove", budget={"crash": 1, "attest": 1}),
     replace(_ONCE, name="once+", timeouts=True, budget={"cancel": 1, "takeover": 1}),
     replace(_ONCE, name="once-rerun", attempts=2, ends="SF", budget={"rerun": 1}),
-    replace(_ONCE, name="once-offer", lives=2, budget={"offer": 1, "crash": 1}),
+    replace(_ONCE, name="once-offer", budget={"offer": 2}),
     replace(_ONCE, name="once-webhook", webhook=True, attempts=2, ends="SF"),
 )
 
