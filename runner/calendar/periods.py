@@ -9,7 +9,7 @@ runs may be the same work although a boundary lies between them.
 """
 
 from collections.abc import Iterator, Sequence
-from datetime import date, datetime, time, timedelta, tzinfo
+from datetime import date, datetime, time, tzinfo
 from enum import IntEnum
 from functools import lru_cache
 from itertools import islice, pairwise, takewhile
@@ -18,12 +18,15 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
+from fencepost.models.once import Per
 from fencepost.runner.calendar.expression import parse
 from fencepost.runner.calendar.fire_times import offset_s
 from fencepost.runner.calendar.months import selected_months
 from fencepost.runner.calendar.searches import next_run, occurrences
 from fencepost.runner.calendar.timing import Timing
 from fencepost.runner.calendar.wall import DAY_S, EPOCH_ORDINAL
+from fencepost.runner.local_dates import local_date as local_date  # noqa: PLC0414 - re-export
+from fencepost.runner.local_dates import period_dates
 from fencepost.runner.schedule_spec import AnyOf, At, Cron, Every, TriggerSpec, at_times
 
 MAX_PER_PERIOD: Final = 100
@@ -46,6 +49,13 @@ class Unit(IntEnum):
 
 _SECONDS: Final = {Unit.MINUTE: 60, Unit.HOUR: 3_600}
 _MONTHS: Final = {Unit.MONTH: 1, Unit.QUARTER: 3, Unit.YEAR: 12}
+_PER: Final[dict[Unit, Per]] = {
+    Unit.DAY: "day",
+    Unit.WEEK: "week",
+    Unit.MONTH: "month",
+    Unit.QUARTER: "quarter",
+    Unit.YEAR: "year",
+}
 _WEEK_DAYS: Final = 7
 _MAX_CURRENT: Final = 3
 """The world has at most this many dates at once."""
@@ -107,29 +117,14 @@ class SharedPeriod(NamedTuple):
     new: Sequence[int]
 
 
-def local_date(at_ms: int, utc_offset_s: int) -> date:
-    """Return the date that a job receives for a time."""
-    return _date_of(at_ms // 1000 + utc_offset_s)
-
-
 def period_of(unit: Unit, at_ms: int, utc_offset_s: int) -> Period:
     """Return the period of a run that is due, or was triggered, at a time."""
     if unit < Unit.DAY:
         at_s = at_ms // 1000
         start_s = at_s - (at_s + utc_offset_s) % _SECONDS[unit]
         return Period(unit, start_s, start_s + _SECONDS[unit])
-    day = local_date(at_ms, utc_offset_s)
-    if unit is Unit.DAY:
-        first = day
-        following = first + timedelta(days=1)
-    elif unit is Unit.WEEK:
-        first = day - timedelta(days=day.weekday())
-        following = first + timedelta(weeks=1)
-    else:
-        months = _MONTHS[unit]
-        first = date(day.year, (day.month - 1) // months * months + 1, 1)
-        following = (first + timedelta(days=31 * months)).replace(day=1)
-    return Period(unit, _wall_time_s(first), _wall_time_s(following))
+    first, last = period_dates(_PER[unit], local_date(at_ms, utc_offset_s))
+    return Period(unit, _wall_time_s(first), _wall_time_s(last) + DAY_S)
 
 
 def period_in(unit: Unit, at_ms: int, zone: tzinfo) -> Period:

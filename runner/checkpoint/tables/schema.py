@@ -8,6 +8,7 @@ from enum import IntEnum
 from typing import Final
 
 from fencepost.runner.checkpoint.states.attempt_numbers import PER_GENERATION
+from fencepost.runner.checkpoint.tables.schema_triggers import TRIGGERS
 from fencepost.runner.ids import JOB_PREFIX, NOTIFICATION_PREFIX
 from fencepost.runner.schedule_spec import OnEvents, ScheduleSpec
 from fencepost.runner.target_fields import CONTAINER_LISTS, FIELD_ROLES, POD_SPEC_LIMITS, Role
@@ -444,44 +445,11 @@ CREATE TABLE tallies (
     state TEXT PRIMARY KEY, count INTEGER NOT NULL
 ) STRICT, WITHOUT ROWID"""
 
-_COUNT: Final = "INSERT INTO tallies (state, count) VALUES ({state}, {count}) ON CONFLICT (state) DO UPDATE SET count = count + excluded.count;"
-_COUNTED: Final = {
-    "INSERT ON skips": (("'Skipped'", "NEW.count"),),
-    "UPDATE OF count ON skips": (("'Skipped'", "NEW.count - OLD.count"),),
-    "DELETE ON skips": (("'Skipped'", "-OLD.count"),),
-}
-
 # Quota usage per namespace: live definitions, and bytes including tombstones. One-off jobs are counted separately.
 _STORED: Final = """
 CREATE TABLE stored (
     namespace TEXT PRIMARY KEY, definitions INTEGER NOT NULL, bytes INTEGER NOT NULL, jobs INTEGER, job_bytes INTEGER
 ) STRICT, WITHOUT ROWID"""
-_STORE: Final = (
-    "INSERT INTO stored (namespace, definitions, bytes) VALUES ({row}.namespace, {definitions}, {bytes}) ON CONFLICT (namespace)"
-    " DO UPDATE SET definitions = definitions + excluded.definitions, bytes = bytes + excluded.bytes;"
-)
-_IS_LIVE: Final = {"schedules": "({row}.deleted_ms IS NULL)", "endpoints": "1"}
-_DEFINED: Final = {
-    "INSERT": ("NEW", "{new}", "LENGTH(NEW.spec)"),
-    "UPDATE": ("NEW", "{new} - {old}", "LENGTH(NEW.spec) - LENGTH(OLD.spec)"),
-    "DELETE": ("OLD", "-{old}", "-LENGTH(OLD.spec)"),
-}
-
-_TRIGGERS: Final = tuple(
-    f"CREATE TRIGGER tally_{n} AFTER {when} BEGIN "
-    + " ".join(_COUNT.format(state=state, count=count) for state, count in changes)
-    + " END"
-    for n, (when, changes) in enumerate(_COUNTED.items(), 1)
-) + tuple(
-    f"CREATE TRIGGER {table}_{event.lower()} AFTER {event}{' OF spec' if event == 'UPDATE' else ''} ON {table} BEGIN "
-    + _STORE.format(
-        row=row, bytes=size, definitions=count.format(new=lives.format(row="NEW"), old=lives.format(row="OLD"))
-    )
-    + " END"
-    for table, lives in _IS_LIVE.items()
-    for event, (row, count, size) in _DEFINED.items()
-)
-
 _INDEXES: Final = (
     "CREATE UNIQUE INDEX runs_triggered ON runs (schedule_id, trigger_id) WHERE trigger_id IS NOT NULL",
     f"CREATE INDEX runs_manual_by_change ON runs (schedule_id, bulk_key, {RUN_CHANGED}) WHERE trigger_id IS NOT NULL",
@@ -632,7 +600,7 @@ STATEMENTS: Final = (
     _REMOVED_JOBS,
     _PERIOD_RECORDS,
     *_INDEXES,
-    *_TRIGGERS,
+    *TRIGGERS,
 )
 
 

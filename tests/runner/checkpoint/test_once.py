@@ -241,3 +241,9 @@ def test_without_stored_offsets_the_claim_decides_the_period():
     payout.pay(payout.due(1, 21))  # in UTC, it is still the 1st
     payout.pay(payout.trigger(2, 1))
     assert payout.paid == [1, 2]
+
+
+def test_the_date_of_the_claim_overrides_the_stored_offsets():
+    payout = Payout.declared()
+    payout.pay(payout.trigger(2, 1))
+    assert not payout.start(payout.trigger(3, 1), zone="America/New_York")

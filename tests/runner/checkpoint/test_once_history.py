@@ -76,6 +76,15 @@ def test_two_waiting_runs_launch_once_across_edits_of_once(edits):
     assert [payout.start(each) for each in waiting] == [True, False]
 
 
+def test_a_waiting_run_is_still_checked_under_its_former_id():
+    payout = Payout.declared(overlap="allow")
+    waiting = payout.trigger(1, 5)
+    payout.edit(spec("copy", trigger=Cron("0 5 * * *"), once=DAILY), once=OTHER)
+    payout.name = "copy"
+    payout.pay(payout.trigger(1, 5.1))
+    assert not payout.start(waiting)
+
+
 def test_a_period_stays_held_for_another_schedule_with_the_id():
     payout = Payout.declared(retention_s=1)
     payout.pay(payout.due(1))

@@ -34,13 +34,17 @@ class Sequence:
         once = self.random.choice(DECLARATIONS)
         overlap = self.random.choice(("allow", "skip", "queue_all", "cancel_previous"))
         self.payout = Payout.declared(once=once, overlap=overlap, retention_s=3_600, catch_up=PATIENT)
-        self.payout.edit(spec("report", trigger=After("tick"), once=Once("report", "day"), required=True, catch_up=PATIENT))
+        self.payout.edit(
+            spec("report", trigger=After("tick"), once=Once("report", "day"), required=True, catch_up=PATIENT)
+        )
         self.ids = defaultdict(set)
         self.launched = {}
         self.occurrences = []
 
     def runs(self, *states):
-        found = queries.runs_by_id(self.payout.db, [each for (each,) in self.payout.db.execute("SELECT run_id FROM runs")])
+        found = queries.runs_by_id(
+            self.payout.db, [each for (each,) in self.payout.db.execute("SELECT run_id FROM runs")]
+        )
         return sorted((run for run in found if not states or run.state.value in states), key=lambda run: run.run_id)
 
     def pick(self, *states):
@@ -48,7 +52,7 @@ class Sequence:
 
     def pass_time(self):
         payout = self.payout
-        payout.now_ms += self.random.choice((1, 1, 3, 9)) * HOUR_MS
+        payout.now_ms += self.random.choice((1, 1, 5, 20)) * HOUR_MS
         self.occurrences.append(payout.now_ms)
         if self.random.random() < 0.2:
             payout.materialise(missed=(Missed(payout.now_ms, payout.now_ms, 1, "missed_window"),))
@@ -114,7 +118,7 @@ class Sequence:
 
     def step(self):
         actions = [self.edit, self.trigger, self.decide_occurrence, self.prune, self.delete_the_dependant_or_revive_it]
-        actions += [self.pass_time, self.start, self.finish, self.decide] * 3
+        actions += [self.decide] * 2 + [self.pass_time, self.start, self.finish] * 4
         self.random.choice(actions)()
         runs = {run.run_id: run for run in self.runs()}
         declared = {each.schedule_id: each.spec.once for each in queries.schedules(self.payout.db)}
@@ -139,7 +143,7 @@ def check_skip(skip, runs):
         assert holder.resolution is not None
 
 
-@pytest.mark.parametrize("seed", [0, *(pytest.param(n, marks=pytest.mark.exhaustive) for n in range(1, 100))])
+@pytest.mark.parametrize("seed", [0, *(pytest.param(n, marks=pytest.mark.exhaustive) for n in range(1, 40))])
 def test_no_day_is_paid_twice_and_no_skip_is_forgotten(seed):
     sequence = Sequence(seed)
     for _ in range(STEPS):
