@@ -6729,8 +6729,8 @@ components:
           - string
           - 'null'
         skipped:
-          description: '`dst_gap`, `excluded`, `earlier_definition` or a `BlockedForm` reason; null if it will run.
-            With `frozen` and `no_task` it waits and may run later.'
+          description: '`dst_gap`, `excluded`, `earlier_definition`, `period_held` or a `BlockedForm` reason; null
+            if it will run. With `frozen` and `no_task` it waits and may run later.'
           type:
           - string
           - 'null'
@@ -9088,6 +9088,48 @@ components:
           type:
           - string
           - 'null'
+    RecentPeriodForm:
+      description: What became of one of a schedule's periods.
+      type: object
+      required:
+      - id
+      - per
+      - first
+      - last
+      - state
+      - run_id
+      properties:
+        id:
+          description: that of `once`.
+          type: string
+        per:
+          enum:
+          - day
+          - month
+          - quarter
+          - week
+          - year
+        first:
+          description: its first local date, as YYYY-MM-DD.
+          type: string
+        last:
+          description: its last local date.
+          type: string
+        state:
+          description: '`outstanding` if it has outstanding work. Otherwise `done` if the schedule''s work succeeded
+            or is resolved as done, and `open` if it is free or its holder is unfinished. `held` if its holder ended
+            in another way or ran other work, and `possibly_held` if it may have run without a record.'
+          enum:
+          - done
+          - held
+          - open
+          - outstanding
+          - possibly_held
+        run_id:
+          description: its outstanding run, or else its holder; null if it has neither. The run may have been pruned.
+          type:
+          - string
+          - 'null'
     RedeliverBody:
       description: 'Body of POST /v1/redeliver: one run, or an endpoint''s failed and missed deliveries since a
         given time.'
@@ -9979,6 +10021,9 @@ components:
         outstanding:
           description: present in lists and details while it is outstanding.
           $ref: '#/components/schemas/OutstandingForm'
+        period:
+          description: present if `once` applies to it, and its local date is known.
+          $ref: '#/components/schemas/RunPeriodForm'
         attempts:
           type: array
           items:
@@ -10009,6 +10054,49 @@ components:
           type: array
           items:
             $ref: '#/components/schemas/DependantForm'
+    RunPeriodForm:
+      description: The period of a run.
+      type: object
+      required:
+      - id
+      - per
+      - first
+      - last
+      properties:
+        id:
+          description: that of `once`.
+          type: string
+        per:
+          enum:
+          - day
+          - month
+          - quarter
+          - week
+          - year
+        first:
+          description: its first local date, as YYYY-MM-DD.
+          type: string
+        last:
+          description: its last local date.
+          type: string
+        verdict:
+          description: present if the run is skipped for its period. It is `settled` if a matching run has done
+            its work, `waiting` while that run is unfinished, `covered` if that run is outstanding in its place,
+            and otherwise `outstanding`.
+          enum:
+          - covered
+          - outstanding
+          - settled
+          - waiting
+        held_by:
+          description: present if the verdict rests on a run, which may have been pruned.
+          type: string
+        summary:
+          description: 'present in details: who holds the period, and what that means for this run.'
+          type: string
+        is_blocked:
+          description: present in details if the run would get no permit, so that a rerun would only be skipped.
+          type: boolean
     ScheduleBody:
       description: 'One schedule: one of `cron`, `every_s`, `at`, `triggers`, `after` and `manual`, and exactly
         one target.'
@@ -10504,6 +10592,12 @@ components:
         awaiting_upstream:
           description: present if the request names this schedule, and occurrences wait for an upstream run.
           $ref: '#/components/schemas/AwaitingUpstreamForm'
+        periods:
+          description: 'present if the request names this schedule, and it has `once`: those of its last 12 periods
+            that have an occurrence or a run, newest first.'
+          type: array
+          items:
+            $ref: '#/components/schemas/RecentPeriodForm'
         planned_until:
           description: 'watermark: every occurrence up to this time was recorded as a run or a skip.'
           type: string
@@ -10755,6 +10849,9 @@ components:
         outstanding:
           description: present in lists and details while it is outstanding.
           $ref: '#/components/schemas/OutstandingForm'
+        period:
+          description: present if `once` applies to it, and its local date is known.
+          $ref: '#/components/schemas/RunPeriodForm'
         not_before:
           description: earliest time of a claim.
           type: string
@@ -12437,6 +12534,9 @@ components:
         resolution:
           description: present if a person has resolved it.
           $ref: '#/components/schemas/ResolutionForm'
+        period:
+          description: that of its run, under `once`.
+          $ref: '#/components/schemas/RunPeriodForm'
     WorkerBody:
       description: 'Body of POST /v1/drain and /v1/undrain: a worker by name.'
       type: object

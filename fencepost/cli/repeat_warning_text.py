@@ -10,6 +10,7 @@ from fencepost.client.records import (
     describe_withdrawal,
     may_be_complete,
 )
+from fencepost.client.review import is_blocked_by_period
 from fencepost.models.common import ActionForm
 from fencepost.models.reason_codes import DEFINITIONS, EDITED_SINCE
 from fencepost.models.reason_text import describe_reasons
@@ -23,6 +24,8 @@ def repeat_warnings(details: ShowForm) -> Iterator[str]:
         yield withdrawal
     if earlier_effects := describe_earlier_effects(details):
         yield earlier_effects
+    if is_blocked_by_period(details):
+        return  # `once` would skip a rerun
     if details.resolution:
         yield from _resolved_warnings(details, is_done=details.resolution.outcome == DONE)
     else:
@@ -49,7 +52,7 @@ def offer_rerun(details: ShowForm) -> Iterator[Part]:
 
 
 def _offers_rerun(details: ShowForm) -> bool:
-    if details.state != "Failed" or not details.mark or details.endpoint:
+    if details.state != "Failed" or not details.mark or details.endpoint or is_blocked_by_period(details):
         return False
     if details.outstanding or details.resolution:  # the voter has advice for it, or a person has decided
         return False

@@ -25,6 +25,7 @@ from fencepost.client.records import (
     parameter_assignments,
     printed_name,
 )
+from fencepost.client.review import describe_period
 from fencepost.models.definitions import RetryBody
 from fencepost.models.facts import Fact
 from fencepost.models.jobs import JobForm
@@ -44,13 +45,17 @@ def run(details: ShowForm, recovery_config: str | None = None, job: JobForm | No
     page: list[Part] = [ByDestination(terminal=_headline(details)), Table((), list(_properties(details, job)))]
     if details.waits_for:
         page += ["", f"Waiting for: {details.waits_for}"]
+    if sentence := describe_period(details):
+        page += ["", sentence]
     for warning in repeat_warnings(details):
         page += ["", warning]
     page += offer_rerun(details)
     page += _uncertainty_section(details)
     page += _attempts_section(details)
     if details.outstanding:
-        page += ["", Bad(f"It is required, and outstanding. {details.outstanding.full_note}".rstrip())]
+        is_period_skip = details.period and details.period.verdict  # which is outstanding even if it is not required
+        lead = "It is outstanding." if is_period_skip else "It is required, and outstanding."
+        page += ["", Bad(f"{lead} {details.outstanding.full_note}".rstrip())]
         page += outstanding_text.commands(details.outstanding)
     if queued := list(preview_queues([details])):
         page += ["", *queued]
@@ -98,6 +103,8 @@ def _properties(details: ShowForm, job: JobForm | None) -> Iterator[tuple[str, o
         yield "work", work
     yield from _resolution_properties(details)
     yield ("triggered" if is_manual(details) else "planned for"), first_due(details)
+    if details.period:
+        yield "period", details.period.full_label
     if details.attempts and (pod := details.attempts[-1].worker_pod):
         yield "worker pod", Verbatim(pod.label)
     if details.caught_up:

@@ -12,11 +12,13 @@ from fencepost.client.records import (
     first_due,
     is_manual,
     last_attempt,
+    period_of,
     printed_name,
     restore_notes,
     unconfirmed_host,
     value_changes,
 )
+from fencepost.models.once import PERIOD_HELD
 from fencepost.models.runs import AttemptForm, EventForm, RangeForm, ShowForm
 
 RUN_HEADINGS: Final = ("SCHEDULE", "PLANNED FOR", "STATE", "TOOK", "RUN", "WHY")
@@ -52,8 +54,7 @@ def state_notes(row: AnyRun) -> Iterator[str]:
     elif row.reason == "http" and last and last.http_status:
         yield f"HTTP {last.http_status}"
     elif row.reason:
-        blocker = blocking_run(row)
-        yield f"{row.reason} with run {blocker}" if blocker else row.reason
+        yield _with_other_run(row, row.reason)
     if host := unconfirmed_host(row):
         yield f"host {host}"
     if last and len(row.attempts) > 1:
@@ -67,6 +68,15 @@ def state_notes(row: AnyRun) -> Iterator[str]:
     yield from restore_notes(row)
     if row.resolution and not isinstance(row, ShowForm):  # `show` has rows for it
         yield row.resolution.summary
+
+
+def _with_other_run(row: AnyRun, reason: str) -> str:
+    """Add to a reason the run that caused it, if any."""
+    period = period_of(row)
+    if reason == PERIOD_HELD and period and period.held_by:
+        return f"{reason} by run {period.held_by}"
+    blocker = blocking_run(row)
+    return f"{reason} with run {blocker}" if blocker else reason
 
 
 def attempt_duration(attempt: AttemptForm | None) -> str | None:

@@ -9,6 +9,7 @@ from fencepost.models.common import JOB_PREFIX
 from fencepost.models.deliveries import DeliveryForm, MissedRangeForm
 from fencepost.models.facts import ValueChange
 from fencepost.models.params import param_assignments
+from fencepost.models.periods import RunPeriodForm
 from fencepost.models.restored import UndecidedRun
 from fencepost.models.runs import AttemptForm, AttemptInFull, EventForm, RangeForm, RunForm, ShowForm, UnknownForm
 from fencepost.models.wording import NOT_RETRIED, abbreviate
@@ -72,6 +73,17 @@ def restore_notes(row: AnyRun) -> list[str]:
 def blocking_run(run: AnyRun) -> str | None:
     """Return the ID of the run that caused a range to be skipped."""
     return run.blocked_by if isinstance(run, RangeForm) else None
+
+
+def period_of(run: AnyRun) -> RunPeriodForm | None:
+    """Return a run's period under `once`; None without it, and for a skipped range."""
+    return None if isinstance(run, RangeForm) else run.period or None
+
+
+def is_answered_by_holder(run: AnyRun) -> bool:
+    """Return whether a run is skipped because another has the same work in its period, so that it needs no decision."""
+    period = period_of(run)
+    return period is not None and period.needs_nobody and not run.outstanding
 
 
 def last_attempt(run: AnyRun) -> AttemptForm | None:

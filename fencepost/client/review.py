@@ -36,6 +36,17 @@ def needed_override(run: ShowForm) -> str | None:
     return "--force" if run.restored else None
 
 
+def describe_period(run: ShowForm) -> str | None:
+    """Return a sentence on who holds a run's period, if that is why it was skipped or cannot run."""
+    period = run.period
+    return as_sentence(period.summary) if period and period.summary and (period.is_blocked or period.verdict) else None
+
+
+def is_blocked_by_period(run: ShowForm) -> bool:
+    """Return whether a rerun would get no permit, because another run holds its period or may have."""
+    return bool(run.period and run.period.is_blocked)
+
+
 def describe_doubts(run: ShowForm) -> list[str]:
     """Return sentences on the reports that a person needs for any answer."""
     applies = {

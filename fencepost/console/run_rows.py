@@ -12,6 +12,7 @@ from fencepost.client.records import (
     describe_cancelled_work,
     duration_s,
     first_due,
+    is_answered_by_holder,
     is_manual,
     last_attempt,
     last_due,
@@ -40,12 +41,15 @@ SKIP_REASONS: Final = MappingProxyType(
         "missed_window": "could not start in time, and was not caught up",
         "not_succeeded": "its upstream had no recorded success",
         "overlap": "an earlier run had not finished",
+        "period_held": "its period was held, or possibly held",
+        "period_omitted": "an edit left its period without an occurrence",
         "queue_full": "the queue was full",
         "restored": "may have run before the cluster was restored",
         "shadow": "shadow mode",
         "superseded": "replaced by a later run",
         "unresolved": "stop requested but not confirmed",
         "unrecorded": "no run was recorded",
+        "upstream_settled": "a manual run did its upstream's work",
         "withdrawn": "its rerun was withdrawn",
     }
 )
@@ -206,6 +210,10 @@ def _run_row(run: AnyRun, status: StatusForm | None) -> RunRow:
     )
 
 
+def _period_notes(run: AnyRun) -> list[str]:
+    return ["another run has the same work"] if is_answered_by_holder(run) else []
+
+
 def _notes(run: AnyRun, status: StatusForm | None) -> Iterator[str]:
     """Yield short phrases that explain a run: pool problem, manual trigger, failure, retries and catch-up."""
     if isinstance(run, RunForm) and run.state == "Pending" and (problem := health.pool_problem(run.pool, status)):
@@ -220,6 +228,7 @@ def _notes(run: AnyRun, status: StatusForm | None) -> Iterator[str]:
         yield NO_RETRY
     elif run.reason:
         yield SKIP_REASONS.get(run.reason) or loss_reason(run.reason)
+    yield from _period_notes(run)
     yield from restore_notes(run)
     if host := unconfirmed_host(run):
         yield f"host {host}"

@@ -14,6 +14,7 @@ from fencepost.models.facts import Fact
 from fencepost.models.interruptions import describe_interruption, reported_stop_cause
 from fencepost.models.marks import MarkText
 from fencepost.models.outstanding import OutstandingForm
+from fencepost.models.periods import RunPeriodForm
 from fencepost.models.reasons import ReasonForm
 from fencepost.models.resolutions import ResolutionForm
 from fencepost.worker.protocol.worker_pod import WorkerPod
@@ -100,6 +101,7 @@ class RunFields(Struct, frozen=True, kw_only=True):
             Work that reported success in any attempt may be complete, so a rerun needs `succeeded`.
         resolution: present if a person has resolved it.
         outstanding: present in lists and details while it is outstanding.
+        period: present if `once` applies to it, and its local date is known.
     """
 
     namespace: str
@@ -121,6 +123,7 @@ class RunFields(Struct, frozen=True, kw_only=True):
     reported_result: str | None = None
     resolution: ResolutionForm | UnsetType = UNSET
     outstanding: OutstandingForm | UnsetType = UNSET
+    period: RunPeriodForm | UnsetType = UNSET
 
 
 class RunForm(RunFields, frozen=True, kw_only=True):

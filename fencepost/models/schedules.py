@@ -9,6 +9,7 @@ from fencepost.models.common import Decided, Launch, Name, Overlap, RunStateName
 from fencepost.models.definitions import CatchUpBody, RetryBody, ScheduleSettings
 from fencepost.models.marks import MarkText
 from fencepost.models.params import ParamValues
+from fencepost.models.periods import RecentPeriodForm, RunPeriodForm
 from fencepost.models.recovery import SkippedMeanwhile
 from fencepost.models.resolutions import ResolutionForm
 
@@ -55,9 +56,8 @@ class ExplainedForm(PlannedForm, frozen=True):
     """A planned or skipped occurrence, with the reason.
 
     Attributes:
-        skipped: `dst_gap`, `excluded`, `earlier_definition` or a `BlockedForm` reason; null if it will run.
-            With `frozen` and `no_task` it
-            waits and may run later.
+        skipped: `dst_gap`, `excluded`, `earlier_definition`, `period_held` or a `BlockedForm` reason; null if it will
+            run. With `frozen` and `no_task` it waits and may run later.
         because: explanation of the rule that applied; null if none did.
         starts: start time including jitter, if the schedule has any.
     """
@@ -102,6 +102,7 @@ class WhyForm(Struct, frozen=True):
         launch: `never_launched`, `may_have_run` (which includes recorded launches) or `deliberately_skipped`; null
             while that is undecided.
         resolution: present if a person has resolved it.
+        period: that of its run, under `once`.
     """
 
     at: str
@@ -110,6 +111,7 @@ class WhyForm(Struct, frozen=True):
     says: str
     launch: Launch | None = None
     resolution: ResolutionForm | UnsetType = UNSET
+    period: RunPeriodForm | UnsetType = UNSET
 
 
 class RunEndForm(Struct, frozen=True):
@@ -186,6 +188,8 @@ class ScheduleForm(ScheduleSettings, frozen=True, kw_only=True, forbid_unknown_f
         stalled: present while an earlier run blocks its occurrences, or they fall behind.
         recovering: present while `troubled_by` is `unknown`, but that run is being retried or its worker is back.
         awaiting_upstream: present if the request names this schedule, and occurrences wait for an upstream run.
+        periods: present if the request names this schedule, and it has `once`: those of its last 12 periods that have
+            an occurrence or a run, newest first.
         planned_until: watermark: every occurrence up to this time was recorded as a run or a skip.
         pruned_until: runs and skips up to this time may have been pruned.
         slot_run_id: the run that owns the overlap slot.
@@ -220,6 +224,7 @@ class ScheduleForm(ScheduleSettings, frozen=True, kw_only=True, forbid_unknown_f
     stalled: StallKind | UnsetType = UNSET
     recovering: bool | UnsetType = UNSET
     awaiting_upstream: AwaitingUpstreamForm | UnsetType = UNSET
+    periods: list[RecentPeriodForm] | UnsetType = UNSET
     planned_until: str
     pruned_until: str | None
     slot_run_id: str | None

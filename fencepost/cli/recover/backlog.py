@@ -16,6 +16,7 @@ from fencepost.client.records import (
     IN_PROGRESS,
     blocking_run,
     first_due,
+    is_answered_by_holder,
     is_of_job,
     last_due,
     occurrence_count,
@@ -128,7 +129,7 @@ def _list_unresolved(session: Session, *, with_skips: bool) -> Iterator[ListedRu
     """Yield the backlog, reading no further than the caller. Work can appear more than once."""
     status = session.read(api.status())
     for row, task in _list_rows(session, status, with_skips=with_skips):
-        if not row.resolution:
+        if not row.resolution and not is_answered_by_holder(row):
             yield _of_schedule(row, task) if isinstance(row, RunForm) else row
     for job in session.report_progress(_list_jobs(session, status), "jobs listed"):
         if job.run_id is not None and not job.resolution:

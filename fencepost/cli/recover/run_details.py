@@ -43,6 +43,7 @@ def describe_run(session: Session, run: ShowForm, arguments: str) -> Iterator[Pa
     properties = {
         "run": run.run_id,
         "triggered" if is_manual(run) else "due": first_due(run),
+        "period": run.period and run.period.full_label,
         "started": last and last.started_at and f"{last.started_at} on {last.host or last.worker}",
         "executes": Verbatim(shorten(_fetch_target(session, run))),
         "call" if is_of_job(run) else "parameters": Verbatim(shorten(arguments)),

@@ -12,11 +12,25 @@ from fencepost.cli.recover.questions import Answer, Item
 from fencepost.cli.recover.run_details import describe_output, describe_run, explain_overlap, fetch_arguments, shorten
 from fencepost.cli.recover.run_groups import errors_of, group_by_work, spans_schedules, split_group, work_of
 from fencepost.cli.recover.session import Session
-from fencepost.cli.recover.wording import OVERRIDES, RESTORE_GUIDE, describe_answer, describe_skip, equivalent_command
+from fencepost.cli.recover.wording import (
+    ONCE_GUIDE,
+    OVERRIDES,
+    RESTORE_GUIDE,
+    describe_answer,
+    describe_skip,
+    equivalent_command,
+)
 from fencepost.client import review
 from fencepost.client.formatting import plural
 from fencepost.client.grouping import group_by
-from fencepost.client.records import describe_withdrawal, first_due, is_of_job, printed_name, schedule_of
+from fencepost.client.records import (
+    describe_withdrawal,
+    first_due,
+    is_answered_by_holder,
+    is_of_job,
+    printed_name,
+    schedule_of,
+)
 from fencepost.errors import Failure, NoResponse
 from fencepost.manual import cite
 from fencepost.models.bulk import MAX_BATCH, RERUN_BATCH, RESOLVE_BATCH, ItemResult, RefusalForm, ResolveBatchBody
@@ -104,7 +118,7 @@ class RunTopic:
         for number in numbers:
             if (run := details.get(self._listed[number - 1].run_id)) is None:
                 continue
-            if run.resolution or run.state not in RESOLVABLE:
+            if run.resolution or run.state not in RESOLVABLE or is_answered_by_holder(run):
                 settled.append(run)
             elif run.still_running:
                 self._session.refer(
@@ -120,11 +134,13 @@ class RunTopic:
 
     def _item(self, number: int, run: ShowForm, *, with_result: bool) -> Item[ShowForm]:
         label = job_id(run.schedule) if is_of_job(run) else f"due {first_due(run)}"
-        texts = [run.schedule if self._spans_schedules else "", label, self._reader.arguments[run.run_id]]
+        period = f"for {run.period.label}" if run.period else ""
+        texts = [run.schedule if self._spans_schedules else "", label, period, self._reader.arguments[run.run_id]]
         if with_result:
             first, *later = errors_of(run) or [_describe_result(run)]
             texts += [first, *(f"then: {each}" for each in later)]
-        cautions = [*review.describe_doubts(run), *review.describe_rerun(run, in_group=len(self._listed) > 1)]
+        cautions = [*filter(None, [review.describe_period(run)]), *review.describe_doubts(run)]
+        cautions += review.describe_rerun(run, in_group=len(self._listed) > 1)
         for reason in run.reasons or ():
             if run.state == "Skipped" and reason.kind == "overlapping" and reason.run_id:
                 cautions += explain_overlap(self._session, reason.run_id)
@@ -260,6 +276,8 @@ class RunTopic:
 
 
 def _describe_settled(run: ShowForm) -> str:
+    if not run.resolution and is_answered_by_holder(run):
+        return "another run has the same work in that period, so no answer is needed."
     return f"already {run.resolution.summary}." if run.resolution else f"run again meanwhile, and now {run.state}."
 
 
@@ -270,7 +288,9 @@ def _action(run: ShowForm, *, current: bool = False) -> ActionForm:
 
 
 def _describe_override(run: ShowForm) -> Iterator[Part]:
-    if (flag := review.needed_override(run)) is not None:
+    if review.is_blocked_by_period(run):
+        yield f"It cannot be run from here, because `once` would skip it. To run it nevertheless, see {ONCE_GUIDE}."
+    elif (flag := review.needed_override(run)) is not None:
         guide = RESTORE_GUIDE if run.restored else OVERRIDES
         yield f"Running {printed_name(run)} again needs an override; see {guide}. If its effects are missing:"
         yield ShellCommand(f"  {_action(run).command} {flag}")

@@ -10,6 +10,7 @@ from fencepost.models.common import ActionForm
 from fencepost.models.resolutions import outcome_text
 
 OVERRIDES: Final = cite("docs/reference/overrides.md")
+ONCE_GUIDE: Final = cite("docs/jobs/once.md#a-second-run")
 RESTORE_GUIDE: Final = cite("docs/incidents/disaster-recovery.md#after-the-restore")
 _SKIP_REASONS: Final[Mapping[str | None, str]] = {
     "overlap": "an earlier run had not finished",
@@ -23,6 +24,9 @@ _SKIP_REASONS: Final[Mapping[str | None, str]] = {
     "restored": "a restore lost the record of that period",
     "pruned": "the record of that period was pruned",
     "earlier_definition": "an earlier definition covered that period",
+    "period_held": "its period was held, or possibly held",
+    "period_omitted": "an edit left its period without an occurrence",
+    "upstream_settled": "a manual run did the work of the schedule before it",
     "unknown_times": "a wrong clock passed over that period",
 }
 

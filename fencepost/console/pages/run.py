@@ -15,6 +15,7 @@ from fencepost.client.records import (
     permitted_attempts,
     schedule_of,
 )
+from fencepost.client.review import describe_period
 from fencepost.conditions import health
 from fencepost.console import output
 from fencepost.console.account import Fetched
@@ -56,6 +57,7 @@ async def run(ctx: PageContext) -> Mapping[str, object]:
         "withdrawal": describe_withdrawal(details),
         "earlier_effects": describe_earlier_effects(details),
         "not_retried": describe_unrequested_failure(details),
+        "period_note": describe_period(details),
         "cause_checks": cause_checks(details.attempts),
         "job": job,
         "steps": timeline(details, stalled),

@@ -24,6 +24,7 @@ from fencepost.runner.management.advice.ports import DiagnoseTarget
 from fencepost.runner.management.advice.waiting_occurrences import find_waiting
 from fencepost.runner.management.api.dependency_chains import DependencyChains
 from fencepost.runner.management.api.permissions import live_schedule, may_read_output
+from fencepost.runner.management.api.recent_periods import recent_periods
 from fencepost.runner.management.api.request_kinds import Page
 from fencepost.runner.management.api.schedule_problems import recovering_among
 from fencepost.runner.management.forms.schedules import schedule_form
@@ -60,8 +61,12 @@ class ScheduleList:
             detail = f"{'/'.join(full_name)} is a notification rule, not a schedule; see `fencepost notify list`."
             raise Problem(404, "Not Found", detail, "not_done")
         forms = self._describe(db, [row], stalls.kinds_among(db, [row], self.wall_ms))
-        if waiting := find_waiting(Commit.read_only(db, 0, VERSION), row):
+        commit = Commit.read_only(db, 0, VERSION)
+        if waiting := find_waiting(commit, row):
             forms = (replace(form, awaiting_upstream=waiting) for form in forms)
+        if row.spec.once:
+            periods = recent_periods(commit, row, row.spec.once, max(self.wall_ms, commit.head.now_ms))
+            forms = (replace(form, periods=periods) for form in forms)
         return Page(forms, None)
 
     def scan_page(self, after: FullName, limit: int) -> Sliced[Page]:

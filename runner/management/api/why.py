@@ -11,6 +11,7 @@ from fencepost.models.common import ActionForm, Launch
 from fencepost.models.schedules import BlockedForm, ExplainedForm, PlannedForm, WhyForm
 from fencepost.runner.calendar import BadExpression, occurrences, timing_of
 from fencepost.runner.checkpoint.limits import MAX_WAITING
+from fencepost.runner.checkpoint.ops import VERSION
 from fencepost.runner.checkpoint.records import Head, Run, Schedule, SkipRange
 from fencepost.runner.checkpoint.states.occurrence import DELIBERATE, HAS_RUN, Verdict
 from fencepost.runner.checkpoint.states.run import TERMINAL
@@ -32,6 +33,7 @@ from fencepost.runner.management.api.replies import refusal_problem
 from fencepost.runner.management.api.request_kinds import Read, Steps
 from fencepost.runner.management.forms.leftover_work import leftovers_of_run
 from fencepost.runner.management.forms.occurrence_lists import occurrence_forms, planned_until_ms, with_upstream_note
+from fencepost.runner.management.forms.periods import explained_period, held_ahead, with_held_periods
 from fencepost.runner.management.forms.why import (
     explain_before_dependency,
     explain_dependent,
@@ -42,6 +44,7 @@ from fencepost.runner.management.forms.why import (
     with_backfill_commands,
     with_resolution,
     with_verdict,
+    without_held_backfill,
 )
 
 HOUR_MS: Final = 3_600_000
@@ -83,12 +86,14 @@ def _read_schedule(
     blocked, slot_note = chains.first_blocker(chain), describe_slot_holder(db, row)
     planned_ms = planned_until_ms(chain[-1], queries.head(db), blocked)
     served = periods_to_skip(db, queries.head(db), chain)
+    held = held_ahead(Commit.read_only(db, 0, VERSION), row, chain[-1], planned_ms)
 
     def forms(after_ms: int) -> Iterator[tuple[int, PlannedForm]]:
         """Return the explained occurrences after `after_ms` with their times, from the chain's root calendar."""
         found = occurrence_forms(
             chain[-1], after_ms, planned_ms, explain=True, blocked=blocked, slot_note=slot_note, served=served
         )
+        found = with_held_periods(found, held)
         return found if len(chain) == 1 else with_upstream_note(found, row, chain[1])
 
     return _enumerate_occurrences(span, chain, forms, newest=newest, with_reasons=may_read_output(principal))
@@ -213,13 +218,15 @@ def _explain_all(
     shifted = calendar_evidence.shifted_occurrences(db, chain[-1], list(planned))
     rows: list[tuple[WhyForm, ActionForm | None]] = []
     for at_ms in times_ms:
-        form = _explain_one(db, head, chain, at_ms, planned.get(at_ms), blocked, with_evidence=with_reasons)
+        form = _explain_one(commit, chain, at_ms, planned.get(at_ms), blocked, with_evidence=with_reasons)
         decided = _deciding_schedule(
             db, head, chain, at_ms, shifted=at_ms in shifted, reproduced=at_ms in calendar.reproduced
         )
         if decided is not None and decided[0] is chain[0]:
             form = with_resolution(form, decided[1].record, with_reason=with_reasons)
         form, action = (form, None) if decided is None else with_verdict(form, *decided)
+        if decided is not None:
+            form, action = without_held_backfill(commit, form, action, *decided, at_ms)
         # A backfill omits what the calendar has excluded since. That of a dependant has no calendar.
         is_excluded = at_ms in planned and planned[at_ms].skipped in DELIBERATE
         rows.append((form, None if is_excluded and decided is not None and decided[0] is chain[-1] else action))
@@ -250,8 +257,7 @@ def _deciding_schedule(
 
 
 def _explain_one(
-    db: sqlite3.Connection,
-    head: Head,
+    commit: Commit,
     chain: Chain,
     at_ms: int,
     form: ExplainedForm | None,
@@ -260,10 +266,12 @@ def _explain_one(
     with_evidence: bool,
 ) -> WhyForm:
     """Explain one occurrence: by its run or skip, else by its upstream schedules, else as unplanned or to come."""
+    db = commit.cache.db
     row, found = chain[0], queries.run_or_skip_at(db, chain[0].schedule_id, at_ms)
     leftovers = partial(leftovers_of_run, db, with_evidence=with_evidence)
     if isinstance(found, Run):
-        return explain_run(format_timestamp(at_ms), found, blocked, is_held=row.is_held, leftovers=leftovers(found))
+        at, period = format_timestamp(at_ms), explained_period(commit, found)
+        return explain_run(at, found, blocked, is_held=row.is_held, leftovers=leftovers(found), period=period)
     form = form or ExplainedForm(format_timestamp(at_ms), "", None, None, None)
     if found is not None:
         blocker = None if found.blocked_by is None else queries.run(db, found.blocked_by)
@@ -279,4 +287,4 @@ def _explain_one(
     root = chain[-1]
     if at_ms <= root.watermark_ms:
         return explain_unplanned(form, root, at_ms)
-    return explain_future(form, row, blocked, is_due=at_ms <= head.now_ms)
+    return explain_future(form, row, blocked, is_due=at_ms <= commit.head.now_ms)

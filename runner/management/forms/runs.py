@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from fencepost import deprecated
 from fencepost.models.common import RunStateName
 from fencepost.models.definitions import RetryBody
+from fencepost.models.periods import RunPeriodForm
 from fencepost.models.resolutions import ResolutionForm
 from fencepost.models.runs import (
     AttemptForm,
@@ -40,6 +41,7 @@ from fencepost.runner.management.forms.explain import (
     why_uncertain,
 )
 from fencepost.runner.management.forms.fact_text import describe_event, describe_reports, evidence_lines
+from fencepost.runner.management.forms.periods import listed_period
 from fencepost.runner.management.forms.resolutions import resolution_form
 from fencepost.runner.management.forms.schedules import retry_body
 from fencepost.runner.schedule_spec import Retry
@@ -63,6 +65,7 @@ class _RunFields(TypedDict):
     pool: str
     endpoint: str | None
     resolution: ResolutionForm | UnsetType
+    period: RunPeriodForm | UnsetType
 
 
 class _AttemptFields(TypedDict):
@@ -228,6 +231,7 @@ def _run_fields(run: Run, timezone: str) -> _RunFields:
         "pool": run.pool,
         "endpoint": run.endpoint,
         "resolution": resolution_form(run),
+        "period": listed_period(run),
     }
 
 

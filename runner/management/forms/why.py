@@ -5,9 +5,11 @@ from itertools import groupby
 from types import MappingProxyType
 from typing import Final
 
+from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
 from fencepost.models.common import ActionForm, Launch
+from fencepost.models.periods import RunPeriodForm
 from fencepost.models.resolutions import UNRECORDED
 from fencepost.models.schedules import BlockedForm, ExplainedForm, WhyForm
 from fencepost.runner.checkpoint.apply.new_runs.backfill import backfill_unsupported_reason
@@ -27,10 +29,12 @@ from fencepost.runner.checkpoint.states.occurrence import (
     was_left_out,
 )
 from fencepost.runner.checkpoint.states.run import MISSED_WINDOW, TERMINAL
+from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.forms.advice import Offer
 from fencepost.runner.management.forms.blocked import describe_run
 from fencepost.runner.management.forms.occurrence_lists import schedule_name
+from fencepost.runner.management.forms.periods import describe_held_occurrence, explained_period
 from fencepost.runner.management.forms.resolutions import resolution_form
 from fencepost.runner.schedule_spec import After
 
@@ -44,6 +48,7 @@ _SKIPPED: Final = MappingProxyType(
         "dst_gap": "it fell into a daylight saving gap",
         "frozen": "the schedule was edited while the cluster was frozen",
         NOT_SUCCEEDED: "a schedule that it runs after skipped this time, or had no result yet",
+        "upstream_settled": "a manual run did the work of the schedule that it runs after, and does not start dependants",
         UNRECORDED: "it has no run on record",
         "shadow": "the schedule was in shadow mode",
     }
@@ -57,11 +62,23 @@ _MAY_HAVE_RUN: Final = MappingProxyType(
 )
 
 
-def explain_run(at: str, run: Run, blocked: BlockedForm | None, *, is_held: bool, leftovers: str = "") -> WhyForm:
+def explain_run(
+    at: str,
+    run: Run,
+    blocked: BlockedForm | None,
+    *,
+    is_held: bool,
+    leftovers: str = "",
+    period: RunPeriodForm | UnsetType = UNSET,
+) -> WhyForm:
     """Explain the occurrence `at` by its run's state or, if it waits for a hold or a compatible worker, by `blocked`."""
     if run.state is RunState.PENDING and blocked is not None and (is_held or blocked.why == "no_task"):
-        return WhyForm(at, run.state.value, run.run_id, blocked.says)
-    return WhyForm(at, run.state.value, run.run_id, f"its run {describe_run(run, leftovers)}")
+        return WhyForm(at, run.state.value, run.run_id, blocked.says, period=period)
+    state = describe_run(run, leftovers)
+    if period and (period.is_blocked or period.verdict):
+        state = state._replace(summary=f"{state.summary}: {period.summary}")
+    subject = f"its run for {period.label}" if period else "its run"
+    return WhyForm(at, run.state.value, run.run_id, f"{subject} {state}", period=period)
 
 
 def explain_skip(
@@ -171,6 +188,19 @@ def with_verdict(form: WhyForm, row: Schedule, verdict: Verdict) -> tuple[WhyFor
     if verdict.upstream_reported_success:
         form = replace(form, says=f"{form.says}; the upstream work reported success, so check that it is complete")
     return form, _backfill(row, verdict)
+
+
+def without_held_backfill(
+    commit: Commit, form: WhyForm, backfill: ActionForm | None, row: Schedule, verdict: Verdict, at_ms: int
+) -> tuple[WhyForm, ActionForm | None]:
+    """Take the backfill out of the result of `with_verdict`, if `once` would refuse its permit."""
+    if backfill is None:
+        return form, None
+    if isinstance(verdict.record, Run):
+        period = explained_period(commit, verdict.record)
+        return form, None if period and period.is_blocked else backfill
+    hold = describe_held_occurrence(commit, row, at_ms)
+    return (form, backfill) if hold is None else (replace(form, says=f"{form.says}; {hold}"), None)
 
 
 def with_resolution(form: WhyForm, record: Run | SkipRange | None, *, with_reason: bool) -> WhyForm:

@@ -1,7 +1,7 @@
 """Occurrences: upcoming times, explanations and backfill."""
 
 import sqlite3
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from functools import partial
 from itertools import chain, islice
 from operator import itemgetter
@@ -23,9 +23,11 @@ from fencepost.models.schedules import (
     UpcomingForm,
 )
 from fencepost.runner.calendar import BadExpression
+from fencepost.runner.checkpoint.ops import VERSION
 from fencepost.runner.checkpoint.records import Head, Schedule
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.surplus import periods_to_skip
+from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import MAX_TIMESTAMP_MS
 from fencepost.runner.management.advice.ports import DiagnoseTarget
 from fencepost.runner.management.api import backfill, why
@@ -44,6 +46,7 @@ from fencepost.runner.management.forms.occurrence_lists import (
     planned_until_ms,
     with_upstream_note,
 )
+from fencepost.runner.management.forms.periods import held_ahead, with_held_periods
 from fencepost.runner.planning.due_schedules import due_after_unfreeze
 from fencepost.runner.schedule_spec import Every, ServedPeriod
 
@@ -106,7 +109,7 @@ def list_next_occurrences(
 ) -> Page:
     """Return a lazy page of a schedule's next occurrences.
 
-    A blocked schedule's occurrences are always explained.
+    They are always explained if the schedule is blocked, or one of them is in a held period.
 
     Args:
         after_ms: exclusive start; None for the first unplanned occurrence.
@@ -124,15 +127,17 @@ def list_next_occurrences(
     if from_ms is None:
         overdue = due_after_unfreeze(root, head, head.now_ms) if planned_ms < head.now_ms else []
         from_ms = overdue[0] - 1 if overdue else max(planned_ms, head.now_ms)
+    held = held_ahead(Commit.read_only(db, 0, VERSION), row, root, planned_ms)
     forms = occurrence_forms(
         root,
         from_ms,
         planned_ms,
-        explain=explain or bool(upstream),
+        explain=explain or bool(upstream) or bool(held),
         blocked=blocked,
         slot_note=describe_slot_holder(db, row),
         served=periods_to_skip(db, head, schedules),
     )
+    forms = with_held_periods(forms, held)
     if upstream:
         waits = () if after_ms is not None else _waiting_for_upstream(db, row, upstream, count)
         forms = chain(waits, with_upstream_note(forms, row, upstream[0]))
@@ -150,12 +155,13 @@ def list_upcoming(
     rows = [row for each in schedule_ids if (row := queries.schedule(db, each)) is not None]
     visible = [row for row in rows if may_access(principal, row.spec.namespace)]
     chains, head = DependencyChains(db, diagnose, visible), queries.head(db)
+    commit = Commit.read_only(db, 0, VERSION)
     found = []
     for row in visible:
         links = chains.chain_of(row)
-        found.append(
-            (row, chains.first_blocker(links), describe_slot_holder(db, row), periods_to_skip(db, head, links))
-        )
+        blocked, served = chains.first_blocker(links), periods_to_skip(db, head, links)
+        held = held_ahead(commit, row, links[-1], planned_until_ms(row, head, blocked))
+        found.append((row, blocked, describe_slot_holder(db, row), served, held))
     return Page((form for each in found if (form := _upcoming_form(*each, head, now_ms)) is not None), None)
 
 
@@ -164,6 +170,7 @@ def _upcoming_form(
     blocked: BlockedForm | None,
     slot_note: str | None,
     served: Sequence[ServedPeriod],
+    held: Mapping[int, str],
     head: Head,
     now_ms: int,
 ) -> UpcomingForm | None:
@@ -173,10 +180,10 @@ def _upcoming_form(
     if blocked is not None and blocked.why == "frozen":
         overdue = due_after_unfreeze(row, head, now_ms)
         from_ms = overdue[-1] - 1 if overdue else max(planned_ms, now_ms)
-    forms = _without_times(
-        occurrence_forms(row, from_ms, planned_ms, explain=True, blocked=blocked, slot_note=slot_note, served=served)
+    forms = occurrence_forms(
+        row, from_ms, planned_ms, explain=True, blocked=blocked, slot_note=slot_note, served=served
     )
-    form = next(forms, None)
+    form = next(_without_times(with_held_periods(forms, held)), None)
     if form is None:
         return None
     assert isinstance(form, ExplainedForm), "asked for"

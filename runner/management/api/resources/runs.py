@@ -100,6 +100,7 @@ from fencepost.runner.management.api.run_reference import resolve_name, resolve_
 from fencepost.runner.management.forms.endpoints import endpoint_waiting_reason
 from fencepost.runner.management.forms.explain import frozen_waiting_reason, held_waiting_reason, waiting_reason
 from fencepost.runner.management.forms.lost_work import never_launched
+from fencepost.runner.management.forms.periods import explained_period
 from fencepost.runner.management.forms.resolutions import resolution_form
 from fencepost.runner.management.forms.runs import as_still_running, event_form, range_form, run_form, show_form
 from fencepost.runner.workers.attempt_history import retried_failures
@@ -335,7 +336,7 @@ def show_run(
     idempotent = run.idempotent if is_finished else effective_idempotent(run, commit.cache.schedule_of(run).spec)
     effective = replace(run, idempotent=idempotent)
     form = show_form(effective, attempts, events, waiting, zones[run.schedule_id], will_retry=will_retry)
-    form = replace(form, idempotent=UNSET if idempotent is None else idempotent)
+    form = replace(form, idempotent=UNSET if idempotent is None else idempotent, period=explained_period(commit, run))
     form = replace(form, outstanding=describe_if_outstanding(db, run, is_running, version))
     if len(events) > MAX_ROWS:
         form = replace(form, events=events[:MAX_ROWS], has_older_events=True)

@@ -1,0 +1,83 @@
+"""The periods of `once`, as responses describe them."""
+
+from datetime import date
+from typing import Literal, TypeAlias
+
+from msgspec import UNSET, Struct, UnsetType
+
+from fencepost.models.once import Per
+
+PeriodState: TypeAlias = Literal["done", "outstanding", "open", "held", "possibly_held"]
+
+
+def period_label(per: Per, first: date) -> str:
+    """Name the period that begins on a date, as in `2026-01-05`, `2026-01` or `2026-Q1`."""
+    labels = {
+        "day": first.isoformat(),
+        "week": f"the week of {first.isoformat()}",
+        "month": f"{first.year}-{first.month:02}",
+        "quarter": f"{first.year}-Q{(first.month + 2) // 3}",
+        "year": str(first.year),
+    }
+    return labels[per]
+
+
+class PeriodForm(Struct, frozen=True, kw_only=True):
+    """A period of a schedule's `once`.
+
+    Attributes:
+        id: that of `once`.
+        first: its first local date, as YYYY-MM-DD.
+        last: its last local date.
+    """
+
+    id: str
+    per: Per
+    first: str
+    last: str
+
+    @property
+    def label(self) -> str:
+        return period_label(self.per, date.fromisoformat(self.first))
+
+    @property
+    def full_label(self) -> str:
+        """The label, followed by the declaration."""
+        return f"{self.label} ({self.id}, once per {self.per})"
+
+
+class RunPeriodForm(PeriodForm, frozen=True, kw_only=True):
+    """The period of a run.
+
+    Attributes:
+        verdict: present if the run is skipped for its period. It is `settled` if a matching run has done its work,
+            `waiting` while that run is unfinished, `covered` if that run is outstanding in its place, and otherwise
+            `outstanding`.
+        held_by: present if the verdict rests on a run, which may have been pruned.
+        summary: present in details: who holds the period, and what that means for this run.
+        is_blocked: present in details if the run would get no permit, so that a rerun would only be skipped.
+    """
+
+    verdict: Literal["settled", "waiting", "covered", "outstanding"] | UnsetType = UNSET
+    held_by: str | UnsetType = UNSET
+    summary: str | UnsetType = UNSET
+    is_blocked: bool | UnsetType = UNSET
+
+    @property
+    def needs_nobody(self) -> bool:
+        """Whether its run is a skip for which another run answers."""
+        return self.verdict in {"settled", "waiting", "covered"}
+
+
+class RecentPeriodForm(PeriodForm, frozen=True, kw_only=True):
+    """What became of one of a schedule's periods.
+
+    Attributes:
+        state: `outstanding` if it has outstanding work. Otherwise `done` if the schedule's work succeeded or is resolved
+            as done, and `open` if it is free or its holder is unfinished. `held` if its holder ended in another way or
+            ran other work, and `possibly_held` if it may have run without a record.
+        run_id: its outstanding run, or else its holder; null if it has neither. The run may have been pruned.
+    """
+
+    state: PeriodState
+    run_id: str | None
