@@ -18,6 +18,7 @@ from fencepost.runner.management.definitions.schedule import calendar_warnings, 
 from fencepost.runner.management.definitions.triggers import Calendars
 from fencepost.runner.schedule_spec import After, Manual, ScheduleSpec
 from fencepost.schedules.frequency import describe_frequency
+from fencepost.schedules.once_checks import check_once
 from fencepost.worker.protocol.kinds import endpoint_of
 
 
@@ -49,7 +50,7 @@ def validate(body: ApplyBody, now_ms: int) -> tuple[Report, list[str]]:
     """Check loaded files without a cluster; return the report, and the notes on the definitions.
 
     Raises:
-        InputError: dependencies form a cycle, a schedule could never run, or the files are too large together.
+        InputError: dependencies form a cycle, a schedule could never run, `once` is misused, or the files are too large together.
     """
     calendars = Calendars.of(body.calendars)
     try:
@@ -58,6 +59,7 @@ def validate(body: ApplyBody, now_ms: int) -> tuple[Report, list[str]]:
         raise InputError(str(error)) from error
     rows = [_next_occurrence(spec, now_ms) for spec in specs]
     _check_cycles(rows)
+    check_once(specs, now_ms)
     expired = [f"{row.schedule} has no future occurrence" for row in rows if not (row.at or row.after or row.manual)]
     undefined = [
         f"{name} is not defined in these files; it must exist in the cluster" for name in _undefined_references(body)

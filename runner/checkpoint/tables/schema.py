@@ -271,6 +271,8 @@ IS_NAMESPACE_RULE: Final = "listens = 1"
 IS_GLOBAL_RULE: Final = "listens = 3"
 WATCHES_CLUSTER: Final = "listens >= 2"
 IS_REQUIRED: Final = "json_extract(spec, '$.required') IS 1"
+ONCE_ID: Final = "json_extract(spec, '$.once.id')"
+HAS_ONCE: Final = f"{IS_SCHEDULE} AND {ONCE_ID} IS NOT NULL"
 IS_DELIVERY: Final = "endpoint IS NOT NULL"
 NOT_DELIVERY: Final = "endpoint IS NULL"
 
@@ -515,6 +517,7 @@ _INDEXES: Final = (
     f"CREATE INDEX schedules_defined ON schedules (schedule_id, enabled) WHERE {NOT_JOB}",
     f"CREATE INDEX schedules_sending ON schedules (namespace, {TARGET_ENDPOINT}) WHERE {NOT_JOB} AND {TARGET_ENDPOINT} IS NOT NULL",
     f"CREATE INDEX schedules_required ON schedules (listens, namespace, name) WHERE {IS_REQUIRED}",
+    f"CREATE INDEX schedules_by_once ON schedules (namespace, {ONCE_ID}, deleted_ms) WHERE {HAS_ONCE}",
     "CREATE INDEX jobs_due ON schedules (job_due_ms) WHERE job_due_ms IS NOT NULL",
     "CREATE INDEX jobs_due_in_namespace ON schedules (namespace, job_due_ms) WHERE job_due_ms IS NOT NULL",
     f"CREATE INDEX jobs_due_by_need ON schedules ({JOB_NEED}, job_due_ms) WHERE job_due_ms IS NOT NULL",

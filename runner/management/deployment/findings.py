@@ -85,6 +85,9 @@ class Code(StrEnum):
     SURPLUS_AFTER_MANUAL_RUN = auto()
     SURPLUS_OF_OTHER_WORK = auto()
 
+    # `once`
+    DUE_TWICE = auto()
+
     # Definitions and workers
     DEFINITION_NOTE = auto()
     MISREAD_BASE64 = auto()
@@ -167,6 +170,8 @@ RULES: Final[Mapping[Code, Rule]] = {
     Code.PAST_TIME_WHILE_PAUSED: _WARNING,
     Code.SURPLUS_AFTER_MANUAL_RUN: _WARNING,  # `strict` has always accepted it
     Code.SURPLUS_OF_OTHER_WORK: _WARNING,  # it adds to the finding about that skip
+    # `once`
+    Code.DUE_TWICE: _INVALID,
     # Definitions and workers
     Code.DEFINITION_NOTE: _NOTE,
     Code.MISREAD_BASE64: Rule(Level.REFUSAL, status=422, error_code=BASE64_NOT_DECODED),

@@ -21,6 +21,7 @@ from fencepost.runner.management.definitions.notes.schedule import collect_notes
 from fencepost.runner.management.deployment.checks import (
     copies,
     dependant_frequency,
+    once_frequency,
     other_namespaces,
     past_times,
     predecessors,
@@ -123,6 +124,8 @@ def review_apply(request: ApplyRequest, op: Apply) -> ReviewSteps[Report | OpRes
     report.add((yield from _collect_notes(report.context)))
     if refusal := (yield from _check_later_steps(report.context)):
         return refusal
+    if not request.is_retry:
+        report.add((yield from _check_due_twice(report.context)))
     for start in range(0, len(op.schedules) or 1, SLICE):
         specs = op.schedules[start : start + SLICE]
         retimings: list[_Retimed | None] = yield Query(partial(_check_slice, report, specs))
@@ -190,6 +193,19 @@ def _check_later_steps(context: Context) -> ReviewSteps[OpResult | None]:
 
 def _check_scope(patterns: Sequence[str], pruned_ids: Sequence[str], state: State) -> OpResult | None:
     return ScopeCheck(state.commit, patterns).check_removals(pruned_ids)
+
+
+def _check_due_twice(context: Context) -> ReviewSteps[list[Finding]]:
+    specs = [spec for spec in context.op.schedules if once_frequency.may_need_search(context, spec)]
+    searches: list[once_frequency.Search] = []
+    for start in range(0, len(specs), SLICE):
+        searches += yield Query(partial(_read_searches, context, specs[start : start + SLICE]))
+    return (yield from once_frequency.check_due_twice(searches))
+
+
+def _read_searches(context: Context, specs: Sequence[ScheduleSpec], state: State) -> list[once_frequency.Search]:
+    context = dataclasses.replace(context, state=state)
+    return [search for spec in specs for search in once_frequency.read_searches(context, spec)]
 
 
 def _check_slice(report: Report, specs: Sequence[ScheduleSpec], state: State) -> list[_Retimed | None]:

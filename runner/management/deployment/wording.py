@@ -81,6 +81,7 @@ _TEMPLATES: Final[Mapping[Code, str]] = {
     ),
     # Jobs or the command line report these problems too, so their `text` comes from the code that they share.
     Code.DEFINITION_NOTE: "{text}",
+    Code.DUE_TWICE: "schedule {schedule}: {text}.",
     Code.ENDING_CALENDAR: "{text}",
     Code.MISREAD_BASE64: "{text}",
     Code.NO_FUTURE_RUN: "schedule {schedule}: {text}.",

@@ -337,6 +337,12 @@ def _explain_name_conflict(reason: str, new: str, old: str, detail: Mapping[str,
             f"if it is that schedule, {_add_renamed_from(old)} (with Fencepost 0.5 or later); otherwise choose another"
             f" name, or apply it once together with the definition of {old}",
         )
+    if reason == "once_id_taken":
+        return Advice(
+            f'{new} and {old} would both have the `once` id "{detail["once_id"]}", which belongs to one schedule',
+            f"if {new} is other work, give it its own id; if it replaces {old}, declare only {new}, and"
+            f" {_add_renamed_from(old)} or apply with --prune",
+        )
     state = _RESTRAINTS.get(detail.get("restraint"))
     if reason == "other_set" and state:
         summary = f"another set has pruned {old}, which had another target and still {state}"

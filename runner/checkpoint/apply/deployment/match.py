@@ -3,6 +3,7 @@
 from dataclasses import replace
 
 from fencepost.runner.checkpoint.apply.deployment.inventory import read_inventory
+from fencepost.runner.checkpoint.apply.deployment.once_ids import refuse_shared_id
 from fencepost.runner.checkpoint.apply.deployment.plan import Deployment
 from fencepost.runner.checkpoint.apply.deployment.rules import plan_deployment
 from fencepost.runner.checkpoint.apply.deployment.version5 import matching as version5
@@ -35,7 +36,9 @@ def check_before_proposing(commit: Commit, op: Apply) -> Deployment | OpResult:
 def _plan_by_current_rules(commit: Commit, op: Apply) -> Deployment | OpResult:
     stored = read_inventory(commit.tables, op, ignores_limits=commit.has(Feature.WORK_WITHOUT_LIMITS))
     plan = plan_deployment(op, stored, commit.now_ms)
-    return plan if isinstance(plan, OpResult) else check_waiting_work(commit, op, plan)
+    if isinstance(plan, OpResult):
+        return plan
+    return refuse_shared_id(commit.tables, op.schedules, plan) or check_waiting_work(commit, op, plan)
 
 
 def _match_rows(commit: Commit, op: Apply) -> Deployment | OpResult:
