@@ -195,6 +195,13 @@ def test_a_later_origin_repeats_no_day(bank):
     assert bank.run_until("01-05T23:00") == days(1, 5)
 
 
+def test_a_later_origin_does_not_repeat_the_manual_run_that_made_up_for_an_earlier_one(bank):
+    bank.paste(edit(bank, daily_from("01-01T13:00"), "01-03T12:00", daily_from("01-01T02:00")))
+    warning = bank.deploy(file=[daily_from("01-01T17:00")])
+    bank.deploy(file=[daily_from("01-01T17:00") | advised_keys(warning)], options="--strict")
+    assert bank.run_until("01-04T18:00") == days(1, 4)
+
+
 def test_a_future_origin_that_drops_a_day_is_a_warning(bank):
     warning = edit(bank, daily_from("01-01T20:00"), "01-02T21:00", daily_from("01-04T05:00"))
     assert "it no longer runs at 2026-01-03T20:00:00Z" in warning

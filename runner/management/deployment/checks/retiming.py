@@ -18,6 +18,7 @@ from fencepost.runner.calendar.retiming import (
     compare_calendars,
     find_delay,
     has_own_period,
+    is_counted_by_date,
     last_occurrence_ms,
 )
 from fencepost.runner.calendar.searches import next_run
@@ -182,7 +183,7 @@ def _review_commit_times(retiming: Retiming, head: Head) -> RetimingReview:
 
 
 def _check_manual_runs(retiming: Retiming, head: Head) -> Iterator[Finding]:
-    """Find the skips that only a manual run causes."""
+    """Find the skips and the repeats that only a manual run causes."""
     if retiming.guarded is None or retiming.is_only_delayed:
         return
     if all(at_ms < 0 for at_ms in retiming.guarded.manual_runs_ms.values()):
@@ -192,11 +193,26 @@ def _check_manual_runs(retiming: Retiming, head: Head) -> Iterator[Finding]:
         reported = (surplus.skipped or ()) if surplus else ()
         runs_ms = {name: at_ms for name, at_ms in retiming.guarded.manual_runs_ms.items() if name not in reported}
         caution = _caution_of_surplus(retiming, head, head.now_ms, periods, runs_ms)
+        repeat = None if surplus or caution else _find_repeat_of_manual_run(retiming, head)
     except BadExpression:  # as in `_review_commit_times`
         return
     if caution is not None:
         triggered = format_timestamp(max(runs_ms.values()))
         yield Finding.of_caution(replace(caution, old_time=triggered), Code.SURPLUS_AFTER_MANUAL_RUN)
+    if repeat is not None:
+        yield Finding.of_caution(_caution_of(retiming.spec, repeat), Code.SURPLUS_AFTER_MANUAL_RUN)
+
+
+def _find_repeat_of_manual_run(retiming: Retiming, head: Head) -> Repeat | None:
+    """Return the new occurrence in a local period for which a manual run has made up, if nothing skips it."""
+    old, new, now_ms = retiming.old, retiming.new, head.now_ms
+    if not is_counted_by_date(new.trigger) or find_repeat(retiming, head) is not None:
+        return None
+    history = _history_with_manual_run(retiming, head, now_ms)
+    found, before = (compare_calendars(old, each, history, now_ms, counts_origin=True) for each in (new, old))
+    if isinstance(before, Repeat) and before.at_ms < before.start_ms:
+        return None  # the old calendar would have run in that period too, so the manual run was a further one
+    return found if isinstance(found, Repeat) and found.at_ms < found.start_ms else None
 
 
 def gap_of_revival(retiming: Retiming, head: Head) -> Gap | None:
@@ -254,11 +270,15 @@ def _find_delay(retiming: Retiming, head: Head, now_ms: int) -> Gap | None:
         return None
     if row.deleted_ms is not None or row.reached_max_runs:
         return None  # the old calendar would not have run either
-    history = _possible_history(retiming, head, now_ms)
     # A start may also avoid repeating a manual run.
-    if _last_manual_run_ms(retiming) > (history.last_ms or 0):
-        history = History(_last_manual_run_ms(retiming), has_run=True, old_since_ms=history.old_since_ms)
-    return find_delay(retiming.old, retiming.new, history, now_ms)
+    return find_delay(retiming.old, retiming.new, _history_with_manual_run(retiming, head, now_ms), now_ms)
+
+
+def _history_with_manual_run(retiming: Retiming, head: Head, now_ms: int) -> History:
+    history, manual_ms = _possible_history(retiming, head, now_ms), _last_manual_run_ms(retiming)
+    if manual_ms <= (history.last_ms or 0):
+        return history
+    return History(manual_ms, has_run=True, old_since_ms=history.old_since_ms)
 
 
 def _last_manual_run_ms(retiming: Retiming) -> int:

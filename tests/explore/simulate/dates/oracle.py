@@ -27,8 +27,12 @@ class Oracle:
         self.counts, self._now_s, self._report = Counter(), now_s, report
         self.unit = None
         self.paid = Counter()
+        self._launches = []
         self._announced_repeats = []
         self._announced_losses = set()
+
+    def launches(self):
+        return self._launches
 
     def period_of(self, local):
         day = local.date()
@@ -42,7 +46,8 @@ class Oracle:
                 self._report(f"the {self.unit} of {period} was paid twice, the second time for {local.isoformat()}")
             self.counts["repeated periods" if self.paid[period] else "paid periods"] += 1
             self.paid[period] += 1
-        return Launch(name, self._now_s())
+        self._launches.append(Launch(name, self._now_s()))
+        return self._launches[-1]
 
     def finished(self, launch, outcome):
         assert outcome == "succeeded", launch
