@@ -43,7 +43,7 @@ def _parse_change(route: DeclaredRoute[Any, Op], request: Request) -> Change:
 def _advise_enable(commit: Commit, result: Mapping[str, Any]) -> Mapping[str, object]:
     """Add the warnings about copies to the usual advice, whose package cannot import the checks of a deployment."""
     fields = ADVISERS[schedule_ops.SetEnabled](commit, result)
-    schedule = None if result.get("unchanged") else queries.schedule(commit.tables, result["schedule_id"])
+    schedule = None if result.get("unchanged") else queries.schedule(commit.tables, result.get("schedule_id", ""))
     warnings = [] if schedule is None else [describe(each) for each in check_enabled_copies(commit, schedule)]
     return {**fields, "warnings": [*fields.get("warnings", ()), *warnings]} if warnings else fields
 
