@@ -18,6 +18,7 @@ from fencepost.models.common import ActionForm, Decided
 from fencepost.models.definitions import AppliedSchedule, PreviewForm, PrunedSchedule
 from fencepost.models.deliveries import NotSent, RedeliveryForm
 from fencepost.models.jobs import JobChanged
+from fencepost.models.once import PERIOD_HELD, PERIOD_POSSIBLY_HELD, UPSTREAM_SETTLED
 from fencepost.models.recovery import (
     Attested,
     AttestedAttempt,
@@ -46,6 +47,8 @@ _OMITTED: Final = {
     "earlier_definition": "an earlier definition covered this period, and it may have run",
     "restored": "it was due before a restore, and may have run",
     "unknown_times": "a wrong clock skipped this period, and the times that were due in it are unknown",
+    "period_held": "another run or a resolution holds its period",
+    "period_possibly_held": "its period may have had a run",
     "has_succeeded": "a worker reported that its work succeeded",
     "still_alive": "a worker is still running it",
     "resolved_done": "resolved as done",
@@ -73,7 +76,12 @@ _REFUSED_RERUNS: Final = {
 _MAX_FOLLOW_UPS: Final = 20
 _NOT_CANCELLED: Final = frozenset({"Cancelling", "Succeeded", "Failed", "Quiesced"})
 """The states other than Cancelled that a cancellation returns. A rerun or a rescheduling returns none of them."""
-_LABELS: Final = {"resolved": "passed over, because resolved", "left": "omitted", "notes": "note"}
+_LABELS: Final = {
+    "replaces": "replaces the occurrence due",
+    "resolved": "passed over, because resolved",
+    "left": "omitted",
+    "notes": "note",
+}
 """Text labels for response fields whose JSON names are unclear."""
 _SKIPPED: Final = {
     "overlap": "overlap: an earlier run of this schedule has not finished",
@@ -265,9 +273,13 @@ def backfill_preview(preview: BackfillForm) -> Page:
 def _backfill_hints(omitted: Sequence[LeftForm]) -> Iterator[str]:
     """Yield hints that count the omitted occurrences of each kind, and say what would run them."""
     for reasons, hint in (
-        (REPLAYABLE, "skipped; add --include-skipped to run"),
+        ((*REPLAYABLE, UPSTREAM_SETTLED), "skipped; add --include-skipped to run"),
         (RESOLVED_REASONS, "resolved; if that was a mistake, use `fencepost resolve --undo` before you run"),
-        (MAY_HAVE_RUN_REASONS, "may already have run; check the job's effects before you add --force to run"),
+        ((PERIOD_HELD,), "in a held period; check the holder's effects before you name one alone with --force to run"),
+        (
+            (*MAY_HAVE_RUN_REASONS, PERIOD_POSSIBLY_HELD),
+            "may already have run; check the job's effects before you add --force to run",
+        ),
     ):
         if count := sum(item.why in reasons for item in omitted):
             yield f"{plural(count, 'occurrence')} {hint} {'it' if count == 1 else 'them'}"

@@ -40,12 +40,21 @@ def items(forms: Sequence[OutstandingForm]) -> Iterator[Part]:
         yield Bad(f"{each.name}, due {due}: {each.state}{reason}. {each.full_note}".rstrip())
         if each.params:
             yield Verbatim(f"  parameters: {each.params_text}")
+        yield from arguments(each)
         yield from commands(each)
     for bulk in combined_reruns(forms):
         yield f"{bulk.caution} To rerun them together:"
         yield ShellCommand(f"  {bulk.command}")
     if any(each.resolve_command and not each.is_surplus for each in forms):
         yield _NOT_NEEDED
+
+
+def arguments(form: OutstandingForm) -> Iterator[Part]:
+    """Yield the arguments of work that was skipped for its period, and those of the run that holds it."""
+    if form.arguments:
+        yield Verbatim(f"  its arguments: {form.arguments}")
+    if form.holder_arguments:
+        yield Verbatim(f"  the holder's:  {form.holder_arguments}")
 
 
 def commands(form: OutstandingForm) -> Iterator[Part]:

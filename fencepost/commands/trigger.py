@@ -27,12 +27,17 @@ def register(commands: Commands) -> None:
     trigger.add_argument(
         "--param", action="append", metavar="NAME=VALUE", help="set a declared parameter, as NAME=VALUE; repeatable"
     )
+    description = "run although `once` refuses it, even if its period HAS ALREADY RUN; requires --because"
+    trigger.add_argument("--force", action="store_true", help=description)
     trigger.add_argument("--wait", action="store_true", help=WAIT_HELP)
 
 
 def _trigger(arguments: Namespace, shell: Shell) -> Exit:
     name = schedule_name(arguments.schedule)
-    body = ManualBody(name.namespace, name.name, arguments.overlap, _parse_params(arguments.param or []))
+    if arguments.force and arguments.because in {None, "TEXT"}:  # the printed command ends in that placeholder
+        raise InputError("--force needs a reason of your own, such as --because 'the first run was a test'")
+    params = _parse_params(arguments.param or [])
+    body = ManualBody(name.namespace, name.name, arguments.overlap, params, arguments.force)
     sleep = sleep_for_wait(arguments, shell)
     code, result = shell.submit(arguments, TRIGGER_SCHEDULE.call(body), to_stderr=arguments.wait)
     if code is not Exit.DONE:

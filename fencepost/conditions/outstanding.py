@@ -10,6 +10,7 @@ from fencepost.conditions import health
 from fencepost.conditions.definition import SOON_S, Catalog, Finding, Link, Message
 from fencepost.models.cluster import StatusForm
 from fencepost.models.conditions import ConditionKey
+from fencepost.models.once import PERIOD_HELD, UPSTREAM_SETTLED
 from fencepost.models.outstanding import OutstandingGroupForm
 from fencepost.models.reason_text import describe_reasons
 
@@ -75,6 +76,8 @@ def _outstanding(status: StatusForm) -> Iterator[Finding]:
 def _cause_of(group: OutstandingGroupForm) -> str:
     if group.latest.reason == "earlier_definition":  # a surplus occurrence is outstanding even if it is not required
         return "Work is outstanding after an edit of its schedule: {}."
+    if group.latest.reason in {PERIOD_HELD, UPSTREAM_SETTLED}:  # and so are these
+        return "Work is outstanding because another run took its period: {}."
     if group.stage == "upstream" and group.upstream is None:
         return _CAUSES["ended"]  # the upstream may have succeeded or been resolved since
     return _CAUSES.get(group.stage, _CAUSES["ended"])

@@ -284,6 +284,8 @@ def _describe_trigger(result: Triggered) -> str:
     queued = "The run is queued and starts when a worker has a free slot."
     if result.queued_behind:
         queued = "The run is queued behind an earlier run of this schedule, and starts after that has finished."
+    if result.replaces:
+        queued += f" It replaces the occurrence due {result.replaces}."
     return " ".join([queued, *(f"Warning: {each}." for each in result.warnings or ())])
 
 

@@ -130,6 +130,7 @@ MUTATING_TOOLS: Final = (
     Tool(
         name="trigger",
         command="trigger",
+        without=frozenset({"force"}),  # only a person may run a period of `once` again
         changes=True,
         idempotent=False,
         description=(

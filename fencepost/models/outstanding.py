@@ -40,6 +40,8 @@ class OutstandingForm(Struct, frozen=True, kw_only=True):
         reasons: for caution, as codes and facts, also if there is no `action`. `may_have_run` derives from them.
         guidance: `note` without the reasons.
         params: of a manual run, in lists; absent if the caller may not read its evidence.
+        arguments: if another run holds its period of `once`; absent if the caller may not read them.
+        holder_arguments: those of that run; absent also if it was pruned.
     """
 
     namespace: str
@@ -60,6 +62,8 @@ class OutstandingForm(Struct, frozen=True, kw_only=True):
     reasons: tuple[ReasonForm, ...] = ()
     guidance: str = ""
     params: dict[str, ParamValue] | UnsetType = UNSET
+    arguments: str | UnsetType = UNSET
+    holder_arguments: str | UnsetType = UNSET
 
     def with_note(self, caution: str | None) -> Self:
         """Return it with `note` made from `guidance` and the words for its reasons."""

@@ -167,6 +167,14 @@ _NO_COMMAND: Final = {
         "It was skipped because the new time would have repeated its period; its work may have run at the old time,"
         " under another idempotency key.",
     ),
+    "period_held": Code(
+        "Another run or a resolution holds the work's period of `once`, so running it needs an override.",
+        "Its period is held by {holder}{differences}. That may stand for this work: check its effects.",
+    ),
+    "period_possibly_held": Code(
+        "The work's period of `once` is possibly held, so running it needs an override.",
+        "Its period may have had a run in lost or pruned history, or under another scheduler: check its effects.",
+    ),
     "possibly_launched": Code(
         "The records cannot rule out that a skipped occurrence ran, so a backfill needs an override.",
         "It may have run: check its effects.",

@@ -88,6 +88,7 @@ def _describe_backup(reason: ReasonForm) -> str:
 _PHRASES: Final[Mapping[str, Callable[[ReasonForm], str]]] = {
     "a_run": lambda reason: "An overlapping run" if reason.kind == "overlapping" else f"A {reason.kind} run",
     "backup_age": _describe_backup,
+    "differences": lambda reason: f", and differs in {', '.join(reason.keys)}" if reason.keys else "",
     "do": lambda reason: "do" if reason.is_unfinished else "have done",
     "it_ran": _describe_duration,
     "keys": lambda reason: ", ".join(reason.keys),

@@ -21,6 +21,7 @@ class ReasonForm(Struct, frozen=True, omit_defaults=True):
         count: the number of further runs or of attempts, or the value of `max_runs`.
         succeeded: how many of the further runs succeeded or are resolved as done.
         keys: the edited keys of the schedule file.
+        holder: the run or resolution that holds the work's period of `once`, in words.
         command: the rerun with the new definition.
         dependants: NAMESPACE/NAME of the schedules that it concerns, if the work's success would start them.
         upstream: NAMESPACE/NAME of the schedule whose reason it is, if the command runs that upstream.
@@ -42,6 +43,7 @@ class ReasonForm(Struct, frozen=True, omit_defaults=True):
     command: str | None = None
     dependants: tuple[str, ...] = ()
     upstream: str | None = None
+    holder: str | None = None
 
     @property
     def is_about_other_runs(self) -> bool:

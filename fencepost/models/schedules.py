@@ -247,10 +247,12 @@ class ManualBody(ScheduleName, frozen=True, forbid_unknown_fields=True, omit_def
     Attributes:
         overlap: `allow` runs it concurrently with the schedule's unfinished runs, without blocking any.
         params: values of the schedule's parameters; integers and booleans may be given as strings.
+        force: run even if the schedule's `once` would refuse it. This requires the parameter `because`.
     """
 
     overlap: Literal["allow"] | None = None
     params: ParamValues = field(default_factory=dict)
+    force: bool = False
 
 
 class Triggered(Decided):
@@ -262,6 +264,7 @@ class Triggered(Decided):
         cancelled: runs that are being cancelled in its favor.
         displaced: queued runs that it replaced.
         queued_behind: present if it cannot start yet, because this run of the schedule must finish first.
+        replaces: under `once`, the time of the occurrence whose work it does; omitted if there is none.
         warnings: that the schedule has unsettled work, such as a retry that waits; omitted if there are none.
     """
 
@@ -273,6 +276,7 @@ class Triggered(Decided):
     displaced: list[str] | UnsetType = UNSET
     queued_behind: str | UnsetType = UNSET
     warnings: list[str] | UnsetType = UNSET
+    replaces: str | UnsetType = UNSET
 
 
 class EnableBody(ScheduleName, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
@@ -353,6 +357,7 @@ class BackfillBody(
         dry_run: report the effect on each occurrence without changing anything.
         include_skipped: also run skipped occurrences that never launched; deliberate skips are left alone.
         force: also run occurrences that may already have run (pruned, restored, or served by an earlier definition).
+            It overrides the holder of a period of `once` only if `from` equals `to`.
         succeeded: like `force`, and even if a worker reported after a restore that their work succeeded.
         mark: of the offered action. The request is refused with `outdated` if its work has changed since.
     """

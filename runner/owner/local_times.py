@@ -56,13 +56,18 @@ def run_offset_s(db: sqlite3.Connection, schedule: Schedule, run: Run) -> int | 
     if (fixed_s := fixed_offset_s(run)) is not None:
         return fixed_s
     if run.scheduled_for_ms is None:
-        return _offset_s(db, schedule, run.created_ms, run.created_ms, is_manual=True)
+        return manual_offset_s(db, schedule, run.created_ms)
     return _offset_s(db, schedule, run.scheduled_for_ms, run.created_ms, is_manual=False)
 
 
 def occurrence_offset_s(db: sqlite3.Connection, schedule: Schedule, at_ms: int) -> int | None:
     """Return the UTC offset of an occurrence that has no run, if it got one now; None if its zone is unknown."""
     return _offset_s(db, schedule, at_ms, MAX_TIMESTAMP_MS, is_manual=False)
+
+
+def manual_offset_s(db: sqlite3.Connection, schedule: Schedule, at_ms: int) -> int | None:
+    """Return the UTC offset of a manual run that is triggered at a time; None if its zone is unknown."""
+    return _offset_s(db, schedule, at_ms, at_ms, is_manual=True)
 
 
 def _offset_s(

@@ -271,13 +271,23 @@ class AsyncClient(BaseClient[SessionPool]):
         *,
         params: Mapping[str, str | int | bool] | None = None,
         allow_overlap: bool = False,
+        force: bool = False,
+        because: str | None = None,
         key: str | None = None,
     ) -> TriggerResult:
         """Run a schedule now. The result's state is Skipped if the schedule's overlap policy prevents the run.
 
         The result has `queued_behind` if the run waits for an earlier one, as it does during a backfill or rerun.
+
+        Args:
+            force: run although the schedule's `once` refuses it, even if its period has already run.
+            because: the reason, for the audit log. `force` requires it.
         """
-        return await self._run(self._operations.trigger(schedule, params=params, allow_overlap=allow_overlap, key=key))
+        return await self._run(
+            self._operations.trigger(
+                schedule, params=params, allow_overlap=allow_overlap, force=force, because=because, key=key
+            )
+        )
 
     async def cancel(self, run_id: str, *, key: str | None = None) -> RunChange:
         """Cancel a run. A launched one is Cancelling until its worker reports, and may still succeed."""

@@ -357,12 +357,16 @@ class Operations:
         *,
         params: Mapping[str, str | int | bool] | None = None,
         allow_overlap: bool = False,
+        force: bool = False,
+        because: str | None = None,
         key: str | None = None,
     ) -> Steps[Triggered]:
         run_submission_checks()
+        if force and not because:
+            raise ValueError("force needs a reason for the audit log, such as because='the first run was a test'")
         values = dict(sorted((params or {}).items()))
-        body = ManualBody(*split_name(schedule), "allow" if allow_overlap else None, values)
-        return self.retrier.change(TRIGGER_SCHEDULE.call(body), key)
+        body = ManualBody(*split_name(schedule), "allow" if allow_overlap else None, values, force)
+        return self.retrier.change(TRIGGER_SCHEDULE.call(body).with_query(because=because), key)
 
     def cancel(self, run_id: str, *, key: str | None = None) -> Steps[RunMoved]:
         return self.retrier.change(CANCEL_RUN.call(CancelBody(run_id)), key)

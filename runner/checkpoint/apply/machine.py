@@ -52,6 +52,7 @@ from fencepost.runner.checkpoint.apply import (
     short_path,
 )
 from fencepost.runner.checkpoint.apply.new_runs import backfill, dependants, inherited_skips, materialise, redeliver
+from fencepost.runner.checkpoint.apply.once.dependants import follow_settled_skips
 from fencepost.runner.checkpoint.apply.once.skips import judge_skips
 from fencepost.runner.checkpoint.apply.target_scope import ScopeCheck
 from fencepost.runner.checkpoint.limits import DEFAULT_POOL, DEFAULT_POOL_LIMIT, NO_POOL_LIMIT
@@ -317,6 +318,9 @@ def _follow_changes(commit: Commit, result: OpResult) -> OpResult:
             all_cancelled = [*result.detail.get("cancelled", ()), *cancelled]
             result = replace(result, detail={**result.detail, "cancelled": all_cancelled})
     if commit.cache.dropped_skips or commit.skips_to_copy or commit.failure_skips:
+        inherited_skips.follow_skips(commit)
+    if commit.settled_skips:
+        follow_settled_skips(commit)
         inherited_skips.follow_skips(commit)
     return _follow_changes(commit, result) if commit.changed_periods else result
 

@@ -15,6 +15,7 @@ from fencepost.runner.checkpoint.states.once import Verdict
 from fencepost.runner.checkpoint.states.outstanding import KEPT, Effect, Outcome, decide, is_outstanding
 from fencepost.runner.checkpoint.states.run import SUPERSEDED, WITHDRAWN, RunHistory
 from fencepost.runner.checkpoint.tables import coverage, surplus
+from fencepost.runner.checkpoint.tables import outstanding as outstanding_table
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit
 
 _CHECK_JOB: Final = "UPDATE schedules SET job_check_ms = ? WHERE schedule_id = ?"
@@ -66,6 +67,25 @@ def marked_period_skip(commit: Commit, run: Run, verdict: Verdict) -> Run:
     # Retention must leave it, because its holder may still end without success.
     _note_kept_work(commit, schedule)
     return replace(run, retained_from_ms=KEPT)
+
+
+def mark_record(commit: Commit, schedule: Schedule, record: Run | SkipRange) -> None:
+    """Make a stored run or skip outstanding, whether or not it is required."""
+    if isinstance(record, Run):
+        commit.cache.put_run(_marked(commit, schedule, record))
+    else:
+        _note_kept_work(commit, schedule)
+        commit.cache.put_skip_marks(replace(record, outstanding_revision=commit.revision, retained_from_ms=KEPT))
+    commit.mark_changed(f"schedule:{schedule.schedule_id}")
+
+
+def release_skip(commit: Commit, schedule: Schedule, skip: SkipRange) -> None:
+    """Take back the marks of a stored skip, because another run stands for its work."""
+    if skip.retained_from_ms != KEPT:
+        return
+    outstanding_table.remove(commit.tables, skip)
+    _release_skip(commit, schedule, replace(skip, outstanding_revision=None))
+    commit.mark_changed(f"schedule:{schedule.schedule_id}")
 
 
 def on_released(commit: Commit, run: Run) -> None:

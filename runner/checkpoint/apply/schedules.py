@@ -47,6 +47,7 @@ from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Delete, Trigger
 from fencepost.runner.checkpoint.records import Endpoint, Head, RunState, Schedule
 from fencepost.runner.checkpoint.states.occurrence import has_same_times
+from fencepost.runner.checkpoint.states.once import with_force
 from fencepost.runner.checkpoint.tables import coverage, payloads, predecessors, queries, schedule_lists
 from fencepost.runner.checkpoint.tables.payloads import store
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit, Handlers
@@ -257,6 +258,8 @@ def _create_manual_run(commit: Commit, schedule: Schedule, op: Trigger, values: 
 
     The policy may also skip the new run. A reused trigger key or an oversized payload is refused.
     """
+    if op.checked_until_ms is not msgspec.UNSET and commit.now_ms > op.checked_until_ms:
+        return OpResult("refused", "stale_plan")  # it would run a period that nothing has checked
     key = op.operation.key
     used = "SELECT run_id FROM runs WHERE schedule_id = ? AND trigger_id = ?"
     if commit.tables.execute(used, (schedule.schedule_id, key)).fetchone() is not None:
@@ -279,6 +282,8 @@ def _create_manual_run(commit: Commit, schedule: Schedule, op: Trigger, values: 
     run = manual_run(commit, schedule, key, placement)
     holder = blocking_run(commit, schedule.schedule_id) if decision.skipped else None
     fact = None if holder is None else Fact("blocked", run.reason, run_id=holder)
+    if op.force:
+        run, fact = with_force(run, "holder"), fact or Fact("forced", "once")
     if values:
         run = msgspec.structs.replace(run, digest=digest_of(target))
         store(commit.tables, run.digest, target)

@@ -165,6 +165,8 @@ class Trigger(Struct, frozen=True, tag="trigger"):
     Attributes:
         concurrent: bypass the overlap policy; the run neither waits nor blocks others.
         params: the values as given; they are validated against the definition at commit time.
+        force: the run launches even if its period of `once` is held.
+        checked_until_ms: the end of the local date whose period the owner has checked. It is refused after that.
     """
 
     operation: Operation
@@ -172,6 +174,8 @@ class Trigger(Struct, frozen=True, tag="trigger"):
     name: str
     concurrent: bool = field(default=False, name="beside")
     params: dict[str, ParamValue] | UnsetType = UNSET
+    force: bool | UnsetType = UNSET
+    checked_until_ms: int | UnsetType = UNSET
 
 
 class Unplanned(Struct, frozen=True):
@@ -216,6 +220,7 @@ class Backfill(Struct, frozen=True, tag="backfill"):
         running: those of `instants` whose work a connected worker lists as running.
         mark: refuse if the work of `span_ms` has changed since then.
         span_ms: the requested range, with `mark`. `instants` may lack a time that has got a run meanwhile.
+        is_single: the request names one time, so `force` also overrides the holder of its period.
     """
 
     operation: Operation
@@ -232,6 +237,7 @@ class Backfill(Struct, frozen=True, tag="backfill"):
     running: tuple[int, ...] | UnsetType = UNSET
     mark: Mark | UnsetType = UNSET
     span_ms: tuple[int, int] | UnsetType = UNSET
+    is_single: bool | UnsetType = UNSET
 
 
 class Materialise(Struct, frozen=True, gc=False, tag="materialise"):

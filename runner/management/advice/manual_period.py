@@ -9,6 +9,7 @@ from fencepost.runner.calendar import BadExpression, Timing, occurrences, timing
 from fencepost.runner.calendar.periods import Unit, local_date, period_of, unit_of
 from fencepost.runner.checkpoint.records import Run, Schedule
 from fencepost.runner.checkpoint.tables import coverage
+from fencepost.runner.local_dates import period_dates
 from fencepost.runner.owner.local_times import occurrence_offset_s, run_offset_s
 from fencepost.runner.schedule_spec import Manual
 
@@ -49,7 +50,7 @@ class ManualPeriod:
         self.schedule = schedule
         self.run = run
         self.root = coverage.root_of(db, schedule)
-        self.timing = _read_timing(self.root)
+        self.timing = read_timing(self.root)
         # A calendar with a single time has no periods, but its job may still work by date.
         self.unit = unit_of(self.root.spec.trigger) or Unit.DAY
         self.time = self.time_of_run(run)
@@ -81,6 +82,11 @@ class ManualPeriod:
     def contains(self, time: LocalTime) -> bool:
         return period_of(self.unit, time.at_ms, time.offset_s) == self.period
 
+    def shares_once(self, time: LocalTime) -> bool:
+        """Return whether the schedule's `once` puts that other time in the manual run's period."""
+        once = self.schedule.spec.once
+        return period_dates(once.per, self.time.date).includes(time.date) if once else False
+
     def may_do_work_of(self, time: LocalTime) -> bool:
         """Return whether a job that works by its local time would do the work of that other time in the manual run."""
         if not self.contains(time):
@@ -97,7 +103,8 @@ class ManualPeriod:
         return any(datetime.fromtimestamp(at_ms // 1000, self._zone).date() != day for at_ms in times_ms)
 
 
-def _read_timing(root: Schedule) -> Timing | None:
+def read_timing(root: Schedule) -> Timing | None:
+    """Return None if the installed tzdata cannot evaluate the schedule's calendar."""
     try:
         timing = timing_of(root.spec, root.anchor_ms, root.defined_ms, offsets=root.zone_offsets)
         _ = timing.zone

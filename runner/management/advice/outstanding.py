@@ -1,6 +1,6 @@
 """Describes outstanding work, with the commands that run or resolve it.
 
-A command is offered only if the check that it would meet accepts it. None has an override flag: work that needs one
+A command is offered only if the check that it would meet accepts it. No action has an override flag: work that needs one
 gets a note instead, because only a person can check its effects. `advice.caution` decides what precedes a command.
 """
 
@@ -17,6 +17,7 @@ from msgspec.structs import replace
 from fencepost.models.cluster import StatusForm
 from fencepost.models.common import ActionForm, Launch
 from fencepost.models.conditions import plain_reason
+from fencepost.models.once import UPSTREAM_SETTLED
 from fencepost.models.outstanding import OutstandingForm, OutstandingGroupForm
 from fencepost.models.reasons import ReasonForm
 from fencepost.runner.calendar import BadExpression, next_occurrence, next_run, occurrences, timing_of
@@ -35,12 +36,14 @@ from fencepost.runner.checkpoint.states.occurrence import (
     UNKNOWN_TIMES,
     is_reproducible,
 )
+from fencepost.runner.checkpoint.states.once import stamp_of
 from fencepost.runner.checkpoint.states.outstanding import is_outstanding
 from fencepost.runner.checkpoint.states.run import MISSED_WINDOW, TERMINAL
 from fencepost.runner.checkpoint.tables import coverage, outstanding, queries, surplus
 from fencepost.runner.checkpoint.tables.outstanding import TASK_PREFIX, Group
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import format_timestamp, job_id
+from fencepost.runner.management.advice import period_holders
 from fencepost.runner.management.advice.caution import Doubt
 from fencepost.runner.management.advice.offers import offer
 from fencepost.runner.management.advice.outstanding_lists import OutstandingPage
@@ -63,6 +66,11 @@ FIRST_BACKFILLED: Final = 100
 """How many occurrences the printed backfill covers, if the range is too long for one."""
 
 _OVERRIDES: Final = "If it was not done, `fencepost docs reference/overrides` explains how to run it."
+_UPSTREAM_SETTLED: Final = "Another run did its upstream's work for this period, and did not start it."
+_HOLDER_RESOLVED: Final = (
+    "The run of {} that holds this period is resolved as done, which starts no dependants. If this work has not run for"
+    " the period, resolve the skipped run too, which prints the backfill: `{}`."
+)
 _WITHDRAWN: Final = "Its rerun was withdrawn before it started."
 _ASK_OWNER: Final = (
     "Only the owner knows whether it is still running: run `fencepost show {}` when the owner is reachable."
@@ -207,9 +215,37 @@ def _advise(
         return _Advice("Attest it first: `fencepost unknown` prints the command.", None, doubt)
     if record.state not in TERMINAL:
         return _Advice(f"Its {'redelivery' if record.is_delivery else 'rerun'} or backfill has not finished.")
+    if (advice_on_hold := _advise_on_hold(db, schedule, record, is_running, version)) is not None:
+        return advice_on_hold
     if record.is_delivery:
         return _advise_redelivery(db, record, version)
     return _advise_rerun(db, record, is_running, version)
+
+
+def _advise_on_hold(
+    db: sqlite3.Connection, schedule: Schedule, record: Run | SkipRange, is_running: IsStillRunning, version: int
+) -> _Advice | None:
+    """Return the advice for work whose period of `once` is held, so that no plain rerun or backfill launches it."""
+    if not schedule.spec.once and (isinstance(record, SkipRange) or record.once is None):
+        return None
+    commit = Commit.read_only(db, 0, version)
+    if (blocked := period_holders.find_block(commit, schedule, record)) is None:
+        return None
+    holder = period_holders.holder_run(commit, blocked.judgement.holder)
+    if blocked.is_match and holder is not None and holder.resolution is None and holder.state is not RunState.SUCCEEDED:
+        note = f"Run {holder.run_id} holds its period and does the same work, so the success of that run settles it."
+        if holder.state not in TERMINAL or is_outstanding(holder):
+            return _Advice(f"{note} See `fencepost show {holder.run_id}`.")
+        advice = (
+            _advise_redelivery(db, holder, version)
+            if holder.is_delivery
+            else _advise_rerun(db, holder, is_running, version)
+        )
+        return advice._replace(note=_sentences(note, advice.note))
+    doubt = Doubt.of([period_holders.reason_of(commit, record, blocked)])
+    if isinstance(record, Run):
+        doubt = _combine(doubt, doubt_of_run(db, record))
+    return _Advice(period_holders.advise_force(commit, schedule, record), None, doubt)
 
 
 def _advise_rerun(db: sqlite3.Connection, run: Run, is_running: IsStillRunning, version: int) -> _Advice:
@@ -268,7 +304,7 @@ def _advise_backfill(
         return _Advice(note)
     if verdict.forbidden:
         return _advise_upstream(db, schedule, skip, is_running, version)
-    return _backfill(db, schedule, skip, version)
+    return _advise_on_hold(db, schedule, skip, is_running, version) or _backfill(db, schedule, skip, version)
 
 
 def _advise_override(
@@ -283,7 +319,7 @@ def _advise_override(
 
 def _backfill(db: sqlite3.Connection, schedule: Schedule, skip: SkipRange, version: int) -> _Advice:
     """Return the backfill of a range that never launched, or of as much of it as one request can run."""
-    note, last_ms = "", skip.last_ms
+    note, last_ms = _UPSTREAM_SETTLED if skip.reason == UPSTREAM_SETTLED else "", skip.last_ms
     has_known_times = is_reproducible(schedule, skip) and skip.reason != NOT_SUCCEEDED
     first_ms = _first_backfilled_ms(db, schedule, skip, has_known_times=has_known_times)
     if first_ms is None:
@@ -334,8 +370,8 @@ def _advise_upstream(
         return _Advice("The schedule that it ran after did not succeed for this time, and will not run it now.")
     upstream, record = found
     name, advice = upstream.spec.qualified_name, _advise(db, upstream, record, is_running, version)
-    if isinstance(record, Run) and record.state not in TERMINAL:
-        return _Advice(f"It waits for run {record.run_id} of {name}.")
+    if isinstance(record, Run) and (wait := _describe_wait(db, record, name)) is not None:
+        return _Advice(wait)
     if not _is_started_by(db, schedule, upstream, skip.first_ms):
         return _Advice(
             f"It waits for {name} to succeed for this time; see `fencepost why {name}`. It then needs a backfill,"
@@ -351,6 +387,16 @@ def _advise_upstream(
     action = action.with_reasons(_combine(of_command, own).reasons)
     note = f"It waits for {name} to succeed for this time, so the command runs that."
     return _Advice(_sentences(note, advice.note), action, _combine(doubt, own))
+
+
+def _describe_wait(db: sqlite3.Connection, run: Run, name: str) -> str | None:
+    """Return the note for the dependant of a run that is unfinished, or that a resolution has settled."""
+    if run.state not in TERMINAL:
+        return f"It waits for run {run.run_id} of {name}."
+    stamp = stamp_of(run)
+    if stamp is not None and stamp.verdict == "settled" and not stamp.is_final:
+        return _HOLDER_RESOLVED.format(name, resolve_command(db, run))
+    return None
 
 
 def _doubt_for(code: str) -> Doubt:
@@ -395,6 +441,7 @@ def _find_blocker(
                 record = coverage.awaited_run(db, upstream, skip.first_ms)
         else:
             return None
+        record = period_holders.awaited_holder(db, record) or record
         if record is not None:
             schedule = _schedule_of(db, record)
     return None if record is None else (schedule, record)

@@ -2,7 +2,7 @@
 
 from collections.abc import Sequence
 from functools import partial
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
@@ -13,6 +13,7 @@ from fencepost.runner.checkpoint.ops.management_ops import Rerun
 from fencepost.runner.checkpoint.records import Run, RunState
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.transaction import Commit
+from fencepost.runner.management.advice.period_holders import find_block
 from fencepost.runner.management.advice.ports import DiagnoseTarget
 from fencepost.runner.management.advice.repeat_evidence import (
     doubt_besides_attempts,
@@ -21,6 +22,11 @@ from fencepost.runner.management.advice.repeat_evidence import (
 )
 from fencepost.runner.management.advice.rerun_dependants import dependants_of_rerun
 from fencepost.worker.protocol import Target
+
+_PERIOD_IS_HELD: Final = (
+    "its period of `once` is held or possibly held, so the rerun will be skipped;"
+    " `fencepost docs reference/once-commands` explains how to force a run"
+)
 
 
 class RerunWarnings(NamedTuple):
@@ -50,6 +56,8 @@ def rerun_warnings(commit: Commit, op: Rerun, diagnose: DiagnoseTarget) -> Rerun
     if (run := commit.cache.run(op.run_id)) is None:
         return RerunWarnings()
     warnings = _target_warnings(commit, run, op, diagnose)
+    if find_block(commit, commit.cache.schedule_of(run), run) is not None:
+        warnings = warnings._replace(cannot_start=_PERIOD_IS_HELD)
     return warnings._replace(dependants=dependants_of_rerun(commit, run), in_doubt=is_in_doubt(commit, run))
 
 

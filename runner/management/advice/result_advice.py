@@ -17,6 +17,7 @@ from fencepost.runner.management.advice.repeat_evidence import backfill_action, 
 from fencepost.runner.management.advice.rerun_advice import rerun_action
 from fencepost.runner.management.advice.retry_now import remaining_obstacle
 from fencepost.runner.management.advice.second_run_warning import enable_warnings
+from fencepost.runner.management.advice.trigger_replacement import describe_replacement
 from fencepost.runner.management.advice.trigger_warning import trigger_warnings
 
 Fields: TypeAlias = Mapping[str, Any]
@@ -24,8 +25,11 @@ Fields: TypeAlias = Mapping[str, Any]
 
 def _advise_trigger(commit: Commit, result: Fields) -> Fields:
     run = queries.run(commit.tables, result.get("run_id", ""))
-    warnings = [] if run is None else trigger_warnings(commit, run)
-    return {"warnings": warnings} if warnings else {}
+    if run is None:
+        return {}
+    replacement = describe_replacement(commit, run)
+    fields = {"replaces": replacement.due, "warnings": [*replacement.warnings, *trigger_warnings(commit, run)]}
+    return {name: value for name, value in fields.items() if value}
 
 
 def _advise_enable(commit: Commit, result: Fields) -> Fields:

@@ -14,6 +14,7 @@ from fencepost.runner.calendar.periods import Unit
 from fencepost.runner.calendar.timestamps import parse_utc_ms
 from fencepost.runner.calendar.wall import DAY_S
 from fencepost.runner.checkpoint.apply.new_runs.backfill import occurrence_run_id
+from fencepost.runner.checkpoint.apply.once.holders import is_blocked
 from fencepost.runner.checkpoint.apply.retry_now import check_retry_now
 from fencepost.runner.checkpoint.apply.write_run import effective_idempotent
 from fencepost.runner.checkpoint.ops import VERSION
@@ -71,7 +72,8 @@ def warn_of_second_run(commit: Commit, period: ManualPeriod, *, makes_up: bool) 
     if not makes_up:
         occurrences += _scheduled_runs(db, period, lambda each: _may_do_work(each) and not _has_own_warning(db, each))
         occurrences += _coming_occurrences(commit, period)
-    same_work = _other_manual_runs(db, period)
+    occurrences = _unguarded(period, occurrences)
+    same_work = _unguarded(period, _other_manual_runs(db, period))
     if has_default_params(db, schedule, run):
         same_work = occurrences + same_work
     other = min(same_work or occurrences, key=lambda each: each.time.date != period.time.date, default=None)
@@ -104,7 +106,7 @@ def _warn_of(commit: Commit, schedule: Schedule) -> Iterator[str]:
             *_waiting_occurrences(commit, period),
             *(each for each in _coming_occurrences(commit, period) if each.is_certain),
         ]
-        if not others:
+        if not (others := _unguarded(period, others)):
             continue
         other = others[0]
         warning = (
@@ -115,6 +117,11 @@ def _warn_of(commit: Commit, schedule: Schedule) -> Iterator[str]:
         elif other.remedy is not None:
             warning += f"; unless you meant an extra run, {other.remedy}"
         yield warning
+
+
+def _unguarded(period: ManualPeriod, others: list[_Other]) -> list[_Other]:
+    """Leave out what `once` keeps from launching beside the manual run. A forced run has warnings of its own."""
+    return [each for each in others if not period.shares_once(each.time)]
 
 
 def _with_dependants(db: sqlite3.Connection, first: Schedule) -> Iterator[Schedule]:
@@ -200,7 +207,7 @@ def _coming_occurrences(commit: Commit, period: ManualPeriod) -> Iterator[_Other
     if (following := next_run(timing, max(root.watermark_ms, head.now_ms))) is not None:
         times_ms.append(following.at_ms)
     for due_ms in islice(filter(period.span.covers, times_ms), MAX_NEARBY):
-        if surplus.is_surplus(db, head, period.schedule, due_ms):
+        if surplus.is_surplus(db, head, period.schedule, due_ms) or is_blocked(commit, period.schedule, due_ms):
             continue
         if (other := _describe_coming(commit, period, due_ms)) is not None:
             yield other

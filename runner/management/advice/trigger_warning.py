@@ -172,7 +172,9 @@ def _find_waiting(commit: Commit, period: ManualPeriod) -> _Undone | None:
     problem = f"{subject} waits for run {waiting.run_id} of {waiting.upstream}, and will also run if that succeeds"
     due_ms = parse_utc_ms(waiting.latest)
     assert due_ms is not None, "it was formatted from a time"
-    if not period.may_do_work_of(time := period.time_of_occurrence(due_ms)):
+    if period.shares_once(time := period.time_of_occurrence(due_ms)):
+        return None  # it will be skipped, whereas resolving it now would take the period from this run
+    if not period.may_do_work_of(time):
         return _Undone(problem, instead=f"{_describe_other_period(period, time)}; let that occurrence run")
     if not has_default_params(commit.tables, schedule, run):
         return _Undone(f"{problem}; {OTHER_PARAMS}, and if so resolve that occurrence before the upstream finishes")
@@ -197,7 +199,7 @@ def _find_latest_failure(commit: Commit, period: ManualPeriod) -> _Undone | None
     latest = None if due_ms is None else queries.run_or_skip_at(db, run.schedule_id, due_ms)
     if due_ms is None or not isinstance(latest, Run) or latest.state not in {RunState.FAILED, RunState.QUIESCED}:
         return None
-    if latest.resolution is not None or is_outstanding(latest):
+    if latest.resolution is not None or is_outstanding(latest) or period.shares_once(period.time_of_run(latest)):
         return None
     problem = f"the latest occurrence, due {format_timestamp(due_ms)}, is {latest.state.value}, and can still be rerun"
     if not has_same_params(db, schedule, run, latest):
@@ -213,6 +215,8 @@ def _find_outstanding(commit: Commit, period: ManualPeriod) -> _Undone | None:
     count = outstanding.count_of_work(db, run.namespace, run.schedule_id)
     if not count:
         return None
+    if schedule.spec.once:
+        return None  # the run settles its own period, and is refused for an earlier one unless it is forced
     name = schedule.spec.qualified_name
     problem = (
         f"{name} has outstanding work ({count:,} in all), which a manual run does not settle;"

@@ -3,7 +3,7 @@
 Most have no record, so only the upstream runs lead to them.
 """
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Final
 
 from msgspec.structs import replace
@@ -23,8 +23,14 @@ MAX_EXAMINED: Final = 100
 """Unfinished runs of each upstream schedule."""
 
 
-def find_waiting(commit: Commit, dependant: Schedule) -> AwaitingUpstreamForm | None:
-    """Count the occurrences that wait for a run anywhere up the chain, and name the latest. None if there are none."""
+def find_waiting(
+    commit: Commit, dependant: Schedule, is_wanted: Callable[[int], bool] = lambda _: True
+) -> AwaitingUpstreamForm | None:
+    """Count the occurrences that wait for a run anywhere up the chain, and name the latest. None if there are none.
+
+    Args:
+        is_wanted: selects occurrences by their time.
+    """
     db = commit.tables
     awaited: dict[int, Run] = {}
     has_more = False
@@ -33,7 +39,7 @@ def find_waiting(commit: Commit, dependant: Schedule) -> AwaitingUpstreamForm | 
         run_ids = queries.newest_open_scheduled_ids(db, upstream.schedule_id, MAX_EXAMINED + 1)
         has_more = has_more or len(run_ids) > MAX_EXAMINED
         for run in queries.runs_by_id(db, run_ids[:MAX_EXAMINED]):
-            if _may_still_succeed(commit, run) and _starts_each(commit, run, links):
+            if is_wanted(scheduled_ms(run)) and _may_still_succeed(commit, run) and _starts_each(commit, run, links):
                 awaited.setdefault(scheduled_ms(run), run)
         links.insert(0, upstream)
     if not awaited:

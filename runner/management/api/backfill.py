@@ -182,6 +182,8 @@ def _build_op(
     everything = sorted(recorded.union(planned, *(each.instants for each in slices)))
     if len(everything) > MAX_WAITING:
         raise too_many_occurrences(span, everything[MAX_WAITING])
+    # Without `once` the field stays unset, because it needs cluster version 11.
+    overrides_holder = body.force and span.first_ms == span.last_ms and schedule.once_history is not None
     op = Backfill(
         UNSENT,
         span.namespace,
@@ -195,6 +197,7 @@ def _build_op(
         succeeded=body.succeeded or UNSET,
         mark=requested_mark(body.mark),
         span_ms=UNSET if body.mark is None else (span.first_ms, span.last_ms),
+        is_single=True if overrides_holder else UNSET,
     )
     query = partial(_change_or_preview, op=op, span=span, planned=planned, body=body, principal=principal)
     return Read(query, needs_commit=True, needs_fleet=True)

@@ -8,6 +8,7 @@ from http import HTTPStatus
 
 from fencepost.cluster.errors import NotApplied, OutcomeUnknown
 from fencepost.cluster.http.problem import Problem
+from fencepost.models.once import TRIGGER_REFUSALS
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.management_ops import Operation, Refuse
 from fencepost.runner.checkpoint.ops.results import OpResult
@@ -19,12 +20,13 @@ class RangeInFuture(Problem):
 
 
 async def store_refusal(voter: Voter, operation: Operation, problem: Problem) -> OpResult | None:
-    """Make the refusal of an unknown name or a future range the result of its key; return the refusal that the key has.
+    """Make the refusal of an unknown name, a future range or a period the result of its key; return the key's refusal.
 
     Any other refusal leaves the key unused, because programs send the corrected request under it.
     Returns None for those, if the refusal cannot be stored, or if an earlier try took effect.
     """
-    if problem.status != HTTPStatus.NOT_FOUND and not isinstance(problem, RangeInFuture):
+    depends_on_time = isinstance(problem, RangeInFuture) or problem.code in TRIGGER_REFUSALS
+    if problem.status != HTTPStatus.NOT_FOUND and not depends_on_time:
         return None
     if not can_store(voter):
         return None

@@ -1,6 +1,6 @@
 """Backfill: runs past occurrences that never launched, under their original time and idempotency key."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Container, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import pairwise
 from operator import itemgetter
@@ -20,6 +20,7 @@ from fencepost.runner.checkpoint.apply.new_runs.new_run import (
     redefine_run,
     start_at_once_ms,
 )
+from fencepost.runner.checkpoint.apply.once import backfills as once_backfills
 from fencepost.runner.checkpoint.apply.overlap import delay_live_runs
 from fencepost.runner.checkpoint.apply.reopen import reopen_run
 from fencepost.runner.checkpoint.apply.schedules import NO_SUCH_SCHEDULE, RUNS_AFTER
@@ -81,13 +82,16 @@ def backfill(commit: Commit, op: Backfill) -> OpResult:
         forced = replace(cause, fact=Fact("forced", verdict.reason))
         if op.force and verdict.launch is Launch.POSSIBLE:
             created.append(enqueue_past_run(commit, schedule, at_ms, "forced", forced))
-        elif verdict.upstream_reported_success:  # overridden, but known not to have launched
+        elif verdict.upstream_reported_success or (op.force and once_backfills.is_period_skip(verdict)):
+            # It is overridden, but known not to have launched.
             created.append(enqueue_past_run(commit, schedule, at_ms, "backfill", forced))
         else:
             created.append(enqueue_past_run(commit, schedule, at_ms, "backfill" if has_coverage else None, cause))
     if op.force and commit.has(Feature.BACKFILL_EVIDENCE) and not schedule.spec.is_delivery:
         for run_id, verdict in zip(created, chosen.values(), strict=True):
             _record_overrides(commit, run_id, op, verdict)
+    for run_id in created if op.force else ():
+        once_backfills.force_run(commit, op, run_id)
     if created:
         commit.mark_changed(f"schedule:{schedule.schedule_id}")
         if is_pruned(schedule, min(chosen)):
@@ -116,8 +120,11 @@ def check_backfill(commit: Commit, op: Backfill) -> tuple[Schedule, Selection] |
     selection = select(commit, schedule, op)
     if op.force and commit.has(Feature.BACKFILL_EVIDENCE) and not schedule.spec.is_delivery:
         selection = _without_known_work(commit, schedule, op, selection)
+    if blocked := once_backfills.find_blocked(commit, schedule, op, selection.chosen):
+        selection = _without(selection, blocked)
     if op.force and commit.has(Feature.BACKFILL_EVIDENCE):
-        selection.report.update(count_possible_repeats(selection))
+        overridden = once_backfills.find_overridden(commit, schedule, selection.chosen)
+        selection.report.update(count_possible_repeats(selection, overridden))
     return schedule, selection
 
 
@@ -129,25 +136,34 @@ def _check_mark(commit: Commit, schedule: Schedule, op: Backfill) -> OpResult | 
     return marks.check_span(commit, op.mark, schedule, op.span_ms, op.instants[:MAX_WAITING])
 
 
-def count_possible_repeats(selection: Selection) -> dict[str, int]:
-    """Return the reply's `may_have_run` field, unless no chosen occurrence can have launched."""
-    count = sum(each.launch is Launch.POSSIBLE for each in selection.chosen.values())
+def count_possible_repeats(selection: Selection, overridden: Container[int] = ()) -> dict[str, int]:
+    """Return the reply's `may_have_run` field, unless no chosen occurrence can have launched.
+
+    Args:
+        overridden: the occurrences whose period of `once` another run holds, or may hold.
+    """
+    count = sum(each.launch is Launch.POSSIBLE or at_ms in overridden for at_ms, each in selection.chosen.items())
     return {"may_have_run": count} if count else {}
 
 
 def _without_known_work(commit: Commit, schedule: Schedule, op: Backfill, selection: Selection) -> Selection:
     """Omit the occurrences whose work is running or reported success: `force` overrides only a missing record."""
-    running, chosen, omitted = frozenset(op.running or ()), dict(selection.chosen), list(selection.report["left"])
+    running, omitted = frozenset(op.running or ()), dict[int, str]()
     for at_ms, verdict in selection.chosen.items():
         run_id, record = occurrence_run_id(commit.head, schedule, at_ms), verdict.record
         known = objections(commit.cache.attempts(run_id), record.lost_result) if isinstance(record, Run) else []
         is_alive = at_ms in running or STILL_ALIVE in known
         has_succeeded = HAS_SUCCEEDED in known or lost_successes.contains(commit.tables, run_id)
         if is_alive or (has_succeeded and not op.succeeded):
-            del chosen[at_ms]
-            omitted.append(
-                {"scheduled_for": format_timestamp(at_ms), "why": STILL_ALIVE if is_alive else HAS_SUCCEEDED}
-            )
+            omitted[at_ms] = STILL_ALIVE if is_alive else HAS_SUCCEEDED
+    return _without(selection, omitted)
+
+
+def _without(selection: Selection, reasons: Mapping[int, str]) -> Selection:
+    """Return a selection that also omits these occurrences."""
+    chosen = {at_ms: verdict for at_ms, verdict in selection.chosen.items() if at_ms not in reasons}
+    added = ({"scheduled_for": format_timestamp(at_ms), "why": why} for at_ms, why in reasons.items())
+    omitted = [*selection.report["left"], *added]
     return Selection(chosen, selection.report | {"left": sorted(omitted, key=itemgetter("scheduled_for"))})
 
 
@@ -168,7 +184,9 @@ def select_occurrences(commit: Commit, schedule: Schedule, op: Backfill) -> Sele
     }
     options = {"include_skipped": bool(op.include_skipped), "force": bool(op.force)}
     chosen = {
-        at_ms: each for at_ms, each in verdicts.items() if may_backfill(each, schedule, commit.version, **options)
+        at_ms: each
+        for at_ms, each in verdicts.items()
+        if may_backfill(each, schedule, commit.version, **options) or (op.force and once_backfills.is_period_skip(each))
     }
     omitted = {at_ms: each for at_ms, each in verdicts.items() if at_ms not in chosen}
     reasons = {at_ms: each.reason for at_ms, each in omitted.items()}

@@ -141,6 +141,8 @@ def _judge(commit: Commit, run: Run) -> None:
     if marked != run:
         commit.cache.put_run(marked)
         commit.mark_changed(f"run:{run.run_id}")
+    if has_succeeded:
+        commit.settled_skips.append(marked)
 
 
 def _is_second_occurrence(commit: Commit, run: Run, holding: Holding) -> bool:

@@ -70,7 +70,7 @@ from fencepost.runner.management.advice.retry_now import waiting_retry_time, wit
 from fencepost.runner.management.api import parameters, run_output
 from fencepost.runner.management.api.filters import selection_of
 from fencepost.runner.management.api.full_pages import PageSearch
-from fencepost.runner.management.api.outstanding_params import with_params
+from fencepost.runner.management.api.outstanding_params import with_arguments, with_params
 from fencepost.runner.management.api.parameters import (
     body_without_query,
     check_statement,
@@ -267,12 +267,12 @@ def _history_forms(
     page = OutstandingPage(db, rows, describe_alone, selection if selection.outstanding else None)
 
     def form_of(row: Run | SkipRange) -> RunOrRange:
-        zone = zones[row.schedule_id]
+        zone, described = zones[row.schedule_id], page.describe(row)
+        item = with_params(db, principal, described) if described else UNSET
         if isinstance(row, SkipRange):
-            return replace(range_form(row, zone), outstanding=page.describe(row))
+            return replace(range_form(row, zone), outstanding=item)
         form = with_cancelled_work(run_form(row, attempts[row.run_id], zone), db, row)
-        item = page.describe(row)
-        return replace(form, outstanding=with_params(db, principal, item) if item else UNSET)
+        return replace(form, outstanding=item)
 
     return map(form_of, rows)
 
@@ -337,7 +337,8 @@ def show_run(
     effective = replace(run, idempotent=idempotent)
     form = show_form(effective, attempts, events, waiting, zones[run.schedule_id], will_retry=will_retry)
     form = replace(form, idempotent=UNSET if idempotent is None else idempotent, period=explained_period(commit, run))
-    form = replace(form, outstanding=describe_if_outstanding(db, run, is_running, version))
+    item = describe_if_outstanding(db, run, is_running, version)
+    form = replace(form, outstanding=with_arguments(db, principal, item) if item else UNSET)
     if len(events) > MAX_ROWS:
         form = replace(form, events=events[:MAX_ROWS], has_older_events=True)
     form = replace(with_cancelled_work(form, db, run), maybe_delivered=may_have_been_delivered(db, run))

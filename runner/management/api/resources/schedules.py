@@ -29,11 +29,11 @@ from fencepost.models.schedules import (
     ManualBody,
 )
 from fencepost.runner.checkpoint.apply.target_scope import OUT_OF_SCOPE, allows_spec
-from fencepost.runner.checkpoint.ops.schedule_ops import SetEnabled, Trigger
+from fencepost.runner.checkpoint.ops.schedule_ops import SetEnabled
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.ids import NAME
 from fencepost.runner.management.advice.ports import DiagnoseTarget
-from fencepost.runner.management.api import parameters
+from fencepost.runner.management.api import parameters, trigger
 from fencepost.runner.management.api.apply import prepare, prepare_retry
 from fencepost.runner.management.api.apply_request import check_options, check_request
 from fencepost.runner.management.api.parameters import (
@@ -120,8 +120,9 @@ def post_apply(request: Request) -> ParsedRequest:
 @router.post(TRIGGER_SCHEDULE)
 def post_trigger(request: Request) -> ParsedRequest:
     body = namespaced_body(request, ManualBody)
-    concurrent = body.overlap == "allow"
-    return Change(lambda operation, _: Trigger(operation, body.namespace, body.name, concurrent, body.params or UNSET))
+    if body.force and parameters.BECAUSE not in request.query:
+        raise bad_request("because is missing; a forced run records why, so give the reason as ?because=TEXT.")
+    return trigger.parse(body, request.principal)
 
 
 @router.post(DISABLE_SCHEDULE, precondition=protect_global_rules)

@@ -1,0 +1,278 @@
+"""Decides whether `trigger` may run the current period of a schedule with `once`, and what to do instead.
+
+The permit alone prevents a repeat. These checks keep a manual run from taking a period that its caller did not mean,
+which needs the calendar, so the owner makes them before it proposes the run. Every search is bounded.
+"""
+
+from collections.abc import Iterator
+from datetime import UTC, date, datetime, time, timedelta
+from itertools import islice, takewhile
+from typing import Final, NamedTuple
+
+from fencepost.models.common import retry_now_command
+from fencepost.models.once import (
+    EARLIER_PERIOD_OPEN,
+    LATER_PERIOD_RAN,
+    PERIOD_HELD,
+    PERIOD_POSSIBLY_HELD,
+    PERIOD_WITHOUT_OCCURRENCE,
+    Once,
+)
+from fencepost.runner.calendar import next_run, occurrences
+from fencepost.runner.calendar.timestamps import parse_utc_ms
+from fencepost.runner.checkpoint.apply.once import holders
+from fencepost.runner.checkpoint.apply.retry_now import check_retry_now
+from fencepost.runner.checkpoint.records import Run, RunState, Schedule, SkipRange
+from fencepost.runner.checkpoint.states.occurrence import DELIBERATE
+from fencepost.runner.checkpoint.states.once import Holding, PeriodRecord
+from fencepost.runner.checkpoint.tables import coverage, nearby_runs, outstanding, period_records, queries
+from fencepost.runner.checkpoint.tables.transaction import Commit
+from fencepost.runner.ids import format_timestamp
+from fencepost.runner.local_dates import local_date, period_dates, times_in_any_zone
+from fencepost.runner.management.advice.manual_period import read_timing
+from fencepost.runner.management.advice.offers import offer
+from fencepost.runner.management.advice.outstanding import describe, without_polls
+from fencepost.runner.management.advice.period_holders import describe_holder, holder_run, name_period
+from fencepost.runner.management.advice.repeat_evidence import backfill_action
+from fencepost.runner.management.advice.waiting_occurrences import find_waiting
+from fencepost.runner.owner.local_times import manual_offset_s, occurrence_offset_s, run_offset_s
+
+MAX_EXAMINED: Final = 400
+"""How many occurrences, or records of an `id`, one search reads. A year has fewer days."""
+_MANUAL: Final = "`fencepost docs reference/once-commands` explains how to force a run"
+
+
+class Objection(NamedTuple):
+    """Why an unforced `trigger` is refused, and what to do instead. Both are lower-case clauses."""
+
+    code: str
+    problem: str
+    fix: str
+
+
+class TriggerPeriod:
+    """The period of a manual run that is triggered at a time.
+
+    Attributes:
+        root: the schedule whose calendar gives `schedule` its times.
+    """
+
+    def __init__(self, commit: Commit, schedule: Schedule, once: Once, at_ms: int) -> None:
+        self.commit = commit
+        self.schedule = schedule
+        self.once = once
+        self.root = coverage.root_of(commit.tables, schedule)
+        self._timing = read_timing(self.root)
+        self._offset_s = manual_offset_s(commit.tables, schedule, at_ms) or 0
+        self.day = local_date(at_ms, self._offset_s)
+        self.dates = period_dates(once.per, self.day)
+        self.name = name_period(once, self.dates)
+
+    @property
+    def day_ends_ms(self) -> int:
+        """The last millisecond of the local date."""
+        midnight = datetime.combine(self.day + timedelta(days=1), time(), UTC)
+        return (int(midnight.timestamp()) - self._offset_s) * 1_000 - 1
+
+    def holding(self) -> Holding:
+        return holders.holding_of(self.commit, self.schedule.spec.namespace, self.once, self.day)
+
+    def date_of_time(self, at_ms: int) -> date:
+        return local_date(at_ms, occurrence_offset_s(self.commit.tables, self.schedule, at_ms) or 0)
+
+    def date_of(self, record: Run | SkipRange) -> date:
+        """Return the local date of a run, or of the first occurrence of a range."""
+        if isinstance(record, SkipRange):
+            return self.date_of_time(record.first_ms)
+        offset_s = run_offset_s(self.commit.tables, self.commit.cache.schedule_of(record), record)
+        return local_date(outstanding.key_of(record).at_ms, offset_s or 0)
+
+    def calendar_time_ms(self) -> int | None:
+        """Return the trigger's time in the period; None if it has none, or that is excluded."""
+        if self._timing is None:
+            return None
+        zone = self._timing.zone
+        first_ms = int(datetime.combine(self.dates.first, time(), zone).timestamp()) * 1_000
+        within = takewhile(
+            lambda each: datetime.fromtimestamp(each.at_ms // 1_000, zone).date() <= self.dates.last,
+            islice(occurrences(self._timing, first_ms - 1), MAX_EXAMINED),
+        )
+        return next((each.at_ms for each in within if each.skipped != "excluded"), None)
+
+    def recorded_time_ms(self) -> int | None:
+        """Return the time of the period's first run or skip, which may be that of a former trigger."""
+        db, schedule_id = self.commit.tables, self.schedule.schedule_id
+        span_ms = times_in_any_zone(self.dates)
+        for at_ms in sorted(coverage.recorded_times(db, schedule_id, span_ms, MAX_EXAMINED, newest=False)):
+            record = queries.run_or_skip_at(db, schedule_id, at_ms)
+            if record is None or record.reason in DELIBERATE:
+                continue
+            if self.dates.includes(self.date_of(record) if isinstance(record, Run) else self.date_of_time(at_ms)):
+                return at_ms
+        return None
+
+    def next_time_ms(self, after_ms: int) -> int | None:
+        found = None if self._timing is None or self.root.reached_max_runs else next_run(self._timing, after_ms)
+        return None if found is None else found.at_ms
+
+
+def find_objections(period: TriggerPeriod, *, besides: Run | None = None) -> Iterator[Objection]:
+    """Yield each reason to refuse a manual run, lazily. The first is the one to report.
+
+    Args:
+        besides: the manual run, if it exists already.
+    """
+    newest = period_records.newest(period.commit.tables, period.schedule.spec.namespace, period.once.id, MAX_EXAMINED)
+    holding = period.holding() if besides is None else period.holding().without(besides)
+    # A person who triggers after a failure means that work, so an earlier period comes before the calendar.
+    checks = (
+        lambda: _check_holder(period, holding),
+        lambda: _check_earlier_records(period, newest),
+        lambda: _check_earlier_occurrences(period),
+        lambda: _check_calendar(period),
+        lambda: _check_possible_hold(period, holding),
+        lambda: _check_later(period, newest),
+    )
+    return filter(None, (check() for check in checks))
+
+
+def _check_holder(period: TriggerPeriod, holding: Holding) -> Objection | None:
+    if not holding.holders:
+        return None
+    work = holders.work_of_occurrence(period.schedule.spec, period.day)
+    judged = holding.judge(work)
+    matches = [each for each in holding.holders if each.matches(work)]
+    holder = matches[0] if matches and judged.verdict == "outstanding" else judged.holder
+    assert holder is not None, "the period has one"
+    problem = f"{period.name} is held by {describe_holder(holder)}"
+    return Objection(PERIOD_HELD, problem, _advise_on_holder(period, holder, is_match=bool(matches)))
+
+
+def _advise_on_holder(period: TriggerPeriod, holder: PeriodRecord, *, is_match: bool) -> str:
+    run = holder_run(period.commit, holder)
+    if run is None:
+        return f"see `fencepost why {period.schedule.spec.qualified_name}`; {_MANUAL}"
+    if not is_match and holder.role == "launched" and holder.result != "unfinished":
+        caution = (
+            "that run had other work or parameters, or predates this `once`, so check with"
+            f" `fencepost show {run.run_id}` whether it did this work"
+        )
+        return _advise_force(period, caution)
+    if run.resolution is not None or run.state is RunState.SUCCEEDED:
+        return f"see `fencepost show {run.run_id}`; a second run may repeat its work, but {_MANUAL}"
+    return _advise_on_work(period, run)
+
+
+def _advise_force(period: TriggerPeriod, caution: str) -> str:
+    command = f"fencepost trigger {period.schedule.spec.qualified_name} --force --because TEXT"
+    return f"{caution}, and only if it was not done, run `{command}`"
+
+
+def _advise_on_work(period: TriggerPeriod, record: Run | SkipRange) -> str:
+    """Return how to get a record's work done under its own date."""
+    commit = period.commit
+    if isinstance(record, Run) and record.ended_ms is None:
+        if record.state is RunState.PENDING and check_retry_now(commit, record) is None:
+            return f"it waits for a retry; to start that now, run `{retry_now_command(record.run_id)}`"
+        if record.state is RunState.UNKNOWN:
+            return "`fencepost unknown` shows how to settle it"
+        return f"wait for its result, or see `fencepost show {record.run_id}`"
+    if action := describe(commit.tables, record, without_polls, commit.version).action:
+        return action.advise_in_clause("to do that work")
+    if isinstance(record, Run):
+        return f"`fencepost show {record.run_id}` shows how to run or resolve it"
+    return (
+        f"`fencepost runs --outstanding --schedule {record.namespace}/{record.schedule}` shows how to run or resolve it"
+    )
+
+
+def _check_possible_hold(period: TriggerPeriod, holding: Holding) -> Objection | None:
+    if period.schedule.spec.shadow:
+        problem = f"the schedule is in shadow mode, so another scheduler runs the work of {period.name}"
+        caution = "check that the other scheduler has not done this work and will not"
+    elif holding.state == "possibly_held":
+        problem = f"{period.name} may have had its run in lost or pruned history, or under another scheduler"
+        caution = "check the job's effects"
+    else:
+        return None
+    return Objection(PERIOD_POSSIBLY_HELD, problem, _advise_force(period, caution))
+
+
+def _check_earlier_records(period: TriggerPeriod, newest: list[PeriodRecord]) -> Objection | None:
+    """Find an earlier period's run or skip, also among those of a deleted schedule that had the `id`."""
+    others = period.commit.cache.load_schedules(sorted({each.schedule_id for each in newest}))
+    for schedule in (period.schedule, *(each for each in others if each.deleted_ms is not None)):
+        for record, state in _open_records(period.commit, schedule):
+            if (day := period.date_of(record)) < period.dates.first:
+                return _earlier_period(period, day, state, _advise_on_work(period, record))
+    return None
+
+
+def _open_records(commit: Commit, schedule: Schedule) -> Iterator[tuple[Run | SkipRange, str]]:
+    """Yield a schedule's oldest outstanding records and waiting runs, each with its state in words."""
+    db = commit.tables
+    for key in outstanding.oldest(db, [schedule.spec.namespace], nearby_runs.MAX_NEARBY, work=schedule.schedule_id):
+        yield outstanding.record_at(db, key), "is outstanding"
+    for state, words in ((RunState.PENDING, "is still to run"), (RunState.UNKNOWN, "has an Unknown run")):
+        for run in queries.runs_by_id(db, nearby_runs.oldest_and_newest(db, schedule.schedule_id, state)):
+            if run.ended_ms is None:  # nothing waits for a released run
+                yield run, words
+
+
+def _check_earlier_occurrences(period: TriggerPeriod) -> Objection | None:
+    """Find an earlier period whose occurrence has no run yet."""
+    commit, root = period.commit, period.root
+    if (
+        waiting := find_waiting(commit, period.schedule, is_wanted=lambda at_ms: _is_earlier(period, at_ms))
+    ) is not None:
+        due_ms = parse_utc_ms(waiting.latest)
+        assert due_ms is not None, "it was formatted from a time"
+        fix = f"it waits for {waiting.upstream}; see `fencepost show {waiting.run_id}`"
+        return _earlier_period(period, period.date_of_time(due_ms), "is still to run", fix)
+    unplanned_ms = period.next_time_ms(root.watermark_ms) if root.enabled and not root.spec.shadow else None
+    if unplanned_ms is None or unplanned_ms > commit.now_ms or not _is_earlier(period, unplanned_ms):
+        return None
+    fix = "its occurrence is not planned yet, so try again in a moment, or see `fencepost status`"
+    return _earlier_period(period, period.date_of_time(unplanned_ms), "is still to run", fix)
+
+
+def _is_earlier(period: TriggerPeriod, at_ms: int) -> bool:
+    return period.date_of_time(at_ms) < period.dates.first
+
+
+def _earlier_period(period: TriggerPeriod, day: date, state: str, fix: str) -> Objection:
+    earlier = name_period(period.once, period_dates(period.once.per, day))
+    problem = f"the work of {earlier} {state}, and a manual run does that of {period.name} instead"
+    return Objection(EARLIER_PERIOD_OPEN, problem, fix)
+
+
+def _check_calendar(period: TriggerPeriod) -> Objection | None:
+    is_over = period.schedule.reached_max_runs or period.root.reached_max_runs
+    if period.calendar_time_ms() is not None and not (is_over and period.recorded_time_ms() is None):
+        return None
+    problem = f"the schedule has no occurrence in {period.name}, so a manual run is an extra one"
+    if is_over:
+        problem += ", beyond max_runs"
+    elif (next_ms := period.next_time_ms(period.commit.now_ms)) is not None:
+        problem += f"; the next is due {format_timestamp(next_ms)}"
+    name = period.schedule.spec.qualified_name
+    fix = f"to find an earlier period that did not run, see `fencepost runs --schedule {name}`; {_MANUAL}"
+    return Objection(PERIOD_WITHOUT_OCCURRENCE, problem, fix)
+
+
+def _check_later(period: TriggerPeriod, newest: list[PeriodRecord]) -> Objection | None:
+    """A change of time zone or a clock rewind can put the current date before one that has run."""
+    last_day = period.dates.last.isoformat()
+    later = next((each for each in newest if each.role == "launched" and each.first_day > last_day), None)
+    if later is None:
+        return None
+    problem = (
+        f"a manual run has the local date {period.day}, but run {later.run_id} has already run for {later.first_day}"
+    )
+    due_ms = period.calendar_time_ms()
+    if due_ms is None or due_ms > period.commit.now_ms:
+        fix = f"check the schedule's time zone and the clock, and see `fencepost next {period.schedule.spec.qualified_name}`"
+    else:
+        action = offer(period.commit, backfill_action(period.commit.tables, period.schedule, due_ms, due_ms))
+        fix = action.advise_in_clause(f"if {period.name} was left out")
+    return Objection(LATER_PERIOD_RAN, problem, fix)

@@ -1,0 +1,52 @@
+"""Turns a trigger request into an operation, or refuses it for the period of its schedule's `once`."""
+
+import sqlite3
+from functools import partial
+
+from msgspec import UNSET
+from msgspec.structs import replace
+
+from fencepost.cluster.http.auth import Principal
+from fencepost.models.schedules import ManualBody
+from fencepost.runner.checkpoint.ops.schedule_ops import Trigger
+from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables.transaction import Commit
+from fencepost.runner.management.advice.ports import UNSENT
+from fencepost.runner.management.advice.trigger_period import TriggerPeriod, find_objections
+from fencepost.runner.management.api.replies import refusal_problem
+from fencepost.runner.management.api.request_kinds import Change, DeferredChange, Read
+from fencepost.runner.management.api.stored_results import scope_refusal
+from fencepost.runner.management.forms.advice import Advice
+
+
+def parse(body: ManualBody, principal: Principal) -> DeferredChange:
+    op = Trigger(UNSENT, body.namespace, body.name, body.overlap == "allow", body.params or UNSET)
+
+    def query(db: sqlite3.Connection) -> Change | Read:
+        schedule = queries.schedule_named(db, body.namespace, body.name)
+        if schedule is None or not schedule.spec.once:
+            return _change(op)
+        if body.force:
+            return _change(replace(op, force=True))
+        return Read(partial(_check_period, op=op, principal=principal), needs_commit=True)
+
+    return DeferredChange(query, retry=lambda _: _change(op))
+
+
+def _change(op: Trigger) -> Change:
+    return Change(lambda operation, _: replace(op, operation=operation))
+
+
+def _check_period(db: sqlite3.Connection, op: Trigger, principal: Principal, commit: Commit) -> Change:
+    """Return the change, or raise the first objection to it."""
+    schedule = queries.schedule_named(db, op.namespace, op.name)
+    if schedule is None or not schedule.spec.once:
+        return _change(op)
+    is_stopped = schedule.deleted_ms is not None or schedule.is_held or commit.head.frozen
+    if is_stopped or scope_refusal(commit, principal, op) is not None:
+        # The state machine has the better refusal. If that has ended by then, the run must not pass unchecked.
+        return _change(replace(op, checked_until_ms=0))
+    period = TriggerPeriod(commit, schedule, schedule.spec.once, commit.now_ms)
+    if (objection := next(find_objections(period), None)) is not None:
+        raise refusal_problem(objection.code, advice=Advice(f"{objection.problem}; {objection.fix}"))
+    return _change(replace(op, checked_until_ms=period.day_ends_ms))

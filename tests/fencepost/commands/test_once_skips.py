@@ -1,0 +1,190 @@
+"""Backfills, advice and dependants under `once`. Each test judges by the local dates for which a task ran."""
+
+import pytest
+
+from tests.support.once_shop import OnceShop
+
+OUTSTANDING = "runs --outstanding"
+
+
+@pytest.fixture(autouse=True)
+def no_other_tasks(monkeypatch):
+    monkeypatch.setattr("fencepost.worker.task._tasks", {})
+    monkeypatch.setattr("fencepost.worker.task_policy._policies", {})
+
+
+def after_test_run(**payout):
+    shop = OnceShop(**payout)
+    shop.add_dependant()
+    shop.cli("trigger shop/pay --param dry_run=true")
+    shop.go_to(1, 12)
+    return shop
+
+
+def test_the_skip_after_a_test_shows_both_arguments_and_a_cautioned_command_that_pays_once():
+    shop = after_test_run(required=False)
+    printed = shop.cli(OUTSTANDING)
+    assert 'its arguments: task = "pay", args = {"dry_run": false}' in printed
+    assert 'the holder\'s:  task = "pay", args = {"dry_run": true}' in printed
+    assert "check its effects" in printed.partition("--force")[0]
+    (skip,) = shop.client.runs(outstanding=True)
+    assert '{"dry_run": true}' in shop.cli(f"show {skip.run_id}")
+    assert not skip.outstanding.action  # which a script or a button would run
+    assert "dry_run" not in skip.outstanding.note  # which reaches pages
+
+    assert shop.paste(printed) == ["backfill"]
+    shop.go_to(1, 13)
+    shop.refused(printed.split("`")[1])
+    assert (shop.paid_until(1), shop.done["report"], shop.outstanding()) == ([0, 1], [1, 0], [])
+
+
+@pytest.mark.parametrize("options", ["--include-skipped", "--force", "--include-skipped --force"])
+def test_a_range_leaves_a_known_holder_alone(options):
+    shop = after_test_run()
+    printed = shop.cli(f"backfill shop/pay --from {shop.at(0, 0)} --to {shop.at(0, 12)} {options}")
+    assert "another run or a resolution holds its period" in printed
+    assert shop.paid_until(1) == [1]
+
+
+def test_a_forced_backfill_omits_resolved_work():
+    shop = after_test_run()
+    (skip,) = shop.client.runs(outstanding=True)
+    shop.cli(f"resolve {skip.run_id} --not-needed --because holiday")
+    assert "resolved as not needed" in shop.cli(f"backfill shop/pay --from {shop.at(0)} --to {shop.at(0)} --force")
+    assert shop.paid_until(1) == [1]
+
+
+def test_a_forced_range_lifts_a_possible_hold_and_leaves_the_paid_days():
+    shop = OnceShop(shadow=True, required=False)
+    shop.go_to(1, 10)
+    shop.edit(shadow=False, cron="0 11 * * *")
+    shop.go_to(2, 12)
+    shop.edit(cron="0 8 * * *")
+    printed = shop.cli(OUTSTANDING)
+    assert "or under another scheduler: check its effects" in printed.partition("--force")[0]
+    assert "no run was created" in shop.cli(
+        f"backfill shop/pay --from {shop.at(1, 10)} --to {shop.at(2, 12)} --include-skipped"
+    )
+    shop.cli(f"backfill shop/pay --from {shop.at(1, 0)} --to {shop.at(2, 12)} --force")
+    assert (shop.paid_until(3), shop.outstanding()) == ([1, 2, 3], [])
+
+
+def test_a_forced_backfill_does_not_override_a_holder_that_appears_while_it_waits():
+    shop = OnceShop(overlap="allow")
+    shop.cli("disable shop/pay")
+    shop.go_to(0, 12)
+    shop.cli("enable shop/pay")
+    shop.cli(f"backfill shop/pay --from {shop.at(0)} --to {shop.at(0)} --force")
+    shop.cli("trigger shop/pay")
+    assert shop.paid_until(0) == [0]
+
+
+def test_a_skip_whose_matching_holder_failed_offers_the_rerun_of_that_holder():
+    shop = OnceShop(required=False)
+    shop.failing.add("pay")
+    shop.cli("trigger shop/pay")
+    shop.go_to(1, 12)
+    printed = shop.cli(OUTSTANDING)
+    assert "--force" not in printed
+    assert shop.paste(printed) == ["rerun"]
+    assert (shop.paid_until(1), shop.outstanding()) == ([0, 1], [])
+
+
+@pytest.mark.parametrize("required", [False, True])
+@pytest.mark.parametrize("once", [{}, {"once": {"id": "report", "per": "day"}}])
+def test_the_dependants_of_a_replaced_occurrence_are_outstanding_with_a_backfill(required, once):
+    shop = OnceShop()
+    shop.add_dependant(required=required, **once)
+    shop.add_dependant("mail", after="report", required=required)
+    assert "does not start shop/report" in shop.cli("trigger shop/pay")
+    shop.go_to(1, 12)
+    assert ("report", "upstream_settled") in shop.outstanding()
+    assert shop.paste(shop.cli(OUTSTANDING)) == ["backfill"]
+    assert (shop.paid_until(1), sorted(shop.done["report"]), sorted(shop.done["mail"])) == ([0, 1],) * 3
+    assert shop.outstanding() == []
+
+
+@pytest.mark.parametrize("required", [False, True])
+def test_dependants_that_ran_at_the_old_time_need_nobody_and_no_backfill_repeats_them(required):
+    shop = OnceShop()
+    shop.add_dependant(required=required)
+    shop.add_dependant("mail", after="report", required=required)
+    shop.go_to(0, 10)
+    shop.edit(cron="0 11 * * *")
+    shop.go_to(0, 12)
+    assert shop.outstanding() == []
+    assert "no run was created" in shop.cli(
+        f"backfill shop/report --from {shop.at(0, 0)} --to {shop.at(0, 12)} --include-skipped"
+    )
+    assert (shop.paid_until(1), shop.done["report"], shop.done["mail"]) == ([0, 1],) * 3
+
+
+@pytest.mark.parametrize("once", [{}, {"once": {"id": "report", "per": "day"}}])
+def test_a_dependant_that_was_triggered_too_passes_the_need_on_to_its_own(once):
+    shop = OnceShop()
+    shop.add_dependant(required=True, **once)
+    shop.add_dependant("mail", after="report")
+    shop.cli("trigger shop/pay")
+    shop.cli("trigger shop/report")
+    shop.go_to(0, 12)
+    assert shop.outstanding() == [("mail", "upstream_settled")]
+    shop.paste(shop.cli(OUTSTANDING))
+    assert (shop.paid_until(0), shop.done["report"], shop.done["mail"]) == ([0],) * 3
+
+
+def test_a_test_run_of_a_dependant_does_not_excuse_it_and_a_paused_one_needs_nobody():
+    shop = OnceShop()
+    shop.add_dependant()
+    shop.add_dependant("mail")
+    shop.cli("disable shop/mail")
+    shop.cli("trigger shop/pay")
+    shop.cli("trigger shop/report --param dry_run=true")
+    shop.go_to(0, 12)
+    assert shop.outstanding() == [("report", "upstream_settled")]
+
+
+def test_a_dependant_that_a_pause_left_out_gets_only_one_backfill():
+    shop = OnceShop()
+    shop.add_dependant()
+    shop.cli("disable shop/report")
+    shop.go_to(0, 10)
+    shop.cli("enable shop/report")
+    shop.edit(cron="0 11 * * *")
+    shop.go_to(0, 12)
+    assert shop.outstanding() == [("report", "disabled")]
+    shop.cli(f"backfill shop/report --from {shop.at(0, 0)} --to {shop.at(0, 12)} --include-skipped")
+    assert (shop.paid_until(0, "report"), shop.outstanding()) == ([0], [])
+
+
+def test_a_dependant_waits_for_the_rerun_of_a_failed_holder():
+    shop = OnceShop()
+    shop.add_dependant(required=True)
+    shop.failing.add("pay")
+    shop.cli("trigger shop/pay")
+    shop.go_to(0, 12)
+    assert shop.paste(shop.cli(OUTSTANDING)) == ["rerun"]
+    shop.go_to(0, 13)
+    assert shop.paste(shop.cli(OUTSTANDING)) == ["backfill"]
+    assert (shop.paid_until(0), shop.done["report"], shop.outstanding()) == ([0], [0], [])
+
+
+def test_a_dependant_of_a_holder_that_is_resolved_as_done_is_led_to_its_backfill():
+    shop = OnceShop()
+    shop.add_dependant(required=True)
+    shop.failing.add("pay")
+    holder = shop.client.trigger("shop/pay")
+    shop.go_to(0, 12)
+    shop.cli(f"resolve {holder.run_id} --done --because 'paid by hand'")
+    resolution = shop.cli(OUTSTANDING).split("`")[1]
+    assert shop.paste(shop.cli(resolution.replace("TEXT", "checked"))) == ["backfill"]
+    assert (shop.paid_until(0), shop.done["report"], shop.outstanding()) == ([], [0], [])
+
+
+def test_a_rerun_or_a_forced_backfill_in_a_held_period_warns():
+    shop = after_test_run()
+    (skip,) = shop.client.runs(outstanding=True)
+    assert "may already have run" in shop.cli(
+        f"backfill shop/pay --from {shop.at(0)} --to {shop.at(0)} --force --dry-run"
+    )
+    assert "the rerun will be skipped" in shop.cli(f"rerun {skip.run_id}")
+    assert (shop.paid_until(1), shop.outstanding()) == ([1], [("pay", "period_held")])
