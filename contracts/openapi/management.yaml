@@ -5644,7 +5644,7 @@ components:
           default: false
         force:
           description: also run occurrences that may already have run (pruned, restored, or served by an earlier
-            definition).
+            definition). It overrides the holder of a period of `once` only if `from` equals `to`.
           type: boolean
           default: false
         succeeded:
@@ -7835,6 +7835,10 @@ components:
             - type: boolean
           maxProperties: 32
           default: {}
+        force:
+          description: run even if the schedule's `once` would refuse it. This requires the parameter `because`.
+          type: boolean
+          default: false
     MatchForm:
       description: A run, or a Scheduled job, that matches a selection.
       type: object
@@ -8347,6 +8351,12 @@ components:
             - type: string
             - type: integer
             - type: boolean
+        arguments:
+          description: if another run holds its period of `once`; absent if the caller may not read them.
+          type: string
+        holder_arguments:
+          description: those of that run; absent also if it was pruned.
+          type: string
     OutstandingGroupForm:
       description: The outstanding occurrences of one schedule, or of the one-off jobs of one task, that wait for
         the same thing.
@@ -9085,6 +9095,11 @@ components:
             type: string
         upstream:
           description: NAMESPACE/NAME of the schedule whose reason it is, if the command runs that upstream.
+          type:
+          - string
+          - 'null'
+        holder:
+          description: the run or resolution that holds the work's period of `once`, in words.
           type:
           - string
           - 'null'
@@ -11732,6 +11747,9 @@ components:
           type: array
           items:
             type: string
+        replaces:
+          description: under `once`, the time of the occurrence whose work it does; omitted if there is none.
+          type: string
     TroubledForm:
       description: An unhealthy schedule (`NAMESPACE/NAME`).
       type: object

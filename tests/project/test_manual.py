@@ -12,7 +12,7 @@ from typing import get_args, get_type_hints
 import pytest
 
 from fencepost.commands import parser
-from fencepost.models.once import PERIOD_HELD, PERIOD_OMITTED
+from fencepost.models.once import PERIOD_HELD, PERIOD_OMITTED, UPSTREAM_SETTLED
 from fencepost.models.resolutions import UNRECORDED
 from fencepost.models.schedules import REPLAYABLE
 from fencepost.runner.checkpoint.records import AttemptState, RunState
@@ -90,7 +90,7 @@ def test_every_skip_reason_is_documented():
     page = (DOCS / "reference" / "run-states.md").read_text()
     section = page.partition("## Skip reasons\n")[2].partition("\n## ")[0]
     documented = set(re.findall(r"(?m)^\| `(\w+)` \|", section))
-    of_once = {PERIOD_HELD, PERIOD_OMITTED}
+    of_once = {PERIOD_HELD, PERIOD_OMITTED, UPSTREAM_SETTLED}
     assert documented == {*planned, *REPLAYABLE, *verdicts, *of_once, WITHDRAWN, UNRECORDED} - not_skips
 
 

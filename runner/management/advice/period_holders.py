@@ -10,7 +10,6 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from fencepost.models.common import ActionForm
-from fencepost.models.once import Once
 from fencepost.models.reasons import ReasonForm
 from fencepost.runner.checkpoint.apply.new_runs.backfill import backfill_unsupported_reason
 from fencepost.runner.checkpoint.apply.once import holders
@@ -20,7 +19,6 @@ from fencepost.runner.checkpoint.states.once import Judgement, PeriodRecord, has
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import format_timestamp
-from fencepost.runner.local_dates import Dates
 from fencepost.runner.management.advice.edit_history import edited_keys
 from fencepost.runner.management.advice.offers import offer
 from fencepost.runner.params import default_target
@@ -45,11 +43,6 @@ class Blocked(NamedTuple):
     period: Period
     judgement: Judgement
     is_match: bool
-
-
-def name_period(once: Once, dates: Dates) -> str:
-    """Such as `2027-01-05`, or `the month from 2027-01-01`."""
-    return dates.first.isoformat() if once.per == "day" else f"the {once.per} from {dates.first.isoformat()}"
 
 
 def describe_holder(holder: PeriodRecord) -> str:

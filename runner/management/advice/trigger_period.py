@@ -4,7 +4,7 @@ The permit alone prevents a repeat. These checks keep a manual run from taking a
 which needs the calendar, so the owner makes them before it proposes the run. Every search is bounded.
 """
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from datetime import UTC, date, datetime, time, timedelta
 from itertools import islice, takewhile
 from typing import Final, NamedTuple
@@ -18,6 +18,7 @@ from fencepost.models.once import (
     PERIOD_WITHOUT_OCCURRENCE,
     Once,
 )
+from fencepost.models.periods import period_label
 from fencepost.runner.calendar import next_run, occurrences
 from fencepost.runner.calendar.timestamps import parse_utc_ms
 from fencepost.runner.checkpoint.apply.once import holders
@@ -32,7 +33,7 @@ from fencepost.runner.local_dates import local_date, period_dates, times_in_any_
 from fencepost.runner.management.advice.manual_period import read_timing
 from fencepost.runner.management.advice.offers import offer
 from fencepost.runner.management.advice.outstanding import describe, without_polls
-from fencepost.runner.management.advice.period_holders import describe_holder, holder_run, name_period
+from fencepost.runner.management.advice.period_holders import describe_holder, holder_run
 from fencepost.runner.management.advice.repeat_evidence import backfill_action
 from fencepost.runner.management.advice.waiting_occurrences import find_waiting
 from fencepost.runner.owner.local_times import manual_offset_s, occurrence_offset_s, run_offset_s
@@ -66,7 +67,7 @@ class TriggerPeriod:
         self._offset_s = manual_offset_s(commit.tables, schedule, at_ms) or 0
         self.day = local_date(at_ms, self._offset_s)
         self.dates = period_dates(once.per, self.day)
-        self.name = name_period(once, self.dates)
+        self.name = period_label(once.per, self.dates.first)
 
     @property
     def day_ends_ms(self) -> int:
@@ -125,7 +126,7 @@ def find_objections(period: TriggerPeriod, *, besides: Run | None = None) -> Ite
     newest = period_records.newest(period.commit.tables, period.schedule.spec.namespace, period.once.id, MAX_EXAMINED)
     holding = period.holding() if besides is None else period.holding().without(besides)
     # A person who triggers after a failure means that work, so an earlier period comes before the calendar.
-    checks = (
+    checks: tuple[Callable[[], Objection | None], ...] = (
         lambda: _check_holder(period, holding),
         lambda: _check_earlier_records(period, newest),
         lambda: _check_earlier_occurrences(period),
@@ -241,7 +242,7 @@ def _is_earlier(period: TriggerPeriod, at_ms: int) -> bool:
 
 
 def _earlier_period(period: TriggerPeriod, day: date, state: str, fix: str) -> Objection:
-    earlier = name_period(period.once, period_dates(period.once.per, day))
+    earlier = period_label(period.once.per, period_dates(period.once.per, day).first)
     problem = f"the work of {earlier} {state}, and a manual run does that of {period.name} instead"
     return Objection(EARLIER_PERIOD_OPEN, problem, fix)
 
@@ -269,8 +270,8 @@ def _check_later(period: TriggerPeriod, newest: list[PeriodRecord]) -> Objection
     problem = (
         f"a manual run has the local date {period.day}, but run {later.run_id} has already run for {later.first_day}"
     )
-    due_ms = period.calendar_time_ms()
-    if due_ms is None or due_ms > period.commit.now_ms:
+    due_ms = period.recorded_time_ms()
+    if due_ms is None:  # nothing shows that the period was ever due
         fix = f"check the schedule's time zone and the clock, and see `fencepost next {period.schedule.spec.qualified_name}`"
     else:
         action = offer(period.commit, backfill_action(period.commit.tables, period.schedule, due_ms, due_ms))

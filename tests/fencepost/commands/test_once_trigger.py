@@ -2,7 +2,7 @@
 
 import pytest
 
-from fencepost.errors import Failure
+import fencepost
 from fencepost.mcp.tools import MUTATING_TOOLS
 from tests.support.management import decoded
 from tests.support.once_shop import ZONE, OnceShop
@@ -42,9 +42,7 @@ def test_a_run_replaces_the_occurrence_of_its_month_and_counts_toward_max_runs()
     shop = OnceShop(cron="0 9 2 * *", once={"id": "pay", "per": "month"}, max_runs=1)
     assert f"due: {shop.at(1)}" in shop.cli("trigger shop/pay")
     shop.go_to(32, 12)
-    assert (
-        "no occurrence in the month from 2021-04-01, so a manual run is an extra one, beyond max_runs" in shop.refused()
-    )
+    assert "no occurrence in 2021-04, so a manual run is an extra one, beyond max_runs" in shop.refused()
     assert (shop.paid_until(33), shop.outstanding()) == ([0], [])
 
 
@@ -166,7 +164,7 @@ def test_a_forced_run_needs_a_reason_which_the_audit_log_keeps_and_can_be_rerun(
     assert forced.warnings[0].startswith("forced, although 2021-03-01 is held by run")
     assert not forced.replaces
     shop.go_to(0, 11)
-    shown = shop.cli(f"show {forced.run_id}")
+    shown = shop.cli(f"events --run {forced.run_id}")
     assert "a bonus" in shown
     assert "forced: once" in shown
     shop.cli(f"rerun {forced.run_id}")
@@ -178,7 +176,7 @@ def test_a_forced_run_in_a_free_period_becomes_its_holder():
     shop.cli("trigger shop/pay --force --because 'an extra day'")
     shop.go_to(0, 1)
     shop.edit(cron="0 9 * * *")
-    with pytest.raises(Failure, match="is held by manual run"):
+    with pytest.raises(fencepost.Conflict, match="is held by manual run"):
         shop.client.trigger("shop/pay")
     assert (shop.paid_until(1), shop.outstanding()) == ([0, 1], [])
 
