@@ -13,6 +13,8 @@ OWN_LINE_KEY: Final = "internal"
 _MAX_BYTES: Final = 64 * 1024
 _OUTPUT_LOG_PREFIX: Final = b'{"event":"job_'
 _FAILURE: Final = re.compile(r"run ([\w-]+), attempt \d+: failed")
+_COLOR: Final = re.compile(r"\x1b\[[0-9;:]*m")
+"""Loggers such as structlog's ConsoleRenderer write colors even to a file. Escaped, they would bury the text."""
 _INDENT: Final = " " * 10
 
 
@@ -47,4 +49,4 @@ class WorkerOutput:
         shown = [line.decode(errors="replace").removesuffix("\r") for line in lines if not line.startswith(own)]
         if shown:
             self.logged_runs.update(_FAILURE.findall("\n".join(shown)))
-            self._write("\n".join(_INDENT + escape(line) for line in shown))
+            self._write("\n".join(_INDENT + escape(_COLOR.sub("", line)) for line in shown))

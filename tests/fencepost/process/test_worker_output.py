@@ -20,6 +20,11 @@ def test_whole_lines_are_printed_once_and_escaped_without_the_workers_own(tmp_pa
     assert lines == ["hello", '{"event": "charged"}', "\\x1b[2J\ufffd"]
 
 
+def test_colors_are_removed_instead_of_escaped(tmp_path):
+    lines = follow(tmp_path / "log", b"\x1b[1mpaying\x1b[0m \x1b[36mcard\x1b[0m=\x1b[1;35m****\x1b[0m\n")
+    assert lines == ["paying card=****"]
+
+
 def test_a_flood_is_shortened_and_a_huge_line_blocks_nothing(tmp_path):
     log = tmp_path / "log"
     lines = follow(log, b"y\n" * 100_000, b"x" * 100_000, b"\nlast\n")
