@@ -251,19 +251,25 @@ def _word_gap(caution: Caution, offer: Offer | None) -> _Wording:
         action = _backfill(caution, force=bool(caution.needs_force))
     after = advise_action(action, "to make up for it", offer)
     if action.verb == "trigger":
-        after += ", and then trigger any schedule that runs after it"
+        after += (
+            ", and then trigger any schedule that runs after it."
+            " Do so now, because a manual run receives the local date on which you trigger it"
+        )
     if (caution.new_time or "") > (caution.old_time or ""):
         return _Wording(problem, f"to keep that run, apply after {caution.old_time}", after)
     # The new times are ahead of the old ones, so waiting for that run only moves the gap to the next period.
-    problem = (
-        f"a period is left out: the run at {caution.old_time} is replaced by one at {caution.new_time},"
-        " which belongs to a later period or was due anyway"
-    )
+    if caution.new_time == caution.old_time:
+        change = "keeps its time, but now belongs to a later local period or was due anyway"
+    else:
+        change = f"is replaced by one at {caution.new_time}, which belongs to a later period or was due anyway"
+    problem = f"a period is left out: the run at {caution.old_time} {change}"
     return _Wording(problem, "an apply without --strict prints the command that makes up for it", after)
 
 
 def _word_zone_gap(caution: Caution) -> _Wording:
     times = f"it no longer has its old run at {caution.old_time}, and next runs at {caution.new_time}"
+    if caution.new_time == caution.old_time:
+        times = f"the run at {caution.old_time} keeps its time, but gets another local date"
     if caution.kind == "skipped_date":
         before = "apply it while the old and the new time zone have the same date, so that a command can make up for it"
         return _Wording(f"a local period is left out: {times}", before, DO_BY_HAND)
@@ -277,7 +283,7 @@ def _word_delay(caution: Caution) -> _Wording:
         f"it begins only at {caution.start}, which leaves out at least one period:"
         f" it no longer runs at {caution.old_time}, and next runs at {caution.new_time}"
     )
-    fix = "to keep those runs, apply it without that start or with an earlier origin"
+    fix = "to keep those runs, apply it with an earlier `start` or `origin`"
     return _Wording(problem, f"{fix}, or apply it shortly before it is to begin", fix)
 
 
