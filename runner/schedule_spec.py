@@ -10,7 +10,7 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 from msgspec.structs import astuple
 
 from fencepost.models.common import DEFAULT_RETENTION_S, EventType, Overlap, Source
-from fencepost.models.once import Once
+from fencepost.models.once import Once, Per
 from fencepost.models.params import Param
 from fencepost.runner.ids import MAX_TIMESTAMP_MS, format_timestamp, is_job
 from fencepost.worker.protocol import Endpoint, Target
@@ -317,6 +317,14 @@ class ServedPeriod(Struct, frozen=True):
 
     def covers(self, at_ms: int) -> bool:
         return self.from_ms <= at_ms < self.until_ms
+
+
+class Omission(Struct, frozen=True):
+    """The former occurrence of a period of `once` that an edit left without one. Its offset gives its local date."""
+
+    at_ms: int
+    utc_offset_s: int
+    per: Per
 
 
 def counts_from_apply(trigger: TriggerSpec) -> bool:

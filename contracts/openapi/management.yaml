@@ -6003,6 +6003,10 @@ components:
         last_skipped:
           description: they skip the occurrences from `new_time` to this one.
           type: string
+        dates:
+          description: for the kind `omitted_period`, the local dates that get no run under `once`, as `FIRST` or
+            `FIRST..LAST`.
+          type: string
     CommandTarget:
       description: A command to run on the worker's host; argv is never passed through a shell.
       type: object

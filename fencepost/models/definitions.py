@@ -304,6 +304,7 @@ class Caution(Struct, frozen=True, omit_defaults=True):
         needs_force: an earlier run may have done the work of those.
         skipped: for `repeated_period`, the schedules under `idempotent = false` that will skip the repeat.
         last_skipped: they skip the occurrences from `new_time` to this one.
+        dates: for the kind `omitted_period`, the local dates that get no run under `once`, as `FIRST` or `FIRST..LAST`.
     """
 
     kind: str
@@ -319,6 +320,7 @@ class Caution(Struct, frozen=True, omit_defaults=True):
     needs_force: bool = False
     skipped: tuple[str, ...] | UnsetType = UNSET
     last_skipped: str | UnsetType = UNSET
+    dates: str | UnsetType = UNSET
 
 
 class PreviewForm(Struct, frozen=True, kw_only=True):

@@ -124,11 +124,19 @@ def next_fire_time_of(row: Schedule) -> NextFireTime:
 
 def _fire_time(row: Schedule, watermark_ms: int, next_ms: int | None, error: str | None = None) -> NextFireTime:
     """Wrap these times in a `NextFireTime`, with the schedule's namespace, revision and whether runs may overlap."""
+    if (omitted_ms := _omitted_after(row, watermark_ms)) is not None and error is None and not row.reached_max_runs:
+        next_ms = min(omitted_ms, next_ms or omitted_ms)
     namespace, exclusive = intern(row.spec.namespace), row.spec.overlap != "allow"
     catches_up = row.spec.catch_up.policy != "none"
     return NextFireTime(
         namespace, exclusive, row.definition_revision, watermark_ms, next_ms, need_of(row.spec), error, catches_up
     )
+
+
+def _omitted_after(row: Schedule, watermark_ms: int) -> int | None:
+    """Return the former time of a period that an edit left out. The plan that reaches it records that period."""
+    omission = row.omission
+    return omission.at_ms if omission is not None and omission.at_ms > watermark_ms else None
 
 
 def is_current(fire_time: NextFireTime, row: Schedule) -> bool:
@@ -307,7 +315,8 @@ def _consecutive_plans(
             )
         except BadExpression:
             return plans, True  # reported through its fire time; allow the edit that fixes it
-        if step.missed or step.due or watermark_ms < step.until_ms < now_ms:
+        reaches_omission = _omitted_after(row, watermark_ms) != _omitted_after(row, step.until_ms)
+        if step.missed or step.due or reaches_omission or watermark_ms < step.until_ms < now_ms:
             planned = (watermark_ms, step.until_ms, step.missed, step.due, step.caught_up, delayed)
             op = Materialise(row.schedule_id, row.definition_revision, *planned)
             # Only the row knows how many count toward `max_runs`. A partial plan does not know the next occurrence,

@@ -32,6 +32,7 @@ from fencepost.runner.checkpoint.apply.freeze import FROZEN
 from fencepost.runner.checkpoint.apply.new_runs import first_watermark
 from fencepost.runner.checkpoint.apply.new_runs.new_run import NewRunPlacement, manual_run
 from fencepost.runner.checkpoint.apply.once import edits as once_edits
+from fencepost.runner.checkpoint.apply.once.omitting_edits import store_omissions
 from fencepost.runner.checkpoint.apply.overlap import (
     Placement,
     blocking_run,
@@ -194,6 +195,7 @@ def apply(commit: Commit, op: Apply) -> OpResult:
         # After the pruning, which may have removed a dependant of a renamed schedule.
         write_schedules.update_tombstones(commit, upstreams.deleted_dependants(commit.tables, new_names))
     once_edits.follow_edits(commit, op, plan.edits, once_sources)
+    store_omissions(commit, plan.edits, found.omitted)
     recheck.withdraw_retries_of(commit, _edited_to_false(plan.edits))
     if found.cautions:  # stored with the result, so that the retry of a lost response still warns
         detail["cautions"] = msgspec.to_builtins(found.cautions)
@@ -375,7 +377,7 @@ def _build_edit(
     if stored is not None and has_same_times(spec, stored):
         left_out_ms = stored.left_out_ms
     edit = msgspec.structs.replace(edit, former_targets=former_targets, left_out_ms=left_out_ms)
-    edit = msgspec.structs.replace(edit, required_times=found.required_times.get(spec.qualified_name, ()))
+    edit = msgspec.structs.replace(edit, required_times=found.retimed_times(spec))
     if not commit.has(Feature.RECORDED_DEPENDANTS) or edit.outcome == "unchanged":
         return edit
     edit = msgspec.structs.replace(edit, served=served_after(commit, op.review or None, found, spec, stored))

@@ -11,7 +11,7 @@ from fencepost.models.marks import Mark
 from fencepost.models.params import ParamValue
 from fencepost.models.schedules import DELETE_SCHEDULE, ENABLE_SCHEDULE
 from fencepost.runner.checkpoint.ops.management_ops import DeclaredRoute, Operation
-from fencepost.runner.schedule_spec import EndpointSpec, Missed, PoolSpec, ScheduleSpec, ServedPeriod
+from fencepost.runner.schedule_spec import EndpointSpec, Missed, Omission, PoolSpec, ScheduleSpec, ServedPeriod
 
 
 class Origin(Struct, frozen=True):
@@ -48,6 +48,7 @@ class Finding(Struct, frozen=True):
     Attributes:
         left_out_ms: see `Schedule.left_out_ms`.
         required_times: the occurrences that are or may be left out, if required work depends on them.
+        is_silent: `once` finds the period done, so the caution is neither reported nor refused.
     """
 
     caution: Caution
@@ -55,6 +56,7 @@ class Finding(Struct, frozen=True):
     until_ms: int | None = None
     left_out_ms: int | None = None
     required_times: tuple[int, ...] | UnsetType = UNSET
+    is_silent: bool | UnsetType = UNSET
 
     def holds_at(self, now_ms: int) -> bool:
         return self.from_ms <= now_ms and (self.until_ms is None or now_ms < self.until_ms)
@@ -66,6 +68,22 @@ class Served(Struct, frozen=True):
     schedule: str
     from_ms: int
     periods: tuple[ServedPeriod, ...]
+
+
+class Omitted(Struct, frozen=True):
+    """A period that a commit from `from_ms` on leaves without an occurrence. An earlier entry takes precedence.
+
+    Attributes:
+        is_lost: the new calendar's time in it precedes a restore. `omission` has that time instead of the former one.
+    """
+
+    schedule: str
+    omission: Omission
+    from_ms: int = 0
+    is_lost: bool = False
+
+    def holds_at(self, now_ms: int) -> bool:
+        return self.is_lost or self.from_ms <= now_ms < self.omission.at_ms
 
 
 class Review(Struct, frozen=True):
@@ -80,6 +98,7 @@ class Review(Struct, frozen=True):
     is_strict: bool = False
     findings: tuple[Finding, ...] = ()
     served: tuple[Served, ...] | UnsetType = UNSET
+    omitted: tuple[Omitted, ...] | UnsetType = UNSET
 
 
 class Apply(Struct, frozen=True, tag="apply"):

@@ -64,7 +64,7 @@ CREATE TABLE schedules (
     pruned_revision INTEGER, forgotten_revision INTEGER,
     former_zones TEXT,
     served TEXT,
-    once_history TEXT, pruned_manual_ms INTEGER,
+    once_history TEXT, pruned_manual_ms INTEGER, omitted TEXT,
     UNIQUE (namespace, name)
 ) STRICT, WITHOUT ROWID"""
 

@@ -35,6 +35,7 @@ class Code(StrEnum):
     MORE_RUNS = auto()
     MOVED_WORK = auto()
     OMITTED_COPY = auto()
+    OMITTED_PERIOD = auto()
     OTHER_NAMESPACE = auto()
     OVERWRITTEN = auto()
     POSSIBLE_COPY = auto()
@@ -87,6 +88,8 @@ class Code(StrEnum):
 
     # `once`
     DUE_TWICE = auto()
+    OMITTED_BY_REVIVAL = auto()
+    PERIOD_DONE = auto()
 
     # Definitions and workers
     DEFINITION_NOTE = auto()
@@ -126,6 +129,7 @@ RULES: Final[Mapping[Code, Rule]] = {
     Code.MORE_RUNS: _CAUTION,
     Code.MOVED_WORK: _CAUTION,
     Code.OMITTED_COPY: Rule(Level.CAUTION, is_forcible=True),
+    Code.OMITTED_PERIOD: _CAUTION,
     Code.OTHER_NAMESPACE: _CAUTION,
     Code.OVERWRITTEN: _CAUTION,
     Code.POSSIBLE_COPY: _CAUTION,
@@ -172,6 +176,8 @@ RULES: Final[Mapping[Code, Rule]] = {
     Code.SURPLUS_OF_OTHER_WORK: _WARNING,  # it adds to the finding about that skip
     # `once`
     Code.DUE_TWICE: _INVALID,
+    Code.OMITTED_BY_REVIVAL: _WARNING,
+    Code.PERIOD_DONE: _NOTE,
     # Definitions and workers
     Code.DEFINITION_NOTE: _NOTE,
     Code.MISREAD_BASE64: Rule(Level.REFUSAL, status=422, error_code=BASE64_NOT_DECODED),

@@ -12,7 +12,7 @@ from fencepost.models.definitions import Caution
 from fencepost.runner.checkpoint.apply.deployment.plan import POSSIBLE_DUPLICATE, strict_refusal
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.results import OpResult
-from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Review, Served
+from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Omitted, Review, Served
 from fencepost.runner.management.advice.stopped_work import MAX_NOTES
 from fencepost.runner.management.deployment.context import Context
 from fencepost.runner.management.deployment.findings import Code, Finding, Level
@@ -45,6 +45,7 @@ class Report:
     revision: int
     findings: list[Finding] = field(default_factory=list)
     served: list[Served] = field(default_factory=list)
+    omitted: list[Omitted] = field(default_factory=list)
 
     def add(self, findings: Iterable[Finding]) -> None:
         """Collect findings; raise a `Problem` for a refusal that nothing can lift."""
@@ -81,7 +82,7 @@ class Report:
         recorded = tuple(each.recorded for each in self.findings if each.recorded)
         # It is sent also without findings, because another apply may outdate that.
         review = Review(self.revision, self.context.request.options.strict, recorded, tuple(self.served) or UNSET)
-        return replace(self.context.op, review=review)
+        return replace(self.context.op, review=replace(review, omitted=tuple(self.omitted) or UNSET))
 
     def cautions(self, *, omit_recorded: bool = False) -> list[Caution]:
         """Return the cautions that hold now. The result of the commit says which of the recorded ones held then."""
@@ -100,7 +101,7 @@ class Report:
         return list(dict.fromkeys(sentences))  # two slices may report the same calendar
 
     def notes(self, offer: Offer | None) -> list[str]:
-        findings = self._at_level(Level.NOTE)
+        findings = self._current(self._at_level(Level.NOTE))
         notes = [describe(each, offer) for each in findings[:MAX_NOTES]]
         omitted = len(findings) - len(notes)
         return [*notes, f"further notes omitted: {omitted:,}"] if omitted else notes
@@ -111,10 +112,12 @@ class Report:
 
     def _with_cautions(self) -> list[Finding]:
         """Return the cautions and forcible refusals that hold now, with the forcible ones last."""
-        now_ms = self.context.commit.now_ms
-        findings = self._at_level(Level.CAUTION, Level.REFUSAL)
-        current = [each for each in findings if each.recorded is None or each.recorded.holds_at(now_ms)]
+        current = self._current(self._at_level(Level.CAUTION, Level.REFUSAL))
         return sorted(current, key=lambda each: each.rule.is_forcible)
+
+    def _current(self, findings: Iterable[Finding]) -> list[Finding]:
+        now_ms = self.context.commit.now_ms
+        return [each for each in findings if each.recorded is None or each.recorded.holds_at(now_ms)]
 
     def _at_level(self, *levels: Level) -> list[Finding]:
         return [each for each in self.findings if self._level_of(each) in levels]

@@ -2,12 +2,14 @@
 
 import dataclasses
 from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
+from contextlib import suppress
 from functools import partial
 from typing import Any, Final, Generic, NamedTuple, TypeAlias, TypeVar
 
 from msgspec import UNSET
 from msgspec.structs import replace
 
+from fencepost.runner.calendar import BadExpression
 from fencepost.runner.checkpoint.apply.deployment.match import check_before_proposing
 from fencepost.runner.checkpoint.apply.deployment.plan import Deployment
 from fencepost.runner.checkpoint.apply.new_runs.first_watermark import planning_start
@@ -21,7 +23,10 @@ from fencepost.runner.management.definitions.notes.schedule import collect_notes
 from fencepost.runner.management.deployment.checks import (
     copies,
     dependant_frequency,
+    once_edits,
     once_frequency,
+    once_omissions,
+    once_repeats,
     other_namespaces,
     past_times,
     predecessors,
@@ -132,6 +137,8 @@ def review_apply(request: ApplyRequest, op: Apply) -> ReviewSteps[Report | OpRes
         for spec, retimed in zip(specs, retimings, strict=True):
             _check_definition(report, spec, retimed)
             yield None
+    if not request.is_retry:
+        yield from _check_once_edits(report)
     return report
 
 
@@ -197,15 +204,42 @@ def _check_scope(patterns: Sequence[str], pruned_ids: Sequence[str], state: Stat
 
 def _check_due_twice(context: Context) -> ReviewSteps[list[Finding]]:
     specs = [spec for spec in context.op.schedules if once_frequency.may_need_search(context, spec)]
-    searches: list[once_frequency.Search] = []
-    for start in range(0, len(specs), SLICE):
-        searches += yield Query(partial(_read_searches, context, specs[start : start + SLICE]))
+    searches = yield from _read_in_slices(context, specs, once_frequency.read_searches)
     return (yield from once_frequency.check_due_twice(searches))
 
 
-def _read_searches(context: Context, specs: Sequence[ScheduleSpec], state: State) -> list[once_frequency.Search]:
-    context = dataclasses.replace(context, state=state)
-    return [search for spec in specs for search in once_frequency.read_searches(context, spec)]
+def _check_once_edits(report: Report) -> ReviewSteps[None]:
+    """Run the checks of `once` that depend on what the others have found about the same schedule."""
+    context = report.context
+    specs = [spec for spec in context.op.schedules if once_edits.may_concern_once(context, spec)]
+    edits = yield from _read_in_slices(context, specs, once_edits.read_edits)
+    reported: dict[str, list[Finding]] = {edit.spec.qualified_name: [] for edit in edits}
+    findings, report.findings = report.findings, []
+    for finding in findings:
+        reported.get(finding.schedule, report.findings).append(finding)
+    for edit in edits:
+        own = reported[edit.spec.qualified_name]
+        with suppress(BadExpression):  # the stored zone is not installed any more, and this apply may be the repair
+            own = list(once_repeats.silence_done_periods(edit, own))
+            own += once_repeats.check_freed_period(edit, tuple(own))
+            review = once_omissions.check_omissions(edit, own)
+            own += review.findings
+            report.omitted += review.omitted
+        report.add(own)
+        yield None
+
+
+def _read_in_slices(
+    context: Context, specs: Sequence[ScheduleSpec], read: Callable[[Context, ScheduleSpec], Iterable[T]]
+) -> ReviewSteps[list[T]]:
+    def read_slice(start: int, state: State) -> list[T]:
+        current = dataclasses.replace(context, state=state)
+        return [each for spec in specs[start : start + SLICE] for each in read(current, spec)]
+
+    found: list[T] = []
+    for start in range(0, len(specs), SLICE):
+        found += yield Query(partial(read_slice, start))
+    return found
 
 
 def _check_slice(report: Report, specs: Sequence[ScheduleSpec], state: State) -> list[_Retimed | None]:

@@ -146,6 +146,21 @@ def _word_caution(caution: Caution, offer: Offer | None, restored_ms: int | None
     return wording
 
 
+def _word_omitted(caution: Caution, offer: Offer | None, restored_ms: int | None) -> _Wording:
+    problem = f"no run is left for {(caution.dates or '').replace('..', ' to ')}"
+    if _was_due_before_restore(caution, restored_ms):
+        restored = _word_restored_gap(caution, offer)
+        return restored._replace(problem=f"{problem}: {restored.problem}")
+    problem += f": it no longer runs at {caution.old_time}"
+    if caution.new_time is not None:
+        problem += f", and next runs at {caution.new_time}"
+    outstanding = f"if the work is required, the first of these periods becomes outstanding at {caution.old_time}"
+    if caution.start is not None:
+        fix = f"to keep that work, remove `start`, or move it to {caution.start}"
+        return _Wording(problem, fix, f"{fix}; otherwise, {outstanding}")
+    return _Wording(problem, f"to keep that run, keep the old times until after {caution.old_time}", outstanding)
+
+
 def _word_occurrences(caution: Caution, offer: Offer | None, restored_ms: int | None) -> _Wording:
     """Word a caution about occurrences that are repeated or left out."""
     match caution.kind:
@@ -153,6 +168,8 @@ def _word_occurrences(caution: Caution, offer: Offer | None, restored_ms: int | 
             wording = _word_next_period(caution)
         case "repeated_period":
             wording = _word_surplus(caution, caution.skipped) if caution.skipped else _word_repeat(caution)
+        case "omitted_period":
+            return _word_omitted(caution, offer, restored_ms)
         case "repeated_time":
             wording = _word_repeated_time(caution)
         case "redefined" | "frozen_upstream":

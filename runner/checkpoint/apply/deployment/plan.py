@@ -8,6 +8,7 @@ import msgspec
 
 from fencepost.models.definitions import Caution
 from fencepost.runner.checkpoint.ops.results import OpResult
+from fencepost.runner.checkpoint.ops.schedule_ops import Omitted
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.tables.schedule_lists import Summary
 from fencepost.runner.schedule_spec import FullName, ScheduleSpec, ServedPeriod
@@ -41,6 +42,7 @@ class Deployment:
         left_out_ms: the `Schedule.left_out_ms` to store for a retimed schedule, by NAMESPACE/NAME.
         required_times: the occurrences to record as skipped for it, by the same key.
         served: the periods that earlier definitions have served, by the same key.
+        omitted: the first period of `once` that is left without an occurrence, by the same key.
     """
 
     rows: dict[FullName, Schedule]
@@ -54,6 +56,7 @@ class Deployment:
     left_out_ms: dict[str, int] = field(default_factory=dict)
     required_times: dict[str, tuple[int, ...]] = field(default_factory=dict)
     served: dict[str, tuple[ServedPeriod, ...]] = field(default_factory=dict)
+    omitted: dict[str, Omitted] = field(default_factory=dict)
     cautions: list[Caution] = field(default_factory=list)
 
     @property
@@ -78,6 +81,12 @@ class Deployment:
         """Return the row that a definition edits; None if it creates or revives one."""
         row = self.rows.get(spec.full_name)
         return row if row is not None and row.deleted_ms is None else None
+
+    def retimed_times(self, spec: ScheduleSpec) -> tuple[int, ...]:
+        """Return a definition's `required_times`, without the one that `once` records as lost to a restore."""
+        omitted = self.omitted.get(spec.qualified_name)
+        lost_ms = omitted.omission.at_ms if omitted is not None and omitted.is_lost else None
+        return tuple(at_ms for at_ms in self.required_times.get(spec.qualified_name, ()) if at_ms != lost_ms)
 
     def created(self, specs: Iterable[ScheduleSpec]) -> list[ScheduleSpec]:
         """Return the definitions that create or revive a schedule. Notification rules are left out."""

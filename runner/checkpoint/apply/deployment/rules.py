@@ -92,10 +92,11 @@ def _add_review(op: Apply, plan: Deployment, now_ms: int) -> OpResult | None:
     if not op.review:
         return None
     findings = [each for each in op.review.findings if each.holds_at(now_ms)]
-    plan.cautions += [each.caution for each in findings]
+    plan.cautions += [each.caution for each in findings if not each.is_silent]
     if op.review.is_strict and plan.cautions:
         return strict_refusal(plan.cautions)
     plan.served = {each.schedule: each.periods for each in op.review.served or () if each.from_ms <= now_ms}
+    plan.omitted = {each.schedule: each for each in reversed(op.review.omitted or ()) if each.holds_at(now_ms)}
     unchecked = list(_retimed_since(op.review, op, plan))
     if not unchecked:
         plan.left_out_ms = {each.caution.schedule: each.left_out_ms for each in findings if each.left_out_ms}

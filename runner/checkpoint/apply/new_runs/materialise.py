@@ -13,7 +13,7 @@ from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint.apply import notifications, outstanding
 from fencepost.runner.checkpoint.apply.freeze import FROZEN
 from fencepost.runner.checkpoint.apply.new_runs.new_run import NewRunPlacement, planned_run
-from fencepost.runner.checkpoint.apply.once import recording
+from fencepost.runner.checkpoint.apply.once import omissions, recording
 from fencepost.runner.checkpoint.apply.once.holders import is_blocked
 from fencepost.runner.checkpoint.apply.once.skips import judge_skips, skip_held_occurrence
 from fencepost.runner.checkpoint.apply.overlap import (
@@ -81,7 +81,23 @@ def materialise(commit: Commit, op: Materialise) -> OpResult:
     reason = refusal_reason(commit, schedule, op) or ("malformed_plan" if in_order is None else None)
     if reason is not None or in_order is None:
         return OpResult("refused", reason, detail={"watermark_ms": schedule.watermark_ms})
+    if schedule.omitted is not None:
+        _record_omission(commit, schedule, op)
     return _store_plan(commit, schedule, op, in_order)
+
+
+def _record_omission(commit: Commit, schedule: Schedule, op: Materialise) -> None:
+    """Record the period that an edit left without an occurrence, if the plan reaches its former time."""
+    omission = schedule.omission
+    if omission is not None and omission.at_ms > op.until_ms:
+        return
+    omissions.store(commit, schedule, None)
+    if omission is None or omission.at_ms in op.due or not omissions.needs_record(commit, schedule, omission):
+        return
+    if omission.at_ms <= (commit.head.restored_ms or -1):  # the lost cluster may have backfilled it
+        insert_skip(commit, schedule, (omission.at_ms, omission.at_ms, 1), RESTORED)
+    else:
+        omissions.record(commit, schedule, omission)
 
 
 def _store_plan(commit: Commit, schedule: Schedule, op: Materialise, in_order: Iterable[Missed | _Due]) -> OpResult:

@@ -52,7 +52,7 @@ def materialise(commit: Commit, op: Materialise) -> OpResult | None:
 def _is_ordinary(schedule: Schedule, op: Materialise) -> bool:
     """Return whether a well-formed plan has one punctual occurrence, followed only by deferred ones to skip."""
     spec, due = schedule.spec, op.due
-    if op.missed or op.caught_up or spec.is_delivery or spec.max_runs is not None:
+    if op.missed or op.caught_up or spec.is_delivery or spec.max_runs is not None or schedule.omitted is not None:
         return False
     if len(due) != 1 + (op.deferred or 0) or (op.deferred and spec.overlap != "skip"):
         return False

@@ -9,6 +9,7 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from fencepost.models.definitions import Caution
+from fencepost.models.once import PERIOD_HELD
 from fencepost.runner.calendar import BadExpression, Timing, timing_of
 from fencepost.runner.calendar.periods import unbounded
 from fencepost.runner.calendar.retiming import (
@@ -358,7 +359,9 @@ def _history_of(retiming: Retiming, head: Head, now_ms: int) -> History:
     since_ms = retimed_ms if row.left_out_ms is None else row.left_out_ms - 1
     match retiming.last:
         case Run() as run:
-            history = History(run.scheduled_for_ms, run.state is not RunState.SKIPPED or is_done(run), since_ms)
+            # Without `once`, a run that was skipped for its period would have launched.
+            has_run = run.state is not RunState.SKIPPED or is_done(run) or run.reason == PERIOD_HELD
+            history = History(run.scheduled_for_ms, has_run, since_ms)
         case SkipRange() as skip:
             history = History(skip.last_ms, skip.reason in {"shadow", "restored"} or is_done(skip), since_ms)
         case None:

@@ -1,0 +1,82 @@
+"""Keeps the first period that an edit left without an occurrence, and records it when its former time has come.
+
+The owner finds that period, because it needs both calendars. It reviews the stored one at each later edit.
+"""
+
+from collections.abc import Sequence
+from typing import Final
+
+from msgspec import json
+from msgspec.structs import replace
+
+from fencepost.models.once import PERIOD_OMITTED
+from fencepost.runner.checkpoint.apply.new_runs.new_run import NewRunPlacement, planned_run
+from fencepost.runner.checkpoint.apply.once import holders, skips
+from fencepost.runner.checkpoint.apply.once.local_days import LocalDay, day_at, day_of_run
+from fencepost.runner.checkpoint.apply.outstanding import has_required_dependant
+from fencepost.runner.checkpoint.apply.write_run import insert_run
+from fencepost.runner.checkpoint.records import Run, Schedule, SkipRange
+from fencepost.runner.checkpoint.states.occurrence import was_left_out
+from fencepost.runner.checkpoint.states.outstanding import is_outstanding
+from fencepost.runner.checkpoint.tables import coverage, queries
+from fencepost.runner.checkpoint.tables.transaction import Cause, Commit
+from fencepost.runner.local_dates import Dates, local_date, period_dates, times_in_any_zone
+from fencepost.runner.schedule_spec import Omission
+
+MAX_NEIGHBOURS: Final = 8
+"""How many of the newest records are searched for one of the omitted period."""
+
+
+def store(commit: Commit, schedule: Schedule, omission: Omission | None) -> None:
+    encoded = None if omission is None else json.encode(omission).decode()
+    if encoded != schedule.omitted:
+        commit.cache.update_schedule(schedule.schedule_id, omitted=encoded, revision=commit.revision)
+        commit.mark_changed(f"schedule:{schedule.schedule_id}")
+
+
+def needs_record(commit: Commit, schedule: Schedule, omission: Omission) -> bool:
+    """Return whether an omitted period is required, and has no other record from which a person can run it."""
+    if not (schedule.spec.required or has_required_dependant(commit, schedule)):
+        return False
+    if queries.run_or_skip_at(commit.tables, schedule.schedule_id, omission.at_ms) is not None:
+        return False
+    day = local_date(omission.at_ms, omission.utc_offset_s)
+    period = period_dates(omission.per, day)
+    neighbours = _records_near(commit, schedule, period)
+    once = schedule.spec.once
+    if not once:  # then no permit would refuse a second backfill, so a doubt is enough
+        return not any(found.is_guess or period.includes(found.day) for _, found in neighbours)
+    if any(each.is_scheduled for each in holders.holding_of(commit, schedule.spec.namespace, once, day).holders):
+        return False
+    left_out = (found for record, found in neighbours if _is_left_out(schedule, record))
+    return not any(period.includes(found.day) and not found.is_guess for found in left_out)
+
+
+def _is_left_out(schedule: Schedule, record: Run | SkipRange) -> bool:
+    """Return whether the checks of a retiming have made a time outstanding that a plain backfill runs."""
+    return isinstance(record, SkipRange) and is_outstanding(record) and was_left_out(schedule, record.first_ms)
+
+
+def _records_near(commit: Commit, schedule: Schedule, period: Dates) -> Sequence[tuple[Run | SkipRange, LocalDay]]:
+    db, schedule_id = commit.tables, schedule.schedule_id
+    found: list[tuple[Run | SkipRange, LocalDay]] = []
+    for at_ms in sorted(
+        coverage.recorded_times(db, schedule_id, times_in_any_zone(period), MAX_NEIGHBOURS, newest=True)
+    ):
+        record = queries.run_or_skip_at(db, schedule_id, at_ms)
+        if record is not None:
+            day = day_of_run(commit, record) if isinstance(record, Run) else day_at(commit, schedule, at_ms)
+            found.append((record, day))
+    return found
+
+
+def record(commit: Commit, schedule: Schedule, omission: Omission) -> None:
+    """Store a Skipped run at the former time, whose backfill gives the job the former date."""
+    if schedule.spec.once:
+        skips.record_omitted_period(commit, schedule, omission.at_ms, omission.utc_offset_s)
+        return
+    # A dependant has `once`, or a later edit has removed it.
+    run = planned_run(commit, schedule, omission.at_ms, NewRunPlacement(skipped=PERIOD_OMITTED, holds_slot=False))
+    run = replace(run, utc_offset_s=omission.utc_offset_s)
+    insert_run(commit, run, Cause(commit.voter, "materialise"))
+    commit.finished_runs.append(run)

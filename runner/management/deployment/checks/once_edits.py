@@ -1,0 +1,122 @@
+"""Reads what the checks of `once` need to know about an edit, so that they can search calendars in later steps."""
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from datetime import date, timedelta
+from typing import Final, NamedTuple
+
+from fencepost.models.once import Once, Per
+from fencepost.runner.calendar import BadExpression, Timing
+from fencepost.runner.checkpoint.apply.once.holders import work_of_occurrence
+from fencepost.runner.checkpoint.apply.once.local_days import day_at, day_of_run
+from fencepost.runner.checkpoint.records import Run, Schedule
+from fencepost.runner.checkpoint.states.occurrence import DELIBERATE, RETIMED
+from fencepost.runner.checkpoint.states.once import Holding, PeriodRecord
+from fencepost.runner.checkpoint.tables import coverage, once_ids, period_records, queries
+from fencepost.runner.local_dates import Dates, local_date, period_dates
+from fencepost.runner.management.deployment.checks import once_chains
+from fencepost.runner.management.deployment.checks.once_chains import Calendar
+from fencepost.runner.management.deployment.checks.once_frequency import may_need_search
+from fencepost.runner.management.deployment.context import Context
+from fencepost.runner.schedule_spec import ScheduleSpec
+
+_ANY_ZONE: Final = timedelta(days=2)
+
+
+class Former(NamedTuple):
+    """A definition that an edit follows: the schedule's own, or the last one with its `id`.
+
+    Attributes:
+        last_day: the local date of its last occurrence on record.
+    """
+
+    row: Schedule
+    timing: Timing
+    last_day: date | None
+
+
+@dataclass(frozen=True, slots=True)
+class OnceEdit:
+    """A new or changed definition that has `once`, had it, or has a dependant with it.
+
+    Attributes:
+        row: the one that it continues.
+        pers: its own `per` first, and then those of its dependants.
+        records: by `id`, those of the current periods.
+    """
+
+    spec: ScheduleSpec
+    row: Schedule | None
+    calendar: Calendar
+    formers: Sequence[Former]
+    pers: Sequence[Per]
+    records: Mapping[str, Sequence[PeriodRecord]]
+    now_ms: int
+    restored_ms: int | None
+
+    def holding(self, once: Once, day: date) -> Holding:
+        first, last = (each.isoformat() for each in period_dates(once.per, day))
+        return Holding([each for each in self.records[once.id] if each.last_day >= first and each.first_day <= last])
+
+    def is_done(self, day: date) -> bool:
+        """Return whether an occurrence on this date would be skipped, and would need nobody."""
+        once = self.spec.once
+        return bool(once and self.holding(once, day).judge(work_of_occurrence(self.spec, day)).verdict == "settled")
+
+
+def may_concern_once(context: Context, spec: ScheduleSpec) -> bool:
+    rows = filter(None, (context.plan.rows.get(spec.full_name), context.plan.replaced.get(spec.full_name)))
+    if spec.once or any(row.spec.once or row.omitted for row in rows):
+        return not context.is_unchanged(spec)
+    return may_need_search(context, spec)
+
+
+def read_edits(context: Context, spec: ScheduleSpec) -> Iterator[OnceEdit]:
+    """Yield a definition's edit, unless it follows no other definition, launches nothing or has no link with `once`."""
+    row = context.plan.rows.get(spec.full_name)
+    rows = _former_rows(context, spec)
+    pers = [member.once.per for member in once_chains.members_from(context, spec)]
+    if spec.shadow or not rows or not (pers or any(each.spec.once or each.omitted for each in rows)):
+        return
+    live = context.plan.live_row(spec)
+    if live is not None and spec.max_runs is not None and live.planned_runs >= spec.max_runs:
+        return
+    if (calendar := once_chains.calendar_after_apply(context, spec)) is None:
+        return
+    try:
+        formers = [Former(each, once_chains.stored_timing(context, each), _last_day(context, each)) for each in rows]
+    except BadExpression:
+        return
+    onces = [once for once in (spec.once, *(each.spec.once for each in rows)) if once]
+    commit = context.commit
+    records = {once.id: _current_records(context, spec.namespace, once.id, onces) for once in onces}
+    yield OnceEdit(spec, row, calendar, formers, pers, records, commit.now_ms, commit.head.restored_ms)
+
+
+def _former_rows(context: Context, spec: ScheduleSpec) -> list[Schedule]:
+    """One apply can change both the `id` and the times, so the schedule's own row counts whatever its `id` was."""
+    rows = [context.plan.replaced.get(spec.full_name), context.plan.rows.get(spec.full_name)]
+    if spec.once:
+        rows.append(once_ids.last_owner(context.db, spec.namespace, spec.once.id))
+    distinct = {row.schedule_id: row for row in rows if row is not None and row.spec.namespace == spec.namespace}
+    live = [row for row in distinct.values() if row.deleted_ms is None]
+    # An older tombstone says nothing about the work that was expected until now.
+    return live or sorted(distinct.values(), key=lambda row: row.deleted_ms or 0)[-1:]
+
+
+def _last_day(context: Context, row: Schedule) -> date | None:
+    commit = context.commit
+    times_ms = coverage.recorded_times(context.db, row.schedule_id, (0, commit.now_ms), 1, newest=True)
+    record = queries.run_or_skip_at(context.db, row.schedule_id, max(times_ms)) if times_ms else None
+    if isinstance(record, Run):
+        return day_of_run(commit, record).day
+    if record is None or record.reason in {*DELIBERATE, RETIMED}:
+        return None
+    return day_at(commit, row, record.last_ms).day
+
+
+def _current_records(context: Context, namespace: str, once_id: str, onces: Sequence[Once]) -> list[PeriodRecord]:
+    today = local_date(context.commit.now_ms, 0)
+    first = min(period_dates(once.per, today - _ANY_ZONE).first for once in onces)
+    last = max(period_dates(once.per, today + _ANY_ZONE).last for once in onces)
+    return period_records.within(context.db, namespace, once_id, Dates(first, last))

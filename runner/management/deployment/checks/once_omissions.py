@@ -1,0 +1,148 @@
+"""Finds the periods that an edit leaves without an occurrence, so that preventing repeats hides no loss."""
+
+from collections.abc import Iterator, Sequence
+from itertools import islice
+from typing import Final, NamedTuple
+
+from msgspec.structs import replace
+
+from fencepost.models.definitions import Caution
+from fencepost.runner.calendar import next_run
+from fencepost.runner.calendar.fire_times import offset_s
+from fencepost.runner.calendar.omitted_periods import (
+    OmittedPeriod,
+    check_omission,
+    find_omitted,
+    is_whole_period,
+    last_omitted_day,
+)
+from fencepost.runner.checkpoint.ops import schedule_ops
+from fencepost.runner.checkpoint.ops.schedule_ops import Omitted
+from fencepost.runner.ids import format_timestamp
+from fencepost.runner.management.deployment.checks.once_edits import Former, OnceEdit
+from fencepost.runner.management.deployment.findings import Code, Finding
+from fencepost.runner.schedule_spec import After, Omission
+
+_CANDIDATES: Final = 3
+"""The first may have had its occurrence, and the former time of the second may pass before the commit."""
+
+
+class OmissionReview(NamedTuple):
+    """The findings for the caller, and the periods for the state machine."""
+
+    findings: Sequence[Finding] = ()
+    omitted: Sequence[Omitted] = ()
+
+
+def check_omissions(edit: OnceEdit, reported: Sequence[Finding]) -> OmissionReview:
+    """Return the warning, and the periods of which the state machine stores the first that holds at the commit.
+
+    Args:
+        reported: what the other checks have found about this schedule.
+    """
+    if isinstance(edit.spec.trigger, After):
+        return OmissionReview()  # the edits of its chain's first schedule are checked instead
+    periods = list(_still_omitted(edit))
+    findings: list[Finding] = []
+    for former in edit.formers:
+        if found := _newly_omitted(edit, former):
+            periods += found
+            findings += _warn(edit, former, found, reported)
+            break
+    periods.sort(key=lambda each: each.omission.at_ms)
+    return OmissionReview(findings, [_to_store(edit, each) for each in periods])
+
+
+def _still_omitted(edit: OnceEdit) -> Iterator[OmittedPeriod]:
+    """Yield the period that an earlier edit left out, unless this one gives it an occurrence."""
+    new = edit.calendar.timing
+    for former in edit.formers:
+        omission = former.row.omission
+        if omission is None or omission.at_ms <= edit.now_ms:
+            continue
+        if edit.spec.once:
+            omission = replace(omission, per=edit.spec.once.per)
+        found = check_omission(omission, new, edit.calendar.after_ms) if is_whole_period(omission.per, new) else None
+        if found is None:
+            continue
+        # Without `once`, nothing would keep its backfill from repeating a manual run.
+        once = None if edit.spec.once else former.row.spec.once
+        if not (once and edit.holding(once, found.dates.first).holders):
+            yield found
+
+
+def _newly_omitted(edit: OnceEdit, former: Former) -> list[OmittedPeriod]:
+    old, new = former.timing, edit.calendar.timing
+    per = next((per for per in edit.pers if is_whole_period(per, old, new)), None)
+    if per is None or former.row.spec.shadow or former.row.reached_max_runs:
+        return []
+    found = islice(find_omitted(old, new, per, edit.now_ms, edit.calendar.after_ms), _CANDIDATES)
+    return [each for each in found if not _has_had_occurrence(edit, each)]
+
+
+def _has_had_occurrence(edit: OnceEdit, period: OmittedPeriod) -> bool:
+    """Return whether a definition before the old one has served a period."""
+    if any(each.last_day is not None and period.dates.includes(each.last_day) for each in edit.formers):
+        return True
+    once = edit.spec.once
+    return bool(once and any(each.is_scheduled for each in edit.holding(once, period.dates.first).holders))
+
+
+def _is_lost(edit: OnceEdit, period: OmittedPeriod) -> bool:
+    return (edit.spec.start_ms or 0) <= period.placed_ms <= (edit.restored_ms or -1)
+
+
+def _to_store(edit: OnceEdit, period: OmittedPeriod) -> Omitted:
+    name = edit.spec.qualified_name
+    if not _is_lost(edit, period):
+        return Omitted(name, period.omission, period.from_ms)
+    utc_offset_s = offset_s(edit.calendar.timing.zone, period.placed_ms // 1000)
+    return Omitted(name, Omission(period.placed_ms, utc_offset_s, period.omission.per), is_lost=True)
+
+
+def _warn(
+    edit: OnceEdit, former: Former, periods: Sequence[OmittedPeriod], reported: Sequence[Finding]
+) -> Iterator[Finding]:
+    """Yield a caution for each of the spans in which the apply may commit."""
+    named = {each.caution.old_time for each in reported if each.caution and each.code is Code.SKIPPED_PERIOD}
+    # `strict` must not stand in the way of a rollback.
+    is_revival = former.row.deleted_ms is not None and former.row == edit.row
+    from_ms = 0
+    for period in periods:
+        if edit.is_done(period.dates.first):
+            continue
+        from_ms = max(from_ms, period.from_ms)
+        caution = _caution_of(edit, former, period)
+        recorded = schedule_ops.Finding(caution, from_ms, period.omission.at_ms)
+        from_ms = period.omission.at_ms
+        if caution.old_time in named and caution.dates == _format_dates(*map(str, period.dates)):
+            continue
+        if not is_revival:
+            yield Finding.to_record(recorded)
+        elif recorded.holds_at(edit.now_ms):
+            yield Finding.of_caution(caution, Code.OMITTED_BY_REVIVAL)
+
+
+def _caution_of(edit: OnceEdit, former: Former, period: OmittedPeriod) -> Caution:
+    new = edit.calendar.timing
+    following = next_run(new, max(edit.calendar.after_ms, period.placed_ms))
+    last_day = period.dates.last
+    if following is not None:
+        last_day = last_omitted_day(former.timing, new, period, following.at_ms)
+    lost_time = format_timestamp(period.placed_ms) if _is_lost(edit, period) else None
+    is_delayed = period.placed_ms < (edit.spec.start_ms or 0) and edit.now_ms < period.placed_ms
+    return Caution(
+        Code.OMITTED_PERIOD.value,
+        edit.spec.qualified_name,
+        old_time=format_timestamp(period.omission.at_ms),
+        new_time=None if following is None else format_timestamp(following.at_ms),
+        start=format_timestamp(period.placed_ms) if is_delayed else None,
+        first_missed=lost_time,
+        last_missed=lost_time,
+        needs_force=lost_time is not None,
+        dates=_format_dates(str(period.dates.first), str(last_day)),
+    )
+
+
+def _format_dates(first: str, last: str) -> str:
+    return first if first == last else f"{first}..{last}"

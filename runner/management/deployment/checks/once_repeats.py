@@ -1,0 +1,115 @@
+"""Relates `once` to the checks of a retiming: a period that is done needs no caution while `once` protects it."""
+
+from collections.abc import Iterator, Sequence
+from datetime import date
+from typing import Final
+
+from msgspec import UNSET
+from msgspec.structs import replace
+
+from fencepost.models.definitions import Caution
+from fencepost.runner.calendar import next_run
+from fencepost.runner.calendar.due_twice import day_of
+from fencepost.runner.calendar.omitted_periods import is_whole_period, span_of
+from fencepost.runner.calendar.periods import times_within, unbounded
+from fencepost.runner.calendar.retiming import start_after
+from fencepost.runner.calendar.timestamps import parse_utc_ms
+from fencepost.runner.checkpoint.apply.once.holders import work_of_occurrence
+from fencepost.runner.checkpoint.ops import schedule_ops
+from fencepost.runner.checkpoint.states.occurrence import has_same_times
+from fencepost.runner.checkpoint.states.once import PeriodRecord
+from fencepost.runner.ids import format_timestamp
+from fencepost.runner.local_dates import period_dates
+from fencepost.runner.management.deployment.checks.once_edits import Former, OnceEdit
+from fencepost.runner.management.deployment.findings import Code, Finding
+from fencepost.runner.schedule_spec import After
+
+_REPEATS: Final = frozenset({Code.REPEATED_PERIOD, Code.SURPLUS_AFTER_MANUAL_RUN})
+
+
+def silence_done_periods(edit: OnceEdit, findings: Sequence[Finding]) -> Iterator[Finding]:
+    """Pass on a schedule's findings, with a note in place of each that concerns only periods that are done."""
+    for finding in findings:
+        days = _days_concerned(edit, finding) if edit.spec.once else []
+        if not (days and all(map(edit.is_done, days))):
+            yield finding
+            continue
+        assert edit.spec.once, "only `once` makes a period done"
+        period = period_dates(edit.spec.once.per, days[0])
+        dates = str(period.first) if period.first == period.last else f"{period.first}..{period.last}"
+        # The state machine still stores what the check has found, for the day when `once` is removed.
+        recorded = finding.recorded and replace(finding.recorded, is_silent=True)
+        yield Finding(Code.PERIOD_DONE, finding.schedule, {"dates": dates}, recorded=recorded)
+
+
+def _days_concerned(edit: OnceEdit, finding: Finding) -> list[date]:
+    """Return the local dates of the runs that a finding says are repeated or left out; none for any other finding."""
+    caution, new = finding.caution, edit.calendar.timing
+    if caution is None:
+        return []
+    if finding.code is Code.SKIPPED_PERIOD and caution.first_missed is not None:
+        return [day_of(new, _parse(each)) for each in (caution.first_missed, caution.last_missed)]
+    if finding.code is Code.SKIPPED_PERIOD and edit.spec.once and not isinstance(edit.spec.trigger, After):
+        # It names only the first period. `once_omissions` reports any later ones, but only if it applies.
+        old = edit.formers[0].timing
+        return [day_of(old, _parse(caution.old_time))] if is_whole_period(edit.spec.once.per, old, new) else []
+    if finding.code not in _REPEATS:
+        return []
+    first_ms = _parse(caution.new_time)
+    following = next_run(new, first_ms)
+    if following is not None and following.at_ms < _parse(caution.start):
+        return []  # each period has one run, so a second one repeats more than `once` knows of
+    return [day_of(new, at_ms) for at_ms in (first_ms, _parse(caution.last_skipped or caution.new_time))]
+
+
+def _parse(timestamp: str | None) -> int:
+    at_ms = None if timestamp is None else parse_utc_ms(timestamp)
+    assert at_ms is not None, "a check has formatted it"
+    return at_ms
+
+
+def check_freed_period(edit: OnceEdit, reported: Sequence[Finding]) -> Iterator[Finding]:
+    """Find the repeat that only the former `once` prevented. The edit that caused it may have had no caution."""
+    new = edit.calendar.timing
+    following = next_run(new, edit.calendar.after_ms)
+    if following is None or any(each.code is Code.REPEATED_PERIOD for each in reported):
+        return
+    holder = next(filter(None, (_freed_holder(edit, former, following.at_ms) for former in edit.formers)), None)
+    if holder is None:
+        return
+    spec, served = edit.spec, () if edit.row is None else edit.row.served_periods
+    is_surplus = spec.idempotent is False and any(each.covers(following.at_ms) for each in served)
+    caution = Caution(
+        Code.REPEATED_PERIOD.value,
+        spec.qualified_name,
+        other=f"{spec.namespace}/{spec.trigger.schedule}" if isinstance(spec.trigger, After) else None,
+        old_time=format_timestamp(holder.at_ms),
+        new_time=format_timestamp(following.at_ms),
+        start=format_timestamp(start_after(new, following.at_ms)),
+        skipped=(spec.qualified_name,) if is_surplus else UNSET,
+        last_skipped=format_timestamp(following.at_ms) if is_surplus else UNSET,
+    )
+    yield Finding.to_record(schedule_ops.Finding(caution, until_ms=following.at_ms))
+
+
+def _freed_holder(edit: OnceEdit, former: Former, at_ms: int) -> PeriodRecord | None:
+    """Return the run for whose sake the former `once` would skip an occurrence, unless the new one does so too."""
+    old_once, new_once, new = former.row.spec.once, edit.spec.once, edit.calendar.timing
+    if not old_once or old_once == new_once:
+        return None
+    day = day_of(new, at_ms)
+    if len(times_within(unbounded(new), span_of(period_dates(old_once.per, day), new)) or ()) != 1:
+        return None  # the new trigger asks for several runs in that period
+    is_continued = former.row == edit.row
+    work = work_of_occurrence(former.row.spec, day)
+    for holder in edit.holding(old_once, day).holders:
+        if holder.role != "launched" and holder.result != "resolved_done":
+            continue
+        keeps_holder = new_once and (is_continued or new_once.id == old_once.id)
+        if new_once and keeps_holder and period_dates(new_once.per, day).includes(date.fromisoformat(holder.last_day)):
+            return None
+        # The occurrence that a manual run has replaced stays settled until its time changes.
+        stays_replaced = is_continued and has_same_times(edit.spec, former.row)
+        if holder.is_scheduled or (holder.matches(work) and not stays_replaced):
+            return holder
+    return None

@@ -1,0 +1,251 @@
+"""Edits a schedule with `once`, and counts the payments by the local dates that its jobs receive."""
+
+import json
+from datetime import UTC, datetime
+
+import pytest
+
+import fencepost
+from fencepost.runner.ids import format_timestamp
+from fencepost.runner.planning.due_schedules import next_fire_time_of
+from tests.support.bank import Bank
+from tests.support.deployments import advised_keys, hourly
+from tests.support.occurrences import hour_of
+
+DAILY, MONTHLY = {"id": "payout", "per": "day"}, {"id": "payout", "per": "month"}
+EARLY, LATE = "0 6 * * *", "0 18 * * *"
+FROM_THE_6TH = {"start": "2026-01-06T00:00:00Z"}
+
+
+def payment(cron, once=DAILY, name="tick", **settings):
+    keys = {"cron": cron, "once": once, "required": True} | settings
+    return hourly(name, "pay", **{key: value for key, value in keys.items() if value is not None})
+
+
+@pytest.fixture
+def bank(tmp_path):
+    return Bank(tmp_path)
+
+
+def begin(bank, time, *entries):
+    bank.deploy(file=entries)
+    bank.run_until(time)
+
+
+def outstanding(bank):
+    """Return the time and reason of each outstanding item."""
+    rows = json.loads(bank.cli("runs --outstanding --json"))
+    return [(row["scheduled_for"][5:16], row["reason"]) for row in rows]
+
+
+def days(*numbers):
+    return [f"01-{day:02}" for day in numbers]
+
+
+# Periods without a run
+
+
+def test_a_later_start_names_every_day_and_makes_the_first_outstanding_from_its_former_time(bank):
+    begin(bank, "01-02T12:00", payment(EARLY))
+    delayed = payment(EARLY, **FROM_THE_6TH)
+    assert "2026-01-03 to 2026-01-05" in bank.refused(file=[delayed], options="--strict")
+    assert "2026-01-03 to 2026-01-05" in bank.deploy(file=[delayed])
+    assert format_timestamp(next_fire_time_of(bank.row("tick")).next_ms).startswith("2026-01-03T06:00")
+    bank.run_until("01-03T05:59")
+    assert outstanding(bank) == []
+    bank.run_until("01-03T06:00")
+    assert outstanding(bank) == [("01-03T06:00", "period_omitted")]
+    assert bank.run_until("01-06T12:00") == days(1, 2, 6)
+    bank.paste(bank.alert())
+    assert (sorted(bank.dates), outstanding(bank)) == (days(1, 2, 3, 6), [])
+
+
+def test_an_owner_records_the_day_although_its_schedule_has_nothing_due():
+    client = fencepost.testing.Client(now=datetime(2026, 1, 5, tzinfo=UTC))
+    fencepost.task("pay")(lambda: None)
+    keys = {"task": "pay", "cron": EARLY, "once": DAILY, "required": True}
+    client.put_schedule("shop/pay", **keys)
+    client.put_schedule("shop/pay", **keys, start="2026-02-01T00:00:00Z")
+    client.advance(7 * 3_600)
+    assert [run.reason for run in client.runs(outstanding=True)] == ["period_omitted"]
+
+
+def test_a_move_to_a_time_that_has_passed_leaves_one_item(bank):
+    begin(bank, "01-02T12:00", payment(LATE))
+    warning = bank.deploy(file=[payment(EARLY)])
+    bank.run_until("01-03T12:00")
+    assert outstanding(bank) == [("01-02T06:00", "retimed")]
+    assert "no run is left" not in warning
+    bank.paste(bank.alert())
+    assert (sorted(bank.dates), outstanding(bank)) == (days(1, 2, 3), [])
+
+
+def test_a_day_that_a_change_of_zone_passes_over_is_backfilled_under_its_own_date(bank):
+    # 20:00 in Honolulu is the same instant as 06:00 UTC on the next day.
+    begin(bank, "01-03T00:00", payment("0 20 * * *", timezone="Pacific/Honolulu"))
+    bank.deploy(file=[payment(EARLY, start="2026-01-03T00:00:00Z")])
+    assert bank.run_until("01-04T12:00") == ["01-01", "01-03", "01-04", "12-31"]
+    bank.cli("backfill demo/tick --from 2026-01-03T00:00:00Z --to 2026-01-03T12:00:00Z --include-skipped")
+    bank.drain()
+    assert (sorted(bank.dates), outstanding(bank)) == ([*days(1, 2, 3, 4), "12-31"], [])
+
+
+@pytest.mark.parametrize("change", [{"once": {"id": "other", "per": "day"}}, {"command": {"argv": ["fixed"]}}])
+def test_the_day_is_outstanding_whatever_else_the_edit_changes(bank, change):
+    begin(bank, "01-02T12:00", payment(EARLY))
+    bank.deploy(file=[payment(EARLY, **FROM_THE_6TH) | change])
+    bank.run_until("01-04T12:00")
+    assert outstanding(bank) == [("01-03T06:00", "period_omitted")]
+
+
+@pytest.mark.parametrize("is_pruned_first", [False, True])
+def test_a_new_schedule_is_compared_with_the_last_one_that_had_its_id(bank, is_pruned_first):
+    begin(bank, "01-02T12:00", payment(LATE, name="tick"))
+    if is_pruned_first:
+        bank.cli("delete demo/tick")
+    assert "no run is left for 2026-01-02" in bank.deploy(file=[payment(EARLY, name="new", command={"argv": ["v2"]})])
+    bank.advance(hour_of("2026-01-02T18:00Z"))
+    bank.paste(bank.alert())
+    assert (sorted(bank.dates), outstanding(bank)) == (days(1, 2), [])
+
+
+@pytest.mark.parametrize(("option", "items"), [("", []), ("--param dry_run=true", [("01-02T18:00", "period_omitted")])])
+def test_only_a_run_with_the_schedules_own_parameters_closes_the_day(bank, option, items):
+    params = {"params": {"dry_run": {"default": False}}}
+    begin(bank, "01-02T12:00", payment(LATE, **params))
+    bank.cli(f"trigger demo/tick {option}")
+    bank.drain()
+    output = bank.deploy(file=[payment(LATE, start="2026-01-03T00:00:00Z", **params)])
+    assert ("warnings" in output, "is done" in output) == (bool(items), not items)
+    assert (bank.run_until("01-03T20:00"), outstanding(bank)) == (days(1, 2, 3), items)
+
+
+@pytest.mark.parametrize(
+    ("later", "paid", "items"),
+    [
+        (payment("0 8 * * *"), days(1, 2, 3), []),
+        (payment(EARLY, exclude=["2026-01-03"], **FROM_THE_6TH), days(1, 2), []),
+        (payment(EARLY, keep=5, **FROM_THE_6TH), days(1, 2), [("01-03T06:00", "period_omitted")]),
+        (payment(EARLY, once=None, **FROM_THE_6TH), days(1, 2), [("01-03T06:00", "period_omitted")]),
+        ("disable demo/tick", days(1, 2), []),
+        ("delete demo/tick", days(1, 2), []),
+    ],
+)
+def test_what_follows_the_edit_decides_whether_the_day_is_outstanding(bank, later, paid, items):
+    begin(bank, "01-02T12:00", payment(EARLY))
+    bank.deploy(file=[payment(EARLY, **FROM_THE_6TH)])
+    if isinstance(later, str):
+        bank.cli(later)
+    else:
+        bank.deploy(file=[later])
+    bank.advance(hour_of("2026-01-03T08:00Z"), work=True)
+    if later == "disable demo/tick":
+        bank.cli("enable demo/tick")
+        bank.advance(hour_of("2026-01-03T09:00Z"), work=True)
+    assert (sorted(bank.dates), outstanding(bank)) == (paid, items)
+
+
+@pytest.mark.parametrize(
+    "edited",
+    [
+        payment("0 6 * * 1-5"),
+        payment("0 6 * * 1-5", start="2026-01-05T00:00:00Z"),
+        payment(EARLY, exclude=["2026-01-03..2026-01-10"]),
+        payment(EARLY, end="2026-01-04T00:00:00Z"),
+        payment("0 6 20 * *", MONTHLY, start="2026-02-01T00:00:00Z"),
+    ],
+)
+def test_days_that_the_definition_omits_on_purpose_are_not_reported(bank, edited):
+    begin(bank, "01-02T12:00", payment(EARLY))  # a Friday
+    assert "no run is left" not in bank.deploy(file=[edited])
+    bank.advance(hour_of("2026-01-03T06:00Z"), hour_of("2026-01-04T06:00Z"), work=True)
+    assert outstanding(bank) == []
+
+
+def test_a_monthly_payment_with_a_daily_period_omits_no_day_by_moving(bank):
+    begin(bank, "01-02T12:00", payment("0 18 2 * *"))
+    bank.deploy(file=[payment("0 6 2,20 * *", start="2026-01-03T00:00:00Z")])
+    assert bank.run_until("01-21T00:00") == days(20)
+    assert "period_omitted" not in dict(outstanding(bank)).values()
+
+
+def test_work_that_is_not_required_gets_only_the_warning(bank):
+    begin(bank, "01-02T12:00", payment(EARLY, required=None))
+    assert "2026-01-03 to 2026-01-05" in bank.deploy(file=[payment(EARLY, required=None, **FROM_THE_6TH)])
+    assert (bank.run_until("01-06T12:00"), outstanding(bank)) == (days(1, 2, 6), [])
+
+
+def test_a_dependants_day_is_outstanding_when_only_its_upstream_is_edited(bank):
+    dependant = hourly("pay", after="tick", once=DAILY, required=True)
+    begin(bank, "01-02T12:00", hourly("tick", cron=EARLY), dependant)
+    assert "2026-01-03 to 2026-01-05" in bank.deploy(file=[hourly("tick", cron=EARLY, **FROM_THE_6TH)], options="")
+    bank.run_until("01-04T12:00")
+    bank.paste(bank.alert())
+    assert (sorted(bank.dates), outstanding(bank)) == (days(1, 1, 2, 2, 3, 3), [])
+
+
+def test_a_new_time_in_lost_history_is_restored_instead(bank):
+    begin(bank, "01-02T00:00", payment(LATE))
+    bank.restore(hour_of("2026-01-02T10:00Z"))
+    bank.cli("unfreeze")
+    assert "before the cluster was restored" in bank.deploy(file=[payment(EARLY)])
+    assert (bank.run_until("01-03T12:00"), outstanding(bank)) == (days(1, 3), [("01-02T06:00", "restored")])
+
+
+# Beside the checks of schedules without `once`
+
+
+@pytest.mark.parametrize("settings", [{}, {"idempotent": False}])
+def test_a_day_that_is_done_gets_a_note_that_strict_accepts(bank, settings):
+    begin(bank, "01-02T12:00", payment(EARLY, **settings))
+    assert "its work for 2026-01-02 is done" in bank.deploy(file=[payment(LATE, **settings)], options="--strict")
+    assert (bank.run_until("01-03T20:00"), outstanding(bank)) == (days(1, 2, 3), [])
+
+
+def test_a_day_that_a_manual_run_has_done_may_lose_its_time(bank):
+    begin(bank, "01-02T12:00", payment(LATE))
+    bank.cli("trigger demo/tick")
+    bank.drain()
+    assert "is done" in bank.deploy(file=[payment(EARLY)], options="--strict")
+    assert (bank.run_until("01-03T20:00"), outstanding(bank)) == (days(1, 2, 3), [])
+
+
+@pytest.mark.parametrize("result", ["unfinished", "failed", "other work"])
+def test_a_day_that_is_not_done_keeps_its_caution(bank, result):
+    begin(bank, "01-02T05:00", payment(EARLY))
+    bank.advance(hour_of("2026-01-02T06:00Z"))
+    attempt = bank.start()
+    if result != "unfinished":
+        bank.finish(attempt, succeeded=result != "failed")
+    edited = payment(LATE, command={"argv": ["other" if result == "other work" else "pay"]})
+    assert "same period" in bank.refused(file=[edited], options="--strict")
+
+
+def test_the_record_of_a_silenced_check_still_skips_the_repeat_without_once(bank):
+    begin(bank, "01-02T12:00", payment(EARLY, idempotent=False))
+    bank.deploy(file=[payment(LATE, idempotent=False)], options="--strict")
+    assert "will skip" in bank.deploy(file=[payment(LATE, None, idempotent=False)])
+    assert bank.run_until("01-03T20:00") == days(1, 2, 3)
+
+
+@pytest.mark.parametrize("once", [None, DAILY])
+def test_removing_the_once_that_prevents_a_repeat_brings_the_caution_back(bank, once):
+    begin(bank, "01-02T12:00", payment("0 6 1 * *", MONTHLY))
+    bank.deploy(file=[payment("0 6 15 * *", MONTHLY)], options="--strict")
+    refusal = bank.refused(file=[payment("0 6 15 * *", once)], options="--strict")
+    bank.deploy(file=[payment("0 6 15 * *", once) | advised_keys(refusal)], options="--strict")
+    assert (bank.run_until("02-16T00:00"), outstanding(bank)) == (["01-01", "02-15"], [])
+
+
+def test_once_can_be_removed_or_renamed_without_a_caution_otherwise(bank):
+    begin(bank, "01-02T12:00", payment(EARLY))
+    for once in ({"id": "other", "per": "day"}, None, DAILY):
+        bank.deploy(file=[payment(EARLY, once)], options="--strict")
+    assert (bank.run_until("01-03T12:00"), outstanding(bank)) == (days(1, 2, 3), [])
+
+
+def test_a_skip_for_a_held_day_does_not_hide_the_months_run_from_the_next_edit(bank):
+    begin(bank, "01-01T07:00", payment("0 6 1 * *"))
+    bank.deploy(file=[payment("0 8 1 * *")], options="--strict")
+    bank.run_until("01-02T00:00")
+    assert "same period" in bank.refused(file=[payment("0 8 15 * *")], options="--strict")
