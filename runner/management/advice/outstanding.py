@@ -241,7 +241,8 @@ def _advise_on_hold(
             if holder.is_delivery
             else _advise_rerun(db, holder, is_running, version)
         )
-        return advice._replace(note=_sentences(note, advice.note))
+        if advice.action or advice.needs_choice:  # otherwise only force is left, as after its schedule's deletion
+            return advice._replace(note=_sentences(note, advice.note))
     doubt = Doubt.of([period_holders.reason_of(commit, record, blocked)])
     if isinstance(record, Run):
         doubt = _combine(doubt, doubt_of_run(db, record))

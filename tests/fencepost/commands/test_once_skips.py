@@ -2,7 +2,9 @@
 
 import pytest
 
+from fencepost.runner.ids import format_timestamp
 from tests.support.once_shop import OnceShop
+from tests.support.required import DAY_MS, schedule, site_with
 
 OUTSTANDING = "runs --outstanding"
 
@@ -69,14 +71,12 @@ def test_a_forced_range_lifts_a_possible_hold_and_leaves_the_paid_days():
     assert (shop.paid_until(3), shop.outstanding()) == ([1, 2, 3], [])
 
 
-def test_a_forced_backfill_does_not_override_a_holder_that_appears_while_it_waits():
-    shop = OnceShop(overlap="allow")
-    shop.cli("disable shop/pay")
-    shop.go_to(0, 12)
-    shop.cli("enable shop/pay")
-    shop.cli(f"backfill shop/pay --from {shop.at(0)} --to {shop.at(0)} --force")
-    shop.cli("trigger shop/pay")
-    assert shop.paid_until(0) == [0]
+async def test_a_forced_backfill_does_not_override_a_holder_that_appears_while_it_waits():
+    site = await site_with(schedule(cron="0 0 * * *", once={"id": "pay", "per": "day"}))
+    midnight = format_timestamp(site.clock.now_ms // DAY_MS * DAY_MS)
+    (forced,) = (await site.named("/v1/backfill", force=True, **{"from": midnight, "to": midnight}))["runs"]
+    site.succeed((await site.named("/v1/trigger", overlap="allow"))["run_id"])
+    assert site.request_permit(forced) != "granted"
 
 
 def test_a_skip_whose_matching_holder_failed_offers_the_rerun_of_that_holder():

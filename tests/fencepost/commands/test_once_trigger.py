@@ -206,6 +206,17 @@ async def test_a_request_that_is_committed_after_midnight_is_refused():
     assert site.live.commit(op).reason == "stale_plan"
 
 
+async def test_a_late_run_replaces_the_missed_occurrence_of_its_own_period():
+    site = await site_with(schedule(**DAILY))
+    minute = ((site.start_ms // DAY_MS * DAY_MS + 9 * 3_600_000) - site.start_ms) // 60_000
+    site.skip(minute, minute)
+    assert len(await site.items()) == 1
+    triggered = await site.named("/v1/trigger")
+    assert (triggered["replaces"], triggered.get("warnings")) == (site.at(minute), None)
+    site.succeed(triggered["run_id"])
+    assert await site.items() == []
+
+
 async def test_an_earlier_occurrence_that_is_not_planned_yet_refuses_a_run():
     site = await site_with(schedule(**DAILY))
     site.clock.now_ms += 2 * DAY_MS
