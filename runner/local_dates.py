@@ -1,6 +1,7 @@
 """Local dates, and the calendar periods that contain them. This needs no tzdata, so the state machine can use it."""
 
 from datetime import date, timedelta
+from functools import lru_cache
 from typing import Final, NamedTuple
 
 from fencepost.models.once import Per
@@ -24,10 +25,15 @@ class Dates(NamedTuple):
 
 def local_date(at_ms: int, utc_offset_s: int) -> date:
     """Return the date that a job receives for a time."""
-    ordinal = (at_ms // 1000 + utc_offset_s) // _DAY_S + _EPOCH
-    return date.fromordinal(min(max(ordinal, 1), _LAST))
+    return _date_after_epoch((at_ms // 1000 + utc_offset_s) // _DAY_S)
 
 
+@lru_cache(maxsize=256)
+def _date_after_epoch(days: int) -> date:
+    return date.fromordinal(min(max(days + _EPOCH, 1), _LAST))
+
+
+@lru_cache(maxsize=256)  # the runs of a burst share their period
 def period_dates(per: Per, day: date) -> Dates:
     """Return the period that contains a date."""
     if per == "day":

@@ -19,6 +19,7 @@ from fencepost.runner.checkpoint.states.outstanding import is_outstanding
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.ids import uuid7
 from fencepost.runner.schedule_spec import Cron, Missed
+from fencepost.worker.protocol import Acceptance
 from tests.support import rows
 from tests.support.checkpoint import HOUR_MS, spec
 from tests.support.short_path import ComparingDriver
@@ -112,7 +113,8 @@ class Payout(ComparingDriver):
         return is_granted
 
     def end(self, run_id, *, succeeded=True):
-        self.finish(run_id, queries.attempts(self.db, run_id)[-1].n, succeeded=succeeded)
+        n = queries.attempts(self.db, run_id)[-1].n
+        self.finish(run_id, n, succeeded=succeeded, accepted=Acceptance("process 7", self.now_ms))
 
     def pay(self, run_id, *, succeeded=True):
         if self.start(run_id):

@@ -3,6 +3,7 @@
 import hashlib
 from collections.abc import Sequence
 from datetime import date
+from functools import lru_cache
 from typing import Final, Literal, NamedTuple
 
 from msgspec import Struct, json
@@ -52,7 +53,8 @@ class Stamp(Struct, frozen=True, omit_defaults=True):
         checks: each `once` that its schedule has had since the run was created, oldest first, with one `per` for an `id`.
         created_under: None if its schedule gained `once` later. It then matches no other run.
         is_guess: the stored UTC offsets do not decide `day`. The run's first claim will.
-        role: that of its records; None if it has none.
+        role: that of its records; None if it has none. An ordinary permit leaves this to the run's next change, so ask
+            `has_had_permit`.
         is_second: it is skipped, and its calendar has another occurrence in the period. It then matches no other run.
         is_uncounted: it was created as Skipped, and does not count toward `max_runs` yet.
         verdict: set while it is skipped for its period, or is settled.
@@ -197,8 +199,8 @@ class Holding(NamedTuple):
 
 
 _encoder: Final = json.Encoder(order="sorted")  # the bytes must not depend on the order of the class's fields
-_decoder: Final = json.Decoder(Stamp)
-_history_decoder: Final = json.Decoder(History)
+_decode_stamp: Final = lru_cache(maxsize=4_096)(json.Decoder(Stamp).decode)  # each step of a run reads it
+_decode_history: Final = lru_cache(maxsize=256)(json.Decoder(History).decode)
 
 
 def ref_of(run: Run) -> str:
@@ -208,12 +210,12 @@ def ref_of(run: Run) -> str:
 
 def stamp_of(run: Run) -> Stamp | None:
     """Return a run's stamp; None if `once` has never applied to it."""
-    return None if run.once is None else _decoder.decode(run.once)
+    return None if run.once is None else _decode_stamp(run.once)
 
 
 def history_of(schedule: Schedule) -> History | None:
     """Return a schedule's history; None if it has never had `once`."""
-    return None if schedule.once_history is None else _history_decoder.decode(schedule.once_history)
+    return None if schedule.once_history is None else _decode_history(schedule.once_history)
 
 
 def encode(value: Stamp | History) -> str:

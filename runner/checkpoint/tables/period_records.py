@@ -25,6 +25,7 @@ _PUT: Final = f"INSERT OR REPLACE INTO period_records ({_COLUMNS}) VALUES ({_PLA
 _WITHIN: Final = (
     f"SELECT {_COLUMNS} FROM period_records WHERE {_OF_ID} AND last_day >= ? AND first_day <= ? ORDER BY last_day, ref"
 )
+_ANY: Final = f"SELECT 1 FROM period_records WHERE {_OF_ID} AND last_day >= ? AND first_day <= ? LIMIT 1"
 _SKIPPED_RUNS: Final = (
     f"SELECT ref FROM period_records WHERE {_OF_ID} AND last_day >= ? AND first_day <= ? AND role = 'skipped'"
     " ORDER BY last_day, ref"
@@ -44,6 +45,11 @@ def within(db: sqlite3.Connection, namespace: str, once_id: str, dates: Dates) -
     """Return the records that overlap these dates, oldest first."""
     values = (namespace, once_id, dates.first.isoformat(), dates.last.isoformat())
     return [PeriodRecord(*row) for row in db.execute(_WITHIN, values)]
+
+
+def has_any(db: sqlite3.Connection, namespace: str, once_id: str, dates: Dates) -> bool:
+    values = (namespace, once_id, dates.first.isoformat(), dates.last.isoformat())
+    return db.execute(_ANY, values).fetchone() is not None
 
 
 def skipped_run_ids(db: sqlite3.Connection, namespace: str, once_id: str, dates: Dates) -> list[str]:

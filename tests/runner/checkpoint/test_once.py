@@ -9,7 +9,7 @@ from fencepost.runner.checkpoint.ops.schedule_ops import Apply
 from fencepost.runner.checkpoint.ops.versions import required_version
 from fencepost.runner.checkpoint.states.once import stamp_of
 from fencepost.runner.schedule_spec import After, Cron, Retry
-from fencepost.worker.protocol import CommandTarget, Forfeit, WebhookTarget
+from fencepost.worker.protocol import Accept, CommandTarget, Forfeit, WebhookTarget
 from tests.support.checkpoint import spec
 from tests.support.once import DAILY, Payout, at
 
@@ -36,6 +36,16 @@ def test_of_two_waiting_runs_only_the_first_gets_a_permit(target):
     payout.end(manual)
     payout.pay(payout.due(2))
     assert (payout.paid, payout.verdict(scheduled)) == ([1, 2], "settled")
+
+
+def test_an_accepted_run_holds_its_period_across_an_edit():
+    payout = Payout.declared()
+    holder = payout.due(1)
+    payout.start(holder)
+    payout.report(Accept, holder, execution_id="process 7", started_ms=payout.now_ms)
+    payout.edit(once=Once("payout", "week"))
+    payout.end(holder)
+    assert not payout.start(payout.due(2))
 
 
 def test_the_holder_can_be_retried_and_rerun_but_the_skip_cannot():

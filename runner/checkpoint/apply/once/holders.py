@@ -55,7 +55,8 @@ def current_stamp(commit: Commit, run: Run) -> Stamp | None:
     if stamp.role == "launched":
         return stamp  # its records are stored under that date
     if run.utc_offset_s is not None:
-        return replace(stamp, day=local_date(due_ms(run), run.utc_offset_s), is_guess=False)
+        day = local_date(due_ms(run), run.utc_offset_s)
+        return stamp if day == stamp.day and not stamp.is_guess else replace(stamp, day=day, is_guess=False)
     if stamp.is_guess:
         day, is_guess = day_of_run(commit, run)
         return replace(stamp, day=day, is_guess=is_guess)
@@ -87,10 +88,22 @@ def holding_for(commit: Commit, namespace: str, stamp: Stamp) -> Holding:
     return Holding(records)
 
 
+def has_records(commit: Commit, namespace: str, stamp: Stamp) -> bool:
+    """Return whether `holding_for` would find any record. This is faster, and an ordinary run finds none."""
+    db = commit.cache.db
+    for once in stamp.checks:
+        if period_records.has_any(db, namespace, once.id, period_dates(once.per, stamp.day)):
+            return True
+    return False
+
+
 def work_of_run(commit: Commit, run: Run, stamp: Stamp) -> str | None:
     """Return a stored run's `work_key`; None if it matches no other run."""
     if stamp.created_under is None or stamp.is_guess or stamp.is_second:
         return None
+    schedule = commit.cache.schedule_of(run)
+    if run.digest == schedule.digest:  # the usual case, which needs no query
+        return rules.work_key(stamp.created_under, stamp.day, default_target(schedule.spec))
     target = queries.verified_target(commit.cache.db, run.schedule_id, run.digest)
     return None if target is None else rules.work_key(stamp.created_under, stamp.day, target)
 

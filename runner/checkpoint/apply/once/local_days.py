@@ -97,6 +97,7 @@ def _day_in_period(
     return _day_in_history(commit, upstream, at_ms, since_ms, visited)
 
 
+@lru_cache(maxsize=256)  # the schedules of a burst share their zone and time
 def _day_in_zone(zone: str, offsets: str | None, at_ms: int) -> LocalDay:
     if zone == "UTC":
         return LocalDay(local_date(at_ms, 0))

@@ -3,7 +3,7 @@
 from fencepost.models.facts import Fact
 from fencepost.models.once import PERIOD_HELD
 from fencepost.runner.checkpoint.apply.once import recording
-from fencepost.runner.checkpoint.apply.once.holders import current_stamp, holding_for
+from fencepost.runner.checkpoint.apply.once.holders import current_stamp, has_records, holding_for
 from fencepost.runner.checkpoint.apply.write_run import history_of, write_transition
 from fencepost.runner.checkpoint.records import Run
 from fencepost.runner.checkpoint.states import once as rules
@@ -45,11 +45,15 @@ def take_unrecorded_period(commit: Commit, run: Run) -> bool:
     """Like `take_period`, for the short path. Write nothing and return False if the period has any record."""
     stamp = current_stamp(commit, run)
     assert stamp is not None, "the caller has checked that `once` applies"
-    if stamp.role is not None or holding_for(commit, run.namespace, stamp).records:
+    if stamp.role is not None or has_records(commit, run.namespace, stamp):
         return False
     _hold(commit, run, stamp)
     return True
 
 
 def _hold(commit: Commit, run: Run, stamp: Stamp) -> None:
-    commit.cache.put_run(recording.put_records(commit, run, stamp, "launched"))
+    if stamp.role is None and not stamp.is_guess and stamp == rules.stamp_of(run):
+        # This spares an ordinary permit a write of its run. The attempt shows the permit until the run's next change.
+        recording.insert_records(commit, run, stamp, "launched")
+    else:
+        commit.cache.put_run(recording.put_records(commit, run, stamp, "launched"))

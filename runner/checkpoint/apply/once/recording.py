@@ -39,10 +39,15 @@ def record_stamped_run(commit: Commit, run: Run, stamp: Stamp, attempts: Sequenc
     role = rules.role_of(run, stamp, attempts)
     if role is not None or stamp.role is not None:
         note_change(commit, run, stamp)
-    if stamp.role == "launched":
+    if role == "launched" and stamp.role in {None, "launched"}:
         update_result(commit, run, stamp)
-        return rules.with_stamp(run, stamp)
+        return as_launched(run, stamp)
     return put_records(commit, run, stamp, role)
+
+
+def as_launched(run: Run, stamp: Stamp) -> Run:
+    """Return a run that has had a permit with a stamp that says so."""
+    return rules.with_stamp(run, replace(stamp, role="launched"))
 
 
 def update_result(commit: Commit, run: Run, stamp: Stamp) -> None:
@@ -51,7 +56,8 @@ def update_result(commit: Commit, run: Run, stamp: Stamp) -> None:
     for once in stamp.checks:
         key = (run.namespace, once.id, stamp.day.isoformat(), rules.ref_of(run))
         if not period_records.set_result(commit.cache.db, key, result):
-            period_records.put(commit.cache.db, _record_of(run, stamp, once, "launched", None))
+            work = work_of_run(commit, run, stamp) if stamp.role is None else None
+            period_records.put(commit.cache.db, _record_of(run, stamp, once, "launched", work))
 
 
 def put_records(commit: Commit, run: Run, stamp: Stamp, role: Role | None) -> Run:
@@ -64,10 +70,14 @@ def put_records(commit: Commit, run: Run, stamp: Stamp, role: Role | None) -> Ru
     if role in {None, "launched"}:
         stamp = replace(stamp, verdict=None, held_by=None, is_final=False)
     if role is not None:
-        work = work_of_run(commit, run, stamp)
-        for once in stamp.checks:
-            period_records.put(commit.cache.db, _record_of(run, stamp, once, role, work))
+        insert_records(commit, run, stamp, role)
     return rules.with_stamp(run, stamp)
+
+
+def insert_records(commit: Commit, run: Run, stamp: Stamp, role: Role) -> None:
+    work = work_of_run(commit, run, stamp)
+    for once in stamp.checks:
+        period_records.put(commit.cache.db, _record_of(run, stamp, once, role, work))
 
 
 def _record_of(run: Run, stamp: Stamp, once: Once, role: Role, work: str | None) -> PeriodRecord:

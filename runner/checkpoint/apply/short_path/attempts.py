@@ -131,6 +131,8 @@ def report(commit: Commit, op: ReportOp) -> OpResult | None:
     if type(sent) is not Accept or (accepted := _accepted(commit, attempt, sent)) is None:
         return None
     commit.cache.put_attempt(accepted)
+    if (stamp := stamp_of(run)) is not None:
+        run = recording.as_launched(run, stamp)
     commit.cache.put_run(replace(run, revision=commit.revision))
     commit.audit_routine(routine_events.ACCEPTED, op.worker, run.run_id, attempt.n)
     return OpResult("recorded", changed=(f"attempt:{run.run_id}.{attempt.n}", f"run:{run.run_id}"))
@@ -160,7 +162,7 @@ def _succeed(commit: Commit, run: Run, attempt: Attempt, finish: Finish) -> OpRe
     if not 0 <= finish.ended_ms <= MAX_TIMESTAMP_MS or cache.dependants(run.namespace, run.schedule):
         return None
     stamp = stamp_of(run)
-    if stamp is not None and (stamp.role != "launched" or may_settle_skips(commit, run, stamp)):
+    if stamp is not None and may_settle_skips(commit, run, stamp):
         return None
     commit.put_attempt(
         replace(
@@ -179,6 +181,7 @@ def _succeed(commit: Commit, run: Run, attempt: Attempt, finish: Finish) -> OpRe
     succeeded = replace(run, state=_SUCCEEDED, ended_ms=commit.now_ms, resolution=None, revision=commit.revision)
     if stamp is not None:
         recording.update_result(commit, succeeded, stamp)
+        succeeded = recording.as_launched(succeeded, stamp)
     cache.put_run(succeeded)
     commit.mark_changed(f"run:{run.run_id}")
     notifications.on_success(commit, succeeded)

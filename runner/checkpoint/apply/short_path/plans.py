@@ -4,12 +4,13 @@ from operator import lt
 
 from fencepost.runner.checkpoint.apply.new_runs.materialise import buffer_skip, refusal_reason
 from fencepost.runner.checkpoint.apply.new_runs.new_run import NewRunPlacement, planned_run
-from fencepost.runner.checkpoint.apply.once.holders import is_blocked
+from fencepost.runner.checkpoint.apply.once.holders import has_records
 from fencepost.runner.checkpoint.apply.outstanding import has_required_dependant
 from fencepost.runner.checkpoint.apply.overlap import ALLOW, concurrency_limit
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Materialise
 from fencepost.runner.checkpoint.records import Schedule
+from fencepost.runner.checkpoint.states.once import stamp_of
 from fencepost.runner.checkpoint.tables import routine_events
 from fencepost.runner.checkpoint.tables.surplus import may_be_surplus
 from fencepost.runner.checkpoint.tables.transaction import Commit
@@ -25,13 +26,13 @@ def materialise(commit: Commit, op: Materialise) -> OpResult | None:
     queue = cache.queue_counts(schedule_id)
     if queue.queued or queue.concurrent >= concurrency_limit(schedule.spec) or at_ms <= queue.newest_ms:
         return None
-    if overlapping and (schedule.spec.required or has_required_dependant(commit, schedule)):
+    if overlapping and (schedule.spec.required or schedule.once_history or has_required_dependant(commit, schedule)):
         return None  # the general path copies the skip to dependants
-    if schedule.once_history is not None and (overlapping or is_blocked(commit, schedule, at_ms)):
-        return None
     start_ms = op.starts_ms[0] if op.starts_ms else None
     placement = NewRunPlacement(skipped=None, holds_slot=not concurrent, concurrent=concurrent, start_ms=start_ms)
     run = planned_run(commit, schedule, at_ms, placement)
+    if (stamp := stamp_of(run)) is not None and has_records(commit, run.namespace, stamp):
+        return None  # the general path may skip it
     cache.insert_run(run)
     commit.audit_routine(routine_events.MATERIALISED, commit.voter, run.run_id)
     cache.update_schedule(
