@@ -1,5 +1,7 @@
 """Backfills, advice and dependants under `once`. Each test judges by the local dates for which a task ran."""
 
+from functools import partial
+
 import pytest
 
 from fencepost.runner.ids import format_timestamp
@@ -7,6 +9,8 @@ from tests.support.once_shop import OnceShop
 from tests.support.required import DAY_MS, schedule, site_with
 
 OUTSTANDING = "runs --outstanding"
+ONCE = {"once": {"id": "report", "per": "day"}}
+exhaustive = partial(pytest.param, marks=pytest.mark.exhaustive)
 
 
 @pytest.fixture(autouse=True)
@@ -40,7 +44,7 @@ def test_the_skip_after_a_test_shows_both_arguments_and_a_cautioned_command_that
     assert (shop.paid_until(1), shop.done["report"], shop.outstanding()) == ([0, 1], [1, 0], [])
 
 
-@pytest.mark.parametrize("options", ["--include-skipped", "--force", "--include-skipped --force"])
+@pytest.mark.parametrize("options", ["--force", *map(exhaustive, ["--include-skipped", "--include-skipped --force"])])
 def test_a_range_leaves_a_known_holder_alone(options):
     shop = after_test_run()
     printed = shop.cli(f"backfill shop/pay --from {shop.at(0, 0)} --to {shop.at(0, 12)} {options}")
@@ -90,8 +94,9 @@ def test_a_skip_whose_matching_holder_failed_offers_the_rerun_of_that_holder():
     assert (shop.paid_until(1), shop.outstanding()) == ([0, 1], [])
 
 
-@pytest.mark.parametrize("required", [False, True])
-@pytest.mark.parametrize("once", [{}, {"once": {"id": "report", "per": "day"}}])
+@pytest.mark.parametrize(
+    ("required", "once"), [(False, {}), (True, ONCE), exhaustive(True, {}), exhaustive(False, ONCE)]
+)
 def test_the_dependants_of_a_replaced_occurrence_are_outstanding_with_a_backfill(required, once):
     shop = OnceShop()
     shop.add_dependant(required=required, **once)
@@ -104,7 +109,7 @@ def test_the_dependants_of_a_replaced_occurrence_are_outstanding_with_a_backfill
     assert shop.outstanding() == []
 
 
-@pytest.mark.parametrize("required", [False, True])
+@pytest.mark.parametrize("required", [True, exhaustive(False)])
 def test_dependants_that_ran_at_the_old_time_need_nobody_and_no_backfill_repeats_them(required):
     shop = OnceShop()
     shop.add_dependant(required=required)
@@ -119,7 +124,7 @@ def test_dependants_that_ran_at_the_old_time_need_nobody_and_no_backfill_repeats
     assert (shop.paid_until(1), shop.done["report"], shop.done["mail"]) == ([0, 1],) * 3
 
 
-@pytest.mark.parametrize("once", [{}, {"once": {"id": "report", "per": "day"}}])
+@pytest.mark.parametrize("once", [{}, exhaustive(ONCE)])
 def test_a_dependant_that_was_triggered_too_passes_the_need_on_to_its_own(once):
     shop = OnceShop()
     shop.add_dependant(required=True, **once)
