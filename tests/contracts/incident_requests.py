@@ -122,6 +122,7 @@ async def changes(at: Rig, incident: IncidentDriver) -> None:
     await at.ask(200, "POST /v1/rerun", {"run_id": runs["failed"]})
     await at.ask(409, "POST /v1/rerun", {"run_id": runs["unknown"]})
     await batches(at, runs)
+    await enabled_copy(at)
     for path in ("freeze", "unfreeze", "clock/accept"):
         await at.ask(200, f"POST /v1/{path}", {})
     await at.ask(409, "POST /v1/clock/rewind", {})
@@ -250,11 +251,20 @@ async def attestations(at: Rig, incident: IncidentDriver) -> None:
     await at.ask(200, "POST /v1/attest/incarnation", life)
 
 
+async def enabled_copy(at):
+    payment = {"namespace": "copies", "cron": "0 0 29 2 *", "idempotent": False, "command": {"argv": ["pay"]}}
+    blue = {"namespace": "copies", "name": "blue"}
+    await at.ask(200, "POST /v1/apply", {"schedules": [payment | blue]})
+    await at.ask(200, "POST /v1/disable", blue)
+    await at.ask(200, "POST /v1/apply", {"schedules": [payment | {"name": "green"}]})
+    assert (await at.ask(200, "POST /v1/enable", blue))["warnings"]
+
+
 async def batches(at, runs):
     job = {"namespace": "demo", "id": "batched", "call": {"task": "charge"}, "delay_ms": 3_600_000}
     await at.ask(200, "POST /v1/jobs/batch", {"jobs": [job, {"id": ""}]})
     with patch.object(at.voter.owner, "submit", side_effect=NotApplied(NotAppliedReason.STORE_LOW)):
-        await at.ask(409, "POST /v1/jobs/batch", {"jobs": [job]})
+        await at.ask(409, "POST /v1/jobs/batch", {"jobs": [{**job, "id": "new"}]})
     await at.ask(200, "GET /v1/matches?action=rerun&state=Cancelled,Succeeded")
     await at.ask(404, "GET /v1/matches?action=cancel&schedule=no/such")
     missing = {"run_ids": [], "schedule": "no/such"}
