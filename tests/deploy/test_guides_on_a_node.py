@@ -22,6 +22,7 @@ from tests.support.node_release import (
     section_commands,
 )
 from tests.support.processes import ROOT, wait_for
+from tests.support.examples import with_trigger
 from tests.support.production import PAGE, commands, example
 from tests.support.real_node import IMAGE, running_node
 
@@ -79,7 +80,7 @@ def images(tmp_path_factory):
     folder = tmp_path_factory.mktemp("images")
     archives = build_chart_image(folder, 1)
     # The documented time of day must not arrive during the test.
-    jobs = example(PAGE, "jobs.py").replace('cron="0 6 * * *"', "manual=True") + MORE_JOBS + restore_trial.TASKS
+    jobs = with_trigger(example(PAGE, "jobs.py"), "manual=True") + MORE_JOBS + restore_trial.TASKS
     source = folder / "source"
     (source / "shop").mkdir(parents=True)
     (source / "shop/invoices.py").write_text(INVOICES)

@@ -8,6 +8,7 @@ import pytest
 from tests.support.debian_hosts import MISSING
 from tests.support.debian_site import PATIENCE_S, TUTORIAL, Site, commands
 from tests.support.processes import wait_for
+from tests.support.examples import with_trigger
 from tests.support.production import CLIENT, PAGE, WORKER, example
 
 pytestmark = [
@@ -64,7 +65,7 @@ def serving(site, number=1):
 
 def deploy_application(site, app):
     """Follow the first three steps of "Go to production", with a schedule that is due soon."""
-    app.put("jobs.py", example(PAGE, "jobs.py").replace('cron="0 6 * * *"', 'every="10s"').encode())
+    app.put("jobs.py", with_trigger(example(PAGE, "jobs.py"), 'every="10s"').encode())
     app.run("mkdir shop")
     app.put("shop/invoices.py", INVOICES)
     worker, client = (site.hosts[2].run(each).stdout.strip() for each in commands(PAGE, "1. Issue the secrets"))

@@ -17,6 +17,7 @@ import pytest
 from markdown_it import MarkdownIt
 
 from tests.support.manual import broken_links
+from tests.support.examples import at_local_noon
 from tests.support.processes import HANG_S, wait_for
 
 pytestmark = [pytest.mark.host, pytest.mark.processes, pytest.mark.timeout(600)]
@@ -56,8 +57,9 @@ def installed(tmp_path_factory: pytest.TempPathFactory) -> Mapping[str, str]:
 
 
 def readme_command(start: str) -> list[str]:
-    (line,) = re.findall(rf"^\$ ({re.escape(start)}.*)", README, re.MULTILINE)
-    return shlex.split(line, comments=True)
+    lines = re.findall(rf"^\$ ({re.escape(start)}.*)", README, re.MULTILINE)
+    (command,) = {tuple(shlex.split(line, comments=True)) for line in lines}
+    return list(command)
 
 
 @contextmanager
@@ -146,13 +148,14 @@ def test_the_wheel_runs_the_readme_examples(wheel, tmp_path_factory):
     env = user_environment(venv)
     project = tmp_path_factory.mktemp("project")
     # The schedule must not be due during the test.
-    (project / "jobs.py").write_text(re.sub(r'cron=".*?"', 'every="365d"', FILES["jobs.py"]))
+    (project / "jobs.py").write_text(at_local_noon(FILES["jobs.py"]))
     (project / "test_jobs.py").write_text(FILES["test_jobs.py"])
 
     with dev(readme_command("fencepost dev --tasks"), project, env) as output:
         wait_for("the schedule", lambda: "billing/payout" in output.read_text())
         run(*readme_command("fencepost trigger"), cwd=project, env=env)
         wait_for("the result", lambda: "billing/payout Succeeded" in output.read_text())
+        assert subprocess.run(readme_command("fencepost trigger"), cwd=project, env=env, check=False).returncode == 1
     assert output.read_text().count("paying out eu") == 1
     assert "1 passed" in run("pytest", cwd=project, env=env)
     assert_runs_the_readme_schedule(env, tmp_path_factory.mktemp("commands"))

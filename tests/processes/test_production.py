@@ -13,12 +13,15 @@ from fencepost.tls.authority import Authority, new_key_and_csr
 from tests.support.certificates import YEAR_MS, now_ms
 from tests.support.pid_namespaces import require_pid_namespaces
 from tests.support.processes import HANG_S, wait_for
+from tests.support.examples import at_local_noon
 from tests.support.production import CLIENT, HOSTS, PAGE, WORKER, Application, cluster_with_api, commands, example
 from tests.support.receiver import write_secret
 from tests.support.webhook_receiver import WebhookReceiver
 
 pytestmark = [pytest.mark.processes, pytest.mark.timeout(300)]
 
+FORCE = ("--force", "--because", "test")
+"""The example runs once per day."""
 INVOICES = """
 import os, time
 from pathlib import Path
@@ -131,7 +134,7 @@ def cluster(tmp_path_factory):
 @pytest.fixture
 def app(cluster, tmp_path):
     with closing(Application(cluster, tmp_path)) as application:
-        jobs = example(PAGE, "jobs.py").replace('cron="0 6 * * *"', 'every="365d"')
+        jobs = at_local_noon(example(PAGE, "jobs.py"))
         application.write({"jobs.py": jobs, "shop/invoices.py": INVOICES})
         yield application
 
@@ -223,8 +226,8 @@ def test_a_rollout_is_retried_on_a_new_directory_but_an_exception_is_not(app):
 
     (app.folder / "rollout.marked").unlink()
     app.write({"no-reply": ""})
-    assert attempts_of(app, app.trigger("rollout/invoices"), "Failed") == ["Failed"]
-    assert attempts_of(app, app.trigger("rollout/invoices"), "Succeeded") == ["Succeeded"]
+    assert attempts_of(app, app.trigger("rollout/invoices", *FORCE), "Failed") == ["Failed"]
+    assert attempts_of(app, app.trigger("rollout/invoices", *FORCE), "Succeeded") == ["Succeeded"]
     assert app.lines("sent") == ["rollout"] * 2
 
 
@@ -239,7 +242,7 @@ def test_the_run_after_a_crash_and_its_attestation_repeats_nothing(app):
     advice = app.run("fencepost unknown", **variables).stdout
     attest = next(line for line in advice.splitlines() if f"fencepost attest {run}" in line)
     app.run(attest.replace("DIR/", "/etc/fencepost/"))
-    assert attempts_of(app, app.trigger("crash/invoices"), "Succeeded") == ["Succeeded"]
+    assert attempts_of(app, app.trigger("crash/invoices", *FORCE), "Succeeded") == ["Succeeded"]
     assert app.lines("sent") == ["crash"]
 
 
@@ -329,7 +332,7 @@ def test_rotation_and_revocation(app):
     assert {(each, "voters", "good") for each in (WORKER, CLIENT)} <= diagnose(app, second)
     (app.folder / "rotated.marked").unlink()
     app.run("fencepost schedules", status=1, **first)
-    app.run("fencepost trigger rotated/invoices --wait", **second)
+    app.run(f"fencepost trigger rotated/invoices --wait {' '.join(FORCE)}", **second)
     assert app.lines("sent") == ["rotated"] * 2
 
     app.run_on_voter("fencepost credential revoke rotated --yes")

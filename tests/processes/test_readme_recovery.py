@@ -5,7 +5,7 @@ import subprocess
 
 import pytest
 
-from tests.support.examples import write_python_examples
+from tests.support.examples import at_local_noon, write_python_examples
 from tests.support.one_machine import dev
 from tests.support.processes import ENVIRON, FENCEPOST, ROOT, wait_for
 from tests.support.pseudo_terminal import Terminal
@@ -28,8 +28,7 @@ def print(*words):
 def write_crashing_example(folder):
     write_python_examples("README.md", folder)
     jobs = folder / "jobs.py"
-    never_due = re.sub(r'cron=".*?"', 'every="365d"', jobs.read_text())
-    jobs.write_text(never_due + PAY_AND_DIE)
+    jobs.write_text(at_local_noon(jobs.read_text()) + PAY_AND_DIE)
     (folder / "schedules.toml").touch()
 
 
@@ -56,6 +55,8 @@ def test_the_readme_quotes_the_recovery_of_its_payout(tmp_path):
             person.answer("Was it done? [", "d")
             person.answer("How do you know", "the bank lists the transfer")
             assert person.finish() == 0
+        again = subprocess.run([*FENCEPOST, "trigger", "billing/payout"], cwd=tmp_path, env=ENVIRON, check=False)
+        assert again.returncode == 1
 
     assert (tmp_path / "bank").read_text() == "paying out eu\n"
     rest = person.screen

@@ -33,6 +33,22 @@ def schedules():
                 yield page, schedule["name"], {*schedule, *schedule.get("call", ())}
 
 
+def declared_schedules():
+    """Yield the page, name and keys of the schedules that the README and the guides declare."""
+    guides = [ROOT / "README.md", ROOT / "docs/README.md", *ROOT.glob("docs/start/*.md"), *ROOT.glob("docs/jobs/*.md")]
+    for page in [*guides, ROOT / "examples/billing/billing/tasks.py"]:
+        for source in re.findall(r"(?m)^fencepost\.schedule\((?:.+\)|(?:\n .*)+\n\))$", page.read_text()):
+            call = ast.parse(source, mode="eval").body
+            yield page.name, " ".join(map(ast.unparse, call.args)), {each.arg for each in call.keywords}
+    yield from (each for each in schedules() if each[0] in {page.name for page in guides})
+
+
+def test_scheduled_payments_declare_once():
+    payments = [each for each in declared_schedules() if MONEY.search(each[1])]
+    assert {"README.md", "production.md", "once.md", "tasks.py"} <= {page for page, _, _ in payments}
+    assert [(page, name) for page, name, keys in payments if "once" not in keys] == []
+
+
 def test_examples_declare_idempotent():
     examples = [*tasks(), *schedules()]
     risky = [each for each in examples if MONEY.search(each[1]) or each[2] & {"retry", "retry_on", "required"}]

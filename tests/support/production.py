@@ -104,9 +104,9 @@ class Application:
     def incarnations(self):
         return {each["incarnation"] for each in (self.cluster.json("status") or {}).get("workers") or ()}
 
-    def trigger(self, name):
+    def trigger(self, name, *options):
         """Trigger a schedule, and return the run's ID."""
-        done = self.cluster.cli("trigger", name)
+        done = self.cluster.cli("trigger", name, *options)
         assert done.returncode == 0, done.stderr
         return re.search(r"run_id: (\S+)", done.stdout)[1]
 

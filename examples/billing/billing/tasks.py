@@ -133,6 +133,7 @@ fencepost.schedule(
     fencepost.call(charge_customers),
     cron="0 2 * * *",
     timezone=settings.TIME_ZONE,
+    once={"id": "nightly-charges", "per": "day"},
     catch_up={"policy": "all", "window": "7d"},
     overlap="queue_all",
 )

@@ -518,7 +518,10 @@ class ApplicationTests(BillingTestCase):
         self.cluster.pause("billing/sweep")
         self.cluster.trigger("billing/nightly")
         self.cluster.advance(self.cluster.now.replace(hour=3) + timedelta(days=1) - self.cluster.now)
-        self.cluster.wait(self.cluster.trigger("billing/nightly").run_id)
+        with self.assertRaises(fencepost.Refused):
+            self.cluster.trigger("billing/nightly")
+        latest = next(iter(self.cluster.runs(schedule="billing/nightly")))
+        self.cluster.wait(self.cluster.rerun(latest.run_id, succeeded=True).run_id)
         self.sweep()
         self.check(["charge", "charge"], ["paid", "paid"])
 

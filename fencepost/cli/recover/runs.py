@@ -5,6 +5,7 @@ from typing import Final
 
 from msgspec import UNSET
 
+from fencepost.cli import outstanding_text
 from fencepost.cli.output import Bad, Part, ShellCommand, Verbatim, Warn
 from fencepost.cli.recover import questions
 from fencepost.cli.recover.backlog import ListedRun, fetch_run
@@ -289,11 +290,22 @@ def _action(run: ShowForm, *, current: bool = False) -> ActionForm:
 
 def _describe_override(run: ShowForm) -> Iterator[Part]:
     if review.is_blocked_by_period(run):
-        yield f"It cannot be run from here, because `once` would skip it. To run it nevertheless, see {ONCE_GUIDE}."
+        yield from _describe_hold(run)
     elif (flag := review.needed_override(run)) is not None:
         guide = RESTORE_GUIDE if run.restored else OVERRIDES
         yield f"Running {printed_name(run)} again needs an override; see {guide}. If its effects are missing:"
         yield ShellCommand(f"  {_action(run).command} {flag}")
+
+
+def _describe_hold(run: ShowForm) -> Iterator[Part]:
+    cannot_run = "It cannot be run from here, because `once` would skip it."
+    if not run.outstanding:
+        yield f"{cannot_run} See {ONCE_GUIDE}."
+        return
+    yield f"{cannot_run} {run.outstanding.full_note}"
+    yield from outstanding_text.arguments(run.outstanding)
+    if command := run.outstanding.offered_command:  # the rerun of its holder
+        yield ShellCommand(f"  {command}")
 
 
 def _raised_permanent_error(run: ShowForm) -> bool:

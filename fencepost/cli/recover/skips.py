@@ -6,6 +6,7 @@ from typing import Final, NamedTuple
 
 from msgspec import UNSET
 
+from fencepost.cli import outstanding_text
 from fencepost.cli.output import Bad, Part, ShellCommand, Warn, parse_time
 from fencepost.cli.recover import questions
 from fencepost.cli.recover.backlog import NOT_SUCCEEDED, awaits_upstream, list_unconfirmed
@@ -21,6 +22,7 @@ from fencepost.client.review import as_sentence
 from fencepost.errors import Failure, NoResponse
 from fencepost.models.common import ActionForm
 from fencepost.models.marks import OUTDATED
+from fencepost.models.outstanding import OutstandingForm
 from fencepost.models.resolutions import (
     DONE,
     RESOLVE_RANGE,
@@ -170,7 +172,9 @@ class SkipTopic:
         preview, obstacle = self._preview(span)
         cautions = [as_sentence(each) for each in preview.warnings or ()]
         if obstacle:  # a backfill that runs nothing has no caution
-            cautions += self._fetch_notes(span)
+            listed = self._fetch_outstanding(span)
+            cautions += [each.note for each in listed if each.note]
+            obstacle = [*obstacle, *(part for each in listed for part in outstanding_text.arguments(each))]
         if (blocker := span.skip.blocked_by) and any(blocker in each for each in cautions):
             cautions += explain_overlap(self._session, blocker)
         if 0 < len(preview.creates) < span.size:
@@ -188,10 +192,10 @@ class SkipTopic:
                 is_surplus=bool(span.skip.outstanding and span.skip.outstanding.is_surplus),
             )
 
-    def _fetch_notes(self, span: Span) -> list[str]:
+    def _fetch_outstanding(self, span: Span) -> list[OutstandingForm]:
         call = api.runs(schedule=schedule_of(span.skip), since=span.first, until=span.last, outstanding=True)
         rows = self._session.client.read_history(call)
-        return [row.outstanding.note for row in rows if row.run_id is None and row.outstanding and row.outstanding.note]
+        return [row.outstanding for row in rows if row.run_id is None and row.outstanding]
 
     def _preview(self, span: Span) -> tuple[BackfillForm, Sequence[Part]]:
         """Return what a backfill would do, and what keeps it from running anything."""

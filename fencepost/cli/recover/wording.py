@@ -10,7 +10,7 @@ from fencepost.models.common import ActionForm
 from fencepost.models.resolutions import outcome_text
 
 OVERRIDES: Final = cite("docs/reference/overrides.md")
-ONCE_GUIDE: Final = cite("docs/jobs/once.md#a-second-run")
+ONCE_GUIDE: Final = cite("docs/reference/once-commands.md")
 RESTORE_GUIDE: Final = cite("docs/incidents/disaster-recovery.md#after-the-restore")
 _SKIP_REASONS: Final[Mapping[str | None, str]] = {
     "overlap": "an earlier run had not finished",

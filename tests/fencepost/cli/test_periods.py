@@ -126,21 +126,38 @@ def test_recover_shows_what_the_holder_ran_and_does_not_offer_to_run_the_skip():
     site.occurrence(0)
     screen = Person(site.voter, *DONE).screen
     assert f"is held by manual run {test}" in screen
+    assert re.search(r"its arguments: .*false.*\n +the holder's: .*true", screen)
     assert "Was it done? [d,u,l,q]" in screen
     assert asyncio.run(site.items()) == []
+    print(screen)
+
+
+def test_recover_does_not_offer_to_run_a_missed_occurrence_whose_period_is_held():
+    site = asyncio.run(Payout.declared())
+    site.miss(0, 0)
+    test = site.succeed(asyncio.run(site.trigger(dry_run=True)))
+    screen = Person(site.voter, *DONE).screen
+    assert test in screen
+    assert re.search(r"the holder's: .*true", screen)
+    assert "Was it done? [d,u,l,q]" in screen
+    print(screen)
 
 
 async def test_the_page_of_an_outstanding_skip_links_its_holder_and_has_no_rerun():
     site = await Payout.declared(required=False)
     test = site.succeed(await site.trigger(dry_run=True))
     skip = site.occurrence(0)
-    assert "required" not in await site.printed(f"show {skip}")
+    shown = await site.printed(f"show {skip}")
+    print((await site.cli(f"show {skip}")).out, await site.why(0))
+    assert "required" not in shown
+    assert re.search(r"its arguments: .*false.* the holder's: .*true", shown)
     async with console((site.voter, site.follower)) as pages:
         await pages.sign_in()
         text = await pages.get(f"runs/{skip}")
     assert f"{site.date(0)} (payout, once per day)" in text
     assert f'runs/{test}">Show that run' in text
     assert "It is outstanding until" in text
+    assert re.search(r"(?s)Its arguments.*false.*holder.*true", text)
     assert ("act/resolve" in text, "act/rerun" in text) == (True, False)
 
 

@@ -118,11 +118,33 @@ async def test_a_repeated_backfill_pays_each_day_once(billing):
     assert billing.pay() == []
 
 
-async def test_a_trigger_leaves_the_failure_outstanding_with_a_caution(billing):
+async def test_a_trigger_pays_the_day_early(billing):
+    billing.clock.now_ms = billing.at_ms(1) - 3 * HOUR_MS
+    (trigger,) = commands("Trigger")
+    await billing.paste(trigger)
+    assert billing.pay() == [None]
+    await billing.paste(trigger, expected=Exit.REFUSED)
+    billing.due(1)
+    assert billing.pay() == []
+    assert await billing.items() == []
+
+
+async def test_without_once_a_trigger_advises_resolving_the_failure(tmp_path):
+    billing = Billing(tmp_path)
+    await billing.deploy(re.sub(r"(?m)^once = .*", "", SCHEDULE))
     failed = billing.fail(billing.due(1))
     billing.clock.now_ms += 2 * HOUR_MS
     (trigger,) = commands("Trigger")
     assert f"fencepost resolve {failed} --done" in (await billing.paste(trigger)).out
+    assert billing.pay() == [None]
+
+
+async def test_a_forced_run_leaves_the_failure_outstanding_with_a_caution(billing):
+    billing.fail(billing.due(1))
+    billing.clock.now_ms += 2 * HOUR_MS
+    (trigger,) = commands("Trigger")
+    await billing.paste(trigger, expected=Exit.REFUSED)
+    await billing.paste(f"{trigger} --force --because unpaid")
     assert billing.pay() == [None]
 
     (list_outstanding,) = commands("Cautions")
