@@ -25,7 +25,7 @@ from fencepost.client.records import (
     parameter_assignments,
     printed_name,
 )
-from fencepost.client.review import describe_period
+from fencepost.client.review import describe_period, is_blocked_by_period
 from fencepost.models.definitions import RetryBody
 from fencepost.models.facts import Fact
 from fencepost.models.jobs import JobForm
@@ -45,7 +45,8 @@ def run(details: ShowForm, recovery_config: str | None = None, job: JobForm | No
     page: list[Part] = [ByDestination(terminal=_headline(details)), Table((), list(_properties(details, job)))]
     if details.waits_for:
         page += ["", f"Waiting for: {details.waits_for}"]
-    if sentence := describe_period(details):
+    is_named_in_note = details.outstanding and is_blocked_by_period(details)
+    if not is_named_in_note and (sentence := describe_period(details)):
         page += ["", sentence]
     for warning in repeat_warnings(details):
         page += ["", warning]

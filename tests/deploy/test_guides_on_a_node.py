@@ -12,6 +12,7 @@ import pytest
 import yaml
 
 from tests.support import restore_trial
+from tests.support.examples import with_trigger
 from tests.support.node_release import (
     LONG_S,
     Release,
@@ -22,7 +23,6 @@ from tests.support.node_release import (
     section_commands,
 )
 from tests.support.processes import ROOT, wait_for
-from tests.support.examples import with_trigger
 from tests.support.production import PAGE, commands, example
 from tests.support.real_node import IMAGE, running_node
 

@@ -7,8 +7,8 @@ import pytest
 
 from tests.support.debian_hosts import MISSING
 from tests.support.debian_site import PATIENCE_S, TUTORIAL, Site, commands
-from tests.support.processes import wait_for
 from tests.support.examples import with_trigger
+from tests.support.processes import wait_for
 from tests.support.production import CLIENT, PAGE, WORKER, example
 
 pytestmark = [

@@ -16,8 +16,8 @@ from pathlib import Path
 import pytest
 from markdown_it import MarkdownIt
 
-from tests.support.manual import broken_links
 from tests.support.examples import at_local_noon
+from tests.support.manual import broken_links
 from tests.support.processes import HANG_S, wait_for
 
 pytestmark = [pytest.mark.host, pytest.mark.processes, pytest.mark.timeout(600)]

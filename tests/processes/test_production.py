@@ -11,9 +11,9 @@ from msgspec.structs import replace
 from fencepost.config.secret import ClientSecret, WorkerSecret
 from fencepost.tls.authority import Authority, new_key_and_csr
 from tests.support.certificates import YEAR_MS, now_ms
+from tests.support.examples import at_local_noon
 from tests.support.pid_namespaces import require_pid_namespaces
 from tests.support.processes import HANG_S, wait_for
-from tests.support.examples import at_local_noon
 from tests.support.production import CLIENT, HOSTS, PAGE, WORKER, Application, cluster_with_api, commands, example
 from tests.support.receiver import write_secret
 from tests.support.webhook_receiver import WebhookReceiver

@@ -140,8 +140,7 @@ class RunTopic:
         if with_result:
             first, *later = errors_of(run) or [_describe_result(run)]
             texts += [first, *(f"then: {each}" for each in later)]
-        cautions = [*filter(None, [review.describe_period(run)]), *review.describe_doubts(run)]
-        cautions += review.describe_rerun(run, in_group=len(self._listed) > 1)
+        cautions = _list_cautions(run, in_group=len(self._listed) > 1)
         for reason in run.reasons or ():
             if run.state == "Skipped" and reason.kind == "overlapping" and reason.run_id:
                 cautions += explain_overlap(self._session, reason.run_id)
@@ -276,6 +275,13 @@ class RunTopic:
         return too_late
 
 
+def _list_cautions(run: ShowForm, *, in_group: bool) -> list[str]:
+    if run.outstanding and review.is_blocked_by_period(run):
+        return [run.outstanding.full_note]  # it names the holder, and has the other reasons
+    period = review.describe_period(run)
+    return [*filter(None, [period]), *review.describe_doubts(run), *review.describe_rerun(run, in_group=in_group)]
+
+
 def _describe_settled(run: ShowForm) -> str:
     if not run.resolution and is_answered_by_holder(run):
         return "another run has the same work in that period, so no answer is needed."
@@ -298,11 +304,9 @@ def _describe_override(run: ShowForm) -> Iterator[Part]:
 
 
 def _describe_hold(run: ShowForm) -> Iterator[Part]:
-    cannot_run = "It cannot be run from here, because `once` would skip it."
+    yield f"It cannot be run from here, because `once` would skip it; see {ONCE_GUIDE}."
     if not run.outstanding:
-        yield f"{cannot_run} See {ONCE_GUIDE}."
         return
-    yield f"{cannot_run} {run.outstanding.full_note}"
     yield from outstanding_text.arguments(run.outstanding)
     if command := run.outstanding.offered_command:  # the rerun of its holder
         yield ShellCommand(f"  {command}")

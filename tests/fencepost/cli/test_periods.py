@@ -129,7 +129,6 @@ def test_recover_shows_what_the_holder_ran_and_does_not_offer_to_run_the_skip():
     assert re.search(r"its arguments: .*false.*\n +the holder's: .*true", screen)
     assert "Was it done? [d,u,l,q]" in screen
     assert asyncio.run(site.items()) == []
-    print(screen)
 
 
 def test_recover_does_not_offer_to_run_a_missed_occurrence_whose_period_is_held():
@@ -140,7 +139,6 @@ def test_recover_does_not_offer_to_run_a_missed_occurrence_whose_period_is_held(
     assert test in screen
     assert re.search(r"the holder's: .*true", screen)
     assert "Was it done? [d,u,l,q]" in screen
-    print(screen)
 
 
 async def test_the_page_of_an_outstanding_skip_links_its_holder_and_has_no_rerun():
@@ -148,7 +146,6 @@ async def test_the_page_of_an_outstanding_skip_links_its_holder_and_has_no_rerun
     test = site.succeed(await site.trigger(dry_run=True))
     skip = site.occurrence(0)
     shown = await site.printed(f"show {skip}")
-    print((await site.cli(f"show {skip}")).out, await site.why(0))
     assert "required" not in shown
     assert re.search(r"its arguments: .*false.* the holder's: .*true", shown)
     async with console((site.voter, site.follower)) as pages:
@@ -182,7 +179,7 @@ async def test_a_schedule_lists_what_became_of_each_period():
     async with console((site.voter, site.follower)) as pages:
         await pages.sign_in()
         table = re.search(
-            r'<table class="rows periods">.*?</table>', await pages.get("schedules/demo/payout"), re.DOTALL
+            r'<table class="rows by-period">.*?</table>', await pages.get("schedules/demo/payout"), re.DOTALL
         )[0]
     rows = re.findall(r"<td>([\d-]+)</td>.*?</svg>([^<]+)", table)
     assert rows[:2] == [(site.date(8), "Open"), (site.date(7), "Outstanding")]
