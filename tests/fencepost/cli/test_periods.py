@@ -14,6 +14,7 @@ from tests.support.recovering import DONE, RUN, Person
 from tests.support.required import MINUTE_MS, Site, schedule
 
 DAY = 24 * 60
+ONCE = {"id": "payout", "per": "day"}
 PARAMS = {"dry_run": {"type": "boolean", "default": False}}
 
 
@@ -25,8 +26,7 @@ class Payout(Site):
         site = cls()
         site.start_ms = (site.clock.now_ms // (DAY * MINUTE_MS) + 1) * DAY * MINUTE_MS
         site.go_to(0, hour=1)
-        once = {"id": "payout", "per": "day"}
-        await site.apply(schedule(**{"cron": "0 6 * * *", "once": once, "params": PARAMS, **settings}))
+        await site.apply(schedule(**{"cron": "0 6 * * *", "once": ONCE, "params": PARAMS, **settings}))
         return site
 
     def go_to(self, day, hour):
@@ -139,6 +139,18 @@ def test_recover_does_not_offer_to_run_a_missed_occurrence_whose_period_is_held(
     assert test in screen
     assert re.search(r"the holder's: .*true", screen)
     assert "Was it done? [d,u,l,q]" in screen
+
+
+def test_recover_runs_a_day_that_an_edit_left_out():
+    site = asyncio.run(Payout.declared())
+    later = schedule(cron="0 6 * * *", once=ONCE, params=PARAMS, start=site.at(DAY))
+    asyncio.run(site.apply(later))
+    site.succeed(site.occurrence(1))
+    assert f"an edit left {site.date(0)} without an occurrence" in asyncio.run(site.why(0))
+    assert asyncio.run(site.periods()) == {1: "done", 0: "outstanding"}
+    assert "because an edit left its period without an occurrence" in Person(site.voter, *RUN).screen
+    assert site.work() == [("payout", 360)]
+    assert asyncio.run(site.periods()) == {1: "done", 0: "done"}
 
 
 async def test_the_page_of_an_outstanding_skip_links_its_holder_and_has_no_rerun():

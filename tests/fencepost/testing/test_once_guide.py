@@ -93,7 +93,8 @@ def test_no_edit_pays_a_day_again(payouts, edit):
     else:
         payouts.put(timezone="America/New_York")
     payouts.until(6, hour=23)
-    assert (payouts.paid, payouts.outstanding()) == ([5, 6], [])
+    assert payouts.paid == [5, 6]
+    assert [run.period.verdict for run in payouts.client.runs(state="Skipped")] == ["settled"]
 
 
 def test_a_month_that_ran_before_once_was_added_is_held(payouts):
@@ -136,9 +137,8 @@ def test_a_trigger_is_refused_on_a_day_without_an_occurrence(payouts):
 
 
 def test_a_day_that_an_edit_leaves_out_is_outstanding_and_runs_under_its_own_date(payouts):
-    payouts.put(cron="0 18 * * *")
-    payouts.until(5, hour=12)
-    payouts.put(cron="0 6 * * *")
+    payouts.put()
+    payouts.put(start="2026-01-06")
     payouts.until(6, hour=7)
     assert (payouts.paid, payouts.outstanding()) == ([6], ["period_omitted"])
     (omitted,) = payouts.client.runs(outstanding=True)
