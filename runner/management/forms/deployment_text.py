@@ -364,7 +364,8 @@ def _explain_name_conflict(reason: str, new: str, old: str, detail: Mapping[str,
         return Advice(
             f'{new} and {old} would both have the `once` id "{detail["once_id"]}", which belongs to one schedule',
             f"if {new} is other work, give it its own id; if it replaces {old}, declare only {new}, and"
-            f" {_add_renamed_from(old)} or apply with --prune",
+            f" {_add_renamed_from(old)}, or apply with --prune, or first run {{}}",
+            f"fencepost delete {old}",
         )
     state = _RESTRAINTS.get(detail.get("restraint"))
     if reason == "other_set" and state:
