@@ -5944,8 +5944,8 @@ components:
         kind:
           description: '`inferred_rename`, `repeated_period`, `skipped_period`, `lost_restraint`, `moved_work`,
             `possible_copy`, `other_namespace`, `overwritten`, `concurrent_retiming`, `redefined`, `frozen_upstream`,
-            `repeated_time`, `omitted_copy`, `more_runs`, `skipped_date` or `shifted_period`. Later releases may
-            add kinds.'
+            `repeated_time`, `omitted_copy`, `more_runs`, `skipped_date`, `shifted_period` or `omitted_period`.
+            Later releases may add kinds.'
           type: string
         schedule:
           type: string

@@ -289,7 +289,7 @@ class Caution(Struct, frozen=True, omit_defaults=True):
     Attributes:
         kind: `inferred_rename`, `repeated_period`, `skipped_period`, `lost_restraint`, `moved_work`, `possible_copy`,
             `other_namespace`, `overwritten`, `concurrent_retiming`, `redefined`, `frozen_upstream`, `repeated_time`,
-            `omitted_copy`, `more_runs`, `skipped_date` or `shifted_period`. Later releases may add kinds.
+            `omitted_copy`, `more_runs`, `skipped_date`, `shifted_period` or `omitted_period`. Later releases may add kinds.
         other: the schedule that this one replaces or may copy; for `repeated_period` and `more_runs`, its upstream;
             for `redefined`, the one whose unfinished run it stops waiting for; for `frozen_upstream`, the one whose due
             occurrences it leaves out.
