@@ -68,3 +68,12 @@ def test_a_mistake_is_refused_with_its_fix(client, options, message):
     with pytest.raises(fencepost.Refused) as raised:
         client.put_schedule("shop/pay", task="pay", **options)
     assert message in str(raised.value)
+
+
+def test_a_schedule_that_was_never_due_knows_its_local_date(client, paid):
+    client.advance(20 * HOUR)  # 05:00 on the 6th in Tokyo
+    put(client, "0 6 * * *", timezone="Asia/Tokyo", required=True)
+    client.trigger("shop/pay")
+    client.advance(2 * HOUR)
+    assert (paid, list(client.runs(outstanding=True))) == (["payment"], [])
+    assert states(client) == [("Skipped", "period_held"), ("Succeeded", None)]

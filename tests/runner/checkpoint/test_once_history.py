@@ -138,17 +138,14 @@ def test_retention_bounds_the_records_and_frees_no_period(monkeypatch):
     assert states(payout, *range(1, 8)) == [*["possibly_held"] * 4, "held", "held", "free"]
 
 
-@pytest.mark.parametrize("is_cancelled", [False, True])
-def test_a_new_run_with_the_id_of_a_pruned_holder_is_not_that_holder(is_cancelled):
+def test_a_new_run_with_the_id_of_a_pruned_holder_is_not_that_holder():
     payout = Payout.declared(retention_s=60)
-    holder = payout.due(1)
-    (payout.cancel if is_cancelled else payout.pay)(holder)
-    payout.prune(2)
-    payout.pay(payout.due(2))
-    # A forced backfill of a range passes over a pruned occurrence, but not over its holder.
-    for run_id in payout.backfill(at(1, 6), force=True, span_ms=(at(1), at(2))):
-        assert not payout.start(run_id)
-    assert states(payout, 1) == ["held"]
+    holder = payout.pay(payout.due(1))
+    payout.prune(1, 7)
+    assert payout.backfill(at(1, 6), force=True, is_single=True) == [holder]
+    payout.cancel(holder)
+    payout.edit(hour=8)
+    assert payout.verdict(payout.due(1, 8)) == "settled"
 
 
 def test_occurrences_that_a_restore_lost_are_possibly_held_down_the_chain():
