@@ -182,8 +182,12 @@ def _applies():
     def applying(*schedules, **query):
         return Call({"schedules": schedules}, query)
 
+    pruning = {"source": "file", "set": "shop", "prune": "true"}
     return {
         "/v1/apply": [
+            applying(customer("new", 0, cron=None, after=name_of("dependant"))),
+            Call({"schedules": [customer("late", 0, cron=None, after=name_of("dependant"))]}, status=422),
+            applying(customer("failed", 0), **pruning),
             applying(customer("new", 0)),
             applying(
                 *(

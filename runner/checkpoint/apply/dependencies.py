@@ -38,13 +38,7 @@ def find_invalid_dependency(
             new.setdefault(spec.namespace, {})  # its dependants would never run again
     for namespace, links in new.items():
         nearby = _read_nearby_links(db, namespace, specs[namespace])
-        if _first_graph_error(db, namespace, specs[namespace], links, gone, nearby) is None:
-            continue
-        # Which fault the result names depends on the order of all dependants, so only a refusal reads them all.
-        stored_links = {
-            name: upstream for upstream, names in queries.dependants(db, namespace).items() for name in names
-        }
-        found = _first_graph_error(db, namespace, specs[namespace], links, gone, stored_links)
+        found = _first_graph_error(db, namespace, specs[namespace], links, gone, nearby)
         if found is not None:
             return found[0], f"{namespace}/{found[1]}"
     return None
@@ -64,12 +58,18 @@ def _read_nearby_links(db: sqlite3.Connection, namespace: str, specs: Mapping[st
         }
         links |= found
         above = set(found.values())
-    below = {*specs, *upstreams}
+    links |= _read_dependants(db, namespace, upstreams)  # they count toward the upstream's limit
+    below: Iterable[str] = specs
     for _ in range(queries.MAX_CHAIN + 1):
-        dependants = schedule_lists.dependants_among(db, ((namespace, name) for name in below))
-        links |= {name: upstream for (_, name), (_, upstream) in dependants.items()}
-        below = {name for _, name in dependants}
-    return links
+        below = dependants = _read_dependants(db, namespace, below)
+        links |= dependants
+    ordered = schedule_lists.in_refusal_order({(namespace, name): upstream for name, upstream in links.items()})
+    return {name: upstream for (_, name), upstream in ordered.items()}
+
+
+def _read_dependants(db: sqlite3.Connection, namespace: str, upstreams: Iterable[str]) -> dict[str, str]:
+    dependants = schedule_lists.dependants_among(db, ((namespace, name) for name in upstreams))
+    return {name: upstream for (_, name), (_, upstream) in dependants.items()}
 
 
 def _trigger_unchanged(spec: ScheduleSpec, stored: Schedule | None) -> bool:

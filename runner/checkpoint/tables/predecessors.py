@@ -37,19 +37,27 @@ _IN_SCOPE: Final = "namespace = IFNULL(:scope, namespace) AND schedule_id != :id
 _UPSTREAM: Final = (
     "SELECT schedule_id FROM schedules WHERE namespace = :namespace AND name = :upstream AND digest = :digest"
 )
-_SHARERS: Final = (
-    f"SELECT schedule_id FROM schedules INDEXED BY schedules_by_work WHERE {IS_SCHEDULE}"
-    f" AND {LAST_DIGEST} IN (SELECT value FROM json_each(:shared)) AND enabled AND namespace != :namespace"
-)
-_IS_CANDIDATE: Final = f"{_IN_SCOPE} AND schedule_id NOT IN ({_UPSTREAM}) AND schedule_id NOT IN ({_SHARERS})"
+
+
+def _is_candidate(table: str) -> str:
+    """Return SQL: the schedule of a row of this table counts as a predecessor."""
+    is_sharer = (
+        f"SELECT 1 FROM schedules AS sharer WHERE sharer.schedule_id = {table}.schedule_id AND {IS_SCHEDULE}"
+        f" AND +{LAST_DIGEST} IN (SELECT value FROM json_each(:shared)) AND enabled AND namespace != :namespace"
+    )
+    return f"{_IN_SCOPE} AND schedule_id NOT IN ({_UPSTREAM}) AND NOT EXISTS ({is_sharer})"
+
+
+# The range of namespaces lets a search of one namespace seek to it.
 _DEFINED_EARLIER: Final = (
     f"SELECT 1 FROM schedules INDEXED BY schedules_by_work WHERE {IS_SCHEDULE} AND {LAST_DIGEST} = :digest"
-    f" AND IFNULL(created_ms, 0) < :created AND {_IS_CANDIDATE} LIMIT 1"
+    " AND namespace BETWEEN IFNULL(:scope, '') AND IFNULL(:scope, char(1114111))"
+    f" AND IFNULL(created_ms, 0) < :created AND {_is_candidate('schedules')} LIMIT 1"
 )
 # Its runs are the only trace of a target that a schedule has since been edited away from.
 _RAN: Final = (
     "SELECT 1 FROM runs INDEXED BY runs_by_target WHERE digest = :digest AND run_id >= :low AND run_id < :high"
-    f" AND NOT {JOB_RUN} AND {_IS_CANDIDATE} LIMIT 1"
+    f" AND NOT {JOB_RUN} AND {_is_candidate('runs')} LIMIT 1"
 )
 
 

@@ -151,17 +151,6 @@ def notification_rules(db: sqlite3.Connection, namespace: str | None) -> tuple[S
     return tuple(map(schedule_of, db.execute(f"{_SCHEDULES} WHERE {among} AND {sql}", values)))
 
 
-def dependants(db: sqlite3.Connection, namespace: str) -> dict[str, dict[str, str]]:
-    """Return a namespace's dependencies as `{upstream name: {name: schedule id}}`."""
-    # Without the index hint, SQLite scans all schedules of the namespace to avoid a sort.
-    among = f"schedules INDEXED BY schedules_after WHERE namespace = ? AND {RUNS_AFTER} IS NOT NULL"
-    sql = f"SELECT {RUNS_AFTER}, name, schedule_id FROM {among} AND deleted_ms IS NULL ORDER BY name"
-    found: dict[str, dict[str, str]] = {}
-    for after, name, schedule_id in db.execute(sql, (namespace,)):
-        found.setdefault(after, {})[name] = schedule_id
-    return found
-
-
 def has_dependencies(db: sqlite3.Connection, namespace: str) -> bool:
     """Return whether any schedule of a namespace, even a deleted one, runs after another."""
     among = f"schedules INDEXED BY schedules_after WHERE namespace = ? AND {RUNS_AFTER} IS NOT NULL"

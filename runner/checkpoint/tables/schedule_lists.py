@@ -5,7 +5,7 @@
 import json
 import sqlite3
 from collections import defaultdict
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from itertools import starmap
 from typing import Final, Literal
 
@@ -18,6 +18,7 @@ from fencepost.runner.checkpoint.tables.history import DELIBERATE_SKIPS
 from fencepost.runner.checkpoint.tables.rows import SCHEDULE_COLUMNS, listed_schedule_of, schedule_of
 from fencepost.runner.checkpoint.tables.schema import (
     DISABLED,
+    HAS_SEVERAL_FORMER_NAMES,
     IS_RULE,
     IS_SCHEDULE,
     LAST_DIGEST,
@@ -55,6 +56,17 @@ _NEWEST_RESULTS: Final = (
     "SELECT wanted.value, run_id, COALESCE(ended_ms, created_ms), resolution IS NOT NULL AND ended_ms IS NOT NULL"
     " FROM json_each(?) wanted CROSS JOIN runs WHERE run_id ="
     f" (SELECT MAX(run_id) FROM runs WHERE schedule_id = wanted.value AND state = ? AND run_id < {BEFORE_NOW})"
+)
+_FORMER_NAMES: Final = "SELECT schedule_id, former_names FROM"
+_BY_NEWEST_FORMER_NAME: Final = " UNION ALL ".join(
+    f"{_FORMER_NAMES} json_each(:names) CROSS JOIN schedules INDEXED BY schedules_renamed"
+    f" WHERE namespace = :namespace AND former_names IS NOT NULL AND {condition}"
+    for condition in ("former_names = value", "former_names >= value || ':' AND former_names < value || ';'")
+)
+# An index can seek only on the first entry of the column.
+_MAY_HAVE_FORMER_NAME: Final = (
+    f"{_BY_NEWEST_FORMER_NAME} UNION ALL {_FORMER_NAMES} schedules INDEXED BY schedules_renamed_again"
+    f" WHERE namespace = :namespace AND {HAS_SEVERAL_FORMER_NAMES}"
 )
 
 
@@ -179,15 +191,16 @@ def by_name(db: sqlite3.Connection, names: Iterable[FullName]) -> dict[FullName,
 
 def by_former_name(db: sqlite3.Connection, names: Collection[FullName]) -> dict[FullName, list[Schedule]]:
     """Return the rows, tombstones too, that once had each of these names, ordered by their current name."""
-    query = "SELECT schedule_id, former_names FROM schedules INDEXED BY schedules_renamed WHERE namespace = ?"
-    ids = [
-        schedule_id
-        for namespace, wanted in ((namespace, set(each)) for namespace, each in _by_namespace(names))
-        for schedule_id, former in db.execute(f"{query} AND former_names IS NOT NULL", (namespace,))
-        if not wanted.isdisjoint(each.partition(":")[0] for each in former.split())
-    ]
+    ids: set[str] = set()
+    for namespace, each in _by_namespace(names):
+        wanted = set(each)
+        for schedule_id, former in db.execute(
+            _MAY_HAVE_FORMER_NAME, {"namespace": namespace, "names": json.dumps(each)}
+        ):
+            if not wanted.isdisjoint(entry.partition(":")[0] for entry in former.split()):
+                ids.add(schedule_id)
     found: dict[FullName, list[Schedule]] = {}
-    for row in by_id(db, ids):
+    for row in by_id(db, sorted(ids)):
         for name in row.earlier_names:
             if (row.spec.namespace, name) in names:
                 found.setdefault((row.spec.namespace, name), []).append(row)
@@ -245,14 +258,12 @@ class Summary(Struct, frozen=True, gc=False):
         return self.namespace, self.name
 
 
-_SUMMARY: Final = (
-    f"SELECT namespace, name, schedule_id, digest, source, set_name, {IS_RULE}, {WATCHES_CLUSTER},"
-    " NOT enabled OR slot_run_id IS NOT NULL OR (planned_runs > 0 AND json_extract(spec, '$.max_runs') IS NOT NULL),"
-    " former_names IS NOT NULL, IIF(source IS NULL, json_extract(spec, '$.target.task'), NULL) FROM schedules"
+MAY_BE_RESTRAINED: Final = (
+    "NOT enabled OR slot_run_id IS NOT NULL OR (planned_runs > 0 AND json_extract(spec, '$.max_runs') IS NOT NULL)"
 )
-_OF_SET: Final = (
-    f"SELECT schedule_id FROM schedules INDEXED BY schedules_by_source WHERE {LIVE_DEFINITION}"
-    " AND namespace = ? AND set_name IS ?"
+_SUMMARY: Final = (
+    f"SELECT namespace, name, schedule_id, digest, source, set_name, {IS_RULE}, {WATCHES_CLUSTER}, {MAY_BE_RESTRAINED},"
+    " former_names IS NOT NULL, IIF(source IS NULL, json_extract(spec, '$.target.task'), NULL) FROM schedules"
 )
 
 
@@ -275,15 +286,6 @@ def summaries_by_id(db: sqlite3.Connection, schedule_ids: Collection[str]) -> It
     among = f"schedule_id IN (SELECT value FROM json_each(?)) AND {LIVE_DEFINITION}"
     query = f"{_SUMMARY} WHERE {among} ORDER BY {IS_RULE}, namespace, name"
     return starmap(Summary, db.execute(query, (json.dumps(sorted(schedule_ids)),)))
-
-
-def ids_of_set(db: sqlite3.Connection, namespace: str, set_name: str | None) -> list[str]:
-    """Return the schedules and rules that were last applied with this set name, or with none."""
-    return [row[0] for row in db.execute(_OF_SET, (namespace, set_name))]
-
-
-def ids_of_source(db: sqlite3.Connection, namespace: str, set_name: str | None, source: Source | None) -> list[str]:
-    return [row[0] for row in db.execute(f"{_OF_SET} AND source IS ?", (namespace, set_name, source))]
 
 
 def ids_of_renamed(db: sqlite3.Connection, namespace: str) -> list[str]:
@@ -310,6 +312,17 @@ def dependants_among(db: sqlite3.Connection, upstreams: Iterable[FullName]) -> d
         for namespace, names in _by_namespace(upstreams)
         for name, schedule_id, upstream in db.execute(query, (namespace, json.dumps(names)))
     }
+
+
+def in_refusal_order(links: Mapping[FullName, str]) -> dict[FullName, str]:
+    """Order dependants, given with their upstreams, as the state machine must when it names the first at fault.
+
+    Those of one upstream stay together, and each group ranks by its first name. Omitting a group moves no other.
+    """
+    groups = defaultdict[FullName, list[FullName]](list)
+    for name in sorted(links):
+        groups[name[0], links[name]].append(name)
+    return {name: upstream for (_, upstream), names in groups.items() for name in names}
 
 
 def with_open_runs(db: sqlite3.Connection, schedule_ids: Sequence[str]) -> set[str]:

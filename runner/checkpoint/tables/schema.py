@@ -387,6 +387,8 @@ DISABLED: Final = f"enabled < 1 AND {IS_SCHEDULE} AND deleted_ms IS NULL"
 """SQL: the schedule is paused, with or without an end."""
 IS_DEFINED_SCHEDULE: Final = f"{IS_SCHEDULE} AND definition_revision + 1 > 0"
 """SQL: the same as `IS_SCHEDULE`."""
+HAS_SEVERAL_FORMER_NAMES: Final = "instr(former_names, ' ') > 0"
+"""SQL: `former_names` has more than one entry."""
 HAS_PRUNED_HISTORY: Final = "pruned_before_ms + 1 > 0"
 REQUIRED_WITHIN_S: Final = "json_extract(spec, '$.required_within_s')"
 WORK_SCOPE: Final = "(json_extract(spec, '$.pool') || '/' || json_extract(spec, '$.target.kind') || '/' || namespace)"
@@ -510,10 +512,15 @@ _INDEXES: Final = (
     ),
     f"CREATE INDEX payments_of_set ON schedules (set_name, {WORK_KEY}, namespace) WHERE {PAYMENT_OF_SET}",
     f"CREATE INDEX schedules_by_bare_name ON schedules (name, set_name, namespace) WHERE {LIVE_SCHEDULE}",
-    f"CREATE INDEX schedules_by_source ON schedules (namespace, set_name, source) WHERE {LIVE_DEFINITION}",
+    # Its last column makes it a covering index.
+    (
+        "CREATE INDEX schedules_by_source ON schedules (namespace, set_name, source, listens, name, deleted_ms)"
+        f" WHERE {LIVE_SCHEDULE}"
+    ),
     "CREATE INDEX schedules_overdue ON schedules (overdue_ms) WHERE overdue_ms IS NOT NULL",
     "CREATE INDEX schedules_resuming ON schedules (resume_ms) WHERE resume_ms IS NOT NULL",
     "CREATE INDEX schedules_renamed ON schedules (namespace, former_names) WHERE former_names IS NOT NULL",
+    f"CREATE INDEX schedules_renamed_again ON schedules (namespace, former_names) WHERE {HAS_SEVERAL_FORMER_NAMES}",
     f"CREATE INDEX schedules_paused ON schedules (namespace, name) WHERE {PAUSED}",
     f"CREATE INDEX schedules_disabled ON schedules (namespace, name) WHERE {DISABLED}",
     f"CREATE INDEX schedules_by_definition ON schedules (definition_revision) WHERE {IS_DEFINED_SCHEDULE}",

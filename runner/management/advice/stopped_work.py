@@ -5,7 +5,7 @@ import sqlite3
 from collections.abc import Iterable, Mapping
 from typing import Any, Final
 
-from fencepost.models.wording import abbreviate
+from fencepost.models.wording import MAX_NAMED, abbreviate
 from fencepost.runner.checkpoint.ops import Op
 from fencepost.runner.checkpoint.ops.management_ops import RewindClock
 from fencepost.runner.checkpoint.ops.schedule_ops import Delete, SetEnabled
@@ -17,6 +17,8 @@ from fencepost.runner.ids import format_timestamp
 
 NOTED_OPS: Final = (SetEnabled, Delete, RewindClock)
 MAX_NOTES: Final = 100
+MAX_EXAMINED: Final = 500
+"""The schedules that the note on a stop reads."""
 _RECORDED_AHEAD: Final = f"""{chains_through()}, spans AS (
     SELECT chains.namespace, name, first_ms, last_ms FROM chains CROSS JOIN skips ON schedule_id = link_id AND last_ms > :now
     UNION ALL SELECT chains.namespace, chains.name, json_extract(value, '$[0]'), json_extract(value, '$[1]')
@@ -42,10 +44,12 @@ def notes_on(op: Op, result: Mapping[str, Any]) -> Sliced[list[str]]:
 
 def notes_on_stop(db: sqlite3.Connection, full_names: Iterable[tuple[str, str]]) -> list[str]:
     """Name the required schedules among these and their dependants."""
-    stopped, waiting, seen = [], list(full_names), set[tuple[str, str]]()
+    stopped, waiting, seen = list[str](), list(full_names), set[tuple[str, str]]()
     while waiting:
         if (full_name := waiting.pop()) in seen:
             continue
+        if len(seen) == MAX_EXAMINED:
+            return [_note_on_large_stop(stopped)]
         seen.add(full_name)
         namespace, name = full_name
         row = queries.schedule_named(db, namespace, name)
@@ -56,6 +60,14 @@ def notes_on_stop(db: sqlite3.Connection, full_names: Iterable[tuple[str, str]])
         return []
     names = ", ".join(sorted(stopped)) if len(stopped) <= MAX_NOTES else abbreviate(sorted(stopped))
     return [f"this stops required work, whose further occurrences will not be outstanding: {names}"]
+
+
+def _note_on_large_stop(required_names: list[str]) -> str:
+    examples = f", such as {', '.join(sorted(required_names)[:MAX_NAMED])}," if required_names else ""
+    return (
+        f"this stops more than {MAX_EXAMINED} schedules; further occurrences of any required ones{examples}"
+        " will not be outstanding"
+    )
 
 
 def _notes_on_rewind() -> Sliced[list[str]]:

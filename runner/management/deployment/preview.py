@@ -25,6 +25,7 @@ def build_preview(commit: Commit, plan: ApplyPlan, report: Report) -> PreviewFor
     restored_ms = commit.head.restored_ms
     cautions = report.cautions()
     renames = {_full_name(edit.spec): edit.stored for edit in plan.edits if edit.renamed_from}
+    pruned_names = (report.context.plan if plan.deployment.has_unlisted else plan.deployment).pruned_names
     names, limits = defaultdict[str, list[str]](list), queries.pool_limits(db)
     for edit in plan.edits:
         names[edit.outcome].append(_full_name(edit.spec))
@@ -43,8 +44,8 @@ def build_preview(commit: Commit, plan: ApplyPlan, report: Report) -> PreviewFor
         warnings=report.warnings(None, restored_ms) + describe_cautions(cautions, None, restored_ms),
         cautions=cautions or UNSET,
         renames={name: _full_name(row.spec) for name, row in renames.items() if row} or UNSET,
-        deletes=sorted(map("/".join, plan.deployment.pruned_names)) or UNSET,
-        notes=notes_on_stop(db, plan.deployment.pruned_names) or UNSET,
+        deletes=sorted(map("/".join, pruned_names)) or UNSET,
+        notes=notes_on_stop(db, pruned_names) or UNSET,
         definition_notes=report.notes(None) or UNSET,
     )
 

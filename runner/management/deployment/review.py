@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from fencepost.runner.checkpoint.apply.deployment.match import check_before_proposing
 from fencepost.runner.checkpoint.apply.deployment.plan import Deployment
+from fencepost.runner.checkpoint.apply.deployment.pruning import pruned_groups
 from fencepost.runner.checkpoint.apply.new_runs.first_watermark import planning_start
 from fencepost.runner.checkpoint.apply.schedules import check_repeated_one_shot
 from fencepost.runner.checkpoint.apply.target_scope import ScopeCheck
@@ -17,6 +18,9 @@ from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply
 from fencepost.runner.checkpoint.tables import schedule_lists
+from fencepost.runner.checkpoint.tables.schedule_lists import Summary
+from fencepost.runner.checkpoint.tables.schedule_sources import SourceGroup, first_schedules
+from fencepost.runner.checkpoint.tables.slices import SLICE_ROWS
 from fencepost.runner.management.definitions.notes.schedule import collect_notes
 from fencepost.runner.management.deployment.checks import (
     copies,
@@ -85,6 +89,7 @@ _APPLY_CHECKS: Final[Sequence[Check[Callable[[Context], Iterable[Finding]]]]] = 
     Check(replacements.check_replacements),
     Check(targets.check_calls, retry=targets.check_calls),
     Check(sources.check_sources),
+    Check(sources.check_unsourced),
     Check(sources.check_reused_names),
     Check(sources.check_outstanding_work),
     Check(upstreams.check_skip_limit),
@@ -92,7 +97,7 @@ _APPLY_CHECKS: Final[Sequence[Check[Callable[[Context], Iterable[Finding]]]]] = 
     Check(other_namespaces.check_other_namespaces),
     Check(upstreams.check_frozen_upstreams),
 )
-"""These see the whole apply, in the step that matches it with the stored schedules."""
+"""These see the whole apply, in the step that matches it with the stored schedules unless it prunes thousands."""
 
 _SLICE_CHECKS: Final[Sequence[Check[Callable[[Context, Sequence[ScheduleSpec]], Iterable[Finding]]]]] = (
     Check(targets.check_targets, retry=targets.check_targets),
@@ -119,6 +124,9 @@ def review_apply(request: ApplyRequest, op: Apply) -> ReviewSteps[Report | OpRes
     report: Report | OpResult = yield Query(partial(_check_whole_apply, request, op), is_long)
     if isinstance(report, OpResult):
         return report
+    if report.context.plan.has_unlisted:
+        yield from _list_all_pruned(report.context)
+        yield Query(partial(_run_apply_checks, report), is_long_check(report.context.op, request.principal.targets))
     # In this order, the notes do not age the comparison of calendars.
     report.add((yield from _collect_notes(report.context)))
     if refusal := (yield from _check_later_steps(report.context)):
@@ -142,9 +150,33 @@ def _check_whole_apply(request: ApplyRequest, op: Apply, state: State) -> Report
     if isinstance(context, OpResult):
         return context
     report = Report(context, state.commit.revision)
-    for check in _select(_APPLY_CHECKS, request):
-        report.add(check(context))
+    if not context.plan.has_unlisted:
+        _run_apply_checks(report, state)
     return report
+
+
+def _run_apply_checks(report: Report, state: State) -> None:
+    context = report.context = dataclasses.replace(report.context, state=state)
+    for check in _select(_APPLY_CHECKS, context.request):
+        report.add(check(context))
+
+
+def _list_all_pruned(context: Context) -> ReviewSteps[None]:
+    """Add to the plan the schedules that only later steps prune. The checks and a dry run must know of them all."""
+    plan = context.plan
+    listed_ids = plan.continued_ids.union(
+        (row.schedule_id for row in plan.removed), (row.schedule_id for row in plan.remaining)
+    )
+    for group in pruned_groups(context.op):
+        after = ""
+        while rows := (yield Query(partial(_read_summaries, group, after))):
+            plan.remaining += [row for row in rows if row.schedule_id not in listed_ids]
+            after = rows[-1].name
+
+
+def _read_summaries(group: SourceGroup, after: str, state: State) -> list[Summary]:
+    db = state.commit.tables
+    return list(schedule_lists.summaries_by_id(db, first_schedules(db, group, SLICE_ROWS, after).values()))
 
 
 def _match(request: ApplyRequest, op: Apply, state: State) -> Context | OpResult:

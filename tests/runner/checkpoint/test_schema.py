@@ -157,7 +157,7 @@ def test_api_queries_use_indexes() -> None:
 def test_dependency_queries_use_indexes() -> None:
     driver = owned_checkpoint()
     waits = plans(driver, lambda: queries.open_scheduled_runs(driver.db, SCHEDULE, 0, 5))
-    follows = plans(driver, lambda: queries.dependants(driver.db, "demo"))
+    follows = plans(driver, lambda: queries.dependants_of(driver.db, "demo", "tick"))
     for (plan,), index in (
         (waits.values(), "runs_of_schedule (schedule_id=? AND state=?"),
         (follows.values(), "schedules_after"),

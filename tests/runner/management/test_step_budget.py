@@ -9,14 +9,19 @@ from unittest.mock import patch
 import pytest
 
 from fencepost.runner.authorization import MANAGEMENT
+from fencepost.runner.checkpoint.apply.deployment.pruning import DELETIONS_PER_STEP
+from fencepost.runner.checkpoint.apply.schedules import check_apply
+from fencepost.runner.checkpoint.ops import VERSION
 from fencepost.runner.checkpoint.ops.management_ops import Operation, RewindClock
-from fencepost.runner.management.advice.stopped_work import notes_on
+from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Origin, Pruning
+from fencepost.runner.checkpoint.tables.transaction import Commit
+from fencepost.runner.management.advice.stopped_work import MAX_EXAMINED, notes_on, notes_on_stop
 from fencepost.runner.management.api import condition_monitor
 from fencepost.runner.management.api.routes import management_routes
 from fencepost.runner.owner.stranded import SLICE_ROWS, Survey
-from tests.support.large_site import large_site, undoing_changes
+from tests.support.large_site import large_site, name_of, undoing_changes
 from tests.support.management import OPERATOR, TOKENS, decoded
-from tests.support.required import DAY_MS
+from tests.support.required import DAY_MS, schedule
 from tests.support.route_requests import NEWCOMER, NEWCOMER_TOKEN, Call, add_other_work, requests
 from tests.support.step_meter import metering
 
@@ -61,6 +66,51 @@ async def test_no_route_exceeds_the_budget_of_a_step(site, method, path):
 def test_every_route_and_no_other_is_enumerated(site):
     served = {(each.method, each.path) for each in management_routes(site.voter.management)}
     assert set(requests(site)) <= served == set(MANAGEMENT)
+
+
+def count_customers(site, kind):
+    return site.db.execute("SELECT COUNT(*) FROM schedules WHERE name GLOB ?", (f"{kind}-*",)).fetchone()[0]
+
+
+def edit_customers(site, kind, assignments):
+    site.db.execute(f"UPDATE schedules SET {assignments} WHERE namespace = 'demo' AND name GLOB '{kind}-*'")
+    site.voter.machine.clear_caches()
+
+
+async def test_a_step_of_a_large_pruning_costs_no_more_in_a_larger_set(site):
+    scope = Pruning({"file": ("demo",)}, any_source=False, rules="all", limit=None)
+    op = Apply(Operation("olga", "k", "d"), (), (), origin=Origin("file", "shop"), pruning=scope)
+    steps = []
+    for kind in ("paused", "healthy"):
+        edit_customers(site, kind, "source = 'file', set_name = 'shop'")
+        with metering(site) as meter:
+            plan = check_apply(Commit.read_only(site.db, site.clock.now_ms, VERSION), op)
+        assert len(plan.deployment.first_step) == DELETIONS_PER_STEP
+        steps.append(meter.total.sql_steps)
+    assert steps[1] < steps[0] + CUSTOMERS["healthy"]
+    query = {"source": "file", "set": "shop", "prune": "true", "namespaces": "demo", "dry_run": "true"}
+    preview = await site.post("/v1/apply", {}, **query)
+    assert preview["deletes"] == [
+        f"demo/{name_of(kind, n)}" for kind in ("healthy", "paused") for n in range(count_customers(site, kind))
+    ]
+
+
+async def test_a_new_dependant_passes_over_renamed_schedules_and_those_with_its_target(site):
+    edit_customers(site, "failed", f"former_names = 'old-' || name, digest = '{site.row(name_of('failed')).digest}'")
+    dependant = schedule("copy", after=name_of("late"), command={"argv": [name_of("failed")]})
+    with metering(site) as meter:
+        await site.apply(dependant)
+    meter.assert_within_budget(max_sql_steps=15_000)
+    assert site.row("copy").predecessor_until_ms == site.clock.now_ms
+
+
+async def test_the_note_on_a_large_stop_reads_only_some_of_its_schedules(site):
+    with metering(site) as meter:
+        (note,) = notes_on_stop(site.db, [("demo", name_of("late", n)) for n in range(CUSTOMERS["late"])])
+    meter.assert_within_budget(max_sql_steps=MAX_EXAMINED * 150)
+    assert note.startswith(
+        "this stops more than 500 schedules; further occurrences of any required ones, such as demo/"
+    )
 
 
 async def test_the_notes_on_a_rewind_stay_within_the_budget(site):

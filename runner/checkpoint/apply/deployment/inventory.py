@@ -1,7 +1,8 @@
 """Reads the stored state that `rules.plan_deployment` decides by."""
 
 import sqlite3
-from collections.abc import Iterable, Sequence
+from collections import Counter
+from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass, field
 from itertools import chain
 
@@ -10,11 +11,12 @@ from fencepost.runner.checkpoint.apply.deployment.former_names import names_to_l
 from fencepost.runner.checkpoint.apply.restraints import has_progress, is_paused
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Pruning
 from fencepost.runner.checkpoint.records import Schedule
-from fencepost.runner.checkpoint.tables import schedule_lists
+from fencepost.runner.checkpoint.tables import schedule_lists, schedule_sources
 from fencepost.runner.checkpoint.tables.schedule_lists import Summary
+from fencepost.runner.checkpoint.tables.schedule_sources import SourceGroup
 from fencepost.runner.checkpoint.tables.similar_schedules import ids_with_work
 from fencepost.runner.params import default_target
-from fencepost.runner.schedule_spec import FullName, ScheduleSpec
+from fencepost.runner.schedule_spec import After, FullName, ScheduleSpec
 from fencepost.worker.protocol.unset_fields import equivalent_digests
 
 
@@ -25,7 +27,9 @@ class Inventory:
     Attributes:
         named: the rows, tombstones too, whose names it declares or gives in `renamed_from`.
         formerly_named: the rows that once had such a name.
-        omitted: the definitions of its source that it leaves out, and therefore prunes or withdraws.
+        omitted: the definitions of its source that it leaves out, and therefore prunes or withdraws. If they
+            take several steps to prune, only those that can decide the next step.
+        unlisted: how many more it prunes. They are counted only until they exceed the limit on deletions, if any.
         others: in the namespaces that it prunes, the schedules of other sources that a rule may concern.
         decoded: by ID, the rows of the first two, and those of the last two that one command can handle.
         upstreams: in a large apply, the omitted schedules that others run after.
@@ -37,6 +41,7 @@ class Inventory:
     named: dict[FullName, Schedule]
     formerly_named: dict[FullName, list[Schedule]]
     omitted: list[Summary] = field(default_factory=list)
+    unlisted: int = 0
     others: list[Summary] = field(default_factory=list)
     decoded: dict[str, Schedule] = field(default_factory=dict)
     upstreams: set[FullName] = field(default_factory=set)
@@ -83,6 +88,7 @@ def read_inventory(db: sqlite3.Connection, op: Apply, *, ignores_limits: bool = 
         namespaces = set(pruning.namespaces_of(op.pruning))
         omitted = (row for row in schedule_lists.summaries_by_id(db, ids) if row.namespace in namespaces)
         stored.omitted, stored.others = pruning.split_omitted(op, op.pruning, omitted)
+        stored.unlisted = _count_unlisted(db, op, op.pruning, stored)
     elif op.withdrawn:
         withdrawn = schedule_lists.by_name(db, set(op.withdrawn) - declared).values()
         stored.omitted = list(schedule_lists.summaries_by_id(db, [row.schedule_id for row in withdrawn]))
@@ -98,21 +104,56 @@ def _ids_to_summarize(
     db: sqlite3.Connection, op: Apply, scope: Pruning, new: Sequence[ScheduleSpec], stored: Inventory
 ) -> set[str]:
     """Select what an apply may prune, and the few others that its rules can concern, out of perhaps 100,000."""
-    set_name = op.origin.set_name if op.origin else None
     new_digests = set(digests_of(*new))
     ids = {*stored.decoded, *stored.same_work}
-    for source, namespaces in scope.namespaces.items():
-        for namespace in namespaces:
-            if scope.any_source:
-                ids.update(schedule_lists.ids_of_set(db, namespace, set_name))
-            else:
-                ids.update(schedule_lists.ids_of_source(db, namespace, set_name, source))
-    for namespace in pruning.namespaces_of(scope):
-        ids.update(schedule_lists.ids_of_source(db, namespace, None, None))
-        if new:
+    if new:
+        for namespace in pruning.namespaces_of(scope):
             ids.update(schedule_lists.ids_of_renamed(db, namespace))
             ids.update(schedule_lists.ids_with_digests(db, namespace, new_digests))
+        for group in pruning.unsourced_groups(op):
+            ids.update(schedule_sources.first_schedules(db, group, -1).values())
+    for group in pruning.pruned_groups(op):
+        ids.update(_ids_to_prune(db, op, group, new_digests, known=len(ids)))
     return ids
+
+
+def _ids_to_prune(
+    db: sqlite3.Connection, op: Apply, group: SourceGroup, new_digests: Collection[str], known: int
+) -> set[str]:
+    """Select a whole group or, if it is large, enough of it that the rules decide as they would with all of it.
+
+    Args:
+        known: how many rows are selected for other reasons. `_ids_to_decode` may pass over each of them.
+    """
+    ids = set(schedule_sources.rule_ids(db, group))
+    limit = known + pruning.MAX_ROWS + 1
+    if schedule_sources.count_schedules(db, group, limit + 1) > limit:
+        ids.update(schedule_sources.linked_ids(db, group), _ids_of_declared_upstreams(db, op, group.namespace))
+        ids.update(schedule_sources.ids_with_digests(db, group, new_digests))
+        limit += len(ids)
+        if new_digests:
+            ids.update(schedule_sources.first_restrained_ids(db, group, limit))
+    return ids.union(schedule_sources.first_schedules(db, group, limit).values())
+
+
+def _ids_of_declared_upstreams(db: sqlite3.Connection, op: Apply, namespace: str) -> list[str]:
+    """Select the schedules that an `after` of the apply may mean, by their current or a former name."""
+    triggers = (spec.trigger for spec in op.schedules if spec.namespace == namespace)
+    names = {(namespace, each.schedule) for each in triggers if isinstance(each, After)}
+    rows = chain(schedule_lists.by_name(db, names).values(), *schedule_lists.by_former_name(db, names).values())
+    return [row.schedule_id for row in rows]
+
+
+def _count_unlisted(db: sqlite3.Connection, op: Apply, scope: Pruning, stored: Inventory) -> int:
+    declared = {spec.full_name for spec in op.schedules}
+    live = [row for name, row in stored.named.items() if name in declared and row.deleted_ms is None]
+    listed = Counter(SourceGroup(row.namespace, row.set_name, row.source) for row in stored.omitted if not row.is_rule)
+    listed.update(SourceGroup(row.spec.namespace, row.set_name, row.source) for row in live if not row.spec.is_rule)
+    enough = min(scope.limit or 0, 1 << 60) + 1  # it must fit an integer of SQLite
+    return sum(
+        schedule_sources.count_schedules(db, group, listed[group] + enough) - listed[group]
+        for group in pruning.pruned_groups(op)
+    )
 
 
 def _ids_to_decode(new: Sequence[ScheduleSpec], stored: Inventory) -> list[str]:

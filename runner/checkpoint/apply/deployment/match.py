@@ -29,7 +29,7 @@ def check_before_proposing(commit: Commit, op: Apply) -> Deployment | OpResult:
         return plan
     if isinstance(matched, OpResult):
         return matched
-    return replace(matched, unsourced=plan.unsourced, replaced=plan.replaced, cautions=plan.cautions)
+    return replace(matched, replaced=plan.replaced, cautions=plan.cautions)
 
 
 def _plan_by_current_rules(commit: Commit, op: Apply) -> Deployment | OpResult:

@@ -91,7 +91,6 @@ def check_copies(op: Apply, stored: Inventory, plan: Deployment) -> OpResult | N
     """Refuse a new schedule that looks like the successor of one which this apply may not prune, or add a caution."""
     continued_ids = plan.continued_ids
     others = [row for row in stored.others if row.schedule_id not in continued_ids]
-    plan.unsourced = [row for row in others if row.source is None]
     created = plan.created(op.schedules)
     if not (others and created):
         return None

@@ -33,9 +33,9 @@ class Deployment:
         rows: the row that each definition continues, by the definition's name.
         displaced: the tombstones that have a renamed schedule's new name. Each takes its old name instead.
         removed: what it prunes, or at least `MAX_ROWS` of that.
-        remaining: the rest of what it prunes.
+        remaining: the rest of what it prunes, unless it `has_unlisted`.
+        has_unlisted: later steps prune further schedules, which cannot affect this one.
         first_step: if it is too large for one command, what to prune before anything else is changed.
-        unsourced: omitted schedules in the pruned namespaces that stay because they have no recorded source.
         inferred: the new names of the schedules that it renames without `renamed_from`.
         replaced: for a new schedule, the removed one that did the same work.
         left_out_ms: the `Schedule.left_out_ms` to store for a retimed schedule, by NAMESPACE/NAME.
@@ -47,8 +47,8 @@ class Deployment:
     displaced: list[Schedule] = field(default_factory=list)
     removed: list[Schedule] = field(default_factory=list)
     remaining: list[Summary] = field(default_factory=list)
+    has_unlisted: bool = False
     first_step: list[Schedule] = field(default_factory=list)
-    unsourced: list[Summary] = field(default_factory=list)
     inferred: set[FullName] = field(default_factory=set)
     replaced: dict[FullName, Schedule] = field(default_factory=dict)
     left_out_ms: dict[str, int] = field(default_factory=dict)

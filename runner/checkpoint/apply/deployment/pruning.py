@@ -3,12 +3,14 @@
 import sqlite3
 from collections import defaultdict
 from collections.abc import Container, Hashable, Iterable, Mapping, Sequence
-from typing import Final
+from typing import Final, get_args
 
+from fencepost.models.common import Source
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Pruning
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.tables import schedule_lists
 from fencepost.runner.checkpoint.tables.schedule_lists import Summary
+from fencepost.runner.checkpoint.tables.schedule_sources import SourceGroup
 from fencepost.runner.params import default_target
 from fencepost.runner.schedule_spec import After, FullName, ScheduleSpec
 from fencepost.runner.target_fields import work_of
@@ -21,6 +23,25 @@ DELETIONS_PER_STEP: Final = 500
 
 def namespaces_of(pruning: Pruning) -> list[str]:
     return sorted({namespace for each in pruning.namespaces.values() for namespace in each})
+
+
+def pruned_groups(op: Apply) -> list[SourceGroup]:
+    """Return the groups whose omitted schedules an apply prunes."""
+    if not op.pruning:
+        return []
+    set_name = op.origin.set_name if op.origin else None
+    if op.pruning.any_source:
+        sources = (None, *get_args(Source))
+        return [SourceGroup(namespace, set_name, each) for namespace in namespaces_of(op.pruning) for each in sources]
+    reach = {(namespace, source) for source, each in op.pruning.namespaces.items() for namespace in each}
+    return [SourceGroup(namespace, set_name, source) for namespace, source in sorted(reach)]
+
+
+def unsourced_groups(op: Apply) -> list[SourceGroup]:
+    """Return the groups without a source that stay, although the apply prunes their namespace."""
+    pruned = pruned_groups(op)
+    groups = (SourceGroup(namespace, None, None) for namespace in (namespaces_of(op.pruning) if op.pruning else ()))
+    return [group for group in groups if group not in pruned]
 
 
 def split_omitted(op: Apply, pruning: Pruning, omitted: Iterable[Summary]) -> tuple[list[Summary], list[Summary]]:

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from fencepost.runner.checkpoint.apply.deployment.plan import HAS_DEPENDANTS, Deployment
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.records import Schedule
-from fencepost.runner.checkpoint.tables import queries, schedule_lists
+from fencepost.runner.checkpoint.tables import schedule_lists
 from fencepost.runner.schedule_spec import After, FullName, ScheduleSpec
 
 
@@ -93,22 +93,21 @@ def find_orphan(
         gone: the names that it prunes or renames.
     """
     pruned = found.pruned_names
-    declared = {spec.full_name for spec in specs}
-    remaining = (name for name in schedule_lists.dependants_among(db, pruned) if name not in gone)
-    upstreams = ((spec.namespace, spec.trigger.schedule) for spec in specs if type(spec.trigger) is After)
-    if declared.issuperset(remaining) and pruned.isdisjoint(upstreams):
-        return None
-    # Which orphan the result names depends on the order of all dependants, so only a refusal reads them all.
-    links = {
-        (namespace, name): upstream
-        for namespace in sorted({namespace for namespace, _ in pruned})
-        for upstream, dependants in queries.dependants(db, namespace).items()
-        for name in dependants
-        if (namespace, name) not in gone
+    # A definition ranks among the dependants of its stored upstream, so those are read too.
+    stored = schedule_lists.by_name(db, (spec.full_name for spec in specs if _runs_after_any(spec, pruned))).values()
+    former_upstreams = {
+        (row.spec.namespace, row.spec.trigger.schedule) for row in stored if type(row.spec.trigger) is After
     }
+    dependants = schedule_lists.dependants_among(db, pruned | former_upstreams)
+    ordered = schedule_lists.in_refusal_order({name: upstream for name, (_, upstream) in dependants.items()})
+    links = {name: upstream for name, upstream in ordered.items() if name not in gone}
     links |= {spec.full_name: spec.trigger.schedule if type(spec.trigger) is After else "" for spec in specs}
     for (namespace, name), upstream in links.items():
         if (namespace, upstream) in pruned:
             detail = {"schedule": f"{namespace}/{name}", "runs_after": f"{namespace}/{upstream}"}
             return OpResult("refused", HAS_DEPENDANTS, detail=detail)
     return None
+
+
+def _runs_after_any(spec: ScheduleSpec, upstreams: Container[FullName]) -> bool:
+    return type(spec.trigger) is After and (spec.namespace, spec.trigger.schedule) in upstreams

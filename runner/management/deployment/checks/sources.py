@@ -1,19 +1,23 @@
 """Checks the sources of an apply's definitions, and what its pruning and renames leave behind."""
 
 from collections.abc import Iterator
+from typing import Final
 
-from fencepost.models.wording import abbreviate
+from fencepost.models.wording import MAX_NAMED, abbreviate
 from fencepost.runner.checkpoint.apply.deployment.former_names import source_of
+from fencepost.runner.checkpoint.apply.deployment.pruning import unsourced_groups
 from fencepost.runner.checkpoint.apply.write_schedules import pause_after
 from fencepost.runner.checkpoint.states.occurrence import has_same_times
-from fencepost.runner.checkpoint.tables import outstanding, schedule_lists
+from fencepost.runner.checkpoint.tables import outstanding, schedule_lists, schedule_sources
 from fencepost.runner.management.deployment.context import Context
 from fencepost.runner.management.deployment.findings import Code, Finding, group_findings
 from fencepost.runner.schedule_spec import AppliedBy
 
+_MAX_COUNTED: Final = 1_000 + MAX_NAMED
+
 
 def check_sources(context: Context) -> Iterator[Finding]:
-    """Find the definitions that change or lack a source, return paused, or are another's and pruned."""
+    """Find the definitions that change their source, return paused, or are another's and pruned."""
     return group_findings(_find_source_changes(context), label=lambda names: [abbreviate(names)])
 
 
@@ -33,8 +37,20 @@ def _find_source_changes(context: Context) -> Iterator[Finding]:
             yield Finding(
                 Code.PRUNED_FROM_OTHER_SOURCE, "/".join(row.spec.full_name), {"old": _describe(row.applied_by)}
             )
-    for each in plan.unsourced:
-        yield Finding(Code.UNSOURCED, "/".join(each.full_name))
+
+
+def check_unsourced(context: Context) -> Iterator[Finding]:
+    """Find the omitted schedules in the pruned namespaces that stay, because they have no recorded source."""
+    continued_ids = context.plan.continued_ids
+    names: list[str] = []
+    for group in unsourced_groups(context.op):
+        found = schedule_sources.first_schedules(context.db, group, _MAX_COUNTED + 1 + len(continued_ids))
+        names += [f"{group.namespace}/{name}" for name, each in found.items() if each not in continued_ids]
+        if len(names) > _MAX_COUNTED:
+            yield Finding(Code.UNSOURCED, f"{', '.join(names[:MAX_NAMED])} and over {_MAX_COUNTED - MAX_NAMED} more")
+            return
+    if names:
+        yield Finding(Code.UNSOURCED, abbreviate(names))
 
 
 def check_reused_names(context: Context) -> Iterator[Finding]:
