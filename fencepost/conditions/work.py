@@ -24,6 +24,7 @@ _LISTS: Final = {
     "calendars": "calendars that end soon",
     "retrying": "schedules that are being retried",
     "killed_processes": "schedules whose background processes were killed",
+    "unknown_required": "required schedules and tasks with an unknown outcome",
 }
 _WAIT_FOR_PROCESSES: Final = 'Make the command wait for its processes; in a shell script, end with "wait".'
 

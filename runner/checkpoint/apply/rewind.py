@@ -39,7 +39,9 @@ MAX_PER_STEP: Final = 200
 
 _UNDONE_SKIPS: Final = (run_states.MISSED_WINDOW, *DELIBERATE)
 """Skips that follow from the calendar and the time alone."""
-_AHEAD: Final = f"SELECT schedule_id FROM schedules WHERE {NOT_JOB} AND MAX(watermark_ms, IFNULL(pruned_before_ms, 0)) > ? ORDER BY schedule_id LIMIT ?"
+IS_AHEAD: Final = "MAX(watermark_ms, IFNULL(pruned_before_ms, 0)) > ?"
+"""SQL: the schedule has been planned or pruned beyond a time. An index would have to be updated for every run."""
+_AHEAD: Final = f"SELECT schedule_id FROM schedules WHERE {NOT_JOB} AND {IS_AHEAD} ORDER BY schedule_id LIMIT ?"
 _FIRST_RUN: Final = "SELECT MIN(scheduled_for_ms) FROM runs WHERE schedule_id = ? AND scheduled_for_ms > ?"
 _REWIND_SCHEDULE: Final = (
     "UPDATE schedules SET watermark_ms = :watermark, pruned_before_ms = MIN(pruned_before_ms, :watermark),"
@@ -147,7 +149,7 @@ def rewind(commit: Commit, op: RewindClock) -> OpResult:
         [run_id for (run_id,) in commit.tables.execute(query, values | {"limit": MAX_PER_STEP}).fetchall()]
         for query in (_WAITING_OCCURRENCES, _EXPIRED_JOBS)
     )
-    schedule_ids = schedules_ahead(commit.tables, op.to_ms)
+    schedule_ids = _schedules_ahead(commit.tables, op.to_ms)
     for past in op.past or ():
         _split_off(commit, past, cause)
     for run_id in waiting:
@@ -174,7 +176,7 @@ def rewind(commit: Commit, op: RewindClock) -> OpResult:
     return OpResult("done", detail={**detail, "finished": True})
 
 
-def schedules_ahead(db: sqlite3.Connection, to_ms: int) -> list[str]:
+def _schedules_ahead(db: sqlite3.Connection, to_ms: int) -> list[str]:
     """Return the IDs of the schedules that the next step rewinds."""
     return [each for (each,) in db.execute(_AHEAD, (to_ms, MAX_PER_STEP)).fetchall()]
 

@@ -32,15 +32,20 @@ _AWAITED: Final = (
     f"SELECT COUNT(*) FROM attempts WHERE {OPEN} AND worker = ? AND incarnation = ?"  # noqa: S608 -- constants of this package
     f" AND state != 'Claimed' AND unresolved = 0 AND {_KIND_WANTED} AND {_IN_NAMESPACES}"
 )
-_UNRESOLVED: Final = f"SELECT COUNT(*) FROM attempts WHERE {ATTESTABLE} AND released = 0"  # noqa: S608 -- the same
-_BY_POOL: Final = (
-    "SELECT authority, COUNT(*) FROM attempts INDEXED BY attempts_attestable"  # noqa: S608 -- the same
-    f" WHERE {ATTESTABLE} AND released = 0 AND exempt IS NULL GROUP BY authority ORDER BY authority"
+SLICE_ATTEMPTS: Final = 100
+"""A summary reads each attempt of a slice several times, with its run and schedule."""
+_KEY: Final = "worker, incarnation, run_id, n"
+_PAST_CURSOR: Final = (
+    f"FROM attempts INDEXED BY attempts_attestable WHERE {ATTESTABLE}"
+    f" AND ({_KEY}) > (:after0, :after1, :after2, :after3)"
 )
+IN_SLICE: Final = f"{_PAST_CURSOR} AND ({_KEY}) <= (:last0, :last1, :last2, :last3)"
+"""SQL, from `FROM` on: the attempts within the bounds that `Slices` returns."""
 
 Cursor = tuple[str, str, str, int]
 """A pagination cursor: worker, incarnation, run and attempt."""
 FIRST_CURSOR: Final[Cursor] = ("", "", "", 0)
+_LAST_CURSOR: Final[Cursor] = ("\U0010ffff", "", "", 0)
 Namespaces = Collection[str] | None
 """The namespaces whose attempts count; None for all."""
 
@@ -97,15 +102,21 @@ def cursor_of(attempt: Attempt) -> Cursor:
     return attempt.worker, attempt.incarnation, attempt.run_id, attempt.n
 
 
-def count_unresolved(db: sqlite3.Connection) -> int:
-    """Count the Unknown attempts and unresolved stops that are not released, and so still hold pool capacity."""
-    count: int = db.execute(_UNRESOLVED).fetchone()[0]
-    return count
+class Slices:
+    """Divides the attempts that can be attested into ranges for `IN_SLICE`."""
 
+    def __init__(self) -> None:
+        self._after = FIRST_CURSOR
 
-def unresolved_by_pool(db: sqlite3.Connection) -> dict[str, int]:
-    """Count the slots that Unknown attempts and unresolved stops hold in each pool that has any, ordered by name."""
-    return dict(db.execute(_BY_POOL).fetchall())
+    @property
+    def is_done(self) -> bool:
+        return self._after == _LAST_CURSOR
+
+    def next_bounds(self, db: sqlite3.Connection) -> dict[str, object]:
+        after: dict[str, object] = {f"after{index}": value for index, value in enumerate(self._after)}
+        find_end = f"SELECT {_KEY} {_PAST_CURSOR} ORDER BY {_KEY} LIMIT 1 OFFSET {SLICE_ATTEMPTS - 1}"
+        self._after = db.execute(find_end, after).fetchone() or _LAST_CURSOR
+        return after | {f"last{index}": value for index, value in enumerate(self._after)}
 
 
 def count_in_flight(

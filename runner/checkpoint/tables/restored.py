@@ -4,7 +4,7 @@
 
 import json
 import sqlite3
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from fencepost.runner.checkpoint.states.completion import may_be_complete
@@ -12,7 +12,7 @@ from fencepost.runner.checkpoint.states.evidence import ALIVE
 from fencepost.runner.checkpoint.states.new_attempt import RESTORED
 from fencepost.runner.checkpoint.states.resolution import result_outside_attempts
 from fencepost.runner.checkpoint.tables import queries
-from fencepost.runner.checkpoint.tables.attestable import RUN_NAMESPACE, Namespaces
+from fencepost.runner.checkpoint.tables.attestable import IN_SLICE, RUN_NAMESPACE, Namespaces
 from fencepost.runner.checkpoint.tables.schema import ATTESTABLE, RESTORES, SPEC_NOT_IDEMPOTENT
 
 _HAS_ATTEMPT: Final = "SELECT 1 FROM attempts WHERE attempts.run_id = runs.run_id"
@@ -45,15 +45,14 @@ _MAY_HAVE_RESULT: Final = (
 )
 _ATTESTED: Final = f"SELECT run_id, namespace, schedule, {_IS_REPEATABLE}, {_MAY_HAVE_RESULT}"
 _LISTED: Final = "(SELECT value FROM json_each(:listed))"
-_ALL_ATTESTED: Final = (
-    f"{_ATTESTED} FROM runs INDEXED BY runs_by_state"
-    f" WHERE (:listed IS NULL OR namespace IN {_LISTED}) AND {AWAITS_DECISION} ORDER BY run_id"
+_NEXT_QUIESCED: Final = (
+    "SELECT run_id FROM runs INDEXED BY runs_by_state WHERE state = 'Quiesced' AND run_id > ? ORDER BY run_id LIMIT ?"
 )
 _ATTESTED_AMONG: Final = (
     f"{_ATTESTED} FROM json_each(:listed) CROSS JOIN runs ON run_id = value WHERE {AWAITS_DECISION}"
 )
 _UNATTESTED: Final = (
-    f"FROM attempts INDEXED BY attempts_attestable WHERE {ATTESTABLE} AND {PREDATES_RESTORE}"
+    f"SELECT run_id, last_word IS '{ALIVE}' {IN_SLICE} AND {PREDATES_RESTORE}"
     f" AND (:listed IS NULL OR {RUN_NAMESPACE} IN {_LISTED})"
 )
 _BACKUP_TIMES: Final = (
@@ -82,33 +81,38 @@ def is_restored(db: sqlite3.Connection, run_id: str) -> bool:
     return db.execute(f"SELECT 1 FROM runs WHERE run_id = ? AND {IS_RESTORED}", (run_id,)).fetchone() is not None
 
 
-def count_unattested(db: sqlite3.Connection, namespaces: Namespaces) -> int:
-    count: int = db.execute(f"SELECT COUNT(*) {_UNATTESTED}", _listed(namespaces)).fetchone()[0]
-    return count
+def unattested_in(
+    db: sqlite3.Connection, bounds: Mapping[str, object], namespaces: Namespaces
+) -> list[tuple[str, int]]:
+    """Return the run ID of each unattested attempt in a slice, and whether it was last reported alive."""
+    return db.execute(_UNATTESTED, {**bounds, **_listed(namespaces)}).fetchall()
 
 
-def running(db: sqlite3.Connection, namespaces: Namespaces, polled_ids: set[str]) -> list[str]:
-    """Return the IDs of the unattested runs that are among `polled_ids`, or were last reported alive."""
-    rows = db.execute(f"SELECT run_id, last_word {_UNATTESTED}", _listed(namespaces))
-    return sorted(run_id for run_id, status in rows if status == ALIVE or run_id in polled_ids)
+def quiesced_ids(db: sqlite3.Connection, after: str, limit: int) -> list[str]:
+    """Return the next runs that may await a decision, oldest first."""
+    return [run_id for (run_id,) in db.execute(_NEXT_QUIESCED, (after, limit))]
 
 
-def attested(db: sqlite3.Connection, namespaces: Namespaces) -> Iterator[AttestedRun]:
-    """Yield the runs that await a decision, oldest first."""
-    return _classify(db, db.execute(_ALL_ATTESTED, _listed(namespaces)))
+def attested_among(db: sqlite3.Connection, run_ids: Sequence[str]) -> Iterator[AttestedRun]:
+    """Yield those of these runs that await a decision, in the same order."""
+    return _classify(db, db.execute(_ATTESTED_AMONG, _listed(run_ids)))
 
 
 def rerunnable_among(db: sqlite3.Connection, run_ids: Sequence[str]) -> set[str]:
-    rows = db.execute(_ATTESTED_AMONG, _listed(run_ids))
-    return {run.run_id for run in _classify(db, rows) if run.is_rerunnable}
+    return {run.run_id for run in attested_among(db, run_ids) if run.is_rerunnable}
 
 
-def backup_time(db: sqlite3.Connection, run_ids: Sequence[str]) -> str | None:
-    """Return the time of the first backup that restored one of these runs, or else of the last. None if unrecorded."""
+def oldest_generation(db: sqlite3.Connection, run_ids: Sequence[str]) -> int:
+    """Return the earliest generation in which one of these runs had its last attempt."""
+    generation: int = db.execute(_OLDEST_GENERATION, _listed(run_ids)).fetchone()[0]
+    return generation
+
+
+def backup_time(db: sqlite3.Connection, generation: int | None) -> str | None:
+    """Return the time of the first backup that was restored after a generation, or else of the last. None if unrecorded."""
     times: dict[int, str | None] = dict(db.execute(_BACKUP_TIMES))
-    if len(times) > 1 and run_ids:
-        (oldest,) = db.execute(_OLDEST_GENERATION, _listed(run_ids)).fetchone()
-        return next((at for generation, at in times.items() if generation > oldest), None)
+    if len(times) > 1 and generation is not None:
+        return next((at for later, at in times.items() if later > generation), None)
     return times[max(times)] if times else None
 
 

@@ -2,8 +2,7 @@
 
 import math
 import sqlite3
-from collections.abc import Iterator
-from itertools import islice
+from collections.abc import Container, Iterator, Sequence
 from typing import Final
 
 from msgspec.structs import replace
@@ -16,44 +15,100 @@ from fencepost.models.reasons import ReasonForm
 from fencepost.models.restored import NEEDS_DECISION, RestoredDetails, RestoredForm, UndecidedRun
 from fencepost.runner.calendar.timestamps import parse_utc_ms
 from fencepost.runner.checkpoint.ops.features import Feature
-from fencepost.runner.checkpoint.tables import queries, restored
-from fencepost.runner.checkpoint.tables.transaction import Commit
+from fencepost.runner.checkpoint.records import Head
+from fencepost.runner.checkpoint.tables import attestable, queries, restored, slices
+from fencepost.runner.checkpoint.tables.slices import Sliced
 from fencepost.runner.management.advice.caution import Doubt
 from fencepost.runner.workers.fleet import Fleet
 
 MAX_UNDECIDED: Final = 100
 
 
-def summarize(db: sqlite3.Connection, principal: Principal, now_ms: int, version: int) -> RestoredForm:
-    attested = list(restored.attested(db, principal.namespaces))
-    rerunnable = [run.run_id for run in attested if run.is_rerunnable]
-    mark = _current_mark(db, version)
-    doubt = Doubt.of(_reasons(restored.backup_time(db, rerunnable), now_ms, version))
-    rerun = BulkAction(verb="rerun", filters=("--restored",)).offered(mark)
-    return RestoredForm(
-        unattested=restored.count_unattested(db, principal.namespaces),
-        rerunnable=len(rerunnable),
-        undecided=len(attested) - len(rerunnable),
-        caution=doubt.caution or "",
-        reasons=doubt.reasons,
-        command=rerun.command if rerunnable else None,
-    )
+class RestoredSearch:
+    """Counts the restored runs a slice at a time.
+
+    The unattested ones come first, so that an attestation during the search cannot hide a run. The mark is that of the
+    first slice, so that the offered rerun leaves out whatever has changed since.
+
+    Args:
+        polled_ids: the runs that workers list as running.
+    """
+
+    def __init__(self, principal: Principal, head: Head, polled_ids: Container[str] = ()) -> None:
+        self.head = head
+        self.running: list[str] = []
+        self.first_undecided: list[UndecidedRun] = []
+        self._namespaces = principal.namespaces
+        self._polled_ids = polled_ids
+        self._attempts = attestable.Slices()
+        self._after_run_id = ""
+        self._unattested = self._rerunnable = self._undecided = 0
+        self._generations: set[int] = set()
+
+    def advance(self, db: sqlite3.Connection) -> bool:
+        """Read the next slice, and return whether it was the last."""
+        if not self._attempts.is_done:
+            self._read_unattested(db)
+            if not self._attempts.is_done:
+                return False
+        run_ids = restored.quiesced_ids(db, self._after_run_id, slices.SLICE_ROWS)
+        self._read_attested(db, run_ids)
+        if len(run_ids) < slices.SLICE_ROWS:
+            return True
+        self._after_run_id = run_ids[-1]
+        return False
+
+    def _read_unattested(self, db: sqlite3.Connection) -> None:
+        rows = restored.unattested_in(db, self._attempts.next_bounds(db), self._namespaces)
+        self._unattested += len(rows)
+        self.running += [run_id for run_id, is_alive in rows if is_alive or run_id in self._polled_ids]
+
+    def _read_attested(self, db: sqlite3.Connection, run_ids: Sequence[str]) -> None:
+        rerunnable = []
+        for run in restored.attested_among(db, run_ids):
+            if self._namespaces is not None and run.namespace not in self._namespaces:
+                continue
+            if run.is_rerunnable:
+                rerunnable.append(run.run_id)
+                continue
+            self._undecided += 1
+            if len(self.first_undecided) < MAX_UNDECIDED:
+                self.first_undecided.append(UndecidedRun(run.run_id, run.namespace, run.schedule))
+        if rerunnable:
+            self._rerunnable += len(rerunnable)
+            self._generations.add(restored.oldest_generation(db, rerunnable))
+
+    def summary(self, db: sqlite3.Connection, now_ms: int, version: int) -> RestoredForm:
+        backup_at = restored.backup_time(db, min(self._generations, default=None))
+        doubt = Doubt.of(_reasons(backup_at, now_ms, version))
+        rerun = BulkAction(verb="rerun", filters=("--restored",)).offered(_mark_of(self.head, version))
+        return RestoredForm(
+            unattested=self._unattested,
+            rerunnable=self._rerunnable,
+            undecided=self._undecided,
+            caution=doubt.caution or "",
+            reasons=doubt.reasons,
+            command=rerun.command if self._rerunnable else None,
+        )
 
 
-def details(db: sqlite3.Connection, *, principal: Principal, commit: Commit, fleet: Fleet) -> RestoredDetails:
-    summary = summarize(db, principal, commit.now_ms, commit.version)
-    undecided = (run for run in restored.attested(db, principal.namespaces) if not run.is_rerunnable)
-    listed = min(summary.undecided, MAX_UNDECIDED)
-    must_wait = summary.unattested > 0 and fleet.polls_due_in_s > 0
-    head = queries.head(db)
+def scan_details(principal: Principal, now_ms: int, version: int, fleet: Fleet) -> Sliced[RestoredDetails]:
+    # The workers' lists are read now, so this must be too: a worker that polls during the search is not among them.
+    wait_s = retry_after_s(fleet) if fleet.polls_due_in_s > 0 else None
+    polled_ids = fleet.running_run_ids()
+    db = yield
+    search = RestoredSearch(principal, queries.head(db), polled_ids)
+    while not search.advance(db):
+        db = yield
+    summary = search.summary(db, now_ms, version)
     return RestoredDetails(
         summary=summary,
-        generation=head.generation,
-        revision=head.revision,
-        running=restored.running(db, principal.namespaces, fleet.running_run_ids()),
-        undecided=[UndecidedRun(run.run_id, run.namespace, run.schedule) for run in islice(undecided, listed)],
-        mark=_current_mark(db, commit.version),
-        retry_after_s=retry_after_s(fleet) if must_wait else None,
+        generation=search.head.generation,
+        revision=search.head.revision,
+        running=sorted(search.running),
+        undecided=search.first_undecided,
+        mark=_mark_of(search.head, version),
+        retry_after_s=wait_s if summary.unattested else None,
     )
 
 
@@ -70,8 +125,7 @@ def without_undecided(db: sqlite3.Connection, page: MatchesForm) -> MatchesForm:
     return replace(page, matches=matches, unselected=[MatchForm(run=run, refusal=NEEDS_DECISION) for run in others])
 
 
-def _current_mark(db: sqlite3.Connection, version: int) -> str | None:
-    head = queries.head(db)
+def _mark_of(head: Head, version: int) -> str | None:
     return str(Mark(head.generation, head.revision)) if Feature.MARKS.is_in(version) else None
 
 

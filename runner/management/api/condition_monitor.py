@@ -10,6 +10,7 @@ import sys
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
+from itertools import chain
 from typing import Final, NamedTuple, NoReturn, TypeVar
 
 from fencepost.cluster.errors import NotApplied, OutcomeUnknown
@@ -24,8 +25,9 @@ from fencepost.runner.checkpoint.ops.schedule_ops import AlertMember, ConditionC
 from fencepost.runner.checkpoint.tables import job_deadlines, queries, slices
 from fencepost.runner.checkpoint.tables.alert_endings import find_ending
 from fencepost.runner.checkpoint.tables.alerts import OpenAlerts, scan_members, scan_open_alerts
-from fencepost.runner.management.api.probes import status_query
+from fencepost.runner.management.api.probes import scan_overview
 from fencepost.runner.management.api.service import Management
+from fencepost.runner.management.api.unresolved import UnresolvedSearch
 from fencepost.runner.management.api.work_conditions import WorkReader
 from fencepost.runner.management.api.work_tracker import WorkTracker
 from fencepost.runner.management.forms.lost_work import is_under_review
@@ -77,6 +79,7 @@ class _Inputs(NamedTuple):
     """Everything but time that decides a comparison."""
 
     of_status: list[object]
+    of_unlisted: list[int]
     stalled_pools: list[str]
     undecided: set[str]
     work_changes: int
@@ -99,12 +102,15 @@ class ConditionMonitor:
 
     async def check(self) -> None:
         began_s = self._management.clock.mono_s()
-        status = await self._reader.read(status_query(self._management, _READER, sys.maxsize))
+        unresolved = UnresolvedSearch(_READER)
+        status = await self._reader.scan(scan_overview(self._management, _READER, sys.maxsize, unresolved=unresolved))
         undecided, conditions = _undecided(self._management, status), find_conditions(status)
         work = WorkReader(self._management.owner, status, parse_ms(status.checked_at or status.now))
         await self._track_work(work, until_s=began_s + TRACKING_S)
+        unlisted = await _run_paced(_unlisted_conditions(work, unresolved))
         inputs = _Inputs(
             of_status=[paging_facts(each) for each in conditions if each.type.notify_after_s is not None],
+            of_unlisted=await _run_paced(hash(paging_facts(each)) for each in unlisted),
             stalled_pools=list(health.stalled_pools(status)),
             undecided=undecided.union(self._tracker.undecided),
             work_changes=self._tracker.changes,
@@ -114,7 +120,7 @@ class ConditionMonitor:
             self._rest -= 1
             return
         self._settled_inputs = None
-        await self._observe(status, conditions, inputs.undecided, began_s)
+        await self._observe(status, conditions, unlisted, inputs.undecided, began_s)
         ops = await self._compare(work)
         if not ops:
             self._settled_inputs = inputs
@@ -141,10 +147,16 @@ class ConditionMonitor:
         return max(since_s, CHECK_EVERY_S)
 
     async def _observe(
-        self, status: StatusForm, conditions: Sequence[Condition], undecided: set[str], began_s: float
+        self,
+        status: StatusForm,
+        conditions: Sequence[Condition],
+        unlisted: Sequence[Condition],
+        undecided: set[str],
+        began_s: float,
     ) -> None:
         elapsed_s, self._compared_s = self._elapsed_s(began_s), began_s
-        await _run_paced(self._watch.observe(status, conditions, self._tracker.conditions(), elapsed_s, undecided))
+        of_work = chain(unlisted, self._tracker.conditions())
+        await _run_paced(self._watch.observe(status, conditions, of_work, elapsed_s, undecided))
 
     async def _compare(self, work: WorkReader) -> list[HealthOp]:
         """Return the operations that bring the open alerts into line with the problems."""
@@ -190,6 +202,13 @@ async def _track_stored_jobs(management: Management, after: tuple[str, str]) -> 
         after = last
         await asyncio.sleep(SLICE_REST_S)
     return after
+
+
+def _unlisted_conditions(work: WorkReader, unresolved: UnresolvedSearch) -> Iterator[Condition]:
+    """Yield the conditions of the required work with Unknown runs that the status leaves out."""
+    if "unknown_required" in work.status.truncated:
+        for groups in slices.batches(unresolved.further_required_forms()):
+            yield from work.of_unknown_runs(groups)
 
 
 def _undecided(management: Management, status: StatusForm) -> set[str]:

@@ -1,4 +1,4 @@
-"""Describes required work that has no result yet: what is late or Unknown, and what no rule would page for.
+"""Describes required work that has no result yet: what is late, and what no rule would page for.
 
 Pages are replicated, so these lists stay empty until the cluster version has `Feature.LATE_WORK`.
 """
@@ -10,13 +10,12 @@ from typing import Final
 from msgspec.structs import replace
 
 from fencepost.models.cluster import StatusForm
-from fencepost.models.late import LateGroupForm, UnknownGroupForm
+from fencepost.models.late import LateGroupForm
 from fencepost.runner.checkpoint.apply.freeze import current_freeze
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.records import Run, RunState
 from fencepost.runner.checkpoint.tables import alerts, queries, required_chains, slices
 from fencepost.runner.checkpoint.tables.outstanding import TASK_PREFIX
-from fencepost.runner.checkpoint.tables.schema import ATTESTABLE, IS_JOB, IS_REQUIRED, NOT_DELIVERY
 from fencepost.runner.checkpoint.tables.slices import Sliced
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.advice.ports import DiagnoseTarget
@@ -33,13 +32,6 @@ _WAITS_FOR: Final = {
     RunState.CANCELLING: "the confirmation that its work has stopped",
     RunState.UNKNOWN: _NEEDS_ATTESTATION,
 }
-# An outstanding run that is Unknown again is reported as outstanding.
-_UNKNOWN: Final = (
-    f"SELECT runs.namespace, IIF({IS_JOB}, needs, name), COUNT(DISTINCT run_id), MAX(claimed_ms), run_id, worker"  # noqa: S608 -- constants
-    f" FROM (SELECT run_id, claimed_ms, worker FROM attempts INDEXED BY attempts_attestable WHERE {ATTESTABLE} AND released = 0)"
-    " CROSS JOIN runs USING (run_id) CROSS JOIN schedules USING (schedule_id)"
-    f" WHERE {IS_REQUIRED} AND outstanding_revision IS NULL AND {NOT_DELIVERY} GROUP BY 1, 2"
-)
 
 
 def scan_suspects(
@@ -122,21 +114,8 @@ def _describe_wait(db: sqlite3.Connection, run: Run | None, diagnose: DiagnoseTa
 
 
 def with_required_work(db: sqlite3.Connection, form: StatusForm, namespaces: Collection[str] | None) -> StatusForm:
-    """Add the Unknown runs of required work, and the namespaces for whose required work no rule would page."""
+    """Add the namespaces for whose required work no rule would page."""
     watched = alerts.watched_namespaces(db)
     required = [] if None in watched else required_chains.namespaces(db)
     unpaged = [each for each in required if each not in watched and (namespaces is None or each in namespaces)]
-    rows = db.execute(_UNKNOWN) if Feature.LATE_WORK.is_in(form.cluster_version) else ()
-    unknown = [
-        UnknownGroupForm(
-            namespace=namespace,
-            name=name,
-            count=count,
-            run_id=run_id,
-            claimed_at=format_timestamp(at_ms),
-            worker=worker,
-        )
-        for namespace, name, count, at_ms, run_id, worker in rows
-        if namespaces is None or namespace in namespaces
-    ]
-    return replace(form, unknown_required=unknown, unpaged_namespaces=unpaged[:MAX_GROUPS])
+    return replace(form, unpaged_namespaces=unpaged[:MAX_GROUPS])

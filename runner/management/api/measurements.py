@@ -1,10 +1,10 @@
-"""Reads the parts of the status that concern failures, Unknown runs, quotas and the owner's survey."""
+"""Reads the parts of the status that concern failures, quotas and the owner's survey."""
 
 import sqlite3
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Final, NamedTuple
+from typing import Final
 
 from fencepost.cluster.http.auth import Principal
 from fencepost.models.conditions import (
@@ -13,26 +13,20 @@ from fencepost.models.conditions import (
     FailingTaskForm,
     FailingWorkerForm,
     LeftoverWorkForm,
-    PastTimeoutForm,
     QuotaForm,
     SurveyForm,
-    UnresolvedHostForm,
     UnsuccessfulJobsForm,
     plain_reason,
 )
-from fencepost.models.wording import MAX_NAMED
 from fencepost.runner.checkpoint.limits import MAX_DEFINITION_BYTES, MAX_DEFINITIONS
 from fencepost.runner.checkpoint.ops import VERSION
 from fencepost.runner.checkpoint.ops.job_ops import JobQuota
 from fencepost.runner.checkpoint.records import Attempt, Run, SkipRange
-from fencepost.runner.checkpoint.states.evidence import ALIVE, exception_class
+from fencepost.runner.checkpoint.states.evidence import exception_class
 from fencepost.runner.checkpoint.states.outstanding import is_outstanding
-from fencepost.runner.checkpoint.tables import attestable, jobs, queries, resolved
-from fencepost.runner.checkpoint.tables.attestable import RUN_NAMESPACE
+from fencepost.runner.checkpoint.tables import jobs, queries, resolved
 from fencepost.runner.checkpoint.tables.failures import Failures, find_failures
 from fencepost.runner.checkpoint.tables.open_attempts import AttemptsByWorker, all_attempts
-from fencepost.runner.checkpoint.tables.restored import PREDATES_RESTORE
-from fencepost.runner.checkpoint.tables.schema import ATTESTABLE, JOB_RUN, RUN_TASK
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import format_timestamp, job_id
 from fencepost.runner.management.advice.repeat_evidence import needs_single_rerun
@@ -42,44 +36,10 @@ from fencepost.runner.management.forms.leftover_work import describe_leftovers
 from fencepost.runner.management.forms.lost_work import is_under_review, never_launched
 from fencepost.runner.management.forms.resolutions import resolution_form
 from fencepost.runner.owner.stranded import Survey
-from fencepost.worker.protocol.worker_pod import WorkerPod
 
 REUSE_S_PER_ROW: Final = 0.000_3
 """About a hundred times the cost of reading a row, so that searching for failures takes 1% of a voter's time."""
 MIN_REUSED_ROWS: Final = 2_000
-
-_IS_PAST_TIMEOUT: Final = f"(kind = 'task' AND attempts.reason IS 'cannot_tell' AND last_word IS '{ALIVE}')"
-_WORK: Final = (
-    f"(SELECT namespace || '/' || IIF({JOB_RUN}, {RUN_TASK}, schedule) FROM runs WHERE runs.run_id = attempts.run_id)"  # noqa: S608 -- constants only
-)
-"""SQL: an attempt's schedule, or the task of its one-off job, whose ID is a caller's text."""
-_UNRESOLVED: Final = (
-    f"SELECT {RUN_NAMESPACE}, host, worker, authority, COUNT(*), group_concat(DISTINCT {_WORK}),"  # noqa: S608 -- the same
-    f" group_concat(DISTINCT worker_pod), SUM({PREDATES_RESTORE}), MAX(claimed_ms), run_id, {_WORK}"
-    " FROM attempts INDEXED BY attempts_attestable"
-    f" WHERE {ATTESTABLE} AND released = 0 AND NOT {_IS_PAST_TIMEOUT} GROUP BY 1, 2, 3, 4"
-)
-_PAST_TIMEOUT: Final = (
-    "SELECT namespace, (SELECT needs FROM runs WHERE runs.run_id = attempts.run_id), COUNT(*), MIN(run_id),"  # noqa: S608 -- the same
-    " group_concat(DISTINCT authority)"
-    f" FROM attempts INDEXED BY attempts_attestable WHERE {ATTESTABLE} AND {_IS_PAST_TIMEOUT} GROUP BY 1, 2"
-)
-
-
-class _UnresolvedRow(NamedTuple):
-    """A row of `_UNRESOLVED`. The last three fields describe the attempt that was claimed last."""
-
-    namespace: str
-    host: str | None
-    worker: str
-    pool: str
-    attempts: int
-    all_work: str
-    all_pods: str | None
-    restored: int
-    claimed_ms: int
-    run_id: str
-    work: str
 
 
 @dataclass(slots=True, eq=False)
@@ -153,43 +113,6 @@ def _last_error(db: sqlite3.Connection, run_id: str, principal: Principal) -> st
     """Return the line of a run's output that explains its failure, if the principal may read it."""
     run = queries.run(db, run_id) if may_read_output(principal) else None
     return None if run is None else visible_error(db, principal, run)
-
-
-def unresolved_forms(db: sqlite3.Connection, principal: Principal) -> list[UnresolvedHostForm]:
-    """Group the attempts that await attestation by host or, if that is unknown, by worker."""
-    groups: dict[tuple[str, bool], list[_UnresolvedRow]] = {}
-    for row in map(_UnresolvedRow._make, db.execute(_UNRESOLVED)):
-        if may_access(principal, row.namespace):
-            groups.setdefault((row.host or row.worker, row.host is not None), []).append(row)
-    return [_unresolved_form(db, groups[key]) for key in sorted(groups)]
-
-
-def _unresolved_form(db: sqlite3.Connection, rows: list[_UnresolvedRow]) -> UnresolvedHostForm:
-    latest = max(rows, key=lambda row: (row.claimed_ms, row.run_id))
-    others = {name for row in rows for name in row.all_work.split(",")} - {latest.work}
-    # The latest goes first, because it is the reason for a repeated page.
-    work = [latest.work, *sorted(others)]
-    pods = {WorkerPod.decode(each).label for row in rows if row.all_pods for each in row.all_pods.split(",")}
-    since_ms = attestable.last_transition_ms(db, queries.attempts(db, latest.run_id)[-1])
-    return UnresolvedHostForm(
-        host=latest.host,
-        workers=sorted({row.worker for row in rows}),
-        attempts=sum(row.attempts for row in rows),
-        pools=sorted({row.pool for row in rows}),
-        run_id=latest.run_id,
-        claimed_at=format_timestamp(latest.claimed_ms),
-        work=work[:MAX_NAMED],
-        more_work=len(work[MAX_NAMED:]),
-        worker_pods=sorted(pods),
-        since=None if since_ms is None else format_timestamp(since_ms),
-        restored=sum(row.restored for row in rows),
-    )
-
-
-def past_timeout_forms(db: sqlite3.Connection, principal: Principal) -> Iterator[PastTimeoutForm]:
-    for namespace, task, attempts, run_id, pools in db.execute(_PAST_TIMEOUT).fetchall():
-        if may_access(principal, namespace):
-            yield PastTimeoutForm(namespace, task, attempts, run_id, sorted(pools.split(",")))
 
 
 def leftover_work_forms(

@@ -1,8 +1,6 @@
 """Status, metrics and health checks. Each voter answers these itself."""
 
 import sqlite3
-from collections.abc import Callable
-from functools import partial
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -15,11 +13,13 @@ from fencepost.models.common import MAX_LISTED
 from fencepost.models.conditions import KilledProcessesForm, PausedForm
 from fencepost.models.late import LateGroupForm
 from fencepost.models.queries import MetricsQuery, NoQuery
+from fencepost.models.restored import RestoredForm
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.job_ops import FIXED_QUOTA
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.slices import Sliced
 from fencepost.runner.management.advice.outstanding import with_outstanding
+from fencepost.runner.management.advice.restored_work import RestoredSearch
 from fencepost.runner.management.api import late as late_work
 from fencepost.runner.management.api import schedule_problems
 from fencepost.runner.management.api.killed_processes import scan_killed_processes, with_killed_processes
@@ -44,7 +44,9 @@ from fencepost.runner.management.api.status import (
     status_form,
     with_conditions,
     with_schedules,
+    with_unresolved,
 )
+from fencepost.runner.management.api.unresolved import UnresolvedSearch
 from fencepost.runner.owner.successor import has_disk_space
 from fencepost.runner.owner.trusted_time import ClockState
 
@@ -88,6 +90,14 @@ class _Lists(NamedTuple):
     killed_processes: list[KilledProcessesForm]
 
 
+class _Found(NamedTuple):
+    """The results of the searches that precede the last read of a status."""
+
+    unresolved: UnresolvedSearch
+    restored: RestoredForm | None
+    lists: _Lists | None
+
+
 def scan_status(management: Management, principal: Principal) -> Sliced[StatusForm]:
     """Search for the schedules that need attention, and then read the rest of the status at once."""
     db = yield
@@ -101,51 +111,71 @@ def scan_status(management: Management, principal: Principal) -> Sliced[StatusFo
     paused = yield from schedule_problems.scan_paused(namespaces, now_ms, version, MAX_LISTED + 1)
     late = yield from late_work.scan_late(management, maybe_late, now_ms)
     troubled = yield from schedule_problems.scan_troubled(maybe_troubled, now_ms, MAX_LISTED + 1)
-    db = yield
-    return status_query(management, principal, lists=_Lists(troubled, paused, late, killed_processes))(db)
+    return (yield from scan_overview(management, principal, lists=_Lists(troubled, paused, late, killed_processes)))
 
 
-def status_query(
-    management: Management, principal: Principal, limit: int = MAX_LISTED, *, lists: _Lists | None = None
-) -> Callable[[sqlite3.Connection], StatusForm]:
-    """Capture this voter's status and return a query that completes the status form from the database.
+def scan_overview(
+    management: Management,
+    principal: Principal,
+    limit: int = MAX_LISTED,
+    *,
+    lists: _Lists | None = None,
+    unresolved: UnresolvedSearch | None = None,
+) -> Sliced[StatusForm]:
+    """Summarize the uncertain runs, and read the rest of the status with their last slice, which is usually the only one.
 
     Without `lists`, it lists no schedules, and no outstanding or late work.
+
+    Args:
+        unresolved: a new search, if the caller needs more of its results than a status lists.
     """
-    clock, now_ms = management.clock, management.clock.wall_ms()
-    build_form = partial(
-        status_form,
+    unresolved = unresolved or UnresolvedSearch(principal)
+    db = yield
+    restored = None
+    if (head := queries.head(db)).generation > 1:
+        search = RestoredSearch(principal, head)
+        while not search.advance(db):
+            db = yield
+        now_ms = max(head.now_ms, management.clock.wall_ms())
+        restored = search.summary(db, now_ms, management.node.status().cluster_version)
+    while not unresolved.advance(db):
+        db = yield
+    return _read_status(db, management, principal, limit, _Found(unresolved, restored, lists))
+
+
+def _read_status(
+    db: sqlite3.Connection, management: Management, principal: Principal, limit: int, found: _Found
+) -> StatusForm:
+    wall_ms, mono_s = management.clock.wall_ms(), management.clock.mono_s()
+    form = status_form(
+        db,
         status=management.node.status(),
+        clock_offsets=clock_offsets_s(management.node.clocks(), wall_ms, mono_s),
         owner=management.owner,
         timing=management.timing,
-        certificates={name: (expiry_ms - now_ms) // DAY_MS for name, expiry_ms in management.certificates().items()},
+        certificates={name: (expiry_ms - wall_ms) // DAY_MS for name, expiry_ms in management.certificates().items()},
         principal=principal,
         valid_workers=management.bearers.principals_with_role("worker"),
+        unresolved=found.unresolved,
         limit=limit,
     )
-
-    def query(db: sqlite3.Connection) -> StatusForm:
-        # Compare clocks when the query runs, because it may have been queued.
-        wall_ms, mono_s = clock.wall_ms(), clock.mono_s()
-        form = build_form(db, clock_offsets=clock_offsets_s(management.node.clocks(), wall_ms, mono_s))
-        form = replace(form, ca=management.ca, consoles=management.consoles(), in_kubernetes=management.in_kubernetes)
-        if lists is not None:
-            form = with_schedules(form, lists.troubled, lists.paused)
-            form = with_outstanding(db, form, principal.namespaces, wall_ms, management.owner.is_still_running)
-            form = replace(form, outstanding=[with_params(db, principal, each) for each in form.outstanding])
-            form = late_work.with_late(form, lists.late)
-            form = with_killed_processes(form, lists.killed_processes)
-        form = late_work.with_required_work(db, form, principal.namespaces)
-        form = with_retrying(db, form, principal, wall_ms)
-        form = replace(
-            form, leftover_work=list(leftover_work_forms(db, management.memory.open_attempts(db), principal))
-        )
-        failures = management.failures.get(db, wall_ms, mono_s)
-        quota_of = management.job_quotas.of if Feature.JOB_QUOTAS.is_in(form.cluster_version) else lambda _: FIXED_QUOTA
-        limited = {name: quota_of(name) for name in management.bearers.scoped_namespaces("operator")}
-        return with_conditions(db, form, principal, failures, limited, wall_ms=wall_ms)
-
-    return query
+    form = replace(form, ca=management.ca, consoles=management.consoles(), in_kubernetes=management.in_kubernetes)
+    form = with_unresolved(db, form, found.unresolved)
+    if found.restored is not None:
+        form = replace(form, restored=found.restored)
+    if (lists := found.lists) is not None:
+        form = with_schedules(form, lists.troubled, lists.paused)
+        form = with_outstanding(db, form, principal.namespaces, wall_ms, management.owner.is_still_running)
+        form = replace(form, outstanding=[with_params(db, principal, each) for each in form.outstanding])
+        form = late_work.with_late(form, lists.late)
+        form = with_killed_processes(form, lists.killed_processes)
+    form = late_work.with_required_work(db, form, principal.namespaces)
+    form = with_retrying(db, form, principal, wall_ms)
+    form = replace(form, leftover_work=list(leftover_work_forms(db, management.memory.open_attempts(db), principal)))
+    failures = management.failures.get(db, wall_ms, mono_s)
+    quota_of = management.job_quotas.of if Feature.JOB_QUOTAS.is_in(form.cluster_version) else lambda _: FIXED_QUOTA
+    limited = {name: quota_of(name) for name in management.bearers.scoped_namespaces("operator")}
+    return with_conditions(db, form, principal, failures, limited, wall_ms=wall_ms)
 
 
 async def get_healthz(_: Request) -> Reply:

@@ -5,6 +5,7 @@ plans a paused or deleted schedule, so the past part of its required work is kep
 """
 
 import sqlite3
+from functools import partial
 from typing import Final
 
 from msgspec import UNSET
@@ -13,32 +14,54 @@ from fencepost.cluster.http.listener import Request
 from fencepost.models.cluster import REWIND_CLOCK
 from fencepost.runner.calendar import BadExpression
 from fencepost.runner.checkpoint.apply.outstanding import has_required_dependant
-from fencepost.runner.checkpoint.apply.rewind import schedules_ahead
+from fencepost.runner.checkpoint.apply.rewind import IS_AHEAD, MAX_PER_STEP
 from fencepost.runner.checkpoint.ops.management_ops import PastSkips, RewindClock
 from fencepost.runner.checkpoint.records import Schedule, SkipRange
 from fencepost.runner.checkpoint.states.outstanding import is_outstanding
 from fencepost.runner.checkpoint.states.run import MISSED_WINDOW
 from fencepost.runner.checkpoint.tables import coverage, queries
+from fencepost.runner.checkpoint.tables.schema import NOT_JOB
+from fencepost.runner.checkpoint.tables.slices import INDEX_SLICE_ROWS, Sliced
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.management.api.calendar_evidence import locate_cut
 from fencepost.runner.management.api.parameters import body_without_query
+from fencepost.runner.management.api.reader import read_in_slices
 from fencepost.runner.management.api.request_kinds import Change, DeferredChange, Read, Steps
 from fencepost.runner.management.api.router import Router
 
 router: Final = Router()
 
+_NEXT_SCHEDULES: Final = (
+    f"SELECT schedule_id, {IS_AHEAD} FROM schedules INDEXED BY schedules_defined"  # noqa: S608 -- constants only
+    f" WHERE {NOT_JOB} AND schedule_id > ? ORDER BY schedule_id LIMIT {INDEX_SLICE_ROWS}"
+)
+
 
 @router.post(REWIND_CLOCK)
 def rewind_clock(request: Request) -> DeferredChange:
     body_without_query(request, REWIND_CLOCK.body)
-    read = Read(_read_missed, needs_clock=True, needs_commit=True)
+    read = Read(lambda _, now_ms: read_in_slices(_scan_ahead(now_ms)), needs_clock=True)
     return DeferredChange(lambda _: read, retry=lambda _: Change(lambda operation, _: RewindClock(operation)))
 
 
-def _read_missed(db: sqlite3.Connection, *, now_ms: int, commit: Commit) -> Steps[Change]:
-    """Find the stopped schedules of the next step whose missed required work spans the voter's time."""
+def _scan_ahead(now_ms: int) -> Sliced[Read]:
+    """Find the schedules that the next step rewinds, and lead to the read that examines them."""
+    ahead: list[str] = []
+    after = ""
+    while len(ahead) < MAX_PER_STEP:
+        db = yield
+        rows = db.execute(_NEXT_SCHEDULES, (now_ms, after)).fetchall()
+        ahead += [schedule_id for schedule_id, is_ahead in rows if is_ahead]
+        if len(rows) < INDEX_SLICE_ROWS:
+            break
+        after = rows[-1][0]
+    return Read(partial(_find_missed, ahead[:MAX_PER_STEP], now_ms), needs_commit=True)
+
+
+def _find_missed(schedule_ids: list[str], now_ms: int, db: sqlite3.Connection, *, commit: Commit) -> Steps[Change]:
+    """Find the stopped schedules among these whose missed required work spans the voter's time."""
     missed = []
-    for schedule_id in schedules_ahead(db, now_ms):
+    for schedule_id in schedule_ids:
         schedule = queries.schedule(db, schedule_id)
         if schedule is None or schedule.enabled:
             continue

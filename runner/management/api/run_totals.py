@@ -7,8 +7,8 @@ from collections.abc import Collection, Mapping
 from typing import Final, NamedTuple
 
 from fencepost.runner.checkpoint.records import RunState
-from fencepost.runner.checkpoint.tables import attestable, queries
-from fencepost.runner.checkpoint.tables.schema import ATTESTABLE, PENDING_BY_POOL
+from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables.schema import PENDING_BY_POOL
 from fencepost.runner.checkpoint.tables.slices import INDEX_SLICE_ROWS, Sliced
 from fencepost.runner.management.api.reader import Reader
 
@@ -26,7 +26,6 @@ _HAS_PENDING: Final = " OR ".join(
     for runs in PENDING_BY_POOL
 )
 _WAITING_POOLS: Final = f"SELECT name FROM pools WHERE {_HAS_PENDING} ORDER BY name"  # noqa: S608 -- the same
-_UNRESOLVED: Final = f"SELECT COUNT(*) FROM attempts WHERE {ATTESTABLE} AND released = 0 AND {_VISIBLE}"  # noqa: S608 -- the same
 # Each returns the occurrences in the rows that follow a key, and the key of the last of them.
 _NEXT_RUNS: Final = """
     SELECT COUNT(*), 0, MAX(run_id) FROM (SELECT run_id FROM runs INDEXED BY runs_of_namespace
@@ -46,26 +45,23 @@ _NEXT_PENDING_IN_NAMESPACE: Final = _COUNT_BY_POOL.format("runs_of_namespace WHE
 
 
 class RunTotals(NamedTuple):
-    """Occurrences per state, the sorted pools that have a Pending run, and attempts that await an attestation."""
+    """Occurrences per state, and the sorted pools that have a Pending run."""
 
     by_state: dict[str, int]
     waiting_pools: list[str]
-    unresolved: int
     is_capped: bool = False
 
 
 def run_totals(db: sqlite3.Connection, namespaces: Collection[str] | None) -> RunTotals:
     """Return the totals of some namespaces, with each state's count capped at `MAX_COUNTED`; for None, of all."""
     if namespaces is None:
-        return RunTotals(
-            queries.counts_by_state(db), sorted(queries.waiting_pools(db)), attestable.count_unresolved(db)
-        )
+        return RunTotals(queries.counts_by_state(db), sorted(queries.waiting_pools(db)))
     scope = {"namespaces": json.dumps(sorted(namespaces)), "limit": MAX_COUNTED}
     by_state = {state.value: db.execute(_RUNS, scope | {"state": state.value}).fetchone()[0] for state in RunState}
     skipped = by_state[RunState.SKIPPED.value] + db.execute(_SKIPS, scope).fetchone()[0]
     by_state[RunState.SKIPPED.value] = min(skipped, MAX_COUNTED)
     pools = [name for (name,) in db.execute(_WAITING_POOLS, scope)]
-    return RunTotals(by_state, pools, db.execute(_UNRESOLVED, scope).fetchone()[0], MAX_COUNTED in by_state.values())
+    return RunTotals(by_state, pools, MAX_COUNTED in by_state.values())
 
 
 async def uncapped_counts(tables: Reader, by_state: Mapping[str, int], namespaces: Collection[str]) -> dict[str, int]:

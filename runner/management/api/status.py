@@ -35,16 +35,16 @@ from fencepost.runner.checkpoint.apply import backups
 from fencepost.runner.checkpoint.apply.freeze import Freeze, current_freeze
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.job_ops import JobQuota
-from fencepost.runner.checkpoint.tables import alerts, attestable, queries
+from fencepost.runner.checkpoint.tables import alerts, queries
 from fencepost.runner.checkpoint.tables.failures import Failures
 from fencepost.runner.checkpoint.tables.notifications import uncovered_namespaces
 from fencepost.runner.ids import format_timestamp
-from fencepost.runner.management.advice import restored_work
 from fencepost.runner.management.api import measurements
 from fencepost.runner.management.api.permissions import may_access, may_read_output
 from fencepost.runner.management.api.ports import Owner
 from fencepost.runner.management.api.resources.webhooks import undelivered_notifications
 from fencepost.runner.management.api.run_totals import run_totals
+from fencepost.runner.management.api.unresolved import UnresolvedSearch
 from fencepost.runner.management.forms.blocked import describe_problem
 from fencepost.runner.management.forms.endpoints import describe_endpoint_problem
 from fencepost.runner.owner.stranded import GroupKey, StrandedGroup
@@ -175,10 +175,17 @@ def _blocked_endpoints(db: sqlite3.Connection, principal: Principal) -> Iterator
             yield HeldUpForm(f"{row.namespace}/{row.name}", waiting, message)
 
 
-def _blocked_pools(db: sqlite3.Connection) -> Iterator[BlockedPoolForm]:
-    for name, unresolved in attestable.unresolved_by_pool(db).items():
-        if (pool := queries.pool(db, name)) is not None and pool.held >= pool.limit:
-            yield BlockedPoolForm(name, pool.limit, unresolved)
+def _blocked_pools(db: sqlite3.Connection, unresolved: UnresolvedSearch) -> Iterator[BlockedPoolForm]:
+    limits = queries.pool_limits(db)
+    for name, slots in sorted(unresolved.slots_by_pool.items()):
+        # The first test spares a count of the pool's attempts, of which a restore may leave far more than its limit.
+        if slots and name in limits and (slots >= limits[name] or _is_full(db, name)):
+            yield BlockedPoolForm(name, limits[name], slots)
+
+
+def _is_full(db: sqlite3.Connection, name: str) -> bool:
+    pool = queries.pool(db, name)
+    return pool is not None and pool.held >= pool.limit
 
 
 def _worker_forms(db: sqlite3.Connection, owner: Owner) -> list[WorkerForm]:
@@ -274,6 +281,7 @@ def status_form(
     certificates: Mapping[str, int],
     principal: Principal,
     valid_workers: Mapping[str, Principal],
+    unresolved: UnresolvedSearch,
     limit: int = MAX_LISTED,
 ) -> StatusForm:
     """Return this voter's status, before `with_schedules` and `with_conditions`. Owner-only fields may be null."""
@@ -302,7 +310,9 @@ def status_form(
         redirected=list(owner.redirected_workers()),
         runs=totals.by_state,
         waiting_pools=totals.waiting_pools,
-        blocked_pools=[each for each in _blocked_pools(db) if namespaces is None or each.name in totals.waiting_pools],
+        blocked_pools=[
+            each for each in _blocked_pools(db, unresolved) if namespaces is None or each.name in totals.waiting_pools
+        ],
         tzdata=zones.version(),
         clock=None,
         now=format_timestamp(head.now_ms),
@@ -310,7 +320,7 @@ def status_form(
         rollback=_rollback_form(freeze),
         backup=None if backup_ms is None else format_timestamp(backup_ms),
         timing=deprecated.with_old_timing_keys(timing),
-        unresolved=totals.unresolved,
+        unresolved=unresolved.count,
         troubled=[],
         held_up=cap.first("held_up", _blocked_endpoints(db, principal)),
         uncovered_namespaces=cap.first("uncovered_namespaces", uncovered_namespaces(db, namespaces, MAX_LISTED + 1)),
@@ -321,6 +331,15 @@ def status_form(
         certificates=dict(certificates),
     )
     return with_workers(form, workers_form(db, owner, principal, valid_workers, limit) if owner.is_owner else None)
+
+
+def with_unresolved(db: sqlite3.Connection, form: StatusForm, search: UnresolvedSearch) -> StatusForm:
+    """Add the attempts that await an attestation, by host and by required work."""
+    form = replace(form, unresolved_hosts=list(search.host_forms(db)), past_timeout=search.past_timeout_forms())
+    if not Feature.LATE_WORK.is_in(form.cluster_version):  # its pages are replicated
+        return form
+    truncated = sorted([*form.truncated, "unknown_required"]) if search.has_further_required else form.truncated
+    return replace(form, unknown_required=search.first_required_forms(), truncated=truncated)
 
 
 def with_conditions(
@@ -337,9 +356,7 @@ def with_conditions(
     can_subscribe = principal.namespaces is None and Feature.CONDITIONS.is_in(form.cluster_version)
     form = replace(
         form,
-        unresolved_hosts=measurements.unresolved_forms(db, principal),
         contradicted=list(measurements.contradicted_forms(db, principal, MAX_LISTED)),
-        past_timeout=list(measurements.past_timeout_forms(db, principal)),
         failing_tasks=list(measurements.failing_task_forms(db, failures, principal)),
         unsuccessful_jobs=list(measurements.unsuccessful_job_forms(db, failures, principal, now_ms)),
         failing_workers=list(measurements.failing_worker_forms(failures, principal)),
@@ -347,8 +364,6 @@ def with_conditions(
         notifies_conditions=alerts.has_global_subscriber(db) if can_subscribe else None,
         checked_at=format_timestamp(now_ms),
     )
-    if form.generation > 1:
-        form = replace(form, restored=restored_work.summarize(db, principal, now_ms, form.cluster_version))
     return replace(form, conditions=[each.form() for each in find_conditions(form)])
 
 

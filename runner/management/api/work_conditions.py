@@ -14,6 +14,7 @@ from fencepost.conditions import find_of_type, late, outstanding
 from fencepost.conditions.definition import Condition, LateSpan
 from fencepost.models.cluster import StatusForm
 from fencepost.models.conditions import PausedForm
+from fencepost.models.late import UnknownGroupForm
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.tables import outstanding as outstanding_table
 from fencepost.runner.checkpoint.tables import queries
@@ -27,6 +28,7 @@ from fencepost.runner.management.api.schedule_problems import troubled_forms
 OUTSTANDING: Final = outstanding.NAME
 LATE: Final = late.NAME
 UNHEALTHY: Final = "unhealthy_schedules"
+UNRESOLVED: Final = "unresolved"
 PAUSE_OVERDUE: Final = "pause_overdue"
 
 
@@ -69,6 +71,11 @@ class WorkReader:
         if self.finds_late_work:
             found += self._late(db, late_search.Suspect(namespace, subject))
         return list(map(_compact, found))
+
+    def of_unknown_runs(self, groups: list[UnknownGroupForm]) -> list[Condition]:
+        """Return the conditions of required work with Unknown runs, for groups that the status has no room for."""
+        found = find_of_type(UNRESOLVED, replace(self.status, unknown_required=groups), ())
+        return [_compact(each) for each in found if each.finding.namespace]  # the others are those of hosts
 
     def with_advice(self, db: sqlite3.Connection, condition: Condition) -> Condition:
         """Read outstanding work again, with its advice. If it has ended since, it gets none."""

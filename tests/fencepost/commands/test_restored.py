@@ -13,7 +13,7 @@ from fencepost.commands import attest_restored
 from fencepost.errors import Exit, InputError, Uncertain
 from fencepost.runner.checkpoint.apply.restore import Restore, restore
 from fencepost.runner.checkpoint.ops.attempt_ops import LoseOp
-from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables import attestable, queries, slices
 from fencepost.runner.workers.fleet import Fleet
 from fencepost.worker.protocol import Accept
 from tests.support import incident
@@ -92,7 +92,9 @@ async def post_batch(site, generation=2, principal=RECOVERY):
     )
 
 
-async def test_the_printed_commands_repeat_only_idempotent_work_that_is_still_wanted():
+async def test_the_printed_commands_repeat_only_idempotent_work_that_is_still_wanted(monkeypatch):
+    monkeypatch.setattr(slices, "SLICE_ROWS", 2)
+    monkeypatch.setattr(attestable, "SLICE_ATTEMPTS", 2)
     site = await site_with(*(schedule(name, idempotent=True) for name in ("report", "edited", "finished")))
     harmless = {site.launch(site.due(1, "report")), await submit(site, "mail")}
     finished, edited = site.launch(site.due(1, "finished")), site.due(1, "edited")
@@ -386,7 +388,8 @@ async def test_another_restore_outdates_the_token_and_the_rerun():
     assert ((await site.cli(rerun)).code, runs_in(site, "Pending")) == (Exit.REFUSED, set())
 
 
-async def test_the_caution_has_the_age_of_the_oldest_backup_that_the_rerun_covers():
+async def test_the_caution_has_the_age_of_the_oldest_backup_that_the_rerun_covers(monkeypatch):
+    monkeypatch.setattr(slices, "SLICE_ROWS", 1)
     site, (first,) = await restored_jobs(1)
     site.clock.now_ms += 10 * HOUR_MS
     await submit(site, "second")

@@ -12,8 +12,8 @@ from fencepost.runner.checkpoint.ops.attempt_ops import CloseOp, LoseOp
 from fencepost.runner.checkpoint.ops.job_ops import StartJobs
 from fencepost.runner.checkpoint.ops.management_ops import Operation, RewindClock
 from fencepost.runner.checkpoint.tables import attestable
-from fencepost.runner.management.api.measurements import unresolved_forms
 from fencepost.runner.management.api.resources.recovery import list_attestable
+from fencepost.runner.management.api.unresolved import UnresolvedSearch
 from tests.support.management import decoded
 from tests.support.required import DAY_MS, JOB, Site, attest, operation_for, schedule, site_with
 
@@ -81,7 +81,10 @@ async def test_a_restricted_credential_sees_its_runs_that_a_restore_found_waitin
         on_call = Principal("on-call", "recovery", frozenset({namespace}))
         page = list_attestable(site.db, on_call, None, None, attestable.FIRST_CURSOR, 10)
         assert {each.run_id for each in page.rows} == listed
-        assert [each.run_id for each in unresolved_forms(site.db, on_call)] == reported
+        search = UnresolvedSearch(on_call)
+        assert search.advance(site.db)
+        assert [each.run_id for each in search.host_forms(site.db)] == reported
+        assert search.count == len(reported)
     assert "needs no action" not in (await site.get(f"/v1/runs/{released}"))["unknown_because"]
 
 

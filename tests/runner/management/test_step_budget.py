@@ -10,20 +10,24 @@ import pytest
 
 from fencepost.runner.authorization import MANAGEMENT
 from fencepost.runner.checkpoint.apply.deployment.pruning import DELETIONS_PER_STEP
+from fencepost.runner.checkpoint.apply.restore import Restore, restore
 from fencepost.runner.checkpoint.apply.schedules import check_apply
 from fencepost.runner.checkpoint.ops import VERSION
 from fencepost.runner.checkpoint.ops.management_ops import Operation, RewindClock
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Origin, Pruning
+from fencepost.runner.checkpoint.tables.slices import INDEX_SLICE_ROWS
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.management.advice.stopped_work import MAX_EXAMINED, notes_on, notes_on_stop
 from fencepost.runner.management.api import condition_monitor
+from fencepost.runner.management.api.probes import scan_overview
 from fencepost.runner.management.api.routes import management_routes
+from fencepost.runner.owner.health_watch import HealthWatch
 from fencepost.runner.owner.stranded import SLICE_ROWS, Survey
 from tests.support.large_site import large_site, name_of, undoing_changes
-from tests.support.management import OPERATOR, TOKENS, decoded
+from tests.support.management import OPERATOR, RECOVERY, TOKENS, decoded
 from tests.support.required import DAY_MS, schedule
 from tests.support.route_requests import NEWCOMER, NEWCOMER_TOKEN, Call, add_other_work, requests
-from tests.support.step_meter import metering
+from tests.support.step_meter import MAX_SQL_STEPS, metering
 
 CUSTOMERS = {"healthy": 1_000, "killed": 500, "paused": 2_000, "failed": 4_000, "missed": 500, "late": 4_000}
 CUSTOMERS["dependant"] = CUSTOMERS["late"]
@@ -121,6 +125,48 @@ async def test_the_notes_on_a_rewind_stay_within_the_budget(site):
     meter.assert_within_budget()
     assert [each.split()[2] for each in notes[:100]] == [f"demo/missed-{n:06}" for n in range(100)]
     assert notes[100].startswith("the same applies to")
+
+
+async def test_the_search_for_schedules_to_rewind_stays_within_the_budget(site):
+    site.db.execute("UPDATE head SET now_ms = now_ms + ?", (10 * DAY_MS,))  # no schedule is ahead
+    site.voter.machine.clear_caches()
+    with metering(site) as meter:
+        await site.send("/v1/clock/rewind", {})
+    # The state machine's own search is one step.
+    marker = "pruned_before_ms, 0)) > "
+    searches = [
+        steps for each in meter.steps for sql, steps in each.statements.items() if marker in sql and "INDEXED" in sql
+    ]
+    assert len(searches) >= sum(CUSTOMERS.values()) // INDEX_SLICE_ROWS
+    assert max(searches) < MAX_SQL_STEPS
+
+
+async def test_the_summaries_of_a_restore_stay_within_the_budget(monkeypatch):
+    site = await large_site(late=1_100)
+    site.db.execute("UPDATE pools SET capacity = 1000")
+    restore(site.db, Restore(2, site.clock.now_ms, "olga", "gone"))
+    site.voter.machine.clear_caches()
+    with metering(site) as meter:
+        status = await site.voter.management.reader(OPERATOR).scan(scan_overview(site.voter.management, OPERATOR))
+        details = decoded(await site.voter.ask("GET", "/v1/restored", principal=RECOVERY))
+    meter.assert_within_budget()
+    (host,) = status.unresolved_hosts
+    assert status.unresolved == status.restored.unattested == details["summary"]["unattested"] == 1_100
+    assert (host.attempts, host.restored, len(host.work) + host.more_work) == (1_100, 1_100, 1_100)
+    assert [(each.name, each.unresolved) for each in status.blocked_pools] == [("default", 1_100)]
+    assert [each.name for each in status.unknown_required] == [name_of("late", n) for n in range(100)]
+    assert "unknown_required" in status.truncated
+
+    monitor = condition_monitor.ConditionMonitor(site.voter.management, site.live.epoch)
+    monkeypatch.setattr(condition_monitor, "TRACKING_S", 0.0)
+    with patch.object(HealthWatch, "observe", return_value=()) as observe, metering(site) as meter:
+        await monitor.check()
+    meter.assert_within_budget()
+    _, listed, others, *_ = observe.call_args.args
+    paged = [
+        each.finding.subject for each in (*listed, *others) if each.name == "unresolved" and each.finding.namespace
+    ]
+    assert sorted(paged) == [name_of("late", n) for n in range(1_100)]
 
 
 async def test_the_checks_of_conditions_stay_within_the_budget(site, monkeypatch):

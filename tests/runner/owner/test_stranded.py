@@ -9,8 +9,8 @@ from msgspec import structs
 from fencepost.runner.checkpoint.ops.job_ops import CancelJob, SubmitJob
 from fencepost.runner.checkpoint.ops.management_ops import SetFrozen
 from fencepost.runner.checkpoint.ops.schedule_ops import SetEnabled
-from fencepost.runner.checkpoint.tables import waiting
-from fencepost.runner.management.api.probes import status_query
+from fencepost.runner.checkpoint.tables import slices, waiting
+from fencepost.runner.management.api.probes import scan_overview
 from fencepost.runner.management.api.status import workers_form
 from fencepost.runner.owner import stranded
 from fencepost.runner.schedule_spec import At, EndpointSpec, OnEvents, PoolSpec, Retry
@@ -206,7 +206,8 @@ async def test_a_full_list_is_reported_and_hides_no_long_wait(one, worker):
     await submit(one, [GOOD, TaskTarget("a"), TaskTarget("b")], delay_ms=0)
     await serve(worker, 70)
     for limit in (1, 2):
-        names = [each.name for each in status_query(one.management, OPERATOR, limit)(one.log.db).conditions]
+        status = slices.complete(one.log.db, scan_overview(one.management, OPERATOR, limit))
+        names = [each.name for each in status.conditions]
         assert [names.count(each) for each in ("stranded", "long_wait", "more_problems")] == [limit, 1, 2 - limit]
 
 

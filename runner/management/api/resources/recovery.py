@@ -49,12 +49,14 @@ from fencepost.runner.management.api.parameters import (
 from fencepost.runner.management.api.permissions import may_access, redact_output, require_visible_runs
 from fencepost.runner.management.api.pool_queues import count_queues, uncounted_queues
 from fencepost.runner.management.api.ports import Voter
+from fencepost.runner.management.api.reader import read_in_slices
 from fencepost.runner.management.api.replies import refusal_problem
 from fencepost.runner.management.api.request_kinds import Change, OwnerRequest, Page, ParsedRequest, Read
 from fencepost.runner.management.api.restore_wait import require_visible_and_reported
 from fencepost.runner.management.api.router import Router
 from fencepost.runner.management.forms.lost_work import is_reported_unlaunched, never_launched
 from fencepost.runner.management.forms.runs import unknown_form
+from fencepost.runner.workers.fleet import Fleet
 
 ATTESTING_DOES_NOT: Final = (
     "cancel a permit: the permits stay recorded and are never granted again",
@@ -106,7 +108,10 @@ def post_attest_host(request: Request) -> ParsedRequest:
 
 @router.get(GET_RESTORED)
 def get_restored(request: Request, _: NoQuery) -> ParsedRequest:
-    return Read(partial(restored_work.details, principal=request.principal), needs_commit=True, needs_fleet=True)
+    def read(_: sqlite3.Connection, *, commit: Commit, fleet: Fleet) -> object:
+        return read_in_slices(restored_work.scan_details(request.principal, commit.now_ms, commit.version, fleet))
+
+    return Read(read, needs_commit=True, needs_fleet=True)
 
 
 @router.post(ATTEST_RESTORED)

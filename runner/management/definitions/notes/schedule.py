@@ -16,8 +16,8 @@ def notes_on_schedule(spec: ScheduleSpec, timing: Timing, now_ms: int) -> Genera
         *policies.describe_killed_exit_codes(spec),
         *policies.describe_partial_catch_up(spec),
         *shell_syntax.describe_unread_syntax(spec),
-        *interval_start.describe_start_without_origin(timing),
     ]
+    notes += yield from interval_start.find_start_without_origin(timing)
     return notes + (yield from cron.find_mistakes(timing, now_ms))
 
 
