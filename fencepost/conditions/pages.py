@@ -12,6 +12,7 @@ from fencepost.models.conditions import ConditionKey
 from fencepost.models.wording import abbreviate
 
 MAX_TEXT_CHARS: Final = 900
+_PARTIAL: Final = "This count is incomplete: more schedules are still being examined."
 _LISTS: Final = {
     "unhealthy_schedules": "schedules?only=troubled",
     "pause_overdue": "schedules?only=disabled",
@@ -27,9 +28,11 @@ class PageContents:
 
     Attributes:
         first: the one whose details and next step the page gives.
+        is_partial: more work may have the condition, and has yet to be examined.
     """
 
     first: Condition
+    is_partial: bool = False
     _names: dict[str, None] = field(default_factory=dict)
     _labels: list[str] = field(default_factory=list)
     _others: list[str] = field(default_factory=list)
@@ -86,9 +89,10 @@ class PageContents:
         first, next_step = self.first.finding, self.first.next_step
         cause = first.cause.replace("{}", abbreviate([first.label, *self._labels])) if first.label else first.cause
         also = f"Also affected: {abbreviate(self._others)}." if self._others else ""
-        subjects: list[tuple[str, ...]] = [(cause, also)]
+        partial = _PARTIAL if self.is_partial else ""
+        subjects: list[tuple[str, ...]] = [(cause, also, partial)]
         if further := len(self._labels) + len(self._others):
-            subjects.append((self.first.cause, f"Also affected: {further} more."))
+            subjects.append((self.first.cause, f"Also affected: {further} more.", partial))
         # The action comes early, because a phone shows only the start of a page.
         action = RUN_RECOVER if first.awaits_decision or self._awaits_decision else ""
         when = f"It last happened at {datetime.fromisoformat(first.at):%Y-%m-%dT%H:%M:%SZ}." if first.at else ""

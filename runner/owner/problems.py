@@ -197,6 +197,11 @@ def problem_id(condition: Condition) -> str:
     return f"{name}#{part}" if part else name
 
 
+def schedule_id_of(problem: str) -> str:
+    """Return the schedule's ID in a `problem_id`. For any other problem, the result is the ID of no schedule."""
+    return problem.partition("/")[2].partition("#")[0]
+
+
 def late_problem_id(outstanding: Condition) -> str:
     """Return the `problem_id` that the same schedule or task has when it is late."""
     return f"late/{outstanding.finding.schedule_id or f'{outstanding.finding.namespace}/{outstanding.finding.subject}'}"

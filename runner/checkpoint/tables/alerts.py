@@ -142,6 +142,15 @@ def scan_open_alerts(members: Members) -> Sliced[OpenAlerts]:
     return OpenAlerts(events, conditions, subscribers, disabled, pagerduty_rule_ids(db))
 
 
+def all_have_members(db: sqlite3.Connection) -> bool:
+    """Return False while an alert of single schedules that was opened before cluster version 5 has no members."""
+    query = (
+        "SELECT 1 FROM troubles WHERE (of GLOB 'unhealthy_schedules/*' OR of GLOB 'pause_overdue/*')"
+        " AND NOT EXISTS (SELECT 1 FROM alert_members WHERE kind = troubles.kind AND of = troubles.of) LIMIT 1"
+    )
+    return db.execute(query).fetchone() is None
+
+
 def _last_lost_ms(db: sqlite3.Connection, rule: str) -> int:
     """Return when a rule's latest undelivered notification got its final text, or `_NEVER_MS` if it has none.
 

@@ -24,7 +24,7 @@ from fencepost.runner.checkpoint.ops.job_ops import TrackJobs
 from fencepost.runner.checkpoint.ops.schedule_ops import AlertMember, ConditionChanged, Ending
 from fencepost.runner.checkpoint.tables import job_deadlines, queries, slices
 from fencepost.runner.checkpoint.tables.alert_endings import find_ending
-from fencepost.runner.checkpoint.tables.alerts import OpenAlerts, scan_members, scan_open_alerts
+from fencepost.runner.checkpoint.tables.alerts import OpenAlerts, all_have_members, scan_members, scan_open_alerts
 from fencepost.runner.management.api.probes import scan_overview
 from fencepost.runner.management.api.service import Management
 from fencepost.runner.management.api.unresolved import UnresolvedSearch
@@ -32,8 +32,8 @@ from fencepost.runner.management.api.work_conditions import WorkReader
 from fencepost.runner.management.api.work_tracker import WorkTracker
 from fencepost.runner.management.forms.lost_work import is_under_review
 from fencepost.runner.owner.health_watch import HealthOp, HealthWatch
-from fencepost.runner.owner.problems import CHECK_EVERY_S, paging_facts, parse_ms
-from fencepost.runner.owner.rule_alerts import PageDraft
+from fencepost.runner.owner.problems import CHECK_EVERY_S, paging_facts, parse_ms, schedule_id_of
+from fencepost.runner.owner.rule_alerts import OTHERS, PageDraft
 
 T = TypeVar("T")
 MIN_REST_S: Final = 2.0
@@ -106,7 +106,10 @@ class ConditionMonitor:
         status = await self._reader.scan(scan_overview(self._management, _READER, sys.maxsize, unresolved=unresolved))
         undecided, conditions = _undecided(self._management, status), find_conditions(status)
         work = WorkReader(self._management.owner, status, parse_ms(status.checked_at or status.now))
+        # An alert without members can end only once all work has been examined.
+        self._tracker.may_pace = await self._reader.read(all_have_members)
         await self._track_work(work, until_s=began_s + TRACKING_S)
+        await _run_paced(self._tracker.release())
         unlisted = await _run_paced(_unlisted_conditions(work, unresolved))
         inputs = _Inputs(
             of_status=[paging_facts(each) for each in conditions if each.type.notify_after_s is not None],
@@ -163,13 +166,17 @@ class ConditionMonitor:
         members = await self._reader.scan(scan_members())
         recorded = await self._reader.scan(scan_open_alerts(members))
         self._rest = (len(self._tracker) + sum(map(len, members.values()))) // COMPARED_PER_CHECK
-        absent = await _run_paced(self._watch.absent_members(recorded))
+        absent = await _run_paced(map(self._unless_pending, self._watch.absent_members(recorded)))
         endings = await self._read_endings(absent, work.now_ms)
         ops: list[HealthOp] = []
         for change in await _run_paced(self._watch.changes(work.status, recorded, endings)):
             for op in change:
                 ops.append(await self._finish(op, work) if isinstance(op, PageDraft) else op)  # noqa: PERF401 -- awaits
         return ops
+
+    def _unless_pending(self, member: AlertMember | None) -> AlertMember | None:
+        """Return None for a member whose problem may be absent only because its schedule is in a backlog."""
+        return None if member is None or self._tracker.is_pending(schedule_id_of(member.problem)) else member
 
     async def _read_endings(self, members: Sequence[AlertMember], now_ms: int) -> dict[AlertMember, Ending]:
         endings: dict[AlertMember, Ending] = {}
@@ -184,6 +191,8 @@ class ConditionMonitor:
         """Word a page. Advice takes a millisecond or more, so only the condition that the page describes gets any."""
         if page.contents is not None:
             page.contents.first = await self._reader.read(partial(work.with_advice, condition=page.contents.first))
+            is_shared = page.op.subject.startswith(OTHERS)
+            page.contents.is_partial = is_shared and self._tracker.may_find_more(page.op.name, page.op.namespace)
         return await self._reader.run_budgeted(page.finish)
 
 

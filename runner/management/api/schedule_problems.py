@@ -35,7 +35,7 @@ from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.api.dependency_chains import DependencyChains
 from fencepost.runner.management.forms.interruptions import failed_after_loss, stop_cause_of, was_rerun_withdrawn
 from fencepost.runner.management.forms.lost_work import is_under_review, never_launched
-from fencepost.runner.schedule_spec import After, Manual, OnEvents
+from fencepost.runner.schedule_spec import After, FullName, Manual, OnEvents
 from fencepost.worker.protocol import TaskTarget
 from fencepost.worker.protocol.kinds import kind_of, user_of
 
@@ -76,10 +76,16 @@ _FIRST_MISS: Final = (
 
 def scan_suspects(namespaces: Collection[str] | None, now_ms: int, limit: int = sys.maxsize) -> Sliced[list[str]]:
     """Return the IDs, ordered by name, of schedules that may be unhealthy. They include the first `limit` that are."""
+    return list((yield from scan_named_suspects(namespaces, now_ms, limit)).values())
+
+
+def scan_named_suspects(
+    namespaces: Collection[str] | None, now_ms: int, limit: int = sys.maxsize
+) -> Sliced[dict[FullName, str]]:
+    """Return the IDs of `scan_suspects` by name."""
     unhealthy = yield from schedule_lists.scan_unhealthy(namespaces, limit)
     stalled = yield from stalls.scan_suspects(namespaces, now_ms)
-    merged = yield from slices.merge([unhealthy, ((*name, each) for name, each in stalled.items())])
-    return list(merged.values())
+    return (yield from slices.merge([unhealthy, ((*name, each) for name, each in stalled.items())]))
 
 
 def scan_troubled(suspects: Iterable[str], now_ms: int, limit: int) -> Sliced[list[TroubledForm]]:

@@ -5,14 +5,16 @@ list the work that may have a condition, and a check *examines* only the work wh
 gone, and a fixed number of the rest in turn. With few problems, that is all of them in every check.
 
 Only an examination removes a condition. A search spans many reads, and can miss work that is renamed meanwhile.
+
+Once very many schedules of a namespace have the same condition, a page is certain, and the rest of them are a *backlog*.
+A check examines a fixed number of those. The results are *held* and then released together, because each release costs
+a comparison and a page.
 """
 
-import heapq
 import sqlite3
-from collections import OrderedDict
-from collections.abc import Callable, Collection, Iterator
+from collections import Counter, OrderedDict
+from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass, field
-from hashlib import blake2b
 from itertools import islice
 from typing import Final
 
@@ -30,12 +32,19 @@ from fencepost.runner.management.api.work_conditions import (
     WorkReader,
     work_id,
 )
+from fencepost.runner.management.api.work_queue import Lane, WorkQueue
 from fencepost.runner.owner.problems import paging_facts
 
 SEARCH_SLICES_PER_CHECK: Final = 30
 """On average, for each search. After one that took more, it rests for so many checks as to make that up."""
 RECHECKED: Final = 200
 """Per check, both of the work that calls for a page and of the work that may come to."""
+OUTAGE_SIZE: Final = 2_000
+"""Once so many schedules of a lane call for a page, the rest of that lane are a backlog."""
+BACKLOG_PER_CHECK: Final = 250
+"""For all backlogs together. An examination takes about a millisecond, so this is 2.5% of a core."""
+HELD_CHECKS: Final = 90
+"""The results of a long backlog are released this often."""
 SAMPLED: Final = 50
 """Busy schedules that a check examines while the search for late work rests or is still running."""
 SLICES_PER_ROUND: Final = 16
@@ -43,40 +52,11 @@ SLICES_PER_ROUND: Final = 16
 READS_PER_ROUND: Final = 10
 WORK_PER_READ: Final = 5
 """A schedule with a long backfill takes milliseconds."""
-_RECHECK_LANE: Final = "*"
+_RECHECK_LANE: Final[Lane] = ("", "")
 _LISTED: Final = "listed"
 """The entry of a search that shows only that work is a suspect."""
 
 Read = Callable[[sqlite3.Connection], None]
-
-
-class _Queue:
-    """The work that awaits an examination. Its lanes take turns, so that one namespace's outage delays no other.
-
-    Each owner has another order within a lane. In a fixed one, a series of short-lived owners would never reach the end.
-    """
-
-    def __init__(self, epoch: int) -> None:
-        self._epoch = epoch
-        self._lanes = OrderedDict[str, list[tuple[bytes, str]]]()
-        self._queued = set[str]()
-
-    def __bool__(self) -> bool:
-        return bool(self._queued)
-
-    def add(self, work: str, lane: str) -> None:
-        if work not in self._queued:
-            self._queued.add(work)
-            rank = blake2b(f"{self._epoch} {work}".encode(), digest_size=8).digest()
-            heapq.heappush(self._lanes.setdefault(lane, []), (rank, work))
-
-    def pop(self) -> str:
-        name, lane = self._lanes.popitem(last=False)
-        _, work = heapq.heappop(lane)
-        if lane:
-            self._lanes[name] = lane
-        self._queued.remove(work)
-        return work
 
 
 @dataclass(slots=True)
@@ -112,13 +92,21 @@ class WorkTracker:
 
     Attributes:
         changes: counts the examinations that found something new for `paging_facts`.
+        may_pace: False makes it examine a backlog as fast as other work.
     """
 
     def __init__(self, management: Management, epoch: int) -> None:
         self.changes = 0
+        self.may_pace = False
         self._management = management
         self._searches = {name: _Search() for name in (OUTSTANDING, LATE, UNHEALTHY, PAUSE_OVERDUE)}
-        self._queue = _Queue(epoch)
+        self._queue = WorkQueue(epoch)
+        self._paging_counts = Counter[Lane]()
+        self._outages = set[Lane]()
+        self._allowance = 0
+        self._held: dict[str, tuple[Condition, ...]] = {}
+        self._held_lanes = set[Lane]()
+        self._held_checks = 0
         # In the order of their last examination. Time alone can make the `watched` work call for a page.
         self._paging, self._watched = OrderedDict[str, None](), OrderedDict[str, None]()
         self._sampled_until = ""
@@ -132,8 +120,18 @@ class WorkTracker:
 
     @property
     def undecided(self) -> Collection[str]:
-        """The conditions whose absence proves nothing, because some work has never been examined."""
+        """The conditions whose absence proves nothing, because some work outside a backlog has never been examined."""
         return () if self._has_seen_all else self._searches.keys()
+
+    def is_pending(self, schedule_id: str) -> bool:
+        """Return whether `conditions` may lack some of a schedule's."""
+        return schedule_id in self._held or self._queue.lane_of(schedule_id) is not None
+
+    def may_find_more(self, name: str, namespace: str) -> bool:
+        """Return whether suspects of a condition have yet to be listed or examined. The namespace "" stands for all."""
+        if name in self._searches and self._searches[name].running is not None:
+            return True
+        return any(lane[0] == name and namespace in {"", lane[1].rstrip("/")} for lane in self._queue.lanes)
 
     def conditions(self) -> Iterator[Condition]:
         for search in self._searches.values():
@@ -144,12 +142,26 @@ class WorkTracker:
         """Yield the reads of one check, in rounds of a bounded size. The next check does what the caller leaves undone."""
         self._begin_check(reader)
         searches = self._searches.values()
-        while self._queue or any(each.running for each in searches):
+        while self._next_lane() or any(each.running for each in searches):
             yield self._round(reader)
         self._has_seen_all = self._has_seen_all or all(each.has_finished for each in searches)
 
+    def release(self) -> Iterator[None]:
+        """Add the held results to `conditions`, in steps, if a backlog is finished or they have waited long enough."""
+        self._held_checks = self._held_checks + 1 if self._held else 0
+        if self._held_checks < HELD_CHECKS and all(map(self._is_backlog, self._held_lanes)):
+            return
+        self._held_checks = 0
+        self._held_lanes.clear()
+        while self._held:
+            self._record(*self._held.popitem())
+            yield
+
     def forget(self) -> Iterator[None]:
         """Free the conditions in steps. Dropping the tracker would free them all in one."""
+        while self._held:
+            self._held.popitem()
+            yield
         for search in self._searches.values():
             while search.entries:
                 work, _ = search.entries.popitem()
@@ -167,10 +179,20 @@ class WorkTracker:
             elif search.running is None:
                 search.running, search.slice_count = self._search(name, reader), 0
                 slices.advance(search.running, None)
-        for turn in (self._paging, self._watched):
+        self._allowance = BACKLOG_PER_CHECK
+        # A backlog takes the time of the work that has been paged already.
+        has_backlog = any(map(self._is_backlog, self._outages))
+        for turn in (self._watched,) if has_backlog else (self._paging, self._watched):
             for work in islice(turn, RECHECKED):
                 self._queue.add(work, _RECHECK_LANE)
         self._needs_sample = reader.finds_late_work and self._searches[LATE].slice_count >= SEARCH_SLICES_PER_CHECK
+
+    def _is_backlog(self, lane: Lane) -> bool:
+        return self.may_pace and lane in self._outages and lane in self._queue.lanes
+
+    def _next_lane(self) -> Lane | None:
+        is_used_up = self.may_pace and self._allowance <= 0
+        return self._queue.next_lane(self._outages if is_used_up else ())
 
     def _round(self, reader: WorkReader) -> Iterator[Read]:
         if self._needs_sample:
@@ -180,7 +202,7 @@ class WorkTracker:
                 if search.running is not None:
                     yield search.read_slice
         for _ in range(READS_PER_ROUND):
-            if self._queue:
+            if self._next_lane():
                 yield lambda db: self._examine_next(db, reader)
 
     def _sample_busy_schedules(self, db: sqlite3.Connection) -> None:
@@ -195,69 +217,117 @@ class WorkTracker:
         search = self._searches[name]
         yield
         if name == OUTSTANDING:
-            yield from self._list_outstanding(search)
+            yield from self._list_outstanding()
         elif name == LATE and reader.finds_late_work:
-            yield from self._list_late(search, reader.now_ms)
+            yield from self._list_late(reader.now_ms)
         elif name == UNHEALTHY:
-            yield from self._list_unhealthy(search, reader.now_ms)
+            yield from self._list_unhealthy(reader.now_ms)
         elif name == PAUSE_OVERDUE:
-            yield from self._list_paused(search, reader)
+            yield from self._list_paused(reader)
         for batch in slices.batches(list(search.entries), slices.INDEX_SLICE_ROWS):
             for work in batch:
                 if work not in search.seen and work in search.entries:
                     search.entries[work] = None
-                    self._queue.add(work, _RECHECK_LANE)
+                    self._queue_unlisted(name, work)
             search.seen.difference_update(batch)
             yield
 
-    def _list_outstanding(self, search: _Search) -> Sliced[None]:
+    def _queue_unlisted(self, name: str, work: str) -> None:
+        """Queue work that a search no longer lists. The end of a problem does not wait in that condition's backlog."""
+        lane = self._queue.lane_of(work)
+        if lane is None or lane[0] == name:
+            self._queue.move(work, _RECHECK_LANE)
+
+    def _list_outstanding(self) -> Sliced[None]:
         after = ("", "")
         while True:
             db = yield
             rows = outstanding.versions_after(db, after, slices.INDEX_SLICE_ROWS)
             for namespace, work, version in rows:
-                self._note(search, work_id(namespace, work), namespace, version)
+                self._note(OUTSTANDING, work_id(namespace, work), namespace, version)
             if len(rows) < slices.INDEX_SLICE_ROWS:
                 return
             after = rows[-1][:2]
 
-    def _list_late(self, search: _Search, now_ms: int) -> Sliced[None]:
+    def _list_late(self, now_ms: int) -> Sliced[None]:
         suspects = yield from late.scan_suspects(self._management, None, now_ms)
         for batch in slices.batches(suspects, slices.INDEX_SLICE_ROWS):
             for namespace, work in batch:
-                self._note(search, work_id(namespace, work), namespace)
+                self._note(LATE, work_id(namespace, work), namespace)
             yield
 
-    def _list_unhealthy(self, search: _Search, now_ms: int) -> Sliced[None]:
-        suspects = yield from schedule_problems.scan_suspects(None, now_ms)
-        for batch in slices.batches(suspects, slices.INDEX_SLICE_ROWS):
-            for schedule_id in batch:
-                self._note(search, schedule_id, "")
-            yield
+    def _list_unhealthy(self, now_ms: int) -> Sliced[None]:
+        suspects = yield from schedule_problems.scan_named_suspects(None, now_ms)
+        known = self._searches[UNHEALTHY].entries
+        for batch in slices.batches(suspects.items(), slices.INDEX_SLICE_ROWS):
+            db = yield
+            for (namespace, _), schedule_id in batch:
+                # Required work that fails is unhealthy too, and must not crowd out the other schedules.
+                if schedule_id not in known and outstanding.stages_of_work(db, namespace, schedule_id):
+                    self._queue.add(schedule_id, (OUTSTANDING, namespace))
+                self._note(UNHEALTHY, schedule_id, namespace)
 
-    def _list_paused(self, search: _Search, reader: WorkReader) -> Sliced[None]:
+    def _list_paused(self, reader: WorkReader) -> Sliced[None]:
         pauses = yield from schedule_problems.scan_paused(None, reader.now_ms, reader.status.cluster_version)
         for batch in slices.batches(pauses, slices.INDEX_SLICE_ROWS):
             for pause in batch:
                 if pause.schedule_id is not None and (pause.has_expect or pause.stops):
-                    self._note(search, pause.schedule_id, pause.name.partition("/")[0], pause)
+                    self._note(PAUSE_OVERDUE, pause.schedule_id, pause.name.partition("/")[0], pause)
             yield
 
-    def _note(self, search: _Search, work: str, namespace: str, entry: object = _LISTED) -> None:
+    def _note(self, name: str, work: str, namespace: str, entry: object = _LISTED) -> None:
+        search = self._searches[name]
         search.seen.add(work)
-        if search.entries.get(work) != entry:
-            search.entries[work] = entry
-            # Tasks have a lane of their own, because conditions of the status are symptoms of theirs.
-            self._queue.add(work, f"{namespace}/" if "/" in work else namespace)
+        if search.entries.get(work) == entry:
+            return
+        search.entries[work] = entry
+        if entry is _LISTED and any(
+            each.name == name for each in self._held.get(work, search.conditions.get(work, ()))
+        ):
+            return  # an examination was ahead of the search
+        # Tasks have a lane of their own, because conditions of the status are symptoms of theirs.
+        lane = (name, f"{namespace}/" if "/" in work else namespace)
+        if name == UNHEALTHY:  # it accompanies the other conditions, so their lanes are more telling
+            self._queue.add(work, lane)
+        else:
+            self._queue.move(work, lane)
 
     def _examine_next(self, db: sqlite3.Connection, reader: WorkReader) -> None:
         for _ in range(WORK_PER_READ):
-            if self._queue:
-                self._examine(db, reader, self._queue.pop())
+            if (lane := self._next_lane()) and (work := self._queue.pop(lane)):
+                self._allowance -= lane in self._outages
+                self._examine(db, reader, work)
 
-    def _examine(self, db: sqlite3.Connection, reader: WorkReader, work: str) -> None:
+    def _examine(self, db: sqlite3.Connection, reader: WorkReader, work: str, *, may_hold: bool = True) -> None:
         pause = self._searches[PAUSE_OVERDUE].entries.get(work)
-        found = reader.conditions(db, work, pause if isinstance(pause, PausedForm) else None)
+        found = tuple(reader.conditions(db, work, pause if isinstance(pause, PausedForm) else None))
+        lanes = _paging_lanes(found)
+        is_held = may_hold and bool(lanes) and all(map(self._is_backlog, lanes))
+        if is_held:
+            self._hold(work, found, lanes)
+        else:
+            self._held.pop(work, None)
+            self._record(work, found)
+        # A dependant would page at once if its cause were still in the queue, or held.
+        for finding in (each.finding for each in found):
+            upstream = finding.upstream and queries.schedule_named(db, finding.namespace, finding.upstream)
+            if not upstream or upstream.schedule_id in self._paging or upstream.schedule_id in self._watched:
+                continue
+            if not (is_held and upstream.schedule_id in self._held):
+                self._examine(db, reader, upstream.schedule_id, may_hold=is_held)
+
+    def _hold(self, work: str, found: tuple[Condition, ...], lanes: Collection[Lane]) -> None:
+        self._held[work] = found
+        self._held_lanes.update(lanes)
+        self._paging.pop(work, None)
+        self._watched.pop(work, None)
+        for each in found:  # so that its search notices if it ends before its release
+            self._searches[each.name].entries.setdefault(work, None)
+
+    def _record(self, work: str, found: Sequence[Condition]) -> None:
+        before = [each for search in self._searches.values() for each in search.conditions.get(work, ())]
+        self._count(_paging_lanes(before), -1)
+        self._count(_paging_lanes(found), 1)
         is_suspected = False
         for name, search in self._searches.items():
             self._store(search, work, tuple(each for each in found if each.name == name))
@@ -268,11 +338,14 @@ class WorkTracker:
             self._watched[work] = None
         elif found:
             self._paging[work] = None
-        # A dependant would page at once if its cause were still in the queue.
-        for finding in (each.finding for each in found):
-            upstream = finding.upstream and queries.schedule_named(db, finding.namespace, finding.upstream)
-            if upstream and upstream.schedule_id not in self._paging and upstream.schedule_id not in self._watched:
-                self._examine(db, reader, upstream.schedule_id)
+
+    def _count(self, lanes: Collection[Lane], change: int) -> None:
+        for lane in lanes:
+            self._paging_counts[lane] += change
+            if self._paging_counts[lane] >= OUTAGE_SIZE:
+                self._outages.add(lane)
+            else:
+                self._outages.discard(lane)
 
     def _store(self, search: _Search, work: str, found: tuple[Condition, ...]) -> None:
         if list(map(paging_facts, found)) != list(map(paging_facts, search.conditions.get(work, ()))):
@@ -287,3 +360,10 @@ class WorkTracker:
             if found[0].name == LATE:  # a sample has found it, so there may be many more
                 search.rest = 0
         search.conditions[work] = found
+
+
+def _paging_lanes(found: Sequence[Condition]) -> set[Lane]:
+    """Return the lanes of one schedule's conditions that call for a page. `UNHEALTHY` counts only if it is alone."""
+    paging = [each for each in found if each.finding.schedule_id is not None and not each.finding.may_heal]
+    leading = [each for each in paging if each.name != UNHEALTHY] or paging
+    return {(each.name, each.finding.namespace) for each in leading}

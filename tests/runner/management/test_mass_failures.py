@@ -174,6 +174,84 @@ def test_another_namespace_does_not_wait_until_an_outage_has_been_examined(monke
     simulate(check)
 
 
+@pytest.fixture
+def slow_backlog(monkeypatch):
+    """After the first 20 schedules, a check examines 5. Nothing else limits it, because virtual time stands still."""
+    monkeypatch.setattr(condition_monitor, "COMPARED_PER_CHECK", 2)
+    monkeypatch.setattr(work_tracker, "OUTAGE_SIZE", 20)
+    monkeypatch.setattr(work_tracker, "BACKLOG_PER_CHECK", 5)
+    monkeypatch.setattr(work_tracker, "RECHECKED", RECHECKED)
+
+
+def is_partial(page):
+    return "This count is incomplete" in str(page)
+
+
+@pytest.mark.usefixtures("slow_backlog")
+@pytest.mark.parametrize(
+    ("kind", "condition"), [("failed", "outstanding"), pytest.param("late", "late", marks=pytest.mark.exhaustive)]
+)
+def test_a_backlog_costs_a_fixed_amount_and_sends_one_further_page(kind, condition):
+    async def check():
+        async with paged_cluster(await large_site(**{kind: CUSTOMERS})) as (_, worker):
+            worker.slots = 0
+            first = await serve(worker, 56)
+            assert alerts(first) == [("trigger", f"{condition}/*")]
+            assert is_partial(first[0])
+            await serve(worker, 20)
+            with spying(WorkReader, "conditions") as examined, spying(HealthWatch, "observe") as compared:
+                assert await serve(worker, 100) == []
+            assert 0 < examined.call_count <= 11 * 5
+            assert compared.call_count <= 1
+            rest = [each for each in await serve(worker, 160) if f"/{condition}/" in each["dedup_key"]]
+            assert alerts(rest) == [("trigger", f"{condition}/*#2")]
+            assert not is_partial(rest[0])
+            assert paged_count(first + rest) == CUSTOMERS
+
+    simulate(check)
+
+
+@pytest.mark.usefixtures("slow_backlog")
+def test_a_long_backlog_pages_before_it_is_finished(monkeypatch):
+    async def check():
+        async with paged_cluster(await large_site(failed=CUSTOMERS)) as (_, worker):
+            assert list(map(is_partial, await serve(worker, 150))) == [True, True]
+
+    monkeypatch.setattr(work_tracker, "HELD_CHECKS", 12)
+    simulate(check)
+
+
+@pytest.mark.usefixtures("slow_backlog")
+def test_other_problems_page_and_end_during_a_backlog_and_its_own_alert_survives_a_failover():
+    async def check():
+        async with paged_cluster(await large_site(failed=2 * CUSTOMERS)) as (one, worker):
+            await serve(worker, 72)
+            await one.apply(tick("report", 86_400 * 365), key="apply report")
+            await one.runner.submit(Trigger(operation("trigger report"), "demo", "report"))
+            pages = await fail_a_payment(one, worker, "salaries", "other") + await serve(worker, 56, failing(worker))
+            keys = {"other/outstanding/salaries", "demo/unhealthy_schedules/report"}
+            assert set(alerts(pages)) == {("trigger", key) for key in keys}
+
+            await fail_over(worker)
+            await resolve(worker.voter, *(run.run_id for run in one.runs() if run.schedule == "salaries"))
+            ended = [key for action, key in alerts(await serve(worker, 100)) if action == "resolve"]
+            assert ended == ["other/outstanding/salaries"]
+            assert one.log.db.execute("SELECT ending FROM alert_members WHERE ending IS NOT NULL").fetchall() == []
+
+    simulate(check)
+
+
+@pytest.mark.usefixtures("slow_backlog")
+def test_an_outage_that_is_resolved_during_its_backlog_ends_without_a_further_page():
+    async def check():
+        async with paged_cluster(await large_site(failed=CUSTOMERS)) as (one, worker):
+            await serve(worker, 72)
+            await resolve(one, *(run.run_id for run in one.runs() if run.state.value == "Failed"))
+            assert alerts(await serve(worker, 90)) == [("resolve", "outstanding/*")]
+
+    simulate(check)
+
+
 @pytest.mark.usefixtures("small_checks")
 def test_work_that_becomes_late_together_pages_while_the_search_for_it_rests(monkeypatch):
     async def check():
