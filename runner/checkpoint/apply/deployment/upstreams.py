@@ -99,7 +99,11 @@ def find_orphan(
         (row.spec.namespace, row.spec.trigger.schedule) for row in stored if type(row.spec.trigger) is After
     }
     dependants = schedule_lists.dependants_among(db, pruned | former_upstreams)
-    ordered = schedule_lists.in_refusal_order({name: upstream for name, (_, upstream) in dependants.items()})
+    # The dependants of one upstream rank together, so a group that is gone as a whole need not be sorted.
+    staying = {(name[0], upstream) for name, (_, upstream) in dependants.items() if name not in gone}
+    ordered = schedule_lists.in_refusal_order(
+        {name: upstream for name, (_, upstream) in dependants.items() if (name[0], upstream) in staying}
+    )
     links = {name: upstream for name, upstream in ordered.items() if name not in gone}
     links |= {spec.full_name: spec.trigger.schedule if type(spec.trigger) is After else "" for spec in specs}
     for (namespace, name), upstream in links.items():
