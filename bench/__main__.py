@@ -30,6 +30,7 @@ from bench.scenarios import (
     late,
     listing,
     next_run,
+    once_cost,
     outstanding,
     overload,
     path,
@@ -116,6 +117,7 @@ OPTIONAL_SCENARIOS = (
     "each-second",
     "schedules",
     "required-schedules",
+    "once-cost",
     "listing",
     "dry-run",
     "cold-start",
@@ -194,17 +196,18 @@ def _add_target_arguments(parser: ArgumentParser) -> None:
         "--against",
         metavar="COMMIT",
         help="compare with this commit in submit-cost, submit-to-*, *-slots, schedule-burst, undelayed, worker-kills,"
-        " apply-stall, busy-host, footprint, election, voter-memory, dry-run, bulk and overload",
+        " apply-stall, busy-host, footprint, election, voter-memory, dry-run, bulk, once-cost and overload",
     )
     parser.add_argument(
         "--build",
         metavar="COMMIT",
         help="targets, submit-*, stored-jobs, large-burst, footprint, failover, voter-memory, dry-run, bulk,"
-        " overload: measure this commit",
+        " once-cost, overload: measure this commit",
     )
     outages = [fault for fault in failover.Fault if fault is not failover.Fault.NONE]
     names = ", ".join(fault.value for fault in outages)
     parser.add_argument("--outages", nargs="+", type=failover.Fault, default=outages, help=f"failover: any of {names}")
+    parser.add_argument("--monthly", type=int, default=10_000, help="once-cost: number of schedules")
     parser.add_argument("--blocked", type=int, default=100_000, help="blocked-work: waiting jobs of another task")
     parser.add_argument(
         "--outstanding", type=int, default=100_000, help="outstanding, late: failed or unfinished required runs"
@@ -370,6 +373,9 @@ def _measure_scaling(options: Namespace, folder: Path) -> None:
     if "required-schedules" in options.scenarios:
         print_line("\n## A required schedule for each customer")
         required_schedules.run(folder, options.required, options.idle)
+    if "once-cost" in options.scenarios:
+        print_line(f"\n## {options.monthly:,} monthly schedules with `once`: median (min-max) of {rounds} rounds\n")
+        once_cost.run(folder, rounds, _builds(options), options.monthly)
     if "console-retained" in options.scenarios:
         print_line(f"\n## Job starts beside an open console: median (min-max) of {rounds} rounds\n")
         consoles.run_retained(folder, rounds, options.retained, options.duration)
