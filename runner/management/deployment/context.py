@@ -16,7 +16,7 @@ from fencepost.runner.checkpoint.ops.schedule_ops import Apply
 from fencepost.runner.checkpoint.records import Head, Schedule
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.management.advice.ports import DiagnoseTarget
-from fencepost.runner.schedule_spec import FullName, ScheduleSpec, changed_keys
+from fencepost.runner.schedule_spec import After, FullName, ScheduleSpec, changed_keys
 from fencepost.runner.workers.fleet import Fleet
 
 
@@ -75,6 +75,15 @@ class Context:
     @cached_property
     def declared(self) -> Mapping[FullName, ScheduleSpec]:
         return {spec.full_name: spec for spec in self.op.schedules}
+
+    @cached_property
+    def declared_dependants(self) -> Mapping[FullName, list[ScheduleSpec]]:
+        """The definitions that have `after`, by the name that it gives."""
+        found: dict[FullName, list[ScheduleSpec]] = {}
+        for spec in self.op.schedules:
+            if isinstance(spec.trigger, After):
+                found.setdefault((spec.namespace, spec.trigger.schedule), []).append(spec)
+        return found
 
     @cached_property
     def created(self) -> frozenset[FullName]:

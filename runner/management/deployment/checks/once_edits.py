@@ -18,7 +18,7 @@ from fencepost.runner.management.deployment.checks import once_chains
 from fencepost.runner.management.deployment.checks.once_chains import Calendar
 from fencepost.runner.management.deployment.checks.once_frequency import may_need_search
 from fencepost.runner.management.deployment.context import Context
-from fencepost.runner.schedule_spec import ScheduleSpec
+from fencepost.runner.schedule_spec import After, ScheduleSpec
 
 _ANY_ZONE: Final = timedelta(days=2)
 
@@ -68,14 +68,31 @@ def may_concern_once(context: Context, spec: ScheduleSpec) -> bool:
     rows = filter(None, (context.plan.rows.get(spec.full_name), context.plan.replaced.get(spec.full_name)))
     if spec.once or any(row.spec.once or row.omitted for row in rows):
         return not context.is_unchanged(spec)
-    return may_need_search(context, spec)
+    return may_need_search(context, spec) or (
+        spec.full_name in context.created and bool(_returning_pers(context, spec))
+    )
+
+
+def _returning_pers(context: Context, spec: ScheduleSpec) -> list[Per]:
+    """Return the `per` of each dependant that the apply creates or revives with a known `id`, below a chain's start."""
+    if isinstance(spec.trigger, After):
+        return []  # it may be part of a cycle, which another check refuses
+    pers, waiting = [], [spec]
+    while waiting:
+        for dependant in context.declared_dependants.get(waiting.pop().full_name, ()):
+            waiting.append(dependant)
+            once = dependant.once
+            is_created = dependant.full_name in context.created
+            if once and is_created and once_ids.last_owner(context.db, spec.namespace, once.id) is not None:
+                pers.append(once.per)
+    return pers
 
 
 def read_edits(context: Context, spec: ScheduleSpec) -> Iterator[OnceEdit]:
     """Yield a definition's edit, unless it follows no other definition, launches nothing or has no link with `once`."""
     row = context.plan.rows.get(spec.full_name)
     rows = _former_rows(context, spec)
-    pers = [member.once.per for member in once_chains.members_from(context, spec)]
+    pers = [member.once.per for member in once_chains.members_from(context, spec)] + _returning_pers(context, spec)
     if spec.shadow or not rows or not (pers or any(each.spec.once or each.omitted for each in rows)):
         return
     live = context.plan.live_row(spec)

@@ -271,6 +271,8 @@ def _find_delay(retiming: Retiming, head: Head, now_ms: int) -> Gap | None:
         return None
     if row.deleted_ms is not None or row.reached_max_runs:
         return None  # the old calendar would not have run either
+    if retiming.spec.once:  # a manual run may be a test, and `once` knows whether it did the period's work
+        return find_delay(retiming.old, retiming.new, _possible_history(retiming, head, now_ms), now_ms)
     # A start may also avoid repeating a manual run.
     return find_delay(retiming.old, retiming.new, _history_with_manual_run(retiming, head, now_ms), now_ms)
 
