@@ -21,6 +21,8 @@ from tests.explore.simulate.backlog.plans import draw_backlog
 from tests.explore.simulate.backlog.scenario import BacklogScenario
 from tests.explore.simulate.bank.plans import with_charges, with_command_bank, with_payments
 from tests.explore.simulate.bursts.plans import draw_bursts
+from tests.explore.simulate.careless.plans import draw_careless
+from tests.explore.simulate.careless.scenario import CarelessScenario
 from tests.explore.simulate.chains.plans import draw_chains
 from tests.explore.simulate.chains.scenario import ChainScenario
 from tests.explore.simulate.dates.plans import draw_dates
@@ -58,6 +60,7 @@ DRAW = {
     "retimings": lambda seed: with_cache_size(draw_retimings(seed)),
     "dates": lambda seed: with_cache_size(draw_dates(seed)),
     "alerts": lambda seed: with_cache_size(draw_alerts(seed)),
+    "careless": lambda seed: with_cache_size(draw_careless(seed)),
     "reverts": draw_reverts,
     "pairs": lambda seed: with_cache_size(with_charges(draw_pairs(seed))),
     "adoption": lambda seed: with_command_bank(draw_adoption(seed)),
@@ -74,6 +77,7 @@ _SCENARIOS = {
     "retimings": RetimingScenario,
     "dates": DateScenario,
     "alerts": AlertScenario,
+    "careless": CarelessScenario,
     "reverts": RevertScenario,
     "pairs": PairScenario,
     "volumes": VolumeScenario,

@@ -12,6 +12,7 @@ from tests import promises
 from tests.explore.simulate import overload, simulate
 from tests.explore.simulate.alerts.oracle import Oracle as AlertOracle
 from tests.explore.simulate.backlog.oracle import Oracle as BacklogOracle
+from tests.explore.simulate.careless.bank import Bank
 from tests.explore.simulate.chains.oracle import Oracle as ChainOracle
 from tests.explore.simulate.dates.oracle import Oracle as DateOracle
 from tests.explore.simulate.edits.oracle import Oracle as EditOracle
@@ -27,7 +28,7 @@ from tests.explore.simulate.shrink import kind_of, shrink
 from tests.explore.simulate.volumes.oracle import Oracle as VolumeOracle
 
 SEEDS = (2, *(pytest.param(seed, marks=pytest.mark.exhaustive) for seed in (10, 49)))
-LONG = ("bursts", "backlog", "alerts", "overload", "dates")
+LONG = ("bursts", "backlog", "alerts", "overload", "dates", "careless")
 SAVED_PLANS = [pytest.param(path, id=path.stem) for path in sorted(simulate.REGRESSIONS.glob("*.json"))]
 PLANTED_IN = {
     "operations": OperationsOracle,
@@ -38,6 +39,7 @@ PLANTED_IN = {
     "chains": ChainOracle,
     "retimings": RetimingOracle,
     "dates": DateOracle,
+    "careless": Bank,
     "reverts": RevertOracle,
     "pairs": PairOracle,
     "volumes": VolumeOracle,

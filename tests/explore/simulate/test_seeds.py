@@ -22,6 +22,7 @@ SEEDS = {
     "chains": 40,
     "retimings": 40,
     "dates": 120,
+    "careless": 120,
     "reverts": 60,
     "pairs": 400,
     "adoption": 20,

@@ -1,0 +1,116 @@
+"""Draws careless plans: bursts of edits, commands and faults around a payment with `once`."""
+
+from random import Random
+
+from tests.explore.simulate.plan import Action, Plan
+
+BURSTS = 9
+HOUR_S = 3_600
+STEP_S = 60
+"""Between the steps of a burst, so that the work of one has finished before the next."""
+PERIOD_HOURS = {"day": 24, "weekday": 24, "week": 7 * 24, "month": 30 * 24}
+HOURS = (0, 5, 9, 17, 23)
+ZONES = ("UTC", "Europe/Berlin", "America/New_York", "Asia/Kolkata", "Pacific/Auckland", "Pacific/Honolulu")
+CALENDARS = (
+    *[("day", "day")] * 4,
+    ("weekday", "day"),
+    *[("week", "week")] * 2,
+    *[("month", "month")] * 2,
+    ("week", "day"),
+    ("month", "day"),
+    ("month", "week"),
+)
+"""Pairs of a rhythm and `per`."""
+SHAPE_ODDS = {
+    "has_load": 0.35,
+    "load_has_once": 0.5,
+    "has_receipt": 0.35,
+    "is_required": 0.85,
+    "is_pruned": 0.4,
+    "queues": 0.4,
+    "adopts_later": 0.2,
+}
+RENAMES = ("declared", "pruned", "forgotten")
+"""The old name is in `renamed_from`, is only pruned, or is left as it is."""
+_ACCOUNTS = ("payment", "payment", "payment", "load", "receipt")
+
+
+def draw_careless(seed):
+    random = Random(f"{seed} careless")
+    shape = {key: random.random() < odds for key, odds in SHAPE_ODDS.items()}
+    rhythm, per = random.choice(CALENDARS)
+    times = {"rhythm": rhythm, "is_interval": random.random() < 0.2} | _draw_times(random, 3)
+    steps = [(0, "define", times, per, shape)]
+    hour = 0
+    if shape["adopts_later"]:
+        hour += random.randint(1, 2 * PERIOD_HOURS[rhythm])
+        steps.append((hour, "adopt", _draw_times(random, random.randrange(3))))
+    for _ in range(BURSTS):
+        hour += random.randint(1, random.choice((4, 24, PERIOD_HOURS[rhythm], PERIOD_HOURS[rhythm])))
+        for _ in range(random.randint(1, 4)):
+            steps += [(hour, *step) for step in _draw_steps(random, rhythm)]
+        if random.random() < 0.15:
+            hours = random.randint(1, 3 * PERIOD_HOURS[rhythm] // 2)
+            steps.append((hour, "outage", hours))
+            hour += hours
+    return careless_plan(steps, seed)
+
+
+def _draw_times(random, how_many):
+    choices = {"day": (1, 2, 5, 14, 27, 28), "hour": HOURS, "zone": ZONES}
+    return {key: random.choice(choices[key]) for key in random.sample(list(choices), how_many)}
+
+
+def _draw_edit(random, rhythm):
+    edit = _draw_times(random, random.choice((0, 1, 1, 2, 3)))
+    other_rhythm, other_per = random.choice(CALENDARS)
+    extras = (
+        (0.2, {"timeout": random.choice(("10d", "20d"))}),
+        (0.2, {"version": random.randrange(1, 4)}),
+        (0.2, {"rename": [random.choice(_ACCOUNTS), random.choice(RENAMES)]}),
+        (0.1, {"start_in_hours": random.randint(1, 3 * PERIOD_HOURS[rhythm])}),
+        (0.1, {"rhythm": other_rhythm, "per": other_per}),
+        (0.1, {"per": other_per}),
+    )
+    for odds, keys in extras:
+        if random.random() < odds:
+            edit |= keys
+    return edit
+
+
+def _draw_steps(random, rhythm):
+    account = random.choice(_ACCOUNTS)
+    edit = ("edit", _draw_edit(random, rhythm))
+    backfill = ("backfill", account, random.randint(1, 3 * PERIOD_HOURS[rhythm]), random.random() < 0.7)
+    choices = (
+        (8, [edit]),
+        (2, [("roll_back",)]),
+        (1, [("delete", account), edit]),
+        (1, [("prune",), edit]),
+        (1, [random.choice((("delete", account), ("prune",)))]),
+        (3, [("trigger", account, False)]),
+        (2, [("trigger", account, True)]),
+        (3, [backfill]),
+        (3, [("read_advice",), ("paste",)]),
+        (1, [("read_advice",)]),
+        (2, [("paste",)]),
+        (2, [("resolve", random.randrange(9), random.random() < 0.5)]),
+        (1, [("cancel", random.randrange(9))]),
+        (3, [("end_next", account, random.choice(("failed", "failed", "lost", "slow")))]),
+        (1, [("attest",)]),
+        (2, [("occupy_worker", random.randint(1, 2 * PERIOD_HOURS[rhythm]))]),
+        (1, [("failover",)]),
+        (2, [("lose_reply", random.choice(("command", "permit")))]),
+    )
+    weights, steps = zip(*choices, strict=True)
+    return random.choices(steps, weights)[0]
+
+
+def careless_plan(steps, seed=0):
+    """Return the plan of steps that each begin with their hour. Hour 0 is Monday, 21 September 2026, at 15:00 UTC."""
+    actions = []
+    for hour, kind, *args in steps:
+        # Plans begin at 14:20. A burst lasts from 5 past an hour, so it meets no occurrence in any of the zones.
+        at_s = max(hour * HOUR_S + 45 * 60, actions[-1].at_s + STEP_S if actions else 0)
+        actions.append(Action(at_s, kind, tuple(args)))
+    return Plan(seed, "careless", actions=tuple(actions))

@@ -1,0 +1,252 @@
+"""Runs a careless plan through the CLI. Its operator reads no warning, and never uses `--strict` or `--force`."""
+
+import asyncio
+import re
+import shlex
+from contextlib import suppress
+from contextvars import copy_context
+from dataclasses import replace
+from datetime import UTC, datetime, timedelta
+from itertools import count
+
+from tests.explore.simulate.careless.bank import Bank, Item, Terms
+from tests.explore.simulate.careless.plans import HOUR_S, PERIOD_HOURS
+from tests.explore.simulate.careless.project import UNRELATED, Release, account_of
+from tests.explore.simulate.careless.timetable import Timetable
+from tests.explore.simulate.careless.worker import NO_ANSWER, SLOW_S, Worker
+from tests.explore.simulate.dates.scenario import DateScenario
+from tests.explore.simulate.jobs.deployment import Deployment
+from tests.explore.simulate.operations.cluster import Cluster
+from tests.explore.simulate.operations.scenario import NAMESPACE
+from tests.explore.simulate.operations.timetable import timestamp
+from tests.explore.simulate.pairs.interfaces import Interfaces
+from tests.support.deployments import toml_file
+
+_COMMAND = re.compile(r"fencepost ((?:rerun|backfill|trigger) (?:[0-9a-f-]{36}|demo/)[^`\n]*)")
+_OVERRIDES = {"--force", "--succeeded"}
+_TIMES = {"rhythm", "day", "hour", "zone"}
+MAX_PASTED = 8
+
+
+class CrashingCluster(Cluster):
+    def __init__(self, *parts):
+        super().__init__(*parts)
+        self.is_up = asyncio.Event()
+
+    def stop(self):
+        self.is_up.clear()
+        super().stop()
+
+    async def start(self):
+        await super().start()
+        self.is_up.set()
+
+    def spawn(self, coroutine):
+        """Start a task whose crash ends the plan."""
+        return self._tasks.create_task(coroutine)
+
+    async def crash_after(self, request):
+        """Commit a request's command, lose the reply and replace the owner."""
+        self._node.fail = self._node.lose_reply
+        with suppress(*NO_ANSWER):
+            await request
+        await self.start()
+
+
+class _RetryingInterfaces(Interfaces):
+    async def _answer(self, method, target, *rest):
+        if self._cluster.loses_reply and method == "POST" and "dry_run" not in target:
+            self._cluster.loses_reply = False
+            await self._cluster.crash_after(super()._answer(method, target, *rest))
+        return await super()._answer(method, target, *rest)
+
+
+def _item_of(row):
+    first = row["scheduled_for"] or row["triggered_at"]
+    times = map(datetime.fromisoformat, (first, row.get("scheduled_until") or first))
+    return Item(account_of(row["schedule"]), row["run_id"], *times, is_manual=not row["scheduled_for"])
+
+
+class CarelessScenario(Deployment):
+    timing, cluster_type = DateScenario.timing, CrashingCluster
+    watches_idle_slots = False
+
+    def _create_oracle(self):
+        return Bank(self._now, self.report)
+
+    def _now(self):
+        return datetime.fromtimestamp(self.cluster.now_s(), UTC)
+
+    async def _set_up(self):
+        self._cli = _RetryingInterfaces(self.cluster, copy_context(), self.note)
+        self._worker = Worker(self.cluster, self.oracle, self.note, self.timing.poll_s)
+        self._tasks = [self.cluster.spawn(self._worker.run())]
+        self._releases, self._numbers = [], count(2)
+        self._advice = {}  # an ordered set
+
+    async def _act(self, kind, *args):
+        is_ready = self._releases and (self._releases[-1].terms.per is not None or kind == "adopt")
+        if is_ready or kind == "define":  # a shrunk plan may lack its first steps
+            await super()._act(kind, *args)
+
+    async def _finish(self):
+        if self._releases:
+            await self._calm_down()
+            self.oracle.check(list(map(_item_of, await self.cluster.list_runs(outstanding="true"))))
+        for task in self._tasks:
+            task.cancel()
+
+    async def _calm_down(self):
+        """End every fault, and wait until each omitted time has passed and a period has been undisturbed."""
+        await asyncio.sleep(60)
+        self._worker.outcomes.clear()
+        await self._worker.set_occupied(is_occupied=False)
+        await asyncio.sleep(SLOW_S + 60)
+        await self.do_attest()
+        resumes = max(next(each.terms.timetable.after(self._now())) for each in self._releases)
+        period_s = PERIOD_HOURS[self._releases[-1].terms.unit] * HOUR_S
+        await asyncio.sleep((resumes - self._now()).total_seconds() + 1.2 * period_s + 72 * HOUR_S + 600)
+
+    async def _command(self, *words):
+        """Run a command, and keep those that it prints."""
+        outcome = await self._cli.command(*words)
+        for line in _COMMAND.findall("\n".join((*outcome.output, str(outcome.error)))):
+            if _OVERRIDES.isdisjoint(line.split()):
+                self._advice[line.strip()] = None
+        self.oracle.counts[f"{words[0]}: {'accepted' if outcome.succeeded else 'refused'}"] += 1
+        return outcome
+
+    async def _apply(self, tables, *, prunes=True):
+        path = self.home / "schedules.toml"
+        path.write_text(toml_file([*tables, UNRELATED]))
+        return await self._command("apply", "-f", path, "--set", "shop", *["--prune", "--yes"] * prunes)
+
+    async def _deploy(self, release, *, prunes=True):
+        outcome = await self._apply(release.tables(), prunes=prunes)
+        if outcome.succeeded:
+            self._releases.append(release)
+            self.oracle.deployed(release.terms, release.names, outcome.warnings)
+        return outcome.succeeded
+
+    def _name_of(self, account):
+        names = self._releases[-1].names
+        return f"{NAMESPACE}/{names.get(account, names['payment'])}"
+
+    async def do_define(self, times, per, shape):
+        self._first_per = per
+        release = Release.first(shape, Terms(Timetable(**times), None if shape["adopts_later"] else per))
+        self.oracle.guarded, self.oracle.required = release.guarded, release.required
+        assert await self._deploy(release)
+
+    async def do_adopt(self, times):
+        await self.do_edit(times | {"per": self._first_per})
+
+    async def do_edit(self, edit):
+        release = self._releases[-1]
+        start = None
+        if "start_in_hours" in edit:
+            start = self._now().replace(microsecond=0) + timedelta(hours=edit["start_in_hours"])
+        timetable = replace(release.terms.timetable, start=start, **{key: edit[key] for key in _TIMES & edit.keys()})
+        settings = {key: edit[key] for key in {"version", "timeout"} & edit.keys()}
+        terms = Terms(timetable, edit.get("per", release.terms.per))
+        release = replace(release, terms=terms, former_names={}, **settings)
+        account, how = edit.get("rename", (None, None))
+        if account in release.names:
+            release = release.renamed(account, f"{account}-{next(self._numbers)}", is_declared=how == "declared")
+        await self._deploy(release, prunes=how != "forgotten")
+
+    async def do_roll_back(self):
+        # The guarantee does not cover a file from before the adoption of `once`.
+        earlier = [each for each in self._releases[:-1] if each.terms.per is not None]
+        await self._deploy((earlier or self._releases)[-1])
+
+    async def do_prune(self):
+        rows = await self.cluster.list_runs()
+        if (await self._apply([])).succeeded:
+            for account in self._releases[-1].names:
+                self._deleted(account, rows)
+
+    async def do_delete(self, account):
+        """Delete a schedule, after those that follow it."""
+        for each in reversed(self._releases[-1].names):
+            rows = await self.cluster.list_runs()
+            if (await self._command("delete", self._name_of(each))).succeeded:
+                self._deleted(each, rows)
+            if self._name_of(each) == self._name_of(account):
+                return
+
+    def _deleted(self, account, rows):
+        """Tell the bank of a deletion, given the runs from before it."""
+        chain = list(self._releases[-1].names)
+        upstream = chain[: chain.index(account)]
+        waiting = []
+        for row in rows:
+            item = _item_of(row)
+            is_own = item.account == account and row["state"] == "Pending"
+            is_awaited = item.account in upstream and row["state"] in {"Pending", "Active", "Unknown"}
+            if (is_own or is_awaited) and not item.is_manual:
+                waiting.append(item._replace(account=account))
+        self.oracle.deleted(account, waiting)
+
+    async def do_trigger(self, account, is_test):
+        outcome = await self._command("trigger", self._name_of(account), *["--param", "dry_run=true"] * is_test)
+        if outcome.succeeded and is_test:
+            self.oracle.tests.add(outcome.value["run_id"])
+
+    def _last_hours(self, hours):
+        return "--from", timestamp(self.cluster.now_s() - hours * HOUR_S), "--to", timestamp(self.cluster.now_s())
+
+    async def do_backfill(self, account, hours, includes_skipped):
+        options = ["--include-skipped"] * includes_skipped
+        await self._command("backfill", self._name_of(account), *self._last_hours(hours), *options)
+
+    async def do_read_advice(self):
+        await self._command("runs", "--outstanding")
+        hours = 2 * PERIOD_HOURS[self._releases[-1].terms.unit]
+        await self._command("why", self._name_of("payment"), *self._last_hours(hours))
+
+    async def do_paste(self):
+        """Paste the latest commands that were printed, whatever their age and their cautions."""
+        for line in list(self._advice)[-MAX_PASTED:]:
+            del self._advice[line]
+            outcome = await self._command(*shlex.split(line))
+            self.oracle.counts["pasted commands"] += outcome.succeeded
+
+    async def do_resolve(self, number, is_done):
+        rows = await self.cluster.list_runs(outstanding="true")
+        if rows and (line := (row := rows[number % len(rows)])["outstanding"]["resolve_command"]):
+            line = re.sub("--done|--not-needed", "--done" if is_done else "--not-needed", line)
+            if (await self._command(*shlex.split(line.replace("TEXT", "checked"))[1:])).succeeded:
+                self.oracle.closed(_item_of(row), is_done=is_done)
+
+    async def do_cancel(self, number):
+        """Cancel a run that has never launched."""
+        pending = map(_item_of, await self.cluster.list_runs(state="Pending"))
+        items = [each for each in pending if not self.oracle.has_launched(each.run_id)]
+        if not items:
+            return
+        item = items[number % len(items)]
+        if (await self._command("cancel", item.run_id)).succeeded and not item.is_manual:
+            self.oracle.closed(item)
+
+    def do_end_next(self, account, outcome):
+        self._worker.outcomes[account] = outcome
+
+    async def do_occupy_worker(self, hours):
+        async def free_later():
+            await asyncio.sleep(hours * HOUR_S - 600)  # before any burst of that hour
+            await self._worker.set_occupied(is_occupied=False)
+
+        await self._worker.set_occupied(is_occupied=True)
+        self._tasks.append(self.cluster.spawn(free_later()))
+
+    def do_lose_reply(self, request):
+        if request == "permit":
+            self._worker.loses_permit = True
+        else:
+            self.cluster.loses_reply = True
+
+    async def do_outage(self, hours):
+        self.cluster.stop()
+        await asyncio.sleep(hours * HOUR_S - 1_200)
+        await self.cluster.start()

@@ -1,0 +1,97 @@
+"""Careless plans: fixed seeds pass, and short plans kill the mutants named `careless: ...`."""
+
+import ast
+from collections import Counter
+from pathlib import Path
+
+import pytest
+
+from tests.explore.simulate.careless import bank, timetable
+from tests.explore.simulate.careless.plans import SHAPE_ODDS, careless_plan, draw_careless
+from tests.explore.simulate.quiet import logs_silenced
+from tests.explore.simulate.scenario import run_plan
+
+TUESDAY = 9
+"""The hour of the plan at its first midnight."""
+
+
+def counts_of(plan):
+    """Run a plan that must pass, and return what its bank counted."""
+    with logs_silenced():
+        result = run_plan(plan)
+    assert not result.violations, plan.to_json()
+    return result.oracle.counts
+
+
+def daily(*steps, traits=(), hour=9):
+    """Return the plan of a required payment at an hour in UTC. Each step begins with its hour after Tuesday 00:00."""
+    shape = {key: key in {"is_required", *traits} for key in SHAPE_ODDS}
+    define = (0, "define", {"rhythm": "day", "day": 1, "hour": hour, "zone": "UTC"}, "day", shape)
+    return careless_plan([define, *((TUESDAY + at, *step) for at, *step in steps)])
+
+
+def test_fixed_seeds():
+    counts = sum((counts_of(draw_careless(seed)) for seed in (11, 47)), Counter())
+    assert counts.keys() >= {"pasted commands", "trigger: refused", "due periods: outstanding"}
+
+
+def test_an_occurrence_that_queues_behind_a_test_is_stopped_at_its_permit():
+    plan = daily((7, "occupy_worker", 5), (7, "trigger", "payment", True), traits=["queues"])
+    assert counts_of(plan)["due periods: outstanding"] == 1
+
+
+def test_a_test_does_not_settle_its_day():
+    assert counts_of(daily((7, "trigger", "payment", True)))["due periods: outstanding"] == 1
+
+
+def test_a_new_schedule_with_other_arguments_does_not_pay_a_pruned_day_again():
+    replaced = {"hour": 23, "version": 2, "rename": ["payment", "pruned"]}
+    plan = daily((6, "failover"), (19, "edit", replaced), hour=5, traits=["is_pruned"])
+    assert counts_of(plan)["apply: accepted"] == 2
+
+
+def test_the_runs_before_the_adoption_hold_their_day():
+    replaced = {"hour": 17, "version": 2, "rename": ["payment", "pruned"]}
+    plan = daily((12, "adopt", {}), (12, "edit", replaced), traits=["adopts_later"])
+    assert counts_of(plan)["apply: accepted"] == 3
+
+
+def test_an_early_trigger_that_is_lost_leaves_its_day_outstanding():
+    plan = daily((7, "end_next", "payment", "lost"), (7, "trigger", "payment", False), (12, "attest"))
+    assert counts_of(plan)["due periods: outstanding"] == 1
+
+
+def test_a_day_that_an_earlier_time_leaves_out_is_outstanding():
+    assert counts_of(daily((7, "edit", {"hour": 5})))["omitted periods: outstanding"] == 1
+
+
+def test_a_pruned_chain_that_returns_with_an_earlier_time_leaves_its_day_outstanding():
+    plan = daily((7, "prune"), (7, "edit", {"hour": 5}), traits=["has_load"])
+    assert counts_of(plan)["omitted periods: outstanding"] == 1
+
+
+def test_a_start_that_drops_a_month_warns_after_a_test():
+    shape = {key: key == "is_required" for key in SHAPE_ODDS}
+    define = (0, "define", {"rhythm": "month", "day": 28, "hour": 9, "zone": "UTC"}, "month", shape)
+    plan = careless_plan([define, (1, "trigger", "payment", True), (2, "edit", {"start_in_hours": 240, "per": "day"})])
+    assert counts_of(plan)["omitted periods: named in a warning"] == 1
+
+
+def test_the_dependant_of_an_early_trigger_is_outstanding():
+    plan = daily((7, "trigger", "payment", False), traits=["has_receipt"])
+    assert counts_of(plan)["due periods: outstanding"] == 1
+
+
+@pytest.mark.parametrize("module", [bank, timetable])
+def test_the_bank_imports_no_product_code(module):
+    nodes = ast.walk(ast.parse(Path(module.__file__).read_text()))
+    imported = {getattr(node, "module", None) for node in nodes if isinstance(node, ast.Import | ast.ImportFrom)}
+    assert imported - {None} <= {
+        "collections",
+        "dataclasses",
+        "datetime",
+        "itertools",
+        "typing",
+        "zoneinfo",
+        timetable.__name__,
+    }
