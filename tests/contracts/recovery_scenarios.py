@@ -52,6 +52,24 @@ async def replays(attestation):
     return at
 
 
+async def held_period():
+    """Let a test run hold a day under `once`, and then leave days without a run; return the rig."""
+    site = ScheduleDriver()
+    daily = occurrences.JOB | {"cron": "0 12 * * *", "once": {"id": "pay", "per": "day"}}
+    daily |= {"params": {"dry_run": {"default": False}}}
+    await site.apply(daily)
+    async with serving(site.owner) as at:
+        await at.ask(200, "POST /v1/trigger", occurrences.NAME | {"params": {"dry_run": True}}, key=site.key())
+        site.drain()
+        site.advance(12)
+        await at.ask(200, "GET /v1/runs?outstanding=true")
+        await at.ask(200, "GET /v1/schedules?schedule=demo/tick")
+        site.advance(24)
+        await at.ask(200, "POST /v1/trigger?because=test", occurrences.NAME | {"force": True}, key=site.key())
+        await at.ask(200, "POST /v1/apply", {"schedules": [daily | {"start": occurrences.at(96)}]}, key=site.key())
+    return at
+
+
 async def refused_reruns():
     """Attest two runs of a deleted schedule, which cannot be rerun; return the rig."""
     site = ScheduleDriver()
