@@ -68,6 +68,11 @@ class ManualPeriod:
         return text if self.unit is Unit.DAY else f"the {self.unit.name.lower()} of {text}"
 
     @property
+    def noun(self) -> str:
+        """What `LocalTime.format` shows for periods of this length."""
+        return "date" if self.unit >= Unit.DAY else "time"
+
+    @property
     def _zone(self) -> tzinfo:
         return UTC if self.timing is None else self.timing.zone
 

@@ -7,12 +7,15 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from fencepost.models.common import ActionForm
+from fencepost.models.reasons import ReasonForm
 from fencepost.models.runs import DEFINITION_CHANGED, DependantForm
 from fencepost.runner.checkpoint.apply.follow_edit import current_target, edited_target, has_earlier_definition
 from fencepost.runner.checkpoint.ops.management_ops import Rerun
 from fencepost.runner.checkpoint.records import Run, RunState
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.transaction import Commit
+from fencepost.runner.management.advice.caution import Doubt
+from fencepost.runner.management.advice.manual_period import ManualPeriod
 from fencepost.runner.management.advice.period_holders import find_block
 from fencepost.runner.management.advice.ports import DiagnoseTarget
 from fencepost.runner.management.advice.repeat_evidence import (
@@ -70,10 +73,33 @@ def unmarked_rerun_warnings(commit: Commit, run_id: str, *, is_retry: bool) -> l
     if (run := commit.cache.run(run_id)) is None:
         return []
     attempts = [each for each in commit.cache.attempts(run_id) if not is_retry or each.n <= run.reopened_after]
-    doubts = (doubt_besides_attempts(commit.cache.db, run), doubt_of_attempts(commit, run, attempts))
+    reasons = doubt_besides_attempts(commit.cache.db, run).reasons
+    dated = [_with_local_dates(commit, run, each) for each in reasons]
+    others = Doubt(tuple(with_dates or reason for with_dates, reason in zip(dated, reasons, strict=True)))
+    doubts = (others, doubt_of_attempts(commit, run, attempts))
     clauses = [ActionForm(verb="rerun", caution=each.caution).caution_clause for each in doubts if each.caution]
+    if dated and all(dated):
+        # `trigger` advises this very rerun, and withdrawing it would leave its period undone.
+        return list(filter(None, clauses))
     withdraw = f"to withdraw the rerun before it starts, run `fencepost cancel {run_id} --pending`"
     return [f"{clause}; {withdraw}" for clause in clauses]
+
+
+def _with_local_dates(commit: Commit, run: Run, reason: ReasonForm) -> ReasonForm | None:
+    """Add both local dates to a reason that names a manual run of another period. Return None for any other reason."""
+    if reason.code != "other_run" or reason.kind != "manual" or reason.dependants or reason.run_id is None:
+        return None
+    if (manual := commit.cache.run(reason.run_id)) is None:
+        return None
+    period = ManualPeriod(commit.cache.db, commit.cache.schedule_of(run), manual)
+    time = period.time_of_run(run)
+    if not period.has_calendar or period.may_do_work_of(time) or period.shares_once(time):
+        return None
+    dates = (
+        f"That run has the local {period.noun} {period.time.format(period.unit)}, so it replaces the work of"
+        f" {time.format(period.unit)} only if the job ignores its {period.noun}."
+    )
+    return replace(reason, text=f"{reason.text} {dates}")
 
 
 def _target_warnings(commit: Commit, run: Run, op: Rerun, diagnose: DiagnoseTarget) -> RerunWarnings:

@@ -79,8 +79,16 @@ def warn_of_second_run(commit: Commit, period: ManualPeriod, *, makes_up: bool) 
     other = min(same_work or occurrences, key=lambda each: each.time.date != period.time.date, default=None)
     if other is None:
         return None
-    advice = f"unless you meant an extra run, {withdrawal(run)}" if same_work else OTHER_PARAMS
+    advice = _advise_one_run(period, other) if same_work else OTHER_PARAMS
     return f"{_describe_repeat(period)}: {other.description}; {advice}"
+
+
+def _advise_one_run(period: ManualPeriod, other: _Other) -> str:
+    """A free worker starts the manual run before anyone can withdraw it, so also say how to stop the other run."""
+    advice = f"unless you meant an extra run, {withdrawal(period.run)}"
+    if other.remedy is None or not period.may_do_work_of(other.time):
+        return advice
+    return f"{advice}; only if that is refused, wait until this run has succeeded, and then {other.remedy}"
 
 
 def enable_warnings(commit: Commit, enabled: Schedule) -> list[str]:
@@ -114,7 +122,7 @@ def _warn_of(commit: Commit, schedule: Schedule) -> Iterator[str]:
         )
         if not has_default_params(db, schedule, run):
             warning += "; the manual run has other parameters, so check whether it is the same work"
-        elif other.remedy is not None:
+        elif other.remedy is not None and period.may_do_work_of(other.time):
             warning += f"; unless you meant an extra run, {other.remedy}"
         yield warning
 
@@ -230,16 +238,29 @@ def _describe_coming(commit: Commit, period: ManualPeriod, due_ms: int) -> _Othe
         description = f"{occurrence} will also run if {link.spec.qualified_name} is enabled {condition}"
         return _Other(time, description, is_certain=False)
     if schedule.schedule_id != period.root.schedule_id:
-        remedy = f"run `fencepost disable {schedule.spec.qualified_name}` until its upstream has finished"
-        return _Other(time, f"{occurrence} will also run, after {period.root.spec.qualified_name}", remedy)
+        description = f"{occurrence} will also run, after {period.root.spec.qualified_name}"
+        return _Other(time, description, _pause_of_dependant(commit, period, due_ms))
     if is_past:
         remedy = _cancellation(occurrence_run_id(commit.head, schedule, due_ms))
     else:
-        until = format_timestamp(due_ms + 1_000)
-        remedy = f"skip that occurrence with `fencepost disable {schedule.spec.qualified_name} --until {until}`"
+        remedy = _pause(schedule, due_ms + 1_000)
     if commit.cache.dependants(*schedule.spec.full_name):
-        remedy += ", which leaves out its dependants too"
+        remedy += "; stopping that occurrence leaves out its dependants too"
     return _Other(time, f"{occurrence} will also run", remedy)
+
+
+def _pause_of_dependant(commit: Commit, period: ManualPeriod, due_ms: int) -> str:
+    """The upstream may finish at any time, so the pause lasts until the following occurrence is due."""
+    following = None if period.timing is None else next_run(period.timing, due_ms)
+    remedy = _pause(period.schedule, None if following is None else following.at_ms)
+    if earlier := find_waiting(commit, period.schedule, lambda at_ms: at_ms < due_ms):
+        remedy = f"let the occurrence due {earlier.latest} run first, and only then {remedy}"
+    return f"{remedy}, which works only if its upstream finishes during that pause"
+
+
+def _pause(schedule: Schedule, until_ms: int | None) -> str:
+    until = "" if until_ms is None else f" --until {format_timestamp(until_ms)}"
+    return f"skip that occurrence with `fencepost disable {schedule.spec.qualified_name}{until}`"
 
 
 def _chain_of(db: sqlite3.Connection, schedule: Schedule) -> Iterator[Schedule]:
@@ -250,4 +271,7 @@ def _chain_of(db: sqlite3.Connection, schedule: Schedule) -> Iterator[Schedule]:
 
 
 def _cancellation(run_id: str) -> str:
-    return f"cancel that run before it starts with `fencepost cancel {run_id} --pending`"
+    return (
+        f"try `fencepost cancel {run_id} --pending` at once; a free worker may have started that run already,"
+        " so if the command is refused, check whether the work was done twice"
+    )

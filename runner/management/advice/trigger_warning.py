@@ -8,7 +8,6 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from fencepost.models.common import retry_now_command
-from fencepost.runner.calendar.periods import Unit
 from fencepost.runner.calendar.timestamps import parse_utc_ms
 from fencepost.runner.checkpoint.apply.retry_now import check_retry_now
 from fencepost.runner.checkpoint.ops import VERSION
@@ -84,9 +83,8 @@ def _warn_of_undone(commit: Commit, period: ManualPeriod) -> list[str | None]:
 
 
 def _describe_other_period(period: ManualPeriod, other: LocalTime) -> str:
-    noun = "date" if period.unit >= Unit.DAY else "time"
     own, theirs = period.time.format(period.unit), other.format(period.unit)
-    return f"this run has the local {noun} {own}, so it does not replace the work of {theirs}"
+    return f"this run has the local {period.noun} {own}, so it does not replace the work of {theirs}"
 
 
 def _advise_rerun(commit: Commit, period: ManualPeriod, record: Run | SkipRange, time: LocalTime) -> str:
