@@ -114,7 +114,9 @@ def _describe_retimed_copy(finding: Finding, offer: Offer | None) -> str:
         " the new schedule does not repeat the current period"
     )
     fix = advise_rename(other) if offer is None else repair
-    return f"has the same target as {other}, which has other times, and which this apply neither declares nor removes; {fix}"
+    return (
+        f"has the same work as {other}, which has other times, and which this apply neither declares nor removes; {fix}"
+    )
 
 
 def _describe_replacement(finding: Finding, offer: Offer | None) -> str:

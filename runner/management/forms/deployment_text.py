@@ -100,7 +100,7 @@ def _word_caution(caution: Caution, offer: Offer | None, restored_ms: int | None
     match caution.kind:
         case "inferred_rename":
             wording = _Wording(
-                f"taken for a rename of {old}, which has the same target and times"
+                f"taken for a rename of {old}, which has the same work and times"
                 + (f", so it too {state}" if state else ""),
                 f"if it is one, {_add_renamed_from(old)}; otherwise first run `fencepost delete {old}`",
                 f"if it is other work, run `fencepost delete {new}` and apply again",
@@ -120,7 +120,7 @@ def _word_caution(caution: Caution, offer: Offer | None, restored_ms: int | None
         case "omitted_copy":
             effect = "both run once that is enabled again" if state else "both run"
             wording = _Wording(
-                f"has the same target and times as {old}, which this apply neither declares nor removes, so {effect}",
+                f"has the same work and times as {old}, which this apply neither declares nor removes, so {effect}",
                 f"if it is a rename, {_add_renamed_from(old)}; to run both, declare both, or add --force",
                 stop_old,
             )
@@ -408,7 +408,7 @@ def _explain_same_work(reason: str, new: str, old: str, detail: Mapping[str, Any
         )
         fix += f"; to keep both, first run `{keep_command(old)}`, or apply once without --prune"
     else:
-        summary = f"{new} would run beside {old}, which has the same target and another source or none"
+        summary = f"{new} would run beside {old}, which has the same work and another source or none"
         fix += "; to keep both, apply once without --prune"
     return Advice(summary, fix, f"fencepost delete {old}")
 

@@ -15,7 +15,7 @@ from tests.support.occurrences import at
 
 SHOP = "--set shop"
 PRUNE = f"{SHOP} --prune --yes"
-COPY = "demo/new: has the same target and times as demo/old"
+COPY = "demo/new: has the same work and times as demo/old"
 
 
 @pytest.fixture
@@ -165,7 +165,7 @@ def test_work_that_differs_or_cannot_run_alongside_is_no_copy(site, old, new):
 def test_a_payment_with_a_new_name_and_new_times_is_noted(site, times, first, second):
     site.deploy(file=[payment("old")], options=first)
     output = site.deploy(file=[payment("new", **times)], options=f"{second} --strict")
-    assert "note: demo/new: has the same target as demo/old" in output
+    assert "note: demo/new: has the same work as demo/old" in output
     site.follow(output, "delete")
     assert payments_at(site, 1) == 1
 
@@ -232,13 +232,13 @@ def test_a_replacement_is_noted_if_either_schedule_is_not_idempotent(site, old, 
 
 def test_outside_a_set_a_target_with_several_times_is_noted_only_once(site):
     outputs = [site.deploy(file=[payment(f"at-{n}", cron=f"0 {n} * * *")], options="") for n in (1, 2, 2, 3)]
-    assert ["same target" in each for each in outputs] == [False, True, False, False]
+    assert ["same work" in each for each in outputs] == [False, True, False, False]
 
 
 def test_outside_a_set_other_parameters_are_other_work(site):
     for hour, region in enumerate(["eu", "us"]):
         regional = payment(region, cron=f"0 {hour} * * *", params={"region": {"default": region}})
-        assert "same target" not in site.deploy(file=[regional], options="")
+        assert "same work" not in site.deploy(file=[regional], options="")
 
 
 def test_a_deleted_schedule_is_no_copy_until_it_returns(site):

@@ -9,7 +9,7 @@ from tests.support.deployments import Site, advised_keys, hourly
 
 SHOP = "--set shop"
 PRUNE = "--prune --yes"
-COPY = "demo/new: has the same target and times as demo/old"
+COPY = "demo/new: has the same work and times as demo/old"
 RENAME = "demo/new: taken for a rename of demo/old"
 MEMORY = {"command": {"argv": ["pay"], "memory_mib": 512}}
 

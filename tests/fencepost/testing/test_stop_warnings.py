@@ -43,4 +43,4 @@ def test_put_schedule_logs_a_copy_and_is_not_refused(client, caplog):
     client.put_schedule("shop/old", task="pay", cron="@daily")
     applied = client.put_schedule("shop/new", task="pay", cron="@daily")
     assert [(each.kind, each.other) for each in applied.cautions] == [("omitted_copy", "shop/old")]
-    assert "shop/new: has the same target and times as shop/old" in caplog.text
+    assert "shop/new: has the same work and times as shop/old" in caplog.text

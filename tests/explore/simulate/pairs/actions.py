@@ -44,7 +44,7 @@ def _full_name(entry):
 
 
 def _with_advised_rename(release, printed):
-    found = re.search(rf"/{release.name}: has the same target and times as {NAMESPACE}/([\w-]+)", printed)
+    found = re.search(rf"/{release.name}: has the same work and times as {NAMESPACE}/([\w-]+)", printed)
     return replace(release, renamed_from=found[1]) if found else release
 
 
