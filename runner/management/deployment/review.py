@@ -27,6 +27,7 @@ from fencepost.runner.management.definitions.notes.schedule import collect_notes
 from fencepost.runner.management.deployment.checks import (
     copies,
     dependant_frequency,
+    moved_runs,
     once_edits,
     once_frequency,
     once_omissions,
@@ -81,6 +82,7 @@ class _Retimed(NamedTuple):
 
     retiming: Retiming
     payments: list[ScheduleSpec]
+    moved_run_ms: int | None
 
 
 def _check_plan(context: Context) -> Iterator[Finding]:
@@ -289,7 +291,10 @@ def _check_slice(report: Report, specs: Sequence[ScheduleSpec], state: State) ->
 
 def _read_retimed(context: Context, spec: ScheduleSpec) -> _Retimed | None:
     retiming = read_retiming(context.commit, spec, context.plan, context.declared)
-    return None if retiming is None else _Retimed(retiming, dependant_frequency.read_payments(context, retiming))
+    if retiming is None:
+        return None
+    payments = dependant_frequency.read_payments(context, retiming)
+    return _Retimed(retiming, payments, moved_runs.read_moved_run(context, retiming))
 
 
 def _repeats_time_on_version_1(context: Context, specs: Sequence[ScheduleSpec]) -> bool:
@@ -313,3 +318,4 @@ def _check_definition(report: Report, spec: ScheduleSpec, retimed: _Retimed | No
         report.add(findings)
         report.served += served
         report.add(dependant_frequency.check_frequency(context, retimed.retiming, retimed.payments))
+        report.add(moved_runs.check_moved_run(context, retimed.retiming, retimed.moved_run_ms))

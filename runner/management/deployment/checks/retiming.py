@@ -201,7 +201,7 @@ def _check_manual_runs(retiming: Retiming, head: Head) -> Iterator[Finding]:
         triggered = format_timestamp(max(runs_ms.values()))
         yield Finding.of_caution(replace(caution, old_time=triggered), Code.SURPLUS_AFTER_MANUAL_RUN)
     if repeat is not None:
-        yield Finding.of_caution(_caution_of(retiming.spec, repeat), Code.SURPLUS_AFTER_MANUAL_RUN)
+        yield Finding.of_caution(caution_of(retiming.spec, repeat), Code.SURPLUS_AFTER_MANUAL_RUN)
 
 
 def _find_repeat_of_manual_run(retiming: Retiming, head: Head) -> Repeat | None:
@@ -326,7 +326,7 @@ def _finding_of(retiming: Retiming, found: Repeat | Gap, from_ms: int, until_ms:
     left_out_ms = found.missed_ms[0] if isinstance(found, Gap) and found.is_certain else None
     required_times = found.missed_ms if isinstance(found, Gap) and retiming.is_required else ()
     return schedule_ops.Finding(
-        _caution_of(retiming.spec, found), from_ms, until_ms, left_out_ms, required_times or UNSET
+        caution_of(retiming.spec, found), from_ms, until_ms, left_out_ms, required_times or UNSET
     )
 
 
@@ -403,7 +403,7 @@ def _lost_until_ms(row: Schedule, head: Head) -> int:
     return max(row.pruned_before_ms or 0, head.restored_ms or 0)
 
 
-def _caution_of(spec: ScheduleSpec, found: Repeat | Gap) -> Caution:
+def caution_of(spec: ScheduleSpec, found: Repeat | Gap) -> Caution:
     if isinstance(found, Repeat):
         return Caution(
             "repeated_period",
