@@ -308,7 +308,7 @@ class Operations:
         fields = without_none({"namespace": namespace, "name": name, "cron": cron, "every_s": every_s, "call": call})
         if repeated := fields.keys() & settings.keys():
             raise TypeError(f"{min(repeated)} is already set by another argument; remove it")
-        return self.apply({"schedules": [fields | settings]}, key=key)
+        return self.apply({"schedules": [fields | without_none(settings)]}, key=key)
 
     def apply(self, definitions: Mapping[str, object], *, key: str | None = None) -> Steps[Applied]:
         if isinstance(schedules := definitions.get("schedules"), list | tuple):

@@ -27,6 +27,7 @@ from fencepost.runner.management.api.permissions import live_schedule, may_read_
 from fencepost.runner.management.api.recent_periods import recent_periods
 from fencepost.runner.management.api.request_kinds import Page
 from fencepost.runner.management.api.schedule_problems import recovering_among
+from fencepost.runner.management.forms.periods import held_ahead
 from fencepost.runner.management.forms.schedules import schedule_form
 from fencepost.runner.schedule_spec import FullName
 
@@ -108,14 +109,16 @@ class ScheduleList:
         head, chains = queries.head(db), DependencyChains(db, self.diagnose, rows)
         recovering = recovering_among(db, rows, self.wall_ms)
         results = schedule_lists.newest_results(db, [row.schedule_id for row in rows])
+        commit = Commit.read_only(db, 0, VERSION)
         builders = []
         for row in rows:
             links, schedule_id = chains.chain_of(row), row.schedule_id
+            held = held_ahead(commit, row, links[-1], max(links[-1].watermark_ms, head.now_ms))
             recent = schedule_lists.recent_states(db, schedule_id, self.recent) if self.recent else UNSET
             build = partial(
                 schedule_form,
                 row,
-                head.now_ms,
+                max(held, default=head.now_ms),
                 chains.first_blocker(links),
                 results[schedule_id],
                 links[-1],

@@ -84,7 +84,7 @@ def retry_body(policy: Retry) -> RetryBody:
 
 def schedule_form(
     row: Schedule,
-    now_ms: int,
+    after_ms: int,
     blocked: BlockedForm | None,
     latest_results: Sequence[RunEnd],
     root: Schedule,
@@ -95,6 +95,7 @@ def schedule_form(
     """Return a schedule's settings and status, without its target.
 
     Args:
+        after_ms: the present, or the last coming time that `once` will skip. The next run is later.
         root: the schedule whose trigger applies: `row` itself, unless it runs after another schedule.
         served: the chain's `periods_to_skip`.
     """
@@ -125,7 +126,7 @@ def schedule_form(
         disabled_until=UNSET if row.resume_ms is None else format_timestamp(row.resume_ms),
         anchor=_timestamp(row.anchor_ms) if counts_from_apply(trigger) else simple.origin,
         attempts=spec.retry.attempts,
-        next=_next_occurrence_form(root, now_ms, served) if blocked is None else None,
+        next=_next_occurrence_form(root, after_ms, served) if blocked is None else None,
         blocked=blocked,
         last=None
         if last is None
@@ -169,9 +170,9 @@ def _trigger_body(trigger: TriggerSpec) -> TriggerBody:
             raise AssertionError("a union holds neither a union nor news, and a rule has a body of its own")
 
 
-def _next_occurrence_form(row: Schedule, now_ms: int, served: Sequence[ServedPeriod]) -> PlannedForm | None:
+def _next_occurrence_form(row: Schedule, after_ms: int, served: Sequence[ServedPeriod]) -> PlannedForm | None:
     """Return the next occurrence that runs; None if there is none or this voter cannot compute it."""
     try:
-        return next_form(row, max(row.watermark_ms, now_ms), served)
+        return next_form(row, max(row.watermark_ms, after_ms), served)
     except BadExpression:
         return None  # accepted under time zone data that this voter does not have; the owner's decides

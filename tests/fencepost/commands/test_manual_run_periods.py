@@ -88,6 +88,8 @@ class Shop:
         return "\n".join(printed)
 
     def paste(self, printed, verbs="cancel|rerun|backfill|resolve|disable"):
+        """No worker has started anything yet, so no cancel is refused."""
+        printed = re.sub(r"only if that is refused.*", "", printed)
         for command in re.findall(f"`(fencepost (?:{verbs}) .*?)`", printed):
             self.cli(command.replace("TEXT", "checked"))
 
@@ -207,6 +209,52 @@ def test_a_trigger_names_the_days_other_run_and_both_run(zone, first, is_dependa
     assert shop.paid_until(2) == ([0, 1, 2] if is_heeded else [0, 1, 1, 2])
 
 
+@pytest.mark.parametrize(("zone", "first"), PLACES)
+@pytest.mark.parametrize("is_dependant", [False, True])
+def test_the_occurrence_can_still_be_skipped_once_the_manual_run_has_finished(zone, first, is_dependant):
+    shop = Shop(zone, first, is_dependant=is_dependant)
+    shop.go_to(1, 8)
+    printed = shop.cli("trigger shop/pay")
+    shop.go_to(1, 8.5)
+    assert shop.paid == [0, 1]
+    shop.paste(printed.partition("only if that is refused")[2])
+    assert shop.paid_until(3) == [0, 1, 2, 3]
+
+
+def test_an_occurrence_of_another_date_is_not_skipped_for_a_manual_run():
+    shop = Shop(cron="0 9 1,15 * *", start="2021-03-02")
+    shop.go_to(9, 8)
+    printed = shop.cli("trigger shop/pay")
+    shop.go_to(9, 9)
+    shop.paste(printed.partition("--pending`")[2])
+    assert (TWICE in printed, shop.paid_until(14)) == (True, [9, 14])
+
+
+def test_the_rerun_of_yesterday_names_both_dates_and_its_warnings_lose_nothing():
+    shop = Shop()
+    shop.failing.add("pay")
+    shop.go_to(1, 8)
+    (rerun,) = re.findall("`(fencepost rerun .*?)`", shop.cli("trigger shop/pay"))
+    shop.go_to(1, 8.5)
+    printed = shop.cli(rerun)
+    assert "it may have done this work" in printed
+    assert f"local date {shop.date(1)}, so it replaces the work of {shop.date(0)} only if" in printed
+    shop.paste(printed)
+    shop.go_to(1, 8.75)
+    assert sorted(shop.paid) == [0, 1]
+
+
+def test_a_rerun_after_a_manual_run_of_the_same_date_can_be_withdrawn():
+    shop = Shop()
+    shop.failing.add("pay")
+    shop.go_to(0, 10)
+    (failed,) = shop.outstanding()
+    shop.cli("trigger shop/pay")
+    shop.go_to(0, 11)
+    shop.paste(shop.cli(f"rerun {failed.run_id}").partition("--pending`")[0] + "--pending`")
+    assert shop.paid_until(0) == [0]
+
+
 @pytest.mark.parametrize(
     ("settings", "pause"),
     [
@@ -257,6 +305,7 @@ def test_a_catch_up_names_the_manual_run_and_both_run(zone, first, is_dependant,
     (warning,) = shop.client.resume(paused, catch_up=True).warnings
     assert f"shop/pay {TWICE} {shop.date(1)}: manual run {manual.run_id} has succeeded" in warning
     assert warning in caplog.text
+    assert is_dependant or "a free worker may have started that run already" in warning
     assert shop.paid_until(1) == [0, 1, 1]
 
 
@@ -284,6 +333,21 @@ def test_enabling_a_dependant_that_waits_offers_its_resolution():
     shop.go_to(0, 12)
     shop.paste(shop.cli("enable shop/pay"), "resolve")
     assert shop.paid_until(1) == [0, 1]
+
+
+@pytest.mark.parametrize("is_dependant", [False, True])
+def test_the_list_passes_over_an_occurrence_whose_period_a_manual_run_holds(is_dependant):
+    shop = Shop(is_dependant=is_dependant, once={"id": "pay", "per": "day"})
+    shop.go_to(1, 8)
+    shop.cli("trigger shop/pay")
+    shop.go_to(1, 8.5)
+    listed = {each.name: each.next.at for each in shop.client.schedules()}
+    assert listed["pay"] == f"{shop.date(2)}T09:00:00Z"
+    assert shop.paid_until(2) == [0, 1, 2]
+
+
+def test_an_option_of_none_is_left_unset():
+    assert Shop(once=None, params=None, shadow=None, retry=None, pool=None).paid_until(1) == [0, 1]
 
 
 @pytest.mark.parametrize("action", ["enable", "enable-all"])
