@@ -101,7 +101,7 @@ def test_other_work_in_another_namespace_gets_no_warning(site, old, first, secon
 def test_the_manual_splits_a_payment_without_a_repeat_or_a_gap(site):
     page = (ROOT / "docs/reference/pruning-and-renaming.md").read_text()
     example = page.partition("## Splitting or merging payments")[2].split("```")[1].removeprefix("toml")
-    example = example.replace("2031-03-31T23:59:59Z", at(47.99)).replace("2031-04-01T00:00:00Z", at(48))
+    example = example.replace("2031-03-31T23:59:59", at(47.99)).replace("2031-04-01T00:00:00", at(48))
     old, *new = [each | {"namespace": "demo"} for each in tomllib.loads(example)["schedule"]]
     site.deploy(file=[{key: value for key, value in old.items() if key != "end"}], options=SHOP)
     site.advance(6, work=True)
