@@ -199,7 +199,7 @@ class Holding(NamedTuple):
 
 
 _encoder: Final = json.Encoder(order="sorted")  # the bytes must not depend on the order of the class's fields
-_decode_stamp: Final = lru_cache(maxsize=4_096)(json.Decoder(Stamp).decode)  # each step of a run reads it
+decode_stamp: Final = lru_cache(maxsize=4_096)(json.Decoder(Stamp).decode)  # each step of a run reads it
 _decode_history: Final = lru_cache(maxsize=256)(json.Decoder(History).decode)
 
 
@@ -210,7 +210,7 @@ def ref_of(run: Run) -> str:
 
 def stamp_of(run: Run) -> Stamp | None:
     """Return a run's stamp; None if `once` has never applied to it."""
-    return None if run.once is None else _decode_stamp(run.once)
+    return None if run.once is None else decode_stamp(run.once)
 
 
 def history_of(schedule: Schedule) -> History | None:

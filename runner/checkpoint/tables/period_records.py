@@ -6,14 +6,18 @@ A search starts at its first date and passes the later records of one `id`, whos
 # ruff: noqa: S608 -- statements are built from constants; values are always bound
 
 import sqlite3
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from typing import Final
 
 from msgspec.structs import astuple
 
 from fencepost.runner.checkpoint.states.once import PeriodRecord, Result
+from fencepost.runner.checkpoint.tables.batch_writes import execute_for_rows
 from fencepost.runner.checkpoint.tables.schema import REVOCABLE
 from fencepost.runner.local_dates import Dates
+
+Success = tuple[str, str, str, str, str, int, int, int]
+"""Namespace, `id`, day, `ref`, schedule ID, `at_ms`, `is_scheduled` and `is_forced` of a Succeeded run."""
 
 _COLUMNS: Final = ", ".join(PeriodRecord.__struct_fields__)
 _PLACEHOLDERS: Final = ", ".join("?" * len(PeriodRecord.__struct_fields__))
@@ -22,6 +26,11 @@ _BY_KEY: Final = f"{_OF_ID} AND last_day = ? AND ref = ?"
 _OF_SCHEDULE: Final = f"period_records INDEXED BY period_records_of_schedule WHERE {REVOCABLE} AND schedule_id = ?"
 
 _PUT: Final = f"INSERT OR REPLACE INTO period_records ({_COLUMNS}) VALUES ({_PLACEHOLDERS})"
+_ADD_SUCCESSES: Final = f"""
+    INSERT OR IGNORE INTO period_records ({_COLUMNS})
+    SELECT column1, column2, column3, column4, column3, 'launched', 'succeeded', column5, column6, column6, column7, NULL,
+        column8
+    FROM (VALUES {{rows}})"""
 _WITHIN: Final = (
     f"SELECT {_COLUMNS} FROM period_records WHERE {_OF_ID} AND last_day >= ? AND first_day <= ? ORDER BY last_day, ref"
 )
@@ -75,6 +84,11 @@ def old_without_run(db: sqlite3.Connection, namespace: str, once_id: str, kept: 
 
 def put(db: sqlite3.Connection, record: PeriodRecord) -> None:
     db.execute(_PUT, astuple(record))
+
+
+def add_successes(db: sqlite3.Connection, successes: Sequence[Success]) -> None:
+    """Add holders that match no work. A run that already has its record keeps it."""
+    execute_for_rows(db, _ADD_SUCCESSES, successes)
 
 
 def set_result(db: sqlite3.Connection, key: tuple[str, str, str, str], result: Result) -> bool:

@@ -41,6 +41,24 @@ def test_earlier_runs_and_resolutions_hold_their_periods_and_no_others(former):
     assert states(payout, *range(1, 9)) == ["held", "held", "held", "free", "free", "possibly_held", "held", "free"]
 
 
+def test_the_rerun_of_an_adopted_success_updates_its_one_record():
+    payout = Payout.declared(once=UNSET, timezone="Asia/Tokyo")
+    run_id = payout.pay(payout.due(1, 21))
+    payout.edit(once=DAILY)
+    records = "SELECT last_day, role, result FROM period_records"
+    assert payout.db.execute(records).fetchall() == [("2026-01-02", "launched", "succeeded")]
+    assert payout.start(payout.rerun(run_id))
+    assert payout.db.execute(records).fetchall() == [("2026-01-02", "launched", "unfinished")]
+
+
+def test_a_success_still_matches_after_once_is_removed_and_added_again():
+    payout = Payout.declared()
+    payout.pay(payout.due(1))
+    payout.edit(once=UNSET)
+    payout.edit(once=DAILY, hour=8)
+    assert payout.verdict(payout.due(1, 8)) == "settled"
+
+
 def test_a_run_from_before_once_does_not_match():
     payout = Payout.declared(once=UNSET)
     payout.pay(payout.due(1))

@@ -27,7 +27,7 @@ from tests.support.large_site import large_site, name_of, undoing_changes
 from tests.support.management import OPERATOR, RECOVERY, TOKENS, decoded
 from tests.support.required import DAY_MS, schedule
 from tests.support.route_requests import NEWCOMER, NEWCOMER_TOKEN, Call, add_other_work, requests
-from tests.support.step_meter import MAX_SQL_STEPS, metering
+from tests.support.step_meter import MAX_CALENDAR_SEARCHES, MAX_SQL_STEPS, metering
 
 CUSTOMERS = {"healthy": 1_000, "killed": 500, "paused": 2_000, "failed": 4_000, "missed": 500, "late": 4_000}
 CUSTOMERS["dependant"] = CUSTOMERS["late"]
@@ -191,6 +191,24 @@ async def test_the_survey_of_waiting_work_stays_within_the_budget(site):
             await asyncio.sleep(0)
     meter.assert_within_budget(max_sql_steps=SLICE_ROWS * 150)
     assert survey.slices > 2 * CUSTOMERS["late"] // SLICE_ROWS, "it reads each late schedule and its run"
+
+
+async def test_adding_once_to_many_schedules_costs_little_more_than_another_edit(site):
+    """An apply is one command, so its work grows with its schedules. `once` must not multiply that work."""
+
+    async def largest_step(changes):
+        monthly = {"cron": "0 0 1 * *", "catch_up": {"window": "20d"}, "idempotent": False}
+        definitions = [schedule(name_of("killed", n), **monthly, **changes(n)) for n in range(200)]
+        with metering(site) as meter:
+            await site.apply(*definitions)
+        assert max(step.calendar_searches for step in meter.steps) <= MAX_CALENDAR_SEARCHES
+        return max(step.sql_steps for step in meter.steps)
+
+    with undoing_changes(site):
+        ordinary = await largest_step(lambda _: {"retention": "900d"})
+    adopting = await largest_step(lambda n: {"once": {"id": f"customer-{n}", "per": "month"}})
+    assert site.db.execute("SELECT role, COUNT(*) FROM period_records GROUP BY role").fetchall() == [("launched", 200)]
+    assert adopting <= 1.5 * ordinary
 
 
 async def test_a_long_freeze_stays_within_the_budget():

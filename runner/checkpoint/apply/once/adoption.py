@@ -5,11 +5,15 @@ It reads only the newest. Older history is possibly held, up to the newest recor
 
 # ruff: noqa: S608 -- statements are built from constants; values are always bound
 
+from collections.abc import Sequence
 from datetime import date
 from typing import Final
 
+from msgspec import json
+
 from fencepost.models.once import Once
 from fencepost.runner.checkpoint.apply.once import holders, recording
+from fencepost.runner.checkpoint.apply.once.adopted_successes import Source, adopt_successes
 from fencepost.runner.checkpoint.apply.once.local_days import day_at, day_of_run, due_ms
 from fencepost.runner.checkpoint.records import RunState, Schedule, SkipRange
 from fencepost.runner.checkpoint.states import once as rules
@@ -19,30 +23,53 @@ from fencepost.runner.local_dates import Dates
 
 MAX_PER_APPLY: Final = 5_000
 """The runs of one state that all schedules of an apply share. Each gets at least one."""
+MAX_SUCCESSES_PER_APPLY: Final = 13_000
+"""The same for Succeeded runs, which cost far less. It covers a year of 1,000 monthly schedules."""
 MAX_PER_SCHEDULE: Final = 400
 MIN_DOUBTFUL: Final = 8
 """How many records are read at least, of a kind that may hold nothing. Unread ones block their period all the same."""
 
-_LAUNCHED_STATES: Final = (RunState.SUCCEEDED, RunState.FAILED, RunState.QUIESCED)
+_LAUNCHED_STATES: Final = (RunState.FAILED, RunState.QUIESCED)
 _NEWEST_RUNS: Final = " UNION ALL ".join(
     "SELECT * FROM (SELECT state, run_id FROM runs INDEXED BY runs_of_schedule"
     f" WHERE schedule_id = :id AND state = '{state.value}' ORDER BY run_id DESC"
     f" LIMIT {':launched' if state in _LAUNCHED_STATES else ':doubtful'} + 1)"
     for state in RunState
+    if state is not RunState.SUCCEEDED
 )
+_WITH_OTHER_RECORDS: Final = """
+    SELECT value FROM json_each(?)
+    WHERE EXISTS (SELECT 1 FROM runs INDEXED BY runs_of_schedule WHERE schedule_id = value AND state < 'Succeeded')
+        OR EXISTS (SELECT 1 FROM runs INDEXED BY runs_of_schedule WHERE schedule_id = value AND state > 'Succeeded')
+        OR EXISTS (SELECT 1 FROM skips WHERE schedule_id = value)"""
 _NEWEST_SKIPS: Final = (
     f"SELECT {SKIP_COLUMNS} FROM skips INDEXED BY skips_of_schedule WHERE schedule_id = ? ORDER BY last_ms DESC LIMIT ?"
 )
 
 
-def limit_for(schedules: int) -> int:
+def adopt(commit: Commit, sources: Sequence[Source]) -> None:
+    """Put the history of schedules under `once`. Their runs that have yet to launch are then checked under it too."""
+    if not sources:
+        return
+    schedule_ids = json.encode([each.schedule.schedule_id for each in sources]).decode()
+    with_others = {schedule_id for (schedule_id,) in commit.tables.execute(_WITH_OTHER_RECORDS, (schedule_ids,))}
+    unread_successes = adopt_successes(commit, sources, _share(MAX_SUCCESSES_PER_APPLY, len(sources)))
+    limit = _share(MAX_PER_APPLY, len(sources))
+    for (source, once), unread_success in zip(sources, unread_successes, strict=True):
+        unread = [] if unread_success is None else [unread_success]
+        if source.schedule_id in with_others:
+            unread += _adopt_runs(commit, source, once, limit)
+            unread += _adopt_skips(commit, source, once, limit)
+        _record_unread(commit, source, once, unread)
+
+
+def _share(budget: int, schedules: int) -> int:
     """Return how many runs of one state each of this many schedules adopts."""
-    return min(max(MAX_PER_APPLY // max(schedules, 1), 1), MAX_PER_SCHEDULE)
+    return min(max(budget // schedules, 1), MAX_PER_SCHEDULE)
 
 
-def adopt(commit: Commit, source: Schedule, once: Once, limit: int) -> None:
-    """Put a schedule's history under `once`. Its runs that have yet to launch are then checked under it too."""
-    unread = [*_adopt_runs(commit, source, once, limit), *_adopt_skips(commit, source, once, limit)]
+def _record_unread(commit: Commit, source: Schedule, once: Once, unread: list[tuple[date, int]]) -> None:
+    """Make everything up to the newest unread or pruned record possibly held."""
     if source.pruned_before_ms is not None:
         unread.append((day_at(commit, source, source.pruned_before_ms).day, source.pruned_before_ms))
     if source.pruned_manual_ms is not None:
@@ -55,10 +82,11 @@ def adopt(commit: Commit, source: Schedule, once: Once, limit: int) -> None:
 
 
 def _adopt_runs(commit: Commit, source: Schedule, once: Once, limit: int) -> list[tuple[date, int]]:
-    """Stamp and record the newest runs of each state. Return the date and time of each state's newest unread run."""
+    """Stamp and record the newest runs of each other state. Return the date and time of each newest unread one."""
     limits = {"launched": limit, "doubtful": max(limit, MIN_DOUBTFUL)}
+    # `adopt` has flushed the cache, and adoption changes no state of a run.
     by_state: dict[RunState, list[str]] = {}
-    for state, run_id in sorted(commit.tables.execute(_NEWEST_RUNS, {"id": source.schedule_id, **limits})):
+    for state, run_id in sorted(commit.cache.db.execute(_NEWEST_RUNS, {"id": source.schedule_id, **limits})):
         by_state.setdefault(RunState(state), []).append(run_id)
     unread = []
     for state, run_ids in by_state.items():

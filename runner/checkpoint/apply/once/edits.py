@@ -1,11 +1,11 @@
 """Follows an apply that adds, changes or removes `once`. It runs after the definitions are stored."""
 
-from collections.abc import Iterable, Mapping, Sequence
-
-from msgspec.structs import replace
+from collections.abc import Mapping, Sequence
+from typing import Final
 
 from fencepost.runner.checkpoint.apply.once import adoption, holders
-from fencepost.runner.checkpoint.apply.once.local_days import day_at, has_pin
+from fencepost.runner.checkpoint.apply.once.adopted_successes import Source
+from fencepost.runner.checkpoint.apply.once.local_days import day_at, is_pin_of
 from fencepost.runner.checkpoint.apply.write_schedules import Edit
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply
 from fencepost.runner.checkpoint.records import Schedule
@@ -13,8 +13,13 @@ from fencepost.runner.checkpoint.states import once as rules
 from fencepost.runner.checkpoint.states.occurrence import coverage_of
 from fencepost.runner.checkpoint.states.once import History, Replaced
 from fencepost.runner.checkpoint.tables import coverage, queries
+from fencepost.runner.checkpoint.tables.batch_writes import execute_for_rows
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.schedule_spec import After
+
+_FROM_ROWS: Final = " FROM (VALUES {rows}) WHERE schedule_id = column1"
+_SET_OFFSETS: Final = f"UPDATE schedules SET (zone_offsets, revision) = (column2, column3){_FROM_ROWS}"  # noqa: S608
+_SET_HISTORY: Final = f"UPDATE schedules SET (once_history, revision) = (column2, column3){_FROM_ROWS}"  # noqa: S608
 
 
 def find_sources(commit: Commit, op: Apply, edits: Sequence[Edit]) -> dict[str, list[str]]:
@@ -29,7 +34,8 @@ def find_sources(commit: Commit, op: Apply, edits: Sequence[Edit]) -> dict[str, 
             continue  # the records of its `id` serve any `per`
         # A rename continues only one row. Deleted schedules may have its other former names, or its new name.
         names = (edit.spec.name, *(op.renamed_from or {}).get(edit.spec.qualified_name, ()))
-        rows = [queries.schedule_named(commit.tables, edit.spec.namespace, name) for name in names]
+        other_names = [name for name in names if stored is None or name != stored.spec.name]
+        rows = [queries.schedule_named(commit.tables, edit.spec.namespace, name) for name in other_names]
         sources = [row.schedule_id for row in rows if row is not None and row.deleted_ms is not None]
         own_id = _schedule_id(edit)
         sources = [each for each in sources if each != own_id]
@@ -42,15 +48,18 @@ def follow_edits(commit: Commit, op: Apply, edits: Sequence[Edit], sources: Mapp
     concerned = [edit for edit in edits if edit.outcome != "unchanged" and _has_or_had_once(edit)]
     if not concerned:
         return
-    schedule_ids = [_schedule_id(edit) for edit in concerned]
-    _pin_zones(commit, op.zone_offsets or {}, commit.cache.load_schedules(schedule_ids))
-    limit = adoption.limit_for(sum(map(len, sources.values())))
-    for edit, schedule in zip(concerned, commit.cache.load_schedules(schedule_ids), strict=True):
-        if edit.stored is None or edit.stored.spec.once != edit.spec.once:
-            _start_history(commit, schedule, edit.stored)
-        if once := schedule.spec.once:
-            for source in commit.cache.load_schedules(sources.get(schedule.schedule_id, ())):
-                adoption.adopt(commit, source, once, limit)
+    _store_column(commit, _SET_OFFSETS, _missing_pins(commit, op.zone_offsets or {}, concerned))
+    redeclared = [edit for edit in concerned if edit.stored is None or edit.stored.spec.once != edit.spec.once]
+    histories = {_schedule_id(edit): _new_history(commit, edit.stored) for edit in redeclared}
+    _store_column(commit, _SET_HISTORY, histories)
+    adopted = [
+        (source_id, edit.spec.once)
+        for edit in concerned
+        if edit.spec.once
+        for source_id in sources.get(_schedule_id(edit), ())
+    ]
+    schedules = commit.cache.load_schedules([source_id for source_id, _ in adopted])
+    adoption.adopt(commit, [Source(schedule, once) for schedule, (_, once) in zip(schedules, adopted, strict=True)])
 
 
 def _schedule_id(edit: Edit) -> str:
@@ -61,30 +70,45 @@ def _has_or_had_once(edit: Edit) -> bool:
     return bool(edit.spec.once or (edit.stored is not None and edit.stored.spec.once))
 
 
-def _pin_zones(commit: Commit, offsets: Mapping[str, str], schedules: Iterable[Schedule]) -> None:
-    """Store the UTC offsets that give these schedules their dates. The owner would wait until each is due."""
-    for schedule in schedules if offsets else ():
-        root = coverage.root_of(commit.tables, schedule) if isinstance(schedule.spec.trigger, After) else schedule
-        if root.spec.timezone in offsets and not has_pin(root):
-            zone_offsets = offsets[root.spec.timezone]
-            commit.cache.update_schedule(root.schedule_id, zone_offsets=zone_offsets, revision=commit.revision)
-            commit.mark_changed(f"schedule:{root.schedule_id}")
+def _store_column(commit: Commit, statement: str, values: Mapping[str, str]) -> None:
+    """Set a column of schedules, given by ID. `write_schedules` explains why this needs batches."""
+    if not values:
+        return
+    execute_for_rows(commit.db, statement, [(each, value, commit.revision) for each, value in values.items()])
+    for schedule_id in values:
+        commit.mark_changed(f"schedule:{schedule_id}")
 
 
-def _start_history(commit: Commit, schedule: Schedule, stored: Schedule | None) -> None:
-    history = History(since_ms=commit.now_ms)
+def _missing_pins(commit: Commit, offsets: Mapping[str, str], edits: Sequence[Edit]) -> dict[str, str]:
+    """Return, by schedule ID, the UTC offsets that these edits need. The owner would wait until each is due."""
+    pins = {}
+    for edit in edits if offsets else ():
+        schedule_id, zone = _schedule_id(edit), edit.spec.timezone
+        stored_offsets = None if edit.stored is None else edit.stored.zone_offsets
+        if isinstance(edit.spec.trigger, After):
+            (dependant,) = commit.cache.load_schedules([schedule_id])
+            root = coverage.root_of(commit.tables, dependant)
+            schedule_id, zone, stored_offsets = root.schedule_id, root.spec.timezone, root.zone_offsets
+        if zone in offsets and not is_pin_of(zone, stored_offsets):
+            pins[schedule_id] = offsets[zone]
+    return pins
+
+
+def _new_history(commit: Commit, stored: Schedule | None) -> str:
+    """Return the encoded history of a schedule whose `once` has changed, given its row from before the apply."""
+    replaced = None
     if stored is not None:
         earlier = rules.history_of(stored)
-        replaced = _replaced_occurrence(commit, schedule, stored) or (earlier and earlier.replaced)
-        history = replace(history, replaced=replaced or None)
-    commit.cache.update_schedule(schedule.schedule_id, once_history=rules.encode(history), revision=commit.revision)
+        replaced = _replaced_occurrence(commit, stored) or (None if earlier is None else earlier.replaced)
+    return rules.encode(History(commit.now_ms, replaced))
 
 
-def _replaced_occurrence(commit: Commit, schedule: Schedule, stored: Schedule) -> Replaced | None:
+def _replaced_occurrence(commit: Commit, stored: Schedule) -> Replaced | None:
     """Return the current period, if a manual run has done the work of its occurrence under the former `once`."""
     once = stored.spec.once
     if not once or stored.deleted_ms is not None:
         return None
+    (schedule,) = commit.cache.load_schedules([stored.schedule_id])
     day, is_guess = day_at(commit, schedule, commit.now_ms, is_manual=True)
     work = None if is_guess else holders.work_of_occurrence(stored.spec, day)
     holding = holders.holding_of(commit, stored.spec.namespace, once, day)

@@ -57,10 +57,10 @@ def day_at(commit: Commit, schedule: Schedule, at_ms: int, *, is_manual: bool = 
     return _day_in_history(commit, schedule, at_ms, since_ms, set())
 
 
-def has_pin(schedule: Schedule) -> bool:
-    """Return whether the UTC offsets of a schedule's current zone are stored."""
-    pin = None if schedule.zone_offsets is None else _decode_pin(schedule.zone_offsets)
-    return pin is not None and pin.zone == schedule.spec.timezone
+def is_pin_of(zone: str, offsets: str | None) -> bool:
+    """Return whether a schedule's stored UTC offsets are those of a zone."""
+    pin = None if offsets is None else _decode_pin(offsets)
+    return pin is not None and pin.zone == zone
 
 
 def _day_in_history(commit: Commit, schedule: Schedule, at_ms: int, since_ms: int, visited: set[str]) -> LocalDay:
