@@ -215,6 +215,8 @@ class OwnedEpoch:
             self.workers.polls.wake_all()
         if type(op) is AdmitOp:
             self.backlogs.launching.pop(op.binding.run_id, None)
+            if result.kind != "granted":  # a run that `once` has skipped no longer counts toward `max_runs`
+                self.fire_times.invalidate(_changed_schedules(result))
         elif self.fire_times.postponed:
             for schedule_id in _changed_schedules(result):  # its overlap slot may be free now
                 self.fire_times.resume(schedule_id)

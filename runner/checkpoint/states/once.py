@@ -50,13 +50,13 @@ class Stamp(Struct, frozen=True, omit_defaults=True):
 
     Attributes:
         day: its local date.
-        checks: each `once` that its schedule has had since the run was created, oldest first, with one `per` for an `id`.
+        checks: each `once` that its schedule has had since the run was created, oldest first. See `with_check`.
         created_under: None if its schedule gained `once` later. It then matches no other run.
         is_guess: the stored UTC offsets do not decide `day`. The run's first claim will.
         role: that of its records; None if it has none. An ordinary permit leaves this to the run's next change, so ask
             `has_had_permit`.
         is_second: it is skipped, and its calendar has another occurrence in the period. It then matches no other run.
-        is_uncounted: it was created as Skipped, and does not count toward `max_runs` yet.
+        is_uncounted: it was skipped for its period, and does not count toward `max_runs` yet.
         verdict: set while it is skipped for its period, or is settled.
         held_by: the run that the verdict rests on. None if the period is free, or is held without a run.
         is_final: a success has settled it, which no later change of the holder takes back.
@@ -233,10 +233,13 @@ def with_force(run: Run, force: Force) -> Run:
 
 
 def with_check(stamp: Stamp, once: Once) -> Stamp:
-    """Add a schedule's current `once`. Former values of `id` stay, or an edit would let two waiting runs launch."""
+    """Add a schedule's current `once`. Former values of `id` stay, or an edit would let two waiting runs launch.
+
+    So does the `per` that the run was created under, or a shorter one would hide the run that has done its work.
+    """
     if stamp.once == once:
         return stamp
-    others = [each for each in stamp.checks if each.id != once.id]
+    others = [each for each in stamp.checks if each.id != once.id or each == stamp.created_under != once]
     return replace(stamp, checks=(*others, once)[-MAX_CHECKS:])
 
 

@@ -203,6 +203,34 @@ def test_a_monthly_run_does_not_settle_the_days_that_a_daily_job_missed():
     assert payout.count_outstanding() == 1
 
 
+@pytest.mark.parametrize("day", [25, 31])
+@pytest.mark.parametrize("has_finished", [True, False])
+def test_a_replaced_month_is_not_paid_again_under_a_shorter_per(day, has_finished):
+    payout = Payout.declared(once=Once("payout", "month"), hour=None, trigger=Cron(f"0 6 {day} * *"))
+    manual = payout.trigger(1, 5)
+    payout.start(manual)
+    if has_finished:
+        payout.end(manual)
+    payout.edit(once=DAILY)
+    occurrence = payout.due(day)
+    if not has_finished:
+        payout.end(manual)
+    assert payout.verdict(occurrence) == "settled"
+    assert not payout.start(payout.rerun(occurrence))
+    assert payout.paid == [1]
+
+
+@pytest.mark.parametrize(("params", "counted"), [({}, 1), ({"dry_run": True}, 0)])
+def test_an_occurrence_that_its_permit_skips_counts_toward_max_runs_only_if_replaced(params, counted):
+    payout = Payout.declared(max_runs=1, overlap="allow")
+    manual, occurrence = payout.trigger(1, 5.9, **params), payout.due(1)
+    payout.pay(manual)
+    assert not payout.start(occurrence)
+    assert payout.row.planned_runs == counted
+    assert not payout.start(payout.rerun(occurrence))
+    assert payout.row.planned_runs == counted
+
+
 def test_a_replaced_occurrence_is_the_last_that_max_runs_allows():
     payout = Payout.declared(max_runs=1)
     payout.pay(payout.trigger(1, 5))

@@ -1,11 +1,13 @@
 """Lets a permit take its run's period, or skips the run. Every launch needs a permit, so this alone is the guarantee."""
 
+from msgspec.structs import replace
+
 from fencepost.models.facts import Fact
 from fencepost.models.once import PERIOD_HELD
 from fencepost.runner.checkpoint.apply.once import recording
 from fencepost.runner.checkpoint.apply.once.holders import current_stamp, has_records, holding_for
 from fencepost.runner.checkpoint.apply.write_run import history_of, write_transition
-from fencepost.runner.checkpoint.records import Run
+from fencepost.runner.checkpoint.records import BACKFILLED, Run
 from fencepost.runner.checkpoint.states import once as rules
 from fencepost.runner.checkpoint.states import run as run_states
 from fencepost.runner.checkpoint.states.once import Stamp
@@ -29,8 +31,20 @@ def skip_if_blocked(commit: Commit, run: Run) -> bool:
     assert status is not None, "a run without a permit can be displaced"
     holder_id = next((holder.run_id for holder in holding.holders), None)
     cause = Cause(commit.voter, "displace", fact=Fact(PERIOD_HELD, run_id=holder_id))
-    write_transition(commit, run, history, after, cause)
+    write_transition(commit, _uncounted(commit, run, stamp), history, after, cause)
     return True
+
+
+def _uncounted(commit: Commit, run: Run, stamp: Stamp) -> Run:
+    """Take an occurrence off the count for `max_runs`, as if it had been skipped when it was planned."""
+    schedule = commit.cache.schedule_of(run)
+    if run.scheduled_for_ms is None or run.backlog in BACKFILLED or run.reopened_after or stamp.is_uncounted:
+        return run
+    if run.schedule_revision != schedule.definition_revision or schedule.planned_runs == 0:
+        return run  # the count may have restarted since, and one instalment too many is worse than one too few
+    commit.cache.update_schedule(run.schedule_id, planned_runs=schedule.planned_runs - 1, revision=commit.revision)
+    commit.mark_changed(f"schedule:{run.schedule_id}")
+    return rules.with_stamp(run, replace(stamp, is_uncounted=True))
 
 
 def take_period(commit: Commit, run: Run) -> None:

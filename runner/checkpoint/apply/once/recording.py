@@ -76,7 +76,8 @@ def put_records(commit: Commit, run: Run, stamp: Stamp, role: Role | None) -> Ru
 
 def insert_records(commit: Commit, run: Run, stamp: Stamp, role: Role) -> None:
     work = work_of_run(commit, run, stamp)
-    for once in stamp.checks:
+    # Two periods of one `id` can end on the same day, and so share a key. The older decides what matches, so it wins.
+    for once in reversed(stamp.checks):
         period_records.put(commit.cache.db, _record_of(run, stamp, once, role, work))
 
 
