@@ -36,7 +36,7 @@ def test_fixed_seeds():
 
 
 def test_an_occurrence_that_queues_behind_a_test_is_stopped_at_its_permit():
-    plan = daily((7, "occupy_worker", 5), (7, "trigger", "payment", True), traits=["queues"])
+    plan = daily((7, "occupy_worker", 5), (7, "trigger", "payment", True), (13, "read_advice"), traits=["queues"])
     assert counts_of(plan)["due periods: outstanding"] == 1
 
 
@@ -61,8 +61,9 @@ def test_an_early_trigger_that_is_lost_leaves_its_day_outstanding():
     assert counts_of(plan)["due periods: outstanding"] == 1
 
 
-def test_a_day_that_an_earlier_time_leaves_out_is_outstanding():
-    assert counts_of(daily((7, "edit", {"hour": 5})))["omitted periods: outstanding"] == 1
+def test_the_first_day_that_a_start_leaves_out_is_outstanding():
+    counts = counts_of(daily((7, "edit", {"start_in_hours": 60})))
+    assert (counts["omitted periods: outstanding"], counts["omitted periods: named in a warning"]) == (1, 2)
 
 
 def test_a_pruned_chain_that_returns_with_an_earlier_time_leaves_its_day_outstanding():

@@ -147,6 +147,7 @@ class Bank:
         for account, name in names.items():
             if (old := self._last_terms.get(account)) is not None:
                 self._dues += self._omitted(account, old, terms, warnings, is_renamed=is_renamed)
+                self._promise_only_the_first(account, terms)
             self._live[account], self._last_terms[account] = self._now(), terms
             self._per_by_name[name] = terms.per
 
@@ -168,6 +169,16 @@ class Bank:
                 is_promised = is_first and is_declared
                 yield Due(account, local, new.unit, is_omitted=True, is_warned=is_warned, is_promised=is_promised)
                 is_first = False
+
+    def _promise_only_the_first(self, account, terms):
+        """If several edits have omitted coming periods, the earliest becomes outstanding. Warnings name the others."""
+        resumes = next(terms.timetable.after(self._now())).date()
+        coming = (
+            each for each in self._dues if each.account == account and each.is_promised and each.local > self._now()
+        )
+        omitted = [each for each in coming if each.local.date() < period_of(each.per, resumes)]
+        for due in sorted(omitted, key=lambda each: each.local)[1:]:
+            due.is_promised = False
 
     def deleted(self, account, waiting):
         """Record a deletion. The times that an edit omitted and that are yet to come are no longer due.
