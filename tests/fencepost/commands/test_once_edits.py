@@ -249,3 +249,13 @@ def test_a_skip_for_a_held_day_does_not_hide_the_months_run_from_the_next_edit(b
     bank.deploy(file=[payment("0 8 1 * *")], options="--strict")
     bank.run_until("01-02T00:00")
     assert "same period" in bank.refused(file=[payment("0 8 15 * *")], options="--strict")
+
+
+@pytest.mark.parametrize("is_removed_first", [False, True])
+def test_moving_an_occurrence_that_a_trigger_replaced_needs_once_or_gets_a_caution(bank, is_removed_first):
+    begin(bank, "01-02T03:00", payment(EARLY))
+    bank.paste("`fencepost trigger demo/tick`")
+    if is_removed_first:
+        bank.deploy(file=[payment(EARLY, None)], options="--strict")
+    assert "same period at 2026-01-02T18:00" in bank.refused(file=[payment(LATE, None)], options="--strict")
+    assert (bank.run_until("01-03T12:00"), outstanding(bank)) == (days(1, 2, 3), [])

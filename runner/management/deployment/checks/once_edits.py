@@ -10,8 +10,8 @@ from fencepost.runner.calendar import BadExpression, Timing
 from fencepost.runner.checkpoint.apply.once.holders import work_of_occurrence
 from fencepost.runner.checkpoint.apply.once.local_days import day_at, day_of_run
 from fencepost.runner.checkpoint.records import Run, Schedule
-from fencepost.runner.checkpoint.states.occurrence import DELIBERATE, RETIMED
-from fencepost.runner.checkpoint.states.once import Holding, PeriodRecord
+from fencepost.runner.checkpoint.states.occurrence import DELIBERATE, RETIMED, coverage_of
+from fencepost.runner.checkpoint.states.once import Holding, PeriodRecord, history_of
 from fencepost.runner.checkpoint.tables import coverage, once_ids, period_records, queries
 from fencepost.runner.local_dates import Dates, local_date, period_dates
 from fencepost.runner.management.deployment.checks import once_chains
@@ -33,6 +33,10 @@ class Former(NamedTuple):
     row: Schedule
     timing: Timing
     last_day: date | None
+
+    @property
+    def onces(self) -> list[Once]:
+        return _onces_of(self.row)
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,9 +68,18 @@ class OnceEdit:
         return bool(once and self.holding(once, day).judge(work_of_occurrence(self.spec, day)).verdict == "settled")
 
 
+def _onces_of(row: Schedule) -> list[Once]:
+    """Return a row's `once`, and the former one that still keeps a replaced occurrence from running."""
+    history = history_of(row)
+    replaced = None if history is None else history.replaced
+    is_in_force = replaced is not None and replaced.retimed_ms == coverage_of(row).retimed_ms
+    former = replaced.once if replaced is not None and is_in_force else None
+    return [once for once in (row.spec.once, former) if once]
+
+
 def may_concern_once(context: Context, spec: ScheduleSpec) -> bool:
     rows = filter(None, (context.plan.rows.get(spec.full_name), context.plan.replaced.get(spec.full_name)))
-    if spec.once or any(row.spec.once or row.omitted for row in rows):
+    if spec.once or any(_onces_of(row) or row.omitted for row in rows):
         return not context.is_unchanged(spec)
     return may_need_search(context, spec) or (
         spec.full_name in context.created and bool(_returning_pers(context, spec))
@@ -93,7 +106,7 @@ def read_edits(context: Context, spec: ScheduleSpec) -> Iterator[OnceEdit]:
     row = context.plan.rows.get(spec.full_name)
     rows = _former_rows(context, spec)
     pers = [member.once.per for member in once_chains.members_from(context, spec)] + _returning_pers(context, spec)
-    if spec.shadow or not rows or not (pers or any(each.spec.once or each.omitted for each in rows)):
+    if spec.shadow or not rows or not (pers or any(_onces_of(each) or each.omitted for each in rows)):
         return
     live = context.plan.live_row(spec)
     if live is not None and spec.max_runs is not None and live.planned_runs >= spec.max_runs:
@@ -104,7 +117,9 @@ def read_edits(context: Context, spec: ScheduleSpec) -> Iterator[OnceEdit]:
         formers = [Former(each, once_chains.stored_timing(context, each), _last_day(context, each)) for each in rows]
     except BadExpression:
         return
-    onces = [once for once in (spec.once, *(each.spec.once for each in rows)) if once]
+    onces = [once for former in formers for once in former.onces]
+    if spec.once:
+        onces.append(spec.once)
     commit = context.commit
     records = {once.id: _current_records(context, spec.namespace, once.id, onces) for once in onces}
     yield OnceEdit(spec, row, calendar, formers, pers, records, commit.now_ms, commit.head.restored_ms)

@@ -8,6 +8,7 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from fencepost.models.definitions import Caution
+from fencepost.models.once import Once
 from fencepost.runner.calendar import next_run
 from fencepost.runner.calendar.due_twice import day_of
 from fencepost.runner.calendar.omitted_periods import is_whole_period, span_of
@@ -72,10 +73,14 @@ def check_freed_period(edit: OnceEdit, reported: Sequence[Finding]) -> Iterator[
     """Find the repeat that only the former `once` prevented. The edit that caused it may have had no caution."""
     new = edit.calendar.timing
     following = next_run(new, edit.calendar.after_ms)
-    if following is None or any(each.code is Code.REPEATED_PERIOD for each in reported):
+    if following is None:
         return
-    holder = next(filter(None, (_freed_holder(edit, former, following.at_ms) for former in edit.formers)), None)
-    if holder is None:
+    # Another check may report the repeat only for a later commit, when the old time has fallen due too.
+    repeats = (each.recorded for each in reported if each.code is Code.REPEATED_PERIOD)
+    until_ms = min([following.at_ms, *(0 if each is None else each.from_ms for each in repeats)])
+    freed = (_freed_holder(edit, former, once, following.at_ms) for former in edit.formers for once in former.onces)
+    holder = next(filter(None, freed), None)
+    if holder is None or until_ms <= edit.now_ms:
         return
     spec, served = edit.spec, () if edit.row is None else edit.row.served_periods
     is_surplus = spec.idempotent is False and any(each.covers(following.at_ms) for each in served)
@@ -89,19 +94,19 @@ def check_freed_period(edit: OnceEdit, reported: Sequence[Finding]) -> Iterator[
         skipped=(spec.qualified_name,) if is_surplus else UNSET,
         last_skipped=format_timestamp(following.at_ms) if is_surplus else UNSET,
     )
-    yield Finding.to_record(schedule_ops.Finding(caution, until_ms=following.at_ms))
+    yield Finding.to_record(schedule_ops.Finding(caution, until_ms=until_ms))
 
 
-def _freed_holder(edit: OnceEdit, former: Former, at_ms: int) -> PeriodRecord | None:
+def _freed_holder(edit: OnceEdit, former: Former, old_once: Once, at_ms: int) -> PeriodRecord | None:
     """Return the run for whose sake the former `once` would skip an occurrence, unless the new one does so too."""
-    old_once, new_once, new = former.row.spec.once, edit.spec.once, edit.calendar.timing
-    if not old_once or old_once == new_once:
+    new_once, new = edit.spec.once, edit.calendar.timing
+    if old_once == new_once:
         return None
     day = day_of(new, at_ms)
     if len(times_within(unbounded(new), span_of(period_dates(old_once.per, day), new)) or ()) != 1:
         return None  # the new trigger asks for several runs in that period
     is_continued = former.row == edit.row
-    work = work_of_occurrence(former.row.spec, day)
+    work = work_of_occurrence(replace(former.row.spec, once=old_once), day)
     for holder in edit.holding(old_once, day).holders:
         if holder.role != "launched" and holder.result != "resolved_done":
             continue
