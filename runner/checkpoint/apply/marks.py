@@ -10,16 +10,20 @@ work. Nothing here writes.
 
 import sqlite3
 from collections.abc import Iterable, Iterator, Sequence
+from datetime import timedelta
 from typing import Literal, NamedTuple, TypeAlias
 
 from fencepost.models.marks import OUTDATED, Mark
+from fencepost.runner.checkpoint.apply.once.local_days import day_at, day_of_run
 from fencepost.runner.checkpoint.ops.results import OpResult
-from fencepost.runner.checkpoint.records import Head, Run, RunState, Schedule, SkipRange
+from fencepost.runner.checkpoint.records import BACKFILLED, Head, Run, RunState, Schedule, SkipRange
 from fencepost.runner.checkpoint.states.occurrence import is_pruned
 from fencepost.runner.checkpoint.states.resolution import is_resolved
 from fencepost.runner.checkpoint.tables import coverage, nearby_runs, queries, revisions, surplus
+from fencepost.runner.checkpoint.tables.nearby_runs import MAX_SUMMARIES
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import format_timestamp
+from fencepost.runner.local_dates import Dates, period_dates, times_in_any_zone
 
 Span: TypeAlias = tuple[int, int]
 
@@ -41,7 +45,7 @@ def mark_of_span(commit: Commit, schedule: Schedule, span_ms: Span) -> Mark:
     """Return the mark for the backfill of an inclusive span."""
     # Its times are not enumerated yet. To list a change that the check leaves out is harmless.
     may_have_gaps = is_pruned(schedule, span_ms[0]) or schedule.early_spans is not None
-    return _latest(commit.head, _changes_of_span(commit.tables, schedule, span_ms, has_gaps=may_have_gaps))
+    return _latest(commit.head, _changes_of_span(commit, schedule, span_ms, has_gaps=may_have_gaps))
 
 
 def check_run(commit: Commit, mark: Mark, run: Run, bulk_key: str | None = None) -> OpResult | None:
@@ -62,7 +66,7 @@ def check_span(
     has_gaps = any(_has_lost_its_record(db, schedule, at_ms) for at_ms in times_ms)
     first, last = map(format_timestamp, span_ms)
     subject = {"schedule": schedule.spec.qualified_name, "from": first, "to": last}
-    return _check(commit.head, mark, _changes_of_span(db, schedule, span_ms, has_gaps=has_gaps), subject)
+    return _check(commit.head, mark, _changes_of_span(commit, schedule, span_ms, has_gaps=has_gaps), subject)
 
 
 def _latest(head: Head, changes: Iterable[Change]) -> Mark:
@@ -99,7 +103,8 @@ def _changes_of_run(commit: Commit, run: Run, bulk_key: str | None) -> Iterator[
         yield from _changes_of_period(db, schedule, (run.scheduled_for_ms, run.scheduled_for_ms))
 
 
-def _changes_of_span(db: sqlite3.Connection, schedule: Schedule, span_ms: Span, *, has_gaps: bool) -> Iterator[Change]:
+def _changes_of_span(commit: Commit, schedule: Schedule, span_ms: Span, *, has_gaps: bool) -> Iterator[Change]:
+    db = commit.tables
     yield Change(revisions.of_starts(db, schedule.schedule_id, *span_ms), "attempt", schedule)
     yield Change(revisions.of_resolutions(db, schedule.schedule_id, *span_ms), "resolution", schedule)
     if has_gaps:  # any of the pruned records may have been one of these
@@ -108,6 +113,24 @@ def _changes_of_span(db: sqlite3.Connection, schedule: Schedule, span_ms: Span, 
     yield from _edits_upstream(db, schedule)
     yield from _changes_downstream(db, schedule, span_ms, bulk_key=None)
     yield from _changes_of_period(db, schedule, span_ms)
+    if span_ms[0] == span_ms[1]:
+        yield from _changes_under_once(commit, schedule, span_ms[0])
+
+
+def _changes_under_once(commit: Commit, schedule: Schedule, at_ms: int) -> Iterator[Change]:
+    """Yield the backfills and reruns in an occurrence's period. Its forced backfill would override them as holders."""
+    if not (once := schedule.spec.once):
+        return
+    day, is_guess = day_at(commit, schedule, at_ms)
+    margin = timedelta(days=1 if is_guess else 0)
+    dates = Dates(period_dates(once.per, day - margin).first, period_dates(once.per, day + margin).last)
+    db, schedule_id = commit.tables, schedule.schedule_id
+    for other_ms in sorted(
+        coverage.recorded_times(db, schedule_id, times_in_any_zone(dates), MAX_SUMMARIES, newest=True)
+    ):
+        run = queries.run_or_skip_at(db, schedule_id, other_ms)
+        if isinstance(run, Run) and run.backlog in BACKFILLED and dates.includes(day_of_run(commit, run).day):
+            yield Change(run.revision, "same_period", schedule)
 
 
 def _changes_of_period(db: sqlite3.Connection, schedule: Schedule, span_ms: Span) -> Iterator[Change]:

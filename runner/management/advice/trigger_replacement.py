@@ -47,7 +47,7 @@ def describe_replacement(commit: Commit, run: Run) -> Replacement:
         return Replacement(None, tuple(warnings))
     if rival is not None:
         return Replacement(None, tuple(warnings))
-    return Replacement(due, (*warnings, *_warn_of_dependants(period)))
+    return Replacement(due, (*warnings, *_warn_of_dependants(period, due_ms)))
 
 
 def _has_had_its_run(period: TriggerPeriod, holding: Holding) -> bool:
@@ -70,14 +70,22 @@ def _find_waiting_rival(period: TriggerPeriod, run: Run) -> Run | None:
     return None
 
 
-def _warn_of_dependants(period: TriggerPeriod) -> list[str]:
+def _warn_of_dependants(period: TriggerPeriod, due_ms: int) -> list[str]:
     cache = period.commit.cache
     dependants = cache.load_schedules(cache.dependants(*period.schedule.spec.full_name))
     names = [each.spec.qualified_name for each in dependants if each.enabled and not each.spec.shadow]
     if not names:
         return []
-    warning = (
-        f"a manual run does not start {abbreviate(names)}; once it has succeeded and its occurrence has been skipped,"
-        " `fencepost runs --outstanding` prints the backfill of each dependant that has not run"
-    )
-    return [warning]
+    # Dependants follow the skip of the occurrence. A time that passed before the schedule began, or in a pause, has none.
+    is_planned_later = period.root.enabled and period.schedule.enabled and due_ms > period.root.watermark_ms
+    if is_planned_later or period.recorded_time_ms() is not None:
+        fix = (
+            "once it has succeeded and its occurrence has been skipped,"
+            " `fencepost runs --outstanding` prints the backfill of each dependant that has not run"
+        )
+    else:
+        fix = (
+            "no dependant becomes outstanding for a time in a pause, or before the schedule was created;"
+            f" once this run has succeeded, trigger each that has not run, as with `fencepost trigger {names[0]}`"
+        )
+    return [f"a manual run does not start {abbreviate(names)}; {fix}"]

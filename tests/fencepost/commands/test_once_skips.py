@@ -5,11 +5,13 @@ from functools import partial
 import pytest
 
 from fencepost.runner.ids import format_timestamp
-from tests.support.once_shop import OnceShop
+from tests.support.once_shop import PARAMS, ZONE, OnceShop
 from tests.support.required import DAY_MS, schedule, site_with
 
 OUTSTANDING = "runs --outstanding"
 ONCE = {"once": {"id": "report", "per": "day"}}
+UNDECLARED = {"timezone": ZONE, "once": {"id": "pay", "per": "day"}, "params": PARAMS}
+"""Without `idempotent = false`, only `once` links the old and the new time of a period."""
 exhaustive = partial(pytest.param, marks=pytest.mark.exhaustive)
 
 
@@ -193,3 +195,28 @@ def test_a_rerun_or_a_forced_backfill_in_a_held_period_warns():
     )
     assert "the rerun will be skipped" in shop.cli(f"rerun {skip.run_id}")
     assert (shop.paid_until(1), shop.outstanding()) == ([1], [("pay", "period_held")])
+
+
+def test_the_forced_backfills_of_two_skips_in_one_period_pay_it_once():
+    shop = OnceShop()
+    shop.client.put_schedule("shop/pay", task="pay", cron="0 9 * * *", **UNDECLARED)
+    shop.cli("trigger shop/pay --param dry_run=true")
+    shop.go_to(0, 12)
+    shop.client.put_schedule("shop/pay", task="pay", cron="0 18 * * *", **UNDECLARED)
+    shop.go_to(0, 19)
+    first, second = (each for each in shop.cli(OUTSTANDING).split("`") if each.startswith("fencepost backfill"))
+    shop.cli(first)
+    assert "out of date" in shop.refused(second)
+    assert (shop.paid_until(1), shop.outstanding()) == ([0, 1], [])
+
+
+def test_a_trigger_after_a_pause_names_the_command_that_runs_its_dependant():
+    shop = OnceShop()
+    shop.add_dependant(**ONCE)
+    shop.cli("disable shop/pay")
+    shop.go_to(0, 12)
+    shop.cli("enable shop/pay")
+    printed = shop.cli("trigger shop/pay")
+    shop.go_to(0, 13)
+    assert shop.paste(printed) == ["trigger"]
+    assert (shop.paid_until(1), shop.done["report"], shop.outstanding()) == ([0, 1], [0, 1], [])
