@@ -22,20 +22,21 @@ _DAY_MS: Final = DAY_S * 1000
 
 
 class DueTwice(NamedTuple):
-    """Two occurrences in one period, as local times."""
+    """Two occurrences in one period, as local times. `is_clock_set_back`: `dst_fold` runs one local time twice."""
 
     per: Per
     first: str
     second: str
+    is_clock_set_back: bool
 
     def describe(self, upstream: str | None = None) -> str:
         """Return the problem and its fix. `upstream` is the first schedule of a dependant's chain."""
         source = "it is due" if upstream is None else f"it takes its times from {upstream}, which is due"
         shorter = "" if self.per == "day" else "choose a shorter `per`, "
-        return (
-            f"`once` allows one run per {self.per}, but {source} at {self.first} and again at {self.second};"
-            f" change the times, {shorter}or give each of the runs a schedule and an `id` of its own"
-        )
+        fix = f"change the times, {shorter}or give each of the runs a schedule and an `id` of its own"
+        if self.is_clock_set_back:
+            fix = 'the clocks go back then, so set dst_fold = "first" or "last"'
+        return f"`once` allows one run per {self.per}, but {source} at {self.first} and again at {self.second}; {fix}"
 
 
 def day_of(timing: Timing, at_ms: int) -> date:
@@ -60,12 +61,18 @@ def find_due_twice(timing: Timing, per: Per, after_ms: int) -> Generator[None, N
         while found is not None and found.at_ms < until_ms:
             earlier_ms = seen.setdefault(period_dates(per, day_of(timing, found.at_ms)), found.at_ms)
             if earlier_ms != found.at_ms:
-                return DueTwice(per, *(format_local_time(at_ms, timing.zone) for at_ms in (earlier_ms, found.at_ms)))
+                return _due_twice(timing, per, earlier_ms, found.at_ms)
             count += 1
             if count % STEP == 0:
                 yield
             found = next_run(timing, found.at_ms)
     return None
+
+
+def _due_twice(timing: Timing, per: Per, first_ms: int, second_ms: int) -> DueTwice:
+    first, second = (format_local_time(at_ms, timing.zone) for at_ms in (first_ms, second_ms))
+    first_s, second_s = (at_ms // 1000 + offset_s(timing.zone, at_ms // 1000) for at_ms in (first_ms, second_ms))
+    return DueTwice(per, first, second, is_clock_set_back=isinstance(timing.trigger, Cron) and first_s == second_s)
 
 
 def _spans_to_search(timing: Timing, per: Per, first_ms: int) -> Iterator[tuple[int, int]]:

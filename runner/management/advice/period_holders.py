@@ -105,7 +105,12 @@ def reason_of(commit: Commit, record: Run | SkipRange, blocked: Blocked) -> Reas
     other = holder_run(commit, holder)
     own, theirs = target_of(commit, record), None if other is None else target_of(commit, other)
     keys = () if own is None or theirs is None else tuple(edited_keys(theirs, own))
-    return ReasonForm("period_held", holder=describe_holder(holder), keys=keys)
+    described = describe_holder(holder)
+    stamp = None if other is None else stamp_of(other)
+    created_under = None if stamp is None else stamp.created_under
+    if other is not None and created_under != blocked.period.stamp.once:
+        described += ", but predates this `once`"  # which may be the only reason that it does not match
+    return ReasonForm("period_held", holder=described, keys=keys)
 
 
 def advise_force(commit: Commit, schedule: Schedule, record: Run | SkipRange) -> str:

@@ -101,6 +101,7 @@ def test_the_state_machine_refuses_a_shared_id_that_no_review_saw(site):
 def test_a_schedule_that_is_due_twice_in_a_period_is_refused(site, entry):
     assert "allows one run per" in site.refused(file=[entry])
     assert "allows one run per" in validate(site, [entry])
+    assert ("set dst_fold" in validate(site, [entry])) == ("dst_fold" in entry)
 
 
 @pytest.mark.parametrize(

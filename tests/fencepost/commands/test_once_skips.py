@@ -220,3 +220,12 @@ def test_a_trigger_after_a_pause_names_the_command_that_runs_its_dependant():
     shop.go_to(0, 13)
     assert shop.paste(printed) == ["trigger"]
     assert (shop.paid_until(1), shop.done["report"], shop.outstanding()) == ([0, 1], [0, 1], [])
+
+
+def test_a_skip_explains_why_a_holder_with_the_same_arguments_does_not_settle_it():
+    shop = OnceShop(once=None)
+    shop.go_to(0, 12)
+    shop.edit(once={"id": "pay", "per": "day"}, cron="0 18 * * *")
+    assert shop.paid_until(0) == [0]
+    assert "which has succeeded, but predates this `once`." in shop.cli(OUTSTANDING)
+    assert "predates" not in after_test_run().cli(OUTSTANDING)
