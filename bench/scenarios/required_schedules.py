@@ -38,7 +38,7 @@ PAGE_TIMEOUT_S: Final = 180
 VIEW_EVERY_S: Final = 10
 """While work is in progress. A scrape or an open console repeats its requests about as often."""
 TRIAL_SCHEDULES: Final = 500
-APPLY_MARGIN: Final = 1.5
+APPLY_MARGIN: Final = 2.6
 """How much slower the whole apply may be than its trial, before the schedules fall due too early."""
 VIEWS_MARGIN_S: Final = 10
 LATE_BY_S: Final = 600
