@@ -28,6 +28,11 @@ def local_date(at_ms: int, utc_offset_s: int) -> date:
     return _date_after_epoch((at_ms // 1000 + utc_offset_s) // _DAY_S)
 
 
+def add_days(day: date, days: int) -> date:
+    """Return a later or earlier date, cut to the range of `local_date`."""
+    return _date_after_epoch(day.toordinal() - _EPOCH + days)
+
+
 @lru_cache(maxsize=256)
 def _date_after_epoch(days: int) -> date:
     return date.fromordinal(min(max(days + _EPOCH, 1), _LAST))

@@ -10,7 +10,6 @@ work. Nothing here writes.
 
 import sqlite3
 from collections.abc import Iterable, Iterator, Sequence
-from datetime import timedelta
 from typing import Literal, NamedTuple, TypeAlias
 
 from fencepost.models.marks import OUTDATED, Mark
@@ -23,7 +22,7 @@ from fencepost.runner.checkpoint.tables import coverage, nearby_runs, queries, r
 from fencepost.runner.checkpoint.tables.nearby_runs import MAX_SUMMARIES
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import format_timestamp
-from fencepost.runner.local_dates import Dates, period_dates, times_in_any_zone
+from fencepost.runner.local_dates import Dates, add_days, period_dates, times_in_any_zone
 
 Span: TypeAlias = tuple[int, int]
 
@@ -122,8 +121,9 @@ def _changes_under_once(commit: Commit, schedule: Schedule, at_ms: int) -> Itera
     if not (once := schedule.spec.once):
         return
     day, is_guess = day_at(commit, schedule, at_ms)
-    margin = timedelta(days=1 if is_guess else 0)
-    dates = Dates(period_dates(once.per, day - margin).first, period_dates(once.per, day + margin).last)
+    margin = 1 if is_guess else 0
+    earliest, latest = add_days(day, -margin), add_days(day, margin)
+    dates = Dates(period_dates(once.per, earliest).first, period_dates(once.per, latest).last)
     db, schedule_id = commit.tables, schedule.schedule_id
     for other_ms in sorted(
         coverage.recorded_times(db, schedule_id, times_in_any_zone(dates), MAX_SUMMARIES, newest=True)

@@ -3,11 +3,14 @@
 import pytest
 from msgspec import UNSET
 
+from fencepost.models.marks import Mark
 from fencepost.models.once import Once
 from fencepost.runner.checkpoint.ops.resolution_ops import SkipCut
-from fencepost.runner.checkpoint.ops.schedule_ops import Apply
+from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Backfill
 from fencepost.runner.checkpoint.ops.versions import required_version
 from fencepost.runner.checkpoint.states.once import stamp_of
+from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.ids import MAX_TIMESTAMP_MS, MIN_TIMESTAMP_MS
 from fencepost.runner.schedule_spec import After, Cron, Retry
 from fencepost.worker.protocol import Accept, CommandTarget, Forfeit, WebhookTarget
 from tests.support.checkpoint import spec
@@ -285,3 +288,12 @@ def test_the_date_of_the_claim_overrides_the_stored_offsets():
     payout = Payout.declared()
     payout.pay(payout.trigger(2, 1))
     assert not payout.start(payout.trigger(3, 1), zone="America/New_York")
+
+
+@pytest.mark.parametrize("at_ms", [MIN_TIMESTAMP_MS, MAX_TIMESTAMP_MS])
+def test_a_marked_backfill_at_either_end_of_the_calendar_is_refused(at_ms):
+    payout = Payout.declared(once=Once("payout", "year"), timezone="Europe/Berlin")
+    revision = payout.row.definition_revision
+    mark = Mark(queries.head(payout.db).generation, revision)
+    op = Backfill(payout.operation(), "demo", "tick", revision, (at_ms,), mark=mark, span_ms=(at_ms, at_ms))
+    assert payout.do(op).reason in {"out_of_range", "not_yet"}
