@@ -11,8 +11,8 @@ from typing import NamedTuple
 
 from msgspec import json
 
-from fencepost.runner.checkpoint.records import Run, Schedule
-from fencepost.runner.checkpoint.states.occurrence import coverage_of
+from fencepost.runner.checkpoint.records import Run, Schedule, SkipRange
+from fencepost.runner.checkpoint.states.occurrence import RETIMED, coverage_of
 from fencepost.runner.checkpoint.states.zone_history import ZonePeriod, current_period, former_periods
 from fencepost.runner.checkpoint.tables import coverage, queries
 from fencepost.runner.checkpoint.tables.transaction import Commit
@@ -57,6 +57,17 @@ def day_at(commit: Commit, schedule: Schedule, at_ms: int, *, is_manual: bool = 
     return _day_in_history(commit, schedule, at_ms, since_ms, set())
 
 
+def offset_of_left_out_s(schedule: Schedule, skip: SkipRange) -> int | None:
+    """Return the UTC offset of a time that the edit to the current definition left out; None for any other skip.
+
+    Only the new calendar has that time, so its zone applies, although the time precedes the edit.
+    """
+    if skip.reason != RETIMED or skip.line_revision != schedule.definition_revision:
+        return None
+    offset_s, is_pinned = _offset_in_zone(schedule.spec.timezone, schedule.zone_offsets, skip.first_ms)
+    return offset_s if is_pinned and not isinstance(schedule.spec.trigger, After) else None
+
+
 def is_pin_of(zone: str, offsets: str | None) -> bool:
     """Return whether a schedule's stored UTC offsets are those of a zone."""
     pin = None if offsets is None else _decode_pin(offsets)
@@ -99,15 +110,21 @@ def _day_in_period(
 
 @lru_cache(maxsize=256)  # the schedules of a burst share their zone and time
 def _day_in_zone(zone: str, offsets: str | None, at_ms: int) -> LocalDay:
+    offset_s, is_pinned = _offset_in_zone(zone, offsets, at_ms)
+    return LocalDay(local_date(at_ms, offset_s), is_guess=not is_pinned)
+
+
+def _offset_in_zone(zone: str, offsets: str | None, at_ms: int) -> tuple[int, bool]:
+    """Return the likeliest UTC offset in seconds, and whether the stored offsets decide it."""
     if zone == "UTC":
-        return LocalDay(local_date(at_ms, 0))
+        return 0, True
     pin = None if offsets is None else _decode_pin(offsets)
     if pin is None or pin.zone != zone:
-        return LocalDay(local_date(at_ms, 0), is_guess=True)
+        return 0, False
     at_s = at_ms // 1000
     index = bisect_right(pin.periods, at_s, lo=1, key=lambda period: period[0]) - 1
     is_pinned = pin.periods[0][0] <= at_s < pin.until_s
-    return LocalDay(local_date(at_ms, pin.periods[index][1]), is_guess=not is_pinned)
+    return pin.periods[index][1], is_pinned
 
 
 @lru_cache(maxsize=1_024)

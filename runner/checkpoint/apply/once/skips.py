@@ -9,7 +9,7 @@ from fencepost.models.once import PERIOD_HELD, PERIOD_OMITTED
 from fencepost.runner.checkpoint.apply import outstanding
 from fencepost.runner.checkpoint.apply.new_runs.new_run import NewRunPlacement, planned_run
 from fencepost.runner.checkpoint.apply.once import holders
-from fencepost.runner.checkpoint.apply.once.local_days import due_ms
+from fencepost.runner.checkpoint.apply.once.local_days import due_ms, offset_of_left_out_s
 from fencepost.runner.checkpoint.apply.write_run import insert_run
 from fencepost.runner.checkpoint.limits import MAX_WAITING
 from fencepost.runner.checkpoint.records import Run, RunState, Schedule, SkipRange
@@ -18,7 +18,7 @@ from fencepost.runner.checkpoint.states.occurrence import DELIBERATE, RETIMED, U
 from fencepost.runner.checkpoint.states.once import Holding, Judgement, Stamp
 from fencepost.runner.checkpoint.tables import coverage, period_records
 from fencepost.runner.checkpoint.tables.transaction import Cause, ChangedPeriod, Commit
-from fencepost.runner.local_dates import Dates, period_dates, times_in_any_zone
+from fencepost.runner.local_dates import Dates, local_date, period_dates, times_in_any_zone
 
 _OWN_REASONS: Final = (PERIOD_HELD, PERIOD_OMITTED)
 
@@ -54,7 +54,7 @@ def _skipped_run(commit: Commit, schedule: Schedule, at_ms: int, reason: str) ->
 
 
 def _insert(commit: Commit, run: Run, op: str) -> None:
-    stamp = rules.stamp_of(run)
+    stamp = holders.current_stamp(commit, run)
     assert stamp is not None, "it comes from `_skipped_run`"
     holder_id = next((each.run_id for each in holders.holding_for(commit, run.namespace, stamp).holders), None)
     insert_run(commit, run, Cause(commit.voter, op, fact=Fact(str(run.reason), run_id=holder_id)))
@@ -105,7 +105,8 @@ def _replace_settled_ranges(commit: Commit, schedule: Schedule, changed: Changed
             commit.cache.drop_skip(skip)
             commit.mark_changed(f"skip:{skip.schedule_id}.{skip.first_ms}")
             commit.cache.update_schedule(skip.schedule_id, tail_skip_ms=None, revision=commit.revision)
-            _insert(commit, _skipped_run(commit, schedule, skip.first_ms, PERIOD_HELD), "materialise")
+            run = _skipped_run(commit, schedule, skip.first_ms, PERIOD_HELD)
+            _insert(commit, replace(run, utc_offset_s=offset_of_left_out_s(schedule, skip)), "materialise")
 
 
 def _is_replaceable(commit: Commit, schedule: Schedule, skip: SkipRange, period: Dates) -> bool:
@@ -115,6 +116,8 @@ def _is_replaceable(commit: Commit, schedule: Schedule, skip: SkipRange, period:
         return False
     if skip.reason != RETIMED and skip.first_ms <= min(_retimed_ms(commit, schedule), _declared_ms(schedule)):
         return False  # it may be one of several, as of a daily job that has become monthly
+    if (offset_s := offset_of_left_out_s(schedule, skip)) is not None:
+        return period.includes(local_date(skip.first_ms, offset_s))
     stamp = holders.new_stamp(commit, schedule, skip.first_ms)
     return stamp is not None and not stamp.is_guess and period.includes(stamp.day)
 
