@@ -6005,7 +6005,7 @@ components:
           type: string
         dates:
           description: for the kind `omitted_period`, the local dates that get no run under `once`, as `FIRST` or
-            `FIRST..LAST`.
+            `FIRST..LAST`; for `repeated_period`, those of a period whose holder has yet to succeed.
           type: string
     CommandTarget:
       description: A command to run on the worker's host; argv is never passed through a shell.

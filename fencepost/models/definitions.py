@@ -304,7 +304,8 @@ class Caution(Struct, frozen=True, omit_defaults=True):
         needs_force: an earlier run may have done the work of those.
         skipped: for `repeated_period`, the schedules under `idempotent = false` that will skip the repeat.
         last_skipped: they skip the occurrences from `new_time` to this one.
-        dates: for the kind `omitted_period`, the local dates that get no run under `once`, as `FIRST` or `FIRST..LAST`.
+        dates: for the kind `omitted_period`, the local dates that get no run under `once`, as `FIRST` or `FIRST..LAST`;
+            for `repeated_period`, those of a period whose holder has yet to succeed.
     """
 
     kind: str

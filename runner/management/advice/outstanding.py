@@ -55,7 +55,7 @@ from fencepost.runner.management.advice.repeat_evidence import (
     doubt_of_run,
 )
 from fencepost.runner.management.advice.rerun_advice import EDITED, rerun_action
-from fencepost.runner.management.advice.surplus import advise_on_surplus
+from fencepost.runner.management.advice.surplus import advise_on_free_period, advise_on_surplus
 from fencepost.runner.management.forms import lost_work
 from fencepost.runner.management.forms.interruptions import was_rerun_withdrawn
 from fencepost.worker.protocol import TaskTarget
@@ -314,6 +314,8 @@ def _advise_override(
     """Return the advice for a range that only a forced backfill runs."""
     is_covered = reason == EARLIER_DEFINITION and skip.reason in {EARLIER_DEFINITION, NOT_SUCCEEDED}
     if is_covered and surplus.is_surplus(db, queries.head(db), schedule, skip.first_ms):
+        if skip.reason == EARLIER_DEFINITION and (note := advise_on_free_period(db, schedule, skip, version)):
+            return _Advice(note, None, _doubt_for("possibly_launched"))
         return _Advice(advise_on_surplus(db, schedule, skip, version), None, _doubt_for("repeats_period"))
     return _Advice(_OVERRIDES, None, _doubt_for("after_backup" if reason == RESTORED else "possibly_launched"))
 

@@ -255,7 +255,9 @@ def _check_once_edits(report: Report) -> ReviewSteps[None]:
         own = reported[edit.spec.qualified_name]
         with suppress(BadExpression):  # the stored zone is not installed any more, and this apply may be the repair
             own = list(once_repeats.silence_done_periods(edit, own))
+            own = [once_repeats.review_freed_gap(edit, each) for each in own]
             own += once_repeats.check_freed_period(edit, tuple(own))
+            own += once_repeats.note_done_period(edit, tuple(own))
             review = once_omissions.check_omissions(edit, own)
             own += review.findings
             report.omitted += review.omitted

@@ -69,7 +69,7 @@ _TEMPLATES: Final[Mapping[Code, str]] = {
         "{schedule}: " + _SKIP_LIMIT + ", so some that it leaves out have no record, such as {example};"
         " compare its runs with those of {upstream}"
     ),
-    Code.PERIOD_DONE: "{schedule}: its work for {dates} is done, so under `once` this change neither repeats nor loses it",
+    Code.PERIOD_DONE: "{schedule}: its work for {dates} is done under `once`, so this change neither repeats nor loses it",
     Code.ENDED: "{schedule}: it has ended, so this change runs nothing; remove it, or move its end",
     Code.OUTSTANDING_RETIMED: (
         "{schedule}: once its times change, only the first and last of its consecutive outstanding"

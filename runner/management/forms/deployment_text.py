@@ -164,6 +164,8 @@ def _word_omitted(caution: Caution, offer: Offer | None, restored_ms: int | None
 def _word_occurrences(caution: Caution, offer: Offer | None, restored_ms: int | None) -> _Wording:
     """Word a caution about occurrences that are repeated or left out."""
     match caution.kind:
+        case "repeated_period" if caution.dates:
+            wording = _word_held_period(caution, caution.dates)
         case "repeated_period" if caution.start == caution.new_time:
             wording = _word_next_period(caution)
         case "repeated_period":
@@ -193,6 +195,17 @@ def _word_repeat(caution: Caution) -> _Wording:
     # A schedule that runs after another has no `start`.
     after = f"to leave that run out, run `fencepost disable {caution.schedule} --until {caution.start}`"
     return _Wording(problem, f"to leave that run out, apply after {caution.new_time}", after)
+
+
+def _word_held_period(caution: Caution, dates: str) -> _Wording:
+    problem = (
+        f"is due again in the same period at {caution.new_time}. `once` will skip that occurrence, because a run"
+        f" that has not succeeded holds {dates.replace('..', ' to ')}"
+    )
+    fix = (
+        f"the new time does not retry that run, so finish, rerun or resolve it; see `fencepost why {caution.schedule}`"
+    )
+    return _Wording(problem, fix, fix)
 
 
 def _word_surplus(caution: Caution, skipped: Sequence[str]) -> _Wording:

@@ -259,3 +259,94 @@ def test_moving_an_occurrence_that_a_trigger_replaced_needs_once_or_gets_a_cauti
         bank.deploy(file=[payment(EARLY, None)], options="--strict")
     assert "same period at 2026-01-02T18:00" in bank.refused(file=[payment(LATE, None)], options="--strict")
     assert (bank.run_until("01-03T12:00"), outstanding(bank)) == (days(1, 2, 3), [])
+
+
+@pytest.mark.parametrize("is_removed_first", [False, True])
+@pytest.mark.parametrize("settings", [{}, {"idempotent": False}])
+def test_a_replaced_occurrence_that_moves_into_the_past_without_once_stays_done(bank, is_removed_first, settings):
+    begin(bank, "01-02T03:00", payment(EARLY, **settings))
+    bank.paste("`fencepost trigger demo/tick`")
+    if is_removed_first:
+        bank.deploy(file=[payment(EARLY, None, **settings)], options="--strict")
+    assert "is done" in bank.deploy(file=[payment("0 1 * * *", None, **settings)], options="--strict")
+    bank.cli("backfill demo/tick --from 2026-01-02T01:00:00Z --to 2026-01-02T01:00:00Z --include-skipped")
+    assert (bank.run_until("01-03T12:00"), outstanding(bank)) == (days(1, 2, 3), [])
+
+
+def test_the_gap_of_a_replaced_occurrence_needs_force_while_its_dependant_has_yet_to_run(bank):
+    dependant = hourly("report", after="tick", required=True)
+    begin(bank, "01-02T03:00", payment(EARLY), dependant)
+    bank.paste("`fencepost trigger demo/tick`")
+    assert "--force" in bank.deploy(file=[payment("0 1 * * *", None), dependant])
+    bank.cli("backfill demo/tick --from 2026-01-02T01:00:00Z --to 2026-01-02T01:00:00Z --include-skipped")
+    assert bank.run_until("01-02T12:00") == days(1, 1, 2)
+    assert ("01-02T01:00", "retimed") in outstanding(bank)
+
+
+@pytest.mark.parametrize("settings", [{}, {"idempotent": False}])
+def test_strict_accepts_the_start_that_keeps_a_replaced_occurrence_done_and_no_later_one(bank, settings):
+    begin(bank, "01-02T03:00", payment(EARLY, **settings))
+    bank.paste("`fencepost trigger demo/tick`")
+    refusal = bank.refused(file=[payment(LATE, None, **settings)], options="--strict")
+    bank.refused(file=[payment(LATE, None, start="2026-01-04T00:00:00Z", **settings)], options="--strict")
+    bank.deploy(file=[payment(LATE, None, **settings) | advised_keys(refusal)], options="--strict")
+    assert (bank.run_until("01-03T20:00"), outstanding(bank)) == (days(1, 2, 3), [])
+
+
+@pytest.mark.parametrize("is_triggered", [False, True])
+def test_a_free_day_that_is_skipped_as_a_repeat_is_offered_its_backfill(bank, is_triggered):
+    begin(bank, "01-02T03:00", payment(EARLY, idempotent=False))
+    bank.run_until("01-02T13:00")
+    if is_triggered:  # in the new zone, this test would have the date of the free day
+        bank.cli("trigger demo/tick --force --because test")
+        bank.drain()
+    paid = list(bank.dates)
+    bank.deploy(file=[payment(EARLY, timezone="Pacific/Auckland", idempotent=False)])
+    assert bank.run_until("01-02T18:00") == paid
+    alert = bank.alert()
+    assert "nothing holds 2026-01-03" in alert
+    assert "--not-needed" not in alert
+    assert "may have done this work" in alert.partition("--force")[0]
+    bank.paste(alert)
+    assert (bank.run_until("01-03T18:00"), outstanding(bank)) == (paid + days(3, 4), [])
+
+
+def test_a_free_day_in_a_month_that_is_paid_is_still_a_repeat(bank):
+    begin(bank, "01-03T00:00", payment("0 6 2 * *", idempotent=False))
+    bank.deploy(file=[payment("0 6 4 * *", idempotent=False)])
+    assert bank.run_until("01-05T00:00") == days(2)
+    assert "--not-needed" in bank.alert()
+    assert "nothing holds" not in bank.alert()
+
+
+@pytest.mark.parametrize("settings", [{}, {"idempotent": False}])
+def test_a_move_after_a_failure_promises_neither_a_run_nor_a_second_item(bank, settings):
+    begin(bank, "01-02T05:00", payment(EARLY, **settings))
+    bank.advance(hour_of("2026-01-02T06:00Z"))
+    bank.finish(bank.start(), succeeded=False)
+    warning = bank.deploy(file=[payment(LATE, **settings)])
+    assert "has not succeeded holds 2026-01-02" in warning
+    assert "pages" not in warning
+    assert (bank.run_until("01-02T20:00"), len(outstanding(bank))) == (days(1, 2), 1)
+
+
+@pytest.mark.parametrize("has_dependant", [False, True])
+def test_the_rerun_of_an_omitted_day_settles_its_time_in_the_new_zone_too(bank, has_dependant):
+    others = [hourly("report", after="tick", required=True)] if has_dependant else []
+    begin(bank, "01-03T02:00", payment("0 20 * * *", timezone="America/Los_Angeles"), *others)
+    bank.deploy(file=[payment("0 20 * * *", timezone="Pacific/Auckland"), *others])
+    bank.advance(hour_of("2026-01-03T04:00Z"))
+    assert {("01-02T07:00", "retimed"), ("01-03T04:00", "period_omitted")} <= set(outstanding(bank))
+    bank.cli("backfill demo/tick --from 2026-01-03T04:00:00Z --to 2026-01-03T04:00:00Z --include-skipped")
+    bank.drain()
+    paid = sorted([*days(1, 2, 3), "12-31"] * (1 + len(others)))
+    assert (bank.run_until("01-03T12:00"), outstanding(bank)) == (paid, [])
+
+
+@pytest.mark.parametrize("name", ["tick", "new"])
+def test_a_schedule_that_returns_in_a_day_that_is_done_gets_a_note(bank, name):
+    begin(bank, "01-02T12:00", payment(EARLY))
+    bank.cli("delete demo/tick")
+    assert bank.deploy(file=[payment(LATE, name=name)], options="--strict").count("for 2026-01-02 is done") == 1
+    bank.advance(hour_of("2026-01-02T18:00Z"), hour_of("2026-01-03T18:00Z"), work=True)
+    assert (sorted(bank.dates), outstanding(bank)) == (days(1, 2, 3), [])

@@ -47,6 +47,7 @@ class OnceEdit:
         row: the one that it continues.
         pers: its own `per` first, and then those of its dependants.
         records: by `id`, those of the current periods.
+        has_dependants: other schedules run after one of `formers`.
     """
 
     spec: ScheduleSpec
@@ -57,6 +58,7 @@ class OnceEdit:
     records: Mapping[str, Sequence[PeriodRecord]]
     now_ms: int
     restored_ms: int | None
+    has_dependants: bool
 
     def holding(self, once: Once, day: date) -> Holding:
         first, last = (each.isoformat() for each in period_dates(once.per, day))
@@ -122,7 +124,8 @@ def read_edits(context: Context, spec: ScheduleSpec) -> Iterator[OnceEdit]:
         onces.append(spec.once)
     commit = context.commit
     records = {once.id: _current_records(context, spec.namespace, once.id, onces) for once in onces}
-    yield OnceEdit(spec, row, calendar, formers, pers, records, commit.now_ms, commit.head.restored_ms)
+    has_dependants = any(commit.cache.dependants(*each.spec.full_name) for each in rows)
+    yield OnceEdit(spec, row, calendar, formers, pers, records, commit.now_ms, commit.head.restored_ms, has_dependants)
 
 
 def _former_rows(context: Context, spec: ScheduleSpec) -> list[Schedule]:

@@ -1,5 +1,6 @@
 """Relates `once` to the checks of a retiming: a period that is done needs no caution while `once` protects it."""
 
+import dataclasses
 from collections.abc import Iterator, Sequence
 from datetime import date
 from typing import Final
@@ -20,7 +21,7 @@ from fencepost.runner.checkpoint.ops import schedule_ops
 from fencepost.runner.checkpoint.states.occurrence import has_same_times
 from fencepost.runner.checkpoint.states.once import PeriodRecord
 from fencepost.runner.ids import format_timestamp
-from fencepost.runner.local_dates import period_dates
+from fencepost.runner.local_dates import Dates, period_dates
 from fencepost.runner.management.deployment.checks.once_edits import Former, OnceEdit
 from fencepost.runner.management.deployment.findings import Code, Finding
 from fencepost.runner.schedule_spec import After
@@ -33,14 +34,75 @@ def silence_done_periods(edit: OnceEdit, findings: Sequence[Finding]) -> Iterato
     for finding in findings:
         days = _days_concerned(edit, finding) if edit.spec.once else []
         if not (days and all(map(edit.is_done, days))):
-            yield finding
+            yield _with_awaited_period(edit, finding, days)
             continue
         assert edit.spec.once, "only `once` makes a period done"
-        period = period_dates(edit.spec.once.per, days[0])
-        dates = str(period.first) if period.first == period.last else f"{period.first}..{period.last}"
+        dates = _format_period(edit.spec.once, days[0])
         # The state machine still stores what the check has found, for the day when `once` is removed.
         recorded = finding.recorded and replace(finding.recorded, is_silent=True)
         yield Finding(Code.PERIOD_DONE, finding.schedule, {"dates": dates}, recorded=recorded)
+
+
+def _format_period(once: Once, day: date) -> str:
+    period = period_dates(once.per, day)
+    return str(period.first) if period.first == period.last else f"{period.first}..{period.last}"
+
+
+def _with_awaited_period(edit: OnceEdit, finding: Finding, days: Sequence[date]) -> Finding:
+    """Name the period in a repeat whose skip will wait for a matching holder, so that it neither runs nor pages."""
+    once = edit.spec.once
+    if not once or finding.caution is None or finding.code not in _REPEATS or len(set(days)) != 1:
+        return finding
+    verdict = edit.holding(once, days[0]).judge(work_of_occurrence(edit.spec, days[0])).verdict
+    if verdict not in {"waiting", "covered"}:
+        return finding
+    caution = replace(finding.caution, dates=_format_period(once, days[0]))
+    recorded = finding.recorded and replace(finding.recorded, caution=caution)
+    return dataclasses.replace(finding, caution=caution, recorded=recorded)
+
+
+def note_done_period(edit: OnceEdit, reported: Sequence[Finding]) -> Iterator[Finding]:
+    """Note that the first occurrence of a schedule will be skipped, because a removed one has done its period."""
+    once = edit.spec.once
+    is_new = edit.row is None or edit.row.deleted_ms is not None
+    if not once or not is_new or any(each.code in {Code.PERIOD_DONE, *_REPEATS} for each in reported):
+        return
+    following = next_run(edit.calendar.timing, edit.calendar.after_ms)
+    if following is not None and edit.is_done(day := day_of(edit.calendar.timing, following.at_ms)):
+        yield Finding(Code.PERIOD_DONE, edit.spec.qualified_name, {"dates": _format_period(once, day)})
+
+
+def review_freed_gap(edit: OnceEdit, finding: Finding) -> Finding:
+    """Keep the advice for a gap from repeating a run that only the former `once` links to that period."""
+    caution, recorded = finding.caution, finding.recorded
+    if finding.code is not Code.SKIPPED_PERIOD or caution is None or recorded is None:
+        return finding
+    former, new = edit.formers[0], edit.calendar.timing
+    day = day_of(former.timing, _parse(caution.old_time))
+    at_ms = _parse(caution.first_missed) if caution.first_missed else span_of(Dates(day, day), new).start_ms
+    once = next((each for each in former.onces if _freed_holder(edit, former, each, at_ms)), None)
+    if once is None:
+        return finding
+    work = work_of_occurrence(replace(edit.spec, once=once), day)
+    is_done = edit.holding(once, day).judge(work).verdict == "settled"
+    # A manual run has started no dependants, so their work is still left out.
+    if is_done and not edit.has_dependants and _is_only_gap(edit, caution, once, day):
+        recorded = replace(recorded, left_out_ms=None, required_times=UNSET, is_silent=True)
+        return Finding(Code.PERIOD_DONE, finding.schedule, {"dates": _format_period(once, day)}, recorded=recorded)
+    if caution.first_missed is None:
+        return finding
+    return Finding.to_record(replace(recorded, caution=replace(caution, needs_force=True), left_out_ms=None))
+
+
+def _is_only_gap(edit: OnceEdit, gap: Caution, once: Once, day: date) -> bool:
+    """Return whether a gap leaves out nothing but one period: the new calendar resumes when the old one would."""
+    old, new = edit.formers[0].timing, edit.calendar.timing
+    period = period_dates(once.per, day)
+    if not all(period.includes(day_of(new, _parse(each))) for each in (gap.first_missed, gap.last_missed) if each):
+        return False
+    following = next_run(old, _parse(gap.old_time))
+    resumed = period_dates(once.per, day_of(new, _parse(gap.new_time)))
+    return following is not None and resumed.first <= day_of(old, following.at_ms)
 
 
 def _days_concerned(edit: OnceEdit, finding: Finding) -> list[date]:
