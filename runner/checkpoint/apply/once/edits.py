@@ -18,8 +18,8 @@ from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.schedule_spec import After
 
 _FROM_ROWS: Final = " FROM (VALUES {rows}) WHERE schedule_id = column1"
-_SET_OFFSETS: Final = f"UPDATE schedules SET (zone_offsets, revision) = (column2, column3){_FROM_ROWS}"  # noqa: S608
-_SET_HISTORY: Final = f"UPDATE schedules SET (once_history, revision) = (column2, column3){_FROM_ROWS}"  # noqa: S608
+_SET_OFFSETS: Final = f"UPDATE schedules SET (zone_offsets, revision) = (column2, column3){_FROM_ROWS}"  # noqa: S608 - constants only
+_SET_HISTORY: Final = f"UPDATE schedules SET (once_history, revision) = (column2, column3){_FROM_ROWS}"  # noqa: S608 - constants only
 
 
 def find_sources(commit: Commit, op: Apply, edits: Sequence[Edit]) -> dict[str, list[str]]:

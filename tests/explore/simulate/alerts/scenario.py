@@ -12,7 +12,7 @@ from fencepost.cluster.http.auth import Principal
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.api.condition_monitor import monitor_conditions
 from fencepost.worker.protocol import Accept, Interruption, PollReply, Quiet, WebhookTarget
-from fencepost.worker.protocol.task_form import TaskForm
+from fencepost.worker.protocol.task_form import Parameter, TaskForm
 from tests.explore.simulate.alerts import bodies
 from tests.explore.simulate.alerts.inbox import Inbox
 from tests.explore.simulate.alerts.oracle import CANNOT_START_S, CLOSE_WITHIN_S, HOST, Oracle
@@ -54,7 +54,8 @@ class ScriptedWorker(Worker):
 
     def __init__(self, cluster, oracle, note, tasks):
         super().__init__(cluster, oracle, note)
-        self._client = FakeWorker(cluster, slots=200, reserve=4, host=HOST, tasks=list(map(TaskForm, tasks)))
+        forms = [TaskForm(name, (Parameter("serial", ("integer",), required=False),)) for name in tasks]
+        self._client = FakeWorker(cluster, slots=200, reserve=4, host=HOST, tasks=forms)
         self.works, self.behaviours, self.hanging, self.latest, self.down_until_s = {}, {}, {}, {}, 0
         self.inboxes, self.failed, self.reruns = {}, {}, set()
 
@@ -193,7 +194,8 @@ class AlertScenario(Deployment):
     async def do_schedule(self, work, every_s, options=()):
         (namespace, name), options = work.split("/"), dict(options)
         is_missing, task = options.pop("is_missing", False), options.pop("task", name)
-        call = {"task": f"old.{task}" if is_missing else task, "timeout_ms": 10**7 + next(self._ids)}  # no two alike
+        call = {"task": f"old.{task}" if is_missing else task, "timeout_ms": 10**7}
+        call["args"] = {"serial": next(self._ids)}  # so that no schedule is a copy of another
         trigger = {} if "cron" in options else {"every_s": every_s}
         settings = trigger | {"call": call, "on_unknown": "prove", "retry": {"attempts": 1}}
         self._definitions[work] = {"namespace": namespace, "name": name} | settings | options
