@@ -196,7 +196,6 @@ import contextlib
 
 @fencepost.lifespan
 @contextlib.contextmanager
-@contextlib.contextmanager
 def shared():
     print("opened {name}")
     yield
