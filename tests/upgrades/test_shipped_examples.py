@@ -436,6 +436,34 @@ def test_one_running_job_per_key(cluster, terminal, shipped):
     assert sorted(effects(terminal)) == ["1", "1", "2"]
 
 
+STATUS_SHOP = {
+    "jobs.py": "import fencepost\nget_client = lambda: fencepost.Client.from_config('app.toml')\n",
+    "files.py": "def import_file(path):\n    open(path).close()\n",
+    "database.py": """
+import sqlite3
+from contextlib import closing
+
+def execute(statement, values=()):
+    with closing(sqlite3.connect("db", timeout=60)) as db, db:
+        return db.execute(statement, values).fetchall()
+""",
+}
+
+
+@pytest.mark.parametrize("versions", list(pages_on_builds(RELEASES[6:])), indirect=True)
+def test_rows_that_follow_their_jobs(terminal, shipped):
+    shipped("docs/jobs/job-status.md").write_files(terminal.folder)
+    for name, text in STATUS_SHOP.items():
+        write(terminal.folder / "shop" / name, text)
+    sql(terminal, "CREATE TABLE imports (job_id, state DEFAULT 'in_progress', stopped_by)")
+    sql(terminal, "INSERT INTO imports (job_id) VALUES ('shop.import'), ('never-submitted')")
+    worker = "fencepost worker --config worker.toml --tasks shop.reconcile --tasks shop.imports"
+    with terminal.background(worker, stop=signal.SIGTERM):
+        assert run_job(terminal, "shop.import", args={"paths": ["absent"]}) == "Failed"
+        assert run_job(terminal, "shop.reconcile") == "Succeeded"
+    assert sql(terminal, "SELECT state FROM imports ORDER BY rowid") == [("stopped",), ("unknown",)]
+
+
 FLASK_SHOP = {
     "flask_app.py": """
 import os, flask, flask_sqlalchemy
