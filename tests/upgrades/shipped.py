@@ -22,7 +22,7 @@ class Shipped:
         self.text = subprocess.check_output(["git", "show", f"{COMMITS[release]}:{path}"], cwd=ROOT, text=True)
         self.python = re.findall(r"(?s)```python\n(.*?)```", self.text)
         self.toml = re.findall(r"(?s)```toml\n(.*?)```", self.text)
-        self.commands = re.findall(r"(?m)^\$ (.*)", self.text)
+        self.commands = re.findall(r"(?m)^\$ (.*?)(?:  +# .*)?$", self.text)  # without trailing comments
 
     def write_files(self, folder):
         """Append each code block that starts with `# NAME` to that file in `folder`."""

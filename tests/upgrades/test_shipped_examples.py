@@ -210,7 +210,7 @@ def test_scheduling_from_python(cluster, terminal, shipped):
     submit, postpone, manage = page.python
     program = ("import fencepost\nfrom datetime import timedelta\n", submit, fails, postpone, waits, manage)
     write(terminal.folder / "program.py", "".join(program))
-    retired = 'import fencepost\nfencepost.schedule("billing/retired", "billing.report", every="365d")'
+    retired = 'import fencepost\nfencepost.schedule("billing/retired", "billing.retired", every="30d")'
     write(terminal.folder / "earlier.py", retired)
     validate, preview, deploy = page.commands
     terminal.run(deploy.replace("--tasks billing", "--tasks earlier"))
@@ -392,17 +392,28 @@ with transaction.atomic():
         job_id = enqueue(fencepost.call(send_receipt, 2), id="receipt-2")
 print(get_client().job(job_id, namespace="shop").wait(60).state)
 """
+ON_COMMIT = """
+import functools
+submit = enqueue
+
+def enqueue(call, id=None):
+    transaction.on_commit(functools.partial(submit, call, id=id))
+    return id
+
+"""
+"""Since 0.10.0, the page's `enqueue` submits at once, and a Django caller defers it."""
 
 
 @pytest.mark.parametrize("versions", list(pages_on_builds(RELEASES[5:])), indirect=True)
 @pytest.mark.usefixtures("with_secrets")
-def test_the_replacement_for_delay(cluster, terminal, shipped):
+def test_the_replacement_for_delay(cluster, terminal, shipped, versions):
     shipped("docs/jobs/one-server.md").write_files(terminal.folder)
     write(terminal.folder / "shop" / "__init__.py", "")
     write(terminal.folder / "shop" / "mail.py", f"{EFFECT}\nmail_receipt = effect\n")
     write(terminal.folder / "settings.py", f"{SETTINGS}INSTALLED_APPS.append('fencepost.django')\n")
     write(terminal.folder / "manage.py", MANAGE)
-    write(terminal.folder / "view.py", ENQUEUE)
+    deferral = "" if versions[0] == "0.9.0" else ON_COMMIT
+    write(terminal.folder / "view.py", ENQUEUE.replace("with transaction", f"{deferral}with transaction", 1))
     terminal.env["DJANGO_SETTINGS_MODULE"] = "settings"
     with terminal.background("python manage.py fencepost_worker --hand-over", stop=signal.SIGTERM):
         assert terminal.run("python view.py") == "Succeeded\n"
