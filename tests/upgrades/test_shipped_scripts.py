@@ -101,9 +101,15 @@ def test_a_strict_pipeline_finds_nothing_to_change_after_the_upgrade(cluster, te
         each.run(deploy)
 
 
+def reference_examples(release, language, page, split_off):
+    """Return the examples of a reference page, and then those of the page that 0.10.0 split off from it."""
+    pages = (page, split_off) if CLUSTER_VERSIONS[release] >= 10 else (page,)
+    return [text for each in pages for text in getattr(Shipped(release, f"docs/reference/{each}.md"), language)]
+
+
 def test_a_strict_pipeline_renames_and_prunes_required_work(cluster, terminal, release):
     (payout,) = Shipped(release, "docs/reference/required-work.md").toml
-    other, renamed = Shipped(release, "docs/reference/schedule-file.md").toml
+    other, renamed = reference_examples(release, "toml", "schedule-file", "pruning-and-renaming")
     # The two pages use different hours. Between them, every release's --strict refuses to drop that day's payout.
     payout = payout.replace("0 12 * * *", "0 6 * * *")
     for text in (other + payout, other, other + payout, other + renamed):
@@ -155,7 +161,7 @@ def test_bulk_reruns_and_resolutions(cluster, terminal, release):
 
 def test_the_calendar_examples_print_what_the_manual_shows(tmp_path, build, release):
     page = Shipped(release, "docs/reference/cron-and-time-zones.md")
-    assert len(page.commands) == 4
+    assert len(page.commands) == (5 if CLUSTER_VERSIONS[release] >= 10 else 4)
     for line in page.commands:
         shown = page.text.partition(f"$ {line}\n")[2].partition("```")[0].partition("$ ")[0]
         assert Terminal(tmp_path, build).run(line).split() == shown.split()
@@ -219,7 +225,8 @@ def test_triggering_listing_and_rerunning_beside_outstanding_work(client):
 
 
 def test_unit_tests_pass_with_warnings_as_errors(tmp_path, build, release):
-    alias, lifespan, _ = Shipped(release, "docs/reference/python-tasks.md").python
+    alias, *others = reference_examples(release, "python", "python-tasks", "task-context")
+    (lifespan,) = (each for each in others if "import httpx" in each)
     (submit_many,) = Shipped(release, "docs/reference/jobs.md").python
     write(tmp_path / "test_jobs.py", UNIT_TESTS.format(alias=alias, lifespan=lifespan, submit_many=submit_many))
     assert "6 passed" in Terminal(tmp_path, build, PYTEST_DISABLE_PLUGIN_AUTOLOAD="1").run("pytest -W error")
