@@ -346,7 +346,7 @@ WRONG = {
 
 
 async def test_c81_every_invalid_token_gets_the_same_response_on_every_path(
-    house: Server, capfd: pytest.CaptureFixture[str]
+    house: Server, capfd: pytest.CaptureFixture[str], caplog: pytest.LogCaptureFixture
 ) -> None:
     bodies = set()
     for listener, method, path, access in rows():
@@ -361,7 +361,7 @@ async def test_c81_every_invalid_token_gets_the_same_response_on_every_path(
         huge = b"Authorization: Bearer " + MARK * 40_000
         assert (await send_raw(port, request_bytes(method.replace("*", "POST"), path, huge))).status == 431
     assert len(bodies) == 1, "the body of a 401 tells wrong bearers apart"
-    printed = "".join(capfd.readouterr())
+    printed = "".join((*capfd.readouterr(), caplog.text))
     assert "request headers too large" in printed
     assert not [each for each in (MARK.decode(), right.decode()[-16:]) if each in printed]
 
