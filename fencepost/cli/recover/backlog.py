@@ -1,6 +1,5 @@
 """Reads from the cluster what awaits a decision."""
 
-from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from datetime import datetime, timedelta
@@ -14,25 +13,18 @@ from fencepost.client import api
 from fencepost.client.lost_hosts import UNKNOWN_PAGE
 from fencepost.client.records import (
     IN_PROGRESS,
-    blocking_run,
     first_due,
     is_answered_by_holder,
     is_of_job,
-    last_due,
-    occurrence_count,
     schedule_of,
 )
+from fencepost.client.skipped_work import NOT_SUCCEEDED, main_blockers, skipped_meanwhile, unlisted_skips
 from fencepost.errors import Failure
 from fencepost.models.cluster import StatusForm
 from fencepost.models.jobs import JobForm
 from fencepost.models.queries import MAX_ROWS, RunOrRange
-from fencepost.models.resolutions import DONE
 from fencepost.models.runs import RangeForm, RunForm, ShowForm, UnknownForm
-from fencepost.models.schedules import REPLAYABLE
 
-MAX_BLOCKERS: Final = 10
-"""How many of the runs that caused a schedule's skips are read. A lost run causes more skips than a slow one."""
-NOT_SUCCEEDED: Final = "not_succeeded"
 _STATUS_WINDOW: Final = timedelta(hours=24)
 _JOB_STATES: Final = {"failed": "Failed", "expired": "Skipped", "interrupted": "Unknown"}
 """By outcome in a status. Quiesced jobs are interrupted too, but are listed whatever their age."""
@@ -228,42 +220,8 @@ def _list_jobs(session: Session, status: StatusForm) -> Iterator[JobForm]:
 
 def _list_skipped_meanwhile(session: Session, stopped: Iterable[RunOrRange]) -> Iterator[RunOrRange]:
     """Yield the skips that a lost run caused, and those of the dependants of work that is resolved as done."""
-    recent = islice(session.list_scheduled(state="Skipped"), MAX_HISTORY)
-    skips = [row for row in recent if row.scheduled_for and not row.resolution and not row.outstanding]
+    skips = unlisted_skips(islice(session.list_scheduled(state="Skipped"), MAX_HISTORY))
     if not skips:
         return
-    fetched = (fetch_run(session, each) for each in sorted(session.attested | _main_blockers(skips)))
-    suspects = [run for run in fetched if run is not None]
-    done = {run.run_id for run in suspects if run.resolution and run.resolution.outcome == DONE}
-    lost: dict[str, list[RunOrRange | ShowForm]] = {}
-    for run in (*stopped, *filter(_was_lost, suspects)):
-        lost.setdefault(run.schedule_id, []).append(run)
-    for row in skips:
-        if row.reason == NOT_SUCCEEDED and blocking_run(row) in done:
-            yield row
-        if row.reason in REPLAYABLE and any(_was_skipped_during(row, run) for run in lost.get(row.schedule_id, ())):
-            yield row
-
-
-def _main_blockers(skips: Iterable[RunOrRange]) -> set[str]:
-    counts: dict[str, Counter[str]] = {}
-    for row in skips:
-        if (run_id := blocking_run(row)) is not None:
-            counts.setdefault(row.schedule_id, Counter())[run_id] += occurrence_count(row)
-    return {run_id for each in counts.values() for run_id, _ in each.most_common(MAX_BLOCKERS)}
-
-
-def _was_lost(run: ShowForm) -> bool:
-    """Its state does not show that once it has been rerun, or its worker has returned with the result."""
-    return any(each.to_state in {"Unknown", "Quiesced"} for each in run.events)
-
-
-def _was_skipped_during(skip: RunOrRange, run: RunOrRange | ShowForm) -> bool:
-    if blocking_run(skip) is not None:
-        return blocking_run(skip) == run.run_id
-    first, last = parse_time(first_due(skip)), parse_time(last_due(skip))
-    return any(
-        parse_time(each.started_at or first_due(run)) <= last and first <= parse_time(each.ended_at)
-        for each in run.attempts
-        if each.ended_at is not None
-    )
+    fetched = (fetch_run(session, each) for each in sorted(session.attested | main_blockers(skips)))
+    yield from skipped_meanwhile(skips, stopped, filter(None, fetched))

@@ -9,7 +9,7 @@ from msgspec import UNSET
 from fencepost.cli import outstanding_text
 from fencepost.cli.output import Bad, Part, ShellCommand, Warn, parse_time
 from fencepost.cli.recover import questions
-from fencepost.cli.recover.backlog import NOT_SUCCEEDED, awaits_upstream, list_unconfirmed
+from fencepost.cli.recover.backlog import awaits_upstream, list_unconfirmed
 from fencepost.cli.recover.questions import Answer, Item
 from fencepost.cli.recover.run_details import explain_overlap
 from fencepost.cli.recover.session import Session
@@ -19,6 +19,7 @@ from fencepost.client.formatting import plural
 from fencepost.client.grouping import group_by
 from fencepost.client.records import may_have_run_despite_skip, schedule_of
 from fencepost.client.review import as_sentence
+from fencepost.client.skipped_work import NOT_SUCCEEDED
 from fencepost.errors import Failure, NoResponse
 from fencepost.models.common import ActionForm
 from fencepost.models.marks import OUTDATED
