@@ -12,6 +12,7 @@ from msgspec.structs import astuple
 from fencepost.models.common import DEFAULT_RETENTION_S, EventType, Overlap, Source
 from fencepost.models.once import Once, Per
 from fencepost.models.params import Param
+from fencepost.models.shift import Shift
 from fencepost.runner.ids import MAX_TIMESTAMP_MS, format_timestamp, is_job
 from fencepost.worker.protocol import Endpoint, Target
 from fencepost.worker.protocol.frozen_target import target_bytes
@@ -190,6 +191,7 @@ class ScheduleSpec(Struct, frozen=True):
         idempotent: whether a repeat of its work is harmless; see `checkpoint.states.repeats`.
         required_within_s: required work is late after this long; see `checkpoint.states.lateness` for the default.
         once: at most one run of its `id` launches for each period; see `checkpoint.apply.once`.
+        shift: moves occurrences to business days. Each keeps its scheduled time as its identity.
     """
 
     namespace: str
@@ -223,6 +225,7 @@ class ScheduleSpec(Struct, frozen=True):
     idempotent: bool | UnsetType = UNSET
     required_within_s: Annotated[int, Meta(ge=1)] | UnsetType = UNSET
     once: Once | UnsetType = UNSET
+    shift: Shift | UnsetType = UNSET
 
     @property
     def full_name(self) -> FullName:

@@ -10311,6 +10311,9 @@ components:
           description: at most one run of this `id` launches for each period, unless a person forces another. Not
             valid with `manual`.
           $ref: '#/components/schemas/Once'
+        shift:
+          description: moves an occurrence on an excluded date to a business day, instead of skipping it.
+          $ref: '#/components/schemas/Shift'
         command:
           anyOf:
           - $ref: '#/components/schemas/CommandTarget'
@@ -10556,6 +10559,9 @@ components:
           description: at most one run of this `id` launches for each period, unless a person forces another. Not
             valid with `manual`.
           $ref: '#/components/schemas/Once'
+        shift:
+          description: moves an occurrence on an excluded date to a business day, instead of skipping it.
+          $ref: '#/components/schemas/Shift'
         schedule_id:
           type: string
         enabled:
@@ -10769,6 +10775,22 @@ components:
             items:
               type: string
           default: []
+    Shift:
+      description: Moves occurrences to business days, which are the days that `exclude` does not cover.
+      type: object
+      required:
+      - to
+      additionalProperties: false
+      properties:
+        to:
+          description: an excluded date moves to the nearest business day in this direction.
+          enum:
+          - next
+          - previous
+        days:
+          description: every date then moves this many further business days.
+          type: integer
+          default: 0
     ShowForm:
       description: A run with its attempts and audit log.
       type: object

@@ -27,6 +27,7 @@ from fencepost.models.common import (
 )
 from fencepost.models.once import Once
 from fencepost.models.params import Param
+from fencepost.models.shift import Shift
 from fencepost.worker.protocol.kinds import TARGET_KEYS
 from fencepost.worker.protocol.targets import (
     MAX_SECRETS,
@@ -126,6 +127,7 @@ class ScheduleSettings(Struct, frozen=True, forbid_unknown_fields=True, kw_only=
             or the timeout if that is longer.
         once: at most one run of this `id` launches for each period, unless a person forces another. Not valid with
             `manual`.
+        shift: moves an occurrence on an excluded date to a business day, instead of skipping it.
     """
 
     namespace: Name
@@ -162,6 +164,7 @@ class ScheduleSettings(Struct, frozen=True, forbid_unknown_fields=True, kw_only=
     idempotent: bool | UnsetType = UNSET
     required_within_s: int | UnsetType = UNSET
     once: Once | UnsetType = UNSET
+    shift: Shift | UnsetType = UNSET
 
 
 class ScheduleBody(ScheduleSettings, frozen=True, kw_only=True):

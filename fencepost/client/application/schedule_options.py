@@ -25,6 +25,7 @@ class ScheduleOptions(TypedDict, total=False):
     dst_gap: Gap | None
     dst_fold: Fold | None
     exclude: Sequence[str | date] | None
+    shift: Mapping[str, object] | None
     catch_up: Mapping[str, object] | None
     jitter: Duration | None
 

@@ -269,3 +269,5 @@ class Feature(Enum):
     """A schedule can declare `once`, so that at most one run launches for each day, week, month, quarter or year."""
     WORK_WITHOUT_LIMITS = 11
     """A change of a target's limits hides neither a rename nor a copy, and an apply's result may have `more_runs`."""
+    SHIFT = 11
+    """A schedule can declare `shift`, which moves its occurrences to business days."""

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 from fencepost.models.definitions import Caution
 from fencepost.models.marks import Mark
 from fencepost.models.once import Once
+from fencepost.models.shift import Shift
 from fencepost.runner.checkpoint.ops import Op
 from fencepost.runner.checkpoint.ops.attempt_ops import (
     AdmitOp,
@@ -211,6 +212,8 @@ SINCE: Final[Mapping[type[Struct] | tuple[type[Struct], str], Feature]] = {
     (Caution, "dates"): Feature.ONCE,
     (Apply, "zone_offsets"): Feature.ONCE,
     (ScheduleSpec, "once"): Feature.ONCE,
+    Shift: Feature.SHIFT,
+    (ScheduleSpec, "shift"): Feature.SHIFT,
 }
 """The feature that introduced a struct or field. A field counts only when it is set."""
 EVENTS_SINCE: Final[Mapping[str, Feature]] = {STRANDED: Feature.STRANDED_WORK, CONDITION: Feature.CONDITIONS}

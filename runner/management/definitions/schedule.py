@@ -31,6 +31,7 @@ from fencepost.runner.management.definitions.policies import (
     checked_retry,
     default_on_unknown,
 )
+from fencepost.runner.management.definitions.shift import checked_shift
 from fencepost.runner.management.definitions.triggers import (
     Calendars,
     checked_bounds,
@@ -109,6 +110,7 @@ def spec_of(body: ScheduleBody, calendars: Calendars, schedule_id: str) -> Sched
         idempotent=body.idempotent,
         required_within_s=checked_required_within(body.required_within_s, required=body.required),
         once=_checked_once(body),
+        shift=checked_shift(body, trigger),
     )
 
 

@@ -19,6 +19,7 @@ from fencepost.models.definitions import ApplyBody, RetryBody
 from fencepost.models.file_keys import DURATION_KEYS, FILE_KEYS
 from fencepost.models.once import Once, Per
 from fencepost.models.params import ParamType
+from fencepost.models.shift import Direction, Shift
 from fencepost.runner.calendar.errors import abbreviate
 from fencepost.runner.calendar.trigger import MAX_TRIGGERS
 from fencepost.runner.calendar.zones import canonical_name
@@ -87,6 +88,8 @@ class Normalizer:
         """
         if struct is Once and value is not None:
             _check_once_spelling(value, keys)
+        if struct is Shift and value is not None:
+            _check_shift_spelling(value, keys)
         if struct is not None:
             if not isinstance(value, list) or struct is CommandTarget:
                 return self.normalize(value, struct, keys)
@@ -129,6 +132,16 @@ def _check_once_spelling(once: object, keys: Keys) -> None:
         raise InvalidDefinition(keys, 'expected a table with both keys, such as { id = "payout", per = "day" }')
     if once["per"] not in get_args(Per):
         raise InvalidDefinition((*keys, "per"), 'expected "day", "week", "month", "quarter" or "year"')
+
+
+def _check_shift_spelling(shift: object, keys: Keys) -> None:
+    """Raise `InvalidDefinition` for common mistakes in `shift`, for which a type error would show no fix."""
+    if isinstance(shift, Shift):
+        return
+    if not isinstance(shift, dict) or "to" not in shift:
+        raise InvalidDefinition(keys, 'expected a table with `to`, such as { to = "previous" } or { to = "next" }')
+    if shift["to"] not in get_args(Direction):
+        raise InvalidDefinition((*keys, "to"), 'expected "previous" or "next"')
 
 
 def _dates_as_strings(value: object) -> object:

@@ -26,7 +26,7 @@ MAX_COPIED_DATES: Final = 50_000
 """Maximum number of calendar dates copied into the schedules of one request."""
 SHOWN_CHARS: Final = 60
 
-_CALENDAR_KEYS: Final = ("timezone", "start", "end", "exclude", "dst_gap", "dst_fold", "jitter_ms")
+_CALENDAR_KEYS: Final = ("timezone", "start", "end", "exclude", "shift", "dst_gap", "dst_fold", "jitter_ms")
 
 T = TypeVar("T")
 Keys = tuple[str | int, ...]

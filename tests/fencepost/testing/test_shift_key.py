@@ -1,0 +1,78 @@
+"""The definitions that the key `shift` accepts and refuses."""
+
+from datetime import UTC, datetime
+
+import pytest
+
+import fencepost
+from tests.support.live_management import TICK, change, live_cluster
+from tests.support.management import decoded
+
+PREVIOUS = {"to": "previous"}
+PAYDAY = {"cron": "0 9 25 * *", "exclude": ["sat,sun"], "shift": PREVIOUS}
+
+
+@pytest.fixture
+def client():
+    fencepost.task("pay")(lambda: None)
+    return fencepost.testing.Client(now=datetime(2027, 1, 4, tzinfo=UTC))
+
+
+def put(client, **changes):
+    options = {key: value for key, value in (PAYDAY | changes).items() if value is not None}
+    return client.put_schedule("shop/pay", task="pay", **options)
+
+
+@pytest.mark.parametrize(
+    "changes",
+    [
+        {"cron": "0 9 15,L * *", "shift": {"to": "next", "days": 20}},
+        {"cron": "0 9 * * *", "exclude": ["sat 00:00-24:00", "2027-12-24..2028-01-02"]},
+        {"cron": None, "trigger": [{"cron": "0 9 30 * *"}, {"cron": "0 9 L 2 *"}]},
+        {"cron": None, "every": "2w", "origin": "2027-01-08T09:00"},
+        {"cron": None, "at": ["2027-01-30T09:00", "2027-07-30T09:00"], "timezone": "Europe/Berlin"},
+    ],
+)
+def test_a_schedule_with_one_time_of_day_takes_shift(client, changes):
+    put(client, **changes)
+    expected = (PAYDAY | changes)["shift"]
+    (stored,) = (each.shift for each in client.schedules())
+    assert (stored.to, stored.days) == (expected["to"], expected.get("days", 0))
+
+
+@pytest.mark.parametrize(
+    ("changes", "message"),
+    [
+        ({"shift": "previous"}, 'such as { to = "previous" }'),
+        ({"shift": {"days": 2}}, "a table with `to`"),
+        ({"shift": {"to": "following"}}, 'expected "previous" or "next"'),
+        ({"shift": {"to": "next", "days": -1}}, "use 0 to 20, and `to` for the direction"),
+        ({"shift": {"to": "next", "days": 21}}, "use 0 to 20"),
+        ({"cron": "0 9,17 25 * *"}, "allows several; write one hour and one minute"),
+        ({"cron": "0,30 0 9 25 * *"}, "allows several"),
+        ({"cron": None, "every": "36h"}, "not a whole number of days"),
+        ({"cron": None, "trigger": [{"cron": "0 9 5 * *"}, {"cron": "0 8 6 * *"}]}, "at 08:00:00 and at 09:00:00"),
+        ({"cron": None, "at": ["2027-01-30T09:00", "2027-01-30T10:00"]}, "at 09:00:00 and at 10:00:00 in UTC"),
+        ({"cron": None, "trigger": [{"cron": "0 9 5 * *"}, {"at": "2027-06-04T09:00"}]}, "both would run; remove"),
+        ({"cron": None, "trigger": [{"cron": "0 9 5 * *"}, {"every": "7d"}]}, "`every` beside another trigger"),
+        ({"exclude": ["sat,sun", "fri 12:00-24:00"]}, "'fri 12:00-24:00' excludes part of a day"),
+        ({"dst_fold": "both"}, 'use "first" or "last"'),
+        ({"cron": None, "exclude": None, "manual": True}, "runs only manually"),
+        ({"cron": None, "exclude": None, "after": "load"}, "runs after 'load'"),
+    ],
+)
+def test_anything_else_is_refused_with_its_reason(client, changes, message):
+    with pytest.raises(fencepost.Refused) as raised:
+        put(client, **changes)
+    assert message in str(raised.value)
+
+
+async def test_voters_refuse_the_key_below_cluster_version_11():
+    owner, _, live = live_cluster()
+    body = {"schedules": [TICK | {"every_s": None} | PAYDAY]}
+    live.version = 10
+    refused = await change(owner, "/v1/apply", body, 1)
+    assert decoded(refused)["code"] == "upgrade_pending"
+    assert decoded(await owner.ask("GET", "/v1/schedules")) == []
+    live.version = 11
+    assert (await change(owner, "/v1/apply", body, 2)).status == 200
