@@ -1,10 +1,18 @@
 """The key `shift`, which moves occurrences to business days."""
 
-from typing import Literal, TypeAlias
+from typing import Final, Literal, TypeAlias
 
 from msgspec import Struct
 
 Direction: TypeAlias = Literal["previous", "next"]
+
+MAX_MOVE_DAYS: Final = 31
+"""The furthest that an occurrence moves, in calendar days."""
+
+NO_BUSINESS_DAY: Final = "no_business_day"
+"""The reason of a skip, if the occurrence would have to move further than `MAX_MOVE_DAYS`."""
+SHIFT_REMOVED: Final = "shift_removed"
+"""The reason of a skip, if the occurrence was waiting for its moved time when an edit left it on an excluded date."""
 
 
 class Shift(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):

@@ -7,7 +7,7 @@ from fencepost.runner.calendar.errors import BadExpression
 from fencepost.runner.calendar.exclusions import NO_EXCLUSIONS, DateRange, Exclusions, parse_exclusion, parse_exclusions
 from fencepost.runner.calendar.jitter import start_ms
 from fencepost.runner.calendar.pinned_zone import decode_pin
-from fencepost.runner.calendar.timing import Timing, next_occurrence
+from fencepost.runner.calendar.timing import BusinessDays, Timing, next_occurrence
 from fencepost.runner.schedule_spec import NamedDates, ScheduleSpec
 
 _dst_policy = cache(DstPolicy)
@@ -26,16 +26,21 @@ def timing_of(
     Raises:
         BadExpression: an exclusion is invalid.
     """
+    exclusions = NO_EXCLUSIONS if not spec.exclude else _parse_spec_exclusions(spec.exclude, spec.calendars)
+    shift = None
+    if spec.shift:
+        shift, exclusions = BusinessDays(spec.shift.to, spec.shift.days, exclusions), NO_EXCLUSIONS
     return Timing(
         spec.trigger,
         spec.timezone,
         anchor_ms,
         _dst_policy(spec.dst_gap, spec.dst_fold),
-        NO_EXCLUSIONS if not spec.exclude else _parse_spec_exclusions(spec.exclude, spec.calendars),
+        exclusions,
         spec.start_ms,
         spec.end_ms,
         defined_ms,
         decode_pin(spec.timezone, offsets),
+        shift,
     )
 
 

@@ -29,6 +29,14 @@ Rule = Literal["gap", "fold", "excluded"]
 Skip = Literal["dst_gap", "excluded"]
 
 
+class BusinessDays(Struct, frozen=True):
+    """A schedule's `shift`, with the exclusions that define its business days."""
+
+    to: Literal["previous", "next"]
+    days: int
+    closed: Exclusions
+
+
 class Timing(Struct, frozen=True):
     """The inputs that determine when a schedule is due.
 
@@ -39,6 +47,7 @@ class Timing(Struct, frozen=True):
         end_ms: latest scheduled time, inclusive.
         defined_ms: when the definition took effect. If it has multiple triggers, the recurring ones start after this.
         pin: the UTC offsets stored with the schedule; None to use the installed tzdata.
+        shift: how `shifting` moves the occurrences. It then has the exclusions, and `occurrences` skips no date.
     """
 
     trigger: TriggerSpec
@@ -50,6 +59,7 @@ class Timing(Struct, frozen=True):
     end_ms: int | None = None
     defined_ms: int | None = None
     pin: Pin | None = None
+    shift: BusinessDays | None = None
 
     @property
     def zone(self) -> tzinfo:
