@@ -5695,6 +5695,14 @@ components:
         mark:
           description: for a backfill that relies on this response; present from cluster version 9.
           type: string
+        reasons:
+          description: those of the caution among `warnings`, as codes and facts; omitted if there are none.
+          type: array
+          items:
+            $ref: '#/components/schemas/ReasonForm'
+        awaits_run:
+          description: as in a run's details.
+          type: string
     Backfilled:
       description: The created runs and the omitted occurrences.
       type: object
@@ -7892,6 +7900,11 @@ components:
         needs:
           description: which of `may_have_run` and `permanent` its bulk rerun needs, whether or not the selection
             has them.
+          type: array
+          items:
+            type: string
+        earlier_errors:
+          description: the other errors of the attempts that launched, oldest first; omitted if there are none.
           type: array
           items:
             type: string
@@ -11005,6 +11018,10 @@ components:
           type: array
           items:
             $ref: '#/components/schemas/ReasonForm'
+        awaits_run:
+          description: present while that run is unfinished, and has the parameters of this work or of a dependant
+            that its success starts. Its effects may not show yet, so wait for its result before a rerun.
+          type: string
     SkippedMeanwhile:
       description: Occurrences skipped while an attested run was open, or a dependant was paused; a backfill with
         `include_skipped` runs them.

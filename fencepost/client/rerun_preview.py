@@ -38,7 +38,9 @@ class Group(NamedTuple):
 def count_errors(matches: Sequence[MatchForm]) -> list[Group]:
     """Group the matches by error. Those that need different overrides stay apart, so a rare permanent error shows."""
     groups = []
-    for alike in group_by(matches, lambda each: (each.refusal is None, needed_overrides(each))):
+    for alike in group_by(
+        matches, lambda each: (each.refusal is None, needed_overrides(each), bool(each.earlier_errors))
+    ):
         groups += [Group(_describe_errors(each), each) for each in group_by_error(alike, error_of)]
     return sorted(groups, key=lambda group: len(group.matches), reverse=True)
 
@@ -49,6 +51,11 @@ def _describe_errors(matches: Sequence[MatchForm]) -> str:
 
 
 def error_of(match: MatchForm) -> str:
+    """Return the errors of a run's attempts, oldest first."""
+    return "; then: ".join([*(match.earlier_errors or ()), _last_error_of(match)])
+
+
+def _last_error_of(match: MatchForm) -> str:
     """Return a run's error, or how it ended if it has none that the caller may read."""
     if match.error:
         return match.error

@@ -1,18 +1,27 @@
 """The question "Was it done?", as the console and `fencepost recover` ask it: what to show, and what to send."""
 
 import json
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
+from typing import Final
 
 from msgspec.structs import replace
 
-from fencepost.client.records import may_be_complete
+from fencepost.client.records import is_manual, may_be_complete, parameter_assignments
 from fencepost.client.rerun_dependants import describe_starts, describe_warnings
 from fencepost.models.bulk import RerunBatchBody
 from fencepost.models.jobs import JobForm
 from fencepost.models.reason_codes import CODES
 from fencepost.models.reason_text import describe_reasons
 from fencepost.models.reasons import ReasonForm
-from fencepost.models.runs import ShowForm
+from fencepost.models.runs import AttemptInFull, EventForm, ShowForm
+from fencepost.models.wording import describe_attempt_end, failure_line
+
+RUN_MEANS: Final = "none of it was done"
+"""What a person states by running work again. A plain "no" is also true of half a batch, which a rerun repeats."""
+PARTLY: Final = "partly"
+"""The answer for such work. It changes nothing."""
+STILL_WANTED: Final = "Is it still wanted?"
+"""The question before cancelled work is run. That it was not done may be just what its canceller wanted."""
 
 
 def version_of(run: ShowForm) -> str:
@@ -25,6 +34,67 @@ def describe_call(job: JobForm | None) -> str:
     if job is None or job.call is None:
         return (job and job.task) or ""
     return f"{job.task} {json.dumps(job.call.args, ensure_ascii=False)}"
+
+
+def errors_of(run: ShowForm) -> list[str]:
+    """Return the distinct errors of the attempts that launched, oldest first; none if the run's result says as much.
+
+    The last alone could mislead: an attempt may time out after its effect, and its retry then be refused.
+    """
+    attempts = [each for each in run.attempts if each.permit is not None or each.tail]
+    errors = list(dict.fromkeys(map(_error_of, attempts)))
+    has_message = run.state == "Failed" and any(failure_line(each.tail) for each in attempts)
+    return errors if len(errors) > 1 or has_message else []
+
+
+def _error_of(attempt: AttemptInFull) -> str:
+    end = describe_attempt_end(
+        attempt.state, attempt.reason, exit_code=attempt.exit_code, http_status=attempt.http_status
+    )
+    return failure_line(attempt.tail) or end
+
+
+def find_cancellation(run: ShowForm) -> EventForm | None:
+    """Return the event that cancelled a run or its latest rerun. The run may have ended in any state after it."""
+    latest = next((each for each in run.events if each.op in {"cancel", "rerun", "redeliver"}), None)
+    return latest if latest is not None and latest.op == "cancel" else None
+
+
+def describe_canceller(run: ShowForm) -> str | None:
+    """Return a sentence on who cancelled a run, and why; None if nobody did."""
+    if (event := find_cancellation(run)) is None:
+        return "It was cancelled; its events no longer show by whom." if run.state == "Cancelled" else None
+    reason = f': "{event.evidence}"' if event.evidence else f": {event.why}" if event.why else ""
+    return f"Cancelled by {event.actor} at {event.at}{reason}."
+
+
+def describe_partly(run: ShowForm) -> str:
+    """Return how to finish work that was partly done."""
+    return (
+        "A rerun would repeat the part that was done. Do the rest by hand, and then record that with"
+        f" `fencepost resolve {run.run_id} --done --because TEXT`."
+    )
+
+
+def describe_awaited(run_id: str) -> str:
+    """Return why work cannot be run while it has `awaits_run`."""
+    return f"Run {run_id} has the same parameters and is unfinished, so wait for its result."
+
+
+def cited_run_ids(reasons: Iterable[ReasonForm]) -> list[str]:
+    """Return the other runs that a caution names."""
+    return list(dict.fromkeys(each.run_id for each in reasons if each.run_id))
+
+
+def describe_parameters(cited: ShowForm) -> str | None:
+    """Return a sentence by which to tell a manual run's work from other work; None if it has no visible parameters."""
+    assignments = parameter_assignments(cited) if is_manual(cited) else []
+    return f"Run {cited.run_id} has {' '.join(assignments)}." if assignments else None
+
+
+def undo_command(work: str) -> str:
+    """Return the command that removes the resolution of a run ID, or of `NAMESPACE/NAME --from TIME --to TIME`."""
+    return f"fencepost resolve {work} --undo --because TEXT"
 
 
 def needed_override(run: ShowForm) -> str | None:

@@ -3,9 +3,15 @@
 from collections.abc import Mapping, Sequence
 from typing import Final
 
+from fencepost.client import api
+from fencepost.client.formatting import plural
 from fencepost.client.lost_hosts import pod_to_check
+from fencepost.client.records import printed_name
+from fencepost.models.calls import Read
+from fencepost.models.queries import MAX_ROWS, RunOrRange
 from fencepost.models.recovery_advice import COMMAND, IN_PROCESS
 from fencepost.models.runs import UnknownForm
+from fencepost.models.wording import abbreviate
 
 WORKER_POD: Final = "worker_pod"
 
@@ -52,6 +58,22 @@ def kind_of_check(row: UnknownForm) -> str:
     if row.restored:  # a later attempt may have had another engine
         return row.kind or COMMAND
     return row.engine or row.kind or COMMAND
+
+
+def other_work_call(worker: str) -> Read[list[RunOrRange]]:
+    """Build the request for the runs of `describe_other_work`."""
+    return api.runs(state="Active", worker=worker, limit=MAX_ROWS)
+
+
+def describe_other_work(worker: str, active: Sequence[RunOrRange]) -> str | None:
+    """Return the warning before a person kills a worker that has healthy jobs; None if it has none."""
+    names = [printed_name(run) for run in active if run.attempts and run.attempts[-1].worker == worker]
+    if not names:
+        return None
+    return (
+        f"Worker {worker} is also running {plural(len(names), 'healthy job')}: {abbreviate(names)}. Before you kill it,"
+        f" run `fencepost drain {worker}`, and wait until `fencepost runs --worker {worker} --state Active` is empty."
+    )
 
 
 def process_search(run_ids: Sequence[str]) -> str:

@@ -57,6 +57,7 @@ class MatchForm(Struct, frozen=True, kw_only=True):
         in_doubt: present if its rerun may repeat an effect. The run's details have the reason, as `caution`.
         action: the rerun of this run alone, if a bulk rerun passes over it because it is not idempotent.
         error: for a rerun or resolution, the line that explains the latest failure, if the caller may read it.
+        earlier_errors: the other errors of the attempts that launched, oldest first; omitted if there are none.
         reasons: why its rerun calls for caution; omitted if it has a refusal that `needs` would not lift.
         needs: which of `may_have_run` and `permanent` its bulk rerun needs, whether or not the selection has them.
     """
@@ -72,6 +73,7 @@ class MatchForm(Struct, frozen=True, kw_only=True):
     error: str | UnsetType = UNSET
     reasons: tuple[ReasonForm, ...] | UnsetType = UNSET
     needs: tuple[str, ...] | UnsetType = UNSET
+    earlier_errors: tuple[str, ...] | UnsetType = UNSET
 
 
 class MatchesForm(Struct, frozen=True):

@@ -373,6 +373,8 @@ class ShowForm(RunFields, frozen=True, kw_only=True):
         will_retry: present if it is idempotent, and is retried once its Unknown attempt is attested.
         caution: present if it ended without success, and running it again may repeat an effect.
         reasons: those of `caution`, as codes and facts; omitted if there are none.
+        awaits_run: present while that run is unfinished, and has the parameters of this work or of a dependant that its
+            success starts. Its effects may not show yet, so wait for its result before a rerun.
         mark: for a rerun or redelivery that relies on this response; present if it has finished, from cluster version 9.
     """
 
@@ -406,6 +408,7 @@ class ShowForm(RunFields, frozen=True, kw_only=True):
     caution: str | UnsetType = UNSET
     mark: str | UnsetType = UNSET
     reasons: tuple[ReasonForm, ...] | UnsetType = UNSET
+    awaits_run: str | UnsetType = UNSET
 
 
 class OutputForm(Struct, frozen=True, kw_only=True):

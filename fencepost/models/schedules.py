@@ -10,6 +10,7 @@ from fencepost.models.definitions import CatchUpBody, RetryBody, ScheduleSetting
 from fencepost.models.marks import MarkText
 from fencepost.models.params import ParamValues
 from fencepost.models.periods import RecentPeriodForm, RunPeriodForm
+from fencepost.models.reasons import ReasonForm
 from fencepost.models.recovery import SkippedMeanwhile
 from fencepost.models.resolutions import ResolutionForm
 
@@ -395,6 +396,8 @@ class BackfillForm(Struct, frozen=True, kw_only=True):
         before_creation: how many of them predate the schedule.
         may_have_run: how many of them need `force`, because they may already have run.
         mark: for a backfill that relies on this response; present from cluster version 9.
+        reasons: those of the caution among `warnings`, as codes and facts; omitted if there are none.
+        awaits_run: as in a run's details.
     """
 
     dry_run: Literal[True] = True
@@ -405,6 +408,8 @@ class BackfillForm(Struct, frozen=True, kw_only=True):
     warnings: list[str] | UnsetType = UNSET
     may_have_run: int | UnsetType = UNSET
     mark: str | UnsetType = UNSET
+    reasons: tuple[ReasonForm, ...] | UnsetType = UNSET
+    awaits_run: str | UnsetType = UNSET
 
 
 class Backfilled(Decided):

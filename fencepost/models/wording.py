@@ -31,6 +31,15 @@ def abbreviate(names: Sequence[str]) -> str:
     return ", ".join(names[:MAX_NAMED]) + (f" and {len(names) - MAX_NAMED} more" if len(names) > MAX_NAMED else "")
 
 
+def describe_attempt_end(state: str, reason: str | None, *, exit_code: int | None, http_status: int | None) -> str:
+    """Return what stands for the error of an attempt that has no `failure_line`."""
+    if http_status:
+        return f"HTTP status {http_status}"
+    if exit_code:
+        return f"exit code {exit_code}"
+    return f"{state} ({reason})" if reason else state
+
+
 def failure_line(tail: str) -> str:
     """Return the line that best explains a failure: the exception of a Python traceback, or else the last line."""
     if not tail.startswith(_TRACEBACK):

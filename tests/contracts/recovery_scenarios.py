@@ -9,6 +9,7 @@ import msgspec
 
 from contracts.generator.management_examples import STATEMENT
 from fencepost.cluster.errors import NotApplied, NotAppliedReason
+from fencepost.models.queries import LIST_MATCHES
 from fencepost.runner.checkpoint.ops.attempt_ops import LoseOp
 from fencepost.runner.checkpoint.ops.management_ops import Operation, RewindClock
 from fencepost.runner.checkpoint.tables import queries
@@ -298,4 +299,21 @@ async def resolutions() -> Rig:
         site.live.version = 6
         for path, body in (("batch", runs | {"outcome": "undo"}), ("range", span)):
             await at.ask(409, f"POST /v1/resolve/{path}?because=checked", body, key=site.key())
+    return at
+
+
+async def unfinished_manual_run() -> Rig:
+    """Trigger a schedule that has a skip, and a run whose attempts failed in two ways."""
+    site = await site_with(schedule())
+    run_id = site.launch(site.due(1))
+    site.report(run_id, succeeded=False, reason="exit", exit_code=2, ended_ms=site.clock.now_ms)
+    await site.post("/v1/rerun", {"run_id": run_id})
+    site.fail(run_id)
+    site.skip(2, 2)
+    await site.named("/v1/trigger")
+    span = {"namespace": "demo", "name": "payout", "from": site.at(2), "to": site.at(2), "include_skipped": True}
+    async with serving(site.voter) as at:
+        await at.ask(200, f"GET /v1/runs/{run_id}")
+        await at.ask(200, f"GET {LIST_MATCHES.path}?action=rerun")
+        await at.ask(200, "POST /v1/backfill", span | {"dry_run": True})
     return at

@@ -10,8 +10,8 @@ from typing import Final
 from fencepost.cli.recover.backlog import ListedRun, Work
 from fencepost.client.grouping import group_by, group_by_error
 from fencepost.client.records import is_manual
-from fencepost.models.runs import AttemptInFull, ShowForm
-from fencepost.models.wording import failure_line
+from fencepost.client.review import errors_of
+from fencepost.models.runs import ShowForm
 
 MIN_GROUP: Final = 4
 """Fewer runs of a task or schedule are shown one at a time, each with its output. Fewer schedules are not merged."""
@@ -65,31 +65,12 @@ def _may_share_work(run: ShowForm) -> bool:
 def _kind_of(run: ShowForm, *, with_risks: bool) -> Hashable:
     """Return what the runs of a question must share. Schedules also differ in their settings and their history."""
     codes = tuple(each.exit_code or each.http_status for each in run.attempts[-1:])
+    has_several_errors = len(errors_of(run)) > 1  # rare errors share a question, but not with these
     if not with_risks:
-        return codes
+        return codes, has_several_errors
     cautions = frozenset(each.code for each in run.reasons or ())
     dependants = frozenset((each.starts, each.is_newer) for each in run.dependants or ())
-    return codes, run.idempotent, cautions, dependants
-
-
-def errors_of(run: ShowForm) -> list[str]:
-    """Return the distinct errors of a Failed run's attempts, oldest first; none if its result says as much.
-
-    The last alone could mislead: an attempt may time out after its effect, and its retry then be refused.
-    """
-    if run.state != "Failed":
-        return []
-    attempts = [each for each in run.attempts if each.permit is not None or each.tail]
-    errors = list(dict.fromkeys(failure_line(each.tail) or _describe_end(each) for each in attempts))
-    return errors if len(errors) > 1 or any(failure_line(each.tail) for each in attempts) else []
-
-
-def _describe_end(attempt: AttemptInFull) -> str:
-    if attempt.http_status:
-        return f"HTTP status {attempt.http_status}"
-    if attempt.exit_code:
-        return f"exit code {attempt.exit_code}"
-    return f"{attempt.state} ({attempt.reason})" if attempt.reason else attempt.state
+    return codes, has_several_errors, run.idempotent, cautions, dependants
 
 
 def _sort_key(run: ListedRun) -> tuple[list[str | int], list[str | int]]:

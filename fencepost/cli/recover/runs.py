@@ -11,7 +11,7 @@ from fencepost.cli.recover import questions
 from fencepost.cli.recover.backlog import ListedRun, fetch_run
 from fencepost.cli.recover.questions import Answer, Item
 from fencepost.cli.recover.run_details import describe_output, describe_run, explain_overlap, fetch_arguments, shorten
-from fencepost.cli.recover.run_groups import errors_of, group_by_work, spans_schedules, split_group, work_of
+from fencepost.cli.recover.run_groups import group_by_work, spans_schedules, split_group, work_of
 from fencepost.cli.recover.session import Session
 from fencepost.cli.recover.wording import (
     ONCE_GUIDE,
@@ -32,6 +32,7 @@ from fencepost.client.records import (
     printed_name,
     schedule_of,
 )
+from fencepost.client.review import errors_of
 from fencepost.errors import Failure, NoResponse
 from fencepost.manual import cite
 from fencepost.models.bulk import MAX_BATCH, RERUN_BATCH, RESOLVE_BATCH, ItemResult, RefusalForm, ResolveBatchBody

@@ -7,16 +7,20 @@ them. They only keep advice from closing or cancelling one piece of work in favo
 import sqlite3
 from collections.abc import Sequence
 
+from fencepost.models.params import ParamValue
 from fencepost.runner.checkpoint.apply.follow_edit import trigger_values
 from fencepost.runner.checkpoint.records import Run, Schedule, SkipRange
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.management.advice.edit_history import edits_since
 
 
+def default_params(schedule: Schedule) -> dict[str, ParamValue | None]:
+    return {name: param.default for name, param in (schedule.spec.params or {}).items()}
+
+
 def has_default_params(db: sqlite3.Connection, schedule: Schedule, manual: Run) -> bool:
     """Return whether a manual run has the values that an occurrence of its schedule would get now."""
-    defaults = {name: param.default for name, param in (schedule.spec.params or {}).items()}
-    return (trigger_values(db, manual) or {}) == defaults
+    return (trigger_values(db, manual) or {}) == default_params(schedule)
 
 
 def has_same_params(db: sqlite3.Connection, schedule: Schedule, manual: Run, other: Run | SkipRange) -> bool:

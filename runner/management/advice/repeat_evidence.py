@@ -31,6 +31,7 @@ from fencepost.runner.ids import MAX_TIMESTAMP_MS, format_timestamp
 from fencepost.runner.management.advice import caution
 from fencepost.runner.management.advice.caution import Doubt, Evidence, Rival
 from fencepost.runner.management.advice.edit_history import edits_since, removal_ms
+from fencepost.runner.management.advice.same_work import find_same_work
 from fencepost.runner.management.forms import lost_work
 from fencepost.runner.schedule_spec import Manual
 
@@ -44,6 +45,12 @@ Span = tuple[int, int]
 def doubt_of_run(db: sqlite3.Connection, run: Run) -> Doubt:
     """Decide about the rerun or redelivery of a finished run."""
     return _decide(db, _evidence_of_run(db, run))
+
+
+def examine_run(db: sqlite3.Connection, run: Run) -> tuple[Doubt, str | None]:
+    """Return `doubt_of_run`, and any unfinished run with the same work. That takes too many reads for a list."""
+    evidence = _evidence_of_run(db, run)
+    return _decide(db, evidence), find_same_work(db, evidence, run)
 
 
 def doubt_of_cached_run(commit: Commit, run: Run) -> Doubt:
@@ -114,13 +121,24 @@ def doubt_of_occurrences(
     Args:
         resolves_upstream: the request is about to resolve their upstream as done.
     """
-    due_ms = (first_ms, last_ms)
+    return _decide(db, _evidence_of_occurrences(db, schedule, (first_ms, last_ms), resolves_upstream=resolves_upstream))
+
+
+def examine_occurrences(db: sqlite3.Connection, schedule: Schedule, due_ms: Span) -> tuple[Doubt, str | None]:
+    """Return `doubt_of_occurrences`, and any unfinished run with the same work."""
+    evidence = _evidence_of_occurrences(db, schedule, due_ms, resolves_upstream=False)
+    return _decide(db, evidence), find_same_work(db, evidence, due_ms[0])
+
+
+def _evidence_of_occurrences(
+    db: sqlite3.Connection, schedule: Schedule, due_ms: Span, *, resolves_upstream: bool
+) -> Evidence:
     overlaps = _find_blockers(db, schedule, due_ms) + _find_overlaps(db, schedule.schedule_id, due_ms, [due_ms])
     head = queries.head(db)
     evidence = _evidence_for_period(db, head, schedule, due_ms, overlaps)
-    edits = edits_since(db, schedule, first_ms, head.now_ms)
+    edits = edits_since(db, schedule, due_ms[0], head.now_ms)
     upstream_run = _find_upstream_run(db, schedule, due_ms, is_resolving=resolves_upstream)
-    return _decide(db, replace(evidence, edits=edits, upstream_run=upstream_run))
+    return replace(evidence, edits=edits, upstream_run=upstream_run)
 
 
 def _find_upstream_run(

@@ -39,7 +39,7 @@ from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.advice.offers import requested_mark
 from fencepost.runner.management.advice.ports import UNSENT
-from fencepost.runner.management.advice.repeat_evidence import backfill_action
+from fencepost.runner.management.advice.repeat_evidence import backfill_action, examine_occurrences
 from fencepost.runner.management.advice.restored_work import retry_after_s
 from fencepost.runner.management.api import calendar_evidence, held_back
 from fencepost.runner.management.api.calendar_evidence import STEP
@@ -238,7 +238,8 @@ def _change_or_preview(
     if body.dry_run:
         _, selection = dry_run(commit, op, principal, check_backfill)
         mark = mark_of_span(commit, schedule, (span.first_ms, span.last_ms)) if commit.has(Feature.MARKS) else None
-        finish = partial(_preview, selection, mark, unstored, _caution_clause(db, body, schedule, selection.chosen))
+        caution = _caution_clause(db, body, schedule, selection.chosen)
+        finish = partial(_preview, selection, mark, unstored, caution, _advice_fields(db, schedule, selection.chosen))
     elif isinstance(checked := check_backfill(commit, op), OpResult):
         return _change(op, unstored, None, [])
     else:
@@ -258,6 +259,15 @@ def _caution_clause(
     return backfill_action(db, schedule, min(times_ms), max(times_ms)).caution_clause if times_ms else None
 
 
+def _advice_fields(db: sqlite3.Connection, schedule: Schedule, times_ms: Collection[int]) -> Mapping[str, object]:
+    """Return the fields of a preview that have its caution as codes and facts."""
+    if not times_ms:
+        return {}
+    doubt, awaited = examine_occurrences(db, schedule, (min(times_ms), max(times_ms)))
+    fields = {"reasons": doubt.reasons, "awaits_run": awaited}
+    return {name: value for name, value in fields.items() if value}
+
+
 def _change(op: Backfill, unstored: Mapping[str, object], caution: str | None, held: list[str]) -> Change:
     return Change(
         lambda operation, _: replace(op, operation=operation),
@@ -266,9 +276,14 @@ def _change(op: Backfill, unstored: Mapping[str, object], caution: str | None, h
 
 
 def _preview(
-    selection: Selection, mark: Mark | None, unstored: Mapping[str, object], caution: str | None, held: list[str]
+    selection: Selection,
+    mark: Mark | None,
+    unstored: Mapping[str, object],
+    caution: str | None,
+    advice: Mapping[str, object],
+    held: list[str],
 ) -> BackfillForm:
-    fields = {**selection.report, **_warnings({**unstored, **selection.report}, held, caution)}
+    fields = {**selection.report, **advice, **_warnings({**unstored, **selection.report}, held, caution)}
     if mark is not None:
         fields["mark"] = str(mark)
     return convert({"creates": list(map(format_timestamp, selection.chosen)), **fields}, BackfillForm)

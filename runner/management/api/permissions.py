@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.problem import Problem
-from fencepost.models.wording import failure_line
+from fencepost.models.wording import describe_attempt_end, failure_line
 from fencepost.runner.authorization import READ_ONLY_ROLES, VIEWER
 from fencepost.runner.checkpoint.apply.target_scope import allows_run, allows_spec
 from fencepost.runner.checkpoint.ops.management_ops import (
@@ -23,6 +23,7 @@ from fencepost.runner.checkpoint.ops.management_ops import (
 from fencepost.runner.checkpoint.ops.resolution_ops import Resolve
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Delete, SetEnabled
 from fencepost.runner.checkpoint.records import Attempt, Run, RunState, Schedule
+from fencepost.runner.checkpoint.states.attempt import was_launched
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.notifications import global_rules
 from fencepost.runner.management.api.ports import Voter
@@ -85,6 +86,19 @@ def visible_error_of(principal: Principal, run: Run, attempt: Attempt) -> str | 
     if not may_read_output(principal, run):
         return None
     return failure_line(attempt.tail)[:MAX_ERROR_CHARS] or None
+
+
+def visible_earlier_errors(principal: Principal, run: Run, attempts: Sequence[Attempt]) -> tuple[str, ...]:
+    """Return the errors that the last one hides. An attempt may time out after its effect, and its retry be refused."""
+
+    def error_of(each: Attempt) -> str:
+        end = describe_attempt_end(
+            each.state.value, each.reason, exit_code=each.exit_code, http_status=each.http_status
+        )
+        return visible_error_of(principal, run, each) or end
+
+    earlier = dict.fromkeys(error_of(each) for each in attempts[:-1] if was_launched(each))
+    return tuple(error for error in earlier if error != error_of(attempts[-1]))
 
 
 def redact_output(principal: Principal, run: Run, attempts: Sequence[Attempt]) -> Sequence[Attempt]:

@@ -53,7 +53,12 @@ from fencepost.runner.management.api.batch_refusals import Includes, Item, predi
 from fencepost.runner.management.api.batches import submit_batch
 from fencepost.runner.management.api.filters import selection_of
 from fencepost.runner.management.api.parameters import bad_request, body_without_query, check_mark, name_parts
-from fencepost.runner.management.api.permissions import require_access, visible_error_of, visible_schedule
+from fencepost.runner.management.api.permissions import (
+    require_access,
+    visible_earlier_errors,
+    visible_error_of,
+    visible_schedule,
+)
 from fencepost.runner.management.api.request_kinds import OwnerRequest, ParsedRequest, Read
 from fencepost.runner.management.api.resources.jobs import job_form
 from fencepost.runner.management.api.resources.resolutions import resolve_op
@@ -256,6 +261,7 @@ def _run_matches(
         )
         if query.action in {"rerun", "resolve"} and attempts and run.state is not RunState.SUCCEEDED:
             match = structs.replace(match, error=visible_error_of(principal, run, attempts[-1]) or UNSET)
+            match = structs.replace(match, earlier_errors=visible_earlier_errors(principal, run, attempts) or UNSET)
         matches.append(_with_rerun_advice(match, commit, query, run) if is_rerun else match)
     return matches, following
 

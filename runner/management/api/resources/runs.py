@@ -63,7 +63,7 @@ from fencepost.runner.management.advice.offers import requested_mark
 from fencepost.runner.management.advice.outstanding import describe_if_outstanding, without_polls
 from fencepost.runner.management.advice.outstanding_lists import OutstandingPage
 from fencepost.runner.management.advice.ports import UNSENT, DiagnoseTarget, IsStillRunning
-from fencepost.runner.management.advice.repeat_evidence import doubt_of_run
+from fencepost.runner.management.advice.repeat_evidence import examine_run
 from fencepost.runner.management.advice.rerun_dependants import dependants_of_rerun
 from fencepost.runner.management.advice.rerun_warning import rerun_warnings, unmarked_rerun_warnings
 from fencepost.runner.management.advice.retry_now import waiting_retry_time, with_retry_time
@@ -353,8 +353,10 @@ def show_run(
         form = replace(form, queued=queued_behind(commit, run) or UNSET)
     form = replace(form, pool_queue=next(iter(uncounted_queues(db, attempts).values()), UNSET))
     if run.state in TERMINAL and run.state is not RunState.SUCCEEDED:
-        doubt = doubt_of_run(db, run)
-        form = replace(form, caution=doubt.caution or UNSET, reasons=doubt.reasons or UNSET)
+        doubt, awaited = examine_run(db, run)
+        form = replace(
+            form, caution=doubt.caution or UNSET, reasons=doubt.reasons or UNSET, awaits_run=awaited or UNSET
+        )
     if run.state in TERMINAL and commit.has(Feature.MARKS):
         form = replace(form, mark=str(mark_of_run(commit, run)))
     if run.state in TERMINAL and (dependants := dependants_of_rerun(commit, run)):
