@@ -50,12 +50,9 @@ MAX_UNSAVED_BYTES: Final = 2 << 20
 
 A commit writes each changed page once: about 12 KiB per run if all runs belong to different schedules.
 """
-MIN_UNSAVED_BYTES: Final = 32 << 10
-TARGET_SAVE_S: Final = 0.05
-"""Saves that would take longer than this come sooner instead (`next_save_bytes`).
-
-A save blocks heartbeats, and a follower may spend as long again on copying its pages from the WAL.
-"""
+MIN_UNSAVED_BYTES: Final = 128 << 10
+TARGET_STALL_S: Final = 0.11
+"""A save that would block heartbeats for longer than this comes sooner instead (`next_save_bytes`)."""
 LARGE_SAVE_BYTES: Final = 128 << 10
 """Saving this much blocks a voter noticeably, so voters take turns (`staggered_save_delay_s`)."""
 LONG_TICK_S: Final = 0.05
@@ -81,14 +78,20 @@ def staggered_save_delay_s(rank: int, wall_ms: int) -> float:
     return MAX_UNSAVED_S - (wall_ms / 1000 - offset_s) % MAX_UNSAVED_S
 
 
-def next_save_bytes(saved_bytes: int, took_s: float) -> int:
-    """Return the size of commands that a save can write in `TARGET_SAVE_S`, at the rate of the last one.
+def next_save_bytes(saved_bytes: int, rows_s: float, pages_s: float) -> int:
+    """Return the size of commands at which to save next, to take `TARGET_STALL_S` at the rate of the last save.
 
-    The rate depends on the tables. The larger they are, the fewer changes share a page.
+    The rate depends on the tables. The larger they are, the fewer changes share a page. Saving sooner than necessary
+    costs CPU time, because a run's rows and pages are then written in several saves.
+
+    Args:
+        rows_s: how long the last save took to write the cached rows into the tables.
+        pages_s: how long it then took to write the changed pages to the WAL.
     """
-    if took_s <= 0:
+    stall_s = rows_s + 2 * pages_s  # a follower may copy those pages from the WAL in the same tick
+    if stall_s <= 0:
         return MAX_UNSAVED_BYTES
-    return max(round(saved_bytes * TARGET_SAVE_S / took_s), MIN_UNSAVED_BYTES)
+    return max(round(saved_bytes * TARGET_STALL_S / stall_s), MIN_UNSAVED_BYTES)
 
 
 def _is_still_open(job: Future[OpenCopy]) -> bool:
@@ -457,9 +460,11 @@ class Maintenance:
             and self._checkpoint.request_idle()
             and self._disk_space.recheck()
         ):
+            self._checkpoint.write()
+            written_s = self._now_s()
             self._checkpoint.commit()
             self._saved_mono_s, self._saved_wall_ms = now_s, wall_ms
-            self._save_at_bytes = next_save_bytes(unsaved_bytes, self._now_s() - now_s)
+            self._save_at_bytes = next_save_bytes(unsaved_bytes, written_s - now_s, self._now_s() - written_s)
 
     def _send_snapshots(self) -> None:
         """Send snapshots to peers that need one; mark our tables corrupt if the copy is corrupt."""

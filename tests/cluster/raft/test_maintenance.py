@@ -6,7 +6,7 @@ from contextlib import closing
 import pytest
 
 from fencepost.cluster.messages import Append, Piece, PieceKept
-from fencepost.cluster.raft.maintenance import MAX_UNSAVED_S, TARGET_SAVE_S, staggered_save_delay_s
+from fencepost.cluster.raft.maintenance import MAX_UNSAVED_S, TARGET_STALL_S, staggered_save_delay_s
 from fencepost.cluster.snapshot.copy import make_copy
 from tests.support.raft import ReplicaHarness
 from tests.support.state_machine import appended
@@ -88,22 +88,38 @@ def test_a_slow_save_does_not_shift_the_next_one(follower, monkeypatch):
     assert saves_ms == [200, 2_300, 4_200]  # the first ticks after 150 ms past an even second
 
 
-@pytest.mark.parametrize(("save_s_per_mib", "expected_saves"), [(1.0, range(19, 24)), (0.01, range(1, 3))])
-def test_saves_come_sooner_only_if_they_would_take_long(follower, monkeypatch, save_s_per_mib, expected_saves):
-    clock, checkpoint, commit, saves_s = follower.clock, follower.checkpoint, follower.checkpoint.commit, []
+@pytest.mark.parametrize(
+    ("rows_s_per_mib", "pages_s_per_mib", "expected_saves"),
+    [
+        pytest.param(0.035, 0.008, 2, id="a burst of jobs: the first 128 KiB, and then 2 MiB"),
+        pytest.param(0.05, 0.2, 9, id="large tables: every 250 KiB"),
+    ],
+)
+def test_saves_come_sooner_only_if_they_would_take_long(
+    follower, monkeypatch, rows_s_per_mib, pages_s_per_mib, expected_saves
+):
+    clock, checkpoint, stalls_s = follower.clock, follower.checkpoint, []
+    write, commit = checkpoint.write, checkpoint.commit
     command = b"\x00" + b"a" * 8_191
 
-    def commit_at_that_rate():
-        saves_s.append(checkpoint.unsaved_bytes / 2**20 * save_s_per_mib)
-        commit()
-        clock.mono += saves_s[-1]
+    def write_at_that_rate():
+        if checkpoint.needs_flush:
+            clock.mono += checkpoint.unsaved_bytes / 2**20 * rows_s_per_mib
+        write()
 
+    def commit_at_that_rate():
+        unsaved_mib = checkpoint.unsaved_bytes / 2**20
+        stalls_s.append(unsaved_mib * (rows_s_per_mib + 2 * pages_s_per_mib))  # with a copy from the WAL
+        commit()
+        clock.mono += unsaved_mib * pages_s_per_mib
+
+    monkeypatch.setattr(checkpoint, "write", write_at_that_rate)
     monkeypatch.setattr(checkpoint, "commit", commit_at_that_rate)
-    for index in range(1, 150):
+    for index in range(1, 285):
         follower.receive("node2", 1, Append(index + 1, index, min(index - 1, 1), ((1, command),)))
         follower.replica.tick()
-    assert len(saves_s) in expected_saves
-    assert max(saves_s) < 1.5 * TARGET_SAVE_S
+    assert len(stalls_s) == expected_saves
+    assert max(stalls_s) < 1.2 * TARGET_STALL_S
 
 
 def test_a_long_apply_and_a_long_save_never_share_a_tick(follower, monkeypatch):
