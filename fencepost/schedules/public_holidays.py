@@ -25,33 +25,42 @@ def parse_years(text: str) -> range:
     return years
 
 
-def holidays_file_text(country: str, subdivision: str | None, years: range) -> str:
-    """Return the TOML text of a calendar's date file, listing public holidays from the `holidays` package.
+def holidays_file_text(code: str, subdivision: str | None, years: range) -> str:
+    """Return the TOML text of a calendar's date file, listing holidays from the `holidays` package.
 
     Args:
-        country: ISO 3166 code, such as `DE`.
+        code: a country's ISO 3166 code, such as `DE`, or a financial market's, such as `XECB`.
         subdivision: a code such as `BY`; None for national holidays only.
 
     Raises:
-        InputError: the package is not installed, or does not support the country, the subdivision or a year.
+        InputError: the package is not installed, or does not support the code, the subdivision or a year.
     """
-    package, country = _import_holidays(), country.upper()
-    known: dict[str, list[str]] = package.list_supported_countries()
-    if country not in known:
-        raise InputError(f"{quoted(country)} is not a supported country; use an ISO 3166 code, such as DE")
-    if subdivision is not None and subdivision not in known[country]:
-        parts = suggestion(subdivision, known[country]) if known[country] else "omit --part"
-        raise InputError(f"--part {quoted(subdivision)} is not a subdivision of {country}; {parts}")
-    found = package.country_holidays(country, subdiv=subdivision, years=years)
+    package, code = _import_holidays(), code.upper()
+    markets: dict[str, list[str]] = package.list_supported_financial()
+    known: dict[str, list[str]] = markets | package.list_supported_countries()
+    if code not in known:
+        raise InputError(
+            f"{quoted(code)} is not a country or market that holidays {package.__version__} supports;"
+            " use an ISO 3166 code, such as DE, or a market code, such as XECB"
+        )
+    if subdivision is not None and subdivision not in known[code]:
+        parts = suggestion(subdivision, known[code]) if known[code] else "omit --part"
+        raise InputError(f"--part {quoted(subdivision)} is not a subdivision of {code}; {parts}")
+    is_market = code in markets
+    list_holidays = package.financial_holidays if is_market else package.country_holidays
+    found = list_holidays(code, subdiv=subdivision, years=years)
     if years[0] < found.start_year or years[-1] > found.end_year:
-        raise InputError(f"--years: the holidays of {country} are known only for {found.start_year}..{found.end_year}")
-    holidays = sorted(found.items())
-    region = country if subdivision is None else f"{country}, {subdivision}"
-    lines = [f'  "{day.isoformat()}",  # {_printable(name)}' for day, name in holidays if day.year in years]
-    head = (
-        f"# Public holidays ({region}) from {years[0]} to {years[-1]}, generated with holidays {package.__version__}."
-    )
-    return "\n".join([head, "dates = [", *lines, "]"])
+        raise InputError(f"--years: the holidays of {code} are known only for {found.start_year}..{found.end_year}")
+    region = code if subdivision is None else f"{code}, {subdivision}"
+    title = f"{'Market' if is_market else 'Public'} holidays ({region}) from {years[0]} to {years[-1]}"
+    head = [f"# {title}, generated with holidays {package.__version__}."]
+    if not is_market:
+        head.append(
+            "# Banks may close on other days. For payments, use a market code such as XECB, or your bank's list."
+        )
+    holidays = [(day, name) for day, name in sorted(found.items()) if day.year in years]
+    lines = [f'  "{day.isoformat()}",  # {_printable(name)}' for day, name in holidays]
+    return "\n".join([*head, "dates = [", *lines, "]"])
 
 
 def _import_holidays() -> Any:  # noqa: ANN401 -- an optional dependency, absent during type checking

@@ -5,7 +5,7 @@ All are matched against the schedule's wall time (see `wall`). A window includes
 
 import re
 from bisect import bisect_right
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from datetime import date
 from difflib import get_close_matches
@@ -94,6 +94,19 @@ class Exclusions:
 
 
 NO_EXCLUSIONS: Final = Exclusions()
+
+
+def differences(excluding: Exclusions, allowing: Exclusions, from_s: int, until_s: int) -> Iterator[tuple[int, int]]:
+    """Yield the half-open intervals between two wall times that the first exclusions cover, and the second do not."""
+    while from_s < until_s:
+        if allowed_after := allowing.covering(from_s):
+            from_s = allowed_after[1]
+        elif covered := excluding.covering(from_s):
+            to_s = min(covered[1], allowing.next_excluded_s(from_s) or until_s, until_s)
+            yield from_s, to_s
+            from_s = to_s
+        else:
+            from_s = excluding.next_excluded_s(from_s) or until_s
 
 
 def parse_exclusion(text: str) -> Entry:

@@ -86,6 +86,9 @@ def _parse_datetime(text: str, key: Key) -> datetime:
         parsed = datetime.fromisoformat(f"{date}T{time or '00:00'}{offset.replace('UTC', 'Z')}")
     except ValueError:
         raise ValueError(f"is not a valid timestamp; {_EXAMPLES}") from None
+    if not time and key == "origin":
+        # Near midnight, a clock change would move the interval's runs to another date.
+        raise ValueError(f"has no time of day; add a time in the day, such as {date}T09:00:00")
     if not time and key != "start":
         raise ValueError(f"has no time of day; write {date}T00:00:00 for its start or {date}T23:59:59 for its end")
     return parsed

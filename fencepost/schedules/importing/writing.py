@@ -64,6 +64,7 @@ def render(header: str, translated: Iterable[Job | Rejected], now_ms: int, defau
         InputError: there are no jobs, or they exceed a limit.
     """
     jobs = _collect_within_limits(translated)
+    _note_repeats(jobs)
     names = _Names(jobs)
     capacity = MAX_BYTES - len(header.encode()) - 1
     files, slots, space = [[header]], MAX_SCHEDULES, capacity
@@ -106,6 +107,20 @@ def _collect_within_limits(translated: Iterable[Job | Rejected]) -> list[Job | R
     if not jobs:
         raise InputError("no jobs found")
     return jobs
+
+
+def _note_repeats(jobs: Iterable[Job | Rejected]) -> None:
+    """Mark each job that equals an earlier one. The source ran both, so both stay active."""
+    first_origins: dict[bytes, str] = {}
+    for job in jobs:
+        if isinstance(job, Rejected):
+            continue
+        definition = msgspec.json.encode(job.schedule)
+        if definition in first_origins:
+            job.review.note(
+                f"repeats {first_origins[definition].strip()}; both run, so remove one if that is a mistake"
+            )
+        first_origins.setdefault(definition, job.origin)
 
 
 def _review_encoding(job: Job) -> Job:

@@ -79,7 +79,9 @@ class Code(StrEnum):
     # Times
     ENDED = auto()
     ENDING_CALENDAR = auto()
+    NEWLY_EXCLUDED = auto()
     NO_FUTURE_RUN = auto()
+    NO_LONGER_EXCLUDED = auto()
     OUTSTANDING_RETIMED = auto()
     PAST_TIME = auto()
     PAST_TIME_WHILE_PAUSED = auto()
@@ -168,7 +170,9 @@ RULES: Final[Mapping[Code, Rule]] = {
     # Times
     Code.ENDED: _WARNING,
     Code.ENDING_CALENDAR: _WARNING,
+    Code.NEWLY_EXCLUDED: _NOTE,
     Code.NO_FUTURE_RUN: _INVALID,
+    Code.NO_LONGER_EXCLUDED: _NOTE,
     Code.OUTSTANDING_RETIMED: _WARNING,
     Code.PAST_TIME: _WARNING,
     Code.PAST_TIME_WHILE_PAUSED: _WARNING,

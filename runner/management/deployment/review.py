@@ -27,6 +27,7 @@ from fencepost.runner.management.definitions.notes.schedule import collect_notes
 from fencepost.runner.management.deployment.checks import (
     copies,
     dependant_frequency,
+    exclusion_edits,
     moved_runs,
     once_edits,
     once_frequency,
@@ -118,6 +119,7 @@ _SLICE_CHECKS: Final[Sequence[Check[Callable[[Context, Sequence[ScheduleSpec]], 
 
 _DEFINITION_CHECKS: Final[Sequence[Check[Callable[[Context, ScheduleSpec], Iterable[Finding]]]]] = (
     Check(times.check_future_run),
+    Check(exclusion_edits.check_exclusion_edit),
 )
 """These search a calendar, so they see one definition in a step. They must not read tables."""
 

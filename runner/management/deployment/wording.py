@@ -71,6 +71,11 @@ _TEMPLATES: Final[Mapping[Code, str]] = {
     ),
     Code.PERIOD_DONE: "{schedule}: its work for {dates} is done under `once`, so this change neither repeats nor loses it",
     Code.ENDED: "{schedule}: it has ended, so this change runs nothing; remove it, or move its end",
+    Code.NEWLY_EXCLUDED: "{schedule}: its new exclusions skip occurrences on {dates}",
+    Code.NO_LONGER_EXCLUDED: (
+        "{schedule}: occurrences on {dates} are no longer excluded, and will run;"
+        " if that work was done on another day, keep the exclusion"
+    ),
     Code.OUTSTANDING_RETIMED: (
         "{schedule}: once its times change, only the first and last of its consecutive outstanding"
         " skips can be backfilled without --force; backfill or resolve them before you apply this; see"

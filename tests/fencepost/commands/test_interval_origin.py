@@ -43,7 +43,10 @@ def test_next_explains_bad_input(site, arguments, error):
     ("keys", "error"),
     [
         ({"cron": "@daily", "origin": at(1)}, "write it beside every"),
-        ({"every": "2w", "origin": "2047-03-22"}, "has no time of day"),
+        (
+            {"every": "2w", "origin": "2047-03-22"},
+            "has no time of day; add a time in the day, such as 2047-03-22T09:00:00",
+        ),
         ({"every": "2w", "origin": "2047-03-31T01:30", "timezone": "Europe/London"}, "does not exist"),
     ],
 )

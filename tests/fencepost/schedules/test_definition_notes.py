@@ -1,6 +1,7 @@
 """Notes on likely mistakes: which definitions get one, and that every interface gives the same."""
 
-from datetime import UTC, datetime
+import re
+from datetime import UTC, date, datetime, timedelta
 
 import msgspec
 import pytest
@@ -40,6 +41,15 @@ def notes(**settings):
         ("0 9 30 * *", {}, "no run in 2027-02, for lack"),
         ("0 9 31 3,6,9,12 *", {}, "no run in 2027-06, 2027-09, for lack"),
         ("0 9 30 * *", {"start": "2031-06-01"}, "no run in 2032-02, for lack"),
+        ("0 9 30 * *", {}, 'add a second trigger, "0 9 L 2 *"'),
+        ("0 9 31 * *", {}, "for a month's last day, write L"),
+        ("0 9 30W * *", {}, 'add a second trigger, "0 9 LW 2 *"'),
+        ("0 9 29 * *", {"start": "2027-03-01"}, "no run in 2029-02, for lack"),
+        ("0 9 15,30 * *", {}, "loses a run in 2027-02, for lack"),
+        ("0 9 30,L * *", {}, "once in 2027-04, 2027-06, 2027-09, 2027-11, where its days fall on one date"),
+        ("0 9 1W,2W * *", {}, "once in 2027-01, 2027-05, 2027-08, 2027-10, where"),
+        ("0 9 20W * *", {"start": "2027-03-20"}, "no run for 2027-03-20, because W moves it to 2027-03-19"),
+        ("0 9 20W * *", {"end": "2027-06-20T23:59"}, "no run for 2027-06-20, because W moves it to 2027-06-21"),
         ("0 9 1 * *", WEEKENDS, "no run in 2027-05, 2027-08, 2028-01, because"),
         ("0 0 1 * *", WEEKENDS | {"timezone": "Pacific/Auckland"}, "no run in 2027-05, 2027-08, 2028-01, because"),
     ],
@@ -70,11 +80,50 @@ def test_a_usual_expression_gets_no_note(cron):
         {"cron": "0 9 1 * *", "end": "2027-04-15T00:00Z"} | WEEKENDS,
         {"cron": "0 9 30 * *", "start": "2027-03-01", "end": "2027-12-31T00:00Z"},
         {"triggers": [{"cron": "0 9 30 * *"}, {"cron": "0 9 L 2 *"}]},
+        {"triggers": [{"cron": "0 9 15,30 * *"}, {"cron": "0 9 L 2 *"}]},
+        {"cron": "0 9 15,L * *"},
+        {"cron": "0 9 20W * *", "start": "2027-03-19", "end": "2027-06-21T23:59"},
         {"cron": "0 9 1 * *", "start": "9995-12-01"},
+        {"cron": "0 9 20W * *", "start": "9995-12-01"},
+        {"cron": "0 9 * * *", "idempotent": False} | WEEKENDS,
+        {"cron": "0 6 13 * *", "idempotent": False, "exclude": ["sat,sun,mon,tue,wed,thu"]},
+        {"cron": "0 9 25 * *", "idempotent": False, "shift": {"to": "next"}} | WEEKENDS,
     ],
 )
 def test_a_month_is_not_omitted_if_it_has_a_run_or_was_not_meant_to(settings):
     assert notes(**settings) == []
+
+
+@pytest.mark.parametrize("declared", [{"idempotent": False}, {"idempotent": True, "required": True}])
+@pytest.mark.parametrize(
+    ("trigger", "is_payday"),
+    [
+        ({"cron": "0 9 15,L * *"}, lambda day: day.day == 15 or (day + timedelta(days=1)).day == 1),
+        ({"cron": "0 9 * * fri"}, lambda day: f"{day:%a}" == "Fri"),
+        ({"every_s": 14 * 86_400, "origin": "2027-03-12T09:00"}, lambda day: (day - date(2027, 3, 12)).days % 14 == 0),
+        ({"at": ["2027-02-26T09:00", "2027-03-26T09:00", "2027-04-30T09:00"]}, lambda day: day == date(2027, 3, 26)),
+    ],
+)
+def test_each_excluded_payday_is_named(trigger, is_payday, declared):
+    (note,) = notes(exclude=["sat,sun", "2027-03-26"], **trigger, **declared)
+    coming = [date(2027, 1, 10) + timedelta(days=n) for n in range(387)]
+    lost = [day for day in coming if is_payday(day) and (day.weekday() > 4 or day == date(2027, 3, 26))]
+    assert re.findall(r"\d{4}-\d\d-\d\d", note) == list(map(str, lost))
+    assert "set shift" in note
+
+
+@pytest.mark.parametrize(
+    ("days", "origin", "timezone", "moved"),
+    [
+        (14, "2027-07-02T00:00", "Europe/Berlin", "2027-11-04"),
+        (1, "2027-03-02T23:30", "Europe/London", "2027-03-29"),
+        (14, "2027-07-02T09:00", "Europe/Berlin", None),
+        (1, "2027-07-02T00:00", "Asia/Tokyo", None),
+    ],
+)
+def test_an_interval_of_days_whose_date_changes_with_the_clocks_is_noted(days, origin, timezone, moved):
+    found = notes(every_s=days * 86_400, origin=origin, timezone=timezone)
+    assert [re.search(r"its run of (\S+) across midnight", each)[1] for each in found] == ([moved] if moved else [])
 
 
 @pytest.mark.parametrize(

@@ -29,6 +29,7 @@ def country_holidays(country: str, subdiv: str | None, years: range) -> dict[dat
 def package(monkeypatch: pytest.MonkeyPatch) -> None:
     known: Any = lambda: {"DE": ["BY", "BE"], "VA": []}  # noqa: E731 -- as short as the package's own answer
     stand_in = SimpleNamespace(__version__="0.1", list_supported_countries=known, country_holidays=country_holidays)
+    stand_in.list_supported_financial = dict
     monkeypatch.setitem(sys.modules, "holidays", stand_in)
 
 
@@ -48,7 +49,7 @@ def test_the_written_file_loads_as_a_calendar(tmp_path: Path, capsys: pytest.Cap
 @pytest.mark.parametrize(
     ("words", "message"),
     [
-        (["DR", "--years", "2026"], '"DR" is not a supported country; use an ISO 3166 code, such as DE'),
+        (["DR", "--years", "2026"], '"DR" is not a country or market that holidays 0.1 supports; use an ISO 3166'),
         (
             ["DE", "--part", "BX", "--years", "2026"],
             '--part "BX" is not a subdivision of DE; expected one of: BE, BY',
@@ -77,6 +78,20 @@ def test_a_missing_holidays_package_gives_install_advice(
     monkeypatch.setitem(sys.modules, "holidays", None)
     assert main(["calendar", "write", "DE", "--years", "2026"]) == 2
     assert "install fencepost[holidays]" in capsys.readouterr().err
+
+
+@pytest.mark.host
+@pytest.mark.gate
+def test_the_real_package_gives_the_closing_days_of_a_market(capsys):
+    """The ECB closes TARGET on 1 January, Good Friday, Easter Monday, 1 May, and 25 and 26 December."""
+    assert main(["calendar", "write", "xecb", "--years", "2027"]) == 0
+    text = capsys.readouterr().out
+    assert tomllib.loads(text)["dates"] == [
+        f"2027-{day}" for day in ("01-01", "03-26", "03-29", "05-01", "12-25", "12-26")
+    ]
+    assert "Banks may close on other days" not in text
+    assert main(["calendar", "write", "GB", "--years", "2027"]) == 0
+    assert "Banks may close on other days" in capsys.readouterr().out
 
 
 @pytest.mark.host

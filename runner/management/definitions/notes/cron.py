@@ -1,28 +1,16 @@
 """Notes on cron expressions that run more or less often than they appear to, judged by the coming year."""
 
-from collections.abc import Collection, Generator, Iterable, Iterator, Sequence
-from datetime import date
+from collections.abc import Generator, Iterator, Sequence
 from itertools import chain, pairwise
 from typing import Final, NamedTuple
 
 from fencepost.runner.calendar import Timing
-from fencepost.runner.calendar.dates import month_kind_index
-from fencepost.runner.calendar.exclusions import NO_EXCLUSIONS
 from fencepost.runner.calendar.expression import matches_either_day_field, parse, split_fields
-from fencepost.runner.calendar.fire_times import LAST_S
 from fencepost.runner.calendar.months import Month, selected_months
-from fencepost.runner.management.definitions.notes.coming_year import (
-    MONTHS,
-    ComingYear,
-    local_date,
-    midnight_ms,
-    split_triggers,
-    walk_coming_year,
-)
+from fencepost.runner.management.definitions.notes.coming_year import MONTHS, local_date, split_triggers
+from fencepost.runner.management.definitions.notes.month_days import describe_lost_runs
 from fencepost.runner.schedule_spec import Cron
 
-_MAX_MONTHLY_DATES: Final = 2
-"""A schedule counts as monthly if it has at most this many dates in a month."""
 _UNEVEN_RATIO: Final = 3
 """A step is very uneven if it is this many times its shortest gap. So `*/45` minutes is, and `*/7` is not."""
 _MAX_HARMLESS_STEP: Final = 3
@@ -42,19 +30,14 @@ class _Field(NamedTuple):
     size: int | None
 
 
-def find_mistakes(timing: Timing, now_ms: int) -> Generator[None, None, list[str]]:
+def find_mistakes(timing: Timing, from_ms: int) -> Generator[None, None, list[str]]:
     """Return the notes on each cron expression of a schedule, yielding between short steps."""
-    from_ms = min(max(now_ms, timing.start_ms or 0), LAST_S * 1000)
-    year: ComingYear | None = None
     notes: list[str] = []
     for cron in (each.trigger.expression for each in split_triggers(timing) if isinstance(each.trigger, Cron)):
         yield
         months = selected_months(cron, local_date(from_ms, timing), MONTHS)
         problems = [*_describe_either_day(cron), *_describe_frequency_mistakes(cron, months)]
-        if _may_omit_months(cron, months, timing):
-            if year is None:
-                year = yield from walk_coming_year(timing, from_ms)
-            problems += _describe_omitted_months(cron, months, timing, year)
+        problems += describe_lost_runs(cron, timing, from_ms)
         notes += [f"cron {cron!r} {problem}" for problem in problems]
     return notes
 
@@ -134,48 +117,3 @@ def _describe_uneven_steps(fields: Sequence[_Field]) -> Iterator[str]:
                 f" so some runs are {shortest} {field.unit}{'' if shortest == 1 else 's'} apart;"
                 f' use every = "{step}{field.unit[0]}", or list the values if you mean them'
             )
-
-
-def _may_omit_months(cron: str, months: Sequence[Month], timing: Timing) -> bool:
-    """Return whether an expression is monthly and can miss a month. Most are not, which spares them the walk."""
-    if max(map(len, parse(cron).days)) > _MAX_MONTHLY_DATES:
-        return False
-    return timing.exclusions != NO_EXCLUSIONS or bool(_short_months(cron, months))
-
-
-def _short_months(cron: str, months: Sequence[Month]) -> list[Month]:
-    """Return the months that lack an expression's day."""
-    expression = parse(cron)
-    # Whoever asks for a fifth Friday, or for 29 February alone, expects it to be rare.
-    fits_long_months = all(expression.days[month_kind_index(31, weekday)] for weekday in range(7))
-    if not fits_long_months or len(expression.months) == 1:
-        return []
-    return [month for month in months if not month.ordinals]
-
-
-def _describe_omitted_months(cron: str, months: Sequence[Month], timing: Timing, year: ComingYear) -> Iterator[str]:
-    """Name the months in which a monthly schedule has no run, from this trigger or any other."""
-    with_run, with_exclusion = _first_days(year.with_run), _first_days(year.excluded)
-    omitted = [month for month in months if month.first not in with_run]
-    if short := [month for month in _short_months(cron, omitted) if _is_before_end(month, timing)]:
-        yield f"has no run in {_format_months(short)}, for lack of that day; for a month's last day, write L"
-    excluded = [month for month in omitted if month.ordinals and month.first in with_exclusion]
-    # Exclusions that remove most months select the others, as for Friday the 13th.
-    if 0 < len(excluded) <= MONTHS // 2:
-        yield (
-            f"has no run in {_format_months(excluded)}, because an excluded occurrence is skipped and not moved;"
-            " for the nearest weekday, write a day such as 1W or LW, or add a trigger with `at` for those months"
-        )
-
-
-def _first_days(days: Iterable[date]) -> set[date]:
-    """Return the first day of each month that has any of these."""
-    return {day.replace(day=1) for day in days}
-
-
-def _is_before_end(month: Month, timing: Timing) -> bool:
-    return timing.is_within_end(midnight_ms(month.following, timing) - 1_000)
-
-
-def _format_months(months: Collection[Month]) -> str:
-    return ", ".join(f"{month.first:%Y-%m}" for month in months)

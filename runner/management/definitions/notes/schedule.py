@@ -6,7 +6,15 @@ from contextlib import suppress
 
 from fencepost.models.wording import abbreviate
 from fencepost.runner.calendar import BadExpression, Timing, timing_of
-from fencepost.runner.management.definitions.notes import cron, expect, interval_start, policies, shell_syntax
+from fencepost.runner.calendar.fire_times import LAST_S
+from fencepost.runner.management.definitions.notes import (
+    cron,
+    excluded_dates,
+    expect,
+    intervals,
+    policies,
+    shell_syntax,
+)
 from fencepost.runner.schedule_spec import FullName, ScheduleSpec
 
 
@@ -17,8 +25,11 @@ def notes_on_schedule(spec: ScheduleSpec, timing: Timing, now_ms: int) -> Genera
         *policies.describe_partial_catch_up(spec),
         *shell_syntax.describe_unread_syntax(spec),
     ]
-    notes += yield from interval_start.find_start_without_origin(timing)
-    return notes + (yield from cron.find_mistakes(timing, now_ms))
+    from_ms = min(max(now_ms, timing.start_ms or 0), LAST_S * 1000)
+    notes += yield from intervals.find_start_without_origin(timing)
+    notes += yield from intervals.find_changing_date(timing, from_ms)
+    notes += yield from cron.find_mistakes(timing, from_ms)
+    return notes + (yield from excluded_dates.find_excluded_dates(spec, timing, from_ms))
 
 
 def collect_notes(

@@ -75,6 +75,13 @@ def test_names_survive_changes_to_other_jobs(tmp_path: Path) -> None:
     twice = run_import(tmp_path, "0 8 * * * report\n0 20 * * * report\n")
     assert len(twice.schedules) == 2
     assert "numbered by position" in twice.comments()
+    assert "repeats" not in twice.comments()
+
+
+def test_a_repeated_line_is_marked_and_stays_active(tmp_path):
+    found = run_import(tmp_path, "0 8 * * * pay\n0 9 * * * report\n0 8 * * *  pay\n0 8 * * * pay\n")
+    assert len(found.schedules) == 4
+    assert found.comments().count("repeats line 1: 0 8 * * * pay; both run") == 2
 
 
 def test_user_column_is_detected_without_local_accounts(tmp_path):
