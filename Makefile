@@ -4,13 +4,13 @@ VENV := .venv
 READY := $(VENV)/.ready
 # Integration tests often wait for the processes that they start.
 JOBS ?= $(if $(filter test-integration,$@),4,3)
-# The supported versions between the gate's and the newest. Each is a part, because a journal records a test only once.
-OTHER_PYTHONS := python3.12 python3.13 python3.14
-# A release needs the repeatable parts. The others look for new faults, in .github/workflows/search.yml.
-RELEASE_PARTS := host exhaustive exclusive vm $(OTHER_PYTHONS) python lowest model mutants
-PARTS := $(RELEASE_PARTS) storms seeds pairs soak newest
+# The supported versions after the gate's. Each is a part, because a journal records a test only once.
+OTHER_PYTHONS := python3.12 python3.13 python3.14 python3.15
+# A release needs these parts. The others look for new faults or nearly repeat the gate, in .github/workflows/search.yml.
+RELEASE_PARTS := host exhaustive exclusive vm $(OTHER_PYTHONS) lowest-quick model mutants
+PARTS := $(RELEASE_PARTS) storms seeds pairs soak newest python lowest
 PART ?= $(PARTS)
-NEWEST_PYTHON ?= /opt/newest-python/bin/python
+NEWEST_PYTHON ?= /opt/python3.15/bin/python
 HELM ?= $(or $(wildcard /opt/kubernetes/bin/helm),helm)
 VERSION = $(shell sed -n 's/^version = "\(.*\)"/\1/p' pyproject.toml)
 # Without bytecode on disk, every process that a test starts would compile the whole program again.
@@ -22,7 +22,7 @@ HOST_PYTEST = $(TEST_ENV) PYTHONPATH=$(VENV)/host $(PYTEST) --dist loadgroup
 HOST_PACKAGES := --no-deps -r tests/host.txt
 LOCK_FLAGS := --quiet --allow-unsafe --generate-hashes --strip-extras --no-emit-index-url --no-emit-find-links --no-emit-options --no-emit-trusted-host
 
-.PHONY: help demo test test-dependencies test-integration test-python-only test-engines test-dist test-with-frameworks test-extended durations release-check check generate docs wheel deb dist image search simulate simulate-calendar simulate-cluster simulate-crashes sweep mutants mutants-cluster storm bench lock clean
+.PHONY: help demo test test-dependencies test-integration test-python-only test-engines test-dist test-with-frameworks test-extended durations release-check release-report lowest-environment check generate docs wheel deb dist image search simulate simulate-calendar simulate-cluster simulate-crashes sweep mutants mutants-cluster storm bench lock clean
 
 help:
 	@echo "make demo               Run three voters and a worker, kill the owner and check every run (30 s; DEMO_SECONDS=0 runs until Ctrl-C)"
@@ -30,6 +30,7 @@ help:
 	@echo "make test-integration   Run the rest of the CI gate: slower tests, real processes, upgrades (.ci/install installs what they need)"
 	@echo "make test-extended      Run the tests outside the gate (PART=one of: $(PARTS); needs .ci/install --extended)"
 	@echo "make release-check      Run the gate and the repeatable extended parts; resumes (PART=gate or others runs only those)"
+	@echo "make release-report     Report the stored results of the release check, without running anything"
 	@echo "make durations          Measure the tests, and choose the quick ones again (TEST_JOURNAL=file reuses a gate's journal)"
 	@echo "make check              Run ruff, mypy, import-linter and pip check"
 	@echo "make generate           Rewrite the generated files: references, tables, OpenAPI contracts and expected CLI output"
@@ -99,10 +100,15 @@ $(addprefix extended-,$(OTHER_PYTHONS)): extended-%:
 	$(MAKE) --keep-going test test-engines PYTHON=/opt/$*/bin/python VENV=$(VENV)/$*
 
 # The lowest version that pyproject.toml allows of each dependency, in an environment of its own.
-extended-lowest:
+lowest-environment:
 	$(MAKE) $(VENV)/lowest/.ready VENV=$(VENV)/lowest
 	$(VENV)/lowest/bin/python -m tests.project.lowest_versions > $(VENV)/lowest/pins.txt
 	$(VENV)/lowest/bin/python -m pip install --quiet --disable-pip-version-check -r $(VENV)/lowest/pins.txt
+
+extended-lowest-quick: lowest-environment
+	$(MAKE) test VENV=$(VENV)/lowest
+
+extended-lowest: lowest-environment
 	$(MAKE) test-python-only VENV=$(VENV)/lowest
 
 # The newest version that pyproject.toml allows of each dependency, and the newest of each package in tests/host.txt.
@@ -151,6 +157,9 @@ release-check:
 	@.ci/install --extended
 	@$(MAKE) --no-print-directory test-dependencies PYTHON=/usr/bin/python3
 	@$(VENV)/bin/python -m tests.release.check $(RELEASE_PARTS) $(call option,--only,PART) $(call option,--without,WITHOUT)
+
+release-report: $(READY)
+	@$(VENV)/bin/python -m tests.release.check $(RELEASE_PARTS) --only $(call option,--without,WITHOUT)
 
 check: $(READY)
 	$(VENV)/bin/ruff check .

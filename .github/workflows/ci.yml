@@ -4,18 +4,14 @@ on:
   push:
     branches: [main]
   pull_request:
-  workflow_dispatch: # runs the release check
 
 permissions:
   contents: read
 
-env:
-  IS_RELEASE_CHECK: ${{ github.event_name == 'workflow_dispatch' }}
-
 jobs:
   test:
     runs-on: ubuntu-24.04
-    timeout-minutes: 360
+    timeout-minutes: 110
     # The tests need root on Debian 12, and create namespaces and mounts.
     container:
       image: debian:12
@@ -39,27 +35,8 @@ jobs:
           init-shell: none
 
       - name: Gate
-        if: env.IS_RELEASE_CHECK == 'false'
         timeout-minutes: 90
         run: .ci/run
-
-      # The check can outlast a job. Rerunning the job resumes it from the saved journals.
-      - uses: actions/cache/restore@v5
-        if: env.IS_RELEASE_CHECK == 'true'
-        with:
-          path: build/release-check
-          key: release-check-${{ github.run_id }}-${{ github.run_attempt }}
-          restore-keys: release-check-${{ github.run_id }}-
-      # The runner has only cgroup v2, and the tests' kubelet needs v1. The report lists each test left out.
-      - name: Release check without real Kubernetes nodes
-        if: env.IS_RELEASE_CHECK == 'true'
-        timeout-minutes: 340
-        run: make release-check WITHOUT=real_node
-      - uses: actions/cache/save@v5
-        if: always() && env.IS_RELEASE_CHECK == 'true'
-        with:
-          path: build/release-check
-          key: release-check-${{ github.run_id }}-${{ github.run_attempt }}
 
       - name: Upload the failing plans and logs
         uses: actions/upload-artifact@v7

@@ -1,6 +1,7 @@
 """`make release-check`: runs the gate and every repeatable part on one commit.
 
-Each part keeps a journal in build/release-check, so repeating the command resumes it and retries what did not pass.
+Each part keeps a journal in build/release-check/COMMIT, so repeating the command resumes it and retries what did not
+pass. The parts share no file there, so they can run on separate machines, whose folders are then copied together.
 """
 
 import argparse
@@ -21,40 +22,54 @@ OPTIONAL_MARKERS = ("real_node", "vm")
 
 @dataclass(frozen=True)
 class Part:
-    """The stored result of a part. `exit_code` is None until it has run to its end."""
+    """The stored result of a part. `exit_code` is None until it has run to its end.
+
+    `elapsed_s` is the wall time of all its runs on that commit.
+    """
 
     name: str
     commit: str | None
     exit_code: int | None
     entries: dict[str, Entry]
+    elapsed_s: float = 0.0
 
     def tests(self, outcome):
         return {test: entry.reason for test, entry in self.entries.items() if entry.outcome == outcome}
 
 
-def load_part(folder, name):
-    status = folder / f"{name}.status"
-    stored = json.loads(status.read_text()) if status.exists() else {"commit": None, "exit_code": None}
-    return Part(name, stored["commit"], stored["exit_code"], read_journal(folder / f"{name}.jsonl"))
+def load_part(folder, name, commits):
+    """Return a part's result on the first of these commits on which it has started."""
+    for commit in commits:
+        status = folder / commit / f"{name}.status"
+        if status.exists():
+            stored = json.loads(status.read_text())
+            entries = read_journal(status.with_name(f"{name}.jsonl"))
+            return Part(name, commit, stored["exit_code"], entries, stored["elapsed_s"])
+    return Part(name, None, None, {})
 
 
 def run_part(folder, name, commit, command, *, without=""):
-    """Run a part, unless it has passed. Results from another commit are discarded."""
-    earlier = load_part(folder, name)
-    journal = folder / f"{name}.jsonl"
-    if earlier.commit != commit:
-        journal.unlink(missing_ok=True)
-    elif earlier.exit_code == 0 and not earlier.tests("skipped"):
+    """Run a part, unless it has passed on this commit."""
+    earlier = load_part(folder, name, [commit])
+    if earlier.exit_code == 0 and not earlier.tests("skipped"):
         return
+    results = folder / commit
+    results.mkdir(parents=True, exist_ok=True)
+    started_s = time.monotonic()
 
     def store(exit_code):
-        draft = folder / f"{name}.draft"
-        draft.write_text(json.dumps({"commit": commit, "exit_code": exit_code}))
-        draft.replace(folder / f"{name}.status")
+        elapsed_s = earlier.elapsed_s + time.monotonic() - started_s
+        draft = results / f"{name}.draft"
+        draft.write_text(json.dumps({"exit_code": exit_code, "elapsed_s": elapsed_s}))
+        draft.replace(results / f"{name}.status")
 
-    store(None)
-    env = {**os.environ, "TEST_JOURNAL": str(journal), "TEST_WITHOUT": without, "MAKEFLAGS": ""}
-    store(subprocess.run(command, cwd=ROOT, env=env, check=False).returncode)
+    exit_code = None
+    store(exit_code)
+    env = {**os.environ, "TEST_JOURNAL": str(results / f"{name}.jsonl"), "TEST_WITHOUT": without, "MAKEFLAGS": ""}
+    try:
+        exit_code = subprocess.run(command, cwd=ROOT, env=env, check=False).returncode
+    finally:
+        store(exit_code)
 
 
 def summarize(parts, commit, without=""):
@@ -91,7 +106,7 @@ def summarize(parts, commit, without=""):
 def describe_totals(part, commit):
     totals = ", ".join(f"{len(part.tests(outcome)):,} {outcome}" for outcome in ("passed", "failed", "skipped"))
     earlier = f", at the earlier commit {part.commit}" if part.commit not in {None, commit} else ""
-    return f"{part.name:<8} {totals}{earlier}"
+    return f"{part.name:<12} {totals} in {part.elapsed_s / 60:.0f} min{earlier}"
 
 
 def find_failures(part, left_out_reasons):
@@ -122,19 +137,21 @@ def main():
 
     if changes := git("status", "--porcelain"):
         parser.error(f"results are recorded by commit, so commit or remove these changes first:\n{changes}")
-    commit, folder = git("rev-parse", "--short=8", "HEAD"), ROOT / "build" / "release-check"
-    folder.mkdir(parents=True, exist_ok=True)
+    # Only an ancestor's result can stand in for a part that a fix did not reach.
+    history = [each[:8] for each in git("rev-list", "HEAD").split()]
+    commit, folder = history[0], ROOT / "build" / "release-check"
 
-    started_s = time.monotonic()
     try:
-        for name in options.only or names:
+        for name in names if options.only is None else options.only:
             command = [".ci/run"] if name == GATE else ["make", f"extended-{name}"]
             run_part(folder, name, commit, command, without=options.without)
-            print(f"\n{name} finished after {(time.monotonic() - started_s) / 60:.1f} minutes of the check", flush=True)
+            print(f"\n{describe_totals(load_part(folder, name, [commit]), commit)}", flush=True)
     except KeyboardInterrupt:
         print("Interrupted. Repeat the command to resume.")
-    lines, has_passed = summarize([load_part(folder, name) for name in names], commit, options.without)
+    lines, has_passed = summarize([load_part(folder, name, history) for name in names], commit, options.without)
     print(*lines, sep="\n")
+    if options.only:  # a job that runs some parts answers for those alone
+        has_passed = all(load_part(folder, name, [commit]).exit_code == 0 for name in options.only)
     return 0 if has_passed else 1
 
 

@@ -96,28 +96,36 @@ def dry_run(command, **variables):
 
 
 @pytest.mark.parametrize("workers", [0, 2])
-def test_a_part_resumes_on_its_commit_and_starts_again_on_another(tmp_path, workers):
+def test_a_part_resumes_on_its_commit_and_keeps_that_result_beside_another(tmp_path, workers):
     command = suite_command(tmp_path, SUITE, workers)
 
     def run(commit):
         (tmp_path / "ran").write_text("")
         run_part(tmp_path, "host", commit, command)
-        return sorted((tmp_path / "ran").read_text().split()), summarize([load_part(tmp_path, "host")], commit)
+        return sorted((tmp_path / "ran").read_text().split()), summarize(
+            [load_part(tmp_path, "host", [commit])], commit
+        )
 
     everything, (lines, has_passed) = run("a")
     assert (len(everything), has_passed) == (4, False)
     assert "host: FAILED test_suite.py::test_cleanup" in lines
     assert "host: SKIPPED test_suite.py::test_needs_root: needs root" in lines
     (tmp_path / "fixed").touch()
-    report = ["commit a", "host     4 passed, 0 failed, 0 skipped", "The release check passed."]
-    assert run("a") == (["test_cleanup", "test_last", "test_needs_root"], (report, True))
-    assert run("a") == ([], (report, True))
+    first_run_s = load_part(tmp_path, "host", ["a"]).elapsed_s
+    retried, (report, has_passed) = run("a")
+    assert (retried, has_passed) == (["test_cleanup", "test_last", "test_needs_root"], True)
+    assert re.fullmatch(r"host +4 passed, 0 failed, 0 skipped in \d+ min", report[1])
+    assert load_part(tmp_path, "host", ["a"]).elapsed_s > first_run_s > 0
     assert run("b")[0] == everything
+    assert run("a") == ([], (report, True))
+    assert load_part(tmp_path, "host", ["c", "b", "a"]).commit == "b"
 
 
 def test_the_tests_after_a_crash_still_run(tmp_path):
     run_part(tmp_path, "host", "a", suite_command(tmp_path, SUITE_WITH_A_CRASH, workers=1))
-    outcomes = {test.partition("::")[2]: entry.outcome for test, entry in load_part(tmp_path, "host").entries.items()}
+    outcomes = {
+        test.partition("::")[2]: entry.outcome for test, entry in load_part(tmp_path, "host", ["a"]).entries.items()
+    }
     assert outcomes == {"test_before": "passed", "test_crash": "failed", "test_after": "passed"}
 
 
@@ -139,9 +147,12 @@ def test_anything_but_a_pass_fails_the_check(part, problem, without):
 
 
 def test_a_skip_is_covered_by_another_part_and_an_earlier_commit_is_named():
-    parts = [Part("gate", "b", 0, {"t": PASSED, "u": SKIPPED}), Part("python", "a", 0, {"u": PASSED})]
+    parts = [Part("gate", "b", 0, {"t": PASSED, "u": SKIPPED}), Part("python", "a", 0, {"u": PASSED}, 130.0)]
     lines, has_passed = summarize(parts, "b")
-    assert (lines[2], has_passed) == ("python   1 passed, 0 failed, 0 skipped, at the earlier commit a", True)
+    assert (lines[2], has_passed) == (
+        "python       1 passed, 0 failed, 0 skipped in 2 min, at the earlier commit a",
+        True,
+    )
 
 
 def test_a_skipped_module_fails_the_check_until_its_tests_have_run():
@@ -155,7 +166,7 @@ def test_tests_that_are_left_out_are_listed_and_fail_a_full_check(tmp_path, work
     command = suite_command(tmp_path, SUITE_WITH_A_NODE, workers)
 
     def report(without=""):
-        lines, has_passed = summarize([load_part(tmp_path, "host")], "a", without)
+        lines, has_passed = summarize([load_part(tmp_path, "host", ["a"])], "a", without)
         return lines[2:], has_passed
 
     run_part(tmp_path, "host", "a", command, without="real_node")
@@ -208,12 +219,12 @@ def test_the_release_check_has_fixed_seeds_and_the_search_fresh_ones(monkeypatch
 @pytest.mark.parametrize("workers", [0, 1])
 def test_the_journal_has_the_cpu_time_of_a_test_and_its_children(tmp_path, workers):
     run_part(tmp_path, "host", "a", suite_command(tmp_path, BUSY_SUITE, workers))
-    idle, busy = load_part(tmp_path, "host").entries.values()
+    idle, busy = load_part(tmp_path, "host", ["a"]).entries.values()
     assert idle.cpu_s < 0.3 <= busy.cpu_s
 
 
 def job_of(workflow):
-    (job,) = yaml.safe_load((ROOT / ".github/workflows" / workflow).read_text())["jobs"].values()
+    job, *_ = yaml.safe_load((ROOT / ".github/workflows" / workflow).read_text())["jobs"].values()
     return job
 
 
@@ -223,7 +234,7 @@ def supported_pythons():
 
 def test_every_test_run_of_every_part_writes_the_journal():
     parts = dry_run("make release-check").partition("tests.release.check")[2].split()
-    assert "lowest" in parts  # it runs its tests in a sub-make
+    assert "lowest-quick" in parts  # it runs its tests in a sub-make
     for part in parts:
         lines = dry_run(f"make extended-{part}", TEST_JOURNAL="part.jsonl").splitlines()
         assert {"--journal=part.jsonl" in line for line in lines if " -m pytest " in line} == {True}, part
@@ -232,25 +243,26 @@ def test_every_test_run_of_every_part_writes_the_journal():
 def test_each_part_is_in_either_the_release_check_or_the_scheduled_search():
     checked = dry_run("make release-check").partition("tests.release.check")[2].split()
     searched = job_of("search.yml")["strategy"]["matrix"]["part"]
-    assert searched == ["storms", "seeds", "pairs", "soak", "newest"]
-    pythons = [f"python{version}" for version in supported_pythons()[1:-1]]  # the gate has the oldest
-    assert sorted(checked + searched) == sorted([*EXTENDED, *pythons, "python", "lowest", "newest"])
+    assert searched == ["storms", "seeds", "pairs", "soak", "newest", "python", "lowest"]
+    assert job_of("release-check.yml")["strategy"]["matrix"]["part"] == ["gate", *checked]
+    pythons = [f"python{version}" for version in supported_pythons()[1:]]  # the gate has the oldest
+    assert sorted(checked + searched) == sorted([*EXTENDED, *pythons, "python", "lowest", "lowest-quick", "newest"])
 
 
 def test_each_supported_python_has_a_job():
     assert job_of("python.yml")["strategy"]["matrix"]["python"] == supported_pythons()
 
 
-@pytest.mark.parametrize("workflow", ["ci.yml", "search.yml"])
+@pytest.mark.parametrize("workflow", ["ci.yml", "release-check.yml", "search.yml"])
 def test_a_failed_job_uploads_its_plans_and_logs(workflow):
-    (upload,) = [step for step in job_of(workflow)["steps"] if "upload-artifact" in step.get("uses", "")]
+    *_, upload = [step for step in job_of(workflow)["steps"] if "upload-artifact" in step.get("uses", "")]
     assert (upload["if"], upload["with"]["path"]) == ("failure()", str(FAILURES))
 
 
 def test_the_release_job_leaves_out_real_nodes():
-    steps = job_of("ci.yml")["steps"]
+    steps = job_of("release-check.yml")["steps"]
     (command,) = [step["run"] for step in steps if "release-check" in step.get("run", "")]
-    assert dry_run(command).split()[-2:] == ["--without", "real_node"]
+    assert dry_run(command.replace('"$PART"', "host")).split()[-4:] == ["--only", "host", "--without", "real_node"]
     assert "--without=real_node" in dry_run("make extended-host", TEST_WITHOUT="real_node")
 
 
