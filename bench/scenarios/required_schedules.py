@@ -32,7 +32,7 @@ from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.management.definitions.schedule import spec_of
 from fencepost.runner.management.definitions.triggers import Calendars
 
-SETUP: Final = runners.Setup(with_canary=True, probe="bench.support.probed_runner")
+SETUP: Final = runners.Setup(with_canary=True, probe="bench.support.step_probe")
 PAGES: Final = "pages.txt"
 PAGE_TIMEOUT_S: Final = 180
 VIEW_EVERY_S: Final = 10
@@ -76,6 +76,7 @@ def run(folder: Path, sizes: Sequence[int], idle_s: int) -> None:
                 for phase in measure(voters, size, idle_s):
                     _print_row(_cells(phase))
                     results[size].append(phase)
+        _print_stalls(results[size])
         _print_checks(f"{size:,} schedules", check_targets(results[size]))
     for small, large in pairwise(results):
         _print_checks(f"{large:,} over {small:,}", check_growth(results[small], results[large], large / small))
@@ -288,6 +289,12 @@ def _format(figure: float | None, digits: int = 0) -> str:
 def _print_row(cells: Sequence[str]) -> None:
     padded = (cell.ljust(len(heading)) for cell, heading in zip(cells, _COLUMNS, strict=True))
     print_line(f"| {' | '.join(padded)} |")
+
+
+def _print_stalls(phases: Sequence[Phase]) -> None:
+    print_line("")
+    rows = [[phase.name, which, str(stall)] for phase in phases for which, stall in phase.stalls.items()]
+    table(["phase", "longest stall of", "duration and step"], rows)
 
 
 def _print_checks(title: str, checks: Sequence[Check]) -> None:

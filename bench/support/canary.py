@@ -28,10 +28,11 @@ class Canary:
         self._log = voters.cluster.parent / noop_tasks.CANARY_LOG
         self._log.touch()
         voters.processes.start("canary", [sys.executable, *noop_tasks.WORKER, str(voters.cluster / "worker2.toml")])
-        self.first_s = math.floor(time.time()) + LEAD_S
+        start_s = math.ceil(time.time()) + LEAD_S
         schedule = {"namespace": "canary", "name": "canary", "pool": CANARY_POOL, "call": {"task": "bench.canary"}}
-        when = {"every_s": 1, "start": timestamp(self.first_s)}
+        when = {"every_s": 1, "start": timestamp(start_s)}
         voters.post("/v1/apply", {"pools": [{"name": CANARY_POOL, "limit": 10}], "schedules": [schedule | when]})
+        self.first_s = first_occurrence_s(start_s, applied_s=time.time())
         voters.processes.wait_for("the canary's first run", self._log.read_bytes)
 
     def due_count(self) -> int:
@@ -41,6 +42,11 @@ class Canary:
     def delays_ms(self, seconds: range) -> list[float]:
         """Return the start delay of each run that was due in these Unix seconds and has started."""
         return read_delays_ms(self._log, seconds)
+
+
+def first_occurrence_s(start_s: int, applied_s: float) -> int:
+    """Return when a one-second schedule first falls due. An interval counts from its apply, rounded up to a second."""
+    return max(start_s, math.ceil(applied_s) + 1)
 
 
 def read_delays_ms(log: Path, seconds: range) -> list[float]:

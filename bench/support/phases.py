@@ -7,6 +7,7 @@ from contextlib import closing, suppress
 from dataclasses import dataclass, field
 from functools import partial
 from http import HTTPStatus
+from operator import attrgetter
 from typing import Final
 
 from bench.support import console
@@ -14,6 +15,7 @@ from bench.support.canary import Canary
 from bench.support.figures import MS
 from bench.support.product import POLL_S
 from bench.support.runners import Runners
+from bench.support.stall import Stall
 
 VIEWS: Final = ("status", "/metrics", "console")
 REQUEST_TIMEOUT_S: Final = 60
@@ -28,6 +30,7 @@ class Phase:
     Attributes:
         cpu_s: the CPU time of the busiest voter.
         owner_stall_ms: the longest iteration of its event loop, in CPU time. Likewise `follower_stall_ms`.
+        stalls: the iterations that explain those two and any election, by a description.
         peak_mib: the highest resident memory of any voter so far.
         view_ms: the slowest request for each of `VIEWS`; inf if one failed.
         idle_share: the busiest voter's share of a core while nothing changed, if the phase had such a time.
@@ -40,6 +43,7 @@ class Phase:
     elections: int = 0
     owner_stall_ms: int = 0
     follower_stall_ms: int = 0
+    stalls: dict[str, Stall] = field(default_factory=dict)
     canary_skips: int = 0
     peak_mib: float = 0.0
     view_ms: dict[str, float] = field(default_factory=dict)
@@ -48,7 +52,7 @@ class Phase:
 
 
 class Recorder:
-    """Records the phases of a cluster that has a console, a canary and the probe `probed_runner`.
+    """Records the phases of a cluster that has a console, a canary and the probe `step_probe`.
 
     Attributes:
         phase: the measurements so far of the current phase.
@@ -64,7 +68,7 @@ class Recorder:
         for name in voters.ports:
             # A voter verifies its files before it takes part in the cluster, so that stall delays no heartbeat.
             voters.processes.wait_for(f"{name} to serve", partial(voters.get_json, name, "/v1/owner"))
-            self._take_longest_stall_ms(name)
+            self._take_stalls(name)
         self._canary = Canary(voters)
         self._canary_from_s = self._canary.first_s
         self._session = console.sign_in(voters)
@@ -97,9 +101,16 @@ class Recorder:
         phase.canary_skips = self._count_canary_skips()
         owner, term = self._find_owner()
         phase.elections, self._term = term - self._term, term
-        stalls_ms = {name: self._take_longest_stall_ms(name) for name in self._voters.ports}
-        phase.owner_stall_ms = stalls_ms.pop(owner)
-        phase.follower_stall_ms = max(stalls_ms.values())
+        of_owner = self._take_stalls(owner)
+        of_followers = [each for name in self._voters.ports if name != owner for each in self._take_stalls(name)]
+        phase.owner_stall_ms = max(of_owner).cpu_ms
+        phase.follower_stall_ms = max(of_followers).cpu_ms
+        phase.stalls = {
+            "owner, by CPU time": max(of_owner),
+            "owner, by elapsed time": max(of_owner, key=attrgetter("wall_ms")),
+            "followers, by CPU time": max(of_followers),
+            "followers, by elapsed time": max(of_followers, key=attrgetter("wall_ms")),
+        }
         phase.peak_mib = self._voters.peak_rss_mib()
         phase.cpu_s, self._began_cpu_s = self._most_cpu_s_since(self._began_cpu_s), self._cpu_s()
         phase.duration_s, self._began_s = time.time() - self._began_s, time.time()
@@ -124,12 +135,12 @@ class Recorder:
 
         return self._voters.processes.wait_for("an owner", ask_each, every_s=POLL_S)
 
-    def _take_longest_stall_ms(self, name: str) -> int:
-        """Return the longest stall that a voter has recorded since the last call."""
+    def _take_stalls(self, name: str) -> list[Stall]:
+        """Return the stalls that a voter has recorded since the last call, or else an empty one."""
         path = self._voters.probe_path(name)
-        lines = path.read_text(encoding="ascii").split("\n")[:-1] if path.exists() else []
+        lines = path.read_text(encoding="utf-8").split("\n")[:-1] if path.exists() else []
         new, self._stalls_read[name] = lines[self._stalls_read[name] :], len(lines)
-        return max(map(int, new), default=0)
+        return list(map(Stall.parse, new)) or [Stall()]
 
     def _cpu_s(self) -> dict[str, float]:
         return {name: self._voters.processes.cpu_s(name) for name in self._voters.ports}

@@ -5,7 +5,10 @@ import math
 import pytest
 
 from bench.scenarios.required_schedules import DUE, check_growth, check_targets, first_page_s
+from bench.support.canary import first_occurrence_s
 from bench.support.phases import Phase
+from fencepost.runner.planning.due_schedules import next_fire_time_of
+from tests.support.required import COMMAND, Site
 
 
 def missed(checks):
@@ -43,3 +46,13 @@ def test_a_page_about_another_problem_does_not_count(tmp_path):
     assert first_page_s(log, "outstanding") == math.inf
     log.write_text(log.read_text() + "130.5 Required work is outstanding\n160.5 Required work is outstanding\n")
     assert first_page_s(log, "outstanding") == 130.5
+
+
+@pytest.mark.parametrize("applied_ms", [-2_500, -1_001, -999, -1, 1, 1_500])
+async def test_the_canary_counts_no_second_before_its_first_occurrence(applied_ms):
+    site = Site()
+    start_ms = site.at_ms(1)
+    site.clock.now_ms = start_ms + applied_ms
+    await site.apply({"namespace": "demo", "name": "canary", "every_s": 1, "start": site.at(1), **COMMAND})
+    first_ms = next_fire_time_of(site.row("canary")).next_ms
+    assert first_occurrence_s(start_ms // 1000, site.clock.now_ms / 1000) * 1000 == first_ms
