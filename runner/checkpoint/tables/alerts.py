@@ -142,6 +142,11 @@ def scan_open_alerts(members: Members) -> Sliced[OpenAlerts]:
     return OpenAlerts(events, conditions, subscribers, disabled, pagerduty_rule_ids(db))
 
 
+def has_open_event(db: sqlite3.Connection, kind: str, subject: str) -> bool:
+    """Return whether the start of a problem with an event type of its own is recorded, and its end is not."""
+    return db.execute("SELECT 1 FROM troubles WHERE kind = ? AND of = ?", (kind, subject)).fetchone() is not None
+
+
 def all_have_members(db: sqlite3.Connection) -> bool:
     """Return False while an alert of single schedules that was opened before cluster version 5 has no members."""
     query = (

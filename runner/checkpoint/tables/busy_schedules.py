@@ -4,6 +4,7 @@
 
 import json
 import sqlite3
+import sys
 from collections.abc import Collection, Mapping
 from typing import Final
 
@@ -20,26 +21,36 @@ _NEXT_IDS: Final = f"""
     SELECT id FROM busy WHERE id IS NOT NULL"""
 
 
-def ids_after(db: sqlite3.Connection, after: str, limit: int) -> list[str]:
-    """Return the next IDs of busy schedules, in order."""
-    _, *ids = (schedule_id for (schedule_id,) in db.execute(_NEXT_IDS, (after, limit)))
-    return ids
-
-
-def select(
-    query: str, values: Mapping[str, object], namespaces: Collection[str] | None
-) -> Sliced[list[list[tuple[str, str, str]]]]:
-    """Run a query for each slice of busy schedules, and return its sorted results for `slices.merge`.
+class BusyScan:
+    """A pass over the busy schedules in order of ID, which can be read in several parts.
 
     Args:
-        query: SQL that returns a namespace, a name and an ID. `:ids` is a JSON array of the slice's IDs.
+        slices_per_part: how far each call of `select` goes.
     """
-    parts, after = [], ""
-    while True:
-        db = yield
-        ids = ids_after(db, after, SLICE_ROWS)
-        rows = db.execute(query, {**values, "ids": json.dumps(ids)}) if ids else ()
-        parts.append(sorted(row for row in rows if namespaces is None or row[0] in namespaces))
-        if len(ids) < SLICE_ROWS:
-            return parts
-        after = ids[-1]
+
+    def __init__(self, slices_per_part: int = sys.maxsize) -> None:
+        self.is_done = False
+        self._slices_per_part = slices_per_part
+        self._after = ""
+
+    def select(
+        self, query: str, values: Mapping[str, object], namespaces: Collection[str] | None
+    ) -> Sliced[list[list[tuple[str, str, str]]]]:
+        """Run a query for each slice of the next part, and return its sorted results for `slices.merge`.
+
+        Args:
+            query: SQL that returns a namespace, a name and an ID. `:ids` is a JSON array of the slice's IDs.
+        """
+        results: list[list[tuple[str, str, str]]] = []
+        while not self.is_done and len(results) < self._slices_per_part:
+            db = yield
+            ids = self._next_ids(db)
+            rows = db.execute(query, {**values, "ids": json.dumps(ids)}) if ids else ()
+            results.append(sorted(row for row in rows if namespaces is None or row[0] in namespaces))
+        return results
+
+    def _next_ids(self, db: sqlite3.Connection) -> list[str]:
+        _, *ids = (schedule_id for (schedule_id,) in db.execute(_NEXT_IDS, (self._after, SLICE_ROWS)))
+        self.is_done = len(ids) < SLICE_ROWS
+        self._after = max(ids, default=self._after)
+        return ids

@@ -40,6 +40,7 @@ _IS_TROUBLED: Final = "troubled_by IS NOT NULL AND enabled = 1"
 _ALL_BY_NAME: Final = f"schedules_by_name WHERE {_ALL}"
 _DISABLED_BY_NAME: Final = f"schedules_disabled WHERE {DISABLED}"
 _TROUBLED_BY_NAME: Final = "schedules_troubled WHERE troubled_by IS NOT NULL"
+_SELECT_UNHEALTHY: Final = ("namespace, name, schedule_id", "enabled AND deleted_ms IS NULL")
 _SOURCES: Final[dict[Only | None, tuple[str, str]]] = {
     None: (_ALL_BY_NAME, "TRUE"),
     "disabled": (_DISABLED_BY_NAME, "TRUE"),
@@ -147,8 +148,21 @@ def count_all(db: sqlite3.Connection, namespaces: Collection[str] | None) -> int
 
 def scan_unhealthy(namespaces: Collection[str] | None, limit: int) -> Sliced[list[tuple[str, str, str]]]:
     """Return the namespace, name and ID of the first enabled schedules and rules with a problem since their last success."""
-    scan = NameScan(_TROUBLED_BY_NAME, namespaces)
-    return scan.first(limit, "namespace, name, schedule_id", "enabled AND deleted_ms IS NULL")
+    return unhealthy_by_name(namespaces).first(limit, *_SELECT_UNHEALTHY)
+
+
+def unhealthy_by_name(namespaces: Collection[str] | None) -> NameScan:
+    return NameScan(_TROUBLED_BY_NAME, namespaces)
+
+
+def scan_next_unhealthy(scan: NameScan, slice_count: int) -> Sliced[list[tuple[str, str, str]]]:
+    """Return the rows of `scan_unhealthy` that are in the next slices of `unhealthy_by_name`."""
+    found: list[tuple[str, str, str]] = []
+    for _ in range(slice_count):
+        if not scan.is_done:
+            db = yield
+            found += scan.select(db, *_SELECT_UNHEALTHY)
+    return found
 
 
 def newest_results(db: sqlite3.Connection, schedule_ids: Collection[str]) -> dict[str, list[RunEnd]]:

@@ -8,7 +8,8 @@ from typing import Final, NamedTuple
 
 from fencepost.models.schedules import StallKind
 from fencepost.runner.checkpoint.records import Schedule
-from fencepost.runner.checkpoint.tables import busy_schedules, slices
+from fencepost.runner.checkpoint.tables import slices
+from fencepost.runner.checkpoint.tables.busy_schedules import BusyScan
 from fencepost.runner.checkpoint.tables.schema import IS_SCHEDULE, NOT_DELIVERY
 from fencepost.runner.checkpoint.tables.slices import Sliced
 from fencepost.runner.checkpoint.tables.time_jumps import BEFORE_NOW
@@ -70,11 +71,17 @@ class Stall(NamedTuple):
     may_heal: bool = False
 
 
-def scan_suspects(namespaces: Collection[str] | None, now_ms: int) -> Sliced[dict[FullName, str]]:
-    """Return the IDs, ordered by name, of the schedules for which `find_stall` can have a result."""
+def scan_suspects(
+    namespaces: Collection[str] | None, now_ms: int, busy: BusyScan | None = None
+) -> Sliced[dict[FullName, str]]:
+    """Return the IDs, ordered by name, of the schedules for which `find_stall` can have a result.
+
+    Args:
+        busy: limits the search to its next part.
+    """
     old_ms = max(0, now_ms - LATENESS_MS)
     values = {"old_id": f"{old_ms >> 16:08x}-{old_ms & 0xFFFF:04x}~"}
-    parts = yield from busy_schedules.select(_SUSPECTS, values, namespaces)
+    parts = yield from (busy or BusyScan()).select(_SUSPECTS, values, namespaces)
     return (yield from slices.merge(parts))
 
 

@@ -20,7 +20,6 @@ from fencepost.runner.checkpoint.states import lateness
 from fencepost.runner.checkpoint.states.dependency import Upstream, is_followed
 from fencepost.runner.checkpoint.states.outstanding import is_outstanding
 from fencepost.runner.checkpoint.tables import (
-    busy_schedules,
     coverage,
     events,
     job_deadlines,
@@ -28,6 +27,7 @@ from fencepost.runner.checkpoint.tables import (
     slices,
     time_jumps,
 )
+from fencepost.runner.checkpoint.tables.busy_schedules import BusyScan
 from fencepost.runner.checkpoint.tables.outstanding import TASK_PREFIX
 from fencepost.runner.checkpoint.tables.required_chains import chains_through, shortest_limit_ms
 from fencepost.runner.checkpoint.tables.schema import JOB_RUN, JOB_TASK
@@ -99,12 +99,19 @@ class LateWork(NamedTuple):
     latest_ms: int
 
 
-def scan_suspects(namespaces: Collection[str] | None, now_ms: int, freeze: FreezeDeadlines) -> Sliced[list[Suspect]]:
-    """Return the schedules by name, and then the tasks, that `find` must examine."""
+def scan_suspects(
+    namespaces: Collection[str] | None, now_ms: int, freeze: FreezeDeadlines, busy: BusyScan | None = None
+) -> Sliced[list[Suspect]]:
+    """Return the schedules by name, and then the tasks, that `find` must examine.
+
+    Args:
+        busy: limits the search to its next part. Only the last part includes the work that a freeze holds back.
+    """
+    busy = busy or BusyScan()
     db = yield
     values = {"now": now_ms, "shortest": shortest_limit_ms(db)}
-    with_old_runs = yield from busy_schedules.select(_SUSPECTS, values, namespaces)
-    held_back = yield from freeze.suspects(namespaces, now_ms)
+    with_old_runs = yield from busy.select(_SUSPECTS, values, namespaces)
+    held_back = (yield from freeze.suspects(namespaces, now_ms)) if busy.is_done else []
     schedules = yield from slices.merge(with_old_runs + held_back)
     found: list[Suspect] = []
     for batch in slices.batches(schedules.items(), slices.INDEX_SLICE_ROWS):

@@ -4,7 +4,7 @@
 
 import sqlite3
 import sys
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Final
 
@@ -76,16 +76,16 @@ _FIRST_MISS: Final = (
 
 def scan_suspects(namespaces: Collection[str] | None, now_ms: int, limit: int = sys.maxsize) -> Sliced[list[str]]:
     """Return the IDs, ordered by name, of schedules that may be unhealthy. They include the first `limit` that are."""
-    return list((yield from scan_named_suspects(namespaces, now_ms, limit)).values())
-
-
-def scan_named_suspects(
-    namespaces: Collection[str] | None, now_ms: int, limit: int = sys.maxsize
-) -> Sliced[dict[FullName, str]]:
-    """Return the IDs of `scan_suspects` by name."""
     unhealthy = yield from schedule_lists.scan_unhealthy(namespaces, limit)
     stalled = yield from stalls.scan_suspects(namespaces, now_ms)
-    return (yield from slices.merge([unhealthy, ((*name, each) for name, each in stalled.items())]))
+    return list((yield from merge_suspects(unhealthy, stalled)).values())
+
+
+def merge_suspects(
+    unhealthy: Iterable[tuple[str, str, str]], stalled: Mapping[FullName, str]
+) -> Sliced[dict[FullName, str]]:
+    """Return the IDs of the results of `schedule_lists.scan_unhealthy` and `stalls.scan_suspects`, by name."""
+    return slices.merge([unhealthy, ((*name, each) for name, each in stalled.items())])
 
 
 def scan_troubled(suspects: Iterable[str], now_ms: int, limit: int) -> Sliced[list[TroubledForm]]:

@@ -11,19 +11,21 @@ from typing import Final
 from msgspec.structs import replace
 
 from fencepost.conditions import find_of_type, late, outstanding
-from fencepost.conditions.definition import Condition, LateSpan
+from fencepost.conditions.definition import Condition, Finding, LateSpan
 from fencepost.models.cluster import StatusForm
 from fencepost.models.conditions import PausedForm
-from fencepost.models.late import UnknownGroupForm
+from fencepost.models.late import LateGroupForm, UnknownGroupForm
 from fencepost.runner.checkpoint.ops.features import Feature
+from fencepost.runner.checkpoint.tables import alerts, queries
 from fencepost.runner.checkpoint.tables import outstanding as outstanding_table
-from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.outstanding import TASK_PREFIX, Group
 from fencepost.runner.management.advice.outstanding import group_forms, group_without_advice
 from fencepost.runner.management.api import late_search
 from fencepost.runner.management.api.late import late_forms
 from fencepost.runner.management.api.ports import Owner
 from fencepost.runner.management.api.schedule_problems import troubled_forms
+from fencepost.runner.owner.problems import parse_ms
+from fencepost.runner.schedule_spec import STRANDED
 
 OUTSTANDING: Final = outstanding.NAME
 LATE: Final = late.NAME
@@ -110,7 +112,23 @@ class WorkReader:
     def _late(self, db: sqlite3.Connection, suspect: late_search.Suspect) -> list[Condition]:
         fleet = self.owner.fleet(queries.drained_workers(db))
         forms = list(late_forms(db, [suspect], self.now_ms, fleet.diagnose, self.status.cluster_version))
-        return find_of_type(LATE, replace(self.status, late=forms), ()) if forms else []
+        found = []
+        for form in forms:
+            for each in find_of_type(LATE, replace(self.status, late=[form]), ()):
+                finding = replace(each.finding, since_ms=_late_since_ms(db, form, each.finding))
+                found.append(replace(each, finding=finding))
+        return found
+
+
+def _late_since_ms(db: sqlite3.Connection, form: LateGroupForm, finding: Finding) -> int | None:
+    """Return the time from which the delay of a `late` page counts; None to count from when this owner finds it."""
+    for name, namespace, subject in finding.explained_by:
+        # A new owner has yet to meet the workers, so it would page for a symptom whose cause has paged already.
+        if name == STRANDED and alerts.has_open_event(db, STRANDED, f"{namespace}/{subject}"):
+            return None
+    # A run that catches up after an outage is late from the start, but gets the delay in which to finish.
+    run = None if form.run_id is None else queries.run(db, form.run_id)
+    return max(parse_ms(form.since), 0 if run is None else run.created_ms)
 
 
 def _compact(condition: Condition) -> Condition:

@@ -4,25 +4,28 @@ Every schedule can be in trouble at once, and reading them all takes far longer 
 list the work that may have a condition, and a check *examines* only the work whose entry is new, has changed or has
 gone, and a fixed number of the rest in turn. With few problems, that is all of them in every check.
 
+After its first pass, a search reads a fixed number of slices in each check, and reports what it finds part by part.
+
 Only an examination removes a condition. A search spans many reads, and can miss work that is renamed meanwhile.
 
 Once very many schedules of a namespace have the same condition, a page is certain, and the rest of them are a *backlog*.
 A check examines a fixed number of those. The results are *held* and then released together, because each release costs
-a comparison and a page.
+a comparison and a page. A few suspects that appear by themselves are another incident, and pass the backlog.
 """
 
 import sqlite3
-from collections import Counter, OrderedDict
-from collections.abc import Callable, Collection, Iterator, Sequence
+from collections import Counter, OrderedDict, defaultdict
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from itertools import islice
 from typing import Final
 
 from fencepost.conditions.definition import Condition
 from fencepost.models.conditions import PausedForm
-from fencepost.runner.checkpoint.tables import busy_schedules, outstanding, queries, slices
+from fencepost.runner.checkpoint.tables import outstanding, queries, schedule_lists, slices, stalls
+from fencepost.runner.checkpoint.tables.busy_schedules import BusyScan
 from fencepost.runner.checkpoint.tables.slices import Sliced
-from fencepost.runner.management.api import late, schedule_problems
+from fencepost.runner.management.api import late_search, schedule_problems
 from fencepost.runner.management.api.service import Management
 from fencepost.runner.management.api.work_conditions import (
     LATE,
@@ -34,9 +37,12 @@ from fencepost.runner.management.api.work_conditions import (
 )
 from fencepost.runner.management.api.work_queue import Lane, WorkQueue
 from fencepost.runner.owner.problems import paging_facts
+from fencepost.runner.schedule_spec import FullName
 
 SEARCH_SLICES_PER_CHECK: Final = 30
-"""On average, for each search. After one that took more, it rests for so many checks as to make that up."""
+"""For each search, after its first pass."""
+SLICES_PER_PART: Final = 8
+"""The suspects in so many slices are sorted by name, and queued together."""
 RECHECKED: Final = 200
 """Per check, both of the work that calls for a page and of the work that may come to."""
 OUTAGE_SIZE: Final = 2_000
@@ -45,14 +51,15 @@ BACKLOG_PER_CHECK: Final = 250
 """For all backlogs together. An examination takes about a millisecond, so this is 2.5% of a core."""
 HELD_CHECKS: Final = 90
 """The results of a long backlog are released this often."""
-SAMPLED: Final = 50
-"""Busy schedules that a check examines while the search for late work rests or is still running."""
+MAX_PASSING: Final = 50
+"""If a check lists at most so many new suspects for a backlog, they do not wait in it."""
 SLICES_PER_ROUND: Final = 16
 """Enough for a search of a small site, which must put work in order before it is examined."""
 READS_PER_ROUND: Final = 10
 WORK_PER_READ: Final = 5
 """A schedule with a long backfill takes milliseconds."""
 _RECHECK_LANE: Final[Lane] = ("", "")
+_PASSING_LANE: Final[Lane] = ("", "passing")
 _LISTED: Final = "listed"
 """The entry of a search that shows only that work is a suspect."""
 
@@ -67,24 +74,31 @@ class _Search:
         entries: by `work_id`, in the order in which pages name them. A value changes if the condition may have. It is
             None for work that only an examination has found, or that awaits one because the search no longer lists it.
         seen: the work that the running search has listed.
-        slice_count: of the running search.
-        rest: the checks until it starts again.
+        has_news: the running search has listed something that the last one did not.
+        slices_left: in this check. The first pass has no limit.
     """
 
     entries: dict[str, object] = field(default_factory=dict)
     conditions: dict[str, tuple[Condition, ...]] = field(default_factory=dict)
     running: Sliced[None] | None = None
     seen: set[str] = field(default_factory=set)
-    slice_count: int = 0
-    rest: int = 0
+    has_news: bool = False
+    slices_left: int = 0
     has_finished: bool = False
+
+    @property
+    def may_read(self) -> bool:
+        return self.running is not None and (self.slices_left > 0 or not self.has_finished)
+
+    @property
+    def may_find_more(self) -> bool:
+        return self.running is not None and (self.has_news or not self.has_finished)
 
     def read_slice(self, db: sqlite3.Connection) -> None:
         assert self.running is not None, "only a running search is read"
-        self.slice_count += 1
+        self.slices_left -= 1
         if slices.advance(self.running, db) is not None:
             self.running, self.has_finished = None, True
-            self.rest = self.slice_count // SEARCH_SLICES_PER_CHECK
 
 
 class WorkTracker:
@@ -109,8 +123,8 @@ class WorkTracker:
         self._held_checks = 0
         # In the order of their last examination. Time alone can make the `watched` work call for a page.
         self._paging, self._watched = OrderedDict[str, None](), OrderedDict[str, None]()
-        self._sampled_until = ""
-        self._needs_sample = False
+        self._new_suspects = defaultdict[Lane, list[str]](list)  # since the last check began
+        self._now_ms = 0
         self._finds_late_work = False
         self._has_seen_all = False
 
@@ -129,7 +143,7 @@ class WorkTracker:
 
     def may_find_more(self, name: str, namespace: str) -> bool:
         """Return whether suspects of a condition have yet to be listed or examined. The namespace "" stands for all."""
-        if name in self._searches and self._searches[name].running is not None:
+        if name in self._searches and self._searches[name].may_find_more:
             return True
         return any(lane[0] == name and namespace in {"", lane[1].rstrip("/")} for lane in self._queue.lanes)
 
@@ -142,7 +156,7 @@ class WorkTracker:
         """Yield the reads of one check, in rounds of a bounded size. The next check does what the caller leaves undone."""
         self._begin_check(reader)
         searches = self._searches.values()
-        while self._next_lane() or any(each.running for each in searches):
+        while self._next_lane() or any(each.may_read for each in searches):
             yield self._round(reader)
         self._has_seen_all = self._has_seen_all or all(each.has_finished for each in searches)
 
@@ -173,19 +187,26 @@ class WorkTracker:
             self._finds_late_work, self._has_seen_all = reader.finds_late_work, False
             of_late = self._searches[LATE]
             self._searches[LATE] = _Search(dict.fromkeys(of_late.entries), of_late.conditions)
+        self._now_ms = reader.now_ms
         for name, search in self._searches.items():
-            if search.rest:
-                search.rest -= 1
-            elif search.running is None:
-                search.running, search.slice_count = self._search(name, reader), 0
+            search.slices_left = SEARCH_SLICES_PER_CHECK
+            if search.running is None:
+                search.running, search.has_news = self._search(name, reader), False
                 slices.advance(search.running, None)
+        self._let_few_pass_backlogs()
         self._allowance = BACKLOG_PER_CHECK
         # A backlog takes the time of the work that has been paged already.
         has_backlog = any(map(self._is_backlog, self._outages))
         for turn in (self._watched,) if has_backlog else (self._paging, self._watched):
             for work in islice(turn, RECHECKED):
                 self._queue.add(work, _RECHECK_LANE)
-        self._needs_sample = reader.finds_late_work and self._searches[LATE].slice_count >= SEARCH_SLICES_PER_CHECK
+
+    def _let_few_pass_backlogs(self) -> None:
+        for lane, suspects in self._new_suspects.items():
+            if len(suspects) <= MAX_PASSING and self._is_backlog(lane):
+                for work in suspects:
+                    self._queue.move(work, _PASSING_LANE)
+        self._new_suspects.clear()
 
     def _is_backlog(self, lane: Lane) -> bool:
         return self.may_pace and lane in self._outages and lane in self._queue.lanes
@@ -195,22 +216,13 @@ class WorkTracker:
         return self._queue.next_lane(self._outages if is_used_up else ())
 
     def _round(self, reader: WorkReader) -> Iterator[Read]:
-        if self._needs_sample:
-            yield self._sample_busy_schedules
         for search in self._searches.values():
             for _ in range(SLICES_PER_ROUND):
-                if search.running is not None:
+                if search.may_read:
                     yield search.read_slice
         for _ in range(READS_PER_ROUND):
             if self._next_lane():
                 yield lambda db: self._examine_next(db, reader)
-
-    def _sample_busy_schedules(self, db: sqlite3.Connection) -> None:
-        """Queue a few schedules with unfinished runs. If very many become late together, these show it at once."""
-        ids = busy_schedules.ids_after(db, self._sampled_until, SAMPLED)
-        self._needs_sample, self._sampled_until = False, ids[-1] if ids else ""
-        for schedule_id in ids:
-            self._queue.add(schedule_id, _RECHECK_LANE)
 
     def _search(self, name: str, reader: WorkReader) -> Sliced[None]:
         """List the work that may have a condition, and queue whatever differs from the last search."""
@@ -219,9 +231,9 @@ class WorkTracker:
         if name == OUTSTANDING:
             yield from self._list_outstanding()
         elif name == LATE and reader.finds_late_work:
-            yield from self._list_late(reader.now_ms)
+            yield from self._list_late()
         elif name == UNHEALTHY:
-            yield from self._list_unhealthy(reader.now_ms)
+            yield from self._list_unhealthy()
         elif name == PAUSE_OVERDUE:
             yield from self._list_paused(reader)
         for batch in slices.batches(list(search.entries), slices.INDEX_SLICE_ROWS):
@@ -249,15 +261,24 @@ class WorkTracker:
                 return
             after = rows[-1][:2]
 
-    def _list_late(self, now_ms: int) -> Sliced[None]:
-        suspects = yield from late.scan_suspects(self._management, None, now_ms)
-        for batch in slices.batches(suspects, slices.INDEX_SLICE_ROWS):
-            for namespace, work in batch:
-                self._note(LATE, work_id(namespace, work), namespace)
-            yield
+    def _list_late(self) -> Sliced[None]:
+        busy, freeze = BusyScan(SLICES_PER_PART), self._management.freeze_deadlines
+        while not busy.is_done:
+            suspects = yield from late_search.scan_suspects(None, self._now_ms, freeze, busy)
+            for batch in slices.batches(suspects, slices.INDEX_SLICE_ROWS):
+                for namespace, work in batch:
+                    self._note(LATE, work_id(namespace, work), namespace)
+                yield
 
-    def _list_unhealthy(self, now_ms: int) -> Sliced[None]:
-        suspects = yield from schedule_problems.scan_named_suspects(None, now_ms)
+    def _list_unhealthy(self) -> Sliced[None]:
+        by_name, busy = schedule_lists.unhealthy_by_name(None), BusyScan(SLICES_PER_PART)
+        while not (by_name.is_done and busy.is_done):
+            unhealthy = yield from schedule_lists.scan_next_unhealthy(by_name, SLICES_PER_PART)
+            stalled = yield from stalls.scan_suspects(None, self._now_ms, busy)
+            suspects = yield from schedule_problems.merge_suspects(unhealthy, stalled)
+            yield from self._note_unhealthy(suspects)
+
+    def _note_unhealthy(self, suspects: Mapping[FullName, str]) -> Sliced[None]:
         known = self._searches[UNHEALTHY].entries
         for batch in slices.batches(suspects.items(), slices.INDEX_SLICE_ROWS):
             db = yield
@@ -280,14 +301,17 @@ class WorkTracker:
         search.seen.add(work)
         if search.entries.get(work) == entry:
             return
-        search.entries[work] = entry
+        search.entries[work], search.has_news = entry, True
+        # Tasks have a lane of their own, because conditions of the status are symptoms of theirs.
+        lane = (name, f"{namespace}/" if "/" in work else namespace)
+        if len(self._new_suspects[lane]) <= MAX_PASSING:
+            self._new_suspects[lane].append(work)
         if entry is _LISTED and any(
             each.name == name for each in self._held.get(work, search.conditions.get(work, ()))
         ):
             return  # an examination was ahead of the search
-        # Tasks have a lane of their own, because conditions of the status are symptoms of theirs.
-        lane = (name, f"{namespace}/" if "/" in work else namespace)
-        if name == UNHEALTHY:  # it accompanies the other conditions, so their lanes are more telling
+        # `UNHEALTHY` accompanies the other conditions, so their lanes are more telling.
+        if name == UNHEALTHY or self._queue.lane_of(work) == _PASSING_LANE:
             self._queue.add(work, lane)
         else:
             self._queue.move(work, lane)
@@ -296,9 +320,9 @@ class WorkTracker:
         for _ in range(WORK_PER_READ):
             if (lane := self._next_lane()) and (work := self._queue.pop(lane)):
                 self._allowance -= lane in self._outages
-                self._examine(db, reader, work)
+                self._examine(db, reader, work, may_hold=lane != _PASSING_LANE)
 
-    def _examine(self, db: sqlite3.Connection, reader: WorkReader, work: str, *, may_hold: bool = True) -> None:
+    def _examine(self, db: sqlite3.Connection, reader: WorkReader, work: str, *, may_hold: bool) -> None:
         pause = self._searches[PAUSE_OVERDUE].entries.get(work)
         found = tuple(reader.conditions(db, work, pause if isinstance(pause, PausedForm) else None))
         lanes = _paging_lanes(found)
@@ -355,10 +379,7 @@ class WorkTracker:
             if search.entries.get(work) is None:
                 search.entries.pop(work, None)
             return
-        if work not in search.entries:
-            search.entries[work] = None
-            if found[0].name == LATE:  # a sample has found it, so there may be many more
-                search.rest = 0
+        search.entries.setdefault(work, None)
         search.conditions[work] = found
 
 

@@ -10,13 +10,16 @@ import pytest
 
 from fencepost.runner.checkpoint.ops.schedule_ops import Trigger
 from fencepost.runner.checkpoint.states.lateness import DEFAULT_WITHIN_MS
+from fencepost.runner.checkpoint.tables import busy_schedules
 from fencepost.runner.management.advice import outstanding as advice
 from fencepost.runner.management.api import condition_monitor, work_tracker
 from fencepost.runner.management.api.work_conditions import WorkReader
 from fencepost.runner.owner.health_watch import HealthWatch
 from fencepost.runner.owner.rule_alerts import PageDraft
 from fencepost.worker.protocol.resources import Resources
+from fencepost.worker.protocol.task_form import TaskForm
 from tests.runner.management.test_condition_monitor import reporting
+from tests.runner.management.test_late_alerts import submit
 from tests.runner.management.test_outstanding_alerts import failing, resolve
 from tests.support.clock import simulate
 from tests.support.large_site import DUE_MINUTE, large_site
@@ -34,7 +37,6 @@ def small_checks(monkeypatch):
     monkeypatch.setattr(condition_monitor, "COMPARED_PER_CHECK", 10)
     monkeypatch.setattr(work_tracker, "READS_PER_ROUND", 5)
     monkeypatch.setattr(work_tracker, "RECHECKED", RECHECKED)
-    monkeypatch.setattr(work_tracker, "SAMPLED", 6)
 
 
 @asynccontextmanager
@@ -252,15 +254,90 @@ def test_an_outage_that_is_resolved_during_its_backlog_ends_without_a_further_pa
     simulate(check)
 
 
-@pytest.mark.usefixtures("small_checks")
-def test_work_that_becomes_late_together_pages_while_the_search_for_it_rests(monkeypatch):
+@pytest.mark.usefixtures("slow_backlog")
+def test_a_later_failure_does_not_wait_for_the_backlog_of_its_namespace():
+    async def check():
+        async with paged_cluster(await large_site(failed=2 * CUSTOMERS)) as (one, worker):
+            await serve(worker, 72)
+            pages = await fail_a_payment(one, worker, "salaries") + await serve(worker, 60)
+            assert alerts(pages) == [("trigger", "demo/outstanding/salaries")]
+
+    simulate(check)
+
+
+@pytest.fixture
+def slow_search(monkeypatch):
+    """A slice has 5 schedules, and a part 2 slices. A check reads about two parts."""
+    monkeypatch.setattr(busy_schedules, "SLICE_ROWS", 5)
+    monkeypatch.setattr(work_tracker, "SLICES_PER_PART", 2)
+    monkeypatch.setattr(work_tracker, "SEARCH_SLICES_PER_CHECK", 10)
+
+
+@pytest.mark.usefixtures("slow_search")
+def test_work_that_becomes_late_together_pages_before_the_search_for_it_finishes():
     async def check():
         site = await large_site(late=CUSTOMERS)
         site.clock.now_ms = site.at_ms(DUE_MINUTE) + DEFAULT_WITHIN_MS - 25_000
         async with paged_cluster(site) as (_, worker):
             worker.slots = 0
             assert await serve(worker, 25) == []
-            assert ("trigger", "late/*") in alerts(await serve(worker, 56))
+            (first,) = await serve(worker, 56)
+            assert alerts([first]) == [("trigger", "late/*")]
+            assert paged_count([first]) < CUSTOMERS
+            assert paged_count([first, *await serve(worker, 200)]) == CUSTOMERS
 
-    monkeypatch.setattr(work_tracker, "SEARCH_SLICES_PER_CHECK", 1)
+    simulate(check)
+
+
+@pytest.mark.usefixtures("slow_search")
+def test_a_long_search_is_spread_evenly_over_the_checks():
+    async def check():
+        async with paged_cluster(await large_site(late=CUSTOMERS)) as (_, worker):
+            worker.slots = 0
+            await serve(worker, 20)
+            for _ in range(10):
+                with spying(busy_schedules.BusyScan, "_next_ids") as read:
+                    await serve(worker, 12)
+                assert 0 < read.call_count <= 2 * 2 * 10, "two searches, in at most two checks"
+
+    simulate(check)
+
+
+def test_owners_that_last_less_than_the_delay_page_for_late_work_once():
+    async def check():
+        async with paged_cluster() as (one, worker):
+            worker.tasks = [TaskForm("pay")]
+            await submit(one)
+            await worker.launched()
+            pages = await serve(worker, 100)
+            for _ in range(6):
+                await fail_over(worker)
+                pages += await serve(worker, 16)
+            assert alerts(pages) == [("trigger", "demo/late/pay")]
+
+    simulate(check)
+
+
+def test_a_new_owner_does_not_page_for_late_work_whose_cause_has_paged():
+    async def check():
+        async with paged_cluster() as (one, worker):
+            await submit(one)
+            assert [key for _, key in alerts(await serve(worker, 400))] == ["demo/stranded/task/pay"]
+            for _ in range(3):
+                await fail_over(worker)
+                assert await serve(worker, 24) == []
+
+    simulate(check)
+
+
+def test_work_that_catches_up_after_an_outage_has_the_delay_in_which_to_finish():
+    async def check():
+        site = await large_site(unplanned=1)
+        await site.apply(pools=[{"name": "default", "limit": 8}])  # so that cluster time is the present
+        async with paged_cluster(site) as (_, worker):
+            claim = await worker.launched()
+            assert await serve(worker, 20) == []
+            await worker.report(worker.finish(claim))
+            assert await serve(worker, 60) == []
+
     simulate(check)
