@@ -139,6 +139,7 @@ class Maintenance:
         self._not_before_mono_s = self._tick_began_s = clock.mono_s()
         self._is_save_postponed = False
         self._save_at_bytes = MIN_UNSAVED_BYTES
+        self._rows_s = 0.0  # spent on writing cached rows for the next save
         # At the last WAL check: the last and applied indices, whether the WAL was pinned, and whether the disk was full.
         self._wal_checked_at: tuple[int, int, bool, bool] | None = None
         self._voters, self._shrink_at_s, self._is_truncation_due = len(identity.members), clock.mono_s(), False
@@ -446,7 +447,7 @@ class Maintenance:
     def _commit_if_due(self) -> None:
         """Commit checkpoint.db once the unsaved changes reach their size or age limit; large saves are staggered.
 
-        A full disk, a detached flush or an open trial postpones the commit.
+        A full disk, a detached flush or an open trial postpones the commit. So does a long write of the cached rows.
         """
         unsaved_bytes, now_s, wall_ms = self._checkpoint.unsaved_bytes, self._now_s(), self._wall_ms()
         is_large = unsaved_bytes >= LARGE_SAVE_BYTES
@@ -460,11 +461,17 @@ class Maintenance:
             and self._checkpoint.request_idle()
             and self._disk_space.recheck()
         ):
+            has_cached_rows = self._checkpoint.needs_flush
             self._checkpoint.write()
             written_s = self._now_s()
+            self._rows_s += written_s - now_s
+            if has_cached_rows and self._is_long_tick:
+                self._is_save_postponed = True
+                return
             self._checkpoint.commit()
             self._saved_mono_s, self._saved_wall_ms = now_s, wall_ms
-            self._save_at_bytes = next_save_bytes(unsaved_bytes, written_s - now_s, self._now_s() - written_s)
+            self._save_at_bytes = next_save_bytes(unsaved_bytes, self._rows_s, self._now_s() - written_s)
+            self._rows_s = 0.0
 
     def _send_snapshots(self) -> None:
         """Send snapshots to peers that need one; mark our tables corrupt if the copy is corrupt."""

@@ -16,7 +16,7 @@ from heapq import nlargest
 from operator import attrgetter
 from typing import Any, Final, NamedTuple
 
-from fencepost.runner.checkpoint.tables.schema import EXPIRING, FAILED_ATTEMPT, JOB_RUN, JOB_TASK, RUN_TASK
+from fencepost.runner.checkpoint.tables.schema import FAILED_ATTEMPT, JOB_RUN, JOB_TASK, RUN_TASK
 from fencepost.runner.ids import is_worker_listed
 
 WINDOW_MS: Final = 900_000
@@ -55,8 +55,8 @@ _SUCCESSES: Final = (
     f"{_WINNERS} runs_of_task WHERE namespace = :namespace AND {RUN_TASK} = :work ORDER BY run_id DESC",
 )
 _UNDRAINED: Final = (
-    "SELECT json_extract(fact, '$.worker'), at_ms FROM events INDEXED BY events_expiring"
-    f" WHERE {EXPIRING} AND at_ms >= ? AND op = 'undrain'"
+    "SELECT json_extract(fact, '$.worker'), at_ms FROM events INDEXED BY events_of_undrains"
+    " WHERE op = 'undrain' AND at_ms >= ?"
 )
 
 

@@ -565,6 +565,7 @@ _INDEXES: Final = (
     f"CREATE INDEX events_of_pauses ON events ({FACT_NAME}, revision) WHERE op = 'disable'",
     f"CREATE INDEX events_of_applies ON events ({FACT_NAME}, at_ms) WHERE op = 'apply'",
     "CREATE INDEX events_of_freezes ON events (revision, ordinal) WHERE op = 'freeze'",
+    "CREATE INDEX events_of_undrains ON events (at_ms) WHERE op = 'undrain'",
     f"CREATE INDEX events_of_changes ON events (revision, ordinal) WHERE {CHANGES}",
     f"CREATE INDEX events_of_replacements ON events (revision, ordinal) WHERE {REPLACEMENTS}",
     f"CREATE INDEX events_of_resolutions ON events (revision, ordinal) WHERE {RESOLUTIONS}",

@@ -6,7 +6,7 @@ from contextlib import closing
 import pytest
 
 from fencepost.cluster.messages import Append, Piece, PieceKept
-from fencepost.cluster.raft.maintenance import MAX_UNSAVED_S, TARGET_STALL_S, staggered_save_delay_s
+from fencepost.cluster.raft.maintenance import MAX_UNSAVED_S, MIN_UNSAVED_BYTES, TARGET_STALL_S, staggered_save_delay_s
 from fencepost.cluster.snapshot.copy import make_copy
 from tests.support.raft import ReplicaHarness
 from tests.support.state_machine import appended
@@ -120,6 +120,22 @@ def test_saves_come_sooner_only_if_they_would_take_long(
         follower.replica.tick()
     assert len(stalls_s) == expected_saves
     assert max(stalls_s) < 1.2 * TARGET_STALL_S
+
+
+def test_a_long_write_of_rows_leaves_the_pages_to_the_next_tick(follower, monkeypatch):
+    checkpoint, write, ticks = follower.checkpoint, follower.checkpoint.write, []
+
+    def write_slowly():
+        follower.clock.mono += 0.08 * checkpoint.needs_flush
+        write()
+
+    monkeypatch.setattr(checkpoint, "write", write_slowly)
+    follower.receive("node2", 1, Append(2, 1, 0, ((1, b"\x00" + b"a" * MIN_UNSAVED_BYTES),)), tick=False)
+    for _ in range(4):
+        follower.replica.tick()
+        ticks.append((checkpoint.applied_index, checkpoint.needs_flush, checkpoint.unsaved_bytes > 0))
+    written = ticks.index((2, False, True))
+    assert ticks[written + 1] == (2, False, False)
 
 
 def test_a_long_apply_and_a_long_save_never_share_a_tick(follower, monkeypatch):

@@ -15,6 +15,7 @@ from fencepost.runner.checkpoint.apply.schedules import check_apply
 from fencepost.runner.checkpoint.ops import VERSION
 from fencepost.runner.checkpoint.ops.management_ops import Operation, RewindClock
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Origin, Pruning
+from fencepost.runner.checkpoint.tables.failures import find_failures
 from fencepost.runner.checkpoint.tables.slices import INDEX_SLICE_ROWS
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.management.advice.stopped_work import MAX_EXAMINED, notes_on, notes_on_stop
@@ -23,7 +24,7 @@ from fencepost.runner.management.api.probes import scan_overview
 from fencepost.runner.management.api.routes import management_routes
 from fencepost.runner.owner.health_watch import HealthWatch
 from fencepost.runner.owner.stranded import SLICE_ROWS, Survey
-from tests.support.large_site import large_site, name_of, undoing_changes
+from tests.support.large_site import large_site, name_of, run_of, undoing_changes
 from tests.support.management import OPERATOR, RECOVERY, TOKENS, decoded
 from tests.support.required import DAY_MS, schedule
 from tests.support.route_requests import NEWCOMER, NEWCOMER_TOKEN, Call, add_other_work, requests
@@ -181,6 +182,15 @@ async def test_the_checks_of_conditions_stay_within_the_budget(site, monkeypatch
                 break
     meter.assert_within_budget(max_sql_steps=80_000)  # a slice of late schedules that each have a dependant
     assert expected <= set(site.db.execute(logged))
+
+
+async def test_failures_soon_after_a_large_apply_stay_within_the_budget(site):
+    site.db.execute("UPDATE events SET at_ms = ? WHERE op = 'apply'", (site.clock.now_ms,))
+    site.fail(run_of(site, "late", 2))
+    with metering(site) as meter:
+        found = find_failures(site.db, site.clock.now_ms)
+    meter.assert_within_budget(max_sql_steps=10_000)
+    assert found.rows_read > 0
 
 
 async def test_the_survey_of_waiting_work_stays_within_the_budget(site):
