@@ -72,6 +72,10 @@ FIELD_ROLES: Final[Mapping[Kind, Mapping[str, Role]]] = {
     },
 }
 
+_LIMITS: Final = {
+    kind: [name for name, role in roles.items() if role is Role.LIMIT] for kind, roles in FIELD_ROLES.items()
+}
+
 POD_SPEC_LIMITS: Final = ("activeDeadlineSeconds", "resources")
 """The limits in a pod's `spec`. Each container of `CONTAINER_LISTS` also has its own `resources`."""
 CONTAINER_LISTS: Final = ("containers", "initContainers")
@@ -79,8 +83,9 @@ CONTAINER_LISTS: Final = ("containers", "initContainers")
 
 def work_fields(target: Target) -> dict[str, Any]:
     """Return a target as JSON, with its kind and without its limits."""
-    roles = FIELD_ROLES[kind_of(target)]
-    fields = {name: value for name, value in to_builtins(target).items() if roles.get(name) is not Role.LIMIT}
+    fields: dict[str, Any] = to_builtins(target)
+    for name in _LIMITS[kind_of(target)]:
+        fields.pop(name, None)
     if isinstance(target, PodTarget) and target.spec is not None:
         fields["spec"] = _without_pod_limits(target.spec)
     return fields

@@ -7,6 +7,7 @@ A search starts at its first date and passes the later records of one `id`, whos
 
 import sqlite3
 from collections.abc import Iterable, Sequence
+from functools import lru_cache
 from typing import Final
 
 from msgspec.structs import astuple
@@ -39,6 +40,12 @@ _SKIPPED_RUNS: Final = (
     f"SELECT ref FROM period_records WHERE {_OF_ID} AND last_day >= ? AND first_day <= ? AND role = 'skipped'"
     " ORDER BY last_day, ref"
 )
+_SET_SUCCEEDED_UNLESS_SKIPS: Final = """
+    UPDATE period_records SET result = 'succeeded' WHERE namespace = ?1 AND once_id = ?2 AND last_day = ?3 AND ref = ?4
+    AND NOT EXISTS (
+        SELECT 1 FROM period_records
+        WHERE namespace = ?1 AND once_id = ?2 AND last_day >= ?3 AND first_day <= ?3 AND role = 'skipped'
+    )"""
 _NEWEST: Final = f"SELECT {_COLUMNS} FROM period_records WHERE {_OF_ID} ORDER BY last_day DESC, ref DESC LIMIT ?"
 _RANGES: Final = (
     f"SELECT {_COLUMNS} FROM {_OF_SCHEDULE} AND until_ms >= ? AND at_ms <= ? AND ref GLOB '~*'"
@@ -50,20 +57,26 @@ _OLD_WITHOUT_RUN: Final = f"""
     ) WHERE NOT EXISTS (SELECT 1 FROM runs WHERE run_id = substr(ref, 1, instr(ref, '/') - 1)) ORDER BY last_day, ref LIMIT ?"""
 
 
+@lru_cache(maxsize=256)  # the runs of a burst share their period
+def stored_days(dates: Dates) -> tuple[str, str]:
+    """Return the `first_day` and `last_day` of these dates."""
+    return dates.first.isoformat(), dates.last.isoformat()
+
+
 def within(db: sqlite3.Connection, namespace: str, once_id: str, dates: Dates) -> list[PeriodRecord]:
     """Return the records that overlap these dates, oldest first."""
-    values = (namespace, once_id, dates.first.isoformat(), dates.last.isoformat())
+    values = (namespace, once_id, *stored_days(dates))
     return [PeriodRecord(*row) for row in db.execute(_WITHIN, values)]
 
 
 def has_any(db: sqlite3.Connection, namespace: str, once_id: str, dates: Dates) -> bool:
-    values = (namespace, once_id, dates.first.isoformat(), dates.last.isoformat())
+    values = (namespace, once_id, *stored_days(dates))
     return db.execute(_ANY, values).fetchone() is not None
 
 
 def skipped_run_ids(db: sqlite3.Connection, namespace: str, once_id: str, dates: Dates) -> list[str]:
     """Return the skipped runs whose periods overlap these dates. Some may have been pruned."""
-    values = (namespace, once_id, dates.first.isoformat(), dates.last.isoformat())
+    values = (namespace, once_id, *stored_days(dates))
     return [ref.partition("/")[0] for (ref,) in db.execute(_SKIPPED_RUNS, values)]
 
 
@@ -94,6 +107,11 @@ def add_successes(db: sqlite3.Connection, successes: Sequence[Success]) -> None:
 def set_result(db: sqlite3.Connection, key: tuple[str, str, str, str], result: Result) -> bool:
     """Update the record with this namespace, `id`, last day and `ref`; return False if there is none."""
     return db.execute(f"UPDATE period_records SET result = ? WHERE {_BY_KEY}", (result, *key)).rowcount > 0
+
+
+def set_succeeded_unless_skips(db: sqlite3.Connection, key: tuple[str, str, str, str]) -> bool:
+    """Like `set_result`, but also write nothing and return False if the period of that day has a skipped run."""
+    return db.execute(_SET_SUCCEEDED_UNLESS_SKIPS, key).rowcount > 0
 
 
 def delete(db: sqlite3.Connection, records: Iterable[PeriodRecord]) -> None:

@@ -55,10 +55,8 @@ def take_period(commit: Commit, run: Run) -> None:
         _hold(commit, run, stamp)
 
 
-def take_unrecorded_period(commit: Commit, run: Run) -> bool:
-    """Like `take_period`, for the short path. Write nothing and return False if the period has any record."""
-    stamp = current_stamp(commit, run)
-    assert stamp is not None, "the caller has checked that `once` applies"
+def take_unrecorded_period(commit: Commit, run: Run, stamp: Stamp) -> bool:
+    """Like `take_period`, given the run's `current_stamp`. Write nothing and return False if the period has any record."""
     if stamp.role is not None or has_records(commit, run.namespace, stamp):
         return False
     _hold(commit, run, stamp)

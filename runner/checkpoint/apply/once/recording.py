@@ -40,7 +40,7 @@ def record_stamped_run(commit: Commit, run: Run, stamp: Stamp, attempts: Sequenc
     if role is not None or stamp.role is not None:
         note_change(commit, run, stamp)
     if role == "launched" and stamp.role in {None, "launched"}:
-        update_result(commit, run, stamp)
+        _update_result(commit, run, stamp)
         return as_launched(run, stamp)
     return put_records(commit, run, stamp, role)
 
@@ -50,7 +50,7 @@ def as_launched(run: Run, stamp: Stamp) -> Run:
     return rules.with_stamp(run, replace(stamp, role="launched"))
 
 
-def update_result(commit: Commit, run: Run, stamp: Stamp) -> None:
+def _update_result(commit: Commit, run: Run, stamp: Stamp) -> None:
     """Store the result of a run that has launched. Its records keep the work that its last permit covered."""
     result = rules.result_of(run)
     for once in stamp.checks:
@@ -82,18 +82,22 @@ def insert_records(commit: Commit, run: Run, stamp: Stamp, role: Role) -> None:
 
 
 def _record_of(run: Run, stamp: Stamp, once: Once, role: Role, work: str | None) -> PeriodRecord:
-    dates = period_dates(once.per, stamp.day) if role == "skipped" else Dates(stamp.day, stamp.day)
+    if role == "skipped":
+        first_day, last_day = period_records.stored_days(period_dates(once.per, stamp.day))
+    else:
+        first_day = last_day = stamp.day.isoformat()
+    at_ms = due_ms(run)
     return PeriodRecord(
         namespace=run.namespace,
         once_id=once.id,
-        last_day=dates.last.isoformat(),
+        last_day=last_day,
         ref=rules.ref_of(run),
-        first_day=dates.first.isoformat(),
+        first_day=first_day,
         role=role,
         result=rules.result_of(run),
         schedule_id=run.schedule_id,
-        at_ms=due_ms(run),
-        until_ms=due_ms(run),
+        at_ms=at_ms,
+        until_ms=at_ms,
         is_scheduled=run.scheduled_for_ms is not None,
         work=work,
         is_forced=stamp.force is not None,

@@ -6,9 +6,8 @@ from msgspec.structs import replace
 from fencepost.runner.checkpoint.apply import notifications
 from fencepost.runner.checkpoint.apply.admission import decide_permit, with_utc_offset
 from fencepost.runner.checkpoint.apply.once import recording
-from fencepost.runner.checkpoint.apply.once.holders import has_current_stamp, is_under_once
 from fencepost.runner.checkpoint.apply.once.permit import take_unrecorded_period
-from fencepost.runner.checkpoint.apply.once.skips import may_settle_skips
+from fencepost.runner.checkpoint.apply.short_path import periods
 from fencepost.runner.checkpoint.apply.write_run import effective_idempotent, pass_slot_to_next_run
 from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp, ClaimOp, ReportOp
 from fencepost.runner.checkpoint.ops.features import Feature
@@ -35,7 +34,7 @@ def claim(commit: Commit, op: ClaimOp) -> OpResult | None:
     if run is None or op.without_unset or not _is_ready(commit, run) or not _may_claim(commit, run, op):
         return None
     run = with_utc_offset(run, op)
-    if not has_current_stamp(commit, run):
+    if not periods.is_ordinary(run, cache.schedule_of(run)):
         return None
     assert head.owner is not None, "see `applies_to`"
     attempt = Attempt(
@@ -99,7 +98,9 @@ def admit(commit: Commit, op: AdmitOp) -> OpResult | None:
         return None  # the general path may withdraw it, or store the setting
     run = commit.cache.run(admitted.run_id)
     assert run is not None, "its permit was decided a moment ago"
-    if is_under_once(commit, run) and not take_unrecorded_period(commit, run):
+    if not periods.is_ordinary(run, commit.cache.schedule_of(run)):
+        return None
+    if (stamp := stamp_of(run)) is not None and not take_unrecorded_period(commit, run, stamp):
         return None  # the general path may skip it
     commit.head = replace(commit.head, token_counter=commit.head.token_counter + 1)
     commit.cache.put_attempt(replace(admitted, revision=commit.revision))
@@ -123,8 +124,9 @@ def report(commit: Commit, op: ReportOp) -> OpResult | None:
     reporter = (sent.attempt, op.worker, sent.ledger, commit.head.generation)
     if reporter != (attempt.n, attempt.worker, attempt.ledger, attempt.generation) or sent.host is not UNSET:
         return None
-    is_edited = effective_idempotent(run, commit.cache.schedule_of(run).spec) is not run.idempotent
-    if is_edited or not has_current_stamp(commit, run):
+    schedule = commit.cache.schedule_of(run)
+    is_edited = effective_idempotent(run, schedule.spec) is not run.idempotent
+    if is_edited or not periods.is_ordinary(run, schedule):
         return None  # the general path stores the edit
     if type(sent) is Finish:
         return _succeed(commit, run, attempt, sent)
@@ -161,9 +163,10 @@ def _succeed(commit: Commit, run: Run, attempt: Attempt, finish: Finish) -> OpRe
         return None  # the general path clears that
     if not 0 <= finish.ended_ms <= MAX_TIMESTAMP_MS or cache.dependants(run.namespace, run.schedule):
         return None
-    stamp = stamp_of(run)
-    if stamp is not None and may_settle_skips(commit, run, stamp):
-        return None
+    if (stamp := stamp_of(run)) is not None:
+        if not periods.record_success(commit, run, stamp):
+            return None
+        run = recording.as_launched(run, stamp)
     commit.put_attempt(
         replace(
             accepted,
@@ -179,9 +182,6 @@ def _succeed(commit: Commit, run: Run, attempt: Attempt, finish: Finish) -> OpRe
     kind = routine_events.SUCCEEDED if finish.accepted is None else routine_events.SUCCEEDED_AT_ONCE
     commit.audit_routine(kind, attempt.worker, run.run_id, attempt.n)
     succeeded = replace(run, state=_SUCCEEDED, ended_ms=commit.now_ms, resolution=None, revision=commit.revision)
-    if stamp is not None:
-        recording.update_result(commit, succeeded, stamp)
-        succeeded = recording.as_launched(succeeded, stamp)
     cache.put_run(succeeded)
     commit.mark_changed(f"run:{run.run_id}")
     notifications.on_success(commit, succeeded)
