@@ -3,6 +3,7 @@
 import errno
 import io
 import os
+import shutil
 import sys
 import time
 from contextlib import suppress
@@ -23,6 +24,14 @@ def render_page(page: Page, local: bool) -> str:  # noqa: FBT001 -- as `Draw` sa
     from fencepost.cli.terminal import Terminal  # noqa: PLC0415 - the same
 
     return Terminal(Console(), datetime.fromtimestamp(time.time_ns() / 1e9, UTC), local).render(page)
+
+
+def fits_terminal(page: Page) -> bool:
+    """Return whether the terminal can show all of a page at once."""
+    from fencepost.cli.terminal import count_rows  # noqa: PLC0415 - only a terminal needs it
+
+    columns, rows = shutil.get_terminal_size()
+    return count_rows(render_page(page, local=False), columns) <= rows
 
 
 def is_terminal() -> bool:

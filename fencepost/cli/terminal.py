@@ -4,6 +4,7 @@ Colors come from the terminal's palette and never carry information alone. `NO_C
 Only this module, `wrapping` and `live` import `rich`.
 """
 
+import math
 import re
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
@@ -173,6 +174,11 @@ class Terminal:
             return self._absolute_time(at)
         duration = format_coarse_duration(abs(delta).total_seconds())
         return f"in {duration}" if delta > timedelta() else f"{duration} ago"
+
+
+def count_rows(rendered: str, columns: int) -> int:
+    """Return the rows that rendered text fills. The terminal itself wraps a verbatim line that is too long."""
+    return sum(max(1, math.ceil(Text.from_ansi(line).cell_len / columns)) for line in rendered.split("\n"))
 
 
 def format_coarse_duration(seconds: float) -> str:

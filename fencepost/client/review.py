@@ -60,12 +60,19 @@ def find_cancellation(run: ShowForm) -> EventForm | None:
     return latest if latest is not None and latest.op == "cancel" else None
 
 
-def describe_canceller(run: ShowForm) -> str | None:
-    """Return a sentence on who cancelled a run, and why; None if nobody did."""
+def describe_canceller(run: ShowForm, *, in_group: bool = False) -> str | None:
+    """Return a sentence on who cancelled a run, and why; None if nobody did. A group's has no time, so runs can share it."""
     if (event := find_cancellation(run)) is None:
         return "It was cancelled; its events no longer show by whom." if run.state == "Cancelled" else None
-    reason = f': "{event.evidence}"' if event.evidence else f": {event.why}" if event.why else ""
-    return f"Cancelled by {event.actor} at {event.at}{reason}."
+    when = "" if in_group else f" at {event.at}"
+    if event.evidence:
+        return f'Cancelled by {event.actor}{when}: "{_without_backticks(event.evidence)}".'
+    return f"Cancelled by {event.actor}{when}: {event.why or 'no reason was given'}."
+
+
+def _without_backticks(text: str) -> str:
+    """Backticks would present a user's text as a suggested command."""
+    return text.replace("`", "'")
 
 
 def describe_partly(run: ShowForm) -> str:
@@ -89,7 +96,7 @@ def cited_run_ids(reasons: Iterable[ReasonForm]) -> list[str]:
 def describe_parameters(cited: ShowForm) -> str | None:
     """Return a sentence by which to tell a manual run's work from other work; None if it has no visible parameters."""
     assignments = parameter_assignments(cited) if is_manual(cited) else []
-    return f"Run {cited.run_id} has {' '.join(assignments)}." if assignments else None
+    return f"Run {cited.run_id} has {_without_backticks(' '.join(assignments))}." if assignments else None
 
 
 def undo_command(work: str) -> str:

@@ -8,7 +8,7 @@ from secrets import SystemRandom
 
 from fencepost.cli.parser import Commands, add_command, text_argument
 from fencepost.cli.shell import DEFAULT_CONFIG
-from fencepost.cli.stdio import ask_line, is_terminal, render_page, write_stdout
+from fencepost.cli.stdio import ask_line, fits_terminal, is_terminal, render_page, write_stdout
 from fencepost.errors import Exit, InputError
 from fencepost.runner.ids import uuid7
 
@@ -23,6 +23,7 @@ def register(commands: Commands) -> None:
     recover.set_defaults(main=_recover)
     description = "ask only about this namespace or schedule"
     recover.add_argument("scope", nargs="?", metavar="NS[/NAME]", type=text_argument, help=description)
+    recover.add_argument("--namespace", metavar="NS", type=text_argument, help="ask only about this namespace")
     description = f"client configuration: operator.toml or recovery.toml ({DEFAULT_CONFIG})"
     recover.add_argument("--config", type=Path, metavar="FILE", help=description)
     description = "the recovery credential with which to attest (default: recovery.toml beside the configuration)"
@@ -40,7 +41,12 @@ def _recover(arguments: Namespace) -> Exit:
     from fencepost.cli.recover.session import Scope, Session
     from fencepost.cli.recover.steps import recover
 
-    scope = Scope.parse(arguments.scope)
-    dialog = Dialog(lambda page: write_stdout(render_page(page, local=False)), ask_line, time.sleep)
+    scope = Scope.parse(arguments.scope, arguments.namespace)
+    dialog = Dialog(
+        write=lambda page: write_stdout(render_page(page, local=False)),
+        read_line=lambda prompt: ask_line(prompt.text),
+        pause=time.sleep,
+        fits=fits_terminal,
+    )
     own, recovery = open_accounts(arguments, os.environ, dialog)
     return recover(Session(dialog, scope, own, recovery, lambda: uuid7(time.time_ns() // 1_000_000, SystemRandom())))

@@ -174,6 +174,7 @@ def test_a_lost_host_with_mixed_work_and_a_failover(tmp_path):
         cluster.kill("worker")
         wait_for_attempts(cluster, "Unknown", 3)
         with recover(cluster) as person:
+            person.answer("gone? [", "n")
             person.expect("Has it stopped? [")
             search = re.search(r"LC_ALL=C grep.*", person.screen)[0]
             assert f"/proc/{live_pids(tmp_path / 'pids')[-1]}/" in subprocess.getoutput(search)
@@ -197,6 +198,8 @@ def test_a_lost_host_with_mixed_work_and_a_failover(tmp_path):
                 subject = re.findall(r"(?m)^(\S+) stopped without", person.screen)[-1]
                 person.type("d\n" if subject == "shop/job:ann" else "r\n")
                 person.answer("How do you know", "checked the effects file")
+                if subject != "shop/job:ann":
+                    person.answer("Type run", "run")
             assert person.finish() == 0
         assert "| exporting" in person.screen
         assert_recovered(cluster, "ann", "bob", "export")
@@ -244,6 +247,8 @@ def test_two_people_answer_for_200_failed_mails_at_once(tmp_path):
                 person.expect("550 no such user")
             for person, letter in ((ada, "u"), (bob, "r")):
                 decide(person, letter)
+                if letter == "r":
+                    person.answer("Type run", "run")
                 assert person.finish() == 0
             assert "already resolved as not needed" in " ".join(bob.screen.split())
         assert_recovered(cluster, *recipients)
@@ -299,6 +304,7 @@ def test_a_lost_reply_does_not_rerun_work_that_has_failed_again(tmp_path):
             recover(cluster, config="lossy.toml") as person,
         ):
             decide(person, "r")
+            person.answer("Type run", "run")
             assert person.finish() == 1
         assert "Queued to run" in person.screen
         assert "names other voters" in " ".join(person.screen.split())

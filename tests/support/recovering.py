@@ -2,14 +2,19 @@
 
 import asyncio
 from dataclasses import replace
+from datetime import UTC, datetime
 from itertools import count
 from pathlib import Path
+
+from rich.console import Console
 
 from fencepost.cli.output import ShellCommand, plain
 from fencepost.cli.recover.accounts import Account
 from fencepost.cli.recover.dialog import Dialog
+from fencepost.cli.recover.prompts import Kind
 from fencepost.cli.recover.session import Scope, Session
 from fencepost.cli.recover.steps import recover
+from fencepost.cli.terminal import Terminal, count_rows
 from tests.support import incident
 from tests.support.management import OPERATOR, RECOVERY
 
@@ -26,16 +31,29 @@ class Person:
     """Runs the command once. Every answer must be used, and there must be one for every question.
 
     A function among the answers runs while the question is on the screen. `intercept(request, send)` carries requests.
-    `meanwhile` runs in place of each pause.
+    `meanwhile` runs in place of each pause. With `confirms`, a single launch is confirmed without a scripted answer.
+    `rows` is the height of a terminal of 80 columns, and `questions` has what it showed for each prompt.
     """
 
     def __init__(
-        self, voter, *answers, own=OPERATOR, recovery=RECOVERY, scope=None, intercept=None, meanwhile=lambda: None
+        self,
+        voter,
+        *answers,
+        own=OPERATOR,
+        recovery=RECOVERY,
+        scope=None,
+        intercept=None,
+        meanwhile=lambda: None,
+        confirms=True,
+        rows=None,
     ):
         self._voter, self._answers, self._intercept = voter, list(answers), intercept
-        self._lines, self.commands = [], []
+        self._lines, self.commands, self.prompts, self.questions = [], [], [], []
+        self._confirms, self._page = confirms, ()
         accounts = self._account(own), recovery and self._account(recovery)
-        dialog = Dialog(self._write, self._read, lambda _: meanwhile())
+        dialog = Dialog(
+            self._write, self._read, lambda _: meanwhile(), lambda page: rows is None or _count_rows(page) <= rows
+        )
         session = Session(dialog, Scope.parse(scope), *accounts, self._key)
         try:
             self.code = recover(session)
@@ -56,15 +74,33 @@ class Person:
         return f"{stamp[:8]}-{stamp[8:]}-7000-9000-{next(_keys):012x}"
 
     def _write(self, page):
+        self._page = page
         self._lines.append(plain(page))
         self.commands += [each.strip() for each in page if isinstance(each, ShellCommand)]
 
     def _read(self, prompt):
+        self.prompts.append(prompt)
+        self.questions.append([*self._page, prompt.text])
+        if self._confirms and prompt.kind is Kind.CONFIRMATION and list(prompt.choices) == ["run"]:
+            self._answers.insert(0, "run")
         while self._answers and callable(self._answers[0]):
             self._answers.pop(0)()
-        assert self._answers, "\n".join(["unexpected question:", *self._lines, prompt])
-        self._lines.append(f"{prompt}{self._answers[0]}")
+        assert self._answers, "\n".join(["unexpected question:", *self._lines, prompt.text])
+        self._lines.append(f"{prompt.text}{self._answers[0]}")
         return self._answers.pop(0)
+
+    def asked(self, kind=Kind.DONE):
+        """Return the schedule and the choices of each prompt of a kind."""
+        return [(each.subjects[0].schedule, list(each.choices)) for each in self.prompts if each.kind is kind]
+
+
+def render(page):
+    """Return a page as a terminal of 80 columns shows it."""
+    return Terminal(Console(width=80, color_system=None), datetime(2026, 1, 1, tzinfo=UTC), local=False).render(page)
+
+
+def _count_rows(page):
+    return count_rows(render(page), 80)
 
 
 def press_ctrl_c():

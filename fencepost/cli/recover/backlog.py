@@ -7,20 +7,21 @@ from itertools import islice
 from typing import Final, NamedTuple
 
 from fencepost.cli.output import parse_time
+from fencepost.cli.recover.chains import awaits_upstream, backfills_after_done_skips, list_undecided, overlaps
 from fencepost.cli.recover.failures import MAX_HISTORY, Found, list_failures, list_failures_of
 from fencepost.cli.recover.session import Session
 from fencepost.client import api
 from fencepost.client.lost_hosts import UNKNOWN_PAGE
 from fencepost.client.records import (
-    IN_PROGRESS,
     first_due,
     is_answered_by_holder,
     is_of_job,
     schedule_of,
 )
-from fencepost.client.skipped_work import NOT_SUCCEEDED, main_blockers, skipped_meanwhile, unlisted_skips
-from fencepost.errors import Failure
+from fencepost.client.skipped_work import main_blockers, skipped_meanwhile, unlisted_skips
+from fencepost.errors import Failure, NoResponse
 from fencepost.models.cluster import StatusForm
+from fencepost.models.common import ActionForm
 from fencepost.models.jobs import JobForm
 from fencepost.models.queries import MAX_ROWS, RunOrRange
 from fencepost.models.runs import RangeForm, RunForm, ShowForm, UnknownForm
@@ -31,14 +32,19 @@ _JOB_STATES: Final = {"failed": "Failed", "expired": "Skipped", "interrupted": "
 
 
 class Work(NamedTuple):
-    """A schedule, or a task or endpoint in a namespace.
-
-    Attributes:
-        filters: the options of a bulk command that select it.
-    """
+    """A schedule, or a task or endpoint in a namespace, with the filters of a bulk action that select it."""
 
     name: str
-    filters: tuple[str, ...]
+    schedule: str | None = None
+    namespace: str | None = None
+    task: str | None = None
+    is_one_off: bool = False
+
+    @property
+    def filters(self) -> tuple[str, ...]:
+        values = {"--schedule": self.schedule, "--namespace": self.namespace, "--task": self.task}
+        words = tuple(word for option, value in values.items() if value for word in (option, value))
+        return (*words, "--one-off") if self.is_one_off else words
 
 
 class ListedRun(NamedTuple):
@@ -60,10 +66,15 @@ class ListedRun(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Backlog:
-    """The unsuccessful runs and skipped ranges in a session's scope, oldest first."""
+    """The unsuccessful runs and skipped ranges in a session's scope, oldest first.
+
+    Attributes:
+        unexamined: the offered backfills whose occurrences could not be read.
+    """
 
     runs: Sequence[ListedRun]
     ranges: Sequence[RangeForm]
+    unexamined: Sequence[ActionForm]
 
     def runs_in(self, *states: str) -> list[ListedRun]:
         return [each for each in self.runs if each.state in states]
@@ -107,20 +118,56 @@ def find_backlog(session: Session, *, with_skips: bool, max_runs: int | None = N
     """
     runs: dict[str, ListedRun] = {}
     ranges: dict[tuple[datetime, str], RangeForm] = {}
+    backfills = list(session.offered) if with_skips else []
     for found in _list_unresolved(session, with_skips=with_skips):
-        if isinstance(found, ListedRun):
+        if isinstance(found, ActionForm):
+            backfills.append(found)
+        elif isinstance(found, ListedRun):
             runs[found.run_id] = found
         elif with_skips and not awaits_upstream(session, found):
             ranges[parse_time(found.scheduled_for), found.schedule_id] = found
         if len(runs) == max_runs:
             break
-    return Backlog([runs[each] for each in sorted(runs)], [ranges[each] for each in sorted(ranges)])
+    dependants, unexamined = _list_dependants(session, backfills, ranges.values())
+    for row in dependants:
+        if isinstance(row, RangeForm):
+            ranges[parse_time(row.scheduled_for), row.schedule_id] = row
+        elif not is_answered_by_holder(row):
+            runs.setdefault(row.run_id, _of_schedule(row, task=None))
+    return Backlog([runs[each] for each in sorted(runs)], [ranges[each] for each in sorted(ranges)], unexamined)
 
 
-def _list_unresolved(session: Session, *, with_skips: bool) -> Iterator[ListedRun | RangeForm]:
+def _list_dependants(
+    session: Session, backfills: Iterable[ActionForm], listed: Iterable[RangeForm]
+) -> tuple[list[RunOrRange], list[ActionForm]]:
+    """Return the undecided work of these backfills that is not listed yet, and those that could not be examined."""
+    known: dict[str, list[RunOrRange]] = {}
+    for skip in listed:
+        known.setdefault(skip.schedule_id, []).append(skip)
+    found: list[RunOrRange] = []
+    unexamined: list[ActionForm] = []
+    for backfill in session.report_progress(backfills, "dependants read"):
+        try:
+            rows = list_undecided(session, backfill)
+        except NoResponse:
+            raise
+        except Failure:
+            unexamined.append(backfill)
+            continue
+        for row in rows:
+            of_schedule = known.setdefault(row.schedule_id, [])
+            if not any(overlaps(row, each) for each in of_schedule):
+                of_schedule.append(row)
+                found.append(row)
+    return found, unexamined
+
+
+def _list_unresolved(session: Session, *, with_skips: bool) -> Iterator[ListedRun | RangeForm | ActionForm]:
     """Yield the backlog, reading no further than the caller. Work can appear more than once."""
     status = session.read(api.status())
-    for row, task in _list_rows(session, status, with_skips=with_skips):
+    skips = unlisted_skips(islice(session.list_scheduled(state="Skipped"), MAX_HISTORY)) if with_skips else []
+    yield from backfills_after_done_skips(session, skips)
+    for row, task in _list_rows(session, status, skips, with_skips=with_skips):
         if not row.resolution and not is_answered_by_holder(row):
             yield _of_schedule(row, task) if isinstance(row, RunForm) else row
     for job in session.report_progress(_list_jobs(session, status), "jobs listed"):
@@ -128,7 +175,9 @@ def _list_unresolved(session: Session, *, with_skips: bool) -> Iterator[ListedRu
             yield _of_job(job, job.run_id)
 
 
-def _list_rows(session: Session, status: StatusForm, *, with_skips: bool) -> Iterator[Found]:
+def _list_rows(
+    session: Session, status: StatusForm, skips: Sequence[RunOrRange], *, with_skips: bool
+) -> Iterator[Found]:
     stopped: list[RunOrRange] = []
     for row in session.report_progress(session.list_scheduled(state="Quiesced"), "stopped runs listed"):
         stopped.append(row)
@@ -139,8 +188,9 @@ def _list_rows(session: Session, status: StatusForm, *, with_skips: bool) -> Ite
             outstanding_ids.add(row.run_id)
         yield _with_task(row)
     yield from list_failures(session, status, outstanding_ids, with_skips=with_skips)
-    if with_skips:
-        yield from map(_with_task, _list_skipped_meanwhile(session, stopped))
+    if skips:
+        suspects = (fetch_run(session, each) for each in sorted(session.attested | main_blockers(skips)))
+        yield from map(_with_task, skipped_meanwhile(skips, stopped, filter(None, suspects)))
 
 
 def _with_task(row: RunOrRange) -> Found:
@@ -158,47 +208,19 @@ def fetch_run(session: Session, run_id: str) -> ShowForm | None:
 
 
 def _of_schedule(run: RunForm, task: str | None) -> ListedRun:
-    work = Work(schedule_of(run), ("--schedule", schedule_of(run)))
+    work = Work(schedule_of(run), schedule=schedule_of(run))
     shared = _work_of_target(run.namespace, task, run.endpoint) if task or run.endpoint else None
     return ListedRun(run.run_id, work, run.state, run.reason, first_due(run), shared)
 
 
 def _of_job(job: JobForm, run_id: str) -> ListedRun:
-    name, filters = _work_of_target(job.namespace, job.task, job.endpoint)
-    return ListedRun(run_id, Work(name, (*filters, "--one-off")), job.state, job.reason, job.id)
+    work = _work_of_target(job.namespace, job.task, job.endpoint)._replace(is_one_off=True)
+    return ListedRun(run_id, work, job.state, job.reason, job.id)
 
 
 def _work_of_target(namespace: str, task: str | None, endpoint: str | None) -> Work:
     target = f"task {task}" if task else f"endpoint {endpoint}"
-    return Work(f"{target} in {namespace}", ("--namespace", namespace, "--task", task or f"endpoint:{endpoint}"))
-
-
-def awaits_upstream(session: Session, skip: RangeForm) -> bool:
-    """Return whether an unfinished run up the chain starts this work if it succeeds. That needs no decision.
-
-    A dependant's skip is split off as soon as its upstream has a run, so the first time stands for all.
-    """
-    if skip.reason != NOT_SUCCEEDED:
-        return False
-    for upstream in _upstreams_of(session, skip):
-        at = skip.scheduled_for
-        for row in session.list_scheduled(schedule=upstream, since=at, until=at):
-            if row.resolution:
-                return False
-            if isinstance(row, RunForm) and row.scheduled_for is not None:
-                return row.state in IN_PROGRESS
-    return False
-
-
-def _upstreams_of(session: Session, skip: RangeForm) -> Iterator[str]:
-    name = schedule_of(skip)
-    try:
-        while (found := session.read(api.schedules(schedule=name))) and found[0].after is not None:
-            name = f"{skip.namespace}/{found[0].after}"
-            yield name
-    except Failure as error:
-        if error.code not in {"no_such_schedule", "schedule_deleted"}:
-            raise
+    return Work(f"{target} in {namespace}", namespace=namespace, task=task or f"endpoint:{endpoint}")
 
 
 def _list_jobs(session: Session, status: StatusForm) -> Iterator[JobForm]:
@@ -216,12 +238,3 @@ def _list_jobs(session: Session, status: StatusForm) -> Iterator[JobForm]:
         calls += [recent.with_query(state=state) for state in _JOB_STATES.values()]
     for call in calls:
         yield from (job for page in session.client.read_pages(call) for job in page.value)
-
-
-def _list_skipped_meanwhile(session: Session, stopped: Iterable[RunOrRange]) -> Iterator[RunOrRange]:
-    """Yield the skips that a lost run caused, and those of the dependants of work that is resolved as done."""
-    skips = unlisted_skips(islice(session.list_scheduled(state="Skipped"), MAX_HISTORY))
-    if not skips:
-        return
-    fetched = (fetch_run(session, each) for each in sorted(session.attested | main_blockers(skips)))
-    yield from skipped_meanwhile(skips, stopped, filter(None, fetched))

@@ -2,20 +2,27 @@
 
 import re
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from itertools import groupby
-from typing import Final
+from typing import Final, Self
 
-from fencepost.cli.output import Part, Warn
+from fencepost.cli.output import Part, Verbatim, Warn
+from fencepost.cli.recover.prompts import Kind, Prompt, Subject
+from fencepost.cli.recover.screens import Screen, in_full, shortened
 from fencepost.runner.management.api.plain_line import is_one_plain_line
 
 LATER: Final = "later"
 QUIT: Final = "quit"
 SOME: Final = "some"
+YES: Final = "yes"
+NO: Final = "no"
+INFO: Final = "info"
 MAX_TEXT_CHARS: Final = 500
 """The limit of `because`, which is the lowest of any text in the audit log."""
 _NOT_TEXT: Final = frozenset({"name", "text", "y", "yes", "n", "no", "d", "r"})
 """The placeholders of printed commands, and answers to another question."""
+_RETRACTIONS: Final = frozenset({"cancel", "back", "abort", "stop", "undo", "exit"})
+"""What a person types to take an answer back."""
 _NUMBERS: Final = re.compile(r"([0-9]{1,6})(?:-([0-9]{1,6}))?")
 
 
@@ -28,39 +35,63 @@ class Dialog:
     """A terminal. Every question may raise `Quit`.
 
     Attributes:
-        read_line: prints a prompt, and returns a line that was typed after it; None at the end of the input.
+        read_line: prints a prompt's text, and returns a line that was typed after it; None at the end of the input.
         pause: waits for a number of seconds.
+        fits: returns whether the terminal can show all of a page at once.
+        subjects: of its prompts.
     """
 
     write: Callable[[Sequence[Part]], None]
-    read_line: Callable[[str], str | None]
+    read_line: Callable[[Prompt], str | None]
     pause: Callable[[float], None]
+    fits: Callable[[Sequence[Part]], bool] = lambda _: True
+    subjects: Sequence[Subject] = ()
+
+    def about(self, subjects: Iterable[Subject]) -> Self:
+        return replace(self, subjects=tuple(subjects))
 
     def show(self, *parts: Part) -> None:
         self.write(parts)
 
-    def choose(self, question: str, choices: Mapping[str, str], subject: Part | None = None) -> str:
+    def choose(
+        self, kind: Kind, question: str, choices: Mapping[str, str], screen: Screen = (), reminder: Part | None = None
+    ) -> str:
         """Return `LATER` or a key of `choices`, which maps words with distinct initials to their explanations.
 
         Args:
-            subject: printed directly above the prompt, because the top of a long question scrolls away.
+            screen: what is known. Its details are behind a key if the terminal has no room for them.
+            reminder: names the work directly above the prompt, if the top of the screen scrolls away.
         """
-        offered = {**choices, LATER: "change nothing now (or press Enter)", QUIT: "go to the summary"}
-        self.show("", *(f"  {word[0]}  {word}: {explanation}" for word, explanation in offered.items()))
-        if subject is not None:
-            self.show("", subject)
-        initials = ",".join(word[0] for word in offered)
-        while typed := self._ask(f"{question} [{initials}] ").lower():
+        page = in_full(screen)
+        if not self.fits([*page, *_list_choices(choices, has_info=False), question]):
+            below = [*_list_choices(choices, has_info=True), question]
+            page = shortened(screen, lambda parts: self.fits([*parts, *below]))
+        while True:
+            has_info = page != in_full(screen)
+            parts = [*page, *_list_choices(choices, has_info=has_info)]
+            if reminder is not None and not self.fits([*parts, question]):
+                parts += ["", reminder]
+            self.show("", *parts)
+            chosen = self._read_choice(kind, question, [*choices, INFO] if has_info else list(choices))
+            if chosen != INFO:
+                return chosen
+            page = in_full(screen)
+
+    def _read_choice(self, kind: Kind, question: str, words: Sequence[str]) -> str:
+        initials = ",".join(word[0] for word in (*words, LATER, QUIT))
+        while typed := self._ask(kind, f"{question} [{initials}] ", words).lower():
             # No other prefix counts: "no" must not be taken for "not needed".
-            if chosen := next((word for word in choices if typed in {word, word[0]}), None):
+            if chosen := next((word for word in words if typed in {word, word[0]}), None):
                 return chosen
             self.show(Warn(f"Type one of the letters {initials}."))
         return LATER
 
-    def ask_text(self, prompt: str) -> str | None:
+    def ask_text(self, kind: Kind, question: str) -> str | None:
         """Return a line for the audit log; None for later."""
         self.show("At the next question, an empty line discards your answer.")
-        while typed := self._ask(f"{prompt} "):
+        while typed := self._ask(kind, f"{question} "):
+            if typed.lower().rstrip(".!") in _RETRACTIONS:
+                break
             if typed.lower() in _NOT_TEXT:
                 self.show(Warn("This goes into the audit log, so use your own words. Enter leaves it for later."))
             elif len(typed) > MAX_TEXT_CHARS or not is_one_plain_line(typed):
@@ -69,31 +100,42 @@ class Dialog:
                 return typed
         return None
 
+    def ask_confirmation(self, expected: str, purpose: str) -> str:
+        """Ask once for `expected`, and return what was typed; empty for later."""
+        return self._ask(Kind.CONFIRMATION, f"Type {expected} to {purpose}: ", [expected]).lower()
+
     def confirm(self, expected: str, purpose: str) -> bool:
-        """Return whether the person typed `expected`."""
-        while typed := self._ask(f"Type {expected} to {purpose}: ").lower():
+        """Return whether the person typed `expected`. A typing error does not cost them their evidence."""
+        while typed := self.ask_confirmation(expected, purpose):
             if typed == expected:
                 return True
-            if typed in {"n", "no"}:
+            if typed in {NO, NO[0], *_RETRACTIONS}:
                 break
             self.show(Warn(f"That is not {expected}. Enter leaves it for later."))
         return False
 
-    def pick(self, numbers: Collection[int]) -> set[int]:
-        """Return some of the numbers of a list; none for later."""
-        while typed := self._ask("Which ones? Give numbers from the # column, such as 1,3-5: "):
+    def pick(self) -> set[int]:
+        """Return the numbers of some of the subjects; none for later."""
+        numbers = {each.number for each in self.subjects}
+        while typed := self._ask(Kind.NUMBERS, "Which ones? Give numbers from the # column, such as 1,3-5: "):
             if picked := _parse_numbers(typed, numbers):
                 return picked
             self.show(Warn(f"The list has the numbers {format_numbers(numbers)}."))
         return set()
 
-    def _ask(self, prompt: str) -> str:
+    def _ask(self, kind: Kind, text: str, choices: Sequence[str] = ()) -> str:
         """Return the answer; empty for later. A "q" at a request for evidence must not be recorded as evidence."""
-        line = self.read_line(prompt)
+        line = self.read_line(Prompt(kind, self.subjects, text, choices))
         typed = QUIT if line is None else line.strip()
         if typed.lower() in {QUIT, QUIT[0]}:
             raise Quit
         return "" if typed.lower() in {LATER, LATER[0]} else typed
+
+
+def _list_choices(choices: Mapping[str, str], *, has_info: bool) -> list[Part]:
+    info = f"  {INFO[0]}  {INFO}: show all details  " if has_info else ""
+    others = f"{info}  {LATER[0]}  {LATER} (or press Enter)    {QUIT[0]}  {QUIT}"
+    return ["", *(f"  {word[0]}  {word}: {explanation}" for word, explanation in choices.items()), Verbatim(others)]
 
 
 def _parse_numbers(text: str, numbers: Collection[int]) -> set[int] | None:

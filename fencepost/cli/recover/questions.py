@@ -5,9 +5,12 @@ from dataclasses import dataclass
 from typing import Final, Generic, NamedTuple, Protocol, TypeVar
 
 from fencepost.cli.output import Part, Table, Warn
-from fencepost.cli.recover.dialog import LATER, SOME, format_numbers
+from fencepost.cli.recover.dialog import LATER, NO, SOME, YES, Dialog, format_numbers
+from fencepost.cli.recover.prompts import Kind, Subject
 from fencepost.cli.recover.queued_work import await_trial, describe_trial, is_unfinished, warn_of_missing_workers
+from fencepost.cli.recover.screens import Detail
 from fencepost.cli.recover.session import Session
+from fencepost.client.review import PARTLY, RUN_MEANS, STILL_WANTED, describe_awaited
 from fencepost.models.resolutions import DONE, NOT_NEEDED, Outcome, outcome_text
 from fencepost.models.runs import ShowForm
 
@@ -32,26 +35,39 @@ class Item(Generic[T]):
     """A row of a question, as it was read.
 
     Attributes:
-        number: stays the same while others are answered, because the person may have noted it.
         version: changes whenever an earlier answer must not be used.
         count: of the occurrences that it stands for.
         cautions: sentences that are shown before any answer.
         obstacle: why no answer can run it, and the next command.
+        awaits_run: an unfinished run with the same parameters. No answer can run it meanwhile.
+        canceller: the sentence on who cancelled it and why, if anyone did.
         is_edited: it can run under either of two definitions.
         runs_alone: an answer for a group cannot run it.
         is_surplus: it would have been an extra run in its period, after a change of the schedule's times.
     """
 
-    number: int
+    subject: Subject
     work: T
     cells: Sequence[str]
     version: Hashable
     count: int = 1
     cautions: Sequence[str] = ()
     obstacle: Sequence[Part] = ()
+    awaits_run: str | None = None
+    canceller: str | None = None
     is_edited: bool = False
     runs_alone: bool = False
     is_surplus: bool = False
+
+    @property
+    def number(self) -> int:
+        """It stays the same while others are answered, because the person may have noted it."""
+        return self.subject.number
+
+    @property
+    def all_cautions(self) -> list[str]:
+        awaited = self.awaits_run and describe_awaited(self.awaits_run)
+        return list(dict.fromkeys(filter(None, (self.canceller, awaited, *self.cautions))))
 
 
 class Answer(NamedTuple):
@@ -68,7 +84,11 @@ class Answer(NamedTuple):
 
 
 class Topic(Protocol[T]):
-    """A numbered list of similar work."""
+    """A numbered list of similar work.
+
+    Attributes:
+        run_help: what running one of them does.
+    """
 
     headings: tuple[str, ...]
     run_help: str
@@ -76,8 +96,14 @@ class Topic(Protocol[T]):
     def fetch(self, numbers: Sequence[int]) -> list[Item[T]]:
         """Read those that still need an answer, and report what became of the others."""
 
-    def introduce(self, items: Sequence[Item[T]]) -> Iterator[Part]:
-        """Yield a headline, and then what precedes the list, or replaces a list of one."""
+    def headline(self, items: Sequence[Item[T]]) -> Part:
+        """Return a sentence that names the work and what became of it."""
+
+    def introduce(self, items: Sequence[Item[T]]) -> Iterator[Part | Detail]:
+        """Yield what precedes the list, or replaces a list of one."""
+
+    def describe_partly(self, item: Item[T]) -> str:
+        """Return the name of work that is partly done, and how to finish it."""
 
     def pools_of(self, items: Sequence[Item[T]]) -> list[str]:
         """Return the pools in which these would run."""
@@ -105,14 +131,15 @@ def ask(session: Session, topic: Topic[T], numbers: Sequence[int]) -> None:
 
 
 def _choices_key(item: Item[T]) -> Hashable:
-    return bool(item.obstacle), item.is_edited, item.runs_alone, item.is_surplus
+    return bool(item.obstacle), bool(item.awaits_run), item.canceller, item.is_edited, item.runs_alone, item.is_surplus
 
 
 def _ask_once(session: Session, topic: Topic[T], items: Sequence[Item[T]], trial: Sequence[ShowForm]) -> list[int]:
     """Return the numbers about which to ask again. `trial` has the runs that the person queued before the rest."""
-    dialog, numbers = session.dialog, [each.number for each in items]
-    choice = _choose(session, topic, items, trial)
+    dialog, numbers = session.dialog.about(each.subject for each in items), [each.number for each in items]
+    choice = _choose(session, dialog, topic, items, trial)
     if choice == WAIT:
+        await_trial(session, sorted({each.awaits_run for each in items if each.awaits_run})[:MAX_PREVIEWED])
         return numbers
     if choice == EACH:
         for number in numbers:
@@ -120,33 +147,56 @@ def _ask_once(session: Session, topic: Topic[T], items: Sequence[Item[T]], trial
         return []
     if choice != LATER and len(items) > MAX_PREVIEWED:
         dialog.show(*_list(topic, items, len(items)))
-    if choice == SOME and (picked := dialog.pick(numbers)):
+    if choice == SOME and (picked := dialog.pick()):
         ask(session, topic, sorted(picked))
         return [each for each in numbers if each not in picked]
-    if choice not in {LATER, SOME} and (answer := _complete_answer(session, choice, items)):
+    if choice not in {LATER, SOME}:
+        return _answer(session, dialog, topic, items, choice)
+    return _leave_for_later(session, topic, items)
+
+
+def _answer(session: Session, dialog: Dialog, topic: Topic[T], items: Sequence[Item[T]], choice: str) -> list[int]:
+    """Complete, confirm and send an answer. Return the numbers about which to ask again."""
+    if choice == PARTLY:
+        advice = topic.describe_partly(items[0])
+        session.partly_done[items[0].subject] = advice
+        dialog.show(f"Nothing was changed. {advice}")
+        return []
+    answer = _complete_answer(dialog, choice, items)
+    if answer is None or (confirmation := _confirm(dialog, items, answer)) == LATER:
+        return _leave_for_later(session, topic, items)
+    if confirmation == YES:
         return _send_if_unchanged(session, topic, items, answer)
-    dialog.show("Left for later.")
+    dialog.show(Warn("That was not the confirmation, so nothing was run."))
+    return [each.number for each in items]
+
+
+def _leave_for_later(session: Session, topic: Topic[T], items: Sequence[Item[T]]) -> list[int]:
+    session.dialog.show("Left for later.")
     if not session.is_operator:
         session.refer_to_operator()
-    if items[0].obstacle:
-        headline = next(iter(topic.introduce(items[:1])))  # the cautions do not name the work
-        session.refer(headline, *items[0].cautions, *items[0].obstacle)
+    if items[0].obstacle:  # the cautions do not name the work
+        session.refer(topic.headline(items[:1]), *items[0].all_cautions, *items[0].obstacle)
     return []
 
 
-def _choose(session: Session, topic: Topic[T], items: Sequence[Item[T]], trial: Sequence[ShowForm]) -> str:
+def _choose(
+    session: Session, dialog: Dialog, topic: Topic[T], items: Sequence[Item[T]], trial: Sequence[ShowForm]
+) -> str:
     """Show the work, and return the answer to the first question."""
-    headline, *details = topic.introduce(items)
-    session.present(headline, *details, *_list(topic, items, MAX_PREVIEWED), *_describe_obstacles(items))
-    choices = _choices(session, topic, items)
-    notices = list(describe_trial(session, trial))
+    headline, choices = topic.headline(items), _choices(session, topic, items)
+    screen = [session.take_heading(), headline, *topic.introduce(items)]
+    screen += [*_list(topic, items, MAX_PREVIEWED), *_describe_obstacles(items), *describe_trial(session, trial)]
     if RUN in choices:
-        notices += warn_of_missing_workers(session, topic.pools_of(items))
-    if notices:
-        session.dialog.show("", *notices)
-    if is_unfinished(trial):
+        screen += warn_of_missing_workers(session, topic.pools_of(items))
+    if not session.is_operator:
+        screen.append("If it was not done, leave it for later: only an operator can run it again.")
+    if items[0].awaits_run:
+        choices[WAIT] = "wait for the unfinished run, and ask again"
+    elif is_unfinished(trial):
         choices[WAIT] = "wait longer for the work that you have just queued"
-    return session.dialog.choose(_question(items), choices, headline)
+    kind = Kind.EXTRA_RUN_NEEDED if items[0].is_surplus else Kind.DONE
+    return dialog.choose(kind, _question(items), choices, screen, headline)
 
 
 def _question(items: Sequence[Item[T]]) -> str:
@@ -167,10 +217,10 @@ def _list(topic: Topic[T], items: Sequence[Item[T]], limit: int) -> Iterator[Par
         yield f"and {len(items) - limit} more, which are listed before you confirm."
     numbers_by_caution: dict[str, list[int]] = {}
     for item in items:
-        for caution in dict.fromkeys(item.cautions):
+        for caution in item.all_cautions:
             numbers_by_caution.setdefault(caution, []).append(item.number)
     if numbers_by_caution:
-        yield from ("", "Fencepost cannot see the effects, so check before you answer:")
+        yield "Fencepost cannot see the effects, so check before you answer:"
     for caution, numbers in numbers_by_caution.items():
         which = "" if len(numbers) == len(items) else f"#{format_numbers(numbers)}: "
         yield Warn(f"- {which}{caution}")
@@ -178,19 +228,19 @@ def _list(topic: Topic[T], items: Sequence[Item[T]], limit: int) -> Iterator[Par
 
 def _describe_obstacles(items: Sequence[Item[T]]) -> Iterator[Part]:
     first = items[0]
-    if first.obstacle:
-        yield from ("", *first.obstacle)
+    yield from first.obstacle
     if any(each.obstacle != first.obstacle for each in items):
         yield f'That is for #{first.number}. Choose "{EACH}" to see the others.'
 
 
 def _choices(session: Session, topic: Topic[T], items: Sequence[Item[T]]) -> dict[str, str]:
     first, is_group = items[0], len(items) > 1
-    choices = {DONE: "yes; record that, and run nothing"}
-    if not session.is_operator:
-        session.dialog.show("", "If it was not done, leave it for later: only an operator can run it again.")
-    elif not first.obstacle and not (first.runs_alone and is_group):
-        choices[RUN] = topic.run_help
+    choices = {DONE: "all of it was done; record that, and run nothing"}
+    is_runnable = not first.obstacle and not first.awaits_run and not (first.runs_alone and is_group)
+    if session.is_operator and is_runnable:
+        choices[RUN] = f"{RUN_MEANS}; {topic.run_help}"
+    if not is_group and not first.is_surplus:
+        choices[PARTLY] = "some of it was done; change nothing, and show how to finish it"
     choices[UNNEEDED] = "it is not needed; record that, and run nothing"
     if first.is_surplus:
         choices[DONE] = "yes, and it was done by other means; record that, and run nothing"
@@ -202,11 +252,17 @@ def _choices(session: Session, topic: Topic[T], items: Sequence[Item[T]]) -> dic
     return choices
 
 
-def _complete_answer(session: Session, choice: str, items: Sequence[Item[T]]) -> Answer | None:
-    """Ask for the definition, the reason and a group's count; None for later."""
-    dialog, outcome, definition = session.dialog, _OUTCOMES.get(choice), None
+def _complete_answer(dialog: Dialog, choice: str, items: Sequence[Item[T]]) -> Answer | None:
+    """Ask whether cancelled work is wanted, for the definition, and for the reason; None for later."""
+    if choice == RUN and (canceller := items[0].canceller):
+        wanted = {YES: "run it despite the cancellation", NO: "record it as not needed, and run nothing"}
+        reply = dialog.choose(Kind.STILL_WANTED, STILL_WANTED, wanted, [Warn(canceller)])
+        if reply == LATER:
+            return None
+        choice = RUN if reply == YES else UNNEEDED
+    definition = None
     if choice == RUN and items[0].is_edited:
-        definition = dialog.choose("Which definition is right for this work?", _DEFINITIONS)
+        definition = dialog.choose(Kind.DEFINITION, "Which definition is right for this work?", _DEFINITIONS)
         if definition == LATER:
             return None
     prompts = {
@@ -214,12 +270,26 @@ def _complete_answer(session: Session, choice: str, items: Sequence[Item[T]]) ->
         RUN: "How do you know that it is safe to run?",
         UNNEEDED: "Why is it not needed?",
     }
-    if (because := dialog.ask_text(prompts[choice])) is None:
+    if (because := dialog.ask_text(Kind.REASON, prompts[choice])) is None:
         return None
-    purpose = "run all of them" if outcome is None else f"record all of them as {outcome_text(outcome)}"
-    if _count(items) > 1 and not dialog.confirm(str(_count(items)), purpose):
-        return None
-    return Answer(outcome, because, current=definition == "current")
+    return Answer(_OUTCOMES.get(choice), because, current=definition == "current")
+
+
+def _confirm(dialog: Dialog, items: Sequence[Item[T]], answer: Answer) -> str:
+    """Return `YES`, `LATER`, or `NO` to go back to the question."""
+    count = _count(items)
+    if answer.outcome is not None:  # it can be undone
+        purpose = f"record all of them as {outcome_text(answer.outcome)}"
+        return YES if count == 1 or dialog.confirm(str(count), purpose) else LATER
+    if count > 1:
+        expected, purpose = str(count), "run all of them"
+    elif items[0].all_cautions:
+        expected, purpose = RUN, f"start {items[0].subject.schedule}"
+    else:
+        return YES
+    if typed := dialog.ask_confirmation(expected, f"{purpose}, or anything else to go back"):
+        return YES if typed == expected else NO
+    return LATER
 
 
 def _send_if_unchanged(session: Session, topic: Topic[T], shown: Sequence[Item[T]], answer: Answer) -> list[int]:
@@ -237,4 +307,4 @@ def _send_if_unchanged(session: Session, topic: Topic[T], shown: Sequence[Item[T
 def _describe_changes(topic: Topic[T], old: Item[T], new: Item[T]) -> Iterator[str]:
     if new.version != old.version:
         yield topic.describe_change(old, new)
-    yield from (f"New: {caution}" for caution in new.cautions if caution not in old.cautions)
+    yield from (f"New: {caution}" for caution in new.all_cautions if caution not in old.all_cautions)

@@ -3,20 +3,22 @@
 import json
 import shlex
 from base64 import b64decode
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from typing import Final
 
-from fencepost.cli.output import Part, Table, Verbatim
+from fencepost.cli.output import Part, Verbatim
 from fencepost.cli.recover.backlog import fetch_run
+from fencepost.cli.recover.screens import Detail
 from fencepost.cli.recover.session import Session
 from fencepost.client import api
 from fencepost.client.formatting import printable
 from fencepost.client.records import first_due, is_manual, is_of_job, parameter_assignments, schedule_of
-from fencepost.client.review import describe_call
+from fencepost.client.review import cited_run_ids, describe_call, describe_parameters
 from fencepost.conditions import health
 from fencepost.errors import Failure, NoResponse
+from fencepost.models.reasons import ReasonForm
 from fencepost.models.runs import AttemptInFull, ShowForm
 from fencepost.runner.ids import job_id
 
@@ -38,31 +40,35 @@ def fetch_arguments(session: Session, run: ShowForm) -> str:
     return describe_call(job) if job.run_id == run.run_id else ""  # the ID of an expired job may have been used again
 
 
-def describe_run(session: Session, run: ShowForm, arguments: str) -> Iterator[Part]:
+def describe_run(session: Session, run: ShowForm, arguments: str) -> Iterator[Part | Detail]:
     last = run.attempts[-1] if run.attempts else None
-    properties = {
-        "run": run.run_id,
-        "triggered" if is_manual(run) else "due": first_due(run),
-        "period": run.period and run.period.full_label,
-        "started": last and last.started_at and f"{last.started_at} on {last.host or last.worker}",
-        "executes": Verbatim(shorten(_fetch_target(session, run))),
-        "call" if is_of_job(run) else "parameters": Verbatim(shorten(arguments)),
-    }
-    yield Table((), [(f"  {name}", value) for name, value in properties.items() if value])
-    yield "  idempotency key"
-    yield Verbatim(f"    {printable(run.idempotency_key)}")  # with its label, it would not fit in 80 columns
-    yield from describe_output(session, run, "The end of its output:")
+    started = f", started {last.started_at} on {last.host or last.worker}" if last and last.started_at else ""
+    yield f"  run {run.run_id}, {'triggered' if is_manual(run) else 'due'} {first_due(run)}{started}"
+    if run.period:
+        yield f"  period: {run.period.full_label}"
+    if arguments:
+        yield Verbatim(f"  {'call' if is_of_job(run) else 'parameters'}: {shorten(arguments)}")
+    # With its label, the key would not fit in 80 columns.
+    yield Detail(["  idempotency key:", Verbatim(f"    {printable(run.idempotency_key)}")])
+    if target := _fetch_target(session, run):
+        yield Detail([Verbatim(f"  executes: {shorten(target)}")])
 
 
-def explain_overlap(session: Session, run_id: str) -> Iterator[str]:
-    """Yield when an overlapping run covers skipped work. A manual run may have been meant for that very work."""
-    run = fetch_run(session, run_id)
-    if run is not None and not is_manual(run):
-        yield (
-            f"Run {run_id} was for another time, {first_due(run)}. It covers the skipped work only if the job"
-            " processes everything that is waiting, and this work was waiting when it ran. If each run handles only"
-            " its own time, that run did not do this work."
-        )
+def describe_cited_runs(session: Session, reasons: Sequence[ReasonForm], *, is_skipped: bool) -> Iterator[str]:
+    """Yield what tells the work of the other runs in a caution from this work."""
+    overlapping = {each.run_id for each in reasons if each.kind == "overlapping"}
+    for run_id in cited_run_ids(reasons):
+        if run_id not in session.cited:
+            session.cited[run_id] = fetch_run(session, run_id)
+        if (run := session.cited[run_id]) is None:
+            continue
+        if parameters := describe_parameters(run):
+            yield shorten(parameters)
+        if is_skipped and run_id in overlapping and not is_manual(run):  # a manual run may be meant for this very work
+            yield (
+                f"Run {run_id} was for another time, {first_due(run)}. It did this work only if the job processes"
+                " everything that is waiting, and this work was waiting when it ran."
+            )
 
 
 def describe_output(session: Session, run: ShowForm, title: str) -> Iterator[Part]:
@@ -71,12 +77,15 @@ def describe_output(session: Session, run: ShowForm, title: str) -> Iterator[Par
         return
     text = launched[-1].tail or _fetch_output(session, run.run_id, launched[-1])
     if not text.strip():
-        yield ""
-        yield "No output is available here, which does not mean that it did nothing. Its worker's log may have some."
+        yield "No output is available here, which does not mean that it did nothing."
         return
-    yield from ("", title)
-    # The bar keeps a job's text from passing for one of these questions.
-    yield from (Verbatim(f"  | {shorten(line.expandtabs())}") for line in _last_lines(text, OUTPUT_LINES))
+    yield title
+    yield from quote(_last_lines(text, OUTPUT_LINES))
+
+
+def quote(lines: Iterable[str]) -> Iterator[Part]:
+    """The bar keeps a job's text from passing for one of these questions."""
+    return (Verbatim(f"  | {shorten(line.expandtabs())}") for line in lines)
 
 
 def shorten(text: str) -> str:

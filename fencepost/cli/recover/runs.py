@@ -8,10 +8,13 @@ from msgspec import UNSET
 from fencepost.cli import outstanding_text
 from fencepost.cli.output import Bad, Part, ShellCommand, Verbatim, Warn
 from fencepost.cli.recover import questions
-from fencepost.cli.recover.backlog import ListedRun, fetch_run
+from fencepost.cli.recover.backlog import ListedRun
+from fencepost.cli.recover.prompts import Subject
 from fencepost.cli.recover.questions import Answer, Item
-from fencepost.cli.recover.run_details import describe_output, describe_run, explain_overlap, fetch_arguments, shorten
+from fencepost.cli.recover.run_details import describe_cited_runs, describe_output, describe_run, quote, shorten
 from fencepost.cli.recover.run_groups import group_by_work, spans_schedules, split_group, work_of
+from fencepost.cli.recover.run_reader import RunReader
+from fencepost.cli.recover.screens import Detail
 from fencepost.cli.recover.session import Session
 from fencepost.cli.recover.wording import (
     ONCE_GUIDE,
@@ -19,7 +22,7 @@ from fencepost.cli.recover.wording import (
     RESTORE_GUIDE,
     describe_answer,
     describe_skip,
-    equivalent_command,
+    describe_undo,
 )
 from fencepost.client import review
 from fencepost.client.formatting import plural
@@ -28,6 +31,7 @@ from fencepost.client.records import (
     describe_withdrawal,
     first_due,
     is_answered_by_holder,
+    is_manual,
     is_of_job,
     printed_name,
     schedule_of,
@@ -59,37 +63,11 @@ def ask_about_runs(session: Session, runs: Iterable[ListedRun]) -> None:
 
 
 def _ask_about_group(session: Session, group: Sequence[ListedRun]) -> None:
-    reader = RunReader(session)
+    reader = RunReader(session, group)
     details = reader.read(group)
     for listed in split_group(group, details):
         questions.ask(session, RunTopic(session, listed, reader, details), range(1, len(listed) + 1))
         details = {}  # the person took time to answer, so the next question reads its runs again
-
-
-class RunReader:
-    """Reads the details of runs, and shows its progress.
-
-    Attributes:
-        arguments: by run ID. They are read only once.
-    """
-
-    def __init__(self, session: Session) -> None:
-        self.arguments: dict[str, str] = {}
-        self._session = session
-
-    def read(self, listed: Sequence[ListedRun]) -> dict[str, ShowForm]:
-        """Return the runs that retention has not deleted, by ID."""
-        session, details = self._session, dict[str, ShowForm]()
-        if len(listed) > questions.MAX_PREVIEWED:
-            subject = f"{len(listed)} runs of {work_of(listed).name}"
-            session.dialog.show(f"Checking {subject} for changes..." if self.arguments else f"Reading {subject}...")
-        for each in session.report_progress(listed, f"of {len(listed):,} runs read"):
-            if (run := fetch_run(session, each.run_id)) is None:
-                continue
-            details[run.run_id] = run
-            if run.run_id not in self.arguments:
-                self.arguments[run.run_id] = fetch_arguments(session, run)
-        return details
 
 
 class RunTopic:
@@ -104,7 +82,7 @@ class RunTopic:
     def __init__(
         self, session: Session, listed: Sequence[ListedRun], reader: RunReader, just_read: Mapping[str, ShowForm]
     ) -> None:
-        self.run_help = "no; run it now" if listed[0].state == "Skipped" else "no; run it again, from the start"
+        self.run_help = "run it now" if listed[0].state == "Skipped" else "run it again, from the start"
         self._session = session
         self._listed = listed
         self._work = work_of(listed)
@@ -132,31 +110,46 @@ class RunTopic:
         for alike in group_by(settled, _describe_settled):
             self._session.dialog.show(f"{self._name(alike)}: {_describe_settled(alike[0])}")
         results = {(_describe_result(run), *errors_of(run)) for run in runs.values()}
-        return [self._item(number, run, with_result=len(results) > 1) for number, run in runs.items()]
+        twins = self._find_twins(list(runs.values()))
+        return [
+            self._item(number, run, with_result=len(results) > 1, has_twin=run.run_id in twins)
+            for number, run in runs.items()
+        ]
 
-    def _item(self, number: int, run: ShowForm, *, with_result: bool) -> Item[ShowForm]:
+    def _find_twins(self, runs: Sequence[ShowForm]) -> set[str]:
+        """Return the manual runs that may be for the work of another of these. One answer would run it twice."""
+        scheduled = {run.schedule_id for run in runs if not is_manual(run)}
+        manual = [run for run in runs if is_manual(run) and not is_of_job(run)]
+        twins = {run.run_id for run in manual if run.schedule_id in scheduled}
+        for alike in group_by(manual, lambda run: (run.schedule_id, self._reader.arguments[run.run_id])):
+            if len(alike) > 1:
+                twins.update(run.run_id for run in alike)
+        return twins
+
+    def _item(self, number: int, run: ShowForm, *, with_result: bool, has_twin: bool) -> Item[ShowForm]:
         label = job_id(run.schedule) if is_of_job(run) else f"due {first_due(run)}"
         period = f"for {run.period.label}" if run.period else ""
         texts = [run.schedule if self._spans_schedules else "", label, period, self._reader.arguments[run.run_id]]
         if with_result:
             first, *later = errors_of(run) or [_describe_result(run)]
             texts += [first, *(f"then: {each}" for each in later)]
-        cautions = _list_cautions(run, in_group=len(self._listed) > 1)
-        for reason in run.reasons or ():
-            if run.state == "Skipped" and reason.kind == "overlapping" and reason.run_id:
-                cautions += explain_overlap(self._session, reason.run_id)
+        in_group = len(self._listed) > 1
+        cautions = _list_cautions(run, in_group=in_group)
+        cautions += describe_cited_runs(self._session, run.reasons or (), is_skipped=run.state == "Skipped")
         if run.definition_changed:
             name = f"{run.namespace}/NAME" if self._spans_schedules else schedule_of(run)  # one sentence for all
             cautions.append(f"The schedule has been edited since; `fencepost show {name}` prints it.")
         return Item(
-            number=number,
+            subject=Subject(number, printed_name(run), run.run_id, run.scheduled_for, run.scheduled_for),
             work=run,
             cells=(run.run_id, Verbatim("  ".join(map(shorten, filter(None, texts))))),
             version=(run.mark, run.state, review.version_of(run)),
             cautions=cautions,
             obstacle=tuple(_describe_override(run)),
             is_edited=bool(run.definition_changed) and not run.endpoint,
-            runs_alone=_raised_permanent_error(run),
+            runs_alone=has_twin or _raised_permanent_error(run),
+            awaits_run=run.awaits_run or None,
+            canceller=review.describe_canceller(run, in_group=in_group),
         )
 
     def _name(self, runs: Sequence[ShowForm]) -> str:
@@ -164,39 +157,52 @@ class RunTopic:
             return f"{printed_name(runs[0])} (run {runs[0].run_id})"
         return f"{plural(len(runs), 'job' if is_of_job(runs[0]) else 'run')} of {self._work.name}"
 
-    def introduce(self, items: Sequence[Item[ShowForm]]) -> Iterator[Part]:
-        runs, first = [each.work for each in items], items[0].work
-        if len(runs) == 1:
-            yield Bad(f"{printed_name(first)} {_describe_result(first)}.")
-            yield from (f"It {last.interruption}." for last in first.attempts[-1:] if last.reason == INTERRUPTED)
-            yield from filter(None, [describe_withdrawal(first)])
-            yield from describe_run(self._session, first, self._reader.arguments[first.run_id])
-            if len(errors := errors_of(first)) > 1:
-                yield from ("", "Its attempts had these errors, oldest first:", *_quote(errors))
-        else:
-            yield Bad(f"{self._name(runs)} {' or '.join(dict.fromkeys(map(_describe_result, runs)))}.")
-            if (schedules := len({run.schedule_id for run in runs})) > 1 and self._spans_schedules:
-                yield f"They belong to {schedules} schedules. Your answer must hold for each of them."
-            errors = errors_of(first)
-            if errors and all(errors_of(run) == errors for run in runs):
-                yield (
-                    "All have this error:"
-                    if len(errors) == 1
-                    else "The attempts of each had these errors, oldest first:"
-                )
-                yield from _quote(errors)
-            else:
-                yield from describe_output(self._session, first, f"The end of the output of #{items[0].number}:")
+    def headline(self, items: Sequence[Item[ShowForm]]) -> Part:
+        runs = [each.work for each in items]
+        name = printed_name(runs[0]) if len(runs) == 1 else self._name(runs)
+        return Bad(f"{name} {' or '.join(dict.fromkeys(map(_describe_result, runs)))}.")
+
+    def introduce(self, items: Sequence[Item[ShowForm]]) -> Iterator[Part | Detail]:
+        runs = [each.work for each in items]
+        yield from self._introduce_one(runs[0]) if len(runs) == 1 else self._introduce_group(items)
         if all(run.idempotent is True for run in runs):
             yield "The work is declared idempotent."
-        if items[0].runs_alone:
+        is_permanent = all(map(_raised_permanent_error, runs))
+        if is_permanent:
             yield "The task raised PermanentError, so it expects to fail again."
-        if items[0].runs_alone and len(runs) > 1:
+        elif runs[0].state == "Failed":
+            yield "Fix the cause before you run the work again."
+        if is_permanent and len(runs) > 1:
             yield f"Run these again one at a time, or with --permanent; see {OVERRIDES}. To preview that:"
             rerun = BulkAction(verb="rerun", filters=(*self._work.filters, "--permanent"))
             yield ShellCommand(f"  {rerun.preview_command}")
-        elif first.state == "Failed":
-            yield "Fix the cause before you run the work again."
+        elif items[0].runs_alone and len(runs) > 1:
+            yield f'One answer cannot run these, so choose "{questions.EACH}" to run any.'
+
+    def _introduce_one(self, run: ShowForm) -> Iterator[Part | Detail]:
+        yield from (f"It {last.interruption}." for last in run.attempts[-1:] if last.reason == INTERRUPTED)
+        yield from filter(None, [describe_withdrawal(run)])
+        yield from describe_run(self._session, run, self._reader.arguments[run.run_id])
+        output, errors = list(describe_output(self._session, run, "The end of its output:")), errors_of(run)
+        if len(errors) > 1:
+            yield Detail(output)
+            yield from ("Its attempts had these errors, oldest first:", *quote(errors))
+        else:
+            yield Detail(output, brief=list(quote(errors)) or output[-1:])
+
+    def _introduce_group(self, items: Sequence[Item[ShowForm]]) -> Iterator[Part]:
+        runs = [each.work for each in items]
+        if (schedules := len({run.schedule_id for run in runs})) > 1 and self._spans_schedules:
+            yield f"They belong to {schedules} schedules. Your answer must hold for each of them."
+        errors = errors_of(runs[0])
+        if errors and all(errors_of(run) == errors for run in runs):
+            yield "All have this error:" if len(errors) == 1 else "The attempts of each had these errors, oldest first:"
+            yield from quote(errors)
+        else:
+            yield from describe_output(self._session, runs[0], f"The end of the output of #{items[0].number}:")
+
+    def describe_partly(self, item: Item[ShowForm]) -> str:
+        return f"{self._name([item.work])} is partly done. {review.describe_partly(item.work)}"
 
     def pools_of(self, items: Sequence[Item[ShowForm]]) -> list[str]:
         return [each.work.pool for each in items]
@@ -215,7 +221,8 @@ class RunTopic:
         with self._session.changing(f"your answer for {self._name(list(runs.values()))}"):
             try:
                 for result in self._session.report_progress(self._send_all(list(runs.values()), answer), progress):
-                    results.append(result)  # noqa: PERF402 - an interruption must leave the earlier results
+                    results.append(result)
+                    self._session.offered += result.actions or ()
             finally:  # earlier batches are committed, whatever happened to this one
                 self._record([runs[each.run_id] for each in results if each.run_id and not each.refusal], answer)
         for warning in dict.fromkeys(each.warning for each in results if each.warning):
@@ -250,13 +257,16 @@ class RunTopic:
         return ItemResult(run_id=run.run_id, refusal=refusal)
 
     def _record(self, runs: Sequence[ShowForm], answer: Answer) -> None:
-        if runs:
-            commands = [equivalent_command(_action(run, current=answer.current), answer) for run in runs]
-            self._session.record(f"{describe_answer(answer)}: {self._name(runs)}.", commands)
-            if answer.outcome is None:
-                self._session.has_queued_work = True
-                self._session.queued_runs += [run.run_id for run in runs]
-                self._session.rerun_failures |= {run.run_id: run for run in runs if run.state == "Failed"}
+        if not runs:
+            return
+        session = self._session
+        session.record(f"{describe_answer(answer)}: {self._name(runs)}.")
+        if answer.outcome is None:
+            session.has_queued_work = True
+            session.queued_runs += [run.run_id for run in runs]
+            session.rerun_failures |= {run.run_id: run for run in runs if run.state == "Failed"}
+        else:
+            session.dialog.show(*describe_undo(runs[0].run_id if len(runs) == 1 else "RUN"))
 
     def _report_refusals(self, results: Iterable[ItemResult]) -> set[str]:
         """Return the IDs of the runs for which the answer came too late."""
@@ -289,19 +299,14 @@ def _describe_settled(run: ShowForm) -> str:
     return f"already {run.resolution.summary}." if run.resolution else f"run again meanwhile, and now {run.state}."
 
 
-def _action(run: ShowForm, *, current: bool = False) -> ActionForm:
-    if run.endpoint:
-        return ActionForm(verb="redeliver", run_id=run.run_id, mark=run.mark or UNSET)
-    return ActionForm(verb="rerun", run_id=run.run_id, current=current, mark=run.mark or UNSET)
-
-
 def _describe_override(run: ShowForm) -> Iterator[Part]:
     if review.is_blocked_by_period(run):
         yield from _describe_hold(run)
     elif (flag := review.needed_override(run)) is not None:
         guide = RESTORE_GUIDE if run.restored else OVERRIDES
         yield f"Running {printed_name(run)} again needs an override; see {guide}. If its effects are missing:"
-        yield ShellCommand(f"  {_action(run).command} {flag}")
+        rerun = ActionForm(verb="rerun", run_id=run.run_id, mark=run.mark or UNSET)
+        yield ShellCommand(f"  {rerun.command} {flag}")
 
 
 def _describe_hold(run: ShowForm) -> Iterator[Part]:
@@ -319,10 +324,6 @@ def _raised_permanent_error(run: ShowForm) -> bool:
     return run.reason == PERMANENT and bool(failures) and not failures[-1].retry_excluded
 
 
-def _quote(lines: Iterable[str]) -> Iterator[Part]:
-    return (Verbatim(f"  | {shorten(line)}") for line in lines)
-
-
 def _describe_result(run: ShowForm) -> str:
     """Return a predicate that suits one run or several."""
     if run.never_launched:
@@ -331,8 +332,7 @@ def _describe_result(run: ShowForm) -> str:
         return f"did not start, because {describe_skip(run.reason)}"
     if run.state == "Failed":
         return _describe_failure(run)
-    requests = (each.op for each in run.events if each.op in {"cancel", "rerun"})
-    if run.state == "Cancelled" or next(requests, None) == "cancel":
+    if run.state == "Cancelled" or review.find_cancellation(run):
         return "stopped after a cancellation"
     return "stopped without a result"
 

@@ -3,18 +3,19 @@
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
-from typing import Final, NamedTuple, Self, TypeVar
+from typing import Final, Self, TypeVar
 
 from fencepost.cli.arguments import schedule_name
 from fencepost.cli.output import Good, Part
 from fencepost.cli.recover.accounts import Account
 from fencepost.cli.recover.dialog import Dialog
+from fencepost.cli.recover.prompts import Subject
 from fencepost.client import api
 from fencepost.client.sync import Client
 from fencepost.config.nearest import quoted
 from fencepost.errors import InputError, Uncertain
 from fencepost.models.calls import Read
-from fencepost.models.common import NAME_FORM
+from fencepost.models.common import NAME_FORM, ActionForm
 from fencepost.models.jobs import ALL_JOBS
 from fencepost.models.queries import MAX_ROWS, RunOrRange
 from fencepost.models.runs import ShowForm
@@ -37,8 +38,17 @@ class Scope:
     schedule: str | None = None
 
     @classmethod
-    def parse(cls, text: str | None) -> Self:
-        """Read the command's argument. Raises InputError."""
+    def parse(cls, text: str | None, namespace: str | None = None) -> Self:
+        """Read the command's argument and its `--namespace`. Raises InputError."""
+        if namespace is not None and not NAME.fullmatch(namespace):
+            raise InputError(f"invalid namespace {quoted(namespace)}: expected {NAME_FORM}")
+        scope = cls._parse_name(namespace if text is None else text)
+        if namespace not in {None, scope.namespace}:
+            raise InputError(f"{scope.name} is not in --namespace {namespace}; give only one of them")
+        return scope
+
+    @classmethod
+    def _parse_name(cls, text: str | None) -> Self:
         if text is None or NAME.fullmatch(text):
             return cls(text)
         if "/" not in text:
@@ -58,13 +68,6 @@ class Scope:
         return f"fencepost recover {self.name}".rstrip()
 
 
-class Change(NamedTuple):
-    """A committed change, as a sentence and as the commands that would have made it."""
-
-    sentence: str
-    commands: Sequence[str]
-
-
 @dataclass(slots=True)
 class Session:
     """One call of the command.
@@ -77,6 +80,10 @@ class Session:
         attested_places: where those ran; see `Situation.place`.
         rerun_failures: the Failed runs that this call ran again, as they were before, by ID.
         queued_runs: the IDs of the runs that this call reran or backfilled, in that order.
+        changes: a sentence on each committed change.
+        offered: the backfills of dependants that replies have returned. They may be outside the scope.
+        partly_done: how to finish each piece of work for which that was the answer.
+        cited: the details of the other runs that cautions name, by ID; only for what never changes.
         unconfirmed: the changes that may or may not have been committed.
         referrals: paragraphs on what these questions cannot settle, each with its next command.
         heading: of the current step, until its first question has printed it.
@@ -92,7 +99,10 @@ class Session:
     attested_places: set[tuple[str | None, ...]] = field(default_factory=set)
     rerun_failures: dict[str, ShowForm] = field(default_factory=dict)
     queued_runs: list[str] = field(default_factory=list)
-    changes: list[Change] = field(default_factory=list)
+    changes: list[str] = field(default_factory=list)
+    offered: list[ActionForm] = field(default_factory=list)
+    partly_done: dict[Subject, str] = field(default_factory=dict)
+    cited: dict[str, ShowForm | None] = field(default_factory=dict)
     unconfirmed: list[str] = field(default_factory=list)
     referrals: list[Sequence[Part]] = field(default_factory=list)
     has_queued_work: bool = False
@@ -121,13 +131,21 @@ class Session:
             if count % PROGRESS_ROWS == 0:
                 self.dialog.show(f"  {count:,} {description}...")
 
-    def present(self, *parts: Part) -> None:
-        """Show the subject of a question, set apart from the previous one."""
-        self.dialog.show("", f"=== {self.heading} ===" if self.heading else "=" * 20, "", *parts)
-        self.heading = None
+    @property
+    def resume_command(self) -> str:
+        """The command that also asks about any dependants outside the scope."""
+        if all(self.scope.includes(each.schedule or "") for each in self.offered):
+            return self.scope.command
+        return Scope(self.scope.namespace).command
 
-    def record(self, sentence: str, commands: Sequence[str]) -> None:
-        self.changes.append(Change(sentence, commands))
+    def take_heading(self) -> str:
+        """Return the line that sets a question apart from the previous one."""
+        line = f"=== {self.heading} ===" if self.heading else "=" * 20
+        self.heading = None
+        return line
+
+    def record(self, sentence: str) -> None:
+        self.changes.append(sentence)
         self.dialog.show(Good(sentence))
 
     def refer(self, *paragraph: Part) -> None:
@@ -137,7 +155,7 @@ class Session:
     def refer_to_operator(self) -> None:
         self.refer(
             "Only an operator can run work again, or decide on failed and skipped work. Ask one to run"
-            f" `{self.scope.command}`."
+            f" `{self.resume_command}`."
         )
 
     @contextmanager

@@ -9,11 +9,13 @@ from msgspec import UNSET
 from fencepost.cli import outstanding_text
 from fencepost.cli.output import Bad, Part, ShellCommand, Warn, parse_time
 from fencepost.cli.recover import questions
-from fencepost.cli.recover.backlog import awaits_upstream, list_unconfirmed
+from fencepost.cli.recover.backlog import list_unconfirmed
+from fencepost.cli.recover.chains import upstreams_of
+from fencepost.cli.recover.prompts import Subject
 from fencepost.cli.recover.questions import Answer, Item
-from fencepost.cli.recover.run_details import explain_overlap
+from fencepost.cli.recover.run_details import describe_cited_runs
 from fencepost.cli.recover.session import Session
-from fencepost.cli.recover.wording import OVERRIDES, RESTORE_GUIDE, describe_answer, describe_skip, equivalent_command
+from fencepost.cli.recover.wording import OVERRIDES, RESTORE_GUIDE, describe_answer, describe_skip, describe_undo
 from fencepost.client import api
 from fencepost.client.formatting import plural
 from fencepost.client.grouping import group_by
@@ -56,6 +58,11 @@ class Span(NamedTuple):
     def label(self) -> str:
         return f"{plural(self.size, 'occurrence')} of {schedule_of(self.skip)}, due {self.times}"
 
+    @property
+    def selector(self) -> str:
+        """The arguments of a command that select it."""
+        return f"{schedule_of(self.skip)} --from {self.first} --to {self.last}"
+
     def backfill(self) -> BackfillBody:
         name = self.skip.namespace, self.skip.schedule
         return BackfillBody(*name, first=self.first, last=self.last, include_skipped=True, mark=self.mark)
@@ -66,14 +73,14 @@ class Span(NamedTuple):
             *name, first=self.first, last=self.last, outcome=outcome, unless_resolved=unless_resolved
         )
 
-    def action(self, *, force: bool = False) -> ActionForm:
+    def forced_backfill(self) -> ActionForm:
         return ActionForm(
             verb="backfill",
             schedule=schedule_of(self.skip),
             first=self.first,
             last=self.last,
             include_skipped=True,
-            force=force,
+            force=True,
             mark=self.mark or UNSET,
         )
 
@@ -89,18 +96,10 @@ def ask_about_skips(session: Session, ranges: Sequence[RangeForm]) -> None:
         session.refer_to_operator()
         return
     blocking = {row.run_id for row in list_unconfirmed(session) if not row.released}
-    ready = sorted((each for each in ranges if each.blocked_by not in blocking), key=_waits_for_upstream)
+    ready = (each for each in ranges if each.blocked_by not in blocking)
     for group in group_by(ready, lambda each: (each.schedule_id, each.reason)):
-        undecided = (each for each in group if not awaits_upstream(session, each))  # an earlier answer may run it
-        spans = [span for each in undecided for span in _divide(session, each)]
+        spans = [span for each in group for span in _divide(session, each)]
         questions.ask(session, SkipTopic(session, spans), range(1, len(spans) + 1))
-
-
-def _waits_for_upstream(skip: RangeForm) -> bool:
-    """Such a range comes last, because the answer for its upstream may run it."""
-    if skip.reason != NOT_SUCCEEDED or not skip.outstanding:
-        return False
-    return not skip.outstanding.action or skip.outstanding.action.schedule != schedule_of(skip)
 
 
 def _divide(session: Session, skip: RangeForm) -> list[Span]:
@@ -126,11 +125,15 @@ def _divide(session: Session, skip: RangeForm) -> list[Span]:
     return [*(Span(skip, at, at) for at in times), *rest] if len(times) == head.size else whole
 
 
+def _lacks_upstream(preview: BackfillForm) -> bool:
+    return {each.why for each in preview.left} == {NOT_SUCCEEDED}
+
+
 class SkipTopic:
     """The `Topic` of a schedule's occurrences that were skipped for the same reason."""
 
     headings: tuple[str, ...] = ("DUE",)
-    run_help = "no; run it now, for its original time"
+    run_help = "run it now, for its original time"
 
     def __init__(self, session: Session, spans: Sequence[Span]) -> None:
         self._session = session
@@ -172,24 +175,26 @@ class SkipTopic:
     def _items(self, span: Span, numbers: Sequence[int]) -> Iterator[Item[Span]]:
         preview, obstacle = self._preview(span)
         cautions = [as_sentence(each) for each in preview.warnings or ()]
-        if obstacle:  # a backfill that runs nothing has no caution
+        reasons = list(preview.reasons or ())
+        if obstacle and not _lacks_upstream(preview):  # a backfill that runs nothing has no caution
             listed = self._fetch_outstanding(span)
+            reasons += [reason for each in listed for reason in each.reasons]
             cautions += [each.note for each in listed if each.note]
             obstacle = [*obstacle, *(part for each in listed for part in outstanding_text.arguments(each))]
-        if (blocker := span.skip.blocked_by) and any(blocker in each for each in cautions):
-            cautions += explain_overlap(self._session, blocker)
+        cautions += describe_cited_runs(self._session, reasons, is_skipped=True)
         if 0 < len(preview.creates) < span.size:
             cautions.append(f"Only {len(preview.creates)} of the {span.size} can be run: {', '.join(preview.creates)}.")
         for number in numbers:
             own = self._spans[number]._replace(mark=preview.mark or None)
             yield Item(
-                number=number,
+                subject=Subject(number, schedule_of(span.skip), None, own.first, own.last),
                 work=own,
                 cells=[own.times if own.size == 1 else f"{own.times} ({own.size} occurrences)"],
                 version=own.mark,
                 count=own.size,
                 cautions=cautions,
                 obstacle=obstacle,
+                awaits_run=preview.awaits_run or None,
                 is_surplus=bool(span.skip.outstanding and span.skip.outstanding.is_surplus),
             )
 
@@ -212,28 +217,39 @@ class SkipTopic:
             return BackfillForm(creates=[], left=[]), paragraph
         if preview.creates:
             return preview, ()
+        if _lacks_upstream(preview):
+            upstream = next(upstreams_of(self._session, schedule_of(span.skip)), "its upstream")
+            return preview, [f"It can run only once {upstream} has succeeded for that time, or is recorded as done."]
         reasons = {each.why for each in preview.left}
         if reasons.isdisjoint(MAY_HAVE_RUN_REASONS):
-            why = f"fencepost why {schedule_of(span.skip)} --from {span.first} --to {span.last}"
+            why = f"fencepost why {span.selector}"
             return preview, (f"{cannot_run} For the reason:", ShellCommand(f"  {why}"))
         guide = RESTORE_GUIDE if "restored" in reasons else OVERRIDES
-        forced = span._replace(mark=preview.mark or None).action(force=True)
+        forced = span._replace(mark=preview.mark or None).forced_backfill()
         check = f"It may already have run; see {guide}. If its effects are missing"
         if reasons == {"earlier_definition"}:  # a search for this occurrence's own time or key would find nothing
             check = f"Its work may have run at another time; see {guide}. If its period needs one more run"
         advice = f"{cannot_run} {check}, preview the override:"
         return preview, (advice, ShellCommand(f"  {forced.command} --dry-run"))
 
-    def introduce(self, items: Sequence[Item[Span]]) -> Iterator[Part]:
+    def headline(self, items: Sequence[Item[Span]]) -> Part:
         skip, count = items[0].work.skip, sum(each.count for each in items)
         cause = describe_skip(skip.reason)
         if any(may_have_run_despite_skip(each.work.skip) for each in items):
             cause += ", but the work may have run before the restore"
-        yield Bad(f"{schedule_of(skip)} skipped {plural(count, 'occurrence')}, because {cause}.")
+        return Bad(f"{schedule_of(skip)} skipped {plural(count, 'occurrence')}, because {cause}.")
+
+    def introduce(self, items: Sequence[Item[Span]]) -> Iterator[Part]:
         if len(items) == 1:
             yield f"  due {items[0].work.times}"
         if not items[0].obstacle:
             yield 'Fencepost did not launch this work. Answer "done" only if a person or another run did it.'
+
+    def describe_partly(self, item: Item[Span]) -> str:
+        return (
+            f"{item.work.label}, is partly done. A backfill would repeat that part. Do the rest by hand, and then"
+            f" record that with `fencepost resolve {item.work.selector} --done --because TEXT`."
+        )
 
     def pools_of(self, items: Sequence[Item[Span]]) -> list[str]:
         try:
@@ -279,12 +295,15 @@ class SkipTopic:
             resolve = RESOLVE_RANGE.call(span.resolution(answer.outcome, unless_resolved=can_keep))
             resolved = session.client.change(resolve, session.new_key(), answer.because).value
             count, warnings = sum(each.count for each in resolved.changed), resolved.warnings
+            session.offered += resolved.actions
             for part in resolved.changed:
                 if part.replaces is not None:
                     self._report_replaced(Span(span.skip, part.first, part.last, part.count), part.replaces)
         if count:
             work = span.label if count == span.size else f"{count} of the {span.label}"
-            session.record(f"{describe_answer(answer)}: {work}.", [equivalent_command(span.action(), answer)])
+            session.record(f"{describe_answer(answer)}: {work}.")
+        if answer.outcome is not None and count == span.size:  # otherwise it would undo a colleague's answer too
+            session.dialog.show(*describe_undo(span.selector))
         if count < span.size:
             unused = f"Your answer was not used for {span.size - count} of the {span.label}."
             session.dialog.show(

@@ -2,19 +2,22 @@
 
 from collections.abc import Iterator
 from contextlib import suppress
+from functools import cache
 from typing import Final
 
 from fencepost.cli.output import Bad, Part, Warn
 from fencepost.cli.recover import summary
 from fencepost.cli.recover.backlog import Backlog, ListedRun, find_backlog
+from fencepost.cli.recover.chains import upstreams_of
 from fencepost.cli.recover.dialog import Quit
 from fencepost.cli.recover.runs import ask_about_runs
 from fencepost.cli.recover.session import Session
 from fencepost.cli.recover.skips import ask_about_skips
 from fencepost.cli.recover.stops import ask_about_stops
 from fencepost.client import api
-from fencepost.client.records import is_of_job
+from fencepost.client.records import is_of_job, schedule_of
 from fencepost.client.review import as_sentence
+from fencepost.client.skipped_work import NOT_SUCCEEDED
 from fencepost.errors import Exit, Failure, Uncertain
 from fencepost.manual import cite
 
@@ -35,8 +38,8 @@ def recover(session: Session) -> Exit:
         remaining = summary.list_remaining(session, status)
         rest = list(summary.describe_rest(session, status, remaining))
     except (KeyboardInterrupt, Failure, Uncertain) as error:
-        resume = f"Run `{session.scope.command}` again. It continues from what the cluster has recorded."
-        session.dialog.show("", *summary.describe_changes(session), "", resume)
+        resume = f"Run `{session.resume_command}` again. It continues from what the cluster has recorded."
+        session.dialog.show("", *summary.describe_changes(session), *summary.describe_unsettled(session), "", resume)
         if not isinstance(error, Uncertain):
             raise
         session.dialog.show(Bad(as_sentence(str(error))))  # `main` would advise --key, which this command does not need
@@ -85,9 +88,30 @@ def _ask_everything(session: Session) -> None:
     session.heading = "Was it done?"
     _ask_about_results(session)
     session.heading = "What was skipped meanwhile?"
-    backlog = find_backlog(session, with_skips=True)
-    ask_about_runs(session, backlog.runs_in("Skipped"))
-    ask_about_skips(session, backlog.ranges)
+    _ask_down_the_chains(session)
+
+
+def _ask_down_the_chains(session: Session) -> None:
+    """Ask about upstreams first. Their answers run a dependant, let a person run it, or add it to the backlog."""
+    count_upstreams = cache(lambda name: len(list(upstreams_of(session, name))))
+
+    def depth_of(name: str, reason: str | None) -> int:
+        follows_upstream = reason == NOT_SUCCEEDED or name in offered
+        return count_upstreams(name) if follows_upstream else 0
+
+    backlog, depth = find_backlog(session, with_skips=True), 0
+    while True:
+        offered = {each.schedule for each in session.offered}
+        runs = [(depth_of(each.work.name, each.reason), each) for each in backlog.runs_in("Skipped")]
+        ranges = [(depth_of(schedule_of(each), each.reason), each) for each in backlog.ranges]
+        if all(at < depth for at, _ in (*runs, *ranges)):
+            return
+        changes_before = len(session.changes)
+        ask_about_runs(session, [each for at, each in runs if at == depth])
+        ask_about_skips(session, [each for at, each in ranges if at == depth])
+        if len(session.changes) > changes_before:
+            backlog = find_backlog(session, with_skips=True)
+        depth += 1
 
 
 def _ask_about_results(session: Session) -> None:

@@ -6,6 +6,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 
 from fencepost.cli.output import Bad, Part, RelativeTime, ShellCommand, Table, Verbatim, Warn
+from fencepost.cli.recover.screens import Detail
 from fencepost.cli.recover.stop_groups import Situation
 from fencepost.client.formatting import cell, plural
 from fencepost.client.lost_hosts import pod_to_check, recovery_advice, runs_elsewhere
@@ -23,13 +24,18 @@ _POD_ID: Final = re.compile(r"[^/]+/([^/]+)/[^/]+")
 
 
 def describe_group(
-    situation: Situation, rows: Sequence[UnknownForm], runs: Sequence[ShowForm], live_hosts: set[str]
-) -> Iterator[Part]:
+    situation: Situation,
+    rows: Sequence[UnknownForm],
+    runs: Sequence[ShowForm],
+    live_hosts: set[str],
+    before_kill: Sequence[str],
+) -> Iterator[Part | Detail]:
     """Yield the screen.
 
     Args:
         runs: the details of `rows`.
         live_hosts: the hosts from which some worker is in contact.
+        before_kill: the warnings that precede a check for which the person must kill a worker.
     """
     subject = _name_group(situation, rows)
     listed = {(row.run_id, row.attempt) for row in rows}
@@ -40,9 +46,9 @@ def describe_group(
     else:
         yield Bad(f"{subject} may have stopped, or may still be running.")
     yield _table(rows, attempts)
+    yield from _describe_events(rows)
     if may_settle_by_restart(situation, rows):
-        yield from ("", *_advise_restart(situation, rows))
-    yield from ("", *_describe_events(rows), "")
+        yield from _advise_restart(situation, rows)
     if situation.never_launched:
         yield "Proved: the worker's own record shows that it never launched this work. Check that it has restarted."
     elif situation.is_proved:
@@ -55,10 +61,35 @@ def describe_group(
         )
         yield ShellCommand("  ps -ef --forest")
     else:
-        yield "Nothing proves that all of this work has stopped. Silence and elapsed time do not."
-        yield from _describe_check(situation, rows, attempts, is_host_up=rows[0].host in live_hosts)
-    if starts := list(preview_queues(rows)):
-        yield from ("", *map(Warn, starts))
+        yield "Nothing proves that it has stopped. Silence and elapsed time do not."
+        yield from map(Warn, before_kill)
+        is_host_up = rows[0].host in live_hosts
+        check = list(_describe_check(situation, rows, attempts, is_host_up=is_host_up))
+        yield Detail(check, brief=[_summarize_check(situation, is_host_up=is_host_up)])
+    yield from map(Warn, preview_queues(rows))
+
+
+def describe_host(host: str, rows: Sequence[UnknownForm]) -> Iterator[Part]:
+    """Yield the screen of "Is the host gone?"."""
+    yield Bad(f"No worker on host {host} is in contact, and {plural(len(rows), 'run')} may still be running there.")
+    yield _table(rows, {})
+    yield "A host is gone if it is destroyed, or is off and will stay off."
+    yield Warn("Unreachable is not enough: a host that is only cut off keeps running its jobs.")
+    yield from map(Warn, preview_queues(rows))
+
+
+def _summarize_check(situation: Situation, *, is_host_up: bool) -> str:
+    """Return the grounds of `_describe_check` without its commands."""
+    if situation.kind in {WORKER_POD, "pod", "remote"}:
+        grounds = list(GROUNDS_BY_KIND[situation.kind])
+    else:
+        grounds = [] if is_host_up else ["the host is destroyed or off for good (unreachable is not enough)"]
+        if not situation.is_in_contact:
+            grounds.append("the host has rebooted, or the worker's container has exited")
+        needs_dead_worker = situation.kind != COMMAND or not situation.is_in_contact
+        worker = "the worker process that started it is dead, and " if needs_dead_worker else ""
+        grounds.append(f"{worker}you find no process of this work")
+    return f'Answer yes only if {"; or if ".join(grounds)}. Choose "info" for how to check.'
 
 
 def _name_group(situation: Situation, rows: Sequence[UnknownForm]) -> str:
@@ -81,6 +112,15 @@ def explain_further_question(situation: Situation, rows: Sequence[UnknownForm]) 
 def statement_for(rows: Sequence[UnknownForm]) -> str:
     work = "this run" if len(rows) == 1 else f"these {len(rows)} runs"
     return f"No part of {work} {_describe_place(rows)} is running or can still start."
+
+
+def statement_for_host(host: str) -> str:
+    return f"Host {host} is destroyed, or is off and will stay off, so none of its work is running or can still start."
+
+
+def must_kill_live_worker(situation: Situation, rows: Sequence[UnknownForm]) -> bool:
+    """A command, a pod or a remote job can be stopped by itself. A task stops only with its worker."""
+    return situation.is_in_contact and situation.kind != COMMAND and not runs_elsewhere(rows[0])
 
 
 def may_settle_by_restart(situation: Situation, rows: Sequence[UnknownForm]) -> bool:
@@ -112,7 +152,8 @@ def _table(rows: Sequence[UnknownForm], attempts: Mapping[str, AttemptInFull]) -
         started_at = attempts[row.run_id].started_at if row.run_id in attempts else None
         work = f"{printed_name(row)} (task {row.task})" if row.task else printed_name(row)
         cells.append((number, row.run_id, started_at, row.state, row.since and RelativeTime(row.since), work))
-    return Table(("#", "RUN", "STARTED", "STATE", "SINCE", "WORK"), cells, droppable=("SINCE",))
+    headings = ("#", "RUN", "STARTED", "STATE", "SINCE", "WORK")
+    return Table(headings, cells, droppable=("SINCE",), hidden=() if attempts else ("STARTED",))
 
 
 def _describe_events(rows: Sequence[UnknownForm]) -> Iterator[Part]:
@@ -134,14 +175,11 @@ def _advise_restart(situation: Situation, rows: Sequence[UnknownForm]) -> Iterat
     if situation.kind == "pod":
         advice = f"If you can, first start {_name_workers(rows)} again, or another pod worker of the same pool."
     else:
-        advice = f"If the host is gone, skip to the checks. Otherwise, first start {_name_workers(rows)} again."
-    has_one_worker = len({row.worker for row in rows}) == 1
-    reports = "Its report usually settles" if has_one_worker else "Their reports usually settle"
-    yield f'{advice} {reports} this without you. Wait a minute, and choose "check again".'
+        advice = f"Unless the host is gone, first start {_name_workers(rows)} again."
+    yield f'{advice} That usually settles this within a minute; then choose "check again".'
     yield Warn(
-        "Warning: starting a worker kills any surviving job whose supervisor process has died, and restarting one"
-        " that is still up interrupts its Python tasks. If a job must not be interrupted, look for its processes"
-        " first, and let it finish."
+        "Warning: a start kills any job whose supervisor process has died, and a restart interrupts Python tasks."
+        " If a job must finish, look for its processes first."
     )
 
 
@@ -177,8 +215,6 @@ def _check_host(situation: Situation, rows: Sequence[UnknownForm], execution_ids
             " for the worker's command with a start time before this work's:"
         )
         yield ShellCommand("      ps -eww -o pid,lstart,args")
-    if situation.is_in_contact and situation.kind != COMMAND:
-        yield Warn("    That process is still in contact.")
     if pids := sorted({match[1] for each in execution_ids if (match := _IN_PROCESS_ID.fullmatch(each))}):
         yield from ("    This must not list it:", ShellCommand(f"      ps -fp {','.join(pids)}"))
     if situation.kind != IN_PROCESS:

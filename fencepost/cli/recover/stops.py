@@ -1,15 +1,17 @@
 """The first step: asks whether unconfirmed attempts have stopped, and attests them in the person's name."""
 
 import shlex
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 
 from fencepost.cli.output import Part, ShellCommand, Warn
 from fencepost.cli.recover import stop_text
 from fencepost.cli.recover.accounts import Account
 from fencepost.cli.recover.backlog import fetch_run, find_unconfirmed, list_unconfirmed
-from fencepost.cli.recover.dialog import LATER, SOME
+from fencepost.cli.recover.dialog import LATER, NO, SOME, YES, Dialog
+from fencepost.cli.recover.prompts import Kind, Subject
 from fencepost.cli.recover.run_groups import natural_key
+from fencepost.cli.recover.screens import Detail, Screen
 from fencepost.cli.recover.session import Session
 from fencepost.cli.recover.stop_groups import (
     Attestation,
@@ -20,7 +22,10 @@ from fencepost.cli.recover.stop_groups import (
     group_attempts,
     is_whole,
 )
-from fencepost.client.formatting import plural
+from fencepost.client import stop_checks
+from fencepost.client.formatting import plural, printable
+from fencepost.client.grouping import group_by
+from fencepost.client.lost_hosts import pod_to_check, runs_elsewhere
 from fencepost.client.records import printed_name
 from fencepost.conditions import health
 from fencepost.errors import Failure, NoResponse
@@ -29,8 +34,6 @@ from fencepost.models.cluster import StatusForm
 from fencepost.models.runs import UnknownForm
 from fencepost.models.wording import abbreviate
 
-YES: Final = "yes"
-NO: Final = "no"
 CHECK_AGAIN: Final = "check again"
 TRY_AGAIN: Final = "try again"
 _GUIDE: Final = cite("docs/incidents/attestation-rejected.md")
@@ -52,7 +55,55 @@ def ask_about_stops(session: Session) -> None:
             ShellCommand(f"  {session.scope.command} --config DIR/recovery.toml"),
         )
     if account is not None:
-        _ask_about_all(session, account, permitted)
+        _ask_about_all(session, account, _ask_about_hosts(session, account, permitted))
+
+
+def _ask_about_hosts(session: Session, account: Account, rows: Sequence[UnknownForm]) -> list[UnknownForm]:
+    """Ask whether each silent host is gone, if its work would take several checks. Return the other attempts."""
+    local = (row for row in rows if row.host and not runs_elsewhere(row) and not pod_to_check(row))
+    answered: set[tuple[str, int]] = set()
+    for on_host in group_by(local, lambda row: row.host):
+        if len(on_host) > 1:
+            answered.update(map(_identify, _ask_about_host(session, account, on_host)))
+    return [row for row in rows if _identify(row) not in answered]
+
+
+def _ask_about_host(session: Session, account: Account, rows: Sequence[UnknownForm]) -> Sequence[UnknownForm]:
+    """Return the attempts about which not to ask again."""
+    host, status = rows[0].host or "", session.client.full_status().value
+    current = {_identify(row): row for row in list_unconfirmed(session) if not row.restored}
+    rows = _by_name(current[key] for key in map(_identify, rows) if key in current)
+    situations = list(group_attempts(rows, status))
+    if len(situations) <= 1 or host in _live_hosts(status) or any(each.is_in_contact for each in situations):
+        return []
+    dialog = _dialog_about(session, rows)
+    choices = {
+        YES: "I have checked, and will attest that all this work has stopped",
+        NO: "it is up, or I am not sure; show how to check each kind of work",
+    }
+    screen = [session.take_heading(), *stop_text.describe_host(host, rows)]
+    answer = dialog.choose(Kind.HOST_GONE, f"Is host {printable(host)} gone?", choices, screen)
+    if answer == NO:
+        return []
+    if answer == YES and (testimony := _take_testimony(session, account, dialog, stop_text.statement_for_host(host))):
+        return _attest(session, account, situations[0], rows, testimony)
+    dialog.show("Left for later.")
+    return rows
+
+
+def _by_name(rows: Iterable[UnknownForm]) -> list[UnknownForm]:
+    return sorted(rows, key=lambda row: natural_key(printed_name(row)))
+
+
+def _live_hosts(status: StatusForm) -> set[str]:
+    return {each.host for each in status.workers or () if each.host and not health.is_out_of_contact(each, status)}
+
+
+def _dialog_about(session: Session, rows: Iterable[UnknownForm]) -> Dialog:
+    return session.dialog.about(
+        Subject(number, printed_name(row), row.run_id, row.scheduled_for, row.scheduled_for, row.attempt, row.host)
+        for number, row in enumerate(rows, 1)
+    )
 
 
 def _ask_about_all(session: Session, account: Account, rows: Sequence[UnknownForm]) -> None:
@@ -61,11 +112,9 @@ def _ask_about_all(session: Session, account: Account, rows: Sequence[UnknownFor
         groups = group_attempts(rows, status)
         # A restart comes first: its report may also settle the worker's other groups, or add to their evidence.
         situation = max(groups, key=lambda each: stop_text.may_settle_by_restart(each, groups[each]))
-        group = sorted(groups[situation], key=lambda row: natural_key(printed_name(row)))
-        session.present(*_describe(session, situation, group, status))
-        if situation.place in session.attested_places:
-            session.dialog.show("", stop_text.explain_further_question(situation, group))
-        answered = set(map(_identify, _ask_about_group(session, account, situation, group)))
+        group = _by_name(groups[situation])
+        screen = [session.take_heading(), *_describe(session, situation, group, status)]
+        answered = set(map(_identify, _ask_about_group(session, account, situation, group, screen)))
         rows = [row for row in rows if _identify(row) not in answered]
 
 
@@ -84,14 +133,24 @@ def _refresh(session: Session, rows: Sequence[UnknownForm]) -> list[UnknownForm]
 
 def _describe(
     session: Session, situation: Situation, rows: Sequence[UnknownForm], status: StatusForm
-) -> Iterator[Part]:
+) -> Iterator[Part | Detail]:
     runs = [run for row in rows if (run := fetch_run(session, row.run_id))]
-    hosts = {each.host for each in status.workers or () if each.host and not health.is_out_of_contact(each, status)}
-    return stop_text.describe_group(situation, rows, runs, hosts)
+    before_kill = list(_warn_of_live_workers(session, rows)) if stop_text.must_kill_live_worker(situation, rows) else []
+    yield from stop_text.describe_group(situation, rows, runs, _live_hosts(status), before_kill)
+    if situation.place in session.attested_places:
+        yield Detail([stop_text.explain_further_question(situation, rows)])
+
+
+def _warn_of_live_workers(session: Session, rows: Sequence[UnknownForm]) -> Iterator[str]:
+    for worker in sorted({row.worker for row in rows if row.worker}):
+        active = session.client.read_to_limit(stop_checks.other_work_call(worker), "before").value
+        # A drain also keeps a job from starting between this list and the kill.
+        idle = f"Worker {worker} is still in contact. Before you kill it, run `fencepost drain {worker}`."
+        yield stop_checks.describe_other_work(worker, active) or idle
 
 
 def _ask_about_group(
-    session: Session, account: Account, situation: Situation, rows: Sequence[UnknownForm]
+    session: Session, account: Account, situation: Situation, rows: Sequence[UnknownForm], screen: Screen
 ) -> Sequence[UnknownForm]:
     """Return the attempts about which not to ask again."""
     choices = {YES: "I have checked, and will attest it (confirm it in my name)", NO: "leave it as it is"}
@@ -99,21 +158,21 @@ def _ask_about_group(
         choices[SOME] = "answer for only some of them"
     choices[CHECK_AGAIN] = "see whether a worker has reported"
     question = "Has it stopped?" if len(rows) == 1 else f"Have all {len(rows)} stopped?"
-    answer = session.dialog.choose(question, choices, stop_text.describe_subject(situation, rows))
+    dialog = _dialog_about(session, rows)
+    answer = dialog.choose(Kind.STOPPED, question, choices, screen, stop_text.describe_subject(situation, rows))
     if answer == CHECK_AGAIN:
         return []
     if answer == SOME:
-        picked = [rows[number - 1] for number in sorted(session.dialog.pick(range(1, len(rows) + 1)))]
+        picked = [rows[number - 1] for number in sorted(dialog.pick())]
         _ask_about_all(session, account, picked)
         return picked or rows
-    if answer == YES and (testimony := _take_testimony(session, account, rows)):
+    if answer == YES and (testimony := _take_testimony(session, account, dialog, stop_text.statement_for(rows))):
         return _attest(session, account, situation, rows, testimony)
     session.dialog.show("Left for later.")
     return rows
 
 
-def _take_testimony(session: Session, account: Account, rows: Sequence[UnknownForm]) -> Testimony | None:
-    dialog, statement = session.dialog, stop_text.statement_for(rows)
+def _take_testimony(session: Session, account: Account, dialog: Dialog, statement: str) -> Testimony | None:
     dialog.show(
         "",
         f"With the recovery credential {account.label}, you state:",
@@ -121,10 +180,10 @@ def _take_testimony(session: Session, account: Account, rows: Sequence[UnknownFo
         "This cannot be undone. It does not stop the job, cancel its permit or undo its effects. If it is wrong, work"
         " can run twice.",
     )
-    attester = session.attester or dialog.ask_text("Your name:")
+    attester = session.attester or dialog.ask_text(Kind.ATTESTER, "Your name:")
     if attester is None:
         return None
-    evidence = dialog.ask_text("What did you check, and what did you see?")
+    evidence = dialog.ask_text(Kind.EVIDENCE, "What did you check, and what did you see?")
     if evidence is None or not dialog.confirm(YES, f"attest this as {attester}"):
         return None
     session.attester = attester
@@ -153,7 +212,7 @@ def _attest(
         else:
             requests = [attest_alone(row, testimony) for row in rows]
         for request in requests:
-            if refusal := _send(session, account, request, testimony):
+            if refusal := _send(session, account, request):
                 refusals.append((request, refusal))
             else:
                 attested += request.rows
@@ -179,7 +238,7 @@ def _requested_starts(row: UnknownForm) -> set[str]:
     return queued | {row.run_id} if row.will_retry else queued
 
 
-def _send(session: Session, account: Account, request: Attestation, testimony: Testimony) -> Failure | None:
+def _send(session: Session, account: Account, request: Attestation) -> Failure | None:
     """Return the refusal, if any."""
     rows = request.rows
     work = f"{plural(len(rows), 'run')} ({abbreviate(sorted(set(map(printed_name, rows))))})"
@@ -190,7 +249,7 @@ def _send(session: Session, account: Account, request: Attestation, testimony: T
             raise
         except Failure as refusal:
             return refusal
-        session.record(f"Attested as stopped: {work}.", [_command(account, request, testimony)])
+        session.record(f"Attested as stopped: {work}.")
     session.attested.update(row.run_id for row in rows)
     session.has_queued_work |= any(row.will_retry for row in rows)
     return None
@@ -225,7 +284,8 @@ def _ask_to_retry(
             ]
         paragraphs.append([*paragraph, f"See {_GUIDE}."])
     session.dialog.show("If the work has only just stopped, Fencepost can take a minute to accept that.")
-    if session.dialog.choose("What now?", {TRY_AGAIN: "send the same attestation"}) != LATER:
+    dialog = _dialog_about(session, (row for request, _ in refusals for row in request.rows))
+    if dialog.choose(Kind.RETRY_ATTESTATION, "What now?", {TRY_AGAIN: "send the same attestation"}) != LATER:
         return True
     for paragraph in paragraphs:
         session.refer(*paragraph)

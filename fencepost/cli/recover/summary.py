@@ -1,4 +1,4 @@
-"""The last step: what changed, the equivalent commands, and what still needs a person."""
+"""The last step: what changed, and what still needs a person."""
 
 import shlex
 from collections import Counter
@@ -7,12 +7,13 @@ from itertools import islice
 from typing import Final
 
 from fencepost.cli.output import Bad, Good, Part, ShellCommand, Warn
-from fencepost.cli.recover.backlog import fetch_run, find_backlog, find_unconfirmed
+from fencepost.cli.recover.backlog import Backlog, fetch_run, find_backlog, find_unconfirmed
 from fencepost.cli.recover.run_groups import group_by_work, work_of
 from fencepost.cli.recover.session import Session
 from fencepost.cli.recover.wording import RESTORE_GUIDE
 from fencepost.client import api
 from fencepost.client.formatting import plural
+from fencepost.client.grouping import group_by
 from fencepost.client.records import is_of_job, printed_name, schedule_of
 from fencepost.conditions import needing_action
 from fencepost.conditions.definition import Condition
@@ -21,7 +22,6 @@ from fencepost.models.queries import MAX_ROWS
 from fencepost.models.resolutions import RESOLVABLE
 from fencepost.models.restored import LIST_COMMAND, attest_restored_command
 
-MAX_COMMANDS: Final = 3
 MAX_LINES: Final = 20
 _ASKED_ABOUT: Final = frozenset(
     {"unresolved", "outstanding", "unhealthy_schedules", "task_failing", "jobs_interrupted"}
@@ -33,16 +33,18 @@ def describe_changes(session: Session) -> Iterator[Part]:
     """This sends no request, so it also works after an interruption or without a cluster."""
     yield from ("", "=== Summary ===", "")
     if session.changes:
-        yield "What you changed, with the equivalent commands (do not run them again):"
+        yield from ("What you changed:", *_first_lines([f"- {each}" for each in session.changes]))
     elif not session.unconfirmed:
         yield "You changed nothing."
-    for sentence, commands in session.changes:
-        yield f"- {sentence}"
-        yield from (ShellCommand(f"    {each}") for each in commands[:MAX_COMMANDS])
-        if len(commands) > MAX_COMMANDS:
-            yield f"    and likewise for the other {len(commands) - MAX_COMMANDS} in the list above"
     for description in session.unconfirmed:
         yield Bad(f"No reply confirmed all of {description}. It may have taken effect, so do not do that work by hand.")
+
+
+def describe_unsettled(session: Session) -> Iterator[Part]:
+    """Yield what the answers so far have left to do, if the cluster cannot be read again."""
+    yield from (f"- {advice}" for advice in session.partly_done.values())
+    if names := sorted({each.schedule for each in session.offered if each.schedule}):
+        yield Warn(f'An answer of "done" starts no dependant, so these may still have to run: {", ".join(names)}.')
 
 
 def list_remaining(session: Session, status: StatusForm) -> list[str]:
@@ -58,7 +60,8 @@ def list_remaining(session: Session, status: StatusForm) -> list[str]:
         if run.run_id not in stuck:
             counts[printed_name(run), "run", "being cancelled; give the worker a minute to confirm that"] += 1
     backlog = find_backlog(session, with_skips=True)
-    for group in group_by_work(backlog.runs_in(*RESOLVABLE)):
+    partly_done = {each.run_id for each in session.partly_done}
+    for group in group_by_work(run for run in backlog.runs_in(*RESOLVABLE) if run.run_id not in partly_done):
         work = work_of(group).name
         rerun_ids = [run.run_id for run in group if run.state == "Failed" and run.run_id in session.rerun_failures]
         for run_id in session.report_progress(rerun_ids, "reruns read"):
@@ -71,7 +74,13 @@ def list_remaining(session: Session, status: StatusForm) -> list[str]:
     for each in status.contradicted:
         if scope.includes(f"{each.namespace}/{each.schedule}"):
             counts[f"{each.namespace}/{each.schedule or each.task}", "resolution", "contradicted by a worker"] += 1
-    return [f"- {work}: {plural(count, noun)} {what}." for (work, noun, what), count in counts.items()]
+    counted = [f"- {work}: {plural(count, noun)} {what}." for (work, noun, what), count in counts.items()]
+    return [*(f"- {advice}" for advice in session.partly_done.values()), *_list_unexamined(backlog), *counted]
+
+
+def _list_unexamined(backlog: Backlog) -> Iterator[str]:
+    for alike in group_by(backlog.unexamined, lambda each: each.unmarked_command):
+        yield f"- {alike[0].schedule} was not started after work that is done. {alike[0].advise('To run it')}"
 
 
 def _describe_failed_rerun(session: Session, run_id: str) -> str:
@@ -87,7 +96,7 @@ def describe_rest(session: Session, status: StatusForm, remaining: list[str]) ->
     yield ""
     if remaining:
         yield from (Warn("Still needs a person:"), *_first_lines(remaining))
-        yield f"To continue, run `{session.scope.command}` again."
+        yield f"To continue, run `{session.resume_command}` again."
     else:
         yield Good(f"Nothing{session.scope.name and f' in {session.scope.name}'} awaits a decision.")
     is_reported = any(each.name in _ASKED_ABOUT or each.finding.awaits_decision for each in needing_action(status))

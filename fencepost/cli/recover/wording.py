@@ -1,12 +1,12 @@
 """The texts that the questions on runs and on skipped occurrences share."""
 
-import shlex
 from collections.abc import Mapping
 from typing import Final
 
+from fencepost.cli.output import Part, ShellCommand
 from fencepost.cli.recover.questions import Answer
+from fencepost.client.review import undo_command
 from fencepost.manual import cite
-from fencepost.models.common import ActionForm
 from fencepost.models.resolutions import outcome_text
 
 OVERRIDES: Final = cite("docs/reference/overrides.md")
@@ -40,10 +40,6 @@ def describe_answer(answer: Answer) -> str:
     return "Queued to run" if answer.outcome is None else f"Recorded as {outcome_text(answer.outcome)}"
 
 
-def equivalent_command(action: ActionForm, answer: Answer) -> str:
-    """Return the command that gives an answer for the work which `action` would run."""
-    because = f"--because {shlex.quote(answer.because)}"
-    if answer.outcome is None:
-        return f"{action.command} {because}"
-    work = action.run_id or f"{action.schedule} --from {action.first} --to {action.last}"
-    return f"fencepost resolve {work} --{answer.outcome.replace('_', '-')} {because}"
+def describe_undo(work: str) -> list[Part]:
+    """Return how to remove a resolution; see `review.undo_command`."""
+    return ["If that was a mistake:", ShellCommand(f"  {undo_command(work)}")]

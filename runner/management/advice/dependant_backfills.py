@@ -51,6 +51,7 @@ def _becomes_surplus(commit: Commit, upstream: Schedule, dependant: Schedule, at
 
 def _never_ran(commit: Commit, dependant: Schedule, at_ms: int) -> bool:
     """Return whether nothing but its upstream's result keeps a backfill from running an occurrence."""
-    verdict = coverage.classify(commit.tables, commit.head, dependant, at_ms)
+    # The time is an occurrence of the upstream, so it is one of the dependant's, also in the middle of a range.
+    verdict = coverage.classify(commit.tables, commit.head, dependant, at_ms, reproduced=True)
     lacks_only_upstream = verdict.launch is Launch.DECLINED and verdict.reason == NOT_SUCCEEDED
     return lacks_only_upstream or verdict.launch is Launch.NEVER

@@ -171,6 +171,6 @@ def test_a_retimed_skip_before_a_restore_may_have_run(restored):
     span = f"demo/tick --from {at(30)} --to {at(30)}"
     for command in ("runs", "status", f"why {span}", f"backfill {span}", f"backfill {span} --include-skipped"):
         assert re.search("may have run.*restore|restore.*may have run", restored.cli(command)), command
-    assert "may have run before the restore.\nWas it done?" in Person(restored.owner, "").screen
+    assert "may have run before the restore." in Person(restored.owner, "").screen.partition("Was it done? [")[0]
     restored.advance(33, 54, work=True)
     assert restored.drain() == [9, 54]

@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from fencepost.cli.recover import failures, session, steps
+from fencepost.cli.recover import failures, run_reader, session, steps
 from fencepost.runner.checkpoint.ops.attempt_ops import LoseOp
 from fencepost.worker.protocol import Accept
 from tests.support.management import RECOVERY
@@ -192,3 +192,27 @@ def test_every_history_is_read_if_the_list_of_failed_runs_is_too_long(monkeypatc
     monkeypatch.setattr("fencepost.runner.management.api.resources.bulk.MAX_BATCH", 5)
     monkeypatch.setattr(failures, "HISTORIES_PER_PAGE", 8)
     assert "task pay in demo: 21 runs failed." in Person(varied_outage().voter, "q").summary
+
+
+@pytest.mark.parametrize("change", [None, "manual run", "failed rerun", "resolution", "edit"])
+def test_a_large_group_is_checked_for_changes_by_the_page(monkeypatch, change):
+    monkeypatch.setattr(run_reader, "MAX_BATCH", 4)
+    monkeypatch.setattr(run_reader, "RUNS_PER_PAGE", 2)
+    site, run_ids = outage(6, idempotent=True, retry={"attempts": 1})  # so that no caution shows a new attempt
+    requests = []
+
+    def colleague():
+        requests.clear()
+        if change == "manual run":
+            site.succeed(asyncio.run(site.named("/v1/trigger", "c2"))["run_id"])
+        elif change == "failed rerun":
+            fail(site, asyncio.run(site.post("/v1/rerun", {"run_id": run_ids[2]}))["run_id"])
+        elif change == "resolution":
+            asyncio.run(site.post("/v1/resolve", {"run_id": run_ids[2], "outcome": "done"}))
+        elif change == "edit":
+            asyncio.run(site.apply(customer(2, "refund", idempotent=True, retry={"attempts": 1})))
+
+    person = Person(site.voter, colleague, *RUN, "6", *["q"] * bool(change), intercept=recorder(requests))
+    read_again = {n for n, run_id in enumerate(run_ids) for each in requests if f"/runs/{run_id}" in each.target}
+    assert ("Your answer was not used" in person.screen) == bool(change)
+    assert (read_again, paid(site)) == (({2}, []) if change else (set(), [0, 1, 2, 3, 4, 5]))

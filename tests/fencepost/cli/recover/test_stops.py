@@ -1,21 +1,22 @@
 """`fencepost recover` asks whether work has stopped, once for each place and kind of check."""
 
-import shlex
 from unittest.mock import patch
 
 import pytest
 
-from fencepost.commands import parser
+from fencepost.cli.recover.prompts import Kind
+from fencepost.cli.terminal import count_rows
 from fencepost.runner.checkpoint.ops.attempt_ops import ReportOp
+from fencepost.runner.checkpoint.ops.management_ops import CancelOp, Operation
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.settings import Timing
 from fencepost.runner.workers.liveness import _describe_awaited_poll
 from fencepost.runner.workers.registry import WorkerContact
-from fencepost.worker.protocol import Accept, CannotTell, Finish, Quiet, TaskTarget
+from fencepost.worker.protocol import Accept, CannotTell, Finish, PodTarget, Quiet, TaskTarget
 from tests.support.checkpoint import owned_checkpoint, spec
 from tests.support.lost_hosts import lost_host, lost_pods, quiesced, served
 from tests.support.management import RECOVERY, VIEWER
-from tests.support.recovering import ATTEST, ATTEST_AGAIN, DONE, Person, before_first_change
+from tests.support.recovering import ATTEST, ATTEST_AGAIN, DONE, Person, before_first_change, render
 
 TASK = {"target": TaskTarget("pay")}
 
@@ -51,8 +52,8 @@ def retired(owner):
 
 def test_the_check_of_a_dead_worker_does_not_cover_the_command_that_outlives_it():
     owner, runs = serve(lost_worker(export={}, pay=TASK, refund=TASK))
-    person = Person(owner, "n", *ATTEST, "q")
-    of_command, of_tasks = person.screen.split("Left for later.")
+    person = Person(owner, "n", "n", *ATTEST, "q")
+    of_command, of_tasks = person.screen.partition("gone? [")[2].split("Left for later.")
     assert of_command.index("first start worker fleet") < of_command.index("Warning:") < of_command.index("grep")
     assert f"FENCEPOST_RUN_ID={runs['export']}" in of_command
     assert "ps -fp 4711" in of_tasks
@@ -66,14 +67,12 @@ def test_a_lost_host_takes_one_attestation_that_covers_no_pod_remote_job_or_othe
     groups = [{name for name, run_id in runs.items() if run_id in screen} for screen in screens]
     on_host = {"close", "report", "sync"}
     assert sorted(map(len, groups)) == [1, 1, 1, 1, 3]
-    assert "Their reports usually settle this" in screens[groups.index(on_host)]
+    assert "first start workers fleet, spare" in screens[groups.index(on_host)]
     assert "kubectl delete pods" in screens[groups.index({"pod-here"})]
     assert "the service that received the job" in screens[groups.index({"remote"})]
     assert not quiesced(owner, runs)
-    person = Person(owner, *[""] * groups.index(on_host), *ATTEST, "q")
+    Person(owner, *[""] * groups.index(on_host), *ATTEST, "q")
     assert (quiesced(owner, runs), retired(owner)) == (on_host, {"fleet", "spare"})
-    command = parser().parse_words(shlex.split(person.commands[-1])[1:])
-    assert (command.host, len(command.rows), command.evidence) == ("web-1", 3, "searched the host")
 
 
 def test_each_pod_of_a_node_has_its_own_check():
@@ -160,7 +159,8 @@ def test_a_job_that_is_reported_alive_gets_the_override_as_a_command():
 def test_a_proof_covers_only_its_own_attempt():
     owner, runs = serve(lost_worker(a={}, b={}))
     owner.owner.commit(report(Quiet, runs["a"], evidence="the host has rebooted"))
-    unproved, _, proved = Person(owner, *ATTEST, *ATTEST_AGAIN, "q").screen.partition("Attested as stopped")
+    screen = Person(owner, "n", *ATTEST, *ATTEST_AGAIN, "q").screen.partition("gone? [")[2]
+    unproved, _, proved = screen.partition("Attested as stopped")
     assert "Proved:" not in unproved
     assert runs["a"] not in unproved
     assert "Proved:" in proved
@@ -198,12 +198,13 @@ def test_after_a_restore_it_prints_the_next_command_and_the_guide():
 
 def test_a_second_question_on_a_host_says_why_and_each_prompt_names_its_work():
     owner, _ = serve(lost_worker(export={}, refund=TASK, pay=TASK))
-    first, second = Person(owner, *ATTEST, "q").screen.split("Type yes")
-    assert "If the host is gone" in first
+    first, second = Person(owner, "n", *ATTEST, "q").screen.split("Type yes")
+    assert "Unless the host is gone" in first
     assert "pid,lstart,args" in first
     assert "You have attested" not in first
     assert "You have attested other work on host web-1" in second
-    assert "2 Python tasks on host web-1: demo/pay, demo/refund.\nHave all 2 stopped?" in second
+    on_small_terminal = Person(owner, "q", rows=10).screen
+    assert "2 Python tasks on host web-1: demo/pay, demo/refund.\nHave all 2 stopped?" in on_small_terminal
 
 
 @pytest.mark.parametrize("code", ["in_contact", "still_alive"])
@@ -215,3 +216,60 @@ def test_a_refusal_after_a_failover_asks_only_for_a_wait(code):
     assert "within 12 s" in reply
     assert "even one whose host is gone" in reply
     assert "fencepost attest" not in reply, "no override is offered"
+
+
+def test_one_statement_that_a_host_is_gone_covers_its_commands_and_tasks_but_not_its_pods():
+    owner, runs = serve(lost_worker(export={}, pay=TASK, refund=TASK, pod={"target": PodTarget(image="report")}))
+    person = Person(owner, *ATTEST, "q")
+    assert [each.kind for each in (person.prompts[0], person.prompts[-1])] == [Kind.HOST_GONE, Kind.STOPPED]
+    assert "Unreachable is not enough" in person.screen.partition("gone? [")[0]
+    assert (quiesced(owner, runs), retired(owner)) == ({"export", "pay", "refund"}, {"fleet"})
+
+
+def test_a_host_from_which_a_worker_is_in_contact_is_not_asked_about():
+    owner, _ = serve(lost_worker(export={}, pay=TASK), WorkerContact("fleet", "b", 0.5, host="web-1"))
+    assert Person(owner, "q").prompts[0].kind is Kind.STOPPED
+
+
+def stuck_cancellation():
+    """The worker is in contact, cannot stop `pay`, and still runs two refunds."""
+    driver, runs = owned_checkpoint(), {}
+    names = ("pay", "refund-1", "refund-2")
+    driver.apply(*(spec(name, schedule_id=name, **TASK) for name in names))
+    driver.now_ms = 1_000
+    for name in names:
+        (runs[name],) = driver.materialise(1_000, name=name).detail["runs"]
+        driver.claim(runs[name], worker="fleet/a", host="web-1", ledger="l1")
+        driver.admit(runs[name], worker="fleet")
+        driver.do(report(Accept, runs[name], execution_id="process 4711", started_ms=1_000))
+    driver.do(CancelOp(Operation("olga", "k", "d"), runs["pay"]))
+    driver.lose(runs["pay"])
+    return serve((driver, runs), WorkerContact("fleet", "a", 0.5, host="web-1"))
+
+
+def test_a_stuck_cancellation_lists_the_healthy_jobs_of_its_worker_and_advises_a_drain():
+    screen = Person(stuck_cancellation()[0], "q", rows=24).screen
+    assert "2 healthy jobs: demo/refund-" in screen
+    assert "`fencepost drain fleet`" in screen
+
+
+ONE_RUN = {
+    "command": lambda: serve(lost_worker(a={})),
+    "task": lambda: serve(lost_worker(a=TASK)),
+    "pod": lambda: serve(lost_worker(a={"target": PodTarget(image="report")})),
+    "worker's pod": lambda: serve(lost_pods(close="fleet/a")),
+    "stuck cancellation": stuck_cancellation,
+}
+
+
+@pytest.mark.parametrize("kind", ONE_RUN)
+def test_the_question_for_one_attempt_fits_80_by_24(kind):
+    (question,) = Person(ONE_RUN[kind]()[0], "q", rows=24).questions
+    assert count_rows(render(question).lstrip("\n"), 80) <= 24
+
+
+def test_the_commands_of_a_check_are_behind_a_key_but_its_warning_is_not():
+    short, full = map(render, Person(ONE_RUN["command"]()[0], "i", "q", rows=24).questions)
+    assert ("FENCEPOST_RUN_ID" in short, "FENCEPOST_RUN_ID" in full) == (False, True)
+    assert "Warning:" in short
+    assert "Answer yes only if" in short

@@ -1,0 +1,107 @@
+"""Reads how skipped work depends on the schedules that it runs after."""
+
+from collections.abc import Iterable, Iterator
+from itertools import islice
+from typing import Final
+
+from fencepost.cli.output import parse_time
+from fencepost.cli.recover.failures import MAX_HISTORY
+from fencepost.cli.recover.session import Session
+from fencepost.client import api
+from fencepost.client.grouping import group_by
+from fencepost.client.records import IN_PROGRESS, blocking_run, first_due, last_due, schedule_of
+from fencepost.client.skipped_work import NOT_SUCCEEDED
+from fencepost.errors import Failure
+from fencepost.models.common import ActionForm
+from fencepost.models.queries import RunOrRange
+from fencepost.models.resolutions import DONE, ResolveRangeBody
+from fencepost.models.runs import RangeForm, RunForm
+from fencepost.models.schedules import ScheduleForm
+
+_GONE: Final = frozenset({"no_such_schedule", "schedule_deleted"})
+
+
+def _fetch_schedule(session: Session, name: str) -> ScheduleForm | None:
+    try:
+        return next(iter(session.read(api.schedules(schedule=name))), None)
+    except Failure as error:
+        if error.code not in _GONE:
+            raise
+        return None
+
+
+def upstreams_of(session: Session, name: str) -> Iterator[str]:
+    """Yield the schedules up the chain, nearest first."""
+    while (schedule := _fetch_schedule(session, name)) is not None and schedule.after is not None:
+        name = f"{schedule.namespace}/{schedule.after}"
+        yield name
+
+
+def awaits_upstream(session: Session, skip: RangeForm) -> bool:
+    """Return whether an unfinished run up the chain starts this work if it succeeds. That needs no decision.
+
+    A dependant's skip is split off as soon as its upstream has a run, so the first time stands for all.
+    """
+    if skip.reason != NOT_SUCCEEDED:
+        return False
+    for upstream in upstreams_of(session, schedule_of(skip)):
+        at = skip.scheduled_for
+        for row in session.list_scheduled(schedule=upstream, since=at, until=at):
+            if row.resolution:
+                return False
+            if isinstance(row, RunForm) and row.scheduled_for is not None:
+                return row.state in IN_PROGRESS
+    return False
+
+
+def backfills_after_done_skips(session: Session, skips: Iterable[RunOrRange]) -> Iterator[ActionForm]:
+    """Yield the backfills that an earlier resolution of an upstream's skip offered. Such a skip names no run."""
+    waiting = (row for row in skips if row.reason == NOT_SUCCEEDED and blocking_run(row) is None)
+    for rows in group_by(waiting, schedule_of):
+        name = schedule_of(rows[0])
+        if (upstream := next(upstreams_of(session, name), None)) is None:
+            continue
+        since, until = min(map(first_due, rows), key=parse_time), max(map(last_due, rows), key=parse_time)
+        skipped = session.list_scheduled(schedule=upstream, state="Skipped", since=since, until=until)
+        for row in islice(skipped, MAX_HISTORY):
+            is_done = row.resolution and row.resolution.outcome == DONE
+            if is_done and any(overlaps(row, each) for each in rows):
+                first, last = first_due(row), last_due(row)
+                yield ActionForm(verb="backfill", schedule=name, first=first, last=last, include_skipped=True)
+
+
+def overlaps(one: RunOrRange, other: RunOrRange) -> bool:
+    starts = parse_time(first_due(one)), parse_time(first_due(other))
+    ends = parse_time(last_due(one)), parse_time(last_due(other))
+    return max(starts) <= min(ends)
+
+
+def list_undecided(session: Session, backfill: ActionForm) -> list[RunOrRange]:
+    """Return the skipped and unresolved work that a backfill covers. Raises Failure if the cluster refuses to say."""
+    name, first, last = backfill.schedule, backfill.first, backfill.last
+    if name is None or first is None or last is None:
+        raise Failure(f"`{backfill.command}` is not a backfill")
+    if (schedule := _fetch_schedule(session, name)) is None:
+        return []
+    # A list of skips would miss the occurrences without a record, and would not cut a range to these times.
+    resolution = ResolveRangeBody(schedule.namespace, schedule.name, first=first, last=last, outcome=DONE)
+    preview = session.read(api.preview_resolution(resolution))
+    rows: list[RunOrRange] = [
+        RangeForm(
+            namespace=schedule.namespace,
+            schedule=schedule.name,
+            schedule_id=schedule.schedule_id,
+            timezone=schedule.timezone,
+            scheduled_for=part.first,
+            scheduled_until=part.last,
+            count=part.count,
+            reason=part.why,
+            blocked_by=None,
+        )
+        for part in preview.changed
+        if part.replaces is None
+    ]
+    if any(part.run_id for part in preview.left):
+        skipped = session.list_scheduled(schedule=name, state="Skipped", since=first, until=last)
+        rows += [row for row in skipped if row.run_id and row.scheduled_for and not row.resolution]
+    return rows
