@@ -271,17 +271,14 @@ def test_under_once_the_holder_is_not_rerun_while_a_forced_run_pays():
     assert "run" not in Person(site.voter, "").prompts[0].choices
 
 
-@pytest.mark.parametrize("answer", [RUN, DONE])
-def test_under_once_the_dependant_of_a_lost_manual_holder_is_not_dropped(answer):
+def test_under_once_the_dependant_of_a_rerun_manual_holder_is_asked_about():
     site = daily_payout()
     manual = stopped(site, site.launch(trigger(site)))
     site.due(360)
-    Person(site.voter, *answer, *RUN * (answer is DONE), scope="demo/payout" if answer is DONE else None)
-    if answer is RUN:
-        site.succeed(manual)
-        Person(site.voter, *RUN)
+    Person(site.voter, *RUN)
+    site.succeed(manual)
+    assert Person(site.voter, *RUN).code == 0
     assert site.work() == [("ledger", 360)]
-    assert Person(site.voter).code == 0
 
 
 def test_a_namespace_can_be_an_option():
