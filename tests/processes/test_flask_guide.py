@@ -227,3 +227,17 @@ def test_only_a_committed_order_gets_a_job(shop, module):
         jobs = [shop.client.job(each.id, namespace="shop").wait(HANG_S) for each in shop.client.jobs(namespace="shop")]
     assert {each.id: each.state for each in jobs} == {f"customer-7/invoice-{each}": "Succeeded" for each in orders}
     assert shop.column("select order_id from invoices order by 1") == orders[-2:]
+
+
+def test_the_unit_test_of_the_fastapi_application_passes_twice(shop):
+    """asyncpg, unlike psycopg, fails if a connection is used on another event loop."""
+    shop.database.query("truncate invoices")
+    url = shop.options["env"]["DATABASE_URL"].replace("psycopg", "asyncpg")
+    env = shop.options["env"] | {"DATABASE_URL": url, "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
+    argv = [sys.executable, "-m", "pytest", "-q", "--keep-duplicates", "test_orders.py", "test_orders.py"]
+    options = shop.options | {"env": env, "timeout": HANG_S}
+    done = subprocess.run(argv, capture_output=True, text=True, check=False, **options)
+    orders = shop.column("select order_id from invoices")
+    shop.database.query("delete from orders where id in (select order_id from invoices); delete from invoices")
+    assert "2 passed" in done.stdout, done.stdout + done.stderr
+    assert len(orders) == 2

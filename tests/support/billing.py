@@ -1,4 +1,4 @@
-"""A copy of examples/billing, its guide's commands and a PostgreSQL server for it."""
+"""A copy of an example project, the billing guide's commands and a PostgreSQL server."""
 
 import os
 import re
@@ -27,10 +27,10 @@ def guide_command(words):
 class Project:
     """The example in a folder of its own, without the data of a demo that was run in the checkout."""
 
-    def __init__(self, parent, database=None):
+    def __init__(self, parent, database=None, example=EXAMPLE):
         self.folder = parent / "project"
-        ignored = (EXAMPLE / ".gitignore").read_text().replace("/", "").split()
-        shutil.copytree(EXAMPLE, self.folder, ignore=shutil.ignore_patterns(*ignored))
+        ignored = (example / ".gitignore").read_text().replace("/", "").split()
+        shutil.copytree(example, self.folder, ignore=shutil.ignore_patterns(*ignored))
         self.env = {name: value for name, value in ENVIRON.items() if not name.startswith(("BILLING_", "PG"))}
         paths = [ROOT, *os.environ["PYTHONPATH"].split(":")]
         self.env["PYTHONPATH"] = ":".join(str(Path(each).absolute()) for each in paths)
