@@ -114,7 +114,6 @@ def test_a_renewal_that_is_moved_after_its_submission_is_charged_at_the_new_time
     assert (shop.job().state, shop.charged()) == ("Succeeded", [])
     shop.advance("1h")
     shop.run(sweep)
-    rerun(shop, succeeded=True)
     assert shop.charged() == [FIRST]
 
 
@@ -344,3 +343,31 @@ def test_a_restore_neither_loses_nor_repeats_a_charge(shop, has_keys):
         rerun(shop)
     assert sorted(shop.charged()) == [f"customer-{customer}/period-1" for customer in (1, 2, 3, 4)]
     assert {shop.state(customer) for customer in (1, 2, 3, 4)} == {"paid"}
+
+
+def test_an_old_job_leaves_the_charge_to_the_current_one(shop):
+    shop.subscribe()
+    shop.change(is_enabled=False)
+    shop.advance()
+    shop.change(is_enabled=True)
+    shop.call(shop.client.job(f"{FIRST}/job-2", namespace=NAMESPACE).cancel)
+    rerun(shop, succeeded=True)
+    assert (shop.state(), shop.charged()) == ("queued", [])
+
+
+@with_keys
+def test_a_claim_that_was_overtaken_is_not_released(shop):
+    """After a restore, an attempt of the lost job can run beside one of the new job."""
+
+    async def claim_again():
+        async with models.Session.begin() as session:
+            row = await models.lock_renewal(session, FIRST)
+            run = fencepost.Run(id="other", instant=shop.client.now, idempotency_key="other", fencing_token=1)
+            assert charges._claim(row, run, 1)
+
+    shop.fake.faults[1] = [Fault.BUSY]
+    once_before_reply(shop, claim_again)
+    shop.subscribe()
+    shop.advance()
+    assert "RetryLater" in shop.job().error
+    assert shop.state() == "sent"

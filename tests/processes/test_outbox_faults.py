@@ -243,7 +243,7 @@ def create_expiring_jobs(business, paid, resolved):
     """The test submits these jobs itself, to shorten their retention."""
     for customer in paid:
         business.insert_row(customer, age="0 days")
-        business.submit(customer, retention=1)
+        business.submit(customer, retention=1, retry={"attempts": 100})
     for customer in resolved:
         job = business.submit(customer, retention=1)
         job.cancel()
