@@ -12,7 +12,7 @@ from msgspec.structs import astuple
 from fencepost.models.common import DEFAULT_RETENTION_S, EventType, Overlap, Source
 from fencepost.models.once import Once, Per
 from fencepost.models.params import Param
-from fencepost.models.shift import Shift
+from fencepost.models.shift import MAX_MOVE_DAYS, Shift
 from fencepost.runner.ids import MAX_TIMESTAMP_MS, format_timestamp, is_job
 from fencepost.worker.protocol import Endpoint, Target
 from fencepost.worker.protocol.frozen_target import target_bytes
@@ -24,6 +24,8 @@ DEFAULT_DEADLINE_S: Final = 86_400
 LATENESS_MS: Final = 60_000
 """An occurrence up to this late always runs, regardless of the catch-up policy."""
 
+MAX_MOVE_MS: Final = (MAX_MOVE_DAYS + 2) * 86_400_000
+"""No nominal time is this far from its moved time, whatever the clocks of its zone do in between."""
 
 _FILE_KEYS: Final = MappingProxyType(
     {
@@ -288,13 +290,57 @@ class EndpointSpec(Struct, frozen=True):
     places: Annotated[int, Meta(ge=1)]
 
 
+MissedReason: TypeAlias = Literal[
+    "missed_window",
+    "restored",
+    "frozen",
+    "dst_gap",
+    "excluded",
+    "shadow",
+    # These need `Feature.SHIFT`.
+    "no_business_day",
+    "shift_removed",
+    "retimed",
+    "pruned",
+]
+
+
 class Missed(Struct, frozen=True):
     """An inclusive range of consecutive skipped occurrences."""
 
     first_ms: int
     last_ms: int
     count: int
-    reason: Literal["missed_window", "restored", "frozen", "dst_gap", "excluded", "shadow"]
+    reason: MissedReason
+
+
+class Moves(Struct, frozen=True, omit_defaults=True):
+    """What a schedule with `shift` remembers of its earlier definitions. See runner/planning/DESIGN.md.
+
+    Attributes:
+        edited_ms: when the owner last replanned it. This and `rewound_ms` are clock times; the others are nominal.
+        unmoved_until_ms: occurrences up to here had fallen due when `shift` was added, and behave as without it.
+        calendar_from_ms: up to here, only the `carried` occurrences remain to be planned.
+        carried: the occurrences that an edit found waiting, or made `overdue`. The calendar may no longer have them.
+        overdue: those that an edit moved into the past. The end of a pause does not leave them out.
+        paused_until_ms: occurrences up to here had fallen due before the last edit, so a resumption leaves them out.
+        lost_until_ms: occurrences up to here may have run in history that a restore lost.
+        rewound_ms: the time to which the clock was rewound, if later nominal times had been pruned by then.
+    """
+
+    edited_ms: int = 0
+    unmoved_until_ms: int = 0
+    calendar_from_ms: int = 0
+    carried: tuple[int, ...] = ()
+    overdue: tuple[int, ...] = ()
+    paused_until_ms: int = 0
+    lost_until_ms: int = 0
+    rewound_ms: int = 0
+
+    @property
+    def until_ms(self) -> int:
+        """The last nominal time that it concerns, once `shift` is removed."""
+        return max(self.calendar_from_ms, self.paused_until_ms, self.lost_until_ms, *self.carried)
 
 
 class ServedPeriod(Struct, frozen=True):

@@ -36,9 +36,16 @@ def local_day(timing: Timing, at_ms: int) -> int:
     return (at_s + offset_s(timing.zone, at_s)) // DAY_S
 
 
-def end_of_day_ms(timing: Timing, at_ms: int) -> int:
-    """Return the last millisecond of a time's local date."""
-    midnight_s = (local_day(timing, at_ms) + 1) * DAY_S
+def is_excluded(timing: Timing, at_ms: int) -> bool:
+    """Return whether `exclude` covers a time, with or without `shift`."""
+    at_s = at_ms // 1000
+    exclusions = timing.exclusions if timing.shift is None else timing.shift.closed
+    return exclusions.covering(at_s + offset_s(timing.zone, at_s)) is not None
+
+
+def end_of_day_ms(timing: Timing, day: int) -> int:
+    """Return the last millisecond of a `local_day`."""
+    midnight_s = (day + 1) * DAY_S
     return _utc_s(timing.zone, midnight_s, is_last_pass=False) * 1000 - 1
 
 

@@ -22,13 +22,14 @@ from fencepost.runner.checkpoint.ops.management_ops import (
     RewindClock,
     SetFrozen,
 )
-from fencepost.runner.checkpoint.ops.schedule_ops import EndPause, Materialise, Overdue
+from fencepost.runner.checkpoint.ops.schedule_ops import Materialise, Overdue
 from fencepost.runner.checkpoint.records import AttemptState
 from fencepost.runner.checkpoint.states.run import MISSED_WINDOW
 from fencepost.runner.checkpoint.tables.notifications import Draft
 from fencepost.runner.checkpoint.tables.schema import Lane
 from fencepost.runner.notification_text import render
 from fencepost.runner.owner.edits import changed_rows, changes_occurrences, edited_schedules
+from fencepost.runner.owner.moved_edits import concerns_shift, end_of_pause, with_replanning
 from fencepost.runner.owner.op_queue import WORKER_OPS, QueuedOp
 from fencepost.runner.owner.overload import MANY_SKIPS, MIN_SHARE_OPS
 from fencepost.runner.owner.owned_epoch import MIN_BATCH_OPS, OwnedEpoch
@@ -209,6 +210,8 @@ class TurnBatch:
         undated: edits that are refused, because the time from which they would apply is in doubt.
         enumerated: occurrences enumerated to catch up before edits.
         toggles_freeze: the batch starts or lifts a freeze, so later edits wait for the next turn.
+        has_edit: the batch edits a schedule.
+        has_moved_edit: it edits one with `shift`. No other edit shares its turn, because it is replanned from the view.
         fire_times: each planned schedule's next occurrence.
         claimed: the claims, in order.
         requesters: the workers that request permits, by run ID.
@@ -222,6 +225,8 @@ class TurnBatch:
     undated: list[QueuedOp] = field(default_factory=list)
     enumerated: int = 0
     toggles_freeze: bool = False
+    has_edit: bool = False
+    has_moved_edit: bool = False
     fire_times: dict[str, NextFireTime] = field(default_factory=dict)
     claimed: list[Assignment] = field(default_factory=list)
     requesters: Mapping[str, str] = field(default_factory=dict)
@@ -277,12 +282,16 @@ def plan_turn(
         elif may_jump_ahead and changes_occurrences(entry.op, view.edited):
             # It would be dated before the jump: a pause would excuse a whole outage, and a new schedule would miss one.
             batch.undated.append(entry)
-        elif (batch.put_back or batch.toggles_freeze) and edited_schedules(entry.op):
-            batch.put_back.append(entry)  # edits keep their order, and stay on their side of a freeze
+        elif edited_schedules(entry.op) and _must_wait(entry.op, batch, view):
+            batch.put_back.append(entry)
         elif _plan_before_edit(batch, entry, view, owned, caught_up, context.now_ms):
             edited = (view.edited.get(name) for name in edited_schedules(entry.op))
             needs = caught_up.intersection(row.schedule_id for row in edited if row is not None)
-            batch.items.append(BatchItem(_with_signs_of_life(entry.op, view, owned, timing), entry, frozenset(needs)))
+            op = _with_signs_of_life(entry.op, view, owned, timing)
+            if edited_schedules(op):
+                batch.has_edit, batch.has_moved_edit = True, concerns_shift(op, view.edited)
+                op = with_replanning(op, view.edited, view.head, context.now_ms) if batch.has_moved_edit else op
+            batch.items.append(BatchItem(op, entry, frozenset(needs)))
             batch.toggles_freeze = batch.toggles_freeze or isinstance(entry.op, SetFrozen | RecordRollback)
         else:
             batch.put_back.append(entry)
@@ -295,6 +304,13 @@ def plan_turn(
     batch.items = with_permits_after_claims(batch.items, batch.claimed)
     batch.items = with_notifications(batch.items, view.drafts, context.console_url)
     return batch
+
+
+def _must_wait(edit: Op, batch: TurnBatch, view: TurnView) -> bool:
+    """Return whether an edit belongs to a later turn. Edits keep their order, and stay on their side of a freeze."""
+    if batch.put_back or batch.toggles_freeze or batch.has_moved_edit:
+        return True
+    return batch.has_edit and concerns_shift(edit, view.edited)
 
 
 def _with_signs_of_life(op: Op, view: TurnView, owned: OwnedEpoch, timing: Timing) -> Op:
@@ -389,7 +405,7 @@ def _deadline_ops(view: TurnView, owned: OwnedEpoch, context: TurnContext, timin
         yield from (FenceOp(each.run_id, each.n, MISSED_WINDOW) for each in view.expired_claims)
         yield from (CloseOp(run_id) for run_id in view.closing)
         yield from (Overdue(schedule_id) for schedule_id in view.overdue)
-        yield from map(EndPause, view.resuming)
+        yield from (end_of_pause(row, view.head) for row in view.resuming)
         yield from view.following
 
 

@@ -188,7 +188,7 @@ class TurnView:
     overdue: tuple[str, ...]
     expired: ScanResult | None
     notification_cursors: NotificationCursors = (ScanCursor(), None)
-    resuming: tuple[str, ...] = ()
+    resuming: Sequence[Schedule] = ()
     jobs: DueJobs = field(default_factory=DueJobs)
     drafts: Mapping[str, Draft] = field(default_factory=dict)
     rejections: Mapping[AttemptKey, str] = field(default_factory=dict)
@@ -226,6 +226,7 @@ def read_view(db: sqlite3.Connection, query: TurnQuery, memory: CheckpointCache)
     following = _survey(db, query)
     slots = FreeSlots(planned, workers.first, pools, found)
     schedules, passing = _find_schedules(db, query, memory, slots)
+    resuming_ids = coverage.expired_pauses(db, query.now_ms, MAX_CLOSING)
     edited = schedule_lists.by_name(db, sorted(query.edited))
     due_jobs, submitted = _find_jobs(db, query, memory, slots, head), _predict_submitted(db, query, slots, head)
     claims = min(
@@ -248,7 +249,7 @@ def read_view(db: sqlite3.Connection, query: TurnQuery, memory: CheckpointCache)
         capacities=tuple((with_reserve if notifications else workers).for_runs(claimable, claims)),
         closing=tuple(queries.expired_pending_run_ids(db, query.now_ms, MAX_CLOSING)),
         overdue=tuple(queries.overdue_schedule_ids(db, query.now_ms, MAX_CLOSING)),
-        resuming=tuple(coverage.expired_pauses(db, query.now_ms, MAX_CLOSING)),
+        resuming=memory.schedules(db, resuming_ids) if resuming_ids else (),
         drafts=read_drafts(db, [each.run_id for each in claimable if each.lane == Lane.NOTIFICATION]),
         jobs=due_jobs,
         expired=_scan_retention(db, query),

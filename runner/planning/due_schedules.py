@@ -30,6 +30,7 @@ from fencepost.runner.checkpoint.ops.schedule_ops import Materialise, PinZone
 from fencepost.runner.checkpoint.ops.versions import FIRST_VERSION
 from fencepost.runner.checkpoint.records import Head, Schedule
 from fencepost.runner.checkpoint.tables.planned import Need, need_of
+from fencepost.runner.planning.moved_plans import next_due_ms, plan_moved
 from fencepost.runner.schedule_spec import AnyOf, Every, max_lateness_ms
 
 # Plans per schedule in one command. Catching up after a long outage takes several (calendar.planning).
@@ -37,6 +38,7 @@ MAX_CHAINED: Final = 2
 # Approximate limit on occurrences enumerated per turn: at most 0.1 s of work.
 MAX_ENUMERATED_PER_TURN: Final = 5_000
 COST_PER_DAY: Final = 6  # counting one day costs as much as enumerating this many occurrences
+MOVED_PLAN_COST: Final = 100  # it places the occurrences of two months
 DAY_MS: Final = 86_400_000
 _SKIPPING: Final = frozenset({"skip", "queue_one"})  # overlap policies that skip most deferred occurrences
 
@@ -113,6 +115,9 @@ def next_fire_time_of(row: Schedule) -> NextFireTime:
     if row.reached_max_runs:
         return _fire_time(row, row.watermark_ms, None)
     try:
+        if row.moves is not None and row.is_shifted:
+            # `next_due_ms` knows when a plan can reach an omitted period.
+            return _fire_time(replace(row, omitted=None), row.watermark_ms, next_due_ms(row))
         timing = timing_of(row.spec, row.anchor_ms, row.defined_ms, offsets=row.zone_offsets)
         planned = next_occurrence(timing, row.watermark_ms)
         while planned is not None and (early_ms := row.early_until_ms(planned.at_ms)) is not None:
@@ -225,7 +230,7 @@ def split_deferred(
     The plan stays whole if none was deferred, if it catches up, or if the schedule's runs may overlap.
     In the common case, if the cluster `version` allows, one plan with `deferred` set has the same effect for less work.
     """
-    if since_ms is None or op.caught_up or row.spec.overlap == "allow" or row.spec.is_delivery:
+    if since_ms is None or op.caught_up or row.spec.overlap == "allow" or row.spec.is_delivery or op.moved:
         return (op,)
     count = max(bisect_right(op.due, since_ms), 1)
     if count >= len(op.due):
@@ -249,6 +254,8 @@ def planning_cost(row: Schedule, planned: Sequence[Materialise]) -> int:
     Unions are fully enumerated, plain intervals are computed directly, and others are counted per day.
     """
     spec, written = row.spec, sum(len(op.due) + len(op.missed) for op in planned)
+    if row.moves is not None and row.is_shifted:
+        return written + MOVED_PLAN_COST
     if isinstance(spec.trigger, AnyOf):
         return written + sum(missed.count for op in planned for missed in op.missed)
     if isinstance(spec.trigger, Every) and not spec.exclude:
@@ -281,7 +288,9 @@ def plan_before_edit(
         return plan_catch_up(row, now_ms, edit_cutoffs(head, now_ms), behind_ms)
     is_counted = row.spec.max_runs is not None and not row.reached_max_runs and row.deleted_ms is None
     restored_ms = 0 if row.spec.is_delivery else head.restored_ms or 0
-    if not Feature.RESTORE_COUNTS_RUNS.is_in(version) or not is_counted or restored_ms <= row.watermark_ms:
+    if not Feature.RESTORE_COUNTS_RUNS.is_in(version) or not is_counted or not restored_ms:
+        return [], True
+    if restored_ms <= row.watermark_ms and not row.is_shifted:
         return [], True
     planned, reached = _consecutive_plans(row, restored_ms, MAX_CHAINED, restore_cutoffs(head))
     return [each.op for each in planned], reached
@@ -299,6 +308,8 @@ def _consecutive_plans(
 
     An invalid expression stops planning and counts as reaching `now_ms`.
     """
+    if row.moves is not None and row.is_shifted:
+        return _moved_plan(row, now_ms, skip_cutoffs, behind_ms)
     plans: list[Planned] = []
     watermark_ms = row.watermark_ms
     for _ in range(max_plans):
@@ -327,6 +338,17 @@ def _consecutive_plans(
         if watermark_ms >= now_ms:
             return plans, True
     return plans, False
+
+
+def _moved_plan(
+    row: Schedule, now_ms: int, skip_cutoffs: Sequence[Cutoff], behind_ms: int | None
+) -> tuple[list[Planned], bool]:
+    """Like `_consecutive_plans`, for a schedule that `is_shifted`. Its next fire time needs the updated row."""
+    try:
+        op, reached = plan_moved(row, now_ms, {each.reason: each.until_ms for each in skip_cutoffs}, behind_ms)
+    except BadExpression:
+        return [], True
+    return [] if op is None else [Planned(op, None)], reached
 
 
 def _next_stretch(row: Schedule, watermark_ms: int, now_ms: int) -> tuple[int, int]:

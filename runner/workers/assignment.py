@@ -169,6 +169,8 @@ def predict_new_runs(
         row = schedules[op.schedule_id]
         if row.spec.is_delivery:
             continue  # the next turn checks the endpoint's concurrency limit
+        if op.moved:
+            continue  # the next turn reads its moved time
         if op.after_ms != row.watermark_ms:
             continue  # the first part of a split plan takes the slot
         if row.spec.overlap == ALLOW:

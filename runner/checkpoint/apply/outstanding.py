@@ -1,13 +1,14 @@
 """Marks required work as outstanding in the command that finishes or skips it, and keeps its records from retention.
 
 `states.outstanding` decides. The marks are fields of `Run` and `SkipRange`. They need no check of the cluster version,
-because only `required`, `once` or a surplus occurrence sets the first, and each needs its own feature.
+because only `required`, `once`, `shift` or a surplus occurrence sets the first, and each needs its own feature.
 """
 
 from typing import Final
 
 from msgspec.structs import replace
 
+from fencepost.models.shift import NO_BUSINESS_DAY, SHIFT_REMOVED
 from fencepost.runner.checkpoint.records import Run, RunState, Schedule, SkipRange
 from fencepost.runner.checkpoint.states.attempt import was_launched
 from fencepost.runner.checkpoint.states.occurrence import EARLIER_DEFINITION, NOT_SUCCEEDED, is_pruned
@@ -148,6 +149,8 @@ def marked_skip(commit: Commit, schedule: Schedule, skip: SkipRange, *, awaits_k
     # A surplus occurrence may have been meant as the next period's work, which only a person can tell.
     is_in_doubt = skip.reason == EARLIER_DEFINITION and is_surplus(commit, schedule, skip.first_ms)
     if (schedule.spec.required or is_in_doubt) and not is_excused(schedule, skip):
+        revision = commit.revision
+    if skip.reason in {NO_BUSINESS_DAY, SHIFT_REMOVED}:  # `shift` declares that no date is dropped
         revision = commit.revision
     is_kept = revision is not None or awaits_kept
     # Retention also keeps a skip for as long as an outstanding dependant waits for it.

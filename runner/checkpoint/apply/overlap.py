@@ -103,6 +103,16 @@ class SlotState:
         found_free, self.taken = not self.taken, True
         return Placement(holds_slot=found_free, backlog=self.backlog)
 
+    def queue_next(self) -> Placement:
+        """Queue the next occurrence under every policy, and without a deadline, because it shares its day with others."""
+        if self.is_webhook:
+            return Placement(concurrent=True, overlap_exempt=True)
+        if (self.delayed or 0) + self.waiting >= MAX_WAITING:
+            return Placement(skipped="queue_full")
+        found_free, self.taken = not self.taken, True
+        self.waiting += 1
+        return Placement(holds_slot=found_free, backlog="delayed")
+
 
 def slot_state_of(commit: Commit, schedule: Schedule, at_ms: int, *, delayed: bool = False) -> SlotState:
     """Return the overlap policy, limits and run counts with which new runs from `at_ms` on are placed.

@@ -3,9 +3,12 @@
 from typing import Any, Final
 
 from msgspec import UNSET
+from msgspec.structs import replace
 
 from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint.apply import notifications
+from fencepost.runner.checkpoint.apply.lost_moves import store_moves
+from fencepost.runner.checkpoint.apply.new_runs import moves
 from fencepost.runner.checkpoint.apply.schedules import DELETED, NO_SUCH_SCHEDULE, RUNS_AFTER, count_runs
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.results import OpResult
@@ -31,13 +34,9 @@ def set_enabled(commit: Commit, op: SetEnabled) -> OpResult:
     schedule = queries.schedule_named(commit.tables, op.namespace, op.name)
     if schedule is None:
         return OpResult("refused", NO_SUCH_SCHEDULE)
-    if schedule.deleted_ms is not None:
-        return OpResult("refused", DELETED)
-    if op.catch_up and isinstance(schedule.spec.trigger, After):
-        return OpResult("refused", RUNS_AFTER)
     resume_ms = None if op.until_ms is UNSET or op.enabled else op.until_ms
-    if resume_ms is not None and resume_ms <= commit.now_ms:
-        return OpResult("refused", "until_has_passed")
+    if (refusal := _refusal_reason(commit, schedule, op, resume_ms)) is not None:
+        return OpResult("refused", refusal)
     held = not op.enabled and (bool(op.hold) or schedule.is_held)
     detail: dict[str, Any] = {"schedule_id": schedule.schedule_id, "enabled": op.enabled}
     detail |= count_runs(commit, schedule.schedule_id)
@@ -52,11 +51,30 @@ def set_enabled(commit: Commit, op: SetEnabled) -> OpResult:
     # Occurrences that fell due while it was disabled are planned only on request.
     from_ms = (schedule.pruned_before_ms or 0) if op.catch_up or not op.enabled else commit.now_ms
     _store_enabled(commit, schedule, from_ms, resume_ms, enabled=op.enabled, held=held)
+    if _needs_replanning(schedule, op) and op.replanned:
+        moves.store_replanned(commit, op.replanned, schedule)
+    elif op.enabled and schedule.is_shifted:  # the occurrences of the pause are to come again
+        store_moves(commit, schedule, replace(schedule.move_state, paused_until_ms=0))
     action = "enable" if op.enabled else "disable"
     reason = "catch_up" if op.enabled and op.catch_up else "hold" if held else None
     fact = Fact("schedule", reason, op.namespace, op.name, until=detail.get("until"))
     commit.audit(Cause(op.operation.principal, action, fact=fact), to_state=f"{action}d")
     return OpResult("done", detail={**detail, "unchanged": False})
+
+
+def _refusal_reason(commit: Commit, schedule: Schedule, op: SetEnabled, resume_ms: int | None) -> str | None:
+    violations = {
+        DELETED: schedule.deleted_ms is not None,
+        RUNS_AFTER: op.catch_up and isinstance(schedule.spec.trigger, After),
+        "until_has_passed": resume_ms is not None and resume_ms <= commit.now_ms,
+        "stale_plan": _needs_replanning(schedule, op) and not moves.is_current(op.replanned, schedule),
+    }
+    return next((reason for reason, applies in violations.items() if applies), None)
+
+
+def _needs_replanning(schedule: Schedule, op: SetEnabled) -> bool:
+    """Return whether a resumption leaves out occurrences by their moved times."""
+    return schedule.is_shifted and op.enabled and not schedule.enabled and not op.catch_up
 
 
 def _left_out(commit: Commit, schedule: Schedule) -> dict[str, Any]:
@@ -78,7 +96,12 @@ def end_pause(commit: Commit, op: EndPause) -> OpResult:
     schedule = commit.cache.schedule(op.schedule_id)
     if schedule is None or schedule.resume_ms is None or schedule.resume_ms > commit.now_ms:
         return OpResult("refused", "not_yet")
+    # An edit in the same command may have outdated it. The owner proposes it again.
+    if schedule.is_shifted and (schedule.revision == commit.revision or not moves.is_current(op.replanned, schedule)):
+        return OpResult("refused", "stale_plan")
     _store_enabled(commit, schedule, schedule.resume_ms - 1, None, enabled=True)
+    if schedule.is_shifted and op.replanned:
+        moves.store_replanned(commit, op.replanned, schedule)
     fact = Fact("schedule", "pause_expired", schedule.spec.namespace, schedule.spec.name)
     commit.audit(Cause(commit.voter, "enable", fact=fact), to_state="enabled")
     return OpResult("done")

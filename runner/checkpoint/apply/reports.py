@@ -65,6 +65,7 @@ from fencepost.runner.checkpoint.tables import lost_successes
 from fencepost.runner.checkpoint.tables.cursors import RunCursor
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit
 from fencepost.runner.ids import format_timestamp
+from fencepost.runner.schedule_spec import MAX_MOVE_MS
 from fencepost.worker.protocol import (
     PERMANENT,
     RESOLVED,
@@ -408,7 +409,9 @@ def _record_success_for_backfill(commit: Commit, run_id: str, report: AttemptRep
     assert commit.head.restored_ms is not None, "only a restore loses a success"
     # Run IDs sort by scheduled time. An occurrence after the restore is not one that the restore lost.
     # The failure model assumes that the restoring host's clock was not behind the lost cluster's time.
-    first_later_id = RunCursor(at_ms=commit.head.restored_ms + 1, rank=0, id="").first_run_id
+    # `shift` can start a run before its scheduled time, and the backup may lack the schedule that has it.
+    last_ms = commit.head.restored_ms + (MAX_MOVE_MS if commit.has(Feature.SHIFT) else 0)
+    first_later_id = RunCursor(at_ms=last_ms + 1, rank=0, id="").first_run_id
     if run_id < first_later_id:
         if commit.has(Feature.RESOLUTIONS) and not lost_successes.contains(commit.tables, run_id):
             contradictions.note_lost_success(commit, run_id)

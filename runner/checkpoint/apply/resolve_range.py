@@ -152,6 +152,7 @@ def _select_unrecorded(commit: Commit, selection: RangeSelection, op: ResolveRan
 def _request_refusal(commit: Commit, schedule: Schedule, op: ResolveRange, skip_count: int) -> str | None:
     """Return the reason code for refusing the whole request, or None."""
     times_ms = (op.first_ms - 1, *op.instants, op.last_ms + 1)
+    present_ms = max(coverage.nominal_present_ms(commit.tables, schedule, commit.now_ms), op.due_until_ms or 0)
     violations = {
         "is_job": schedule.spec.is_job,
         "stale_plan": op.schedule_revision != schedule.definition_revision,
@@ -159,7 +160,7 @@ def _request_refusal(commit: Commit, schedule: Schedule, op: ResolveRange, skip_
         "malformed_plan": any(later <= earlier for earlier, later in pairwise(times_ms)),
         "too_many": max(skip_count, len(op.instants)) > MAX_WAITING,
         # A clock rewind can leave a resolution in the future, and it must be possible to remove that.
-        "in_future": op.last_ms > commit.now_ms and op.outcome != UNDO,
+        "in_future": op.last_ms > present_ms and op.outcome != UNDO,
     }
     return next((reason for reason, applies in violations.items() if applies), None)
 
@@ -170,6 +171,8 @@ def _undecided_reason(db: sqlite3.Connection, schedule: Schedule, op: ResolveRan
         return AWAITS_UPSTREAM if _awaits_upstream(db, schedule, at_ms) else None
     if at_ms <= schedule.watermark_ms:
         return None
+    if op.due_until_ms and at_ms > op.due_until_ms:
+        return "not_planned"  # it waits for its moved time
     # The planner never looks behind the watermark, so it is moved past a resolved time. That must drop no other
     # occurrence from a catch-up.
     is_rest_of_pause = not schedule.enabled and op.unplanned_after_ms == schedule.watermark_ms

@@ -11,6 +11,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from fencepost.models.facts import Fact
+from fencepost.runner.checkpoint.apply import lost_moves
 from fencepost.runner.checkpoint.apply.freeze import current_rollback, set_frozen
 from fencepost.runner.checkpoint.apply.jobs import create_run_if_due
 from fencepost.runner.checkpoint.apply.new_runs.inherited_skips import follow_skips
@@ -84,6 +85,7 @@ def restore(db: sqlite3.Connection, declared: Restore) -> dict[str, int]:
         set_frozen(commit, SetFrozen(operation, frozen=False))
     if declared.freeze or (rollback is not None and rollback.keeps_freeze):
         set_frozen(commit, SetFrozen(operation, frozen=True))
+    lost_moves.on_restore(commit)
     for schedule_id in jobs.due(db, now_ms):
         create_run_if_due(commit, schedule_id)
     states: Counter[str] = Counter()

@@ -15,6 +15,8 @@ import msgspec
 from msgspec.structs import replace
 
 from fencepost.models.facts import Fact
+from fencepost.models.shift import NO_BUSINESS_DAY
+from fencepost.runner.checkpoint.apply import moved_rewind
 from fencepost.runner.checkpoint.apply.new_runs import skip_ranges
 from fencepost.runner.checkpoint.apply.new_runs.inherited_skips import all_copies, follow_skips
 from fencepost.runner.checkpoint.apply.once.retention import rewind_possible
@@ -33,15 +35,15 @@ from fencepost.runner.checkpoint.tables.schedule_health import EXPECTED_MS
 from fencepost.runner.checkpoint.tables.schema import NOT_JOB, RUNS_AFTER
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit, Handlers
 from fencepost.runner.ids import JOB_PREFIX, MAX_TIMESTAMP_MS, format_timestamp
-from fencepost.runner.schedule_spec import After, max_lateness_ms
+from fencepost.runner.schedule_spec import MAX_MOVE_MS, After, max_lateness_ms
 
 MAX_PER_STEP: Final = 200
 """Schedules, and also runs, per command."""
 
-_UNDONE_SKIPS: Final = (run_states.MISSED_WINDOW, *DELIBERATE)
+_UNDONE_SKIPS: Final = (run_states.MISSED_WINDOW, NO_BUSINESS_DAY, *DELIBERATE)
 """Skips that follow from the calendar and the time alone."""
-IS_AHEAD: Final = "MAX(watermark_ms, IFNULL(pruned_before_ms, 0)) > ?"
-"""SQL: the schedule has been planned or pruned beyond a time. An index would have to be updated for every run."""
+IS_AHEAD: Final = "MAX(watermark_ms, IFNULL(pruned_before_ms, 0), IFNULL(json_extract(moves, '$.edited_ms'), 0)) > ?"
+"""SQL: the schedule has been planned, pruned or replanned beyond a time. An index would have to be updated for every run."""
 _AHEAD: Final = f"SELECT schedule_id FROM schedules WHERE {NOT_JOB} AND {IS_AHEAD} ORDER BY schedule_id LIMIT ?"
 _FIRST_RUN: Final = "SELECT MIN(scheduled_for_ms) FROM runs WHERE schedule_id = ? AND scheduled_for_ms > ?"
 _REWIND_SCHEDULE: Final = (
@@ -71,8 +73,8 @@ _STAYS_DUE: Final = (
 )
 """SQL: the run is a rerun, a retry or a dependant, so its occurrence's time is not what it waits for."""
 _WAITING_OCCURRENCES: Final = (
-    f"SELECT run_id FROM runs WHERE state = 'Pending' AND schedule NOT GLOB '{JOB_PREFIX}*' AND scheduled_for_ms > :to"
-    f" AND {_NEVER_PERMITTED} AND NOT {_STAYS_DUE} ORDER BY run_id LIMIT :limit"
+    f"SELECT run_id FROM runs WHERE state = 'Pending' AND schedule NOT GLOB '{JOB_PREFIX}*' AND scheduled_for_ms IS NOT NULL"
+    f" AND IFNULL(triggered_ms, scheduled_for_ms) > :to AND {_NEVER_PERMITTED} AND NOT {_STAYS_DUE} ORDER BY run_id LIMIT :limit"
 )
 _EXPIRED_JOBS: Final = (
     f"SELECT run_id FROM runs WHERE state = 'Skipped' AND resolution IS NULL AND closes_ms > :to AND {_IS_TIMED_JOB}"
@@ -218,19 +220,26 @@ def _rewind_schedule(commit: Commit, schedule_id: str, to_ms: int, cause: Cause)
     """Move a schedule's watermark back, delete the skips that only the wrong time caused, and add its early span."""
     schedule = commit.cache.schedule(schedule_id)
     assert schedule is not None, "it was listed a moment ago"
-    skips = coverage.skips_within(commit.tables, schedule_id, to_ms + 1, MAX_TIMESTAMP_MS, -1)
-    early_ms = _first_early_ms(commit, schedule, skips, to_ms)
+    if moved_rewind.has_moved_times(commit, schedule):
+        skips = moved_rewind.early_skips(commit, schedule, to_ms)
+        first_run_ms = moved_rewind.first_early_run_ms(commit, schedule, to_ms)
+    else:
+        skips = coverage.skips_within(commit.tables, schedule_id, to_ms + 1, MAX_TIMESTAMP_MS, -1)
+        first_run_ms = commit.tables.execute(_FIRST_RUN, (schedule_id, to_ms)).fetchone()[0]
+    early_ms = _first_early_ms(commit, schedule, skips, first_run_ms, to_ms)
     rewind_possible(commit, schedule, to_ms, early_ms)
     watermark_ms = min(schedule.watermark_ms, to_ms)
+    # How long before its nominal time an occurrence may have fallen due.
+    lead_ms = MAX_MOVE_MS if schedule.spec.shift and schedule.spec.shift.to == "previous" else 0
     for skip in skips:
         if _is_undone(skip) and (early_ms is None or skip.first_ms < early_ms):
             copies = list(all_copies(commit, schedule, skip))
-            is_owed = skip.first_ms <= to_ms and any(map(is_outstanding, (skip, *copies)))
+            is_owed = skip.first_ms - lead_ms <= to_ms and any(map(is_outstanding, (skip, *copies)))
             is_planned_again = _can_plan_again(commit, schedule, skip) and (schedule.enabled or not is_owed)
             if is_planned_again:
                 watermark_ms = min(watermark_ms, skip.first_ms - 1)
             if is_owed and not is_planned_again:
-                for each in (skip, *copies):
+                for each in (skip, *copies) if skip.first_ms <= to_ms else ():
                     _keep_past_part(commit, each, to_ms, cause)
             else:
                 _drop_with_copies(commit, skip, copies)
@@ -239,10 +248,11 @@ def _rewind_schedule(commit: Commit, schedule_id: str, to_ms: int, cause: Cause)
         # Until pruning passes a span again, only the span keeps a backfill from repeating its pruned runs.
         obsolete_until_ms = min(watermark_ms, schedule.pruned_before_ms or 0)
     spans = [span for span in schedule.early_spans_ms if span[1] > obsolete_until_ms]
-    spans += [] if early_ms is None else [(early_ms, commit.now_ms)]
+    spans += [] if early_ms is None else [(early_ms, max(commit.now_ms, schedule.watermark_ms if lead_ms else 0))]
     encoded = msgspec.json.encode(sorted(spans)).decode() if spans else None
     values = {"id": schedule_id, "watermark": watermark_ms, "spans": encoded, "revision": commit.revision}
     commit.db.execute(_REWIND_SCHEDULE, values)
+    moved_rewind.rewind_moves(commit, schedule, to_ms, watermark_ms)
     if any(skip.reason == run_states.MISSED_WINDOW for skip in skips):
         commit.db.execute(_CLEAR_MISSED, values)
     commit.mark_changed(f"schedule:{schedule_id}")
@@ -280,18 +290,22 @@ def _keep_past_part(commit: Commit, skip: SkipRange, to_ms: int, cause: Cause) -
     skip_ranges.insert_part(commit, replace(skip, reason=UNKNOWN_TIMES, outstanding_revision=revision), period, cause)
 
 
-def _first_early_ms(commit: Commit, schedule: Schedule, skips: list[SkipRange], to_ms: int) -> int | None:
+def _first_early_ms(
+    commit: Commit, schedule: Schedule, skips: list[SkipRange], first_run_ms: int | None, to_ms: int
+) -> int | None:
     """Return the start of the early span, or None if there is none.
 
     That is the first time after `to_ms` that may have had a run, or has a skip that the rewind keeps.
     """
-    found = [commit.tables.execute(_FIRST_RUN, (schedule.schedule_id, to_ms)).fetchone()[0]]
-    found += [skip.first_ms for skip in skips if not _is_undone(skip)]
+    found = [skip.first_ms for skip in skips if not _is_undone(skip) and skip.last_ms > to_ms]
     # A pruned run was created after the jump, and not later than its window allows.
     pruned_ms = time_jumps.landing_ms(commit.tables, to_ms) - max_lateness_ms(schedule.spec) - 1
     if (schedule.pruned_before_ms or 0) > max(pruned_ms, to_ms):
-        found.append(pruned_ms)
-    return min((max(each, to_ms + 1) for each in found if each is not None), default=None)
+        waits = schedule.spec.shift and schedule.spec.shift.to == "next"
+        found.append(pruned_ms - MAX_MOVE_MS if waits else pruned_ms)
+    found = [max(each, to_ms + 1) for each in found]
+    # Under `shift`, a run that fell due after `to_ms` can have an earlier nominal time.
+    return min(found if first_run_ms is None else [*found, first_run_ms], default=None)
 
 
 def _can_plan_again(commit: Commit, schedule: Schedule, skip: SkipRange) -> bool:

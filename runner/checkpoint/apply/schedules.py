@@ -1,7 +1,7 @@
 """Operators' changes of schedules and pools: apply, trigger, delete."""
 
 import sqlite3
-from collections.abc import Container, Sequence
+from collections.abc import Container, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 
@@ -29,7 +29,7 @@ from fencepost.runner.checkpoint.apply.deployment.match import match_rows
 from fencepost.runner.checkpoint.apply.deployment.plan import HAS_DEPENDANTS, Deployment
 from fencepost.runner.checkpoint.apply.deployment.served_periods import served_after
 from fencepost.runner.checkpoint.apply.freeze import FROZEN
-from fencepost.runner.checkpoint.apply.new_runs import first_watermark
+from fencepost.runner.checkpoint.apply.new_runs import first_watermark, moves
 from fencepost.runner.checkpoint.apply.new_runs.new_run import NewRunPlacement, manual_run
 from fencepost.runner.checkpoint.apply.once import edits as once_edits
 from fencepost.runner.checkpoint.apply.once.omitting_edits import store_omissions
@@ -45,7 +45,7 @@ from fencepost.runner.checkpoint.apply.write_schedules import NO_DIGEST, Edit, t
 from fencepost.runner.checkpoint.limits import MAX_JITTER_MS, MAX_TARGET_BYTES, MAX_WAITING, MAX_WINDOW_S
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.results import OpResult
-from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Delete, Trigger
+from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Delete, Replanned, Trigger
 from fencepost.runner.checkpoint.records import Endpoint, Head, RunState, Schedule
 from fencepost.runner.checkpoint.states.occurrence import has_same_times
 from fencepost.runner.checkpoint.states.once import with_force
@@ -92,6 +92,11 @@ def delete(commit: Commit, op: Delete) -> OpResult:
     releasable = (RunState.PENDING, RunState.ACTIVE) if schedule.is_held else ()
     if any(queries.count_runs_in_state(commit.tables, schedule_id, state) for state in releasable):
         return _refused("holds_runs")
+    is_replanned = schedule.is_shifted and not is_deleted
+    if is_replanned and not moves.is_current(op.replanned, schedule):
+        return _refused("stale_plan")
+    if is_replanned and op.replanned:  # first, while its dependants still copy its skips
+        moves.store_replanned(commit, op.replanned, schedule)
     if not is_deleted:
         written = (
             tombstone_spec(schedule.spec),
@@ -177,9 +182,12 @@ def apply(commit: Commit, op: Apply) -> OpResult:
     plan, principal = check_apply(commit, op), op.operation.principal
     if isinstance(plan, OpResult):
         return plan
-    found = plan.deployment
+    found, replanned = plan.deployment, {each.schedule_id: each for each in op.replanned or ()}
     if found.first_step:
-        return OpResult("partial", detail={"deleted": _prune(commit, found.first_step, principal)})
+        return OpResult("partial", detail={"deleted": _prune(commit, found.first_step, principal, replanned)})
+    moved_edits = [edit for edit in plan.edits if edit.needs_replanning]
+    if not all(moves.is_current(replanned.get(edit.schedule_id), edit.stored) for edit in moved_edits):
+        return _refused("stale_plan")
     if limits := {pool.name: pool.limit for pool in plan.pools}:
         _store_pools(commit, limits, principal)
     endpoint_names = [endpoints.store(commit, spec, stored, principal) for spec, stored in plan.endpoints]
@@ -190,12 +198,14 @@ def apply(commit: Commit, op: Apply) -> OpResult:
     write_schedules.rename_tombstones(commit, found.displaced, freed)
     detail: dict[str, Any] = {"pools": list(limits), "endpoints": endpoint_names, "schedules": outcomes}
     if found.removed:
-        detail["deleted"] = _prune(commit, found.removed, principal)
+        detail["deleted"] = _prune(commit, found.removed, principal, replanned)
     if commit.has(Feature.DEPENDANTS_FOLLOW) and (new_names := found.new_names | freed):
         # After the pruning, which may have removed a dependant of a renamed schedule.
         write_schedules.update_tombstones(commit, upstreams.deleted_dependants(commit.tables, new_names))
     once_edits.follow_edits(commit, op, plan.edits, once_sources)
     store_omissions(commit, plan.edits, found.omitted)
+    for edit in moved_edits:
+        moves.store_replanned(commit, replanned[edit.schedule_id], edit.stored)
     recheck.withdraw_retries_of(commit, _edited_to_false(plan.edits))
     if found.cautions:  # stored with the result, so that the retry of a lost response still warns
         detail["cautions"] = msgspec.to_builtins(found.cautions)
@@ -220,8 +230,13 @@ def _store_pools(commit: Commit, limits: dict[str, int], principal: str) -> None
     commit.audit(Cause(principal, "apply", fact=Fact("pools", limits=limits, changes=changes)), to_state="changed")
 
 
-def _prune(commit: Commit, rows: Sequence[Schedule], principal: str) -> list[dict[str, Any]]:
+def _prune(
+    commit: Commit, rows: Sequence[Schedule], principal: str, replanned: Mapping[str, Replanned]
+) -> list[dict[str, Any]]:
     """Prune schedules, and return their entries in an apply's result."""
+    for row in rows:
+        if moves.is_current(replanned.get(row.schedule_id), row):
+            moves.store_replanned(commit, replanned[row.schedule_id], row)
     busy = schedule_lists.with_open_runs(commit.tables, [row.schedule_id for row in rows])
     entries = [
         {"namespace": row.spec.namespace, "name": row.spec.name, "schedule_id": row.schedule_id}

@@ -99,6 +99,16 @@ class Edit(Struct, frozen=True, gc=False):
         return None if self.stored is None or self.stored.spec.name == self.spec.name else self.stored.spec.name
 
     @property
+    def schedule_id(self) -> str:
+        return self.spec.schedule_id if self.stored is None else self.stored.schedule_id
+
+    @property
+    def needs_replanning(self) -> bool:
+        """Whether it changes a schedule that has `shift`, or gives it to one."""
+        is_shifted = bool(self.spec.shift) or (self.stored is not None and self.stored.is_shifted)
+        return is_shifted and self.outcome != "unchanged"
+
+    @property
     def labels(self) -> tuple[str | None, ...]:
         """The values of `_LABELS`."""
         return *(self.source or (None, None)), self.former_names, self.former_targets

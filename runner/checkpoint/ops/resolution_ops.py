@@ -49,6 +49,7 @@ class ResolveRange(Struct, frozen=True, tag="resolve_range"):
         cuts: for the skip ranges at its two ends, if the calendar reproduces them.
         unplanned_after_ms: the watermark of a paused schedule, if `instants` has every time from there to its last.
         unless_resolved: replace no resolution. It does not affect a removal.
+        due_until_ms: under `shift`, the nominal time up to which the occurrences of a paused schedule have fallen due.
     """
 
     operation: Operation
@@ -62,6 +63,7 @@ class ResolveRange(Struct, frozen=True, tag="resolve_range"):
     cuts: tuple[SkipCut, ...] = ()
     unplanned_after_ms: int | None = None
     unless_resolved: bool | UnsetType = UNSET
+    due_until_ms: int | UnsetType = UNSET
 
 
 ResolutionChange = Resolve | ResolveRange

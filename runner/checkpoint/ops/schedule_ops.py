@@ -11,7 +11,7 @@ from fencepost.models.marks import Mark
 from fencepost.models.params import ParamValue
 from fencepost.models.schedules import DELETE_SCHEDULE, ENABLE_SCHEDULE
 from fencepost.runner.checkpoint.ops.management_ops import DeclaredRoute, Operation
-from fencepost.runner.schedule_spec import EndpointSpec, Missed, Omission, PoolSpec, ScheduleSpec, ServedPeriod
+from fencepost.runner.schedule_spec import EndpointSpec, Missed, Moves, Omission, PoolSpec, ScheduleSpec, ServedPeriod
 
 
 class Origin(Struct, frozen=True):
@@ -101,6 +101,23 @@ class Review(Struct, frozen=True):
     omitted: tuple[Omitted, ...] | UnsetType = UNSET
 
 
+class Replanned(Struct, frozen=True):
+    """Where a schedule with `shift` continues after a change. The owner adds it as it proposes that change.
+
+    A change that needs one is refused with `stale_plan` unless it has one for the stored definition.
+
+    Attributes:
+        schedule_revision: of the definition before the change; 0 for a new schedule.
+        skipped: the occurrences that the change leaves out.
+    """
+
+    schedule_id: str
+    schedule_revision: int
+    watermark_ms: int
+    moves: Moves
+    skipped: tuple[Missed, ...] = ()
+
+
 class Apply(Struct, frozen=True, tag="apply"):
     """Create, change, rename and prune definitions, all or none. It neither enables nor disables a schedule.
 
@@ -113,6 +130,8 @@ class Apply(Struct, frozen=True, tag="apply"):
             The owner plans their due occurrences first. The state machine ignores it.
         withdrawn: without `pruning`, schedules that count as pruned for renames and cautions, but are not deleted.
         zone_offsets: by time zone, the `PinZone.offsets` for schedules with `once` that have none yet.
+        successors: by ID, the new name of each `affected` schedule that `shift` concerns, or None if it is pruned.
+            The owner needs it for `replanned`. The state machine ignores it.
     """
 
     operation: Operation
@@ -128,6 +147,8 @@ class Apply(Struct, frozen=True, tag="apply"):
     withdrawn: tuple[tuple[str, str], ...] | UnsetType = UNSET
     review: Review | UnsetType = UNSET
     zone_offsets: dict[str, str] | UnsetType = UNSET
+    successors: dict[str, str | None] | UnsetType = UNSET
+    replanned: tuple[Replanned, ...] | UnsetType = UNSET
 
 
 class SetEnabled(Struct, frozen=True, tag="set_enabled"):
@@ -146,12 +167,14 @@ class SetEnabled(Struct, frozen=True, tag="set_enabled"):
     catch_up: bool = False
     until_ms: int | UnsetType = UNSET
     hold: bool | UnsetType = UNSET
+    replanned: Replanned | UnsetType = UNSET
 
 
 class EndPause(Struct, frozen=True, tag="end_pause"):
     """Enable a schedule whose `disable --until` has expired; refused (`not_yet`) otherwise."""
 
     schedule_id: str
+    replanned: Replanned | UnsetType = UNSET
 
 
 class Delete(Struct, frozen=True, tag="delete"):
@@ -160,6 +183,7 @@ class Delete(Struct, frozen=True, tag="delete"):
     operation: Operation
     namespace: str
     name: str
+    replanned: Replanned | UnsetType = UNSET
 
 
 class DeleteEndpoint(Struct, frozen=True, tag="delete_endpoint"):
@@ -240,6 +264,7 @@ class Backfill(Struct, frozen=True, tag="backfill"):
         mark: refuse if the work of `span_ms` has changed since then.
         span_ms: the requested range, with `mark`. `instants` may lack a time that has got a run meanwhile.
         is_single: the request names one time, so `force` also overrides the holder of its period.
+        moved_ms: by nominal time, the moved times of `instants` under `shift`.
     """
 
     operation: Operation
@@ -257,6 +282,14 @@ class Backfill(Struct, frozen=True, tag="backfill"):
     mark: Mark | UnsetType = UNSET
     span_ms: tuple[int, int] | UnsetType = UNSET
     is_single: bool | UnsetType = UNSET
+    moved_ms: dict[int, int] | UnsetType = UNSET
+
+
+class Moved(Struct, frozen=True, gc=False):
+    """The time to which `shift` moves an occurrence, and whether another occurrence runs on that day."""
+
+    due_ms: int
+    shares_day: bool = False
 
 
 class Materialise(Struct, frozen=True, gc=False, tag="materialise"):
@@ -274,6 +307,7 @@ class Materialise(Struct, frozen=True, gc=False, tag="materialise"):
         caught_up: how many leading items of `due` are over a minute late; they queue under every overlap policy.
         starts_ms: the start time of each item of `due` after jitter; empty without jitter.
         deferred: how many trailing items of `due` meet the overlap policy as if they were in a later plan.
+        moved: set for a schedule that `is_shifted`, with an entry for each item of `due`. All other times are nominal.
     """
 
     schedule_id: str
@@ -285,6 +319,7 @@ class Materialise(Struct, frozen=True, gc=False, tag="materialise"):
     caught_up: int = 0
     starts_ms: tuple[int, ...] = ()
     deferred: int | UnsetType = UNSET
+    moved: tuple[Moved, ...] | UnsetType = UNSET
 
 
 class PinZone(Struct, frozen=True, tag="pin_zone"):

@@ -31,11 +31,12 @@ def next_attempt_number(head: Head, run: Run, attempts: Sequence[Attempt]) -> in
     """
     due_ms = run.triggered_ms if run.scheduled_for_ms is None else run.scheduled_for_ms
     assert due_ms is not None, "a run is either scheduled or triggered"
+    due_ms = min(due_ms, run.triggered_ms or due_ms)  # `shift` may have moved it earlier
     # A rerun or forced backfill skips numbers by setting `reopened_after`.
     highest_used = max(last_attempt_number(attempts), run.reopened_after)
     if head.restored_ms is not None and due_ms <= head.restored_ms:
         # The run may have had attempts that the backup lacks, under any number of an earlier generation.
-        highest_used = max(highest_used, _last_number_before(head.generation))
+        highest_used = max(highest_used, last_number_before(head.generation))
     return highest_used + 1
 
 
@@ -52,10 +53,10 @@ def forced_backfill_base_number(head: Head, forced_backfills: int) -> int:
     # the next generation's numbers.
     spare_blocks = PER_GENERATION // PER_FORCED_BACKFILL - 1
     block = 1 + forced_backfills % spare_blocks
-    return _last_number_before(head.generation) + block * PER_FORCED_BACKFILL
+    return last_number_before(head.generation) + block * PER_FORCED_BACKFILL
 
 
-def _last_number_before(generation: int) -> int:
+def last_number_before(generation: int) -> int:
     """Return the highest number that earlier generations can have used. No run has `PER_GENERATION` attempts.
 
     The failure model assumes that a restore is given a higher generation than any earlier one, even one that the backup

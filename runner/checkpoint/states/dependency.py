@@ -73,7 +73,7 @@ class Upstream(Struct, frozen=True, kw_only=True):
         is_backfilled: it ran as a backfill or rerun.
         is_delayed: it had to queue because of a backfill, or of a catch-up further upstream.
         is_caught_up: it was planned late, or together with other occurrences.
-        catch_up_policy: its `Run.caught_up`, which a dependent run inherits.
+        catch_up_policy: its `Run.caught_up`, which a dependent run inherits. So it does `moved_ms`.
     """
 
     run_id: str
@@ -84,6 +84,7 @@ class Upstream(Struct, frozen=True, kw_only=True):
     is_delayed: bool = False
     is_caught_up: bool = False
     catch_up_policy: str | None = None
+    moved_ms: int | None = None
 
 
 class Records(Struct, frozen=True, kw_only=True):
@@ -258,7 +259,9 @@ def _skip_reason(head: Head, dependant: Schedule, upstream: Upstream, records: R
     if dependant.spec.shadow:
         return "shadow"
     # "May have run" comes before the pause, whose skip would let a plain backfill run it.
-    lost_reason = lost_history_reason(head, dependant, upstream.at_ms, records.skip)
+    # A backfill's moved time need not be the one at which it first fell due.
+    due_ms = None if upstream.is_backfilled else upstream.moved_ms
+    lost_reason = lost_history_reason(head, dependant, upstream.at_ms, records.skip, due_ms)
     if lost_reason is not None:
         return lost_reason
     if records.is_surplus:

@@ -201,7 +201,7 @@ def classify_run(head: Head, run: Run, attempts: Sequence[Attempt]) -> Verdict:
     was_forced = run.backlog == "forced"
     if run.state is RunState.SKIPPED:
         # Skipped means that no recorded attempt launched. Only a triggered run has no scheduled time.
-        if _is_before_restore(head, run.scheduled_for_ms or run.created_ms):
+        if _is_before_restore(head, run.moved_ms or run.scheduled_for_ms or run.created_ms):
             return Verdict(Launch.POSSIBLE, RESTORED, run)  # it may have been backfilled after the backup
         if not was_forced:
             return Verdict(Launch.NEVER, run.reason or MISSED_WINDOW, run)
@@ -291,21 +291,33 @@ def is_inherited(skip: SkipRange) -> bool:
     return skip.reason == NOT_SUCCEEDED and skip.blocked_by is None
 
 
-def lost_history_reason(head: Head, schedule: Schedule, at_ms: int, skip: SkipRange | None = None) -> str | None:
+def lost_history_reason(
+    head: Head, schedule: Schedule, at_ms: int, skip: SkipRange | None = None, moved_ms: int | None = None
+) -> str | None:
     """Return `pruned` or `restored` if a run at this time may have left no record, else None.
 
     A dependent schedule skips such a time instead of running it. A backfill also needs `_may_have_run_reason`.
 
     Args:
         skip: the range that holds the time, if any.
+        moved_ms: when it first fell due under `shift`, if that is known.
     """
     # A backfill would have taken the occurrence out of a range that retention had to keep.
     is_still_recorded = skip is not None and skip.outlives_pruning
     if is_pruned(schedule, at_ms) and not is_still_recorded:
         return PRUNED
+    if schedule.moves is not None and skip is not None and skip.reason == PRUNED:
+        return PRUNED  # after a rewind, only the skip shows that
     if schedule.spec.is_delivery:
         return None  # webhooks are delivered at least once, so one that a restore lost is sent again
-    return RESTORED if _is_before_restore(head, at_ms) else None
+    return RESTORED if is_lost_to_restore(head, schedule, at_ms, moved_ms) else None
+
+
+def is_lost_to_restore(head: Head, schedule: Schedule, at_ms: int, moved_ms: int | None = None) -> bool:
+    """Return whether an occurrence may have fallen due by the latest restore. `shift` can move a later one there."""
+    if head.restored_ms is None:
+        return False
+    return _is_before_restore(head, moved_ms or at_ms) or at_ms <= schedule.move_state.lost_until_ms
 
 
 def is_pruned(schedule: Schedule, at_ms: int) -> bool:
@@ -417,7 +429,7 @@ def _may_have_run_reason(head: Head, schedule: Schedule, at_ms: int, evidence: E
         return EARLIER_DEFINITION
     # Only a webhook gets here with a time before a restore. This check is last because `may_backfill` sends a
     # `restored` webhook without `force`, which would be wrong if one of the reasons above applied too.
-    return RESTORED if _is_before_restore(head, at_ms) else None
+    return RESTORED if is_lost_to_restore(head, schedule, at_ms) else None
 
 
 def _may_be_served_earlier(schedule: Schedule, at_ms: int, evidence: Evidence) -> bool:

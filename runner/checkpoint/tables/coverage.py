@@ -194,6 +194,12 @@ def root_of(db: sqlite3.Connection, schedule: Schedule) -> Schedule:
     return schedule
 
 
+def nominal_present_ms(db: sqlite3.Connection, schedule: Schedule, now_ms: int) -> int:
+    """Return `now_ms`, or the later nominal time up to which `shift` has moved a chain's occurrences into the past."""
+    root = root_of(db, schedule)
+    return now_ms if root.moves is None else max(now_ms, root.watermark_ms)
+
+
 def _with_upstream_result(db: sqlite3.Connection, schedule: Schedule, at_ms: int, evidence: Evidence) -> Evidence:
     """Add the result of the upstream run for `at_ms`, if a dependency decides this occurrence."""
     skip = evidence.record

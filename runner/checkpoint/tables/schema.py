@@ -65,6 +65,7 @@ CREATE TABLE schedules (
     former_zones TEXT,
     served TEXT,
     once_history TEXT, pruned_manual_ms INTEGER, omitted TEXT,
+    moves TEXT,
     UNIQUE (namespace, name)
 ) STRICT, WITHOUT ROWID"""
 
@@ -289,7 +290,8 @@ ATTESTABLE: Final = "(state = 'Unknown' OR (state = 'Cancelling' AND unresolved 
 
 NEXT_ATTEMPT: Final = (
     "(SELECT MAX(1 + IFNULL((SELECT MAX(n) FROM attempts WHERE attempts.run_id = runs.run_id), 0),"  # noqa: S608 -- constants alone
-    " runs.reopened_after + 1, IIF(IFNULL(runs.scheduled_for_ms, runs.triggered_ms) <= head.restored_ms,"
+    " runs.reopened_after + 1, IIF(head.restored_ms IS NOT NULL"
+    " AND (runs.scheduled_for_ms <= head.restored_ms OR runs.triggered_ms <= head.restored_ms),"
     f" (head.generation - 1) * {PER_GENERATION} + 1, 1)) FROM head WHERE id = 1)"
 )
 """SQL: the number that the next attempt of a run gets (`checkpoint.states.attempt_numbers` says the same; a test compares them)."""

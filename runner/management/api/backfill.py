@@ -13,7 +13,7 @@ from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.problem import Problem
 from fencepost.models.marks import Mark
 from fencepost.models.schedules import BackfillBody, BackfillForm
-from fencepost.runner.calendar import BadExpression, occurrences, timing_of
+from fencepost.runner.calendar import BadExpression, Occurrence
 from fencepost.runner.checkpoint.apply.marks import mark_of_span
 from fencepost.runner.checkpoint.apply.new_runs.backfill import (
     DELETED,
@@ -31,8 +31,9 @@ from fencepost.runner.checkpoint.limits import MAX_WAITING
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Backfill, SkipSlice, Unplanned
-from fencepost.runner.checkpoint.records import Head, RunState, Schedule, SkipRange
+from fencepost.runner.checkpoint.records import Head, Run, RunState, Schedule, SkipRange
 from fencepost.runner.checkpoint.states.occurrence import EARLIER_DEFINITION, RESTORED
+from fencepost.runner.checkpoint.states.outstanding import is_outstanding
 from fencepost.runner.checkpoint.states.resolution import is_done
 from fencepost.runner.checkpoint.tables import coverage, queries, resolved
 from fencepost.runner.checkpoint.tables.transaction import Commit
@@ -55,6 +56,7 @@ from fencepost.runner.management.api.request_kinds import (
     after_yield,
 )
 from fencepost.runner.management.api.stored_refusals import RangeInFuture
+from fencepost.runner.planning import moves
 from fencepost.runner.workers.fleet import Fleet
 
 _MAY_REPORT_SUCCESS: Final = (RunState.SUCCEEDED, RunState.QUIESCED, RunState.CANCELLED)
@@ -133,7 +135,8 @@ def _read_recorded_times(
     db: sqlite3.Connection, body: BackfillBody, span: ScheduleRange, principal: Principal
 ) -> Steps[Read]:
     """Read the schedule and the recorded occurrences that may run; return a generator to plan the backfill."""
-    schedule, now_ms = _backfillable_schedule(db, body), queries.head(db).now_ms
+    schedule = _backfillable_schedule(db, body)
+    reached_ms = backfillable_until_ms(db, schedule, queries.head(db).now_ms)
     within = (span.first_ms, span.last_ms, MAX_WAITING + 1)
     if body.include_skipped or body.force:
         skips = coverage.skips_within(db, schedule.schedule_id, *within)
@@ -158,7 +161,7 @@ def _read_recorded_times(
         divisible = skips if upstream is None else [skip for skip in skips if skip.count > 1]
         slices = yield from calendar_evidence.reproducible_slices(root, divisible, span.first_ms, span.last_ms)
         times_ms = {at_ms for at_ms in recorded if span.first_ms <= at_ms <= span.last_ms}
-        return (yield from _build_op(body, principal, span, schedule, now_ms, slices, times_ms))
+        return (yield from _build_op(body, principal, span, schedule, reached_ms, slices, times_ms))
 
     return build()
 
@@ -168,7 +171,7 @@ def _build_op(
     principal: Principal,
     span: ScheduleRange,
     schedule: Schedule,
-    now_ms: int,
+    reached_ms: int,
     slices: tuple[SkipSlice, ...],
     recorded: set[int],
 ) -> Steps[Read]:
@@ -176,7 +179,7 @@ def _build_op(
 
     The op covers the calendar's occurrences, the `recorded` times and the times in `slices`.
     """
-    enumerated = yield from _enumerate_occurrences(span, schedule, now_ms)
+    enumerated = yield from _enumerate_occurrences(span, schedule, reached_ms)
     unplanned = {each.at_ms for each in enumerated.unplanned}
     planned = sorted({*enumerated.instants, *unplanned})
     everything = sorted(recorded.union(planned, *(each.instants for each in slices)))
@@ -220,6 +223,7 @@ def _change_or_preview(
     schedule = _backfillable_schedule(db, body)
     if schedule.definition_revision != op.schedule_revision:
         raise refusal_problem("stale_plan")
+    op = _with_moved_times(db, _with_outstanding(db, op, schedule), schedule)
     op = replace(op, shifted=tuple(sorted(calendar_evidence.shifted_occurrences(db, schedule, planned))))
     if op.force and commit.has(Feature.BACKFILL_EVIDENCE) and not schedule.spec.is_delivery:
         op = _with_running(op, commit.head, schedule, fleet)
@@ -248,6 +252,27 @@ def _change_or_preview(
     if not op.instants or not held_back.may_concern_backfill(commit, schedule, op.instants[0]):
         return finish([])
     return held_back.read_backfill_warnings(schedule, list(selection.chosen), _doubted_times(selection.report), finish)
+
+
+def _with_outstanding(db: sqlite3.Connection, op: Backfill, schedule: Schedule) -> Backfill:
+    """Add the outstanding occurrences whose dates are excluded by now. An exclusion must not strand work that is owed."""
+    records = {each.at_ms: queries.run_or_skip_at(db, schedule.schedule_id, each.at_ms) for each in op.unplanned}
+    owed_ms = {at_ms for at_ms, record in records.items() if record is not None and is_outstanding(record)}
+    unplanned = tuple(each for each in op.unplanned if each.at_ms not in owed_ms)
+    return replace(op, instants=tuple(sorted({*op.instants, *owed_ms})), unplanned=unplanned)
+
+
+def _with_moved_times(db: sqlite3.Connection, op: Backfill, schedule: Schedule) -> Backfill:
+    """Add each occurrence's moved time: that of the run at the start of its chain, or else by today's holidays."""
+    root = coverage.root_of(db, schedule)
+    if not root.spec.shift or root.deleted_ms is not None:
+        return op
+    timing, moved_ms = moves.stored_timing(root), dict[int, int]()
+    for at_ms in op.instants:
+        record = queries.run_or_skip_at(db, root.schedule_id, at_ms)
+        recorded_ms = record.moved_ms if isinstance(record, Run) else None
+        moved_ms[at_ms] = recorded_ms or moves.place(timing, root.move_state, Occurrence(at_ms)).due_ms
+    return replace(op, moved_ms=moved_ms)
 
 
 def _caution_clause(
@@ -332,7 +357,7 @@ def _warnings(report: Mapping[str, Any], held: Sequence[str], caution: str | Non
     return {"warnings": warnings} if warnings else {}
 
 
-def _enumerate_occurrences(span: ScheduleRange, schedule: Schedule, now_ms: int) -> Steps[Occurrences]:
+def _enumerate_occurrences(span: ScheduleRange, schedule: Schedule, reached_ms: int) -> Steps[Occurrences]:
     """Enumerate the stored definition's occurrences in a range, yielding regularly.
 
     Raises:
@@ -340,11 +365,8 @@ def _enumerate_occurrences(span: ScheduleRange, schedule: Schedule, now_ms: int)
     """
     times_ms: list[int] = []
     unplanned: list[Unplanned] = []
-    reached_ms = backfillable_until_ms(schedule, now_ms)
     try:
-        for each in occurrences(
-            timing_of(schedule.spec, schedule.anchor_ms, offsets=schedule.zone_offsets), span.first_ms - 1
-        ):
+        for each in moves.placements(schedule, span.first_ms - 1):
             if each.at_ms > span.last_ms:
                 break
             if each.at_ms > reached_ms:
@@ -352,10 +374,11 @@ def _enumerate_occurrences(span: ScheduleRange, schedule: Schedule, now_ms: int)
                 raise unprocessable(f"{format_timestamp(each.at_ms)} is not planned yet: {advice}", RangeInFuture)
             if len(times_ms) + len(unplanned) == MAX_WAITING:
                 raise too_many_occurrences(span, each.at_ms)
-            if each.skipped is None:
-                times_ms.append(each.at_ms)
-            else:
-                unplanned.append(Unplanned(each.at_ms, each.skipped))
+            match each.skipped:
+                case "excluded" | "dst_gap" as why:
+                    unplanned.append(Unplanned(each.at_ms, why))
+                case _:
+                    times_ms.append(each.at_ms)
             if (len(times_ms) + len(unplanned)) % STEP == 0:
                 yield
     except BadExpression as error:

@@ -2,7 +2,9 @@
 
 import sqlite3
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from functools import partial
+from itertools import takewhile
 from typing import Any
 
 from msgspec import ValidationError, convert
@@ -10,13 +12,14 @@ from msgspec.structs import replace
 
 from fencepost.cluster.http.auth import Principal
 from fencepost.models.resolutions import DONE, UNDO, OccurrencesForm, RangePreview, ResolveRangeBody
-from fencepost.runner.calendar import BadExpression, next_occurrence, occurrences, timing_of
+from fencepost.runner.calendar import BadExpression
 from fencepost.runner.checkpoint.apply.resolve_range import RangeSelection, check_range
 from fencepost.runner.checkpoint.apply.schedules import NO_SUCH_SCHEDULE
 from fencepost.runner.checkpoint.limits import MAX_WAITING
 from fencepost.runner.checkpoint.ops.resolution_ops import ResolveRange, SkipCut
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.records import RunState, Schedule, SkipRange
+from fencepost.runner.checkpoint.states.occurrence import DELIBERATE
 from fencepost.runner.checkpoint.tables import coverage, queries
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.management.advice.dependant_backfills import backfills_after, response_fields
@@ -35,6 +38,7 @@ from fencepost.runner.management.api.request_kinds import (
     Steps,
     after_yield,
 )
+from fencepost.runner.planning.moves import due_until_ms, placements
 
 
 def parse(body: ResolveRangeBody, principal: Principal) -> ParsedRequest:
@@ -91,6 +95,9 @@ def _read_records(
     if schedule is None:
         raise refusal_problem(NO_SUCH_SCHEDULE)
     op = replace(op, schedule_revision=schedule.definition_revision)
+    if schedule.spec.shift and not schedule.enabled and schedule.deleted_ms is None:
+        with suppress(BadExpression):  # `_calendar_times` reports it
+            op = replace(op, due_until_ms=due_until_ms(schedule, commit.now_ms))
     dry_run(commit, op, principal, check_range)  # so that the calendar is not searched for a range that is refused
     within = (span.first_ms, span.last_ms, MAX_WAITING + 1)
     skips = coverage.skips_within(db, schedule.schedule_id, *within)
@@ -142,11 +149,10 @@ def _calendar_times(schedule: Schedule, first_ms: int, last_ms: int, limit: int)
     """Return up to `limit` of a calendar's times in an inclusive span, without the excluded ones."""
     times_ms: list[int] = []
     try:
-        timing = timing_of(schedule.spec, schedule.anchor_ms, offsets=schedule.zone_offsets)
-        for n, each in enumerate(occurrences(timing, first_ms - 1)):
+        for n, each in enumerate(placements(schedule, first_ms - 1)):
             if each.at_ms > last_ms or len(times_ms) == limit:
                 break
-            if each.skipped is None:
+            if each.skipped not in DELIBERATE:
                 times_ms.append(each.at_ms)
             if n % STEP == 0:
                 yield
@@ -173,11 +179,8 @@ def _unplanned_after_ms(schedule: Schedule, span: ScheduleRange, restored_ms: in
         return None
     if schedule.spec.max_runs is not None and (restored_ms or 0) > schedule.watermark_ms:
         return None  # planning has yet to count the runs that the restore may have lost
-    timing = timing_of(schedule.spec, schedule.anchor_ms, offsets=schedule.zone_offsets)
-    unplanned = next_occurrence(timing, schedule.watermark_ms)
-    while unplanned is not None and unplanned.skipped is not None and unplanned.at_ms < span.first_ms:
-        unplanned = next_occurrence(timing, unplanned.at_ms)
-    return schedule.watermark_ms if unplanned is None or unplanned.at_ms >= span.first_ms else None
+    earlier = takewhile(lambda each: each.at_ms < span.first_ms, placements(schedule, schedule.watermark_ms))
+    return schedule.watermark_ms if all(each.skipped in DELIBERATE for each in earlier) else None
 
 
 def _change_or_preview(

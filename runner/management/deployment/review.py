@@ -206,7 +206,18 @@ def _match(request: ApplyRequest, op: Apply, state: State) -> Context | OpResult
         return plan
     removed = (row.spec.full_name for row in plan.removed)
     affected = (*plan.new_names, *removed, *upstreams.upstreams_to_plan(commit, op, plan))
-    return Context(request, replace(op, affected=affected or UNSET), plan, state)
+    op = replace(op, affected=affected or UNSET, successors=_successors(op, plan) or UNSET)
+    return Context(request, op, plan, state)
+
+
+def _successors(op: Apply, plan: Deployment) -> dict[str, str | None]:
+    """Return the value of `Apply.successors`."""
+    found: dict[str, str | None] = {row.schedule_id: None for row in plan.removed if row.is_shifted}
+    for spec in op.schedules:
+        row = plan.rows.get(spec.full_name)
+        if row is not None and row.spec.name != spec.name and (spec.shift or row.is_shifted):
+            found[row.schedule_id] = spec.name
+    return found
 
 
 def _collect_notes(context: Context) -> Generator[None, Any, list[Finding]]:

@@ -1,5 +1,6 @@
 """Backfill: runs past occurrences that never launched, under their original time and idempotency key."""
 
+import sqlite3
 from collections.abc import Container, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import pairwise
@@ -30,7 +31,7 @@ from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Backfill, SkipSlice
 from fencepost.runner.checkpoint.records import Backlog, Head, Run, Schedule, SkipRange
-from fencepost.runner.checkpoint.states.attempt_numbers import forced_backfill_base_number
+from fencepost.runner.checkpoint.states.attempt_numbers import forced_backfill_base_number, last_number_before
 from fencepost.runner.checkpoint.states.completion import HAS_SUCCEEDED, STILL_ALIVE, objections
 from fencepost.runner.checkpoint.states.evidence import SUCCEEDED
 from fencepost.runner.checkpoint.states.occurrence import (
@@ -80,13 +81,15 @@ def backfill(commit: Commit, op: Backfill) -> OpResult:
     created: list[str] = []
     for at_ms, verdict in chosen.items():
         forced = replace(cause, fact=Fact("forced", verdict.reason))
+        moved_ms = (op.moved_ms or {}).get(at_ms)
         if op.force and verdict.launch is Launch.POSSIBLE:
-            created.append(enqueue_past_run(commit, schedule, at_ms, "forced", forced))
+            created.append(enqueue_past_run(commit, schedule, at_ms, "forced", forced, moved_ms))
         elif verdict.upstream_reported_success or (op.force and once_backfills.is_period_skip(verdict)):
             # It is overridden, but known not to have launched.
-            created.append(enqueue_past_run(commit, schedule, at_ms, "backfill", forced))
+            created.append(enqueue_past_run(commit, schedule, at_ms, "backfill", forced, moved_ms))
         else:
-            created.append(enqueue_past_run(commit, schedule, at_ms, "backfill" if has_coverage else None, cause))
+            backlog: Backlog | None = "backfill" if has_coverage else None
+            created.append(enqueue_past_run(commit, schedule, at_ms, backlog, cause, moved_ms))
     if op.force and commit.has(Feature.BACKFILL_EVIDENCE) and not schedule.spec.is_delivery:
         for run_id, verdict in zip(created, chosen.values(), strict=True):
             _record_overrides(commit, run_id, op, verdict)
@@ -227,7 +230,9 @@ def _list_omitted(op: Backfill, reasons: Mapping[int, str]) -> list[dict[str, st
     return [{"scheduled_for": format_timestamp(at_ms), "why": why} for at_ms, why in omitted]
 
 
-def enqueue_past_run(commit: Commit, schedule: Schedule, at_ms: int, backlog: Backlog | None, cause: Cause) -> str:
+def enqueue_past_run(
+    commit: Commit, schedule: Schedule, at_ms: int, backlog: Backlog | None, cause: Cause, moved_ms: int | None
+) -> str:
     """Queue the run of a past occurrence regardless of the overlap policy, and return its id.
 
     An existing Skipped run is reopened. Queued runs that a backfill overtakes no longer expire.
@@ -242,9 +247,10 @@ def enqueue_past_run(commit: Commit, schedule: Schedule, at_ms: int, backlog: Ba
         holds_slot=current is not None and current.slot_run_id is None and not is_webhook,
         concurrent=is_webhook,
         overlap_exempt=is_webhook,
-        start_ms=start_at_once_ms(commit, at_ms),
+        start_ms=start_at_once_ms(commit, moved_ms or at_ms),
         counts_from_ms=commit.now_ms,
         backlog=backlog,
+        moved_ms=None if moved_ms is None else min(moved_ms, commit.now_ms),
     )
     run = planned_run(commit, schedule, at_ms, placement)
     if (found := run_with_history(commit, run.run_id)) is not None:
@@ -256,6 +262,9 @@ def enqueue_past_run(commit: Commit, schedule: Schedule, at_ms: int, backlog: Ba
         return run.run_id
     if is_pruned(schedule, at_ms):
         run = replace(run, reopened_after=forced_backfill_base_number(commit.head, schedule.forced_backfills or 0))
+    elif (commit.head.restored_ms or at_ms) < at_ms <= schedule.move_state.lost_until_ms:
+        # Neither of its times need show that a lost run may have used the earlier numbers.
+        run = replace(run, reopened_after=last_number_before(commit.head.generation))
     insert_run(commit, run, cause)
     return run.run_id
 
@@ -286,9 +295,10 @@ def backfill_unsupported_reason(schedule: Schedule, *, replays: bool = False) ->
     return IN_SHADOW if schedule.spec.shadow else None
 
 
-def backfillable_until_ms(schedule: Schedule, now_ms: int) -> int:
-    """Return the latest time that a backfill may name: the watermark capped at now, or now for an `after` schedule."""
-    return now_ms if isinstance(schedule.spec.trigger, After) else min(schedule.watermark_ms, now_ms)
+def backfillable_until_ms(db: sqlite3.Connection, schedule: Schedule, now_ms: int) -> int:
+    """Return the latest time that a backfill may name: the watermark, or the present for an `after` schedule."""
+    present_ms = coverage.nominal_present_ms(db, schedule, now_ms)
+    return present_ms if isinstance(schedule.spec.trigger, After) else min(schedule.watermark_ms, present_ms)
 
 
 def _refusal_reason(commit: Commit, schedule: Schedule, op: Backfill) -> str | None:
@@ -308,7 +318,7 @@ def _refusal_reason(commit: Commit, schedule: Schedule, op: Backfill) -> str | N
         return "schedule_held"
     if op.schedule_revision != schedule.definition_revision:
         return "stale_plan"
-    planned_ms = backfillable_until_ms(schedule, commit.now_ms)
+    planned_ms = backfillable_until_ms(commit.tables, schedule, commit.now_ms)
     error = _invalid_times_reason(op.instants, planned_ms) or _invalid_times_reason(
         [each.at_ms for each in op.unplanned], planned_ms
     )

@@ -58,6 +58,7 @@ def _read_upstream(commit: Commit, run: Run) -> Upstream:
         is_delayed=run.backlog == "delayed",
         is_caught_up=succeeded and _is_caught_up(commit, run),
         catch_up_policy=run.caught_up,
+        moved_ms=run.moved_ms,
     )
 
 
@@ -108,10 +109,12 @@ def _carry_out(
         insert_skip(commit, schedule, (at_ms, at_ms, 1), decision.reason, blocked_by)
         return ()
     if not records.has_run and is_blocked(commit, schedule, at_ms):
-        skip_held_occurrence(commit, schedule, at_ms, cause.op)
+        skip_held_occurrence(commit, schedule, at_ms, cause.op, upstream.moved_ms)
         return ()
-    if action in {Action.BACKFILL, Action.REPLAY}:
-        enqueue_past_run(commit, schedule, at_ms, "backfill", cause)
+    is_backfill = action in {Action.BACKFILL, Action.REPLAY}
+    # Occurrences that `shift` moves to one day queue even behind an uncertain run, as backfills do.
+    if is_backfill or (upstream.is_delayed and upstream.moved_ms is not None):
+        enqueue_past_run(commit, schedule, at_ms, "backfill" if is_backfill else "delayed", cause, upstream.moved_ms)
         if not records.has_run:  # a Skipped run was counted when it was created
             _count_toward_max_runs(commit, schedule)
         return ()
@@ -148,9 +151,10 @@ def _create_or_skip_run(
         concurrent=decision.concurrent,
         overlap_exempt=decision.overlap_exempt,
         caught_up=upstream.catch_up_policy if caught_up and not decision.overlap_exempt else None,
-        start_ms=start_at_once_ms(commit, at_ms),
+        start_ms=start_at_once_ms(commit, upstream.moved_ms or at_ms),
         counts_from_ms=commit.now_ms,
         backlog=decision.backlog,
+        moved_ms=upstream.moved_ms,
     )
     insert_run(commit, planned_run(commit, schedule, at_ms, placement), Cause(commit.voter, "after", fact=fact))
     _count_toward_max_runs(commit, schedule)

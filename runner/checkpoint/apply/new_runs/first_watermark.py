@@ -36,18 +36,20 @@ def planning_start(spec: ScheduleSpec, stored: Schedule | None, head: Head, vers
     """
     anchor_ms = -(-head.now_ms // 1000) * 1000
     if stored is not None and stored.deleted_ms is None and stored.spec.trigger == spec.trigger:
-        if Feature.EDIT_KEEPS_PLANNING.is_in(version) and _keeps_unplanned(spec, stored):
+        if Feature.EDIT_KEEPS_PLANNING.is_in(version) and keeps_planning(spec, stored):
             return PlanningStart(stored.watermark_ms, stored.anchor_ms, stored.defined_ms)
         if Feature.EDIT_KEEPS_PLANNING.is_in(version) or isinstance(spec.trigger, Every):
             anchor_ms = stored.anchor_ms
     return PlanningStart(watermark_ms(spec, stored, head), anchor_ms, head.now_ms)
 
 
-def _keeps_unplanned(spec: ScheduleSpec, stored: Schedule) -> bool:
+def keeps_planning(spec: ScheduleSpec, stored: Schedule) -> bool:
     """Return whether the occurrences since the watermark remain due after an edit.
 
     Raising `max_runs`, or widening `start` or `end` of an enabled schedule, must not make the past due.
     """
+    if stored.deleted_ms is not None:
+        return False
     old = stored.spec
     same_bounds = not stored.enabled or (old.start_ms, old.end_ms) == (spec.start_ms, spec.end_ms)
     return has_same_times(spec, stored) and same_bounds and old.shadow == spec.shadow and not stored.reached_max_runs

@@ -6,12 +6,13 @@ from heapq import merge
 from operator import lt
 from typing import Any
 
-from msgspec import Struct
+from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
 from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint.apply import notifications, outstanding
 from fencepost.runner.checkpoint.apply.freeze import FROZEN
+from fencepost.runner.checkpoint.apply.lost_moves import extend_lost_history
 from fencepost.runner.checkpoint.apply.new_runs.new_run import NewRunPlacement, planned_run
 from fencepost.runner.checkpoint.apply.once import omissions, recording
 from fencepost.runner.checkpoint.apply.once.holders import is_blocked
@@ -27,14 +28,15 @@ from fencepost.runner.checkpoint.apply.overlap import (
 from fencepost.runner.checkpoint.apply.write_run import insert_run
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.results import OpResult
-from fencepost.runner.checkpoint.ops.schedule_ops import Materialise
+from fencepost.runner.checkpoint.ops.schedule_ops import Materialise, Moved
 from fencepost.runner.checkpoint.records import RunState, Schedule, SkipRange
 from fencepost.runner.checkpoint.states.occurrence import EARLIER_DEFINITION, NOT_SUCCEEDED, RESTORED, counted_runs
 from fencepost.runner.checkpoint.states.outstanding import is_outstanding
 from fencepost.runner.checkpoint.states.run import MISSED_WINDOW
+from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit
 from fencepost.runner.ids import format_timestamp
-from fencepost.runner.schedule_spec import Missed
+from fencepost.runner.schedule_spec import MAX_MOVE_MS, Missed
 
 
 @dataclass(slots=True)
@@ -65,6 +67,7 @@ class _Due(Struct, frozen=True, gc=False):
     at_ms: int
     start_ms: int | None
     caught_up: bool
+    moved: Moved | None = None
 
 
 def materialise(commit: Commit, op: Materialise) -> OpResult:
@@ -83,7 +86,24 @@ def materialise(commit: Commit, op: Materialise) -> OpResult:
         return OpResult("refused", reason, detail={"watermark_ms": schedule.watermark_ms})
     if schedule.omitted is not None:
         _record_omission(commit, schedule, op)
+    if op.moved is not UNSET:
+        return _store_moved_plan(commit, schedule, op, in_order)
     return _store_plan(commit, schedule, op, in_order)
+
+
+def _store_moved_plan(
+    commit: Commit, schedule: Schedule, op: Materialise, in_order: Iterable[Missed | _Due]
+) -> OpResult:
+    """Store the plan of a schedule that `is_shifted`. An occurrence that has any record is never placed again."""
+    moved = dict(zip(op.due, op.moved or (), strict=True))
+    items = [
+        replace(each, moved=moved[each.at_ms]) if isinstance(each, _Due) else each
+        for each in in_order
+        if queries.run_or_skip_at(commit.tables, op.schedule_id, _first_ms(each)) is None
+    ]
+    lost_ms = [each.last_ms for each in op.missed if each.reason == RESTORED]
+    extend_lost_history(commit, op.schedule_id, max(lost_ms, default=0))
+    return _store_plan(commit, schedule, op, items)
 
 
 def _record_omission(commit: Commit, schedule: Schedule, op: Materialise) -> None:
@@ -117,9 +137,12 @@ def _store_plan(commit: Commit, schedule: Schedule, op: Materialise, in_order: I
             missed += each.count
         elif not commit.cache.has_run(op.schedule_id, each.at_ms):
             # One row per occurrence, regardless of the watermark.
-            if _skip_repeat(commit, planning, each.at_ms):
+            if _skip_repeat(commit, planning, each):
                 continue
-            decision = planning.slot.place_next(caught_up=each.caught_up)
+            if each.moved is not None and each.moved.shares_day:
+                decision = planning.slot.queue_next()
+            else:
+                decision = planning.slot.place_next(caught_up=each.caught_up)
             if decision.skipped is None:
                 created.append(_create_run(commit, planning, each, decision))
             else:
@@ -133,7 +156,7 @@ def _store_plan(commit: Commit, schedule: Schedule, op: Materialise, in_order: I
     commit.cache.update_schedule(
         op.schedule_id,
         watermark_ms=op.until_ms,
-        tail_skip_ms=planning.tail_skip_ms,
+        tail_skip_ms=planning.tail_skip_ms if op.moved is UNSET else None,
         planned_runs=planning.planned_runs,
         revision=commit.revision,
     )
@@ -160,14 +183,14 @@ def _is_repeat(commit: Commit, schedule: Schedule, at_ms: int) -> bool:
     return is_blocked(commit, schedule, at_ms) or outstanding.is_surplus(commit, schedule, at_ms)
 
 
-def _skip_repeat(commit: Commit, planning: _BatchState, at_ms: int) -> bool:
+def _skip_repeat(commit: Commit, planning: _BatchState, due: _Due) -> bool:
     """Store the skip of an occurrence that `_is_repeat`, and return whether it is one."""
-    schedule = planning.schedule
+    schedule, at_ms = planning.schedule, due.at_ms
     if not _is_repeat(commit, schedule, at_ms):
         return False
     _write_blocked(commit, planning)
     if is_blocked(commit, schedule, at_ms):
-        skip_held_occurrence(commit, schedule, at_ms, "materialise")
+        skip_held_occurrence(commit, schedule, at_ms, "materialise", None if due.moved is None else due.moved.due_ms)
         _judge_now(commit, planning)
     else:
         # A range of its own keeps its time known after another edit.
@@ -200,6 +223,8 @@ def _cancel_previous(commit: Commit, planning: _BatchState, op: Materialise) -> 
     """Cancel or skip earlier runs for this batch, update `planning.slot` and return them; None if not needed."""
     if planning.reached_max_runs or not planning.slot.cancels_previous:
         return None
+    if op.moved and op.moved[0].shares_day:
+        return None  # it queues instead
     unplanned = (at_ms for at_ms in op.due if not commit.cache.has_run(op.schedule_id, at_ms))
     first_ms = next((at_ms for at_ms in unplanned if not _is_repeat(commit, planning.schedule, at_ms)), None)
     if first_ms is None:
@@ -220,18 +245,34 @@ def refusal_reason(commit: Commit, schedule: Schedule, op: Materialise) -> str |
         return "disabled"
     if (op.schedule_revision, op.after_ms) != (schedule.definition_revision, schedule.watermark_ms):
         return "stale_plan"
-    if op.until_ms > commit.now_ms:
+    if op.until_ms > commit.now_ms and op.moved is UNSET:
         return "not_yet"
     if op.due and schedule.spec.shadow:
         return "malformed_plan"  # another scheduler runs them
     if op.deferred and (op.missed or op.caught_up or not 0 < op.deferred < len(op.due)):
         return "malformed_plan"
-    return _forbidden_reason(commit, schedule, op)
+    is_ordinary = op.moved is UNSET and schedule.moves is None
+    reason = None if is_ordinary else _moved_refusal_reason(commit, schedule, op)
+    return reason or _forbidden_reason(commit, schedule, op)
+
+
+def _moved_refusal_reason(commit: Commit, schedule: Schedule, op: Materialise) -> str | None:
+    """Return the reason code for refusing a plan by its moved times, or None."""
+    if op.moved is UNSET:
+        return "stale_plan" if schedule.is_shifted else None
+    if not schedule.is_shifted or len(op.moved) != len(op.due) or op.deferred:
+        return "malformed_plan"
+    if op.until_ms > commit.now_ms + MAX_MOVE_MS or any(each.due_ms > commit.now_ms for each in op.moved):
+        return "not_yet"
+    is_lost = any(at_ms <= schedule.move_state.lost_until_ms for at_ms in op.due)
+    return "restored" if is_lost and not schedule.spec.is_delivery else None
 
 
 def _records_restore(commit: Commit, op: Materialise) -> bool:
     """Return whether a plan only records occurrences lost to a restore, which a disabled schedule may do too."""
-    return commit.has(Feature.RESTORE_COUNTS_RUNS) and not op.due and op.until_ms <= (commit.head.restored_ms or -1)
+    if not commit.has(Feature.RESTORE_COUNTS_RUNS) or op.due or commit.head.restored_ms is None:
+        return False
+    return op.until_ms <= commit.head.restored_ms + (0 if op.moved is UNSET else MAX_MOVE_MS)
 
 
 def _forbidden_reason(commit: Commit, schedule: Schedule, op: Materialise) -> str | None:
@@ -243,9 +284,10 @@ def _forbidden_reason(commit: Commit, schedule: Schedule, op: Materialise) -> st
     if commit.head.frozen and (op.due or any(missed.reason == MISSED_WINDOW for missed in op.missed)):
         return FROZEN  # edits may still record other kinds of skip
     restored_ms = commit.head.restored_ms
-    if restored_ms is not None and op.due and op.due[0] <= restored_ms and not schedule.spec.is_delivery:
-        return "restored"
-    return None
+    if restored_ms is None or not op.due or schedule.spec.is_delivery:
+        return None
+    first_ms = min(each.due_ms for each in op.moved) if op.moved else op.due[0]
+    return "restored" if first_ms <= restored_ms else None
 
 
 def _ordered_plan_items(schedule: Schedule, op: Materialise) -> Iterable[Missed | _Due] | None:
@@ -289,16 +331,21 @@ def _create_run(commit: Commit, planning: _BatchState, due: _Due, decision: Plac
     Skips collected in `planning.blocked` are written first.
     """
     _write_blocked(commit, planning)
+    due_ms, start_ms, moved_ms = due.at_ms, due.start_ms, None
+    if due.moved is not None:
+        due_ms = moved_ms = due.moved.due_ms
+        start_ms = due_ms if start_ms is None else due_ms + start_ms - due.at_ms
     placement = NewRunPlacement(
         skipped=None,
         holds_slot=decision.holds_slot,
         concurrent=decision.concurrent,
         overlap_exempt=decision.overlap_exempt,
         caught_up=planning.schedule.spec.catch_up.policy if due.caught_up and not decision.overlap_exempt else None,
-        start_ms=due.start_ms,
+        start_ms=start_ms,
         backlog=decision.backlog,
         # Only webhook deliveries are created for times before a restore.
-        counts_from_ms=max(due.at_ms, commit.head.restored_ms or due.at_ms),
+        counts_from_ms=max(due_ms, commit.head.restored_ms or due_ms),
+        moved_ms=moved_ms,
     )
     run = planned_run(commit, planning.schedule, due.at_ms, placement)
     insert_run(commit, run, Cause(commit.voter, "materialise"))
@@ -312,7 +359,7 @@ def _remaining_skips(commit: Commit, op: Materialise, index: int) -> tuple[int, 
 
     A skip leaves the slot unchanged, so the overlap policy would skip the rest for the same reason.
     """
-    if op.missed or index < op.caught_up or not commit.has(Feature.BULK_SKIPS):
+    if op.missed or op.moved or index < op.caught_up or not commit.has(Feature.BULK_SKIPS):
         return ()
     return op.due[index + 1 :] if op.due[index] > commit.cache.queue_counts(op.schedule_id).newest_ms else ()
 
@@ -326,7 +373,8 @@ def _collect_blocked(commit: Commit, planning: _BatchState, at_ms: int, reason: 
         _write_blocked(commit, planning)
     planning.blocked.append(at_ms)
     planning.blocked_reason = reason
-    if not commit.has(Feature.BULK_SKIPS):  # there, a range's audit event names only its first occurrence
+    # Before `BULK_SKIPS`, a range's audit event names only its first occurrence.
+    if not commit.has(Feature.BULK_SKIPS) or planning.schedule.is_shifted:
         _write_blocked(commit, planning)
 
 
@@ -349,7 +397,8 @@ def _record_skip(
     found = _build_skip_range(commit, schedule, skipped, reason, blocked_by)
     # A range that dependants copy must keep the same occurrences as its copies.
     is_copied = bool(outstanding.heirs_of(commit, schedule, found))
-    if tail_ms is not None and not is_copied and commit.cache.extend_skip(tail_ms, found):
+    # Under `shift`, the calendar may not have the times inside a range. Its skips therefore stay apart.
+    if tail_ms is not None and not is_copied and not schedule.is_shifted and commit.cache.extend_skip(tail_ms, found):
         recording.record_skip(commit, schedule, found)
         # No new audit event: one per occurrence would dominate storage.
         commit.mark_changed(f"skip:{schedule.schedule_id}.{tail_ms}")

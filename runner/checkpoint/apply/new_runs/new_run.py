@@ -36,6 +36,7 @@ class NewRunPlacement(Struct, frozen=True, gc=False):
         start_ms: its start time after jitter, if any.
         counts_from_ms: when its window and deadline start; None for its scheduled time.
         backlog: its part in a backfill; such a run never expires, unless it is a webhook delivery.
+        moved_ms: its `Run.moved_ms`.
     """
 
     skipped: str | None
@@ -46,6 +47,7 @@ class NewRunPlacement(Struct, frozen=True, gc=False):
     start_ms: int | None = None
     counts_from_ms: int | None = None
     backlog: Backlog | None = None
+    moved_ms: int | None = None
 
 
 def planned_run(commit: Commit, schedule: Schedule, at_ms: int, placement: NewRunPlacement) -> Run:
@@ -131,7 +133,7 @@ def _build_run(
         schedule_revision=schedule.definition_revision,
         scheduled_for_ms=scheduled_for_ms,
         trigger_id=trigger_id,
-        triggered_ms=None if trigger_id is None else at_ms,
+        triggered_ms=placement.moved_ms if trigger_id is None else at_ms,
         occurrence=occurrence,
         state=RunState.SKIPPED if skipped else RunState.PENDING,
         reason=placement.skipped,

@@ -55,6 +55,8 @@ def _is_ordinary(schedule: Schedule, op: Materialise) -> bool:
     spec, due = schedule.spec, op.due
     if op.missed or op.caught_up or spec.is_delivery or spec.max_runs is not None or schedule.omitted is not None:
         return False
+    if op.moved:
+        return False
     if len(due) != 1 + (op.deferred or 0) or (op.deferred and spec.overlap != "skip"):
         return False
     if schedule.served is not None and any(may_be_surplus(schedule, at_ms) for at_ms in due):

@@ -1,0 +1,34 @@
+"""Stores what the owner has worked out for an edit of a schedule with `shift`. See runner/planning/DESIGN.md."""
+
+from msgspec import UnsetType
+
+from fencepost.runner.checkpoint.apply.lost_moves import store_moves
+from fencepost.runner.checkpoint.apply.new_runs.materialise import insert_skip
+from fencepost.runner.checkpoint.ops.schedule_ops import Replanned
+from fencepost.runner.checkpoint.records import Schedule
+from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables.transaction import Commit
+
+
+def is_current(replanned: Replanned | UnsetType | None, stored: Schedule | None) -> bool:
+    """Return whether the owner replanned from this definition. An edit without that could drop a waiting occurrence."""
+    if not replanned:
+        return False
+    if stored is None:
+        return replanned.schedule_revision == 0
+    return (replanned.schedule_id, replanned.schedule_revision) == (stored.schedule_id, stored.definition_revision)
+
+
+def store_replanned(commit: Commit, replanned: Replanned, before: Schedule | None) -> None:
+    """Replace the watermark that a change has just given a schedule, and record the occurrences that it left out.
+
+    Args:
+        before: the row before the change. The plans that precede a change may have passed the owner's watermark.
+    """
+    (schedule,) = commit.cache.load_schedules([replanned.schedule_id])
+    watermark_ms = max(replanned.watermark_ms, 0 if before is None else before.watermark_ms)
+    commit.cache.update_schedule(schedule.schedule_id, watermark_ms=watermark_ms, revision=commit.revision)
+    store_moves(commit, schedule, replanned.moves)
+    for each in replanned.skipped:
+        if queries.run_or_skip_at(commit.tables, schedule.schedule_id, each.first_ms) is None:
+            insert_skip(commit, schedule, (each.first_ms, each.last_ms, each.count), each.reason)

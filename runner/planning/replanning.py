@@ -1,0 +1,147 @@
+"""Decides what an edit, a resumption or a removal means for the occurrences of a schedule with `shift`.
+
+The owner calls these at the time of the change, after planning what is due. See DESIGN.md.
+"""
+
+from collections.abc import Iterator
+from contextlib import suppress
+from itertools import takewhile
+from typing import Final
+
+from msgspec.structs import replace
+
+from fencepost.models.shift import SHIFT_REMOVED
+from fencepost.runner.calendar import BadExpression, Occurrence, Timing, occurrences, timing_of
+from fencepost.runner.calendar.shifting import end_of_day_ms, local_day, moved_ms
+from fencepost.runner.checkpoint.apply.new_runs.first_watermark import keeps_planning, planning_start
+from fencepost.runner.checkpoint.ops import VERSION
+from fencepost.runner.checkpoint.ops.schedule_ops import Replanned
+from fencepost.runner.checkpoint.records import Head, Schedule
+from fencepost.runner.checkpoint.states.occurrence import has_same_times
+from fencepost.runner.planning import moves as placing
+from fencepost.runner.schedule_spec import MAX_MOVE_MS, Missed, Moves, ScheduleSpec
+
+DAY_MS: Final = 86_400_000
+
+
+def replan(row: Schedule | None, spec: ScheduleSpec, head: Head, now_ms: int) -> Replanned:
+    """Return where planning continues once `spec` has replaced or revived `row`, or created a schedule.
+
+    In the result's `moves`, `overdue` has the occurrences that were still to come, and whose new time has passed.
+
+    Raises:
+        BadExpression: `spec` is invalid.
+    """
+    start = planning_start(spec, row, replace(head, now_ms=now_ms), VERSION)
+    timing = timing_of(spec, start.anchor_ms, start.defined_ms, offsets=None if row is None else row.zone_offsets)
+    moves, coming_ms = (Moves(edited_ms=now_ms), []) if row is None else _survey(row, head, now_ms)
+    watermark_ms = 0 if row is None else row.watermark_ms
+    is_continued = row is not None and (row.deleted_ms is None or row.was_pruned) and bool(row.spec.shift)
+    passed_ms = _moved_by(timing, max(watermark_ms, now_ms), now_ms)
+    if head.restored_ms is not None:  # the lost cluster may have had this very definition
+        lost_ms = _moved_by(timing, max(watermark_ms, head.restored_ms), head.restored_ms)
+        moves = replace(moves, lost_until_ms=max([moves.lost_until_ms, *lost_ms]))
+    if spec.shift and not is_continued:  # what is past may have been paid by hand
+        moves = replace(moves, unmoved_until_ms=max([now_ms, *passed_ms]))
+    passed_ms = [at_ms for at_ms in passed_ms if at_ms > moves.unmoved_until_ms]
+    overdue_ms = {*moves.overdue, *set(coming_ms).intersection(passed_ms)}
+    overdue_ms.update(at_ms for at_ms in moves.carried if _due_ms(timing, moves, at_ms) <= now_ms)
+    moves = replace(moves, overdue=tuple(sorted(overdue_ms)), carried=tuple(sorted({*moves.carried, *overdue_ms})))
+    identity = (spec.schedule_id, 0) if row is None else (row.schedule_id, row.definition_revision)
+    if row is not None and keeps_planning(spec, row):
+        return Replanned(*identity, watermark_ms, moves)
+
+    from_ms = max(start.watermark_ms, moves.paused_until_ms if moves.paused_until_ms > now_ms else 0)
+    left_out_ms: list[int] = []
+    if row is not None and row.deleted_ms is None and not has_same_times(spec, row):
+        from_ms = max(from_ms, _taken_until_ms(row, timing, moves, now_ms))
+        is_planning = row.enabled and not row.reached_max_runs and not row.spec.shadow and not spec.shadow
+        left_out_ms = [at_ms for at_ms in passed_ms if is_planning and at_ms > from_ms and at_ms not in overdue_ms]
+    skipped = tuple(Missed(at_ms, at_ms, 1, "retimed") for at_ms in left_out_ms)
+    return Replanned(*identity, *_pass_over(moves, max([from_ms, *passed_ms])), skipped)
+
+
+def replan_resumption(row: Schedule, head: Head, resumed_ms: int) -> Replanned:
+    """Return where planning continues after a pause that leaves out the occurrences due by `resumed_ms`."""
+    moves, _ = _survey(row, head, resumed_ms)
+    from_ms = max(resumed_ms, moves.paused_until_ms)
+    return Replanned(row.schedule_id, row.definition_revision, *_pass_over(moves, from_ms))
+
+
+def replan_removal(row: Schedule, head: Head, now_ms: int) -> Replanned:
+    """Return the progress that a deleted or pruned schedule keeps. Its waiting occurrences become outstanding."""
+    moves, _ = _survey(row, head, now_ms)
+    skipped = tuple(Missed(at_ms, at_ms, 1, SHIFT_REMOVED) for at_ms in moves.carried if not row.spec.shadow)
+    from_ms = max([now_ms, moves.paused_until_ms, *moves.carried])
+    emptied = replace(moves, carried=(), overdue=())
+    return Replanned(row.schedule_id, row.definition_revision, *_pass_over(emptied, from_ms), skipped)
+
+
+def _survey(row: Schedule, head: Head, now_ms: int) -> tuple[Moves, list[int]]:
+    """Return a schedule's state as its current definition leaves it, and the nominal times that are still to come soon.
+
+    The state carries the waiting occurrences, and has in `paused_until_ms` how far the others have fallen due.
+    """
+    moves = replace(row.move_state, edited_ms=now_ms)
+    if not row.is_shifted or row.deleted_ms is not None:
+        return replace(moves, carried=(), overdue=(), paused_until_ms=row.watermark_ms), []
+    overdue_ms = tuple(at_ms for at_ms in moves.overdue if at_ms > row.watermark_ms and not row.enabled)
+    due_until_ms, lost_until_ms, coming_ms = now_ms, 0, [at_ms for at_ms in moves.carried if at_ms > row.watermark_ms]
+    with suppress(BadExpression):  # the stored zone is not installed any more, and this edit may be the repair
+        due_until_ms = placing.due_until_ms(row, now_ms)
+        coming_ms = list(_nominal_times(row, due_until_ms, now_ms + MAX_MOVE_MS))
+        if head.restored_ms is not None:
+            after_ms = max(row.watermark_ms, head.restored_ms - MAX_MOVE_MS)
+            lost_until_ms = max(_due_by(row, after_ms, head.restored_ms), default=0)
+    waiting_ms = [at_ms for at_ms in coming_ms if at_ms <= now_ms or at_ms in moves.carried]
+    moves = replace(moves, carried=tuple(sorted({*waiting_ms, *overdue_ms})), overdue=overdue_ms)
+    return replace(
+        moves, paused_until_ms=due_until_ms, lost_until_ms=max(moves.lost_until_ms, lost_until_ms)
+    ), coming_ms
+
+
+def _nominal_times(row: Schedule, after_ms: int, until_ms: int) -> Iterator[int]:
+    if row.reached_max_runs:
+        return
+    last_ms = until_ms if row.spec.shift else row.move_state.until_ms
+    for each in takewhile(lambda each: each.at_ms <= last_ms, placing.placements(row, after_ms)):
+        if each.skipped not in {"excluded", "dst_gap"}:
+            yield each.at_ms
+
+
+def _due_by(row: Schedule, after_ms: int, due_ms: int) -> Iterator[int]:
+    """Yield the nominal times after `after_ms` that `shift` makes due by `due_ms`."""
+    placed = placing.placements(row, after_ms) if row.spec.shift else ()
+    return (each.at_ms for each in takewhile(lambda each: each.due_ms <= due_ms, placed))
+
+
+def _moved_by(timing: Timing, after_ms: int, due_ms: int) -> list[int]:
+    """Return the nominal times after `after_ms` that move to `due_ms` or earlier."""
+    if timing.shift is None or timing.shift.to == "next":
+        return []
+    nearby = takewhile(lambda each: each.at_ms <= due_ms + MAX_MOVE_MS, occurrences(timing, after_ms))
+    return [each.at_ms for each in nearby if (moved_ms(timing, each.at_ms) or each.at_ms) <= due_ms]
+
+
+def _due_ms(timing: Timing, moves: Moves, at_ms: int) -> int:
+    return placing.place(timing, moves, Occurrence(at_ms)).due_ms
+
+
+def _taken_until_ms(row: Schedule, new: Timing, moves: Moves, now_ms: int) -> int:
+    """Return the end of the last nominal date whose occurrence waits or has moved. New times must not add another."""
+    with suppress(BadExpression):  # as in `_survey`
+        old = placing.stored_timing(row)
+        until_ms = max(moves.paused_until_ms, now_ms)
+        placed = placing.placements(row, now_ms - 2 * DAY_MS) if row.spec.shift else ()
+        recent = takewhile(lambda each: each.at_ms <= until_ms, placed)
+        taken_ms = [*moves.carried, *(each.at_ms for each in recent if each.due_ms != each.at_ms)]
+        if taken_ms:
+            return end_of_day_ms(new, local_day(old, max(taken_ms)))
+    return 0
+
+
+def _pass_over(moves: Moves, from_ms: int) -> tuple[int, Moves]:
+    """Return the watermark and the state with which only the carried occurrences remain up to `from_ms`."""
+    from_ms = max(from_ms, moves.calendar_from_ms)
+    watermark_ms = min([from_ms, *(at_ms - 1 for at_ms in moves.carried)])
+    return watermark_ms, replace(moves, calendar_from_ms=from_ms, paused_until_ms=0)
