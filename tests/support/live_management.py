@@ -8,7 +8,9 @@ from fencepost.runner.checkpoint.ops import Acquire, Command, Op, encode
 from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp, ClaimOp
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.versions import downgrade
-from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables import queries, schedule_lists
+from fencepost.runner.owner.edits import edited_schedules
+from fencepost.runner.owner.moved_edits import concerns_shift, with_replanning
 from fencepost.runner.owner.op_queue import checked_size
 from fencepost.runner.owner.proposer import version_error
 from tests.support.management import CLUSTER, FakeOwner, Voter, cluster, decoded
@@ -51,7 +53,14 @@ class LiveOwner(FakeOwner):
         checked_size(op)
         if (error := version_error(downgrade(op, self.version), self.version)) is not None:
             raise error
-        return self.commit(downgrade(op, self.version))
+        return self.commit(downgrade(self._replanned(op), self.version))
+
+    def _replanned(self, op: Op) -> Op:
+        """Complete an edit of a schedule with `shift`, as the owner does."""
+        rows = schedule_lists.by_name(self.voter.db, sorted(edited_schedules(op)))
+        if not concerns_shift(op, rows):
+            return op
+        return with_replanning(op, rows, queries.head(self.voter.db), self.voter.clock.now_ms)
 
 
 def live_cluster() -> tuple[Voter, Voter, LiveOwner]:

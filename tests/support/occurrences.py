@@ -5,10 +5,11 @@ from datetime import datetime
 from fencepost.runner.checkpoint.apply.admission import binding_of
 from fencepost.runner.checkpoint.apply.restore import Restore, restore
 from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp, ClaimOp, CloseOp, ReportOp
-from fencepost.runner.checkpoint.ops.schedule_ops import EndPause, Prune
+from fencepost.runner.checkpoint.ops.schedule_ops import Prune
 from fencepost.runner.checkpoint.ops.versions import downgrade
 from fencepost.runner.checkpoint.tables import coverage, queries
 from fencepost.runner.ids import format_timestamp
+from fencepost.runner.owner.moved_edits import end_of_pause
 from fencepost.runner.planning.due_schedules import plan_before_edit
 from fencepost.runner.schedule_spec import After
 from fencepost.worker.protocol import Finish
@@ -83,7 +84,7 @@ class ScheduleDriver:
             for run_id in queries.expired_pending_run_ids(self.db, now_ms, 100):
                 self.live.commit(CloseOp(run_id))
             for schedule_id in coverage.expired_pauses(self.db, now_ms, 100):
-                self.live.commit(EndPause(schedule_id))
+                self.live.commit(end_of_pause(queries.schedule(self.db, schedule_id), queries.head(self.db)))
             for row in (row for row in queries.schedules(self.db) if not isinstance(row.spec.trigger, After)):
                 for op in plan_before_edit(row, queries.head(self.db), now_ms, self.live.version)[0]:
                     assert self.live.commit(op).kind == "done"

@@ -42,7 +42,7 @@ MAX_PER_STEP: Final = 200
 
 _UNDONE_SKIPS: Final = (run_states.MISSED_WINDOW, NO_BUSINESS_DAY, *DELIBERATE)
 """Skips that follow from the calendar and the time alone."""
-IS_AHEAD: Final = "MAX(watermark_ms, IFNULL(pruned_before_ms, 0), IFNULL(json_extract(moves, '$.edited_ms'), 0)) > ?"
+IS_AHEAD: Final = "MAX(watermark_ms, IFNULL(json_extract(moves, '$.edited_ms'), 0), IFNULL(pruned_before_ms, 0)) > ?"
 """SQL: the schedule has been planned, pruned or replanned beyond a time. An index would have to be updated for every run."""
 _AHEAD: Final = f"SELECT schedule_id FROM schedules WHERE {NOT_JOB} AND {IS_AHEAD} ORDER BY schedule_id LIMIT ?"
 _FIRST_RUN: Final = "SELECT MIN(scheduled_for_ms) FROM runs WHERE schedule_id = ? AND scheduled_for_ms > ?"
@@ -248,7 +248,8 @@ def _rewind_schedule(commit: Commit, schedule_id: str, to_ms: int, cause: Cause)
         # Until pruning passes a span again, only the span keeps a backfill from repeating its pruned runs.
         obsolete_until_ms = min(watermark_ms, schedule.pruned_before_ms or 0)
     spans = [span for span in schedule.early_spans_ms if span[1] > obsolete_until_ms]
-    spans += [] if early_ms is None else [(early_ms, max(commit.now_ms, schedule.watermark_ms if lead_ms else 0))]
+    early_until_ms = max(commit.now_ms, schedule.watermark_ms) if lead_ms else commit.now_ms
+    spans += [] if early_ms is None else [(early_ms, early_until_ms)]
     encoded = msgspec.json.encode(sorted(spans)).decode() if spans else None
     values = {"id": schedule_id, "watermark": watermark_ms, "spans": encoded, "revision": commit.revision}
     commit.db.execute(_REWIND_SCHEDULE, values)

@@ -1,0 +1,183 @@
+"""No edit or pause of a schedule with `shift` repeats a payment, or drops one silently."""
+
+import pytest
+
+from fencepost.runner.ids import format_timestamp
+from tests.support.payroll import NEXT, PAYSLIPS, PREVIOUS, Payroll, closed, ms
+
+TWO_DAYS_EARLIER = {"to": "previous", "days": 2}
+MONTHLY = {"once": {"id": "salary", "per": "month"}}
+
+
+@pytest.mark.parametrize(
+    "edit",
+    [
+        closed(),
+        {"shift": NEXT},
+        {"shift": None, "exclude": None},
+        {"cron": "0 10 25 * *"},
+        {"timezone": "Europe/Lisbon"},
+    ],
+)
+async def test_an_early_payment_is_not_repeated_after_an_edit(edit):
+    payroll = await Payroll.declared(PREVIOUS, since="02-01", **closed("02-25"))
+    payroll.live_until("02-24 09:30")
+    await payroll.edit(**edit)
+    payroll.live_until("03-01")
+    assert (payroll.payments, payroll.outstanding()) == ([("02-25", "02-24")], {})
+
+
+@pytest.mark.parametrize("once", [{}, MONTHLY])
+async def test_a_later_day_of_the_month_does_not_repeat_an_early_payment(once):
+    payroll = await Payroll.declared(PREVIOUS, **once)
+    payroll.live_until("01-24")
+    await payroll.edit(cron="0 9 28 * *")
+    payroll.live_until("03-01")
+    assert payroll.payments == [("01-25", "01-23"), ("02-28", "02-27")]
+
+
+@pytest.mark.parametrize(
+    ("shift", "before", "after", "now", "paid"),
+    [
+        (NEXT, closed("02-25"), closed(), "02-25 09:30", "02-25 09:30"),
+        (NEXT, closed("02-25"), closed(), "02-25 12:00", None),
+        (NEXT, closed("02-25"), closed("02-25", "02-26"), "02-25 12:00", "02-27"),
+        (PREVIOUS, closed(), closed("02-25"), "02-24 09:30", "02-24 09:30"),
+        (PREVIOUS, closed(), closed("02-25"), "02-24 12:00", None),
+        (PREVIOUS, closed("02-25"), closed(), "02-24 08:00", "02-25"),
+        (NEXT, closed("02-25"), {"shift": PREVIOUS}, "02-25 08:00", None),
+        (NEXT, closed("02-25"), {"shift": None, "exclude": None}, "02-25 09:30", "02-25 09:30"),
+    ],
+)
+@pytest.mark.parametrize("more", [{}, {"end": "2030-01-01T00:00:00Z"}])
+async def test_a_payday_that_was_still_to_come_is_placed_again(shift, before, after, now, paid, more):
+    payroll = await Payroll.declared(shift, since="02-01", **before)
+    payroll.live_until(now)
+    await payroll.edit(**after, **more)
+    payroll.live_until("03-01")
+    expected = ([], {"02-25": "missed_window"}) if paid is None else ([("02-25", paid)], {})
+    assert (payroll.payments, payroll.outstanding()) == expected
+
+
+@pytest.mark.parametrize(
+    "edit",
+    [
+        {"command": {"argv": ["fixed"]}},
+        {"cron": "0 10 25 * *"},
+        {"cron": "0 9 20 * *"},
+        {"start": "2026-02-10T00:00:00Z"},
+        {"name": "salary", "renamed_from": ["tick"], "cron": "0 10 25 * *"},
+    ],
+)
+async def test_a_waiting_payday_survives_an_edit_and_gets_no_second_occurrence(edit):
+    payroll = await Payroll.declared(NEXT, idempotent=None)
+    payroll.live_until("01-25 09:30")
+    await payroll.edit(**edit)
+    await payroll.edit(retention_s=86_400 * 99)
+    payroll.live_until("02-01")
+    assert payroll.paid == {edit.get("name", "tick"): [("01-25", "01-26")]}
+
+
+@pytest.mark.parametrize("edit", [{}, {"cron": "* * * * *", "start": "2026-03-01T00:00:00Z"}])
+async def test_removing_shift_leaves_a_waiting_payday_outstanding(edit):
+    payroll = await Payroll.declared(NEXT, PAYSLIPS, required=None)
+    payroll.live_until("01-25 12:00")
+    await payroll.edit(shift=None, **edit)
+    payroll.live_until("02-01")
+    assert (payroll.payments, payroll.outstanding()) == ([], {"01-25": "shift_removed"})
+    assert not payroll.row().is_shifted
+    await payroll.in_range("backfill", "01-25", include_skipped=True)
+    assert payroll.paid["tick"] == payroll.paid["payslips"] == [("01-25", "02-01")]
+
+
+async def test_deleting_a_schedule_leaves_a_waiting_payday_outstanding():
+    payroll = await Payroll.declared(NEXT)
+    payroll.live_until("01-25 12:00")
+    await payroll.change("delete")
+    await payroll.edit()
+    payroll.live_until("03-01")
+    assert (payroll.payments, payroll.outstanding()) == ([("02-25", "02-25")], {"01-25": "shift_removed"})
+
+
+async def test_a_deleted_schedule_remembers_its_early_payment():
+    payroll = await Payroll.declared(TWO_DAYS_EARLIER, since="02-01")
+    payroll.live_until("02-24")
+    await payroll.change("delete")
+    await payroll.edit(shift=None)
+    payroll.live_until("03-01")
+    assert payroll.payments == [("02-25", "02-23")]
+
+
+async def test_a_retiming_records_the_payday_that_it_moves_into_the_past():
+    payroll = await Payroll.declared(PREVIOUS, cron="0 9 28 * *", catch_up={"window_s": 86_400})
+    payroll.live_until("01-23 12:00")
+    await payroll.edit(cron="0 9 25 * *")
+    payroll.live_until("02-01")
+    assert (payroll.payments, payroll.outstanding()) == ([], {"01-25": "retimed"})
+
+
+@pytest.mark.parametrize("is_created", [False, True])
+@pytest.mark.parametrize(
+    ("shift", "now", "later", "paid"),
+    [
+        (NEXT, "01-25 12:00", {}, []),
+        (NEXT, "01-25 08:00", {}, [("01-25", "01-26")]),
+        (PREVIOUS, "01-23 09:30", {}, []),
+        (PREVIOUS, "01-23 09:30", {"shift": NEXT}, []),
+        (PREVIOUS, "01-23 09:30", {"exclude": None}, [("01-25", "01-25")]),
+        (PREVIOUS, "01-23 08:00", {}, [("01-25", "01-23")]),
+    ],
+)
+async def test_a_new_shift_moves_only_what_is_still_to_come(is_created, shift, now, later, paid):
+    payroll = await Payroll.declared(shift if is_created else None, since=now if is_created else "01-01")
+    payroll.live_until(now)
+    await payroll.edit(shift=shift)
+    await payroll.edit(**later)
+    payroll.live_until("02-01")
+    assert (payroll.payments, payroll.outstanding()) == (paid, {})
+
+
+@pytest.mark.parametrize("is_timed", [False, True])
+@pytest.mark.parametrize(
+    ("shift", "paused", "resumed", "paid"),
+    [
+        (NEXT, "01-24", "01-25 12:00", [("01-25", "01-26")]),
+        (NEXT, "01-25 12:00", "01-26 09:30", []),
+        (PREVIOUS, "01-22", "01-23 09:30", []),
+        (PREVIOUS, "01-24", "01-24 12:00", [("01-25", "01-23")]),
+    ],
+)
+async def test_a_pause_leaves_out_what_falls_due_in_it(is_timed, shift, paused, resumed, paid):
+    payroll = await Payroll.declared(shift)
+    payroll.live_until(paused)
+    await payroll.change("disable", **({"until": format_timestamp(ms(resumed))} if is_timed else {}))
+    payroll.live_until(resumed)
+    await payroll.change("enable")
+    payroll.live_until("02-01")
+    assert (payroll.payments, payroll.outstanding()) == (paid, {})
+    await payroll.in_range("backfill", "01-25")
+    assert payroll.payments == (paid or [("01-25", "02-01")])
+
+
+@pytest.mark.parametrize(("catch_up", "paid"), [(False, []), (True, [("02-25", "02-25")])])
+@pytest.mark.parametrize("edit", [closed(), {"shift": None}])
+async def test_a_payday_of_a_pause_is_placed_again_only_for_a_catch_up(catch_up, paid, edit):
+    payroll = await Payroll.declared(TWO_DAYS_EARLIER if "shift" in edit else PREVIOUS, since="02-01")
+    await payroll.edit(**({} if "shift" in edit else closed("02-25")))
+    await payroll.change("disable")
+    payroll.live_until("02-24 12:00")
+    await payroll.edit(**edit)
+    await payroll.change("enable", catch_up=catch_up)
+    payroll.live_until("03-01")
+    assert payroll.payments == paid
+
+
+async def test_a_pause_does_not_excuse_a_payday_that_an_edit_moves_into_the_past():
+    payroll = await Payroll.declared(PREVIOUS, since="02-01")
+    payroll.live_until("02-24 12:00")
+    await payroll.change("disable")
+    await payroll.edit(**closed("02-25"))
+    await payroll.edit(command={"argv": ["fixed"]})
+    await payroll.change("enable")
+    payroll.live_until("03-01")
+    assert (payroll.payments, payroll.outstanding()) == ([], {"02-25": "missed_window"})

@@ -1,0 +1,111 @@
+"""Restores and clock rewinds, under which a run's nominal time does not tell when it started."""
+
+import pytest
+
+from tests.support.payroll import NEXT, PAYSLIPS, PREVIOUS, Payroll, closed
+
+
+async def test_a_waiting_payday_runs_after_a_restore():
+    payroll = await Payroll.declared(NEXT, PAYSLIPS)
+    payroll.restore_at(payroll.back_up(), "01-25 12:00")
+    payroll.live_until("02-01")
+    assert payroll.paid["tick"] == payroll.paid["payslips"] == [("01-25", "01-26")]
+
+
+async def test_an_early_payment_that_a_restore_lost_needs_force():
+    payroll = await Payroll.declared(PREVIOUS, PAYSLIPS)
+    backup = payroll.back_up()
+    payroll.live_until("01-23 09:10")
+    payroll.restore_at(backup, "01-23 09:20")
+    payroll.live_until("01-23 09:30")
+    await payroll.edit(exclude=None)
+    payroll.live_until("02-01")
+    assert payroll.outstanding() == {"01-25": "restored"}
+    assert (await payroll.in_range("backfill", "01-25", include_skipped=True))["runs"] == []
+    assert payroll.payments == [("01-25", "01-23")]
+    await payroll.in_range("backfill", "01-25", force=True)  # the driver checks that its attempt has a new number
+    assert (len(payroll.payments), len(payroll.paid["payslips"])) == (2, 1)
+
+
+@pytest.mark.parametrize(
+    ("in_backup", "lost"),
+    [({"shift": PREVIOUS}, closed("02-25")), ({"shift": None}, {"shift": {"to": "previous", "days": 1}})],
+)
+async def test_a_payday_that_a_later_apply_places_in_lost_history_never_catches_up(in_backup, lost):
+    payroll = await Payroll.declared(**in_backup, since="02-01")
+    backup = payroll.back_up()
+    await payroll.edit(**lost)
+    payroll.live_until("02-24 09:10")
+    payroll.restore_at(backup, "02-24 09:20")
+    await payroll.edit(**lost)
+    payroll.live_until("03-01")
+    assert (payroll.payments, payroll.outstanding()) == ([("02-25", "02-24")], {"02-25": "restored"})
+
+
+@pytest.mark.parametrize("catch_up", [False, True])
+async def test_a_schedule_that_is_paused_in_the_backup_may_have_paid(catch_up):
+    payroll = await Payroll.declared(PREVIOUS)
+    await payroll.change("disable")
+    backup = payroll.back_up()
+    await payroll.change("enable")
+    payroll.live_until("01-23 09:10")
+    payroll.restore_at(backup, "01-23 09:20")
+    await payroll.edit(exclude=None)
+    await payroll.change("enable", catch_up=catch_up)
+    payroll.live_until("02-01")
+    assert (await payroll.in_range("backfill", "01-25", include_skipped=True))["runs"] == []
+    assert payroll.payments == [("01-25", "01-23")]
+
+
+async def test_a_missed_payday_in_the_backup_may_have_been_backfilled():
+    payroll = await Payroll.declared(PREVIOUS)
+    payroll.jump_to("01-23 12:00")
+    backup = payroll.back_up()
+    await payroll.in_range("backfill", "01-25", include_skipped=True)
+    payroll.restore_at(backup, "01-23 13:00")
+    assert (await payroll.in_range("backfill", "01-25", include_skipped=True))["runs"] == []
+
+
+@pytest.mark.parametrize(("shift", "now", "day"), [(NEXT, "01-25 12:00", "01-26"), (PREVIOUS, "01-22", "01-23")])
+async def test_a_rewind_brings_back_the_paydays_that_the_wrong_clock_missed(shift, now, day):
+    payroll = await Payroll.declared(shift, PAYSLIPS)
+    payroll.live_until(now)
+    payroll.jump_to("06-10")
+    await payroll.edit(command={"argv": ["fixed"]})
+    payroll.rewind_to(now)
+    payroll.live_until("03-01")
+    assert payroll.paid["tick"] == payroll.paid["payslips"] == [("01-25", day), ("02-25", "02-25")]
+    assert payroll.outstanding() == payroll.outstanding("payslips") == {}
+
+
+@pytest.mark.parametrize("is_pruned", [False, True])
+async def test_a_rewind_neither_repeats_an_early_payment_nor_blames_it_on_the_clock(is_pruned):
+    payroll = await Payroll.declared(PREVIOUS, PAYSLIPS, catch_up={"window_s": 86_400})
+    payroll.live_until("01-23 12:00")
+    payroll.jump_to("06-10")
+    if is_pruned:
+        payroll.prune_history()
+        assert payroll.record("01-25") is None
+    payroll.rewind_to("01-23 12:00")
+    payroll.live_until("03-01")
+    await payroll.in_range("backfill", "01-25", include_skipped=True)
+    assert payroll.paid["tick"] == payroll.paid["payslips"] == [("01-25", "01-23"), ("02-25", "02-25")]
+
+
+@pytest.mark.parametrize(("shift", "now", "wrong"), [(NEXT, "01-25 12:00", "01-26"), (PREVIOUS, "01-22", "01-23")])
+async def test_a_payment_under_the_wrong_clock_is_not_repeated(shift, now, wrong):
+    payroll = await Payroll.declared(shift)
+    payroll.live_until(now)
+    payroll.jump_to(wrong)
+    payroll.rewind_to(now)
+    payroll.live_until("03-01")
+    assert (payroll.payments, payroll.outstanding()) == ([("01-25", wrong), ("02-25", "02-25")], {})
+
+
+async def test_a_rewind_leaves_a_pending_run_that_is_rightly_early():
+    payroll = await Payroll.declared(PREVIOUS)
+    payroll.live_until("01-23 09:50", work=False)
+    await payroll.edit(keep=100)
+    payroll.rewind_to("01-23 09:10")
+    payroll.live_until("01-23 09:11")
+    assert payroll.payments == [("01-25", "01-23 09:10")]
