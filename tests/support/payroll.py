@@ -81,7 +81,7 @@ class Payroll(ScheduleDriver):
     async def in_range(self, path, first, last=None, **fields):
         """Backfill or resolve the nominal times from `first` to `last`, and return the response or problem."""
         span = {"from": format_timestamp(ms(first)), "to": format_timestamp(ms(last or first))}
-        reply = await self.post(path, NAME | span | fields)
+        reply = await self.post(path, NAME | span | fields, because="payday")
         self.work()
         return reply
 
