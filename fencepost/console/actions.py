@@ -7,11 +7,12 @@ from typing import Any, Final, Generic, TypeAlias, TypeVar
 
 from msgspec import UNSET, UnsetType
 
-from fencepost.client import api
+from fencepost.client import api, review
 from fencepost.client.formatting import plural
 from fencepost.client.records import describe_cancel_reply, may_be_complete
 from fencepost.console import attestation, bulk_preview, resolving
 from fencepost.console.bulk import dependants_data, run_timeout_ms
+from fencepost.console.cautions import cited_parameters, load_second_run
 from fencepost.console.context import PageContext
 from fencepost.console.filters import since_presets, to_utc
 from fencepost.console.param_form import param_input, submitted_values
@@ -42,6 +43,7 @@ from fencepost.models.schedules import (
     TRIGGER_SCHEDULE,
     BackfillBody,
     Backfilled,
+    BackfillForm,
     DisableBody,
     EnableBody,
     ManualBody,
@@ -57,6 +59,7 @@ DialogData: TypeAlias = Mapping[str, object]
 MAX_UNSETTLED: Final = 2
 MAX_BULK: Final = 400
 """Schedules per bulk action; a credential's rate limit allows a burst of 500."""
+_NO_OTHER_RUNS: Final[DialogData] = {"parameters": (), "awaited": None}
 
 
 @dataclass(frozen=True)
@@ -115,8 +118,35 @@ async def _load_repeat(ctx: PageContext) -> DialogData:
     """Return the data of a rerun's or redelivery's dialog. Without the run, it has no caution or mark, and offers nothing."""
     fetched = await ctx.fetch(api.run(ctx.params["run_id"]))
     if (run := fetched.value) is None:
-        return {**_run_data(None), "count": 0, "error": fetched.error}
-    return {**_run_data(run), "fields": _with_mark(ctx.params, run.mark), "error": None}
+        return {**_run_data(None), **_NO_OTHER_RUNS, "count": 0, "error": fetched.error}
+    return {
+        **_run_data(run),
+        "fields": _with_mark(ctx.params, run.mark),
+        "error": None,
+        "canceller": review.describe_canceller(run),
+        "errors": review.errors_of(run),
+        **await _load_other_runs(ctx, run),
+    }
+
+
+async def _load_resolution(ctx: PageContext) -> DialogData:
+    """Return the data of the dialog that resolves a run. Another run may be the reason to answer "done"."""
+    run = (await ctx.fetch(api.run(ctx.params["run_id"]))).value
+    reasons = [each for each in (run and run.reasons) or () if each.is_about_other_runs]
+    return {
+        "run": run,
+        "cautions": [each.text for each in reasons if each.text],
+        "parameters": await cited_parameters(reasons, ctx.fetch),
+        "awaited": None,
+    }
+
+
+async def _load_other_runs(ctx: PageContext, work: ShowForm | BackfillForm) -> DialogData:
+    """Return the values of `other_runs.html`. While the same work is unfinished, the dialog offers nothing."""
+    data = {"parameters": await cited_parameters(work.reasons or (), ctx.fetch), "awaited": work.awaits_run or None}
+    if not work.awaits_run:
+        return data
+    return {**data, "count": 0, "error": review.describe_awaited(work.awaits_run)}
 
 
 def _with_mark(fields: Form, mark: str | UnsetType) -> Form:
@@ -151,11 +181,13 @@ async def _load_backfill(ctx: PageContext) -> DialogData:
     if not (ctx.param("from") and ctx.param("to")):
         return {"needs_range": True}
     if (since := await _frozen_since(ctx)) is not None:
-        return {"needs_range": False, "preview": None, "count": 0, "error": f"the cluster is frozen since {since}"}
+        error = f"the cluster is frozen since {since}"
+        return {"needs_range": False, "preview": None, "count": 0, "error": error, **_NO_OTHER_RUNS}
     preview = await ctx.fetch(api.preview_backfill(_backfill_body(ctx.params)))
     count = len(preview.value.creates) if preview.value else 0
     fields = _with_mark(ctx.params, preview.value.mark if preview.value else UNSET)
-    return {"needs_range": False, "fields": fields, "preview": preview.value, "count": count, "error": preview.error}
+    data = {"needs_range": False, "fields": fields, "preview": preview.value, "count": count, "error": preview.error}
+    return {**data, **(await _load_other_runs(ctx, preview.value) if preview.value else _NO_OTHER_RUNS)}
 
 
 async def _load_redelivery(ctx: PageContext) -> DialogData:
@@ -190,7 +222,13 @@ async def _load_trigger(ctx: PageContext) -> DialogData:
         "waiting": found.rows[0].awaiting_upstream if found.rows else None,
         "error": found.error,
         "count": 0 if since or found.error else 1,
+        **await load_second_run(ctx, next(iter(found.rows), None)),
     }
+
+
+async def _load_enable(ctx: PageContext) -> DialogData:
+    found = await ctx.fetch(api.schedules(schedule=ctx.params["schedule"]))
+    return await load_second_run(ctx, next(iter(found.rows), None))
 
 
 async def _load_freeze(ctx: PageContext) -> DialogData:
@@ -358,7 +396,7 @@ def _describe_freeze(result: Frozen) -> str:
 
 
 RERUN_RUN: Final = Action("rerun", RERUN, _rerun_body, _load_repeat, _describe_warnings, other_role="operator")
-RESOLVE_RUN: Final = Action("resolve", RESOLVE, resolving.run_body, _load_run, resolving.describe_run)
+RESOLVE_RUN: Final = Action("resolve", RESOLVE, resolving.run_body, _load_resolution, resolving.describe_run)
 ACTIONS: Final[Sequence[AnyAction]] = (
     Action("cancel", CANCEL_RUN, _cancel_body, _load_run, _describe_cancel, awaits_stop=_is_cancelling),
     SelectionAction("cancel-all", "cancel"),
@@ -414,7 +452,7 @@ ACTIONS: Final[Sequence[AnyAction]] = (
     Action("disable", DISABLE_SCHEDULE, _disable_body, describe=_describe_disable),
     Action("hold", DISABLE_SCHEDULE, _disable_body, describe=_describe_disable),
     Action("disable-all", DISABLE_SCHEDULE, _disable_body, _load_schedules, _describe_notes, bulk_field="schedule"),
-    Action("enable", ENABLE_SCHEDULE, _enable_body, describe=_describe_enable),
+    Action("enable", ENABLE_SCHEDULE, _enable_body, _load_enable, _describe_enable),
     Action("enable-all", ENABLE_SCHEDULE, _enable_body, _load_schedules, _describe_warnings, bulk_field="schedule"),
     Action("endpoint-on", ENABLE_ENDPOINT, lambda form: ScheduleName(*_split_name(form["endpoint"]))),
     Action("drain", DRAIN, lambda form: WorkerBody(form["worker"]), describe=_describe_drain),

@@ -1,11 +1,11 @@
-"""The errors and overrides that a person ticks in the dialog of a bulk rerun or resolution, and their confirmation."""
+"""The groups of errors that a person ticks in the dialog of a bulk rerun or resolution, and their confirmation."""
 
 import json
 from collections.abc import Iterator, Mapping, Sequence
 from hashlib import sha256
 from typing import Final, NamedTuple
 
-from fencepost.client.rerun_preview import Group, count_errors, needed_overrides
+from fencepost.client.rerun_preview import Group, count_cautions, count_errors, needed_overrides
 from fencepost.models.bulk import BulkAction, MatchForm
 
 OVERRIDES: Final = ("may_have_run", "permanent")
@@ -22,43 +22,36 @@ class ErrorChoice(NamedTuple):
     name: str | None = None
     is_ticked: bool = True
 
+    @property
+    def overrides(self) -> tuple[str, ...]:
+        """What a tick also stands for. The matches of a group need the same."""
+        return needed_overrides(self.group.matches[0])
 
-class OverrideChoice(NamedTuple):
-    """The checkbox of an override.
-
-    Attributes:
-        runs: how many matches need it.
-        ticked_runs: how many of those have a ticked error.
-        needing_other: how many of the latter also need an override that is not ticked.
-    """
-
-    name: str
-    is_ticked: bool
-    runs: int
-    ticked_runs: int
-    needing_other: int
-
-
-def ticked_overrides(form: Mapping[str, str]) -> set[str]:
-    return {name for name in OVERRIDES if form.get(name) == "true"}
+    @property
+    def cautions(self) -> list[Group]:
+        return count_cautions(self.group.matches)
 
 
 def offer_errors(action: BulkAction, matches: Sequence[MatchForm], query: Mapping[str, str]) -> Iterator[ErrorChoice]:
-    """Group the matches by error, with a checkbox for each group if the action can change several."""
-    groups = count_errors(matches)
-    eligible = [group for group in groups if _is_eligible(group)]
-    # Whether work was done depends on how it failed, so one answer must not cover several errors by default.
-    decisions = sum(_needs_decision(action, group) for group in eligible)
+    """Group the matches by error. A group has a checkbox if it needs an override, or the action can change several."""
+    # The one run that another may already have paid needs its own choice, and comes first.
+    citing = [each for each in matches if _cites_other_run(each)]
+    groups = [*count_errors(citing), *count_errors([each for each in matches if not _cites_other_run(each)])]
+    eligible = sum(map(_is_eligible, groups))
     for group in groups:
         name = _checkbox_name(group)
         if not _is_eligible(group):
             yield ErrorChoice(group)
         elif HAS_CHOSEN in query:
             yield ErrorChoice(group, name, is_ticked=name in query)
-        elif len(eligible) == 1:
+        elif eligible == 1 and not needed_overrides(group.matches[0]):
             yield ErrorChoice(group)
         else:
-            yield ErrorChoice(group, name, is_ticked=decisions == 1 or not _needs_decision(action, group))
+            yield ErrorChoice(group, name, is_ticked=not _needs_decision(action, group))
+
+
+def _cites_other_run(match: MatchForm) -> bool:
+    return any(each.is_about_other_runs and each.text for each in match.reasons or ())
 
 
 def _is_eligible(group: Group) -> bool:
@@ -67,25 +60,15 @@ def _is_eligible(group: Group) -> bool:
 
 
 def _needs_decision(action: BulkAction, group: Group) -> bool:
-    return action == "resolve" or bool(needed_overrides(group.matches[0]))
+    """Whether work was done depends on how it failed, so one answer must not cover several errors by default."""
+    return action == "resolve" or bool(needed_overrides(group.matches[0]) or count_cautions(group.matches))
 
 
 def _checkbox_name(group: Group) -> str:
     """Name a group by its messages. If a later preview groups them differently, no tick passes to another error."""
-    content = json.dumps([needed_overrides(group.matches[0]), sorted(group.errors)])
+    first = group.matches[0]
+    content = json.dumps([needed_overrides(first), _cites_other_run(first), sorted(group.errors)])
     return _ERROR_PREFIX + sha256(content.encode()).hexdigest()[:16]
-
-
-def offer_overrides(errors: Sequence[ErrorChoice], ticked: set[str]) -> Iterator[OverrideChoice]:
-    """Yield the overrides that a match needs or that are ticked."""
-    needs = [needed_overrides(match) for each in errors for match in each.group.matches]
-    ticked_needs = [needed_overrides(match) for each in errors if each.is_ticked for match in each.group.matches]
-    for name in OVERRIDES:
-        runs = sum(name in each for each in needs)
-        if runs or name in ticked:
-            concerned = [each for each in ticked_needs if name in each]
-            needing_other = sum(not {name, *ticked}.issuperset(each) for each in concerned)
-            yield OverrideChoice(name, name in ticked, runs, len(concerned), needing_other)
 
 
 def check_confirmation(form: Mapping[str, str]) -> str | None:
@@ -93,7 +76,7 @@ def check_confirmation(form: Mapping[str, str]) -> str | None:
     ticked_errors = {name for name in form if name.startswith(_ERROR_PREFIX)}
     if ticked_errors != set(form.get("previewed_errors", "").split()):
         return _NOT_PREVIEWED
-    if not ticked_overrides(form):
+    if not any(form.get(name) == "true" for name in OVERRIDES):
         return None
     if "previewed" not in form or "typed_count" not in form:
         return _NOT_PREVIEWED

@@ -1,37 +1,77 @@
 """The dialog of a bulk action: what it would change, and the fields that bind its form to that."""
 
+import asyncio
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 
+from msgspec import UNSET
 from msgspec.structs import replace
 
-from fencepost.client import bulk
-from fencepost.client.rerun_preview import Group, count_cautions, needed_overrides
+from fencepost.client import api, bulk
+from fencepost.client.rerun_preview import Group, needed_overrides
 from fencepost.console.bulk import NOT_PREVIEWED, dependants_data, selection_of
-from fencepost.console.bulk_choices import HAS_CHOSEN, ErrorChoice, offer_errors, offer_overrides, ticked_overrides
+from fencepost.console.bulk_choices import HAS_CHOSEN, OVERRIDES, ErrorChoice, offer_errors
+from fencepost.console.cautions import cited_parameters
 from fencepost.console.context import PageContext
 from fencepost.console.filters import selection_filter
-from fencepost.models.bulk import BulkAction, MatchesForm, MatchForm
+from fencepost.errors import Failure, Unauthenticated
+from fencepost.models.bulk import NOT_SELECTED, BulkAction, MatchesForm, MatchForm, RefusalForm
 
 MAX_COUNTED_PAGES: Final = 100
 """The dialog counts no further. The action itself has no limit."""
 MAX_PREVIEWED: Final = 5_000
 """How many run IDs a form carries. An action with an override or with chosen errors covers no more than these."""
 MAX_NAMED: Final = 10
+MAX_COMPARED: Final = 50
+"""Further runs whose caution names an unfinished run are left out unread."""
+AWAITS_RUN: Final = RefusalForm(NOT_SELECTED.code, "an unfinished run may be doing the same work; wait for its result")
 
 
 async def load_dialog(action: BulkAction, ctx: PageContext) -> Mapping[str, object]:
     """Count the matches and the refusals. The form keeps `as_of` and the mark, so the action affects nothing newer."""
-    listing = bulk.Listing(selection_of(action, ctx.params))
+    try:
+        return await _load_preview(action, ctx)
+    except Unauthenticated:
+        raise
+    except Failure as error:
+        return {"count": 0, "error": error.summary}
+
+
+async def _list_matches(action: BulkAction, ctx: PageContext, fields: Mapping[str, str]) -> MatchesForm:
+    """List what the dialog's query selects. Only `fields` can have overrides, so a link has none. Raises Failure."""
+    params = {name: value for name, value in ctx.params.items() if name not in OVERRIDES}
+    listing = bulk.Listing(selection_of(action, {**params, **fields}))
     for _ in range(MAX_COUNTED_PAGES):
         if (call := listing.next_call()) is None:
             break
         fetched = await ctx.fetch(call)
         if fetched.value is None or fetched.stale:
-            return {"count": 0, "error": fetched.error or "No owner is reachable."}
+            raise Failure(fetched.error or "No owner is reachable.")
         listing.add(fetched.value)
-    found = listing.result()
+    return listing.result()
+
+
+async def _refuse_awaiting(found: MatchesForm, ctx: PageContext) -> MatchesForm:
+    """Leave out the runs whose work another run is doing. Only a run's details compare their parameters."""
+    suspects = [each.run.run_id for each in found.matches if each.run and _cites_unfinished_run(each)]
+    details = await asyncio.gather(*(ctx.fetch(api.run(each)) for each in suspects[:MAX_COMPARED]))
+    cleared = {each.value.run_id for each in details if each.value and not each.value.awaits_run}
+    awaiting = set(suspects) - cleared
+
+    def decide(match: MatchForm) -> MatchForm:
+        is_awaiting = match.run is not None and match.run.run_id in awaiting
+        return replace(match, refusal=AWAITS_RUN, needs=UNSET) if is_awaiting else match
+
+    return replace(found, matches=list(map(decide, found.matches)))
+
+
+def _cites_unfinished_run(match: MatchForm) -> bool:
+    return any(each.is_unfinished and each.kind != "overlapping" for each in match.reasons or ())
+
+
+async def _load_preview(action: BulkAction, ctx: PageContext) -> Mapping[str, object]:
+    found = await _refuse_awaiting(await _list_matches(action, ctx, {}), ctx)
     filters = selection_filter(ctx.params) | ({"one_off": "true"} if ctx.param("one_off") == "true" else {})
     mark = ctx.param("mark") or found.mark  # ticking a choice must not vouch for later changes
     query = filters | ({"mark": mark} if mark else {}) | {"as_of": found.as_of}
@@ -39,7 +79,7 @@ async def load_dialog(action: BulkAction, ctx: PageContext) -> Mapping[str, obje
     refusals = Counter(each.refusal for each in without_choice if each.refusal is not None)
     data: dict[str, object] = {"filters": filters, "refusals": refusals.most_common(), "error": None}
     if action in {"rerun", "resolve"}:
-        return data | _preview_choices(action, found, query, ctx.params)
+        return data | await _preview_choices(action, found, query, ctx)
     return data | _preview_changes(found.matches, query, has_more=found.next is not None)
 
 
@@ -57,19 +97,24 @@ def _preview_changes(matches: Sequence[MatchForm], fields: dict[str, str], *, ha
     }
 
 
-def _preview_choices(
-    action: BulkAction, found: MatchesForm, query: dict[str, str], params: Mapping[str, str]
+async def _preview_choices(
+    action: BulkAction, found: MatchesForm, query: dict[str, str], ctx: PageContext
 ) -> dict[str, object]:
     """Return the values of a dialog that includes `bulk_choices.html`."""
-    overrides = ticked_overrides(params)
-    errors = list(offer_errors(action, [*found.matches, *found.unselected], params))
+    errors = list(offer_errors(action, [*found.matches, *found.unselected], ctx.params))
+    overrides = {name: "true" for each in errors if each.is_ticked for name in each.overrides}
+    if overrides:  # the voters decide what they would accept with these
+        overridden = await _list_matches(action, ctx, {"as_of": found.as_of, **overrides})
+        errors = list(_with_overrides(errors, overridden.matches))
     has_error_choice = any(each.name for each in errors)
     ticked = (match for each in errors if each.is_ticked for match in each.group.matches)
     run_ids = sorted(each.run.run_id for each in ticked if each.run is not None and each.refusal is None)
     is_complete = found.next is None and len(run_ids) <= MAX_PREVIEWED
     # A choice applies only to the runs that the person has seen counted.
-    is_chosen = bool(overrides) or HAS_CHOSEN in params or not all(each.is_ticked for each in errors)
-    fields = query | {"previewed_errors": " ".join(each.name for each in errors if each.name and each.is_ticked)}
+    is_chosen = HAS_CHOSEN in ctx.params or not all(each.is_ticked for each in errors)
+    is_chosen |= any(each.refusal == AWAITS_RUN for each in found.matches)
+    previewed_errors = " ".join(each.name for each in errors if each.name and each.is_ticked)
+    fields = query | overrides | {"previewed_errors": previewed_errors}
     if is_chosen or is_complete:
         run_ids = run_ids[:MAX_PREVIEWED]
         fields["previewed"] = " ".join(run_ids)
@@ -77,13 +122,26 @@ def _preview_choices(
     matches = [match for each in errors for match in each.group.matches]
     return _preview_changes(matches, fields, has_more=found.next is not None and not is_chosen) | {
         "errors": errors,
-        "cautions": count_cautions(matches),
-        "overrides": list(offer_overrides(errors, overrides)),
+        "parameters": await cited_parameters((reason for each in matches for reason in each.reasons or ()), ctx.fetch),
         "has_override": bool(overrides),
         "has_error_choice": has_error_choice,
         "is_cut_off": is_chosen and not is_complete,
         "preview_query": query | ({HAS_CHOSEN: "true"} if has_error_choice else {}),
     }
+
+
+def _with_overrides(errors: Sequence[ErrorChoice], overridden: Sequence[MatchForm]) -> Iterator[ErrorChoice]:
+    """Replace the matches of the ticked groups by those of a selection that has their overrides."""
+    by_id = {each.run.run_id: each for each in overridden if each.run is not None}
+
+    def override(match: MatchForm) -> MatchForm:
+        found = by_id.get(match.run.run_id) if match.run else None
+        # An older voter reveals what a match needs only by refusing it.
+        return match if found is None else replace(found, needs=needed_overrides(match) or UNSET)
+
+    for each in errors:
+        matches = list(map(override, each.group.matches)) if each.is_ticked else each.group.matches
+        yield each._replace(group=Group(each.group.text, matches))
 
 
 def _leave_out_others(errors: Sequence[ErrorChoice], run_ids: set[str]) -> Iterator[ErrorChoice]:

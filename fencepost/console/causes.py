@@ -63,7 +63,7 @@ def group_by_cause(rows: Iterable[AnyRun]) -> list[Cause]:
 
 def is_followed_by(cause: Cause, success: AnyRun) -> bool:
     """Return whether a successful run of the cause's schedule finished after the cause's latest occurrence."""
-    return datetime.fromisoformat(_ended_at(success)) > datetime.fromisoformat(cause.ended_at)
+    return datetime.fromisoformat(ended_at(success)) > datetime.fromisoformat(cause.ended_at)
 
 
 def count_intentional(rows: Iterable[AnyRun]) -> int:
@@ -101,7 +101,7 @@ def _summarize_cause(group: Sequence[AnyRun]) -> Cause:
         run_id=newest.run_id,
         blocked_by=blocking_run(newest) if len(set(map(blocking_run, group))) == 1 else None,
         timezone=newest.timezone if len(schedules) == 1 else None,
-        ended_at=_ended_at(newest),
+        ended_at=ended_at(newest),
         resolved_as=_resolved_as(newest),
         is_outstanding=any(each.outstanding for each in group),
     )
@@ -111,6 +111,7 @@ def _resolved_as(run: AnyRun) -> str | None:
     return run.resolution.outcome.replace("_", " ") if run.resolution else None
 
 
-def _ended_at(run: AnyRun) -> str:
+def ended_at(run: AnyRun) -> str:
+    """Return when a run finished, or was due if it never started."""
     attempt = last_attempt(run)
     return (attempt and attempt.ended_at) or last_due(run)

@@ -41,9 +41,14 @@ class Finding:
 
 
 def findings(
-    status: StatusForm, problems: Sequence[Problem], unknown_runs: int, interrupted_jobs: int
+    status: StatusForm, problems: Sequence[Problem], unknown_runs: int, stopped_runs: int, skipped: int
 ) -> Iterator[Finding]:
-    """Yield the overview's alerts for the conditions that need action; at least one if there is any."""
+    """Yield the overview's alerts for the conditions that need action; at least one if there is any.
+
+    Args:
+        stopped_runs: the number of Quiesced runs that await a decision, although no condition reports them.
+        skipped: likewise for skipped occurrences.
+    """
     conditions = [each for problem in problems for each in (*problem.causes, *problem.symptoms)]
     names, workers = {each.name for each in conditions}, worker_rows(status)
     if health.is_seeking_owner(status):
@@ -61,22 +66,25 @@ def findings(
     # Those of a namespace repeat the runs of the hosts.
     of_hosts = (each for each in conditions if each.name == "unresolved" and not each.finding.namespace)
     unknown_runs = unknown_runs or sum(each.finding.count for each in of_hosts)
-    others = [each.causes[0].cause for each in problems if each.name not in OWN_HEADLINE]
-    if unknown_runs or others:
-        count, noun = (len(problems), "problem") if others else (unknown_runs, "run")
-        note = ["No run is retried while its outcome is unknown."] if unknown_runs else []
+    has_others = any(each.name not in OWN_HEADLINE for each in problems)
+    if unknown_runs or has_others:
+        count, noun = (len(problems), "problem") if has_others else (unknown_runs, "run")
+        note = "No run is retried while its outcome is unknown." if unknown_runs else ""
         title = f"{plural(count, f'{noun} needs', f'{noun}s need')} attention"
-        yield Finding("human", title, " ".join([*note, *others[:1]]))
+        yield Finding("human", title, note)
     if outstanding := sum(status.outstanding_counts.values()):
         title = f"{plural(outstanding, 'run is', 'runs are')} outstanding"
         detail = "Outstanding work stays listed until it succeeds or is resolved."
         yield Finding("human", title, detail, "runs?outstanding=true", "Show all")
-    if interrupted_jobs and "jobs_interrupted" not in names:
-        title = f"{plural(interrupted_jobs, 'job was', 'jobs were')} interrupted"
-        detail = "Nothing retries such work, and it may be partly or fully done."
-        yield Finding("human", title, detail, "review", "Say whether it was done")
     if unhealthy or (status.troubled and not unknown_runs):
         yield _unhealthy_schedules(unhealthy or status.troubled)
+    if stopped_runs:
+        title = f"{plural(stopped_runs, 'run')} stopped without a result"
+        detail = "Nothing retries such work, and it may be partly or fully done."
+        yield Finding("human", title, detail, "review", "Say whether it was done")
+    if skipped:
+        title = f"{plural(skipped, 'skipped occurrence needs', 'skipped occurrences need')} a decision"
+        yield Finding("human", title, "Nothing runs this work unless you do.", "#undecided", "Run or resolve it")
 
 
 def _describe_workers(workers: Sequence[WorkerRow], pending: int) -> str:

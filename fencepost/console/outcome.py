@@ -13,8 +13,9 @@ from fencepost.console.attestation import review_query
 from fencepost.console.bulk import CHANGED_SINCE_PREVIEW, NOT_PREVIEWED, BulkRun
 from fencepost.console.bulk_choices import check_confirmation
 from fencepost.console.form_keys import FormKey
-from fencepost.console.resolving import describe_dependants
+from fencepost.console.resolving import backfills_of, describe_dependants
 from fencepost.errors import Failure, Unauthenticated, Uncertain
+from fencepost.models.common import ActionForm
 from fencepost.models.marks import OUTDATED
 from fencepost.models.recovery import Attested, HostAttested, SkippedMeanwhile
 from fencepost.models.resolutions import RESOLVE_RANGE
@@ -38,6 +39,7 @@ class Outcome:
         fields: the form that continues a bulk action.
         awaits_stop: the change is done, but the work that it asked to stop may still be running.
         review: after an attestation, the query of the page that asks whether its work was done.
+        backfills: after a resolution, those that run the dependants of the work.
     """
 
     kind: Literal["done", "not_done", "unknown", "running"]
@@ -48,6 +50,7 @@ class Outcome:
     fields: Mapping[str, str] | None = None
     awaits_stop: bool = False
     review: Mapping[str, str] | None = None
+    backfills: Sequence[ActionForm] = ()
 
 
 def not_sent(key: FormKey, reason: str) -> Outcome:
@@ -115,7 +118,8 @@ def _finished_batches(action: SelectionAction, run: BulkRun, progress: str, key:
     left = [f"{count} left: {reason}." for reason, count in run.left.most_common() if reason != NOT_PREVIEWED.message]
     if others := run.left[NOT_PREVIEWED.message]:  # these are not part of the total in `progress`
         left.append(f"The preview left out {plural(others, 'other run')}.")
-    detail = " ".join([*warnings, *left, describe_dependants(list(run.commands))]).rstrip()
+    undo = ["To undo a resolution, open its run."] if action.verb == "resolve" and run.states else []
+    detail = " ".join([*warnings, *left, *undo, describe_dependants(list(run.commands))]).rstrip()
     if key.sent_before and CHANGED_SINCE_PREVIEW in run.left and not run.states:
         # An earlier submission of this form may be what changed them.
         title = f"These runs may already have been {_PARTICIPLES[action.verb]}."
@@ -170,7 +174,7 @@ async def _perform_one(action: Action[Any, Any], fields: Mapping[str, str], key:
         return Outcome("not_done", "Not done." if action.mutation is RESOLVE_RANGE else "Not run.", reason)
     if result and action.awaits_stop(result):
         return Outcome("done", "Stop requested.", action.describe(result), awaits_stop=True)
-    outcome = Outcome("done", "Done.", action.describe(result) if result else "")
+    outcome = Outcome("done", "Done.", action.describe(result) if result else "", backfills=backfills_of(result))
     if isinstance(result, Attested | HostAttested):
         outcome = replace(outcome, skipped=result.skipped or (), review=review_query(result))
     return outcome

@@ -1,7 +1,10 @@
 """Chooses the dialog that runs past work."""
 
+from collections.abc import Sequence
 from typing import NamedTuple
 
+from fencepost.client.skipped_work import NOT_SUCCEEDED
+from fencepost.console.times import parse_time
 from fencepost.models.common import ActionForm
 from fencepost.models.outstanding import OutstandingForm
 
@@ -23,6 +26,11 @@ def run_button(work: OutstandingForm) -> RunButton | None:
         return None
     is_own = action.run_id == work.run_id if action.run_id else action.schedule == work.name
     return RunButton(action.verb, action.verb.capitalize() if is_own else "Run the upstream", dialog_fields(action))
+
+
+def upstreams_first(items: Sequence[OutstandingForm]) -> list[OutstandingForm]:
+    """Sort by due time. A dependant follows its upstream, whose rerun or resolution decides what it needs."""
+    return sorted(items, key=lambda each: (parse_time(each.at), each.reason == NOT_SUCCEEDED))
 
 
 def dialog_fields(action: ActionForm) -> dict[str, str]:

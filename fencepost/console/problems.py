@@ -1,37 +1,79 @@
-"""The overview's rows: one for each cause, with its symptoms."""
+"""The overview's rows: one for each cause, with a count, an age and one button."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import Final
+from typing import Final, NamedTuple
 from urllib.parse import urlencode
 
+from msgspec.structs import replace
+
+from fencepost.client.formatting import plural
 from fencepost.conditions import summarize, voters, workers
 from fencepost.conditions.definition import Condition, Link, join, parts_of
 from fencepost.conditions.incidents import Incident, group_incidents
+from fencepost.conditions.titles import title_of
 
 MAX_ROWS_PER_TYPE: Final = 10
 """Further causes share a row, so that they cannot push another type off the screen."""
 MAX_SYMPTOMS_PER_TYPE: Final = 3
-_JOB_STATES: Final = {"task_failing": "Failed", "retries_failing": "Pending", "jobs_interrupted": "Quiesced"}
-_PAGES: Final = {
-    **{each.name: ("cluster", "Cluster") for module in (voters, workers) for each in module.catalog.types},
-    **dict.fromkeys(("stranded", "long_wait"), ("runs?state=Pending", "Waiting runs")),
-    **dict.fromkeys(("endpoint", "notification"), ("deliveries", "Deliveries")),
-    "outstanding": ("runs?outstanding=true", "Outstanding work"),
-    "unresolved": ("unknown", "Unknown runs"),
-    "unhealthy_schedules": ("schedules?only=troubled", "Unhealthy schedules"),
+
+
+class Button(NamedTuple):
+    """A link to a page, relative to the console's root."""
+
+    path: str
+    label: str
+
+
+_JOB_STATES: Final = {"task_failing": "Failed", "retries_failing": "Pending"}
+_BUTTONS: Final = {
+    **{each.name: Button("cluster", "Cluster") for module in (voters, workers) for each in module.catalog.types},
+    **dict.fromkeys(("stranded", "long_wait", "overloaded"), Button("runs?state=Pending", "Waiting runs")),
+    **dict.fromkeys(("endpoint", "notification"), Button("deliveries", "Deliveries")),
+    **dict.fromkeys(("unresolved", "past_timeout"), Button("unknown", "What to do")),
+    "jobs_interrupted": Button("review", "Was it done?"),
+    "outstanding": Button("runs?outstanding=true", "Run or resolve"),
+    "unhealthy_schedules": Button("schedules?only=troubled", "Schedules"),
+    "pause_overdue": Button("schedules?only=disabled", "Schedules"),
+    "calendar_ending": Button("schedules", "Schedules"),
 }
+_UNITS: Final = {
+    **dict.fromkeys(("unresolved", "past_timeout", "leftover_work", "restored_runs", "pool_blocked"), "run"),
+    **dict.fromkeys(("outstanding", "late", "stranded", "long_wait", "retries_failing", "worker_failing"), "run"),
+    **dict.fromkeys(("task_failing", "jobs_interrupted"), "job"),
+    **dict.fromkeys(("unhealthy_schedules", "calendar_ending"), "schedule"),
+}
+"""What the findings of each type count. The title of any other type names it."""
 
 
 @dataclass(frozen=True, slots=True)
 class Problem(Incident):
-    """An incident, with its text and links."""
+    """An incident, with the cells of its row and the text that the row reveals."""
+
+    @property
+    def title(self) -> str:
+        title = title_of(self.name)
+        return title[0].upper() + title[1:]
+
+    @property
+    def summary(self) -> str:
+        """What is wrong, without the advice."""
+        first = self.causes[0].finding
+        if self._is_about_one_run and first.summary:
+            return first.summary
+        bare = [replace(each, finding=replace(each.finding, next_step="")) for each in self.causes]
+        return " ".join(message for _, message in summarize(bare))
+
+    @property
+    def count(self) -> str:
+        count = sum(each.finding.count for each in self.causes)
+        return plural(count, _UNITS[self.name]) if self.name in _UNITS else f"{count:,}"
 
     @property
     def message(self) -> Sequence[str | Link]:
-        first, *others = self.causes
-        if self.name == "unhealthy_schedules" and first.finding.run_id and not others:
-            return parts_of(first.finding.detail)
+        """What is wrong, with the advice."""
+        if self._is_about_one_run:
+            return parts_of(self.causes[0].finding.detail)
         return parts_of(join(message for _, message in summarize(self.causes)))
 
     @property
@@ -43,19 +85,27 @@ class Problem(Incident):
         return {each.finding.subject for each in (*self.causes, *self.symptoms) if each.name == "pool_stalled"}
 
     @property
-    def links(self) -> list[tuple[str, str]]:
-        """The path and label of each page that shows the cause, unless the message links to it."""
-        first = self.causes[0].finding
-        links = [(f"runs/{first.run_id}", "Show the run")] if first.run_id and len(self.causes) == 1 else []
-        if self.name == "jobs_interrupted":
-            links.insert(0, ("review", "Say whether the work was done"))
+    def button(self) -> Button:
+        """The page on which a person deals with the cause."""
+        first, is_single = self.causes[0].finding, len(self.causes) == 1
+        links = [part for part in self.message if isinstance(part, Link)]
+        if self.name == "task_failing" and is_single:  # its advice ends with the way to run the jobs again
+            is_endpoint = first.subject.startswith("endpoint:")
+            return Button(links[-1].path, "Deliveries" if is_endpoint else "Rerun …")
         if state := _JOB_STATES.get(self.name):
-            task = {"namespace": first.namespace, "task": first.subject} if len(self.causes) == 1 else {}
-            links.append(("jobs?" + urlencode({**task, "state": state}), "Show these jobs"))
-        if self.name in _PAGES:
-            links.append(_PAGES[self.name])
-        linked = {part.path for part in self.message if isinstance(part, Link)}
-        return [(path, label) for path, label in links if path not in linked]
+            task = {"namespace": first.namespace, "task": first.subject} if is_single else {}
+            return Button("jobs?" + urlencode({**task, "state": state}), "Show jobs")
+        if self.name == "unresolved" and first.run_id and is_single:  # each host has its own row
+            return Button(f"unknown?run={first.run_id}", "What to do")
+        if self.name in _BUTTONS and not self._is_about_one_run:
+            return _BUTTONS[self.name]
+        if first.run_id and is_single:
+            return Button(f"runs/{first.run_id}", "Show the run")
+        return Button(links[0].path, "Details") if links else Button("cluster", "Cluster")
+
+    @property
+    def _is_about_one_run(self) -> bool:
+        return self.name == "unhealthy_schedules" and len(self.causes) == 1 and bool(self.causes[0].finding.run_id)
 
 
 def fold_conditions(conditions: Sequence[Condition]) -> list[Problem]:

@@ -12,6 +12,7 @@ from markupsafe import Markup
 
 from fencepost.client.formatting import plural
 from fencepost.client.records import printed_name
+from fencepost.client.review import STILL_WANTED
 from fencepost.console.causes import run_time
 from fencepost.console.jobs import job_arguments, job_note, job_url, split_job_name, work_name
 from fencepost.console.output import plain
@@ -59,6 +60,7 @@ class Renderer:
         )
         self._templates.globals.update(task_bars=task_bars, task_url=task_url, contradiction=describe_contradiction)
         self._templates.globals.update(run_button=run_button, dialog_fields=dialog_fields, skip_reason=describe_skip)
+        self._templates.globals.update(still_wanted=STILL_WANTED)
         self._templates.filters["printed_name"] = printed_name
         self._templates.filters["work_name"] = work_name
         self._templates.filters["plain"] = plain

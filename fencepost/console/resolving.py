@@ -7,8 +7,8 @@ from fencepost.client import api
 from fencepost.client.formatting import plural
 from fencepost.console.context import PageContext
 from fencepost.console.filters import to_utc
-from fencepost.models.bulk import ItemResult
-from fencepost.models.common import cautioned_commands
+from fencepost.models.bulk import BatchResult, ItemResult
+from fencepost.models.common import ActionForm, cautioned_commands
 from fencepost.models.resolutions import (
     Decision,
     OccurrencesForm,
@@ -67,6 +67,13 @@ def offer_backfills(result: Resolved | RangeResolved | ItemResult) -> list[str]:
     """Return the sentences that offer each backfill of a dependant of work that is done."""
     found = cautioned_commands(result.actions or (), result.commands or ())
     return [f"{caution or ''} To run them: `{command}`.".lstrip() for caution, command in found]
+
+
+def backfills_of(result: object) -> list[ActionForm]:
+    """Return the backfills that a resolution's response offers; none for any other response."""
+    if isinstance(result, BatchResult):
+        return [action for each in result.results for action in each.actions or ()]
+    return result.actions if isinstance(result, Resolved | RangeResolved) else []
 
 
 def describe_dependants(offers: Sequence[str]) -> str:

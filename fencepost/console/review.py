@@ -5,16 +5,20 @@ never reruns work that has had another attempt since, and never replaces a resol
 """
 
 import asyncio
+import json
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
+from hashlib import sha256
 from typing import Any, Final
 
 from fencepost.client import api, review
+from fencepost.client.grouping import group_by
 from fencepost.client.records import schedule_of
-from fencepost.client.review import version_of
+from fencepost.client.review import PARTLY, RUN_MEANS, version_of
 from fencepost.console import resolving
 from fencepost.console.account import Account, Fetched
 from fencepost.console.actions import RERUN_RUN, Action
+from fencepost.console.cautions import cited_parameters
 from fencepost.console.form_keys import FormKey
 from fencepost.console.jobs import split_job_name
 from fencepost.console.outcome import CONCURRENCY, Outcome, not_sent, perform
@@ -30,7 +34,16 @@ from fencepost.models.uuid7 import derive_key
 MAX_QUESTIONS: Final = 50
 NOT_DONE: Final = "not_done"
 NOT_KNOWN: Final = "not_known"
-ANSWERS: Final = {DONE: "Done", NOT_DONE: "Not done: rerun it", NOT_NEEDED: "Not needed", NOT_KNOWN: "Not known"}
+ANSWERS: Final = {
+    DONE: "Done",
+    PARTLY: "Partly done",
+    NOT_DONE: f"{RUN_MEANS.capitalize()}: rerun it",
+    NOT_NEEDED: "Not needed",
+    NOT_KNOWN: "Not known",
+}
+NEEDS_CONFIRMATION: Final = (
+    "This rerun has a caution. Tick its confirmation and submit again, or choose another answer."
+)
 NEEDS_OPERATOR: Final = "A rerun needs an operator credential. Enter one below, and submit again."
 _DONE_TITLES: Final = {DONE: "Resolved as done.", NOT_DONE: "Queued for rerun.", NOT_NEEDED: "Resolved as not needed."}
 
@@ -47,6 +60,8 @@ class Question:
         is_settled: the answer took effect or the run has moved on, so the question is not asked again.
         job: None for a schedule's run, or if it could not be read.
         sent_mark: the mark in the submitted form, if any.
+        sent_confirmation: the `confirmation` in the submitted form, if the person ticked it.
+        parameters: sentences on the parameters of the runs that its cautions cite.
     """
 
     run_id: str
@@ -57,6 +72,8 @@ class Question:
     is_settled: bool = False
     job: JobForm | None = None
     sent_mark: str | None = None
+    sent_confirmation: str | None = None
+    parameters: Sequence[str] = ()
 
     @property
     def mark(self) -> str | None:
@@ -69,29 +86,57 @@ class Question:
         return review.describe_call(self.job)
 
     @property
-    def doubts(self) -> list[str]:
-        return [] if self.run is None else review.describe_doubts(self.run)
+    def canceller(self) -> str | None:
+        return None if self.run is None else review.describe_canceller(self.run)
 
     @property
-    def needs_override(self) -> bool:
-        """Whether a rerun needs a confirmation that only the run's own page asks for."""
-        return self.run is not None and bool(self.run.endpoint or review.needed_override(self.run))
+    def errors(self) -> list[str]:
+        return [] if self.run is None else review.errors_of(self.run)
 
     @property
-    def rerun_effects(self) -> list[str]:
-        """Sentences on what a rerun would do that the person may not expect."""
+    def cautions(self) -> list[str]:
+        """Sentences that a person must read before any answer."""
         if self.run is None:
             return []
-        effects = review.describe_rerun(self.run)
+        cautions = [*review.describe_doubts(self.run), *review.describe_rerun(self.run)]
         if self.run.definition_changed:
-            effects.append("It keeps its earlier definition; to use the current one, open the run.")
-        return effects
+            cautions.append("A rerun keeps its earlier definition; to use the current one, open the run.")
+        return cautions
+
+    @property
+    def confirmation(self) -> str | None:
+        """The value of the checkbox that a rerun needs, if any. A tick is not kept once the cautions have changed."""
+        if not (self.canceller or self.cautions):
+            return None
+        return sha256(json.dumps([self.canceller, self.cautions]).encode()).hexdigest()[:16]
+
+    @property
+    def obstacle(self) -> str | None:
+        """Why no answer can rerun it."""
+        if self.run is None:
+            return None
+        if self.run.awaits_run:
+            return review.describe_awaited(self.run.awaits_run)
+        if self.run.still_running:
+            return "A worker lists it as still running. Answer once it has ended."
+        if review.is_blocked_by_period(self.run):
+            return review.describe_period(self.run) or "Another run holds its period."
+        if self.run.endpoint or review.needed_override(self.run):  # only the run's own page asks for an override
+            return "To repeat it, open the run."
+        return None
+
+    @property
+    def partly_advice(self) -> str:
+        return "" if self.run is None else review.describe_partly(self.run)
 
 
-async def with_job(question: Question, fetch: Callable[[Read[JobForm]], Awaitable[Fetched[JobForm]]]) -> Question:
-    """Add the job to an open question, because its ID alone may not show which effects to check."""
-    name = split_job_name(schedule_of(question.run)) if question.run and not question.is_settled else None
-    return question if name is None else replace(question, job=(await fetch(api.job(**name))).value)
+async def with_details(question: Question, fetch: Callable[[Read[Any]], Awaitable[Fetched[Any]]]) -> Question:
+    """Add the job and the cited runs' parameters to an open question. IDs alone do not show which effects to check."""
+    if question.run is None or question.is_settled:
+        return question
+    name = split_job_name(schedule_of(question.run))
+    job = None if name is None else (await fetch(api.job(**name))).value
+    return replace(question, job=job, parameters=await cited_parameters(question.run.reasons or (), fetch))
 
 
 def is_open(run: ShowForm) -> bool:
@@ -131,7 +176,7 @@ _FIRST_RESOLUTION: Final = Action(
 
 @dataclass(frozen=True, slots=True)
 class Submission:
-    """A submitted form, with the fields `seen.RUN`, `mark.RUN`, `answer.RUN` and `because`.
+    """A submitted form, with `because` and the fields `seen.RUN`, `schedule.RUN`, `mark.RUN`, `answer.RUN` and `confirm.RUN`.
 
     Attributes:
         account: the user's own, which reads and resolves.
@@ -150,12 +195,21 @@ class Submission:
 
         async def send_limited(run_id: str) -> Question:
             async with semaphore:
-                question = replace(await self._send_answer(run_id), sent_mark=self.form.get(f"mark.{run_id}"))
-                return await with_job(question, self.account.fetch)
+                question = replace(
+                    await self._send_answer(run_id),
+                    sent_mark=self.form.get(f"mark.{run_id}"),
+                    sent_confirmation=self.form.get(f"confirm.{run_id}"),
+                )
+                return await with_details(question, self.account.fetch)
+
+        async def send_in_turn(alike: Sequence[str]) -> list[Question]:
+            return [await send_limited(each) for each in alike]
 
         # Reruns go first, because the resolution of a manual run would outdate their marks.
         reruns = [each for each in run_ids if self.form.get(f"answer.{each}") == NOT_DONE]
-        questions = await asyncio.gather(*map(send_limited, reruns))
+        # Two runs of a schedule may be the same work. The second must be read after the first is queued, to see that.
+        by_schedule = group_by(reruns, lambda each: self.form.get(f"schedule.{each}"))
+        questions = [each for sent in await asyncio.gather(*map(send_in_turn, by_schedule)) for each in sent]
         questions += await asyncio.gather(*(send_limited(each) for each in run_ids if each not in reruns))
         return sorted(questions, key=lambda question: run_ids.index(question.run_id))
 
@@ -170,6 +224,8 @@ class Submission:
         key = FormKey(derive_key(self.key.text, f"{run_id}/{answer}"), self.key.sent_before)
         if run is None or fetched.stale:
             outcome = not_sent(key, fetched.error or "No owner is reachable.")
+        elif answer == NOT_DONE and (objection := self._object_to_rerun(Question(run_id, seen, run))):
+            outcome = not_sent(key, objection)
         else:
             outcome = await self._act(run_id, answer, key)
         if outcome.kind == "not_done":  # "Not done." would read as the answer of that name
@@ -177,6 +233,11 @@ class Submission:
         if outcome.kind == "done":
             outcome = replace(outcome, title=_DONE_TITLES[answer])
         return Question(run_id, seen, run, answer, outcome, is_settled=outcome.kind == "done")
+
+    def _object_to_rerun(self, question: Question) -> str | None:
+        if question.confirmation and not question.obstacle and f"confirm.{question.run_id}" not in self.form:
+            return NEEDS_CONFIRMATION
+        return question.obstacle
 
     async def _act(self, run_id: str, answer: str, key: FormKey) -> Outcome:
         """Resolve or rerun one run, without any override."""

@@ -8,6 +8,7 @@ from typing import Final, Literal, NamedTuple
 from urllib.parse import urlencode
 
 from fencepost.client import api
+from fencepost.conditions.definition import Condition
 from fencepost.console.account import Fetched
 from fencepost.console.context import PageContext
 from fencepost.console.times import parse_time
@@ -39,6 +40,7 @@ RANGES: Final = {
     "24h": Range("24 hours", bars=48, bar_s=1_800, tick_s=4 * HOUR_S, refresh_s=30),
 }
 DEFAULT_RANGE: Final = "12h"
+"""Without a problem, the chart shows a night or a working day."""
 
 
 class Outcome(NamedTuple):
@@ -114,9 +116,35 @@ class Chart:
     is_by_failure: bool
 
 
-async def load_chart(ctx: PageContext, namespace: str | None = None, task: str | None = None) -> Chart:
-    """Fetch and lay out the chart of all runs, or of one task's jobs, for the range in the URL."""
-    chosen = RANGES.get(ctx.params.get("range", ""), RANGES[DEFAULT_RANGE])
+def problem_times(conditions: Sequence[Condition]) -> list[str]:
+    """Return when these problems last happened, and when their failures began, as far as that is known."""
+    times = [each.finding.at for each in conditions]
+    # An Unknown run "began" when it was claimed, but the chart dates it by its loss.
+    times += [each.finding.began for each in conditions if each.type.is_failed_work]
+    return [each for each in times if each]
+
+
+def shortest_range(times: Sequence[str], now: datetime) -> Range:
+    """Return the shortest range that contains these times, or else the longest."""
+    if not times:
+        return RANGES[DEFAULT_RANGE]
+    oldest_s, now_s = min(map(parse_time, times)).timestamp(), now.timestamp()
+    for each in RANGES.values():
+        first_bar_s = (now_s // each.bar_s - each.bars + 1) * each.bar_s
+        if first_bar_s <= oldest_s:
+            break
+    return each
+
+
+async def load_chart(
+    ctx: PageContext, times: Sequence[str], namespace: str | None = None, task: str | None = None
+) -> Chart:
+    """Fetch and lay out the chart of all runs, or of one task's jobs.
+
+    Args:
+        times: those of the current problems. They select the range, unless the URL does.
+    """
+    chosen = RANGES.get(ctx.params.get("range", "")) or shortest_range(times, ctx.now)
     # The query stays the same for an hour, so that the cache still has its response during an outage.
     until = f"{ctx.now:%Y-%m-%dT%H}:59:59Z"
     limit = chosen.bars + HOUR_S // chosen.bar_s

@@ -93,7 +93,9 @@ async def answer(window, paid, operator_token):
     assert await window.locator(".question :checked").count() == 0
     for n in JOBS:
         question = window.locator(".question", has_text=f"shop/payment-{n}")
-        await question.get_by_label("Done" if n in paid else "Not done: rerun it", exact=True).check()
+        await question.get_by_label("Done" if n in paid else "None of it was done: rerun it", exact=True).check()
+        if n not in paid:
+            await question.get_by_label(f"Yes, run shop/payment-{n} again").check()
     await window.get_by_label("How you checked").fill("the bank's statement")
     await window.get_by_label("Operator credential").fill(operator_token)
     await assert_usable(window)

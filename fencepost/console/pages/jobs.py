@@ -7,9 +7,10 @@ from typing import Final
 from urllib.parse import urlencode
 
 from fencepost.client import api
+from fencepost.conditions import find_conditions
 from fencepost.console.context import PageContext
 from fencepost.console.filters import CANCELLABLE, RERUNNABLE, TIME_FILTERS, selection_filter
-from fencepost.console.run_chart import Chart, load_chart
+from fencepost.console.run_chart import Chart, load_chart, problem_times
 from fencepost.console.tasks import load_tasks
 from fencepost.models.common import RUN_STATES
 from fencepost.models.jobs import SCHEDULED
@@ -70,7 +71,10 @@ async def _load_task_chart(ctx: PageContext) -> Chart | None:
     task = ctx.param("task")
     if task is None or ctx.param("after"):
         return None
-    return await load_chart(ctx, ctx.param("namespace"), task)
+    namespace, status = ctx.param("namespace"), (await ctx.read(api.status())).value
+    conditions = find_conditions(status) if status else []
+    own = [each for each in conditions if each.finding.subject == task and namespace in {None, each.finding.namespace}]
+    return await load_chart(ctx, problem_times(own), namespace, task)
 
 
 async def job(ctx: PageContext) -> Mapping[str, object]:

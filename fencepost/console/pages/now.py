@@ -8,23 +8,24 @@ from datetime import datetime, timedelta
 from typing import Final
 
 from fencepost.client import api
-from fencepost.client.records import schedule_of
-from fencepost.conditions import find_of_type, needing_action, summarize
+from fencepost.client.records import first_due, schedule_of
+from fencepost.conditions import find_conditions, find_of_type, needing_action, summarize
 from fencepost.conditions.definition import parts_of
 from fencepost.conditions.retrying import WORK_RETRYING, describe_unreported_retries
 from fencepost.console.account import Fetched
-from fencepost.console.causes import Cause, count_intentional, group_by_cause, is_followed_by
+from fencepost.console.causes import Cause, count_intentional, ended_at, group_by_cause, is_followed_by
 from fencepost.console.changes import group_changes
 from fencepost.console.context import SLOW_REFRESH_S, PageContext
 from fencepost.console.headline import findings
-from fencepost.console.jobs import split_job_name
 from fencepost.console.members import worker_rows
 from fencepost.console.output import fetch_failure_lines
+from fencepost.console.outstanding import upstreams_first
 from fencepost.console.pages.page import PageData
 from fencepost.console.problems import fold_conditions
-from fencepost.console.run_chart import load_chart
+from fencepost.console.run_chart import load_chart, problem_times
 from fencepost.console.run_rows import is_interrupted, run_rows
 from fencepost.console.tasks import load_tasks
+from fencepost.console.undecided import Undecided, load_undecided
 from fencepost.models.cluster import StatusForm
 from fencepost.models.jobs import ALL_JOBS
 from fencepost.models.outstanding import OutstandingForm
@@ -51,27 +52,38 @@ async def now(ctx: PageContext) -> PageData:
     hour = ctx.now.replace(minute=0, second=0, microsecond=0)
     since = _timestamp(hour - timedelta(hours=HOURS))
     sections = await asyncio.gather(
+        _load_problems(ctx),
         _load_failures(ctx, since),
         _load_successes(ctx, since),
-        _load_history(ctx),
         _load_activity(ctx),
     )
     return {name: value for section in sections for name, value in section.items()}
 
 
-async def _load_problems(ctx: PageContext, interrupted: int) -> PageData:
-    """Fetch the page data for Unknown runs, stalled pools, health problems, workers and the last backup."""
+async def _load_problems(ctx: PageContext) -> PageData:
+    """Fetch the page data for the problems and their chart, undecided work, workers and the last backup."""
     status = await ctx.full_status()
     unknown = await ctx.read(api.unknown(limit=ROWS), fresh_s=SLOW_REFRESH_S, version=status and status.unresolved)
     held = sorted((row for row in unknown.rows if not row.released), key=lambda row: row.since or "")
     cases = await asyncio.gather(*(_fetch_attempt_details(ctx, row) for row in held[:MAX_CASES]))
-    problems = fold_conditions(needing_action(status)) if status else []
+    conditions = needing_action(status) if status else []
+    problems = fold_conditions(conditions)
+    undecided = await load_undecided(ctx, status) if status else Undecided()
+    stopped = undecided.unreported_stops(conditions)
+    times = [*map(first_due, undecided.skipped), *map(ended_at, stopped)]
+    if status:
+        times += [*problem_times(find_conditions(status)), *(each.at for each in status.outstanding)]
     retrying = find_of_type(WORK_RETRYING, status, present=()) if status else []
     return {
+        "chart": await load_chart(ctx, times),
+        "undecided": undecided,
+        "max_undecided": MAX_OUTSTANDING,
+        "stopped": stopped,
+        "stopped_at": max(map(ended_at, stopped), default=None),
         "backup": status and status.backup,
         "worker_lines": worker_rows(status) if status and status.workers is not None else None,
         "unfinished": await ctx.count_unfinished() if status and status.outstanding else "",
-        "outstanding": (await _load_outstanding(ctx, status))[:MAX_OUTSTANDING] if status else [],
+        "outstanding": upstreams_first(await _load_outstanding(ctx, status))[:MAX_OUTSTANDING] if status else [],
         "outstanding_count": sum(status.outstanding_counts.values()) if status else 0,
         "unknown": unknown,
         "held": held,
@@ -79,7 +91,9 @@ async def _load_problems(ctx: PageContext, interrupted: int) -> PageData:
         "problems": [(each, await _waiting_schedules(ctx, each.stalled_pools)) for each in problems],
         "retrying": [parts_of(message) for _, message in summarize(retrying)],
         "unreported_retries": status and describe_unreported_retries(status),
-        "findings": list(findings(status, problems, len(held), interrupted)) if status else [],
+        "findings": list(findings(status, problems, len(held), len(stopped), undecided.skipped_count))
+        if status
+        else [],
     }
 
 
@@ -131,7 +145,7 @@ async def _search_schedules(
 
 
 async def _load_failures(ctx: PageContext, since: str) -> PageData:
-    """Fetch unsuccessful jobs by task, unsuccessful runs by cause, and the problems, whose headline counts the former."""
+    """Fetch unsuccessful jobs by task, and unsuccessful runs by cause."""
     tasks = await load_tasks(ctx)
     excluded = () if tasks.value is None else (ALL_JOBS,)  # a voter before 0.5 has no figures of tasks
     searches = await asyncio.gather(
@@ -139,11 +153,7 @@ async def _load_failures(ctx: PageContext, since: str) -> PageData:
     )
     skipped, failed, quiesced = searches
     causes = group_by_cause([*skipped.rows, *failed.rows, *filter(is_interrupted, quiesced.rows)])
-    interrupted = sum(each.interrupted.count for each in tasks.rows) + sum(
-        split_job_name(schedule_of(run)) is not None for run in quiesced.rows if not run.resolution
-    )
     return {
-        **await _load_problems(ctx, interrupted),
         "tasks": tasks,
         "failing_tasks": [each for each in tasks.rows if each.unsuccessful],
         "search": min(searches, key=lambda each: (each.value is not None, each.next_page is None)),
@@ -185,10 +195,6 @@ async def _load_successes(ctx: PageContext, since: str) -> PageData:
             break
     ran = [run for run in fetched.rows if schedule_of(run) not in frequent and "/job:" not in schedule_of(run)]
     return {"succeeded": fetched, "ran": ran, "newest": next(iter(newest.rows), None)}
-
-
-async def _load_history(ctx: PageContext) -> PageData:
-    return {"chart": await load_chart(ctx)}
 
 
 async def _load_activity(ctx: PageContext) -> PageData:

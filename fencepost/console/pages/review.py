@@ -12,7 +12,7 @@ from fencepost.console.context import MAX_PAGES, PageContext
 from fencepost.console.filters import selection_filter
 from fencepost.console.jobs import work_name
 from fencepost.console.pages.page import PageData
-from fencepost.console.review import ANSWERS, MAX_QUESTIONS, Question, is_open, with_job
+from fencepost.console.review import ANSWERS, MAX_QUESTIONS, Question, is_open, with_details
 from fencepost.models.runs import RunForm
 
 MAX_SORTED: Final = 1_000
@@ -42,7 +42,7 @@ async def review(ctx: PageContext) -> PageData:
     return {
         "listed": listed,
         "answers": ANSWERS,
-        "questions": await asyncio.gather(*(with_job(each, ctx.fetch) for each in questions)),
+        "questions": await asyncio.gather(*(with_details(each, ctx.fetch) for each in questions)),
         "is_filtered": bool(filters or run_id or any(after)),
         "following": following and urlencode(filters | following),
     }

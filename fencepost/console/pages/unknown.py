@@ -20,7 +20,7 @@ from fencepost.conditions.health import RESTORE_WARNING
 from fencepost.console.context import SLOW_REFRESH_S, PageContext
 from fencepost.console.timeline import timeline
 from fencepost.models.cluster import StatusForm
-from fencepost.models.recovery_advice import pod_checks
+from fencepost.models.recovery_advice import COMMAND, pod_checks
 from fencepost.models.runs import UnknownForm
 
 ROWS: Final = 500
@@ -41,6 +41,7 @@ async def unknown(ctx: PageContext) -> Mapping[str, object]:
     pod = pod_to_check(chosen) if chosen else None
     blocking = [row for row in rows if row.host and not row.released and not row.restored]
     pod_workers = [group for group in group_by_pod_worker(blocking) if len(group) > 1][:MAX_HOSTS]
+    is_alive = status and chosen and _is_in_contact(chosen.worker, status)
     data: dict[str, object] = {
         "fetched": fetched,
         "held": [row for row in rows if not row.released],
@@ -59,10 +60,21 @@ async def unknown(ctx: PageContext) -> Mapping[str, object]:
         "advice": chosen and recovery_advice(chosen),
         "details": details,
         "steps": timeline(details) if details else [],
-        "is_alive": status and chosen and _is_in_contact(chosen.worker, status),
+        "is_alive": is_alive,
+        "other_work": await _describe_other_work(ctx, chosen) if chosen and is_alive else None,
     }
     pinned = f"{chosen.run_id}/{chosen.attempt}" if chosen else ctx.param("top")
     return {**data, "top": pinned} if pinned else data
+
+
+async def _describe_other_work(ctx: PageContext, row: UnknownForm) -> str | None:
+    """Warn of the healthy jobs of a worker that a person must kill in order to stop this attempt."""
+    if row.worker is None or row.never_launched or runs_elsewhere(row) or is_proved_stopped(row):
+        return None
+    if stop_checks.kind_of_check(row) == COMMAND:  # it can be killed by itself
+        return None
+    active = await ctx.read(stop_checks.other_work_call(row.worker), fresh_s=SLOW_REFRESH_S)
+    return stop_checks.describe_other_work(row.worker, active.rows)
 
 
 async def _has_questions(ctx: PageContext, status: StatusForm | None) -> bool:

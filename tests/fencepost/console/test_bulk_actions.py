@@ -49,6 +49,14 @@ def hidden_fields(text):
     return hidden | dict.fromkeys(ticked(text), "true")
 
 
+async def choose_charges(site):
+    """Open the rerun of the failed charges, and tick those that did not fail permanently."""
+    text = await site.get("act/rerun-all?state=Failed&namespace=shop&task=charge")
+    url = html.unescape(re.search('id="choices" hx-get="[./]*([^"]*)"', text)[1])
+    commonest = re.search(r'name="(error_\w+)"', text)[1]
+    return await site.get(f"{url}&{commonest}=true")
+
+
 async def test_each_match_is_rerun_once_although_it_fails_again_and_a_response_is_lost(shop):
     commit, losses = shop.live.submit, [shop.failed[2]] * 2  # once for each voter
 
@@ -66,9 +74,9 @@ async def test_each_match_is_rerun_once_although_it_fails_again_and_a_response_i
     shop.live.submit = fail_again_at_once
     async with serve(shop) as site:
         await site.sign_in()
-        text = await site.get("act/rerun-all?state=Failed&namespace=shop&task=charge")
+        text = await choose_charges(site)
         assert "Rerun 5 matching runs?" in text
-        assert "that failed permanently (1 of 1)" in text
+        assert "A retry was ruled out" in text
         titles = []
         while not titles or "…" in titles[-1] or "unconfirmed" in titles[-1]:
             text = await submit(site, "rerun-all", **hidden_fields(text) | {"because": "fixed"})
@@ -86,7 +94,7 @@ async def test_reruns_that_fit_no_worker_are_counted_across_batches(shop):
     shop.live.contacts = (contact(),)  # it has no tasks
     async with serve(shop) as site:
         await site.sign_in()
-        text = await site.get("act/rerun-all?state=Failed&namespace=shop&task=charge")
+        text = await choose_charges(site)
         text = await submit(site, "rerun-all", **hidden_fields(text))
         while "for rerun …" in text:
             text = await submit(site, "rerun-all", **hidden_fields(text))
@@ -120,9 +128,11 @@ async def test_the_jobs_page_searches_past_pages_without_a_match(shop, monkeypat
     assert 'rel="next"' not in scheduled + none
 
 
-async def confirm(window, url, button):
+async def confirm(window, url, button, choice=None):
     await window.goto(url)
     await window.click(f"text={button}")
+    if choice:
+        await window.locator("#choices li", has_text=choice).filter(has_not_text="ruled out").locator("input").click()
     await window.fill("#question input[name=because]", "the bank is back")
     await window.keyboard.press("Enter")
 
@@ -141,7 +151,7 @@ async def test_the_dialog_continues_by_itself_and_stops_when_it_is_closed(shop):
     async with serve(shop) as site, browser() as chromium, page(chromium, site.url) as window:
         await browser_sign_in(window, site.url)
         failed = f"{site.url}jobs?state=Failed&namespace=shop&task=charge"
-        await confirm(window, failed, "Rerun all")
+        await confirm(window, failed, "Rerun all", "5 left out")
         await window.wait_for_selector("#question >> text=Queued 2 of 5 for rerun …")
         assert await accessibility_violations(window) == []
         await window.click("#question >> text=Stop")
@@ -150,7 +160,7 @@ async def test_the_dialog_continues_by_itself_and_stops_when_it_is_closed(shop):
                 gate.release()
         await window.click("nav >> text=Pending")
         assert states(shop, shop.failed) == ["Pending"] * 4 + ["Failed"]
-        await confirm(window, failed, "Rerun all")
+        await confirm(window, failed, "Rerun all", "1 left out")
         await window.wait_for_selector("#question >> text=Queued 1 of 1 for rerun.")
         await confirm(window, f"{site.url}jobs?state=Scheduled", "Cancel all")
         await window.wait_for_selector("#question >> text=Cancelled 3 of 3.")

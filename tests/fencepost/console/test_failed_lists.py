@@ -32,7 +32,7 @@ async def test_a_list_of_all_states_settles_its_failures(path):
         await site.sign_in()
         assert "rerun-all" not in await site.get(f"{path}&namespace=other")
         text = await site.get(path)
-        rerun = await tick(site, await open_dialog(site, text, "rerun-all"), REFUSED, "may_have_run")
+        rerun = await tick(site, await open_dialog(site, text, "rerun-all"), REFUSED)
         resolve = await tick(site, await open_dialog(site, text, "resolve-all"), AFTER_SENDING)
         await confirm(site, rerun, typed_count="12")
         assert "Resolved 4 of 4" in await confirm(site, resolve, outcome="done", because="they arrived")
@@ -44,7 +44,7 @@ async def test_the_runs_that_were_left_add_up_to_the_confirmed_number():
     async with serve(mail.work) as site:
         await site.sign_in()
         await mail.work.post("/v1/resolve", {"run_id": mail.runs["mail-0"], "outcome": "done"})
-        dialog = await tick(site, await site.get(DIALOG), REFUSED, "may_have_run")
+        dialog = await tick(site, await site.get(DIALOG), REFUSED)
         await mail.work.post("/v1/resolve", {"run_id": mail.runs["mail-1"], "outcome": "done"})
         await mail.work.post("/v1/rerun", {"run_id": mail.runs["mail-2"]})
         outcome = await confirm(site, dialog, typed_count="12")
@@ -70,7 +70,7 @@ async def test_changing_the_time_zone_does_not_reopen_a_closed_preview():
     async with serve(mail.work) as site, browser() as chromium, page(chromium, site.url) as window:
         site.voters.unreachable.add("node2")
         await browser_sign_in(window, site.url)
-        await window.click("text=preview their rerun")
+        await window.click(".problem .btn:has-text('Rerun')")
         await window.wait_for_selector("text=Choose which runs to rerun")
         await window.keyboard.press("Escape")
         list_url = window.url

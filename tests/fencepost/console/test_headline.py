@@ -78,7 +78,7 @@ async def test_runs_without_a_worker_are_reported_on_all_relevant_pages() -> Non
         await site.sign_in()
         mark, headline = await verdict(site)
         assert mark == "human"
-        assert headline.startswith("2 problems need attention Runs are waiting, but no worker serves pool gpu.")
+        assert headline.startswith("2 problems need attention")
         needs = (await site.get()).partition('id="needs">')[2].partition("</section>")[0]
         assert re.search(r"no worker serves pool gpu\..* Waiting: shop/train \.", words(needs))
         assert 'href="./schedules/shop/train"' in needs

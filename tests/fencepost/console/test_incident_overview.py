@@ -133,7 +133,7 @@ async def test_one_interrupted_job_needs_action():
         driver.do(ReportOp(attempt.worker, Quiet(**who, interrupted=Interruption("failed", driver.now_ms))))
         page = await site.get()
     assert "No action needed" not in page
-    assert "was interrupted" in section(page, "verdict")
+    assert "was interrupted" in section(page, "needs")
     assert "demo/charge 1 interrupted" in section(page, "failing")
 
 

@@ -6,9 +6,9 @@ from fencepost.runner.checkpoint.ops.attempt_ops import LoseOp
 from tests.fencepost.commands.test_marks import pending, trigger
 from tests.fencepost.console.test_outstanding_work import buttons, serve
 from tests.fencepost.console.test_resolve_actions import act, hidden_fields
-from tests.fencepost.console.test_review import form_of, send
+from tests.fencepost.console.test_review import confirmations, form_of, send
 from tests.support.management import RECOVERY
-from tests.support.required import DAY_MS, site_with
+from tests.support.required import DAY_MS, schedule, site_with
 
 
 @pytest.mark.parametrize(
@@ -46,9 +46,9 @@ async def test_the_button_of_an_old_tab_reruns_once():
 
 
 async def test_the_answers_of_one_review_are_outdated_by_a_trigger_but_not_by_each_other():
-    work, run_ids = await site_with(), []
-    for _ in range(3):
-        run_ids.append(work.launch(await trigger(work)))
+    work, run_ids = await site_with(schedule(params={"n": {"type": "integer", "default": 9}})), []
+    for n in range(3):
+        run_ids.append(work.launch((await work.named("/v1/trigger", params={"n": n}))["run_id"]))
         work.live.commit(LoseOp(run_ids[-1], 1, "worker_out_of_contact"))
         work.clock.now_ms += DAY_MS // 24
         (row,) = await work.get("/v1/unknown")
@@ -58,9 +58,12 @@ async def test_the_answers_of_one_review_are_outdated_by_a_trigger_but_not_by_ea
     done, *not_done = run_ids
     async with serve(work) as site:
         await site.sign_in()
-        form = form_of(await site.get("review")) | {f"answer.{each}": "not_done" for each in not_done}
+        text = await site.get("review")
+        form = form_of(text) | confirmations(text) | {f"answer.{each}": "not_done" for each in not_done}
         work.succeed(await trigger(work))
         refused = await send(site, form)
         assert (refused.count("out of date"), "A manual run succeeded" in refused, pending(work)) == (2, True, [])
-        assert "3 of 3 runs settled" in await send(site, form_of(refused) | {f"answer.{done}": "done"})
+        assert not form_of(refused).keys() & confirmations(refused).keys(), "a new caution needs a new confirmation"
+        form = form_of(refused) | confirmations(refused) | {f"answer.{done}": "done"}
+        assert "3 of 3 runs settled" in await send(site, form)
     assert pending(work) == not_done

@@ -5,6 +5,7 @@ import re
 import pytest
 
 from fencepost.worker.protocol import Interruption, Quiet, TaskTarget
+from tests.fencepost.console.test_headline import words
 from tests.fencepost.console.test_incident_overview import section
 from tests.fencepost.console.test_pages_in_browser import signed_in
 from tests.support import incident
@@ -39,6 +40,36 @@ async def test_problems_have_working_links_instead_of_commands_and_run_ids():
             path = re.search(rf'href="[./]*([^"]+)">{label}<', overview)[1].replace("&amp;", "&")
             jobs = await site.get(path)
             assert (listed in jobs, other in jobs) == (True, False)
+
+
+async def test_each_problem_is_a_row_with_a_count_an_age_and_one_button():
+    driver = six_problems()
+    async with console(incident.voters(driver.db)) as site:
+        needs = (await (await site.sign_in()).text()).partition('id="needs"')[2].partition("</section>")[0]
+        cells = [each.partition("</details>")[2] for each in needs.split('<li class="problem">')[1:]]
+        assert [words(each) for each in cells] == [
+            "12 jobs 0 s ago Rerun …",
+            "2 jobs 0 s ago Was it done?",
+            "1 run 20 min 40 s ago What to do",
+            "1 run 31 min 33 s ago What to do",
+            "1 schedule 1 h 12 min ago Show the run",
+            "1 ongoing Cluster",
+        ]
+        for row, work in zip(cells[2:4], ("media/transcode", "ops/nightly-backup"), strict=True):
+            assert work in section(await site.get(re.search('href="./([^"]+)"', row)[1]), "known")
+
+
+@pytest.mark.host
+@pytest.mark.timeout(240)
+async def test_the_advice_of_a_problem_stays_open_through_a_live_update():
+    driver = six_problems()
+    async with console(incident.voters(driver.db)) as site, browser() as chromium, page(chromium, site.url) as window:
+        await signed_in(window, site.url)
+        await window.click("text=A failing task")
+        run_id = submit(driver, "order-14", call=TaskTarget("shop.send-receipt")).detail["run_id"]
+        driver.finish(run_id, driver.launch(run_id), succeeded=False, reason="raised", exit_code=None)
+        await window.wait_for_selector(".figures:has-text('13 jobs')")
+        assert await window.locator("text=rerun these jobs").is_visible()
 
 
 @pytest.mark.host

@@ -88,13 +88,16 @@ async def on_terminal(work, line):
 
 
 async def tick(site, dialog, *choices):
-    """Reverse each checkbox, which is given by its error or its override's name."""
+    """Reverse each checkbox, which is given by its error."""
     for choice in choices:
         names = {words(error): name for name, error in re.findall(r'<label for="(\w+)">(.*?)</label>', dialog)}
-        boxes = dict.fromkeys(ticked(dialog) ^ {names.get(choice, choice)}, "true")
-        url = html.unescape(re.search('id="choices" hx-get="[./]*([^"]*)"', dialog)[1])
-        dialog = await site.get(f"{url}&{urlencode(boxes)}")
+        dialog = await renew(site, dialog, ticked(dialog) ^ {names[choice]})
     return dialog
+
+
+async def renew(site, dialog, boxes):
+    url = html.unescape(re.search('id="choices" hx-get="[./]*([^"]*)"', dialog)[1])
+    return await site.get(f"{url}&{urlencode(dict.fromkeys(boxes, 'true'))}")
 
 
 async def confirm(site, dialog, **typed):
@@ -177,10 +180,10 @@ async def test_the_matches_of_an_older_voter_keep_their_cautions_and_choices():
     ("choices", "sent"),
     [
         ((), []),
-        (("permanent",), []),
-        (("may_have_run",), TEMPORARY),
-        (("may_have_run", "permanent"), [*TEMPORARY, "bounce"]),
-        (("may_have_run", "permanent", "permanent"), TEMPORARY),
+        ((BOUNCE,), ["bounce"]),
+        ((BUSY,), TEMPORARY),
+        ((BUSY, BOUNCE), [*TEMPORARY, "bounce"]),
+        ((BUSY, BOUNCE, BOUNCE), TEMPORARY),
     ],
 )
 async def test_only_the_ticked_choices_are_rerun(choices, sent, monkeypatch):
@@ -191,8 +194,11 @@ async def test_only_the_ticked_choices_are_rerun(choices, sent, monkeypatch):
         dialog = await site.get(DIALOG)
         assert f"15 left out {BUSY}" in words(dialog)
         assert f"1 left out {BOUNCE}" in words(dialog)
-        assert (dialog.count("it may have had effects"), " checked" in dialog, "--" in dialog) == (1, False, False)
-        await confirm(site, await tick(site, dialog, BUSY, BOUNCE, *choices), typed_count=str(len(sent)))
+        assert (dialog.count('type="checkbox"'), " checked" in dialog, "--" in dialog) == (2, False, False)
+        busy, bounce = map(words, dialog.partition('id="choices"')[2].split("<li>")[1:])
+        assert ("it may have had effects" in busy, "A retry was ruled out" in busy) == (True, False)
+        assert "A retry was ruled out" in bounce
+        await confirm(site, await tick(site, dialog, *choices), typed_count=str(len(sent)))
     assert mail.deliver() == dict.fromkeys(sent, 1)
 
 
@@ -201,7 +207,7 @@ async def test_each_mail_is_sent_once_if_one_error_is_rerun_and_the_other_resolv
     mail = await two_errors()
     async with serve(mail.work) as site:
         await site.sign_in()
-        rerun = await tick(site, await site.get(DIALOG), "may_have_run")
+        rerun = await site.get(DIALOG)
         resolve = await site.get(DIALOG.replace("rerun", "resolve"))
         assert "Choose which runs to rerun" in rerun
         assert "Choose which runs to resolve" in resolve
@@ -223,7 +229,7 @@ async def test_messages_that_differ_in_their_status_code_are_separate_choices():
         await site.sign_in()
         dialog = await site.get(DIALOG)
         refused = re.search(r"ApiError: status 429 .*?\)", dialog)[0]
-        dialog = await tick(site, dialog, refused, "may_have_run")
+        dialog = await tick(site, dialog, refused)
         await confirm(site, dialog, typed_count=hidden_fields(dialog)["total"])
     assert mail.deliver() == dict.fromkeys(mail.runs, 1)
 
@@ -242,7 +248,7 @@ async def test_an_error_that_was_unticked_just_before_the_submission_is_not_reru
     mail = await two_errors()
     async with serve(mail.work) as site:
         await site.sign_in()
-        dialog = await tick(site, await site.get(DIALOG), REFUSED, AFTER_SENDING, "may_have_run")
+        dialog = await tick(site, await site.get(DIALOG), REFUSED, AFTER_SENDING)
         assert "Not done." in await confirm(site, dialog.replace(" checked", "", 1), typed_count="16")
     assert mail.deliver().total() == 4
 
@@ -253,7 +259,7 @@ async def test_a_tick_does_not_pass_to_the_error_that_remains():
         await site.sign_in()
         dialog = await tick(site, await site.get(DIALOG), BOUNCE)
         await mail.work.post("/v1/rerun", {"run_id": mail.runs["bounce"]})
-        assert "Choose which runs to rerun" in await tick(site, dialog, "may_have_run")
+        assert "Choose which runs to rerun" in await renew(site, dialog, ticked(dialog))
 
 
 async def test_expired_jobs_are_rerun_without_an_override():
@@ -278,7 +284,7 @@ async def test_an_override_needs_the_previewed_count(typed):
     mail = await outage()
     async with serve(mail.work) as site:
         await site.sign_in()
-        outcome = await confirm(site, await tick(site, await site.get(DIALOG), BUSY, BOUNCE, "may_have_run"), **typed)
+        outcome = await confirm(site, await tick(site, await site.get(DIALOG), BUSY), **typed)
     assert ("Not done." in outcome, mail.deliver()) == (True, {})
 
 
@@ -286,12 +292,12 @@ async def test_only_previewed_runs_in_their_previewed_state_are_rerun():
     mail = await outage()
     async with serve(mail.work) as site:
         await site.sign_in()
-        dialog = await tick(site, await site.get(DIALOG), BUSY, BOUNCE, "may_have_run")
+        dialog = await tick(site, await site.get(DIALOG), BUSY)
         await mail.add_failure("later")
         await mail.work.post("/v1/rerun", {"run_id": mail.runs["mail-0"]})
         mail.fail("mail-0")
         await mail.work.post("/v1/resolve", {"run_id": mail.runs["mail-1"], "outcome": "done"})
-        # The second box was ticked, but its preview had not arrived.
+        # An override that no ticked error needs reaches no further run.
         outcome = await confirm(site, dialog, typed_count="15", permanent="true")
     assert "Queued 13 of 15" in outcome
     assert "the run changed after the preview" in outcome
@@ -302,7 +308,7 @@ async def test_a_form_that_is_sent_twice_reruns_nothing_twice_and_does_not_deny_
     mail = await outage()
     async with serve(mail.work) as site:
         await site.sign_in()
-        dialog = await tick(site, await site.get(DIALOG), BUSY, BOUNCE, "may_have_run")
+        dialog = await tick(site, await site.get(DIALOG), BUSY)
         await confirm(site, dialog, typed_count="15")
         mail.fail("mail-0")
         assert "may already have been rerun" in await confirm(site, dialog, typed_count="15")
@@ -314,7 +320,7 @@ async def test_an_override_covers_no_more_runs_than_its_form_can_name(monkeypatc
     mail = await outage()
     async with serve(mail.work) as site:
         await site.sign_in()
-        dialog = await tick(site, await site.get(DIALOG), BUSY, BOUNCE, "may_have_run")
+        dialog = await tick(site, await site.get(DIALOG), BUSY)
         assert "only the first 4" in dialog
         await confirm(site, dialog, typed_count="4")
     assert mail.deliver() == dict.fromkeys(TEMPORARY[:4], 1)
@@ -355,19 +361,20 @@ async def test_the_overview_leads_to_a_confirmed_rerun_in_a_browser(width, dark)
     ):
         site.voters.unreachable.add("node2")
         await browser_sign_in(window, site.url)
-        await window.click("text=preview their rerun")
+        await window.click(".problem .btn:has-text('Rerun')")
         await window.wait_for_selector("text=Choose which runs to rerun")
-        for choice in (f"text={BUSY}", f"text={BOUNCE}", "#may_have_run"):  # without waiting for their previews
-            await window.locator("#choices").locator(choice).click()
+        for error in (BOUNCE, BUSY, BOUNCE):  # without waiting for their previews
+            await window.locator("#choices").locator(f"text={error}").click()
+        await window.wait_for_selector("text=Type 15 to confirm")
         await window.fill("[name=because]", "the server is back")
         await window.fill("[name=run_timeout]", "10m")
         await window.fill("[name=typed_count]", "15")
-        for choice, count in (("may_have_run", 0), ("may_have_run", 15), ("permanent", 16), ("permanent", 15)):
-            await window.click(f"#{choice}")
+        for error, count in ((BUSY, 0), (BUSY, 15), (BOUNCE, 16), (BOUNCE, 15)):
+            await window.locator("#choices li", has_text=error).locator("input").click()
             await window.wait_for_selector(f"text=Type {count} to confirm" if count else "text=Choose which runs")
         kept = [await window.input_value(f"[name={name}]") for name in ("because", "run_timeout", "typed_count")]
         assert kept == ["the server is back", "10m", ""]
-        assert await window.evaluate("document.activeElement.id") == "permanent"
+        assert BOUNCE in await window.evaluate("document.activeElement.closest('li').textContent")
         assert await window.locator("#question").evaluate("(each) => each.scrollWidth <= each.clientWidth")
         assert await accessibility_violations(window) == []
         for typed in ("16", "15"):

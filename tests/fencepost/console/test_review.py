@@ -52,12 +52,18 @@ def outcomes(shop):
 def form_of(text):
     """Return what a browser would submit: the hidden fields and the checked answers."""
     found = re.findall(r'hidden" name="([^"]+)" value="([^"]*)"', text.partition('id="review"')[2])
-    found += re.findall(r'radio" name="([^"]+)" value="([^"]*)"[^>]* checked', text)
+    found += re.findall(r'(?:radio|checkbox)" name="([^"]+)" value="([^"]*)"[^>]* checked', text)
     return {name: html.unescape(value) for name, value in found} | {"because": "bank statement"}
 
 
+def confirmations(text):
+    """Return the fields that confirm each rerun with a caution."""
+    return dict(re.findall(r'checkbox" name="(confirm[^"]+)" value="([^"]*)"', text))
+
+
 async def filled_in(site, shop, answers=ANSWERS):
-    return form_of(await site.get("review")) | {f"answer.{shop.runs[name]}": each for name, each in answers.items()}
+    text = await site.get("review")
+    return form_of(text) | confirmations(text) | {f"answer.{shop.runs[name]}": each for name, each in answers.items()}
 
 
 async def send(site, form, **more):

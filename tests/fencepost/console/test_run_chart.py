@@ -60,10 +60,24 @@ async def test_failures_and_retries_are_drawn_to_scale_and_other_periods_have_no
     assert text.count('<div class="unrecorded') == 57
 
 
-@pytest.mark.parametrize(("name", "succeeded"), [("1h", 30), ("12h", 31), ("24h", 32), ("", 31), ("<week>", 31)])
-async def test_the_range_selects_the_runs_and_defaults_to_12_hours(name, succeeded):
+@pytest.mark.parametrize(("name", "succeeded"), [("1h", 30), ("12h", 31), ("24h", 32), ("", 30), ("<week>", 30)])
+async def test_the_range_selects_the_runs_and_defaults_to_that_of_the_problems(name, succeeded):
     totals = (await load(outage(), f"?range={name}")).partition('class="totals"')[2].partition("</p>")[0]
     assert f">{succeeded} succeeded<" in totals
+
+
+@pytest.mark.parametrize("path", PAGES)
+@pytest.mark.parametrize(
+    ("failed_minutes_ago", "label"), [(None, "12 hours"), (58, "1 hour"), (61, "12 hours"), (13 * 60, "24 hours")]
+)
+async def test_the_chart_opens_on_the_shortest_range_with_the_problem(path, failed_minutes_ago, label):
+    jobs = JobHistory()
+    if failed_minutes_ago:
+        jobs.add("failed", minutes_ago=failed_minutes_ago)
+    jobs.add("succeeded", minutes_ago=5)
+    text = await load(jobs, path)
+    assert f'aria-current="true">{label}<' in text
+    assert any("1 failed" in counts for counts, _, _ in bars(text)) == bool(failed_minutes_ago)
 
 
 @pytest.mark.parametrize("path", PAGES)

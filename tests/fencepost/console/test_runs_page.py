@@ -140,6 +140,8 @@ async def test_rerun_all_covers_failed_runs_except_webhooks() -> None:
         assert "Rerun all …" not in await site.get("runs"), "only where all that are listed have ended"
         assert "No matching run can be rerun" in await site.get("act/rerun-all?state=Cancelled")
         question = await site.get("act/rerun-all?state=Failed")
+        boxes = "".join(f"&{each}=true" for each in re.findall(r'name="(error_\w+)"', question))
+        question = await site.get(f"act/rerun-all?state=Failed&has_chosen=true{boxes}")
         assert "Rerun 2 matching runs?" in question
         fields = dict(re.findall(r'name="(\w+)" value="([^"]+)"', question))
         await site.post("act/rerun-all", **fields, because="the bank is back")
