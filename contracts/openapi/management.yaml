@@ -7908,6 +7908,10 @@ components:
           type: array
           items:
             type: string
+        cancelled:
+          description: present if it is to be rerun, but its latest request was a cancellation. It may have ended
+            in any state.
+          type: boolean
       required:
       - run
       - job

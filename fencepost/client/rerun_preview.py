@@ -1,6 +1,6 @@
 """Summarizes the matches of a bulk rerun by error and by reason for caution, for the CLI and the console."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Hashable, Iterator, Sequence
 from typing import Final, NamedTuple
 
 from fencepost.client.formatting import plural
@@ -10,6 +10,7 @@ from fencepost.client.review import word_for_group
 from fencepost.models.bulk import NOT_IDEMPOTENT, MatchForm
 from fencepost.models.runs import RunForm
 
+_CANCELLED: Final = "It was cancelled; check that it is still wanted."
 _UNEXPLAINED: Final = "Its rerun may repeat an effect; the run's details have the reason."
 
 
@@ -38,11 +39,13 @@ class Group(NamedTuple):
 def count_errors(matches: Sequence[MatchForm]) -> list[Group]:
     """Group the matches by error. Those that need different overrides stay apart, so a rare permanent error shows."""
     groups = []
-    for alike in group_by(
-        matches, lambda each: (each.refusal is None, needed_overrides(each), bool(each.earlier_errors))
-    ):
+    for alike in group_by(matches, _kind_of):
         groups += [Group(_describe_errors(each), each) for each in group_by_error(alike, error_of)]
     return sorted(groups, key=lambda group: len(group.matches), reverse=True)
+
+
+def _kind_of(match: MatchForm) -> Hashable:
+    return match.refusal is None, needed_overrides(match), bool(match.earlier_errors), bool(match.cancelled)
 
 
 def _describe_errors(matches: Sequence[MatchForm]) -> str:
@@ -81,6 +84,8 @@ def count_cautions(matches: Sequence[MatchForm]) -> list[Group]:
 
 def _cautions_of(match: MatchForm) -> Iterator[tuple[str, bool]]:
     """Yield each sentence, and whether it reports a success."""
+    if match.cancelled:
+        yield _CANCELLED, False
     if match.reasons:
         for reason in match.reasons:
             if text := word_for_group(reason):

@@ -67,7 +67,9 @@ def _needs_decision(action: BulkAction, group: Group) -> bool:
 def _checkbox_name(group: Group) -> str:
     """Name a group by its messages. If a later preview groups them differently, no tick passes to another error."""
     first = group.matches[0]
-    content = json.dumps([needed_overrides(first), _cites_other_run(first), sorted(group.errors)])
+    content = json.dumps(
+        [needed_overrides(first), _cites_other_run(first), bool(first.cancelled), sorted(group.errors)]
+    )
     return _ERROR_PREFIX + sha256(content.encode()).hexdigest()[:16]
 
 

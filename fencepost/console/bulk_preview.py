@@ -12,7 +12,7 @@ from fencepost.client import api, bulk
 from fencepost.client.rerun_preview import Group, needed_overrides
 from fencepost.console.bulk import NOT_PREVIEWED, dependants_data, selection_of
 from fencepost.console.bulk_choices import HAS_CHOSEN, OVERRIDES, ErrorChoice, offer_errors
-from fencepost.console.cautions import cited_parameters
+from fencepost.console.cautions import cited_parameters, describe_cancellers
 from fencepost.console.context import PageContext
 from fencepost.console.filters import selection_filter
 from fencepost.errors import Failure, Unauthenticated
@@ -120,9 +120,11 @@ async def _preview_choices(
         fields["previewed"] = " ".join(run_ids)
     errors = list(_leave_out_others(errors, set(run_ids)))
     matches = [match for each in errors for match in each.group.matches]
+    cancelled_ids = [each.run.run_id for each in matches if each.run and each.cancelled]
     return _preview_changes(matches, fields, has_more=found.next is not None and not is_chosen) | {
         "errors": errors,
         "parameters": await cited_parameters((reason for each in matches for reason in each.reasons or ()), ctx.fetch),
+        "cancellers": await describe_cancellers(cancelled_ids, ctx.fetch),
         "has_override": bool(overrides),
         "has_error_choice": has_error_choice,
         "is_cut_off": is_chosen and not is_complete,

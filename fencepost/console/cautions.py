@@ -1,7 +1,7 @@
 """Reads the other runs that a person must know of before an action: those that a caution cites, and manual ones."""
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from itertools import takewhile
 from typing import Final, TypeAlias
 
@@ -27,6 +27,13 @@ async def cited_parameters(reasons: Iterable[ReasonForm], fetch: FetchRun) -> li
     run_ids = review.cited_run_ids(reasons)[:MAX_CITED]
     fetched = await asyncio.gather(*(fetch(api.run(each)) for each in run_ids))
     return [text for each in fetched if each.value and (text := review.describe_parameters(each.value))]
+
+
+async def describe_cancellers(run_ids: Sequence[str], fetch: FetchRun) -> dict[str, str]:
+    """Return who cancelled the first of these runs, and why, by run ID."""
+    fetched = await asyncio.gather(*(fetch(api.run(each)) for each in run_ids[:MAX_CITED]))
+    runs = [each.value for each in fetched if each.value]
+    return {run.run_id: text for run in runs if (text := review.describe_canceller(run))}
 
 
 async def load_second_run(ctx: PageContext, schedule: ScheduleForm | None) -> Mapping[str, object]:

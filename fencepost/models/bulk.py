@@ -60,6 +60,7 @@ class MatchForm(Struct, frozen=True, kw_only=True):
         earlier_errors: the other errors of the attempts that launched, oldest first; omitted if there are none.
         reasons: why its rerun calls for caution; omitted if it has a refusal that `needs` would not lift.
         needs: which of `may_have_run` and `permanent` its bulk rerun needs, whether or not the selection has them.
+        cancelled: present if it is to be rerun, but its latest request was a cancellation. It may have ended in any state.
     """
 
     run: RunForm | None = None
@@ -74,6 +75,7 @@ class MatchForm(Struct, frozen=True, kw_only=True):
     reasons: tuple[ReasonForm, ...] | UnsetType = UNSET
     needs: tuple[str, ...] | UnsetType = UNSET
     earlier_errors: tuple[str, ...] | UnsetType = UNSET
+    cancelled: bool | UnsetType = UNSET
 
 
 class MatchesForm(Struct, frozen=True):

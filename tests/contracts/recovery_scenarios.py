@@ -310,10 +310,11 @@ async def unfinished_manual_run() -> Rig:
     await site.post("/v1/rerun", {"run_id": run_id})
     site.fail(run_id)
     site.skip(2, 2)
+    await site.post("/v1/cancel", {"run_id": (await site.named("/v1/trigger", overlap="allow"))["run_id"]})
     await site.named("/v1/trigger")
     span = {"namespace": "demo", "name": "payout", "from": site.at(2), "to": site.at(2), "include_skipped": True}
     async with serving(site.voter) as at:
         await at.ask(200, f"GET /v1/runs/{run_id}")
-        await at.ask(200, f"GET {LIST_MATCHES.path}?action=rerun")
+        await at.ask(200, f"GET {LIST_MATCHES.path}?action=rerun&state=Failed,Cancelled")
         await at.ask(200, "POST /v1/backfill", span | {"dry_run": True})
     return at

@@ -14,7 +14,7 @@ from fencepost.worker.protocol import Accept
 from fencepost.worker.protocol.slots import Places
 from tests.fencepost.console.test_bulk_actions import hidden_fields
 from tests.fencepost.console.test_incident_overview import section
-from tests.fencepost.console.test_rerun_preview import REFUSED, Mail, confirm, serve, tick, words
+from tests.fencepost.console.test_rerun_preview import REFUSED, Mail, confirm, renew, serve, tick, words
 from tests.fencepost.console.test_review import confirmations, form_of, send
 from tests.support import payouts, required
 from tests.support.console import console
@@ -139,6 +139,21 @@ async def test_cancelled_work_shows_why_and_a_slip_does_not_run_it():
         assert waiting(work) == set()
         await answer(site, refund, "not_done")
     assert waiting(work) == {refund}
+
+
+async def test_a_cancelled_run_is_not_rerun_with_the_others_that_stopped():
+    work = await site_with(schedule(), schedule("refund"))
+    payout, refund = work.launch(work.due(1)), work.launch(work.due(1, "refund"))
+    await work.voter.ask("POST", "/v1/cancel", {"run_id": refund}, key=work.key(), because="fraud")
+    for each in (payout, refund):
+        stop(work, each)
+    async with serve(work) as site:
+        await site.sign_in()
+        dialog = await site.get("act/rerun-all?state=Quiesced")
+        (wanted,) = [each for each in dialog.partition('id="choices"')[2].split("<li>")[1:] if "fraud" not in each]
+        await confirm(site, await renew(site, dialog, re.findall(r'name="(error_\w+)"', wanted)))
+    assert waiting(work) == {payout}
+    assert "check that it is still wanted" in (await work.cli("rerun --namespace demo --state Quiesced --dry-run")).err
 
 
 async def test_partly_done_work_is_not_run_and_stays_listed_and_done_can_be_undone():

@@ -282,7 +282,9 @@ def _with_rerun_advice(match: MatchForm, commit: Commit, query: MatchesQuery, ru
         match = structs.replace(match, dependants=dependants or UNSET, in_doubt=bool(doubt.caution) or UNSET)
     is_needed = {"may_have_run": needs_single_rerun(commit, run), "permanent": is_declared_permanent(run, attempts)}
     needs = tuple(name for name, applies in is_needed.items() if applies)
-    return structs.replace(match, reasons=doubt.reasons or UNSET, needs=needs or UNSET)
+    return structs.replace(
+        match, reasons=doubt.reasons or UNSET, needs=needs or UNSET, cancelled=run.cancelled or UNSET
+    )
 
 
 def _previewed_op(query: MatchesQuery, principal: Principal, run_id: str) -> Item:
