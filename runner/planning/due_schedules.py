@@ -5,6 +5,7 @@ from collections import deque
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from heapq import heappop, heappush
+from itertools import islice
 from sys import intern
 from typing import Final, NamedTuple
 
@@ -18,6 +19,7 @@ from fencepost.runner.calendar import (
     Timing,
     jittered_starts_ms,
     next_occurrence,
+    occurrences,
     plan,
     plan_all,
     plan_shadow,
@@ -29,14 +31,16 @@ from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.schedule_ops import Materialise, PinZone
 from fencepost.runner.checkpoint.ops.versions import FIRST_VERSION
 from fencepost.runner.checkpoint.records import Head, Schedule
+from fencepost.runner.checkpoint.states.occurrence import DELIBERATE
 from fencepost.runner.checkpoint.tables.planned import Need, need_of
 from fencepost.runner.planning.moved_plans import next_due_ms, plan_moved
-from fencepost.runner.schedule_spec import AnyOf, Every, max_lateness_ms
+from fencepost.runner.schedule_spec import AnyOf, Every, Missed, max_lateness_ms
 
 # Plans per schedule in one command. Catching up after a long outage takes several (calendar.planning).
 MAX_CHAINED: Final = 2
 # Approximate limit on occurrences enumerated per turn: at most 0.1 s of work.
 MAX_ENUMERATED_PER_TURN: Final = 5_000
+MAX_MISSED_TIMES: Final = 100  # listed in one plan under `once`; a longer range is stored whole
 COST_PER_DAY: Final = 6  # counting one day costs as much as enumerating this many occurrences
 MOVED_PLAN_COST: Final = 100  # it places the occurrences of two months
 DAY_MS: Final = 86_400_000
@@ -330,6 +334,8 @@ def _consecutive_plans(
         if step.missed or step.due or reaches_omission or watermark_ms < step.until_ms < now_ms:
             planned = (watermark_ms, step.until_ms, step.missed, step.due, step.caught_up, delayed)
             op = Materialise(row.schedule_id, row.definition_revision, *planned)
+            if row.spec.once and (missed_times := _times_inside(timing, step.missed)):
+                op = replace(op, missed_times=missed_times)
             # Only the row knows how many count toward `max_runs`. A partial plan does not know the next occurrence,
             # and a fire time with nothing due would keep the schedule ahead of all others until it next fires.
             unknown = row.spec.max_runs is not None or row.early_spans is not None or step.next_ms == step.until_ms
@@ -349,6 +355,16 @@ def _moved_plan(
     except BadExpression:
         return [], True
     return [] if op is None else [Planned(op, None)], reached
+
+
+def _times_inside(timing: Timing, missed: Sequence[Missed]) -> tuple[int, ...]:
+    """Return the occurrences of the ranges that have several, as far as `MAX_MISSED_TIMES` allows whole ranges."""
+    times_ms: list[int] = []
+    for each in missed:
+        if each.reason not in DELIBERATE and 1 < each.count <= MAX_MISSED_TIMES - len(times_ms):
+            inside = islice(occurrences(timing, each.first_ms - 1), each.count)
+            times_ms += (occurrence.at_ms for occurrence in inside if occurrence.at_ms <= each.last_ms)
+    return tuple(times_ms)
 
 
 def _next_stretch(row: Schedule, watermark_ms: int, now_ms: int) -> tuple[int, int]:

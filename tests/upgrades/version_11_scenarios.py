@@ -1,14 +1,18 @@
 """Scenarios whose results differ between cluster versions 10 and 11. As in `scenarios.py`, they assert nothing.
 
-Release 0.10.0 runs them too, so they use only what it had.
+Release 0.10.0 runs them too, so they use only what it had. It leaves out those of `once`, which import the rest themselves.
 """
 
 from random import Random
 
+from msgspec import UNSET
+from msgspec.structs import replace
+
+from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.ops.job_ops import CancelJob, PruneJobs
-from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Origin, Prune, Pruning, SetEnabled, Trigger
+from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Materialise, Origin, Prune, Pruning, SetEnabled, Trigger
 from fencepost.runner.ids import uuid7
-from fencepost.runner.schedule_spec import Cron
+from fencepost.runner.schedule_spec import Cron, Missed
 from fencepost.worker.protocol import CommandTarget
 from tests.support.checkpoint import SCHEDULE, owned_checkpoint, spec
 from tests.support.jobs import submit
@@ -47,8 +51,45 @@ def pruning_of_a_manual_run():
     driver.do(Prune(SCHEDULE, driver.now_ms, 10))
 
 
+def omitted_period(is_lost):
+    """Move a required payment so that a day has no occurrence, and plan past the former time."""
+    from fencepost.runner.checkpoint.ops.schedule_ops import Omitted, Review  # noqa: PLC0415
+    from fencepost.runner.schedule_spec import Omission  # noqa: PLC0415
+    from tests.support.once import Payout, at  # noqa: PLC0415
+
+    payout = Payout.declared(required=True, hour=18)
+    payout.pay(payout.due(1, 18))
+    payout.now_ms = at(2, 12)
+    omission = Omission(at(2, 6 if is_lost else 18), 0, "day")
+    review = Review(payout.row.revision, omitted=(Omitted("demo/tick", omission, is_lost=is_lost),))
+    moved = spec(**payout.settings | {"trigger": Cron("0 6 * * *")})
+    payout.do(Apply(payout.operation(), (), (moved,), review=review))
+    payout.pay(payout.due(3))
+    return payout
+
+
+def replaced_occurrence():
+    """Trigger a payment early, miss that day and two more, and remove `once`."""
+    from tests.support.once import Payout, at  # noqa: PLC0415
+
+    payout = Payout.declared(required=True)
+    payout.pay(payout.trigger(1, 5))
+    payout.now_ms = at(3, 12)
+    times_ms = tuple(at(day, 6) for day in (1, 2, 3))
+    missed = (Missed(times_ms[0], times_ms[-1], len(times_ms), "missed_window"),)
+    row = payout.row
+    plan = Materialise(row.schedule_id, row.definition_revision, row.watermark_ms, payout.now_ms, missed, ())
+    payout.do(replace(plan, missed_times=times_ms))
+    payout.pay(payout.trigger(4, 5))
+    payout.edit(once=UNSET, hour=18)
+    payout.due(4, 18)
+    return payout
+
+
 SCENARIOS = {
     rename_with_another_limit: [("0 6 * * *",), ("0 9 * * *",)],
     pruning_of_a_manual_run: [()],
     removal_of_a_job_after_a_week: [()],
 }
+if ops.VERSION >= 11:
+    SCENARIOS |= {omitted_period: [(False,), (True,)], replaced_occurrence: [()]}

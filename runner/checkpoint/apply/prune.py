@@ -43,9 +43,9 @@ def prune(commit: Commit, op: Prune) -> OpResult:
     if schedule is None:
         return OpResult("refused", "no_such_schedule")
     expired = expired_history(commit.tables, schedule, op.before_ms, commit.now_ms, op.limit, version=commit.version)
+    once_ids = retention.before_pruning(commit, schedule, expired)
     if commit.has(Feature.MARKS):
         _keep_revisions(commit, schedule, expired)
-    once_ids = retention.before_pruning(commit, schedule, expired)
     runs = expired.planned + expired.manual
     if runs:
         delete_runs(commit, schedule, runs)

@@ -48,7 +48,7 @@ from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Delete, Replanned, Trigger
 from fencepost.runner.checkpoint.records import Endpoint, Head, RunState, Schedule
 from fencepost.runner.checkpoint.states.occurrence import has_same_times
-from fencepost.runner.checkpoint.states.once import with_force
+from fencepost.runner.checkpoint.states.once import with_force, with_replaced_time
 from fencepost.runner.checkpoint.tables import coverage, payloads, predecessors, queries, schedule_lists
 from fencepost.runner.checkpoint.tables.payloads import store
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit, Handlers
@@ -299,6 +299,8 @@ def _create_manual_run(commit: Commit, schedule: Schedule, op: Trigger, values: 
     run = manual_run(commit, schedule, key, placement)
     holder = blocking_run(commit, schedule.schedule_id) if decision.skipped else None
     fact = None if holder is None else Fact("blocked", run.reason, run_id=holder)
+    if op.replaces_ms is not msgspec.UNSET:
+        run = with_replaced_time(run, op.replaces_ms)
     if op.force:
         run, fact = with_force(run, "holder"), fact or Fact("forced", "once")
     if values:

@@ -92,6 +92,7 @@ class Review(Struct, frozen=True):
     Attributes:
         revision: of the state that it read.
         is_strict: refuse the apply if it has any caution, or if another apply has outdated the findings.
+        more_frequent: the schedules that become due several times in a period that a manual run has done under `once`.
     """
 
     revision: int
@@ -99,6 +100,7 @@ class Review(Struct, frozen=True):
     findings: tuple[Finding, ...] = ()
     served: tuple[Served, ...] | UnsetType = UNSET
     omitted: tuple[Omitted, ...] | UnsetType = UNSET
+    more_frequent: tuple[str, ...] | UnsetType = UNSET
 
 
 class Replanned(Struct, frozen=True):
@@ -210,6 +212,7 @@ class Trigger(Struct, frozen=True, tag="trigger"):
         params: the values as given; they are validated against the definition at commit time.
         force: the run launches even if its period of `once` is held.
         checked_until_ms: the end of the local date whose period the owner has checked. It is refused after that.
+        replaces_ms: the time of that period's occurrence, if it has passed without a run or a skip.
     """
 
     operation: Operation
@@ -219,6 +222,7 @@ class Trigger(Struct, frozen=True, tag="trigger"):
     params: dict[str, ParamValue] | UnsetType = UNSET
     force: bool | UnsetType = UNSET
     checked_until_ms: int | UnsetType = UNSET
+    replaces_ms: int | UnsetType = UNSET
 
 
 class Unplanned(Struct, frozen=True):
@@ -308,6 +312,7 @@ class Materialise(Struct, frozen=True, gc=False, tag="materialise"):
         starts_ms: the start time of each item of `due` after jitter; empty without jitter.
         deferred: how many trailing items of `due` meet the overlap policy as if they were in a later plan.
         moved: set for a schedule that `is_shifted`, with an entry for each item of `due`. All other times are nominal.
+        missed_times: the occurrences inside `missed`, so that `once` can settle each period of a range on its own.
     """
 
     schedule_id: str
@@ -320,6 +325,7 @@ class Materialise(Struct, frozen=True, gc=False, tag="materialise"):
     starts_ms: tuple[int, ...] = ()
     deferred: int | UnsetType = UNSET
     moved: tuple[Moved, ...] | UnsetType = UNSET
+    missed_times: tuple[int, ...] | UnsetType = UNSET
 
 
 class PinZone(Struct, frozen=True, tag="pin_zone"):

@@ -60,6 +60,7 @@ class Stamp(Struct, frozen=True, omit_defaults=True):
         verdict: set while it is skipped for its period, or is settled.
         held_by: the run that the verdict rests on. None if the period is free, or is held without a run.
         is_final: a success has settled it, which no later change of the holder takes back.
+        replaces_ms: see `Trigger`. The run's success stores the skip of that occurrence.
     """
 
     day: date
@@ -73,6 +74,7 @@ class Stamp(Struct, frozen=True, omit_defaults=True):
     verdict: Verdict | None = None
     held_by: str | None = None
     is_final: bool = False
+    replaces_ms: int | None = None
 
     @property
     def once(self) -> Once:
@@ -87,12 +89,15 @@ class Stamp(Struct, frozen=True, omit_defaults=True):
 class Replaced(Struct, frozen=True):
     """A period whose occurrence a manual run had replaced when `once` was changed or removed.
 
-    That occurrence is still checked under the former `once`, unless the schedule is retimed after `retimed_ms`.
+    That occurrence is still checked under the former `once`, wherever in the period an edit moves it.
     """
 
     once: Once
     day: date
-    retimed_ms: int
+
+    @property
+    def period(self) -> Dates:
+        return period_dates(self.once.per, self.day)
 
 
 class History(Struct, frozen=True, omit_defaults=True):
@@ -230,6 +235,12 @@ def with_force(run: Run, force: Force) -> Run:
     """Return a run that a person has forced, for the caller to store. A run without `once` is returned as it is."""
     stamp = stamp_of(run)
     return run if stamp is None else with_stamp(run, replace(stamp, force=force))
+
+
+def with_replaced_time(run: Run, at_ms: int) -> Run:
+    """Return a manual run that replaces an unrecorded occurrence. A run without `once` is returned as it is."""
+    stamp = stamp_of(run)
+    return run if stamp is None else with_stamp(run, replace(stamp, replaces_ms=at_ms))
 
 
 def with_check(stamp: Stamp, once: Once) -> Stamp:

@@ -110,6 +110,14 @@ def newest_of_attempt_ms(db: sqlite3.Connection, run_id: str, attempt: int) -> i
     return at_ms
 
 
+def time_at_or_before(db: sqlite3.Connection, revision: int) -> int | None:
+    """Return the time of the last retained event up to a revision, apart from the routine steps of runs."""
+    row = db.execute(
+        "SELECT at_ms FROM events WHERE revision <= ? ORDER BY revision DESC LIMIT 1", (revision,)
+    ).fetchone()
+    return None if row is None else int(row[0])
+
+
 def has_event(db: sqlite3.Connection, event: Event) -> bool:
     """Return whether the audit log holds this exact event. Works on older files, which lack tables and columns."""
     is_split = db.execute("SELECT 1 FROM sqlite_schema WHERE name = 'routine_events'").fetchone()

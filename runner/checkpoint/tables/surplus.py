@@ -6,7 +6,7 @@ No check of the cluster version is needed, because only `Feature.SERVED_PERIODS`
 """
 
 import sqlite3
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from typing import Final
 
 from msgspec.structs import replace
@@ -116,11 +116,16 @@ def _may_have_run_in(db: sqlite3.Connection, head: Head, schedule: Schedule, per
 
 
 def last_manual_run_ms(
-    db: sqlite3.Connection, head: Head, schedule: Schedule, former_ids: Sequence[str], before_ms: int
+    db: sqlite3.Connection,
+    head: Head,
+    schedule: Schedule,
+    former_ids: Sequence[str],
+    before_ms: int,
+    is_wanted: Callable[[Run], bool] = lambda _: True,
 ) -> int:
     """Like `last_possible_run_ms`, for the times at which manual runs were triggered.
 
-    As for marks, parameters are ignored: a run with a corrected value, or an earlier default, can be the same work.
+    By default, parameters are ignored: a run with a corrected value, or an earlier default, can be the same work.
     """
     times_ms = [-1]
     for schedule_id in (schedule.schedule_id, *former_ids):
@@ -128,7 +133,7 @@ def last_manual_run_ms(
         for count, (at_ms, run_id) in enumerate(rows, 1):
             run = queries.run(db, run_id) if at_ms < before_ms else None
             has_unread_runs = count == MAX_RECORDS
-            if has_unread_runs or (run is not None and _may_have_run(db, head, run)):
+            if has_unread_runs or (run is not None and _may_have_run(db, head, run) and is_wanted(run)):
                 times_ms.append(at_ms)
                 break
     return min(max(times_ms), before_ms - 1)

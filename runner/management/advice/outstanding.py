@@ -312,12 +312,16 @@ def _advise_override(
     db: sqlite3.Connection, schedule: Schedule, skip: SkipRange, reason: str | None, version: int
 ) -> _Advice:
     """Return the advice for a range that only a forced backfill runs."""
+    doubt = _doubt_for("after_backup" if reason == RESTORED else "possibly_launched")
+    if skip.reason == UPSTREAM_SETTLED:  # for example, a change of zone makes it look like a repeat
+        force = period_holders.advise_force(Commit.read_only(db, 0, version), schedule, skip)
+        return _Advice(_sentences(_UPSTREAM_SETTLED, force), None, doubt)
     is_covered = reason == EARLIER_DEFINITION and skip.reason in {EARLIER_DEFINITION, NOT_SUCCEEDED}
     if is_covered and surplus.is_surplus(db, queries.head(db), schedule, skip.first_ms):
         if skip.reason == EARLIER_DEFINITION and (note := advise_on_free_period(db, schedule, skip, version)):
             return _Advice(note, None, _doubt_for("possibly_launched"))
         return _Advice(advise_on_surplus(db, schedule, skip, version), None, _doubt_for("repeats_period"))
-    return _Advice(_OVERRIDES, None, _doubt_for("after_backup" if reason == RESTORED else "possibly_launched"))
+    return _Advice(_OVERRIDES, None, doubt)
 
 
 def _backfill(db: sqlite3.Connection, schedule: Schedule, skip: SkipRange, version: int) -> _Advice:

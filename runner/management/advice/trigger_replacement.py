@@ -76,16 +76,15 @@ def _warn_of_dependants(period: TriggerPeriod, due_ms: int) -> list[str]:
     names = [each.spec.qualified_name for each in dependants if each.enabled and not each.spec.shadow]
     if not names:
         return []
-    # Dependants follow the skip of the occurrence. A time that passed before the schedule began, or in a pause, has none.
-    is_planned_later = period.root.enabled and period.schedule.enabled and due_ms > period.root.watermark_ms
-    if is_planned_later or period.recorded_time_ms() is not None:
+    # Dependants follow the skip of the occurrence. A time that is still to come gets none if it falls in a pause.
+    if due_ms <= period.commit.now_ms or (period.root.enabled and period.schedule.enabled):
         fix = (
             "once it has succeeded and its occurrence has been skipped,"
             " `fencepost runs --outstanding` prints the backfill of each dependant that has not run"
         )
     else:
         fix = (
-            "no dependant becomes outstanding for a time in a pause, or before the schedule was created;"
+            "no dependant becomes outstanding if the occurrence falls in the pause;"
             f" once this run has succeeded, trigger each that has not run, as with `fencepost trigger {names[0]}`"
         )
     return [f"a manual run does not start {abbreviate(names)}; {fix}"]

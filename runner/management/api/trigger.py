@@ -26,9 +26,8 @@ def parse(body: ManualBody, principal: Principal) -> DeferredChange:
         schedule = queries.schedule_named(db, body.namespace, body.name)
         if schedule is None or not schedule.spec.once:
             return _change(op)
-        if body.force:
-            return _change(replace(op, force=True))
-        return Read(partial(_check_period, op=op, principal=principal), needs_commit=True)
+        checked = replace(op, force=body.force or UNSET)
+        return Read(partial(_check_period, op=checked, principal=principal), needs_commit=True)
 
     return DeferredChange(query, retry=lambda _: _change(op))
 
@@ -45,8 +44,12 @@ def _check_period(db: sqlite3.Connection, op: Trigger, principal: Principal, com
     is_stopped = schedule.deleted_ms is not None or schedule.is_held or commit.head.frozen
     if is_stopped or scope_refusal(commit, principal, op) is not None:
         # The state machine has the better refusal. If that has ended by then, the run must not pass unchecked.
-        return _change(replace(op, checked_until_ms=0))
+        return _change(op if op.force else replace(op, checked_until_ms=0))
     period = TriggerPeriod(commit, schedule, schedule.spec.once, commit.now_ms)
+    if (due_ms := period.unrecorded_time_ms()) is not None:
+        op = replace(op, replaces_ms=due_ms)
+    if op.force:
+        return _change(op)
     if (objection := next(find_objections(period), None)) is not None:
         raise refusal_problem(objection.code, advice=Advice(f"{objection.problem}; {objection.fix}"))
     return _change(replace(op, checked_until_ms=period.day_ends_ms))

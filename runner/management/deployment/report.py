@@ -46,6 +46,7 @@ class Report:
     findings: list[Finding] = field(default_factory=list)
     served: list[Served] = field(default_factory=list)
     omitted: list[Omitted] = field(default_factory=list)
+    more_frequent: list[str] = field(default_factory=list)
 
     def add(self, findings: Iterable[Finding]) -> None:
         """Collect findings; raise a `Problem` for a refusal that nothing can lift."""
@@ -82,7 +83,8 @@ class Report:
         recorded = tuple(each.recorded for each in self.findings if each.recorded)
         # It is sent also without findings, because another apply may outdate that.
         review = Review(self.revision, self.context.request.options.strict, recorded, tuple(self.served) or UNSET)
-        return replace(self.context.op, review=replace(review, omitted=tuple(self.omitted) or UNSET))
+        review = replace(review, omitted=tuple(self.omitted) or UNSET, more_frequent=tuple(self.more_frequent) or UNSET)
+        return replace(self.context.op, review=review)
 
     def cautions(self, *, omit_recorded: bool = False) -> list[Caution]:
         """Return the cautions that hold now. The result of the commit says which of the recorded ones held then."""

@@ -169,6 +169,26 @@ def test_a_monthly_payment_with_a_daily_period_omits_no_day_by_moving(bank):
     assert "period_omitted" not in dict(outstanding(bank)).values()
 
 
+@pytest.mark.parametrize("times", [{"cron": "0 6 1 * *"}, {"start": "2026-02-01T00:00:00Z"}])
+@pytest.mark.parametrize("name", ["tick", "new"])
+def test_a_month_that_a_daily_period_does_not_protect_is_named_in_one_warning(bank, name, times):
+    begin(bank, "01-02T12:00", payment("0 6 25 * *"))
+    edited = payment("0 6 25 * *", name=name, command={"argv": ["v2"]}) | times
+    warning = bank.deploy(file=[edited])
+    assert warning.count("no longer runs at 2026-01-25T06:00:00Z") == 1
+    bank.advance(hour_of("2026-01-26T00:00Z"))
+    assert "period_omitted" not in dict(outstanding(bank)).values()
+
+
+@pytest.mark.parametrize(("option", "is_named"), [("", False), ("--param dry_run=true", True)])
+def test_without_once_only_a_run_with_the_same_parameters_excuses_a_start_that_drops_a_month(bank, option, is_named):
+    settings = {"idempotent": False, "params": {"dry_run": {"default": False}}}
+    begin(bank, "01-02T12:00", payment("0 6 25 * *", None, **settings))
+    bank.paste(f"`fencepost trigger demo/tick {option}`")
+    warning = bank.deploy(file=[payment("0 6 25 * *", None, start="2026-02-01T00:00:00Z", **settings)])
+    assert ("no longer runs at 2026-01-25T06:00:00Z" in warning) == is_named
+
+
 def test_work_that_is_not_required_gets_only_the_warning(bank):
     begin(bank, "01-02T12:00", payment(EARLY, required=None))
     assert "2026-01-03 to 2026-01-05" in bank.deploy(file=[payment(EARLY, required=None, **FROM_THE_6TH)])
@@ -252,13 +272,32 @@ def test_a_skip_for_a_held_day_does_not_hide_the_months_run_from_the_next_edit(b
 
 
 @pytest.mark.parametrize("is_removed_first", [False, True])
-def test_moving_an_occurrence_that_a_trigger_replaced_needs_once_or_gets_a_caution(bank, is_removed_first):
-    begin(bank, "01-02T03:00", payment(EARLY))
+@pytest.mark.parametrize(("time", "settings"), [("03:00", {}), ("12:00", {}), ("03:00", {"idempotent": False})])
+def test_a_replaced_occurrence_that_moves_to_a_later_time_stays_done(bank, is_removed_first, time, settings):
+    begin(bank, "01-02T03:00", payment(EARLY, **settings))
     bank.paste("`fencepost trigger demo/tick`")
+    bank.run_until(f"01-02T{time}")
     if is_removed_first:
-        bank.deploy(file=[payment(EARLY, None)], options="--strict")
-    assert "same period at 2026-01-02T18:00" in bank.refused(file=[payment(LATE, None)], options="--strict")
-    assert (bank.run_until("01-03T12:00"), outstanding(bank)) == (days(1, 2, 3), [])
+        bank.deploy(file=[payment(EARLY, None, **settings)], options="--strict")
+    bank.deploy(file=[payment(LATE, None, **settings)], options="--strict")
+    assert (bank.run_until("01-03T20:00"), outstanding(bank)) == (days(1, 2, 3), [])
+
+
+def test_a_trigger_that_still_waits_when_once_is_removed_replaces_its_occurrence(bank):
+    begin(bank, "01-02T05:59", payment(EARLY))
+    bank.cli("trigger demo/tick")
+    bank.deploy(file=[payment(LATE, None)])
+    bank.drain()
+    assert (bank.run_until("01-03T20:00"), outstanding(bank)) == (days(1, 2, 3), [])
+
+
+@pytest.mark.parametrize("once", [None, DAILY])
+def test_a_replaced_month_does_not_settle_the_days_of_a_daily_trigger(bank, once):
+    begin(bank, "01-02T03:00", payment("0 6 25 * *", MONTHLY))
+    bank.paste("`fencepost trigger demo/tick`")
+    bank.run_until("01-02T12:00")
+    bank.deploy(file=[payment(EARLY, once)])
+    assert (bank.run_until("01-04T12:00"), outstanding(bank)) == (days(2, 3, 4), [])
 
 
 @pytest.mark.parametrize("is_removed_first", [False, True])
@@ -287,9 +326,8 @@ def test_the_gap_of_a_replaced_occurrence_needs_force_while_its_dependant_has_ye
 def test_strict_accepts_the_start_that_keeps_a_replaced_occurrence_done_and_no_later_one(bank, settings):
     begin(bank, "01-02T03:00", payment(EARLY, **settings))
     bank.paste("`fencepost trigger demo/tick`")
-    refusal = bank.refused(file=[payment(LATE, None, **settings)], options="--strict")
     bank.refused(file=[payment(LATE, None, start="2026-01-04T00:00:00Z", **settings)], options="--strict")
-    bank.deploy(file=[payment(LATE, None, **settings) | advised_keys(refusal)], options="--strict")
+    bank.deploy(file=[payment(LATE, None, start="2026-01-03T00:00:00Z", **settings)], options="--strict")
     assert (bank.run_until("01-03T20:00"), outstanding(bank)) == (days(1, 2, 3), [])
 
 
@@ -330,12 +368,14 @@ def test_a_move_after_a_failure_promises_neither_a_run_nor_a_second_item(bank, s
     assert (bank.run_until("01-02T20:00"), len(outstanding(bank))) == (days(1, 2), 1)
 
 
+@pytest.mark.parametrize("second_edit", [{}, {"keep": 50}, {"cron": "30 20 * * *"}])
 @pytest.mark.parametrize("has_dependant", [False, True])
-def test_the_rerun_of_an_omitted_day_settles_its_time_in_the_new_zone_too(bank, has_dependant):
+def test_the_rerun_of_an_omitted_day_settles_its_time_in_the_new_zone_too(bank, has_dependant, second_edit):
     others = [hourly("report", after="tick", required=True)] if has_dependant else []
     begin(bank, "01-03T02:00", payment("0 20 * * *", timezone="America/Los_Angeles"), *others)
     bank.deploy(file=[payment("0 20 * * *", timezone="Pacific/Auckland"), *others])
     bank.advance(hour_of("2026-01-03T04:00Z"))
+    bank.deploy(file=[payment("0 20 * * *", timezone="Pacific/Auckland") | second_edit, *others])
     assert {("01-02T07:00", "retimed"), ("01-03T04:00", "period_omitted")} <= set(outstanding(bank))
     bank.cli("backfill demo/tick --from 2026-01-03T04:00:00Z --to 2026-01-03T04:00:00Z --include-skipped")
     bank.drain()
@@ -350,3 +390,47 @@ def test_a_schedule_that_returns_in_a_day_that_is_done_gets_a_note(bank, name):
     assert bank.deploy(file=[payment(LATE, name=name)], options="--strict").count("for 2026-01-02 is done") == 1
     bank.advance(hour_of("2026-01-02T18:00Z"), hour_of("2026-01-03T18:00Z"), work=True)
     assert (sorted(bank.dates), outstanding(bank)) == (days(1, 2, 3), [])
+
+
+@pytest.mark.parametrize("settings", [{}, {"idempotent": False}, {"idempotent": False, "once": DAILY | {"id": "r"}}])
+def test_a_dependant_of_a_replaced_occurrence_has_its_backfill_after_a_change_of_zone(bank, settings):
+    dependant = hourly("report", after="tick", required=True, **settings)
+    begin(bank, "01-02T03:00", payment(LATE), dependant)
+    bank.paste("`fencepost trigger demo/tick`")
+    bank.deploy(file=[payment(LATE, timezone="Pacific/Auckland"), dependant])
+    bank.run_until("01-03T00:00")
+    assert outstanding(bank) == [("01-02T05:00", "upstream_settled")]
+    alert = bank.alert()
+    # In UTC, the report of 1 January ran on the new zone's 2 January.
+    assert ("check its effects" in alert.partition("--force")[0] and "--force" in alert) == bool(settings)
+    bank.paste(alert)
+    assert (sorted(bank.dates), outstanding(bank)) == (days(1, 1, 2, 2), [])
+
+
+# Skip ranges
+
+
+@pytest.mark.parametrize("has_dependant", [False, True])
+def test_an_early_run_settles_its_day_of_a_longer_outage(bank, has_dependant):
+    others = [hourly("report", after="tick", required=True)] if has_dependant else []
+    begin(bank, "01-02T03:00", payment(EARLY), *others)
+    bank.paste("`fencepost trigger demo/tick`")
+    bank.advance(hour_of("2026-01-06T03:00Z"))
+    items = [(each["schedule"], each["at"][5:10], each["count"]) for each in bank.outstanding()]
+    assert [each[1:] for each in items if each[0] == "tick"] == [("01-03", 3)]
+    assert (("01-02T06:00", "upstream_settled") in outstanding(bank)) == has_dependant
+    for command in {each["run_command"]: None for each in bank.outstanding() if each["run_command"]}:
+        bank.paste(f"`{command}`")
+    assert (sorted(bank.dates), outstanding(bank)) == (sorted(days(1, 2, 3, 4, 5) * (1 + len(others))), [])
+
+
+@pytest.mark.parametrize("is_moved", [False, True])
+def test_a_late_run_settles_the_last_day_of_a_longer_outage(bank, is_moved):
+    begin(bank, "01-01T12:00", payment(EARLY))
+    bank.advance(hour_of("2026-01-04T12:00Z"))
+    if is_moved:
+        bank.deploy(file=[payment(LATE)])
+    else:
+        bank.paste("`fencepost trigger demo/tick --force --because urgent`")
+    assert bank.run_until("01-04T20:00") == days(1, 4)
+    assert [(each["at"][5:10], each["count"]) for each in bank.outstanding()] == [("01-02", 2)]

@@ -210,16 +210,33 @@ def test_the_forced_backfills_of_two_skips_in_one_period_pay_it_once():
     assert (shop.paid_until(1), shop.outstanding()) == ([0, 1], [])
 
 
-def test_a_trigger_after_a_pause_names_the_command_that_runs_its_dependant():
+@pytest.mark.parametrize("resumption", ["before", "after", "after --catch-up"])
+def test_a_late_trigger_for_a_time_in_a_pause_leaves_its_dependant_outstanding(resumption):
     shop = OnceShop()
     shop.add_dependant(**ONCE)
     shop.cli("disable shop/pay")
     shop.go_to(0, 12)
-    shop.cli("enable shop/pay")
-    printed = shop.cli("trigger shop/pay")
+    if resumption == "before":
+        shop.cli("enable shop/pay")
+    shop.cli("trigger shop/pay")
     shop.go_to(0, 13)
-    assert shop.paste(printed) == ["trigger"]
+    shop.cli(f"enable shop/pay {resumption.partition(' ')[2]}")
+    shop.go_to(0, 14)
+    assert shop.outstanding() == [("report", "upstream_settled")]
+    assert shop.paste(shop.cli(OUTSTANDING)) == ["backfill"]
     assert (shop.paid_until(1), shop.done["report"], shop.outstanding()) == ([0, 1], [0, 1], [])
+
+
+def test_a_late_trigger_of_a_new_schedule_counts_toward_max_runs_and_leaves_its_dependant_outstanding():
+    shop = OnceShop(cron="0 9 1 1 *")
+    shop.go_to(0, 12)
+    settings = {"cron": "0 9 * * *", "timezone": ZONE, "max_runs": 2}
+    shop.client.put_schedule("shop/report", task="report", **settings, **ONCE)
+    shop.add_dependant("mail", after="report")
+    shop.cli("trigger shop/report")
+    shop.go_to(0, 13)
+    assert shop.paste(shop.cli(OUTSTANDING)) == ["backfill"]
+    assert (shop.paid_until(3, "report"), shop.done["mail"], shop.outstanding()) == ([0, 1], [0, 1], [])
 
 
 def test_a_skip_explains_why_a_holder_with_the_same_arguments_does_not_settle_it():

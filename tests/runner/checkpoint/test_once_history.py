@@ -12,6 +12,7 @@ from fencepost.runner.local_dates import local_date
 from fencepost.runner.schedule_spec import After, Cron
 from tests.support.checkpoint import spec
 from tests.support.once import DAILY, MONTHLY, Payout, at
+from tests.upgrades import version_11_scenarios
 
 OTHER = Once("other", "day")
 NEW_ID = "0190a0a0-0000-7000-8000-00000000000c"
@@ -135,6 +136,25 @@ def test_a_pruned_manual_run_makes_its_period_possibly_held():
     assert payout.prune(45) == 1
     payout.edit(once=MONTHLY)
     assert payout.verdict(payout.due(56)) == "outstanding"
+
+
+@pytest.mark.parametrize(("day", "expected"), [(27, "free"), (33, "possibly_held")])
+def test_a_manual_run_that_version_10_pruned_is_dated_by_the_audit_log(day, expected):
+    payout = Payout.declared(once=UNSET, retention_s=60, trigger=Cron("0 6 25 * *"))
+    payout.now_ms = at(day)
+    payout.edit(keep=5)
+    payout.pay(payout.trigger(day, 1))
+    assert payout.prune(45) == 1
+    payout.execute_sql(f"UPDATE schedules SET pruned_manual_ms = NULL, pruned_before_ms = {at(25)}")
+    payout.edit(once=MONTHLY)
+    assert states(payout, 56, once=MONTHLY) == [expected]
+
+
+def test_the_scenarios_of_version_11_store_what_they_are_meant_to_record():
+    assert version_11_scenarios.omitted_period(is_lost=False).record_at(at(2, 18)).reason == "period_omitted"
+    assert version_11_scenarios.omitted_period(is_lost=True).record_at(at(2, 6)).reason == "restored"
+    payout = version_11_scenarios.replaced_occurrence()
+    assert [payout.verdict(payout.record_at(each).run_id) for each in (at(1, 6), at(4, 18))] == ["settled"] * 2
 
 
 def test_adoption_reads_only_the_newest_runs(monkeypatch):

@@ -1,6 +1,6 @@
 """Turns a plan into runs and skip ranges. Each occurrence is recorded once, however often it is proposed."""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from heapq import merge
 from operator import lt
@@ -14,7 +14,7 @@ from fencepost.runner.checkpoint.apply import notifications, outstanding
 from fencepost.runner.checkpoint.apply.freeze import FROZEN
 from fencepost.runner.checkpoint.apply.lost_moves import extend_lost_history
 from fencepost.runner.checkpoint.apply.new_runs.new_run import NewRunPlacement, planned_run
-from fencepost.runner.checkpoint.apply.once import omissions, recording
+from fencepost.runner.checkpoint.apply.once import omissions, ranges, recording
 from fencepost.runner.checkpoint.apply.once.holders import is_blocked
 from fencepost.runner.checkpoint.apply.once.skips import judge_skips, skip_held_occurrence
 from fencepost.runner.checkpoint.apply.overlap import (
@@ -133,7 +133,7 @@ def _store_plan(commit: Commit, schedule: Schedule, op: Materialise, in_order: I
         if op.deferred and index == len(op.due) - op.deferred:
             planning.slot = slot_state_of(commit, commit.cache.schedule(op.schedule_id) or schedule, op.due[index])
         if not isinstance(each, _Due):
-            _write_missed(commit, planning, each)
+            _write_missed(commit, planning, each, op.missed_times or ())
             missed += each.count
         elif not commit.cache.has_run(op.schedule_id, each.at_ms):
             # One row per occurrence, regardless of the watermark.
@@ -165,14 +165,17 @@ def _store_plan(commit: Commit, schedule: Schedule, op: Materialise, in_order: I
     return OpResult("done", detail=detail if displaced is None else detail | displaced.detail)
 
 
-def _write_missed(commit: Commit, planning: _BatchState, each: Missed) -> None:
+def _write_missed(commit: Commit, planning: _BatchState, each: Missed, missed_times: Sequence[int]) -> None:
     """Store the overlap skips collected in `planning.blocked`, then store `each` as a skip range.
 
     Occurrences lost to a restore count toward `max_runs` of this schedule and of all schedules downstream.
     """
     schedule = planning.schedule
     _write_blocked(commit, planning)
-    _record_skip(commit, planning, (each.first_ms, each.last_ms, each.count), each.reason)
+    parts = ranges.split_missed(commit, schedule, each, missed_times)
+    are_new = [_record_skip(commit, planning, part, each.reason) for part in parts]
+    if each.reason == MISSED_WINDOW and any(are_new):
+        notifications.on_missed(commit, schedule, each.first_ms, each.last_ms, each.count)
     if each.reason == RESTORED and commit.has(Feature.RESTORE_COUNTS_RUNS):
         planning.planned_runs = counted_runs(schedule.spec, planning.planned_runs, each.count)
         count_lost_runs_downstream(commit, schedule, each.count)
@@ -382,14 +385,15 @@ def _write_blocked(commit: Commit, planning: _BatchState) -> None:
     """Store the overlap skips collected in `planning.blocked` as one skip range, and clear the list."""
     if times := planning.blocked:
         blocked_by = blocking_run(commit, planning.schedule.schedule_id)
-        _record_skip(commit, planning, (times[0], times[-1], len(times)), planning.blocked_reason, blocked_by)
+        for part in ranges.split_times(commit, planning.schedule, times):
+            _record_skip(commit, planning, part, planning.blocked_reason, blocked_by)
         times.clear()
 
 
 def _record_skip(
     commit: Commit, planning: _BatchState, skipped: tuple[int, int, int], reason: str, blocked_by: str | None = None
-) -> None:
-    """Extend the previous skip range if it has the same cause; else insert one, notifying if it was missed.
+) -> bool:
+    """Extend the previous skip range if it has the same cause; else insert one. Return whether it is new.
 
     `skipped` is (first_ms, last_ms, count). A new range becomes `planning.tail_skip_ms`.
     """
@@ -398,16 +402,16 @@ def _record_skip(
     # A range that dependants copy must keep the same occurrences as its copies.
     is_copied = bool(outstanding.heirs_of(commit, schedule, found))
     # Under `shift`, the calendar may not have the times inside a range. Its skips therefore stay apart.
-    if tail_ms is not None and not is_copied and not schedule.is_shifted and commit.cache.extend_skip(tail_ms, found):
+    stays_apart = is_copied or schedule.is_shifted or ranges.keeps_periods_apart(schedule, reason)
+    if tail_ms is not None and not stays_apart and commit.cache.extend_skip(tail_ms, found):
         recording.record_skip(commit, schedule, found)
         # No new audit event: one per occurrence would dominate storage.
         commit.mark_changed(f"skip:{schedule.schedule_id}.{tail_ms}")
         commit.cache.count_for_metrics(schedule.schedule_id, RunState.SKIPPED, skipped[2])
-        return
+        return False
     commit.cache.buffer_skip(_announce_range(commit, schedule, found))
     planning.tail_skip_ms = first_ms
-    if reason == MISSED_WINDOW:
-        notifications.on_missed(commit, schedule, *skipped)
+    return True
 
 
 def insert_skip(

@@ -12,7 +12,7 @@ from typing import Final
 from msgspec import json
 
 from fencepost.models.once import Once
-from fencepost.runner.checkpoint.apply.once import holders, recording
+from fencepost.runner.checkpoint.apply.once import holders, recording, retention
 from fencepost.runner.checkpoint.apply.once.adopted_successes import Source, adopt_successes
 from fencepost.runner.checkpoint.apply.once.local_days import day_at, day_of_run, due_ms
 from fencepost.runner.checkpoint.records import RunState, Schedule, SkipRange
@@ -72,8 +72,8 @@ def _record_unread(commit: Commit, source: Schedule, once: Once, unread: list[tu
     """Make everything up to the newest unread or pruned record possibly held."""
     if source.pruned_before_ms is not None:
         unread.append((day_at(commit, source, source.pruned_before_ms).day, source.pruned_before_ms))
-    if source.pruned_manual_ms is not None:
-        unread.append((day_at(commit, source, source.pruned_manual_ms, is_manual=True).day, source.pruned_manual_ms))
+    if manual_ms := retention.pruned_manual_ms(commit, source):
+        unread.append((day_at(commit, source, manual_ms, is_manual=True).day, manual_ms))
     if unread:
         day, until_ms = max(unread)
         recording.put_possible(commit, source, once.id, (0, until_ms), Dates(date.min, day))

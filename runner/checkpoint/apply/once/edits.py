@@ -1,17 +1,16 @@
 """Follows an apply that adds, changes or removes `once`. It runs after the definitions are stored."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from typing import Final
 
-from fencepost.runner.checkpoint.apply.once import adoption, holders
+from fencepost.runner.checkpoint.apply.once import adoption
 from fencepost.runner.checkpoint.apply.once.adopted_successes import Source
-from fencepost.runner.checkpoint.apply.once.local_days import day_at, is_pin_of
+from fencepost.runner.checkpoint.apply.once.local_days import is_pin_of
+from fencepost.runner.checkpoint.apply.once.replaced import replaced_after_edit
 from fencepost.runner.checkpoint.apply.write_schedules import Edit
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply
-from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.states import once as rules
-from fencepost.runner.checkpoint.states.occurrence import coverage_of
-from fencepost.runner.checkpoint.states.once import History, Replaced
+from fencepost.runner.checkpoint.states.once import History
 from fencepost.runner.checkpoint.tables import coverage, queries
 from fencepost.runner.checkpoint.tables.batch_writes import execute_for_rows
 from fencepost.runner.checkpoint.tables.transaction import Commit
@@ -49,9 +48,9 @@ def follow_edits(commit: Commit, op: Apply, edits: Sequence[Edit], sources: Mapp
     if not concerned:
         return
     _store_column(commit, _SET_OFFSETS, _missing_pins(commit, op.zone_offsets or {}, concerned))
-    redeclared = [edit for edit in concerned if edit.stored is None or edit.stored.spec.once != edit.spec.once]
-    histories = {_schedule_id(edit): _new_history(commit, edit.stored) for edit in redeclared}
-    _store_column(commit, _SET_HISTORY, histories)
+    more_frequent = set(() if not op.review else op.review.more_frequent or ())
+    histories = {_schedule_id(edit): _new_history(commit, edit, more_frequent) for edit in concerned}
+    _store_column(commit, _SET_HISTORY, {each: text for each, text in histories.items() if text is not None})
     adopted = [
         (source_id, edit.spec.once)
         for edit in concerned
@@ -67,7 +66,7 @@ def _schedule_id(edit: Edit) -> str:
 
 
 def _has_or_had_once(edit: Edit) -> bool:
-    return bool(edit.spec.once or (edit.stored is not None and edit.stored.spec.once))
+    return bool(edit.spec.once or (edit.stored is not None and edit.stored.once_history))
 
 
 def _store_column(commit: Commit, statement: str, values: Mapping[str, str]) -> None:
@@ -94,24 +93,14 @@ def _missing_pins(commit: Commit, offsets: Mapping[str, str], edits: Sequence[Ed
     return pins
 
 
-def _new_history(commit: Commit, stored: Schedule | None) -> str:
-    """Return the encoded history of a schedule whose `once` has changed, given its row from before the apply."""
-    replaced = None
-    if stored is not None:
-        earlier = rules.history_of(stored)
-        replaced = _replaced_occurrence(commit, stored) or (None if earlier is None else earlier.replaced)
-    return rules.encode(History(commit.now_ms, replaced))
-
-
-def _replaced_occurrence(commit: Commit, stored: Schedule) -> Replaced | None:
-    """Return the current period, if a manual run has done the work of its occurrence under the former `once`."""
-    once = stored.spec.once
-    if not once or stored.deleted_ms is not None:
-        return None
-    (schedule,) = commit.cache.load_schedules([stored.schedule_id])
-    day, is_guess = day_at(commit, schedule, commit.now_ms, is_manual=True)
-    work = None if is_guess else holders.work_of_occurrence(stored.spec, day)
-    holding = holders.holding_of(commit, stored.spec.namespace, once, day)
-    if any(holder.matches(work) and not holder.is_scheduled for holder in holding.holders):
-        return Replaced(once, day, coverage_of(stored).retimed_ms)
-    return None
+def _new_history(commit: Commit, edit: Edit, more_frequent: Collection[str]) -> str | None:
+    """Return the encoded history of an edited schedule; None if it stays as it is."""
+    stored = edit.stored
+    if stored is None:
+        return rules.encode(History(commit.now_ms))
+    earlier = rules.history_of(stored)
+    since_ms = commit.now_ms if earlier is None or stored.spec.once != edit.spec.once else earlier.since_ms
+    # One manual run does not stand for the several occurrences that its period has now.
+    replaced = None if edit.spec.qualified_name in more_frequent else replaced_after_edit(commit, stored, edit.spec)
+    history = History(since_ms, replaced)
+    return None if history == earlier else rules.encode(history)

@@ -1,6 +1,6 @@
 """Reads who holds a period. Nothing here writes, so previews and advice can call it with `Commit.read_only`."""
 
-from datetime import date
+from datetime import date, timedelta
 
 from msgspec.structs import replace
 
@@ -8,7 +8,6 @@ from fencepost.models.once import Once
 from fencepost.runner.checkpoint.apply.once.local_days import day_at, day_of_run, due_ms
 from fencepost.runner.checkpoint.records import Run, Schedule
 from fencepost.runner.checkpoint.states import once as rules
-from fencepost.runner.checkpoint.states.occurrence import coverage_of
 from fencepost.runner.checkpoint.states.once import Holding, Stamp
 from fencepost.runner.checkpoint.tables import period_records, queries
 from fencepost.runner.checkpoint.tables.transaction import Commit
@@ -28,20 +27,23 @@ def new_stamp(commit: Commit, schedule: Schedule, at_ms: int, *, is_manual: bool
         return None
     day, is_guess = day_at(commit, schedule, at_ms, is_manual=is_manual)
     current = schedule.spec.once or None
-    once = (None if is_manual else _former_once(schedule, day)) or current
+    once = (None if is_manual else _former_once(schedule, day, is_guess=is_guess)) or current
     if once is None:
         return None
     stamp = Stamp(day, (once,), created_under=once, is_guess=is_guess)
     return stamp if current is None else rules.with_check(stamp, current)
 
 
-def _former_once(schedule: Schedule, day: date) -> Once | None:
+def _former_once(schedule: Schedule, day: date, *, is_guess: bool) -> Once | None:
     """Return the `once` under which a manual run replaced the occurrence of a date, if that has been edited since."""
     history = rules.history_of(schedule)
     replaced = None if history is None else history.replaced
-    if replaced is None or replaced.retimed_ms != coverage_of(schedule).retimed_ms:
+    if replaced is None:
         return None
-    return replaced.once if period_dates(replaced.once.per, replaced.day).includes(day) else None
+    # A guess may be a day off. The permit then checks the period of the date that the job receives.
+    margin = timedelta(days=1 if is_guess else 0)
+    first, last = replaced.period
+    return replaced.once if first - day <= margin and day - last <= margin else None
 
 
 def current_stamp(commit: Commit, run: Run) -> Stamp | None:

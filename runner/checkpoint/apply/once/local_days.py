@@ -14,7 +14,7 @@ from msgspec import json
 from fencepost.runner.checkpoint.records import Run, Schedule, SkipRange
 from fencepost.runner.checkpoint.states.occurrence import RETIMED, coverage_of
 from fencepost.runner.checkpoint.states.zone_history import ZonePeriod, current_period, former_periods
-from fencepost.runner.checkpoint.tables import coverage, queries
+from fencepost.runner.checkpoint.tables import coverage, events, queries
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import MAX_TIMESTAMP_MS
 from fencepost.runner.local_dates import local_date
@@ -57,15 +57,20 @@ def day_at(commit: Commit, schedule: Schedule, at_ms: int, *, is_manual: bool = 
     return _day_in_history(commit, schedule, at_ms, since_ms, set())
 
 
-def offset_of_left_out_s(schedule: Schedule, skip: SkipRange) -> int | None:
-    """Return the UTC offset of a time that the edit to the current definition left out; None for any other skip.
+def offset_of_left_out_s(commit: Commit, schedule: Schedule, skip: SkipRange) -> int | None:
+    """Return the UTC offset of a time that a retiming left out; None for any other skip, or if that is not stored.
 
-    Only the new calendar has that time, so its zone applies, although the time precedes the edit.
+    Only the calendar that followed the edit has that time, so its zone applies, although the time precedes the edit.
     """
-    if skip.reason != RETIMED or skip.line_revision != schedule.definition_revision:
+    edited_ms = events.time_at_or_before(commit.tables, skip.line_revision) if skip.reason == RETIMED else None
+    if edited_ms is None:
         return None
-    offset_s, is_pinned = _offset_in_zone(schedule.spec.timezone, schedule.zone_offsets, skip.first_ms)
-    return offset_s if is_pinned and not isinstance(schedule.spec.trigger, After) else None
+    periods = [*former_periods(schedule), current_period(schedule, None, MAX_TIMESTAMP_MS)]
+    period = next(each for each in periods if each.until_ms > edited_ms)
+    if period.timezone is None:
+        return None
+    offset_s, is_pinned = _offset_in_zone(period.timezone, _offsets_of(schedule, period), skip.first_ms)
+    return offset_s if is_pinned else None
 
 
 def is_pin_of(zone: str, offsets: str | None) -> bool:
@@ -96,9 +101,7 @@ def _day_in_period(
     commit: Commit, schedule: Schedule, period: ZonePeriod, at_ms: int, since_ms: int, visited: set[str]
 ) -> LocalDay | None:
     if period.timezone is not None:
-        is_current_zone = period.timezone == schedule.spec.timezone
-        offsets = (schedule.zone_offsets if is_current_zone else None) or period.offsets
-        return _day_in_zone(period.timezone, offsets, at_ms)
+        return _day_in_zone(period.timezone, _offsets_of(schedule, period), at_ms)
     upstream = None if period.upstream_id is None else commit.cache.schedule(period.upstream_id)
     if upstream is None:
         return None
@@ -106,6 +109,11 @@ def _day_in_period(
     if isinstance(record, Run) and record.utc_offset_s is not None:
         return LocalDay(local_date(at_ms, record.utc_offset_s))
     return _day_in_history(commit, upstream, at_ms, since_ms, visited)
+
+
+def _offsets_of(schedule: Schedule, period: ZonePeriod) -> str | None:
+    is_current_zone = period.timezone == schedule.spec.timezone
+    return (schedule.zone_offsets if is_current_zone else None) or period.offsets
 
 
 @lru_cache(maxsize=256)  # the schedules of a burst share their zone and time

@@ -7,11 +7,12 @@ import msgspec
 from msgspec.structs import replace
 
 from fencepost.runner.checkpoint.apply.expired import ExpiredHistory
+from fencepost.runner.checkpoint.apply.idempotency import RESULT_RETENTION_MS
 from fencepost.runner.checkpoint.apply.once import recording
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.states.once import PeriodRecord, Stamp
-from fencepost.runner.checkpoint.tables import period_records
+from fencepost.runner.checkpoint.tables import events, period_records, revisions
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import MAX_TIMESTAMP_MS
 
@@ -27,9 +28,9 @@ _STAMPS: Final = "SELECT once FROM runs WHERE run_id IN (SELECT value FROM json_
 def before_pruning(commit: Commit, schedule: Schedule, expired: ExpiredHistory) -> list[str]:
     """Note the latest manual run that is about to be deleted, and return each `id` whose records may then be merged."""
     # A schedule that gains `once` later must know this. Its `pruned_before_ms` stops at its last occurrence.
-    attempted_ms = [run.at_ms for run in expired.manual if run.rows > 1]
-    if attempted_ms and not schedule.spec.is_rule and commit.has(Feature.ONCE):
-        latest_ms = max(*attempted_ms, schedule.pruned_manual_ms or 0)
+    if expired.manual and not schedule.spec.is_rule and commit.has(Feature.ONCE):
+        attempted_ms = [run.at_ms for run in expired.manual if run.rows > 1]
+        latest_ms = max([pruned_manual_ms(commit, schedule), *attempted_ms])
         commit.cache.update_schedule(schedule.schedule_id, pruned_manual_ms=latest_ms, revision=commit.revision)
         commit.mark_changed(f"schedule:{schedule.schedule_id}")
     if schedule.once_history is None:
@@ -38,6 +39,22 @@ def before_pruning(commit: Commit, schedule: Schedule, expired: ExpiredHistory) 
     stamps = [msgspec.json.decode(text, type=Stamp) for (text,) in commit.tables.execute(_STAMPS, (run_ids,))]
     current = [schedule.spec.once.id] if schedule.spec.once else []
     return sorted({*current, *(once.id for stamp in stamps for once in stamp.checks)})
+
+
+def pruned_manual_ms(commit: Commit, schedule: Schedule) -> int:
+    """Return the time of a schedule's latest pruned manual run that may have launched; 0 if none is known.
+
+    Before cluster version 11, only the revision of its last change was kept. The audit event before that gives its
+    earliest possible time. The latest possible time would block periods in which nothing has run.
+    """
+    if schedule.pruned_manual_ms is not None:
+        return schedule.pruned_manual_ms
+    if schedule.pruned_before_ms is None:
+        return 0  # which spares most adoptions the queries
+    revision = revisions.of_deleted(commit.tables, schedule.schedule_id).forgotten
+    at_ms = events.time_at_or_before(commit.tables, revision) or 0
+    # Manual runs are kept for longer than this, so a more recent revision is that of a resolution that was undone.
+    return at_ms if at_ms <= commit.now_ms - RESULT_RETENTION_MS else 0
 
 
 def merge_old_records(commit: Commit, namespace: str, once_ids: Sequence[str]) -> None:

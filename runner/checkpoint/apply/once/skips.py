@@ -15,8 +15,8 @@ from fencepost.runner.checkpoint.limits import MAX_WAITING
 from fencepost.runner.checkpoint.records import Run, RunState, Schedule, SkipRange
 from fencepost.runner.checkpoint.states import once as rules
 from fencepost.runner.checkpoint.states.occurrence import DELIBERATE, RETIMED, UNKNOWN_TIMES, coverage_of
-from fencepost.runner.checkpoint.states.once import Holding, Judgement, Stamp
-from fencepost.runner.checkpoint.tables import coverage, period_records
+from fencepost.runner.checkpoint.states.once import Holding, Judgement, PeriodRecord, Stamp
+from fencepost.runner.checkpoint.tables import coverage, period_records, queries
 from fencepost.runner.checkpoint.tables.transaction import Cause, ChangedPeriod, Commit
 from fencepost.runner.local_dates import Dates, local_date, period_dates, times_in_any_zone
 
@@ -106,7 +106,24 @@ def _replace_settled_ranges(commit: Commit, schedule: Schedule, changed: Changed
             commit.mark_changed(f"skip:{skip.schedule_id}.{skip.first_ms}")
             commit.cache.update_schedule(skip.schedule_id, tail_skip_ms=None, revision=commit.revision)
             run = _skipped_run(commit, schedule, skip.first_ms, PERIOD_HELD)
-            _insert(commit, replace(run, utc_offset_s=offset_of_left_out_s(schedule, skip)), "materialise")
+            _insert(commit, replace(run, utc_offset_s=offset_of_left_out_s(commit, schedule, skip)), "materialise")
+    _record_unplanned_occurrence(commit, schedule, holder, period)
+
+
+def _record_unplanned_occurrence(commit: Commit, schedule: Schedule, holder: PeriodRecord, period: Dates) -> None:
+    """Store the skip of an occurrence that a late manual run has replaced, if nothing has recorded the period's."""
+    run = None if holder.run_id is None else commit.cache.run(holder.run_id)
+    stamp = None if run is None else rules.stamp_of(run)
+    if stamp is None or stamp.replaces_ms is None or not schedule.spec.once:
+        return
+    records = holders.holding_of(commit, schedule.spec.namespace, schedule.spec.once, period.last).records
+    if any(each.is_scheduled and each.run_id is not None for each in records):
+        return
+    if queries.run_or_skip_at(commit.tables, schedule.schedule_id, stamp.replaces_ms) is not None:
+        return
+    skipped = holders.new_stamp(commit, schedule, stamp.replaces_ms)
+    if skipped is not None and not skipped.is_guess and period.includes(skipped.day):
+        _insert(commit, _skipped_run(commit, schedule, stamp.replaces_ms, PERIOD_HELD), "materialise")
 
 
 def _is_replaceable(commit: Commit, schedule: Schedule, skip: SkipRange, period: Dates) -> bool:
@@ -116,7 +133,7 @@ def _is_replaceable(commit: Commit, schedule: Schedule, skip: SkipRange, period:
         return False
     if skip.reason != RETIMED and skip.first_ms <= min(_retimed_ms(commit, schedule), _declared_ms(schedule)):
         return False  # it may be one of several, as of a daily job that has become monthly
-    if (offset_s := offset_of_left_out_s(schedule, skip)) is not None:
+    if (offset_s := offset_of_left_out_s(commit, schedule, skip)) is not None:
         return period.includes(local_date(skip.first_ms, offset_s))
     stamp = holders.new_stamp(commit, schedule, skip.first_ms)
     return stamp is not None and not stamp.is_guess and period.includes(stamp.day)

@@ -5,13 +5,16 @@ from dataclasses import dataclass
 from datetime import date, timedelta
 from typing import Final, NamedTuple
 
+from msgspec.structs import replace
+
 from fencepost.models.once import Once, Per
 from fencepost.runner.calendar import BadExpression, Timing
 from fencepost.runner.checkpoint.apply.once.holders import work_of_occurrence
 from fencepost.runner.checkpoint.apply.once.local_days import day_at, day_of_run
+from fencepost.runner.checkpoint.apply.once.replaced import replaced_after_edit
 from fencepost.runner.checkpoint.records import Run, Schedule
-from fencepost.runner.checkpoint.states.occurrence import DELIBERATE, RETIMED, coverage_of
-from fencepost.runner.checkpoint.states.once import Holding, PeriodRecord, history_of
+from fencepost.runner.checkpoint.states.occurrence import DELIBERATE, RETIMED
+from fencepost.runner.checkpoint.states.once import Holding, PeriodRecord, Replaced, Verdict, history_of
 from fencepost.runner.checkpoint.tables import coverage, once_ids, period_records, queries
 from fencepost.runner.local_dates import Dates, local_date, period_dates
 from fencepost.runner.management.deployment.checks import once_chains
@@ -48,6 +51,7 @@ class OnceEdit:
         pers: its own `per` first, and then those of its dependants.
         records: by `id`, those of the current periods.
         has_dependants: other schedules run after one of `formers`.
+        replaced: the period that a former `once` still guards.
     """
 
     spec: ScheduleSpec
@@ -59,23 +63,33 @@ class OnceEdit:
     now_ms: int
     restored_ms: int | None
     has_dependants: bool
+    replaced: Replaced | None
 
     def holding(self, once: Once, day: date) -> Holding:
         first, last = (each.isoformat() for each in period_dates(once.per, day))
         return Holding([each for each in self.records[once.id] if each.last_day >= first and each.first_day <= last])
 
+    def once_on(self, day: date) -> Once | None:
+        """Return the `once` under which an occurrence on this date would be judged."""
+        if self.replaced is not None and self.replaced.period.includes(day):
+            return self.replaced.once
+        return self.spec.once or None
+
+    def verdict_on(self, day: date) -> Verdict | None:
+        """Return what the skip of an occurrence on this date would need; None if `once` does not apply to it."""
+        if (once := self.once_on(day)) is None:
+            return None
+        return self.holding(once, day).judge(work_of_occurrence(replace(self.spec, once=once), day)).verdict
+
     def is_done(self, day: date) -> bool:
         """Return whether an occurrence on this date would be skipped, and would need nobody."""
-        once = self.spec.once
-        return bool(once and self.holding(once, day).judge(work_of_occurrence(self.spec, day)).verdict == "settled")
+        return self.verdict_on(day) == "settled"
 
 
 def _onces_of(row: Schedule) -> list[Once]:
     """Return a row's `once`, and the former one that still keeps a replaced occurrence from running."""
     history = history_of(row)
-    replaced = None if history is None else history.replaced
-    is_in_force = replaced is not None and replaced.retimed_ms == coverage_of(row).retimed_ms
-    former = replaced.once if replaced is not None and is_in_force else None
+    former = None if history is None or history.replaced is None else history.replaced.once
     return [once for once in (row.spec.once, former) if once]
 
 
@@ -119,13 +133,17 @@ def read_edits(context: Context, spec: ScheduleSpec) -> Iterator[OnceEdit]:
         formers = [Former(each, once_chains.stored_timing(context, each), _last_day(context, each)) for each in rows]
     except BadExpression:
         return
+    commit = context.commit
+    replaced = None if row is None else replaced_after_edit(commit, row, spec)
     onces = [once for former in formers for once in former.onces]
     if spec.once:
         onces.append(spec.once)
-    commit = context.commit
+    if replaced is not None:
+        onces.append(replaced.once)
     records = {once.id: _current_records(context, spec.namespace, once.id, onces) for once in onces}
     has_dependants = any(commit.cache.dependants(*each.spec.full_name) for each in rows)
-    yield OnceEdit(spec, row, calendar, formers, pers, records, commit.now_ms, commit.head.restored_ms, has_dependants)
+    restored_ms = commit.head.restored_ms
+    yield OnceEdit(spec, row, calendar, formers, pers, records, commit.now_ms, restored_ms, has_dependants, replaced)
 
 
 def _former_rows(context: Context, spec: ScheduleSpec) -> list[Schedule]:

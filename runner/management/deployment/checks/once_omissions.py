@@ -1,12 +1,13 @@
 """Finds the periods that an edit leaves without an occurrence, so that preventing repeats hides no loss."""
 
 from collections.abc import Iterator, Sequence
-from itertools import islice
-from typing import Final, NamedTuple
+from itertools import chain, islice
+from typing import Final, NamedTuple, get_args
 
 from msgspec.structs import replace
 
 from fencepost.models.definitions import Caution
+from fencepost.models.once import Per
 from fencepost.runner.calendar import next_run
 from fencepost.runner.calendar.fire_times import offset_s
 from fencepost.runner.calendar.omitted_periods import (
@@ -16,15 +17,18 @@ from fencepost.runner.calendar.omitted_periods import (
     is_whole_period,
     last_omitted_day,
 )
+from fencepost.runner.calendar.periods import Unit, unit_of
 from fencepost.runner.checkpoint.ops import schedule_ops
 from fencepost.runner.checkpoint.ops.schedule_ops import Omitted
 from fencepost.runner.ids import format_timestamp
+from fencepost.runner.local_dates import local_date
 from fencepost.runner.management.deployment.checks.once_edits import Former, OnceEdit
 from fencepost.runner.management.deployment.findings import Code, Finding
 from fencepost.runner.schedule_spec import After, Omission
 
 _CANDIDATES: Final = 3
 """The first may have had its occurrence, and the former time of the second may pass before the commit."""
+_GAPS: Final = frozenset({Code.SKIPPED_PERIOD, Code.SKIPPED_DATE})
 
 
 class OmissionReview(NamedTuple):
@@ -46,7 +50,7 @@ def check_omissions(edit: OnceEdit, reported: Sequence[Finding]) -> OmissionRevi
     findings: list[Finding] = []
     for former in edit.formers:
         if found := _newly_omitted(edit, former):
-            periods += found
+            periods += [each for each in found if _is_declared(edit, former, each)]
             findings += _warn(edit, former, found, reported)
             break
     periods.sort(key=lambda each: each.omission.at_ms)
@@ -71,9 +75,26 @@ def _still_omitted(edit: OnceEdit) -> Iterator[OmittedPeriod]:
             yield found
 
 
+def _is_declared(edit: OnceEdit, former: Former, period: OmittedPeriod) -> bool:
+    """Return whether a period is one of `once`, and a run of either calendar stands for no more than that."""
+    per = period.omission.per
+    return per in edit.pers and is_whole_period(per, former.timing, edit.calendar.timing)
+
+
+def _compared_per(edit: OnceEdit, former: Former) -> Per | None:
+    """Return the declared period, or the trigger's if that is longer. Only an `id` may link the two definitions."""
+    old, new = former.timing, edit.calendar.timing
+    if not edit.pers:
+        return None
+    declared = (per for per in edit.pers if is_whole_period(per, old, new))
+    longer = (per for per in get_args(Per) if Unit[per.upper()] >= Unit[edit.pers[0].upper()])
+    inferred = (per for per in longer if unit_of(new.trigger) is not None and is_whole_period(per, new))
+    return next(chain(declared, inferred), None)
+
+
 def _newly_omitted(edit: OnceEdit, former: Former) -> list[OmittedPeriod]:
     old, new = former.timing, edit.calendar.timing
-    per = next((per for per in edit.pers if is_whole_period(per, old, new)), None)
+    per = _compared_per(edit, former)
     if per is None or former.row.spec.shadow or former.row.reached_max_runs:
         return []
     found = islice(find_omitted(old, new, per, edit.now_ms, edit.calendar.after_ms), _CANDIDATES)
@@ -105,11 +126,12 @@ def _warn(
 ) -> Iterator[Finding]:
     """Yield a caution for each of the spans in which the apply may commit."""
     named = {each.caution.old_time for each in reported if each.caution and each.code is Code.SKIPPED_PERIOD}
+    gaps = {each.caution.old_time for each in reported if each.caution and each.code in _GAPS}
     # `strict` must not stand in the way of a rollback.
     is_revival = former.row.deleted_ms is not None and former.row == edit.row
     from_ms = 0
     for period in periods:
-        if edit.is_done(period.dates.first):
+        if edit.is_done(local_date(period.omission.at_ms, period.omission.utc_offset_s)):
             continue
         from_ms = max(from_ms, period.from_ms)
         caution = _caution_of(edit, former, period)
@@ -117,6 +139,11 @@ def _warn(
         from_ms = period.omission.at_ms
         if caution.old_time in named and caution.dates == _format_dates(*map(str, period.dates)):
             continue
+        if not _is_declared(edit, former, period):
+            if caution.old_time in gaps or caution.new_time is None:
+                continue
+            caution = _as_likely_gap(edit, period, caution)
+            recorded = replace(recorded, caution=caution)
         if not is_revival:
             yield Finding.to_record(recorded)
         elif recorded.holds_at(edit.now_ms):
@@ -142,6 +169,16 @@ def _caution_of(edit: OnceEdit, former: Former, period: OmittedPeriod) -> Cautio
         needs_force=lost_time is not None,
         dates=_format_dates(str(period.dates.first), str(last_day)),
     )
+
+
+def _as_likely_gap(edit: OnceEdit, period: OmittedPeriod, caution: Caution) -> Caution:
+    """Word a period that is only inferred as for a schedule without `once`. Nothing keeps its backfill from a repeat."""
+    gap = Caution(Code.SKIPPED_PERIOD.value, caution.schedule, old_time=caution.old_time, new_time=caution.new_time)
+    start_ms = edit.calendar.timing.start_ms or 0
+    if period.placed_ms < start_ms:
+        return replace(gap, start=format_timestamp(start_ms))
+    missed = format_timestamp(period.placed_ms)
+    return replace(gap, first_missed=missed, last_missed=missed, needs_force=True)
 
 
 def _format_dates(first: str, last: str) -> str:

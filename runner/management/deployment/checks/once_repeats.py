@@ -18,7 +18,6 @@ from fencepost.runner.calendar.retiming import start_after
 from fencepost.runner.calendar.timestamps import parse_utc_ms
 from fencepost.runner.checkpoint.apply.once.holders import work_of_occurrence
 from fencepost.runner.checkpoint.ops import schedule_ops
-from fencepost.runner.checkpoint.states.occurrence import has_same_times
 from fencepost.runner.checkpoint.states.once import PeriodRecord
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.local_dates import Dates, period_dates
@@ -29,15 +28,27 @@ from fencepost.runner.schedule_spec import After
 _REPEATS: Final = frozenset({Code.REPEATED_PERIOD, Code.SURPLUS_AFTER_MANUAL_RUN})
 
 
+def is_more_frequent(edit: OnceEdit) -> bool:
+    """Return whether the new calendar is due several times in the period whose occurrence a manual run replaced."""
+    if edit.replaced is None:
+        return False
+    new = edit.calendar.timing
+    times_ms = times_within(unbounded(new), span_of(edit.replaced.period, new))
+    return times_ms is None or len(times_ms) > 1
+
+
 def silence_done_periods(edit: OnceEdit, findings: Sequence[Finding]) -> Iterator[Finding]:
     """Pass on a schedule's findings, with a note in place of each that concerns only periods that are done."""
     for finding in findings:
-        days = _days_concerned(edit, finding) if edit.spec.once else []
+        # Without `once`, no skip would make the dependants of a gap outstanding. `review_freed_gap` decides about that.
+        is_guarded = bool(edit.spec.once) or finding.code in _REPEATS
+        days = _days_concerned(edit, finding) if is_guarded else []
         if not (days and all(map(edit.is_done, days))):
             yield _with_awaited_period(edit, finding, days)
             continue
-        assert edit.spec.once, "only `once` makes a period done"
-        dates = _format_period(edit.spec.once, days[0])
+        once = edit.once_on(days[0])
+        assert once is not None, "only `once` makes a period done"
+        dates = _format_period(once, days[0])
         # The state machine still stores what the check has found, for the day when `once` is removed.
         recorded = finding.recorded and replace(finding.recorded, is_silent=True)
         yield Finding(Code.PERIOD_DONE, finding.schedule, {"dates": dates}, recorded=recorded)
@@ -50,11 +61,10 @@ def _format_period(once: Once, day: date) -> str:
 
 def _with_awaited_period(edit: OnceEdit, finding: Finding, days: Sequence[date]) -> Finding:
     """Name the period in a repeat whose skip will wait for a matching holder, so that it neither runs nor pages."""
-    once = edit.spec.once
-    if not once or finding.caution is None or finding.code not in _REPEATS or len(set(days)) != 1:
+    if finding.caution is None or finding.code not in _REPEATS or len(set(days)) != 1:
         return finding
-    verdict = edit.holding(once, days[0]).judge(work_of_occurrence(edit.spec, days[0])).verdict
-    if verdict not in {"waiting", "covered"}:
+    once = edit.once_on(days[0])
+    if once is None or edit.verdict_on(days[0]) not in {"waiting", "covered"}:
         return finding
     caution = replace(finding.caution, dates=_format_period(once, days[0]))
     recorded = finding.recorded and replace(finding.recorded, caution=caution)
@@ -142,7 +152,8 @@ def check_freed_period(edit: OnceEdit, reported: Sequence[Finding]) -> Iterator[
     until_ms = min([following.at_ms, *(0 if each is None else each.from_ms for each in repeats)])
     freed = (_freed_holder(edit, former, once, following.at_ms) for former in edit.formers for once in former.onces)
     holder = next(filter(None, freed), None)
-    if holder is None or until_ms <= edit.now_ms:
+    stays_replaced = edit.replaced is not None and edit.replaced.period.includes(day_of(new, following.at_ms))
+    if holder is None or stays_replaced or until_ms <= edit.now_ms:
         return
     spec, served = edit.spec, () if edit.row is None else edit.row.served_periods
     is_surplus = spec.idempotent is False and any(each.covers(following.at_ms) for each in served)
@@ -175,8 +186,6 @@ def _freed_holder(edit: OnceEdit, former: Former, old_once: Once, at_ms: int) ->
         keeps_holder = new_once and (is_continued or new_once.id == old_once.id)
         if new_once and keeps_holder and period_dates(new_once.per, day).includes(date.fromisoformat(holder.last_day)):
             return None
-        # The occurrence that a manual run has replaced stays settled until its time changes.
-        stays_replaced = is_continued and has_same_times(edit.spec, former.row)
-        if holder.is_scheduled or (holder.matches(work) and not stays_replaced):
+        if holder.is_scheduled or holder.matches(work):
             return holder
     return None

@@ -209,7 +209,7 @@ def _find_repeat_of_manual_run(retiming: Retiming, head: Head) -> Repeat | None:
     old, new, now_ms = retiming.old, retiming.new, head.now_ms
     if not is_counted_by_date(new.trigger) or find_repeat(retiming, head) is not None:
         return None
-    history = _history_with_manual_run(retiming, head, now_ms)
+    history = _history_with_manual_run(retiming, head, now_ms, _last_manual_run_ms(retiming))
     found, before = (compare_calendars(old, each, history, now_ms, counts_origin=True) for each in (new, old))
     if isinstance(before, Repeat) and before.at_ms < before.start_ms:
         return None  # the old calendar would have run in that period too, so the manual run was a further one
@@ -271,14 +271,13 @@ def _find_delay(retiming: Retiming, head: Head, now_ms: int) -> Gap | None:
         return None
     if row.deleted_ms is not None or row.reached_max_runs:
         return None  # the old calendar would not have run either
-    if retiming.spec.once:  # a manual run may be a test, and `once` knows whether it did the period's work
-        return find_delay(retiming.old, retiming.new, _possible_history(retiming, head, now_ms), now_ms)
-    # A start may also avoid repeating a manual run.
-    return find_delay(retiming.old, retiming.new, _history_with_manual_run(retiming, head, now_ms), now_ms)
+    # A start may also avoid repeating a manual run. One with other parameters may be a test, which excuses nothing.
+    manual_ms = -1 if retiming.guarded is None else retiming.guarded.default_run_ms
+    return find_delay(retiming.old, retiming.new, _history_with_manual_run(retiming, head, now_ms, manual_ms), now_ms)
 
 
-def _history_with_manual_run(retiming: Retiming, head: Head, now_ms: int) -> History:
-    history, manual_ms = _possible_history(retiming, head, now_ms), _last_manual_run_ms(retiming)
+def _history_with_manual_run(retiming: Retiming, head: Head, now_ms: int, manual_ms: int) -> History:
+    history = _possible_history(retiming, head, now_ms)
     if manual_ms <= (history.last_ms or 0):
         return history
     return History(manual_ms, has_run=True, old_since_ms=history.old_since_ms)

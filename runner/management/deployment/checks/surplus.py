@@ -1,6 +1,7 @@
 """Predicts the occurrences that a retiming will skip, for the apply's warning."""
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from functools import partial
 from typing import NamedTuple
 
 from fencepost.models.common import ActionForm
@@ -13,6 +14,7 @@ from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.tables.surplus import MAX_FORMER_IDS, last_manual_run_ms, last_possible_run_ms
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import format_timestamp
+from fencepost.runner.management.advice.manual_params import has_default_params
 from fencepost.runner.management.advice.other_work import OtherWork, find_other_work
 from fencepost.runner.management.deployment.findings import Code, Finding
 from fencepost.runner.schedule_spec import After, FullName, ScheduleSpec, ServedPeriod
@@ -24,12 +26,14 @@ class GuardedWork(NamedTuple):
     Attributes:
         last_runs_ms: the `last_possible_run_ms` of each such schedule, by NAMESPACE/NAME.
         manual_runs_ms: likewise, their `last_manual_run_ms`.
+        default_run_ms: the latest of their manual runs that had the default parameters, or -1.
         former_ids: see `ServedPeriod`.
         other_work: those of them that would now do other work than in their last run.
     """
 
     last_runs_ms: Mapping[str, int]
     manual_runs_ms: Mapping[str, int]
+    default_run_ms: int
     former_ids: tuple[str, ...]
     other_work: Mapping[str, OtherWork]
 
@@ -44,6 +48,7 @@ def read_guarded_work(
     former_ids = tuple(dict.fromkeys(ids))[-MAX_FORMER_IDS:]
     last_runs_ms = {}
     manual_runs_ms = {}
+    default_run_ms = -1
     other_work = {}
     for definition, link in chain_after_apply(commit, spec, row, plan, declared):
         if definition.idempotent is False and not definition.shadow:
@@ -51,10 +56,17 @@ def read_guarded_work(
             name = definition.qualified_name
             last_runs_ms[name] = last_possible_run_ms(commit.tables, commit.head, link, own_ids, commit.now_ms + 1)
             manual_runs_ms[name] = last_manual_run_ms(commit.tables, commit.head, link, own_ids, commit.now_ms + 1)
+            if manual_runs_ms[name] >= 0:
+                default_run_ms = max(default_run_ms, _last_default_run_ms(commit, link, own_ids))
             has_run = max(last_runs_ms[name], manual_runs_ms[name]) >= 0
             if has_run and (other := find_other_work(commit.tables, link, definition, last_runs_ms[name], own_ids)):
                 other_work[name] = other
-    return GuardedWork(last_runs_ms, manual_runs_ms, former_ids, other_work)
+    return GuardedWork(last_runs_ms, manual_runs_ms, default_run_ms, former_ids, other_work)
+
+
+def _last_default_run_ms(commit: Commit, schedule: Schedule, former_ids: Sequence[str]) -> int:
+    is_default = partial(has_default_params, commit.tables, schedule)
+    return last_manual_run_ms(commit.tables, commit.head, schedule, former_ids, commit.now_ms + 1, is_default)
 
 
 def chain_after_apply(

@@ -1,0 +1,47 @@
+"""Finds the occurrence that a manual run has replaced, which stays settled if `once` is changed or removed."""
+
+from collections.abc import Iterator
+from datetime import date, timedelta
+from typing import Final
+
+from fencepost.models.once import Once
+from fencepost.runner.checkpoint.apply.once import holders
+from fencepost.runner.checkpoint.records import RunState, Schedule
+from fencepost.runner.checkpoint.states import once as rules
+from fencepost.runner.checkpoint.states.once import Replaced
+from fencepost.runner.checkpoint.tables import nearby_runs, period_records, queries
+from fencepost.runner.checkpoint.tables.transaction import Commit
+from fencepost.runner.local_dates import Dates, local_date, period_dates
+from fencepost.runner.schedule_spec import ScheduleSpec
+
+_ANY_ZONE: Final = timedelta(days=1)
+
+
+def replaced_after_edit(commit: Commit, stored: Schedule, spec: ScheduleSpec) -> Replaced | None:
+    """Return the current period that a former `once` still guards when `spec` follows `stored`. Writes nothing."""
+    today = local_date(commit.now_ms, 0)
+    found = []
+    history = rules.history_of(stored)
+    if history is not None and history.replaced is not None:
+        found.append(history.replaced)
+    once = stored.spec.once
+    if once and once != spec.once:
+        dates = Dates(period_dates(once.per, today - _ANY_ZONE).first, today + _ANY_ZONE)
+        for day, work in _manual_runs(commit, stored, once, dates):
+            if work == holders.work_of_occurrence(stored.spec, day):
+                found.append(Replaced(once, day))
+    current = (each for each in found if today - _ANY_ZONE <= each.period.last)
+    return max(current, key=lambda each: each.period.last, default=None)
+
+
+def _manual_runs(commit: Commit, stored: Schedule, once: Once, dates: Dates) -> Iterator[tuple[date, str | None]]:
+    """Yield the date and work of each manual run that holds a period of these dates, or waits for its permit."""
+    for record in period_records.within(commit.cache.db, stored.spec.namespace, once.id, dates):
+        if record.is_holder and not record.is_scheduled:
+            yield date.fromisoformat(record.last_day), record.work
+    waiting_ids = nearby_runs.oldest_and_newest(commit.tables, stored.schedule_id, RunState.PENDING)
+    waiting_ids += nearby_runs.oldest_and_newest(commit.tables, stored.schedule_id, RunState.ACTIVE)
+    for run in queries.runs_by_id(commit.tables, waiting_ids):
+        stamp = rules.stamp_of(run)
+        if run.scheduled_for_ms is None and stamp is not None:
+            yield stamp.day, holders.work_of_run(commit, run, stamp)
