@@ -6,6 +6,7 @@ import shutil
 import subprocess
 import sys
 from contextlib import contextmanager
+from datetime import UTC, datetime
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
@@ -31,12 +32,19 @@ class Project:
         self.folder = parent / "project"
         ignored = (example / ".gitignore").read_text().replace("/", "").split()
         shutil.copytree(example, self.folder, ignore=shutil.ignore_patterns(*ignored))
+        self._move_nightly_run()
         self.env = {name: value for name, value in ENVIRON.items() if not name.startswith(("BILLING_", "PG"))}
         paths = [ROOT, *os.environ["PYTHONPATH"].split(":")]
         self.env["PYTHONPATH"] = ":".join(str(Path(each).absolute()) for each in paths)
         self.env["PATH"] = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
         if database:
             self.env |= {"BILLING_DATABASE": "postgres", "PGHOST": str(database.folder), "PGUSER": "postgres"}
+
+    def _move_nightly_run(self):
+        """Keep the occurrence hours away. If it ran during a test, it would hold the day that the test triggers."""
+        hour = (datetime.now(UTC).hour + 12) % 24
+        for module in self.folder.rglob("*.py"):
+            module.write_text(re.sub(r'cron="0 \d+ \* \* \*"', f'cron="0 {hour} * * *"', module.read_text()))
 
     def run(self, line, timeout_s=HANG_S):
         """Run a shell command that must succeed, and return its output."""
