@@ -31,8 +31,8 @@ def daily(*steps, traits=(), hour=9):
 
 
 def test_fixed_seeds():
-    counts = sum((counts_of(draw_careless(seed)) for seed in (11, 47)), Counter())
-    assert counts.keys() >= {"pasted commands", "trigger: refused", "due periods: outstanding"}
+    counts = sum((counts_of(draw_careless(seed)) for seed in (3, 18)), Counter())
+    assert counts.keys() >= {"pasted commands", "trigger: refused", "due periods: outstanding", "restores"}
 
 
 def test_an_occurrence_that_queues_behind_a_test_is_stopped_at_its_permit():
@@ -76,6 +76,30 @@ def test_a_start_that_drops_a_month_warns_after_a_test():
     define = (0, "define", {"rhythm": "month", "day": 28, "hour": 9, "zone": "UTC"}, "month", shape)
     plan = careless_plan([define, (1, "trigger", "payment", True), (2, "edit", {"start_in_hours": 240, "per": "day"})])
     assert counts_of(plan)["omitted periods: named in a warning"] == 1
+
+
+def test_a_new_name_does_not_hide_a_month_that_a_daily_period_leaves_out():
+    shape = {key: key == "is_required" for key in SHAPE_ODDS}
+    define = (0, "define", {"rhythm": "month", "day": 28, "hour": 9, "zone": "UTC"}, "day", shape)
+    plan = careless_plan([define, (1, "edit", {"day": 5, "version": 2, "rename": ["payment", "pruned"]})])
+    assert counts_of(plan)["omitted periods: named in a warning"] == 1
+
+
+def test_a_replaced_occurrence_stays_settled_when_it_moves_without_once():
+    plan = daily((7, "trigger", "payment", False), (8, "edit", {"hour": 17, "removes_once": True}))
+    assert counts_of(plan)["replaced periods that lost `once`"] == 1
+
+
+def test_a_pause_and_max_runs_excuse_only_their_own_days():
+    pause = (7, "pause", "payment"), (12, "resume", False)
+    limit = (13, "edit", {"further_runs": 0}), (60, "edit", {})
+    counts = counts_of(daily(*pause, *limit, (61, "edit", {"start_in_hours": 30})))
+    assert (counts["due periods: paused or beyond max_runs"], counts["omitted periods: outstanding"]) == (2, 1)
+
+
+def test_the_days_that_a_restore_loses_are_not_paid_again():
+    plan = daily((7, "lose_history", 30), (38, "edit", {"hour": 17}), (48, "backfill", "payment", 48, True))
+    assert counts_of(plan)["restores"] == 1
 
 
 def test_the_dependant_of_an_early_trigger_is_outstanding():

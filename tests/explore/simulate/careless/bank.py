@@ -6,22 +6,25 @@ An *account* is one kind of work with its own `once` id, under any name and with
 import re
 from collections import Counter
 from dataclasses import dataclass
-from datetime import date, datetime
+from datetime import date, datetime, timedelta
 from itertools import takewhile
 from typing import NamedTuple
 from zoneinfo import ZoneInfo
 
 from tests.explore.simulate.careless.timetable import UNITS, Timetable, period_of
 
+TOMBSTONE = timedelta(days=30)
+"""For how long the definition of a deleted schedule is certain to be kept."""
 _LEFT_OUT_DATES = re.compile(r"no run is left for ([\d-]{10})(?: to ([\d-]{10}))?")
 _LEFT_OUT_TIMES = re.compile(r"it no longer runs at (\S+Z), and next runs at (\S+Z)")
 
 
 class Terms(NamedTuple):
-    """What a deployment declares for all accounts. `per` is None before they adopt `once`."""
+    """What a deployment declares for all accounts. `per` is None without `once`. `max_runs` limits the first."""
 
     timetable: Timetable
     per: str | None
+    max_runs: int | None = None
 
     @property
     def unit(self):
@@ -38,7 +41,12 @@ class Launch:
     day: date
     is_test: bool
     started_s: float
+    triggered_s: float | None = None
     has_succeeded: bool = False
+
+    @property
+    def is_manual(self):
+        return self.triggered_s is not None
 
 
 @dataclass
@@ -49,6 +57,7 @@ class Due:
         is_omitted: an edit took it away, and gave its period no other.
         is_warned: the apply's warning named it.
         is_promised: it is the first that its edit omitted, so it must become outstanding in spite of the warning.
+        is_excused: a pause or `max_runs` may have stopped it.
     """
 
     account: str
@@ -57,6 +66,7 @@ class Due:
     is_omitted: bool = False
     is_warned: bool = False
     is_promised: bool = False
+    is_excused: bool = False
 
     def includes(self, day):
         return period_of(self.per, day) == period_of(self.per, self.local.date())
@@ -86,17 +96,23 @@ class Bank:
     Attributes:
         guarded: the accounts that declare `once`.
         required: those that are required.
+        triggers: when each manual run was triggered, by its ID.
         tests: the IDs of the runs that were triggered with other parameters.
     """
 
     def __init__(self, now, report):
         self.counts, self._now, self._report = Counter(), now, report
         self.guarded, self.required, self.tests = set(), set(), set()
+        self.triggers = {}
         self._launches, self._dues, self._closed = [], [], []
         self._history = []  # each deployment's time and terms
+        self._work_since_s = 0  # since when the names, arguments and `once` have been the same
         self._live = {}  # by account that is not deleted, the time up to which its dues are known
         self._last_terms = {}  # by account, also if it is deleted
-        self._per_by_name, self._names = {}, {}
+        self._deleted_at = {}
+        self._per_by_name = {}
+        self._paused = {}  # by account, since when it or one of its upstreams is paused
+        self._replaced = {}  # by account, the `per` and period that a manual run had paid when `once` was removed
 
     def launches(self):
         return self._launches
@@ -120,6 +136,10 @@ class Bank:
                     runs = f"{other.run_id} for {other.day} and {launch.run_id} for {launch.day}"
                     self._report(f"invariant 35: a period was paid by two runs: the {per} of {launch.account}, {runs}")
             self._check_not_closed(launch, per)
+        elif not launch.is_manual and launch.account in self._replaced:
+            former_per, period = self._replaced[launch.account]
+            if period_of(former_per, launch.day) == period:
+                self._report(f"a replaced occurrence ran after `once` was removed: {launch.account} for {launch.day}")
         self._launches.append(launch)
 
     def _check_not_closed(self, launch, per):
@@ -135,43 +155,70 @@ class Bank:
         self._closed.append((item, self._days_of(item), is_done))
         self.counts["items closed by a person"] += 1
 
-    def deployed(self, terms, names, warnings):
+    def deployed(self, terms, names, warnings, *, is_same_work):
         """Record an accepted apply.
 
         Args:
             names: of its schedules, by account.
+            is_same_work: they have the names and arguments of the previous apply.
         """
         self._advance()
         self._history.append((self._now(), terms))
-        is_renamed, self._names = names != self._names, names
+        is_redeclared = terms.per is not None and any(each.per != terms.per for _, each in self._history[-2:])
+        if not is_same_work or is_redeclared:
+            self._work_since_s = self._now().timestamp()
         for account, name in names.items():
-            if (old := self._last_terms.get(account)) is not None:
-                self._dues += self._omitted(account, old, terms, warnings, is_renamed=is_renamed)
+            is_forgotten = self._now() - self._deleted_at.pop(account, self._now()) > TOMBSTONE
+            if (old := self._last_terms.get(account)) is not None and not is_forgotten:
+                self._dues += self._omitted(account, old, terms, warnings)
+                self._follow_replaced(account, old, terms, is_same_work=is_same_work)
                 self._promise_only_the_first(account, terms)
             self._live[account], self._last_terms[account] = self._now(), terms
             self._per_by_name[name] = terms.per
 
-    def _omitted(self, account, old, new, warnings, *, is_renamed):
+    def _follow_replaced(self, account, old, new, *, is_same_work):
+        """Note the period that a manual run has paid, for as long as the same work is due only once in it."""
+        if not is_same_work or new.per is not None or new.timetable.unit != old.timetable.unit:
+            self._replaced.pop(account, None)
+        elif old.per == old.timetable.unit and account in self.guarded:
+            period = period_of(old.per, self._now().astimezone(ZoneInfo(old.timetable.zone)).date())
+            for each in self._launches:
+                is_payment = each.account == account and each.is_manual and each.has_succeeded and not each.is_test
+                if is_payment and each.triggered_s > self._work_since_s and period_of(old.per, each.day) == period:
+                    self._replaced[account] = (old.per, period)
+                    self.counts["replaced periods that lost `once`"] += 1
+
+    def _omitted(self, account, old, new, warnings):
         """Yield the occurrences of the old terms whose periods the new ones would serve, had they come earlier."""
         if new.per is None or account not in self.guarded:
             return
-        # If `per` is shorter than a trigger's period, only the checks for work without `once` apply. They know no
-        # `id`, and so need not follow a new name.
+        # If `per` is shorter than a trigger's period, a warning is enough.
         is_declared = all(UNITS.index(new.per) >= UNITS.index(each.timetable.unit) for each in (old, new))
-        if not is_declared and (is_renamed or old.timetable.unit != new.timetable.unit):
-            return
+        is_excused = self._may_have_ended(old) or self._may_have_ended(new)
         resumes = period_of(new.unit, next(new.timetable.after(self._now())).date())
         earlier = takewhile(lambda each: period_of(new.unit, each.date()) < resumes, old.timetable.after(self._now()))
         is_first = True
         for local in earlier:
             if new.timetable.has_date_in(new.unit, period_of(new.unit, local.date())):
                 is_warned = any(_is_named_in(each, local) for each in warnings)
-                is_promised = is_first and is_declared
-                yield Due(account, local, new.unit, is_omitted=True, is_warned=is_warned, is_promised=is_promised)
+                # A time in lost history is recorded at once, and so within a pause.
+                is_promised = is_first and is_declared and not (self.counts["restores"] and account in self._paused)
+                yield Due(
+                    account,
+                    local,
+                    new.unit,
+                    is_omitted=True,
+                    is_warned=is_warned,
+                    is_promised=is_promised,
+                    is_excused=is_excused,
+                )
                 is_first = False
 
     def _promise_only_the_first(self, account, terms):
         """If several edits have omitted coming periods, the earliest becomes outstanding. Warnings name the others."""
+        for due in self._dues:
+            if due.account == account and due.is_omitted and due.local > self._now() and due.per != terms.unit:
+                due.is_promised = False  # the work has other periods now
         resumes = next(terms.timetable.after(self._now())).date()
         coming = (
             each for each in self._dues if each.account == account and each.is_promised and each.local > self._now()
@@ -189,9 +236,49 @@ class Bank:
         self._advance()
         self._closed += [(item, self._days_of(item), False) for item in waiting]
         self._live.pop(account, None)
+        self._deleted_at.setdefault(account, self._now())
         self._dues = [each for each in self._dues if each.account != account or each.local <= self._now()]
 
+    def paused(self, accounts, waiting):
+        """Record the pause of the first of these accounts. The others follow it. `waiting` is as for a deletion."""
+        self._advance()
+        self._closed += [(item, self._days_of(item), False) for item in waiting]
+        for account in accounts:
+            self._paused.setdefault(account, self._now())
+
+    def resumed(self):
+        """Record the end of every pause."""
+        self._advance()
+        for due in self._dues:
+            if due.account in self._paused and self._paused[due.account] <= due.local <= self._now():
+                due.is_excused = True
+        self._paused.clear()
+
+    def most_runs(self):
+        """Return the highest count for `max_runs` that any account can have so far."""
+        self._advance()
+        return self._most_runs()
+
+    def _most_runs(self):
+        counts = Counter(each.account for each in self._dues if each.local <= self._now())
+        return max(counts.values(), default=0) + len(self.triggers)
+
+    def _may_have_ended(self, terms):
+        return terms.max_runs is not None and self._most_runs() >= terms.max_runs
+
     def _advance(self):
+        self._add_dues()
+        # Every account shares the times of the first, and so its end.
+        if self._history and (limit := self._history[-1][1].max_runs) is not None:
+            since = self._history[-1][0]
+            for account in self._live:
+                dues = sorted((each for each in self._dues if each.account == account), key=lambda each: each.local)
+                passed = [each for each in dues if since < each.local <= self._now()]
+                beyond = min(self._most_runs() - limit, len(passed))
+                for due in passed[len(passed) - beyond :] if beyond > 0 else ():
+                    due.is_excused = True
+
+    def _add_dues(self):
         for account, since in self._live.items():
             terms = self._last_terms[account]
             self._dues += [Due(account, local, terms.unit) for local in terms.timetable.between(since, self._now())]
@@ -223,6 +310,8 @@ class Bank:
                 result = "outstanding"
             elif self._is_covered(due, closed):
                 result = "closed"
+            elif self._is_excused(due):
+                result = "paused or beyond max_runs"
             elif due.is_warned and not due.is_promised:
                 result = "named in a warning"
             else:
@@ -239,6 +328,11 @@ class Bank:
     def _is_paid(self, due):
         payments = (each for each in self._launches if each.has_succeeded and not each.is_test)
         return any(each.account == due.account and due.includes(each.day) for each in payments)
+
+    def _is_excused(self, due):
+        """An edit may have given an omitted period another occurrence, which a pause then stopped."""
+        excused = (each for each in self._dues if each.account == due.account and each.is_excused)
+        return any(each is due or (due.is_omitted and due.includes(each.local.date())) for each in excused)
 
     def _is_covered(self, due, items):
         own = (days for item, days in items if item.account == due.account and item.run_id not in self.tests)

@@ -53,6 +53,10 @@ def draw_careless(seed):
             hours = random.randint(1, 3 * PERIOD_HOURS[rhythm] // 2)
             steps.append((hour, "outage", hours))
             hour += hours
+        elif random.random() < 0.1:
+            hours = random.randint(1, 3 * PERIOD_HOURS[rhythm] // 2)
+            steps.append((hour, "lose_history", hours))
+            hour += hours
     return careless_plan(steps, seed)
 
 
@@ -71,6 +75,8 @@ def _draw_edit(random, rhythm):
         (0.1, {"start_in_hours": random.randint(1, 3 * PERIOD_HOURS[rhythm])}),
         (0.1, {"rhythm": other_rhythm, "per": other_per}),
         (0.1, {"per": other_per}),
+        (0.1, {"removes_once": True}),
+        (0.1, {"further_runs": random.randrange(4)}),
     )
     for odds, keys in extras:
         if random.random() < odds:
@@ -98,6 +104,8 @@ def _draw_steps(random, rhythm):
         (1, [("cancel", random.randrange(9))]),
         (3, [("end_next", account, random.choice(("failed", "failed", "lost", "slow")))]),
         (1, [("attest",)]),
+        (2, [("pause", account)]),
+        (3, [("resume", random.random() < 0.5)]),
         (2, [("occupy_worker", random.randint(1, 2 * PERIOD_HOURS[rhythm]))]),
         (1, [("failover",)]),
         (2, [("lose_reply", random.choice(("command", "permit")))]),

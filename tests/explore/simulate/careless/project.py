@@ -67,6 +67,8 @@ class Release:
             settings["overlap"] = "queue_all"
         if self.shape["queues"] and account == next(iter(self.names)):
             settings["catch_up"] = {"policy": "all", "window": "30d"}
+        if self.terms.max_runs is not None and account == next(iter(self.names)):
+            settings["max_runs"] = self.terms.max_runs
         if self.terms.per is not None and account in self.guarded:
             settings["once"] = {"id": account, "per": self.terms.per}
         if account in self.former_names:

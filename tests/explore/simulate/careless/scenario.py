@@ -26,6 +26,8 @@ _COMMAND = re.compile(r"fencepost ((?:rerun|backfill|trigger) (?:[0-9a-f-]{36}|d
 _OVERRIDES = {"--force", "--succeeded"}
 _TIMES = {"rhythm", "day", "hour", "zone"}
 MAX_PASTED = 8
+MAX_ATTESTATION_DAYS = 30
+"""After a restore, an attestation waits until every worker could have polled, which takes days here."""
 
 
 class CrashingCluster(Cluster):
@@ -79,13 +81,19 @@ class CarelessScenario(Deployment):
 
     async def _set_up(self):
         self._cli = _RetryingInterfaces(self.cluster, copy_context(), self.note)
-        self._worker = Worker(self.cluster, self.oracle, self.note, self.timing.poll_s)
-        self._tasks = [self.cluster.spawn(self._worker.run())]
+        self._tasks = []
+        self._start_worker()
+        self._is_paused = self._was_paused = False
         self._releases, self._numbers = [], count(2)
         self._advice = {}  # an ordered set
 
+    def _start_worker(self):
+        self._worker = Worker(self.cluster, self.oracle, self.note, self.timing.poll_s)
+        self._tasks.append(self.cluster.spawn(self._worker.run()))
+
     async def _act(self, kind, *args):
-        is_ready = self._releases and (self._releases[-1].terms.per is not None or kind == "adopt")
+        has_adopted = any(each.terms.per is not None for each in self._releases)
+        is_ready = has_adopted or (self._releases and kind == "adopt")
         if is_ready or kind == "define":  # a shrunk plan may lack its first steps
             await super()._act(kind, *args)
 
@@ -99,10 +107,17 @@ class CarelessScenario(Deployment):
     async def _calm_down(self):
         """End every fault, and wait until each omitted time has passed and a period has been undisturbed."""
         await asyncio.sleep(60)
+        if self._releases[-1].terms.max_runs is not None:
+            await self._deploy(replace(self._releases[-1], terms=self._releases[-1].terms._replace(max_runs=None)))
+        await self.do_resume(catches_up=False)
         self._worker.outcomes.clear()
         await self._worker.set_occupied(is_occupied=False)
         await asyncio.sleep(SLOW_S + 60)
-        await self.do_attest()
+        for _ in range(MAX_ATTESTATION_DAYS):
+            await self.do_attest()
+            if not (await self.cluster.get("/v1/unknown"))[1]:
+                break
+            await asyncio.sleep(24 * HOUR_S)
         resumes = max(next(each.terms.timetable.after(self._now())) for each in self._releases)
         period_s = PERIOD_HOURS[self._releases[-1].terms.unit] * HOUR_S
         await asyncio.sleep((resumes - self._now()).total_seconds() + 1.2 * period_s + 72 * HOUR_S + 600)
@@ -124,8 +139,13 @@ class CarelessScenario(Deployment):
     async def _deploy(self, release, *, prunes=True):
         outcome = await self._apply(release.tables(), prunes=prunes)
         if outcome.succeeded:
+            is_same_work = all(
+                (each.names, each.version) == (release.names, release.version) for each in self._releases[-1:]
+            )
             self._releases.append(release)
-            self.oracle.deployed(release.terms, release.names, outcome.warnings)
+            self.oracle.deployed(release.terms, release.names, outcome.warnings, is_same_work=is_same_work)
+            if self._was_paused and not self._is_paused:  # a schedule that was pruned in a pause returns paused
+                await self.do_resume(catches_up=False)
         return outcome.succeeded
 
     def _name_of(self, account):
@@ -148,16 +168,23 @@ class CarelessScenario(Deployment):
             start = self._now().replace(microsecond=0) + timedelta(hours=edit["start_in_hours"])
         timetable = replace(release.terms.timetable, start=start, **{key: edit[key] for key in _TIMES & edit.keys()})
         settings = {key: edit[key] for key in {"version", "timeout"} & edit.keys()}
-        terms = Terms(timetable, edit.get("per", release.terms.per))
+        pers = [each.terms.per for each in self._releases if each.terms.per is not None]
+        per = None if "removes_once" in edit else edit.get("per") or pers[-1]
+        max_runs = max(self.oracle.most_runs() + edit["further_runs"], 1) if "further_runs" in edit else None
+        # Without `once`, only a declared rename links the runs of two names, and the guarantee needs that link.
+        may_rename = per is not None and release.terms.per is not None
+        terms = Terms(timetable, per, max_runs)
         release = replace(release, terms=terms, former_names={}, **settings)
         account, how = edit.get("rename", (None, None))
-        if account in release.names:
+        if account in release.names and may_rename:
             release = release.renamed(account, f"{account}-{next(self._numbers)}", is_declared=how == "declared")
         await self._deploy(release, prunes=how != "forgotten")
 
     async def do_roll_back(self):
         # The guarantee does not cover a file from before the adoption of `once`.
         earlier = [each for each in self._releases[:-1] if each.terms.per is not None]
+        if self._releases[-1].terms.per is None:
+            earlier = [each for each in earlier if each.names == self._releases[-1].names]
         await self._deploy((earlier or self._releases)[-1])
 
     async def do_prune(self):
@@ -177,6 +204,10 @@ class CarelessScenario(Deployment):
 
     def _deleted(self, account, rows):
         """Tell the bank of a deletion, given the runs from before it."""
+        self.oracle.deleted(account, self._waiting(account, rows))
+
+    def _waiting(self, account, rows):
+        """Return the occurrences of an account that wait for a worker or an upstream run."""
         chain = list(self._releases[-1].names)
         upstream = chain[: chain.index(account)]
         waiting = []
@@ -186,10 +217,44 @@ class CarelessScenario(Deployment):
             is_awaited = item.account in upstream and row["state"] in {"Pending", "Active", "Unknown"}
             if (is_own or is_awaited) and not item.is_manual:
                 waiting.append(item._replace(account=account))
-        self.oracle.deleted(account, waiting)
+        return waiting
+
+    async def do_pause(self, account):
+        chain = list(self._releases[-1].names)
+        account = account if account in chain else "payment"
+        rows = await self.cluster.list_runs()
+        if (await self._command("disable", self._name_of(account))).succeeded:
+            self._is_paused = self._was_paused = True
+            stopped = chain[chain.index(account) :]
+            # Its own waiting runs continue, but it no longer follows an upstream run.
+            awaited = self._waiting(account, [row for row in rows if account_of(row["schedule"]) != account])
+            self.oracle.paused(stopped, [item._replace(account=each) for item in awaited for each in stopped])
+
+    async def do_resume(self, catches_up):
+        if self._was_paused:
+            first, *dependants = self._releases[-1].names
+            for account in reversed(dependants):
+                await self._command("enable", self._name_of(account))
+            await self._command("enable", self._name_of(first), *["--catch-up"] * catches_up)
+            self._is_paused = False
+            self.oracle.resumed()
+
+    async def do_lose_history(self, hours):
+        """Restore a backup after some hours without a command. The guarantee does not cover a lost edit or trigger."""
+        image = self.cluster.log.db.serialize()
+        await asyncio.sleep(hours * HOUR_S - 1_200)
+        for task in self._tasks:
+            task.cancel()
+        self.cluster.restore(image)
+        await self.cluster.start()
+        self._start_worker()
+        self.oracle.counts["restores"] += 1
 
     async def do_trigger(self, account, is_test):
+        triggered_s = self.cluster.now_s()
         outcome = await self._command("trigger", self._name_of(account), *["--param", "dry_run=true"] * is_test)
+        if outcome.succeeded:
+            self.oracle.triggers[outcome.value["run_id"]] = triggered_s
         if outcome.succeeded and is_test:
             self.oracle.tests.add(outcome.value["run_id"])
 

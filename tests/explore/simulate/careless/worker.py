@@ -73,7 +73,7 @@ class Worker:
         client, run_id, account = self._client, claim.binding.run_id, claim.target.argv[1]
         local = datetime.fromisoformat(claim.scheduled_for).astimezone(timezone(timedelta(seconds=claim.utc_offset_s)))
         is_test = claim.target.env["PARAM_DRY_RUN"] == "true"
-        launch = Launch(account, run_id, local.date(), is_test, self._cluster.now_s())
+        launch = Launch(account, run_id, local.date(), is_test, self._cluster.now_s(), self._bank.triggers.get(run_id))
         outcome = self.outcomes.pop(account, "succeeded")
         self._note(f"launch {claim.schedule} for {local.isoformat()}{' as a test' * is_test}, {run_id}: {outcome}")
         self._bank.launched(claim.schedule, launch)
