@@ -70,7 +70,7 @@ class Commit:
         skips_to_copy: ranges that the running op recorded, and that dependants with required work inherit.
         failure_skips: new or existing skips that wait for a run which ended without success in the running op.
         changed_periods: those whose skips must be judged again at the end of the running op, in order.
-        settled_skips: skipped runs that a holder's success settled in the running op, for their dependants.
+        settled_skips: skipped runs that the running op settled or unsettled, for their dependants.
         operation: the caller and key of the current operation, if it has them.
         displace_budget: the remaining budget of `MAX_DISPLACED`.
         revision: the revision that this command makes; every row it changes carries it.

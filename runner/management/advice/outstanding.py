@@ -36,7 +36,6 @@ from fencepost.runner.checkpoint.states.occurrence import (
     UNKNOWN_TIMES,
     is_reproducible,
 )
-from fencepost.runner.checkpoint.states.once import stamp_of
 from fencepost.runner.checkpoint.states.outstanding import is_outstanding
 from fencepost.runner.checkpoint.states.run import MISSED_WINDOW, TERMINAL
 from fencepost.runner.checkpoint.tables import coverage, outstanding, queries, surplus
@@ -67,10 +66,6 @@ FIRST_BACKFILLED: Final = 100
 
 _OVERRIDES: Final = "If it was not done, `fencepost docs reference/overrides` explains how to run it."
 _UPSTREAM_SETTLED: Final = "Another run did its upstream's work for this period, and did not start it."
-_HOLDER_RESOLVED: Final = (
-    "The run of {} that holds this period is resolved as done, which starts no dependants. If this work has not run for"
-    " the period, resolve the skipped run too, which prints the backfill: `{}`."
-)
 _WITHDRAWN: Final = "Its rerun was withdrawn before it started."
 _ASK_OWNER: Final = (
     "Only the owner knows whether it is still running: run `fencepost show {}` when the owner is reachable."
@@ -377,8 +372,8 @@ def _advise_upstream(
         return _Advice("The schedule that it ran after did not succeed for this time, and will not run it now.")
     upstream, record = found
     name, advice = upstream.spec.qualified_name, _advise(db, upstream, record, is_running, version)
-    if isinstance(record, Run) and (wait := _describe_wait(db, record, name)) is not None:
-        return _Advice(wait)
+    if isinstance(record, Run) and record.state not in TERMINAL:
+        return _Advice(f"It waits for run {record.run_id} of {name}.")
     if not _is_started_by(db, schedule, upstream, skip.first_ms):
         return _Advice(
             f"It waits for {name} to succeed for this time; see `fencepost why {name}`. It then needs a backfill,"
@@ -394,16 +389,6 @@ def _advise_upstream(
     action = action.with_reasons(_combine(of_command, own).reasons)
     note = f"It waits for {name} to succeed for this time, so the command runs that."
     return _Advice(_sentences(note, advice.note), action, _combine(doubt, own))
-
-
-def _describe_wait(db: sqlite3.Connection, run: Run, name: str) -> str | None:
-    """Return the note for the dependant of a run that is unfinished, or that a resolution has settled."""
-    if run.state not in TERMINAL:
-        return f"It waits for run {run.run_id} of {name}."
-    stamp = stamp_of(run)
-    if stamp is not None and stamp.verdict == "settled" and not stamp.is_final:
-        return _HOLDER_RESOLVED.format(name, resolve_command(db, run))
-    return None
 
 
 def _doubt_for(code: str) -> Doubt:

@@ -175,16 +175,22 @@ def test_a_dependant_waits_for_the_rerun_of_a_failed_holder():
     assert (shop.paid_until(0), shop.done["report"], shop.outstanding()) == ([0], [0], [])
 
 
-def test_a_dependant_of_a_holder_that_is_resolved_as_done_is_led_to_its_backfill():
+@pytest.mark.parametrize("required", [True, False])
+def test_a_dependant_follows_the_resolution_of_its_upstreams_holder(required):
     shop = OnceShop()
-    shop.add_dependant(required=True)
+    shop.add_dependant(required=required)
     shop.failing.add("pay")
     holder = shop.client.trigger("shop/pay")
     shop.go_to(0, 12)
+    before = shop.outstanding()
     shop.cli(f"resolve {holder.run_id} --done --because 'paid by hand'")
-    resolution = shop.cli(OUTSTANDING).split("`")[1]
-    assert shop.paste(shop.cli(resolution.replace("TEXT", "checked"))) == ["backfill"]
-    assert (shop.paid_until(0), shop.done["report"], shop.outstanding()) == ([], [0], [])
+    assert shop.outstanding() == [("report", "upstream_settled")]
+    shop.cli(f"resolve {holder.run_id} --undo --because mistake")
+    shop.cli(f"backfill shop/report --from {shop.at(0)} --to {shop.at(0)} --include-skipped")
+    assert (shop.paid_until(0, "report"), shop.outstanding()) == ([], before)
+    shop.cli(f"resolve {holder.run_id} --done --because 'paid by hand'")
+    assert shop.paste(shop.cli(OUTSTANDING)) == ["backfill"]
+    assert (shop.paid_until(1), shop.done["report"], shop.outstanding()) == ([1], [0, 1], [])
 
 
 def test_a_rerun_or_a_forced_backfill_in_a_held_period_warns():

@@ -1,6 +1,6 @@
-"""Decides what the dependants of a skip need, once the run that holds its period has succeeded.
+"""Decides what the dependants of a skip need, once the run that holds its period has succeeded or is resolved as done.
 
-That success starts none of them for the skip's time: a manual run has no dependants, and a scheduled one has another
+That starts none of them for the skip's time: a manual run has no dependants, and a scheduled one has another
 time. So each is outstanding, unless it has had its own run for the period. Nothing starts by itself, because the
 dependant may have no `once` that would stop a repeat.
 """
@@ -39,8 +39,24 @@ def follow_settled_skips(commit: Commit) -> None:
         run = commit.settled_skips.pop(0)
         stamp = stamp_of(run)
         assert stamp is not None, "it has a verdict"
-        if run.scheduled_for_ms is not None:
+        if run.scheduled_for_ms is None:
+            continue
+        if stamp.verdict == "settled":
             _follow(commit, commit.cache.schedule_of(run), _Settled(run.scheduled_for_ms, stamp.period))
+        else:
+            _wait_again(commit, run, run.scheduled_for_ms)
+
+
+def _wait_again(commit: Commit, run: Run, at_ms: int) -> None:
+    """Withdraw the backfills of a skip's dependants, because the resolution of its holder was undone."""
+    upstream = commit.cache.schedule_of(run)
+    for dependant in commit.cache.load_schedules(commit.cache.dependants(*upstream.spec.full_name)):
+        skip = commit.cache.skip_at(dependant.schedule_id, at_ms)
+        if skip is None or skip.reason != UPSTREAM_SETTLED or skip.resolution is not None:
+            continue
+        outstanding.release_skip(commit, dependant, skip)  # or the new skip would inherit its mark
+        commit.cache.drop_skip(commit.cache.skip_at(dependant.schedule_id, at_ms) or skip)
+        insert_skip(commit, dependant, (at_ms, at_ms, 1), NOT_SUCCEEDED, run.run_id)
 
 
 def _follow(commit: Commit, upstream: Schedule, settled: _Settled) -> None:

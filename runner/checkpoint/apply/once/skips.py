@@ -161,7 +161,7 @@ def _judge(commit: Commit, run: Run) -> None:
     if marked != run:
         commit.cache.put_run(marked)
         commit.mark_changed(f"run:{run.run_id}")
-    if has_succeeded:
+    if "settled" in {stamp.verdict, judgement.verdict}:
         commit.settled_skips.append(marked)
 
 
