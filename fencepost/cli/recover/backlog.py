@@ -7,7 +7,13 @@ from itertools import islice
 from typing import Final, NamedTuple
 
 from fencepost.cli.output import parse_time
-from fencepost.cli.recover.chains import awaits_upstream, backfills_after_done_skips, list_undecided, overlaps
+from fencepost.cli.recover.chains import (
+    awaits_upstream,
+    backfills_after_done_skips,
+    list_left_by_holders,
+    list_undecided,
+    overlaps,
+)
 from fencepost.cli.recover.failures import MAX_HISTORY, Found, list_failures, list_failures_of
 from fencepost.cli.recover.session import Session
 from fencepost.client import api
@@ -167,6 +173,8 @@ def _list_unresolved(session: Session, *, with_skips: bool) -> Iterator[ListedRu
     status = session.read(api.status())
     skips = unlisted_skips(islice(session.list_scheduled(state="Skipped"), MAX_HISTORY)) if with_skips else []
     yield from backfills_after_done_skips(session, skips)
+    if with_skips and session.scope.schedule is not None:
+        yield from list_left_by_holders(session, session.scope.schedule)
     for row, task in _list_rows(session, status, skips, with_skips=with_skips):
         if not row.resolution and not is_answered_by_holder(row):
             yield _of_schedule(row, task) if isinstance(row, RunForm) else row

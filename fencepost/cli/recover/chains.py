@@ -13,7 +13,8 @@ from fencepost.client.records import IN_PROGRESS, blocking_run, first_due, last_
 from fencepost.client.skipped_work import NOT_SUCCEEDED
 from fencepost.errors import Failure
 from fencepost.models.common import ActionForm
-from fencepost.models.queries import RunOrRange
+from fencepost.models.once import UPSTREAM_SETTLED
+from fencepost.models.queries import MAX_ROWS, RunOrRange
 from fencepost.models.resolutions import DONE, ResolveRangeBody
 from fencepost.models.runs import RangeForm, RunForm
 from fencepost.models.schedules import ScheduleForm
@@ -68,6 +69,19 @@ def backfills_after_done_skips(session: Session, skips: Iterable[RunOrRange]) ->
             if is_done and any(overlaps(row, each) for each in rows):
                 first, last = first_due(row), last_due(row)
                 yield ActionForm(verb="backfill", schedule=name, first=first, last=last, include_skipped=True)
+
+
+def list_left_by_holders(session: Session, name: str) -> Iterator[RangeForm]:
+    """Yield the dependants that a manual run has left outstanding under `once`. No reply offers their backfills."""
+    schedule = _fetch_schedule(session, name)
+    if schedule is None or not schedule.once:
+        return
+    outstanding = api.runs(namespace=schedule.namespace, state="Skipped", outstanding=True, limit=MAX_ROWS)
+    for row in session.client.read_history(outstanding):
+        if not isinstance(row, RangeForm) or row.reason != UPSTREAM_SETTLED:
+            continue
+        if name in upstreams_of(session, schedule_of(row)):
+            yield row
 
 
 def overlaps(one: RunOrRange, other: RunOrRange) -> bool:

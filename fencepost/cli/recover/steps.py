@@ -20,6 +20,7 @@ from fencepost.client.review import as_sentence
 from fencepost.client.skipped_work import NOT_SUCCEEDED
 from fencepost.errors import Exit, Failure, Uncertain
 from fencepost.manual import cite
+from fencepost.models.once import UPSTREAM_SETTLED
 
 MANY_RUNS: Final = 1_000
 """Reading more than this would delay the first question by more than a few seconds."""
@@ -96,7 +97,7 @@ def _ask_down_the_chains(session: Session) -> None:
     count_upstreams = cache(lambda name: len(list(upstreams_of(session, name))))
 
     def depth_of(name: str, reason: str | None) -> int:
-        follows_upstream = reason == NOT_SUCCEEDED or name in offered
+        follows_upstream = reason in {NOT_SUCCEEDED, UPSTREAM_SETTLED} or name in offered
         return count_upstreams(name) if follows_upstream else 0
 
     backlog, depth = find_backlog(session, with_skips=True), 0

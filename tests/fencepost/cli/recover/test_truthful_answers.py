@@ -271,13 +271,16 @@ def test_under_once_the_holder_is_not_rerun_while_a_forced_run_pays():
     assert "run" not in Person(site.voter, "").prompts[0].choices
 
 
-def test_under_once_the_dependant_of_a_rerun_manual_holder_is_asked_about():
+@pytest.mark.parametrize("scope", [None, "demo/payout"])
+@pytest.mark.parametrize("was_done", [True, False])
+def test_under_once_the_dependant_of_a_lost_manual_holder_is_asked_about(scope, was_done):
     site = daily_payout()
     manual = stopped(site, site.launch(trigger(site)))
     site.due(360)
-    Person(site.voter, *RUN)
-    site.succeed(manual)
-    assert Person(site.voter, *RUN).code == 0
+    if not was_done:
+        Person(site.voter, *RUN)
+        site.succeed(manual)
+    assert Person(site.voter, *DONE * was_done, *RUN, scope=scope).code == 0
     assert site.work() == [("ledger", 360)]
 
 
