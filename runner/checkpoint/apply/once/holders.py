@@ -65,14 +65,6 @@ def current_stamp(commit: Commit, run: Run) -> Stamp | None:
     return stamp
 
 
-def has_current_stamp(commit: Commit, run: Run) -> bool:
-    """Return whether a step that changes no result can leave a run's stamp and records alone."""
-    if not is_under_once(commit, run):
-        return True
-    stamp = rules.stamp_of(run)
-    return stamp is not None and stamp.role in {None, "launched"} and stamp == current_stamp(commit, run)
-
-
 def adopted_stamp(commit: Commit, run: Run, once: Once) -> Stamp:
     """Return the first stamp of a run that was created without `once`."""
     day, is_guess = day_of_run(commit, run)

@@ -15,7 +15,7 @@ from fencepost.runner.checkpoint.limits import MAX_WAITING
 from fencepost.runner.checkpoint.records import Run, RunState, Schedule, SkipRange
 from fencepost.runner.checkpoint.states import once as rules
 from fencepost.runner.checkpoint.states.occurrence import DELIBERATE, RETIMED, UNKNOWN_TIMES, coverage_of
-from fencepost.runner.checkpoint.states.once import Holding, Judgement, PeriodRecord, Stamp
+from fencepost.runner.checkpoint.states.once import Holding, Judgement, PeriodRecord
 from fencepost.runner.checkpoint.tables import coverage, period_records, queries
 from fencepost.runner.checkpoint.tables.transaction import Cause, ChangedPeriod, Commit
 from fencepost.runner.local_dates import Dates, local_date, period_dates, times_in_any_zone
@@ -72,14 +72,6 @@ def judge_skips(commit: Commit) -> None:
         for run_id in period_records.skipped_run_ids(commit.cache.db, namespace, changed.once_id, changed.dates):
             if (run := commit.cache.run(run_id)) is not None:
                 _judge(commit, run)
-
-
-def may_settle_skips(commit: Commit, run: Run, stamp: Stamp) -> bool:
-    """Return False if a holder's success needs no `judge_skips`, as that of an ordinary occurrence does not."""
-    if run.scheduled_for_ms is None or commit.cache.schedule_of(run).has_kept_work:
-        return True
-    day = Dates(stamp.day, stamp.day)
-    return any(period_records.skipped_run_ids(commit.cache.db, run.namespace, once.id, day) for once in stamp.checks)
 
 
 def _replace_settled_ranges(commit: Commit, schedule: Schedule, changed: ChangedPeriod) -> None:
