@@ -21,10 +21,10 @@ from fencepost.runner.checkpoint.tables.rows import SKIP_COLUMNS
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.local_dates import Dates
 
-MAX_PER_APPLY: Final = 5_000
-"""The runs of one state that all schedules of an apply share. Each gets at least one."""
-MAX_SUCCESSES_PER_APPLY: Final = 13_000
-"""The same for Succeeded runs, which cost far less. It covers a year of 1,000 monthly schedules."""
+MAX_PER_APPLY: Final = 1_000
+"""The runs of one state that an apply reads. Schedules that have only successes take no share, and others at least one."""
+MAX_SUCCESSES_PER_APPLY: Final = 4_000
+"""The same for Succeeded runs, which cost far less. All schedules share them, and 300 monthly ones get a year each."""
 MAX_PER_SCHEDULE: Final = 400
 MIN_DOUBTFUL: Final = 8
 """How many records are read at least, of a kind that may hold nothing. Unread ones block their period all the same."""
@@ -54,7 +54,7 @@ def adopt(commit: Commit, sources: Sequence[Source]) -> None:
     schedule_ids = json.encode([each.schedule.schedule_id for each in sources]).decode()
     with_others = {schedule_id for (schedule_id,) in commit.tables.execute(_WITH_OTHER_RECORDS, (schedule_ids,))}
     unread_successes = adopt_successes(commit, sources, _share(MAX_SUCCESSES_PER_APPLY, len(sources)))
-    limit = _share(MAX_PER_APPLY, len(sources))
+    limit = _share(MAX_PER_APPLY, len(with_others))
     for (source, once), unread_success in zip(sources, unread_successes, strict=True):
         unread = [] if unread_success is None else [unread_success]
         if source.schedule_id in with_others:
@@ -65,7 +65,7 @@ def adopt(commit: Commit, sources: Sequence[Source]) -> None:
 
 def _share(budget: int, schedules: int) -> int:
     """Return how many runs of one state each of this many schedules adopts."""
-    return min(max(budget // schedules, 1), MAX_PER_SCHEDULE)
+    return min(max(budget // max(schedules, 1), 1), MAX_PER_SCHEDULE)
 
 
 def _record_unread(commit: Commit, source: Schedule, once: Once, unread: list[tuple[date, int]]) -> None:
