@@ -26,7 +26,12 @@ _Periods = tuple[Period, ...]
 
 
 def updated_offsets(
-    spec: ScheduleSpec, stored: str | None, now_ms: int, lost_ms: tuple[int, int] | None = None
+    spec: ScheduleSpec,
+    stored: str | None,
+    now_ms: int,
+    lost_ms: tuple[int, int] | None = None,
+    *,
+    kept_until_ms: int | None = None,
 ) -> str | None:
     """Return a cron schedule's UTC offsets as JSON, extended or switched to the installed tzdata; None if unchanged.
 
@@ -35,6 +40,7 @@ def updated_offsets(
     Args:
         lost_ms: after a restore, the schedule's watermark and the restore time. Either set of rules may have been used
             in between, so an occurrence may have run if either places it before the restore.
+        kept_until_ms: switch after this time, whatever `now_ms` and `lost_ms` are.
 
     Raises:
         BadExpression: the installed tzdata has no such zone.
@@ -54,6 +60,8 @@ def updated_offsets(
         expressions = [parse(cron) for cron in crons]
         if lost_ms is not None and _past_only_under(installed, pinned, expressions, lost_ms[1] // 1000 + 1):
             after_ms = lost_ms[0]
+        if kept_until_ms is not None:
+            after_ms = kept_until_ms
         cutover_s = _cutover_s(expressions, pinned, installed, max(first_s, after_ms // 1000) + 1)
         periods = _splice(pinned, installed, cutover_s)
     updated = Pin(spec.timezone, periods, until_s)

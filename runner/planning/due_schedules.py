@@ -161,8 +161,10 @@ def zone_pins(schedules: Sequence[Schedule], head: Head, now_ms: int, version: i
             continue
         restored_ms = head.restored_ms or 0
         lost_ms = (row.watermark_ms, restored_ms) if row.watermark_ms < restored_ms else None
+        # Under `shift`, it is not the clock that separates the nominal times which must stay from those to come.
+        kept_ms = max(row.watermark_ms, row.move_state.until_ms) if row.is_shifted else None
         try:
-            offsets = updated_offsets(row.spec, row.zone_offsets, now_ms, lost_ms)
+            offsets = updated_offsets(row.spec, row.zone_offsets, now_ms, lost_ms, kept_until_ms=kept_ms)
         except BadExpression:
             continue  # reported through its fire time
         if offsets is not None:

@@ -61,6 +61,15 @@ class Payroll(ScheduleDriver):
         await payroll.edit(shift=shift, **settings)
         return payroll
 
+    @classmethod
+    async def declared_webhook(cls, shift, **settings):
+        payroll = cls()
+        hook = NAME | {"cron": "0 9 25 * *", "exclude": WEEKEND, "shift": shift, "webhook": {"endpoint": "bank"}}
+        endpoint = {"namespace": "demo", "name": "bank", "url": "https://bank.example/pay", "sign_with": ["bank"]}
+        reply = await payroll.post("apply", {"schedules": [hook | settings], "endpoints": [endpoint]})
+        assert "schedules" in reply, reply
+        return payroll
+
     @property
     def payments(self):
         return self.paid.get("tick", [])

@@ -62,6 +62,11 @@ def rewind_moves(commit: Commit, schedule: Schedule, to_ms: int, watermark_ms: i
     store_moves(commit, schedule, moves)
 
 
+def decided_until_ms(commit: Commit, schedule: Schedule, to_ms: int) -> int:
+    """Return the nominal time up to which the records are not the work of the wrong clock."""
+    return to_ms if schedule.moves is None else max(to_ms, _last_decided_ahead_ms(commit, schedule, to_ms))
+
+
 def _last_decided_ahead_ms(commit: Commit, schedule: Schedule, to_ms: int) -> int:
     """Return the last nominal time after `to_ms` that had its run or skip by then, or 0."""
     values = {"id": schedule.schedule_id, "from": to_ms, "to": to_ms}

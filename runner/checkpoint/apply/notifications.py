@@ -213,7 +213,7 @@ def _is_live(run: Run, schedule: Schedule) -> bool:
         return False
     # A webhook that is caught up, or redelivered after it was missed, has no such mark.
     if run.is_delivery and run.scheduled_for_ms is not None and not isinstance(schedule.spec.trigger, After):
-        return run.created_ms - run.scheduled_for_ms <= LATENESS_MS
+        return run.created_ms - (run.moved_ms or run.scheduled_for_ms) <= LATENESS_MS
     return True
 
 

@@ -227,7 +227,7 @@ def _rewind_schedule(commit: Commit, schedule_id: str, to_ms: int, cause: Cause)
         skips = coverage.skips_within(commit.tables, schedule_id, to_ms + 1, MAX_TIMESTAMP_MS, -1)
         first_run_ms = commit.tables.execute(_FIRST_RUN, (schedule_id, to_ms)).fetchone()[0]
     early_ms = _first_early_ms(commit, schedule, skips, first_run_ms, to_ms)
-    rewind_possible(commit, schedule, to_ms, early_ms)
+    rewind_possible(commit, schedule, moved_rewind.decided_until_ms(commit, schedule, to_ms), early_ms)
     watermark_ms = min(schedule.watermark_ms, to_ms)
     # How long before its nominal time an occurrence may have fallen due.
     lead_ms = MAX_MOVE_MS if schedule.spec.shift and schedule.spec.shift.to == "previous" else 0

@@ -151,6 +151,7 @@ class MissedInstants(Struct, frozen=True):
         first_ms: names the range.
         instants: oldest first.
         left: the rest of the range, which stays skipped.
+        moved_ms: under `shift`, the moved time of its only occurrence.
     """
 
     schedule_id: str
@@ -158,6 +159,7 @@ class MissedInstants(Struct, frozen=True):
     first_ms: int
     instants: tuple[int, ...]
     left: tuple[Missed, ...]
+    moved_ms: int | UnsetType = UNSET
 
 
 class Redeliver(Struct, frozen=True, tag="redeliver"):

@@ -38,6 +38,7 @@ from fencepost.runner.checkpoint.ops.management_ops import (
     CancelOp,
     ForgetOperations,
     Line,
+    MissedInstants,
     Note,
     Operation,
     PastSkips,
@@ -225,6 +226,7 @@ SINCE: Final[Mapping[type[Struct] | tuple[type[Struct], str], Feature]] = {
     **{(kind, "replanned"): Feature.SHIFT for kind in (Apply, Delete, EndPause, SetEnabled)},
     (Apply, "successors"): Feature.SHIFT,
     (Backfill, "moved_ms"): Feature.SHIFT,
+    (MissedInstants, "moved_ms"): Feature.SHIFT,
     (Materialise, "moved"): Feature.SHIFT,
     (ResolveRange, "due_until_ms"): Feature.SHIFT,
 }

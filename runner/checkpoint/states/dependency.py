@@ -86,6 +86,11 @@ class Upstream(Struct, frozen=True, kw_only=True):
     catch_up_policy: str | None = None
     moved_ms: int | None = None
 
+    @property
+    def due_ms(self) -> int:
+        """When it first fell due. The moved time of a backfill need not be that, so its scheduled time stands in."""
+        return self.at_ms if self.moved_ms is None or self.is_backfilled else self.moved_ms
+
 
 class Records(Struct, frozen=True, kw_only=True):
     """What is stored about the dependent occurrence.
@@ -136,7 +141,7 @@ _NOTHING: Final = Decision(Action.NONE)
 def needs_verdict(dependant: Schedule, upstream: Upstream) -> bool:
     """Return whether `decide` needs the occurrence classified. An ordinary success is spared those queries."""
     started_ms = max(dependant.watermark_ms, coverage_of(dependant).created_ms, dependant.predecessor_until_ms or 0)
-    return upstream.is_backfilled or upstream.at_ms <= started_ms
+    return upstream.is_backfilled or upstream.due_ms <= started_ms
 
 
 def decide(head: Head, dependant: Schedule, upstream: Upstream, records: Records, version: int) -> Decision:
@@ -172,7 +177,7 @@ def is_followed(dependant: Schedule, upstream: Upstream, version: int) -> bool:
 
     covered = coverage_of(dependant)
     was_redefined = covered.created_ms < covered.served_until_ms
-    if was_redefined and upstream.at_ms <= min(covered.served_until_ms, dependant.watermark_ms):
+    if was_redefined and upstream.due_ms <= min(covered.served_until_ms, dependant.watermark_ms):
         # An earlier trigger was responsible, or the scheduler that it shadowed. That includes times before its creation:
         # a job that was created at noon and ran that evening has served the morning's upstream occurrence.
         return False
@@ -235,7 +240,7 @@ def _still_waits(verdict: Verdict, enclosing: SkipRange | None) -> bool:
 def _is_in_the_past(dependant: Schedule, upstream: Upstream, verdict: Verdict) -> bool:
     """Return whether the occurrence precedes the start or resumption of the dependency, which the watermark holds."""
     # A clock rewind can move the watermark to before the dependant's creation.
-    return upstream.at_ms <= dependant.watermark_ms or verdict.has_predecessor
+    return upstream.due_ms <= dependant.watermark_ms or verdict.has_predecessor
 
 
 def _record_doubt(upstream: Upstream, verdict: Verdict, version: int, *, is_required: bool) -> Decision:
@@ -259,9 +264,7 @@ def _skip_reason(head: Head, dependant: Schedule, upstream: Upstream, records: R
     if dependant.spec.shadow:
         return "shadow"
     # "May have run" comes before the pause, whose skip would let a plain backfill run it.
-    # A backfill's moved time need not be the one at which it first fell due.
-    due_ms = None if upstream.is_backfilled else upstream.moved_ms
-    lost_reason = lost_history_reason(head, dependant, upstream.at_ms, records.skip, due_ms)
+    lost_reason = lost_history_reason(head, dependant, upstream.at_ms, records.skip, upstream.due_ms)
     if lost_reason is not None:
         return lost_reason
     if records.is_surplus:

@@ -106,11 +106,12 @@ def classify(
         evidence = Evidence(record, queries.attempts(db, record.run_id), from_backup=is_from_backup(db, head, record))
         return occurrence.classify(head, schedule, at_ms, evidence)
     name, covered = f"{schedule.spec.namespace}/{schedule.spec.name}", occurrence.coverage_of(schedule)
+    is_past = at_ms <= head.now_ms or at_ms <= nominal_present_ms(db, schedule, head.now_ms)
     evidence = Evidence(
         record,
         reproduced=reproduced,
         shifted=shifted,
-        is_surplus=at_ms <= head.now_ms and surplus.is_surplus(db, head, schedule, at_ms),
+        is_surplus=is_past and surplus.is_surplus(db, head, schedule, at_ms),
         forgotten=at_ms < covered.created_ms and _has_row(db, _DELETED, name, at_ms, covered.created_ms),
         may_have_new_key=at_ms <= covered.retimed_ms and _has_row(db, _RESTORED_BETWEEN, at_ms, covered.retimed_ms),
         has_predecessor=Feature.RECORDED_DEPENDANTS.is_in(version) and predecessors.may_have_run(db, schedule, at_ms),

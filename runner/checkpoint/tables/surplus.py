@@ -167,6 +167,8 @@ def _possible_run_times(db: sqlite3.Connection, head: Head, schedule: Schedule, 
     """Yield the latest time that each kind of evidence gives for one schedule."""
     if schedule.pruned_before_ms is not None:
         yield schedule.pruned_before_ms
+    if schedule.move_state.lost_until_ms:
+        yield schedule.move_state.lost_until_ms
     if schedule.predecessor_until_ms is not None and predecessors.has_known_predecessor(schedule):
         yield schedule.predecessor_until_ms
     yield from (last_ms for first_ms, last_ms in schedule.early_spans_ms if first_ms < before_ms)

@@ -14,7 +14,7 @@ from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.problem import Problem
 from fencepost.models.deliveries import MissedForm, RedeliveryForm
 from fencepost.runner import ids
-from fencepost.runner.calendar import BadExpression, Timing, occurrences, timing_of
+from fencepost.runner.calendar import BadExpression, Occurrence, Timing, occurrences, timing_of
 from fencepost.runner.calendar.tally import unmerged_tallies
 from fencepost.runner.checkpoint.apply.endpoints import NO_SUCH_ENDPOINT
 from fencepost.runner.checkpoint.apply.new_runs import redeliver
@@ -35,6 +35,7 @@ from fencepost.runner.management.api.ports import Voter
 from fencepost.runner.management.api.replies import refusal_problem
 from fencepost.runner.management.api.request_kinds import Change, Page, Read, Steps
 from fencepost.runner.management.forms.deliveries import delivery_form, missed_form
+from fencepost.runner.planning.moves import place
 from fencepost.runner.schedule_spec import Missed
 
 STEP: Final = 200  # calendar items between yields to the event loop
@@ -325,7 +326,9 @@ def _split_range(missed: _MissedRange, times_ms: Sequence[int]) -> Steps[MissedI
     after = yield from _skip_ranges_between(timing, times_ms[-1], skip.last_ms)
     left = tuple(before + after)
     revision = missed.schedule.definition_revision
-    return MissedInstants(skip.schedule_id, revision, skip.first_ms, tuple(times_ms), left)
+    is_moved = bool(row.spec.shift) and skip.count == 1
+    moved_ms = place(timing, row.move_state, Occurrence(skip.first_ms)).due_ms if is_moved else UNSET
+    return MissedInstants(skip.schedule_id, revision, skip.first_ms, tuple(times_ms), left, moved_ms)
 
 
 def _skip_ranges_between(timing: Timing, after_ms: int, until_ms: int) -> Steps[list[Missed]]:

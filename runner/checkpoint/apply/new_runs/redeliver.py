@@ -118,6 +118,9 @@ def _create_runs(commit: Commit, missed: MissedInstants, cause: Cause) -> list[s
     placement = NewRunPlacement(
         skipped=None, holds_slot=False, concurrent=True, overlap_exempt=True, counts_from_ms=commit.now_ms
     )
+    if missed.moved_ms:
+        due_ms = min(missed.moved_ms, commit.now_ms)
+        placement = replace(placement, start_ms=due_ms, moved_ms=due_ms)
     runs = [planned_run(commit, schedule, at_ms, placement) for at_ms in missed.instants]
     for run in runs:
         insert_run(commit, run, cause)

@@ -181,3 +181,21 @@ async def test_a_pause_does_not_excuse_a_payday_that_an_edit_moves_into_the_past
     await payroll.change("enable")
     payroll.live_until("03-01")
     assert (payroll.payments, payroll.outstanding()) == ([], {"02-25": "missed_window"})
+
+
+async def test_a_dependant_that_leaves_shadow_mode_follows_a_waiting_payday():
+    payroll = await Payroll.declared(NEXT, PAYSLIPS | {"shadow": True})
+    payroll.live_until("01-25 12:00")
+    payroll.others = (PAYSLIPS,)
+    await payroll.edit()
+    payroll.live_until("02-01")
+    assert payroll.paid["payslips"] == [("01-25", "01-26")]
+
+
+async def test_pruning_a_schedule_leaves_a_waiting_payday_outstanding():
+    payroll = await Payroll.declared(NEXT)
+    await payroll.apply(payroll.settings, source="file")
+    payroll.live_until("01-25 12:00")
+    await payroll.apply(PAYSLIPS | {"after": None, "cron": "0 0 1 1 *"}, source="file", prune="true")
+    assert payroll.row().was_pruned
+    assert payroll.outstanding() == {"01-25": "shift_removed"}

@@ -2,7 +2,12 @@
 
 import pytest
 
-from tests.support.payroll import NEXT, PAYSLIPS, PREVIOUS, Payroll, closed
+from fencepost.runner.checkpoint.ops.attempt_ops import ReportOp
+from fencepost.runner.checkpoint.states.attempt_numbers import PER_GENERATION, next_attempt_number
+from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables.schema import NEXT_ATTEMPT
+from fencepost.worker.protocol import Finish
+from tests.support.payroll import NEXT, PAYSLIPS, PREVIOUS, Payroll, closed, ms
 
 
 async def test_a_waiting_payday_runs_after_a_restore():
@@ -109,3 +114,38 @@ async def test_a_rewind_leaves_a_pending_run_that_is_rightly_early():
     payroll.rewind_to("01-23 09:10")
     payroll.live_until("01-23 09:11")
     assert payroll.payments == [("01-25", "01-23 09:10")]
+
+
+async def test_a_rewind_keeps_the_period_of_a_lost_early_payment_held():
+    settings = {"cron": "0 9 1 * *", "once": {"id": "salary", "per": "month"}, "since": "01-02"}
+    payroll = await Payroll.declared(PREVIOUS, **settings)
+    payroll.restore_at(payroll.back_up(), "01-30 12:00")
+    payroll.live_until("01-31")
+    payroll.jump_to("02-10")
+    await payroll.edit(keep=100)
+    payroll.rewind_to("01-31")
+    payroll.live_until("02-02")
+    assert payroll.db.execute("SELECT role FROM period_records WHERE last_day LIKE '2026-02%'").fetchall() == [
+        ("possible",)
+    ]
+
+
+async def test_a_success_that_a_worker_reports_after_a_restore_stops_a_forced_backfill():
+    payroll = await Payroll.declared(PREVIOUS)
+    backup = payroll.back_up()
+    payroll.live_until("01-23", work=False)
+    run_id, n = payroll.start()
+    payroll.restore_at(backup, "01-23 09:20")
+    payroll.live_until("01-23 09:30")
+    report = Finish(run_id=run_id, attempt=n, incarnation="a", ledger="l", ended_ms=ms("01-23 09:25"), succeeded=True)
+    payroll.live.commit(ReportOp("w1", report))
+    assert (await payroll.in_range("backfill", "01-25", force=True))["runs"] == []
+
+
+async def test_a_webhook_that_a_restore_lost_is_sent_again_under_a_new_attempt_number():
+    payroll = await Payroll.declared_webhook(PREVIOUS)
+    payroll.restore_at(payroll.back_up(), "01-24 12:00")
+    payroll.live_until("01-24 12:01", work=False)
+    run = payroll.record("01-25")
+    proposed = payroll.db.execute(f"SELECT {NEXT_ATTEMPT} FROM runs").fetchone()[0]
+    assert proposed == next_attempt_number(queries.head(payroll.db), run, ()) == PER_GENERATION + 1

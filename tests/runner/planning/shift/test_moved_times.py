@@ -162,3 +162,11 @@ async def test_once_counts_the_nominal_period():
     payroll.live_until("04-02")
     assert payroll.payments == [("02-01", "01-30"), ("03-01", "02-27"), ("04-01", "04-01")]
     assert payroll.outstanding() == {}
+
+
+async def test_a_missed_webhook_is_redelivered_before_its_nominal_time():
+    payroll = await Payroll.declared_webhook(PREVIOUS, deadline_s=60)
+    payroll.jump_to("01-23 12:00", work=False)
+    reply = await payroll.post("redeliver", {"endpoint": "demo/bank", "since": "2026-01-01T00:00:00Z"})
+    assert payroll.moved("01-25") == "01-23", reply
+    assert payroll.record("01-25").not_before_ms <= payroll.clock.now_ms
