@@ -1,11 +1,12 @@
 """Finds the skipped work that awaits a decision although it is not required, for `fencepost recover` and the console."""
 
 from collections import Counter
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from datetime import datetime
 from typing import Final
 
-from fencepost.client.records import AnyRun, blocking_run, first_due, last_due, occurrence_count
+from fencepost.client.grouping import group_by
+from fencepost.client.records import AnyRun, blocking_run, first_due, last_due, occurrence_count, schedule_of
 from fencepost.models.queries import RunOrRange
 from fencepost.models.resolutions import DONE
 from fencepost.models.runs import ShowForm
@@ -50,6 +51,26 @@ def skipped_meanwhile(
             yield row
         if row.reason in REPLAYABLE and any(_was_skipped_during(row, run) for run in lost.get(row.schedule_id, ())):
             yield row
+
+
+def behind_upstream_skips(skips: Iterable[RunOrRange]) -> list[list[RunOrRange]]:
+    """Return, by schedule, the skips of dependants whose upstream has no run for that time."""
+    return group_by((row for row in skips if row.reason == NOT_SUCCEEDED and blocking_run(row) is None), schedule_of)
+
+
+def after_done_skips(
+    skips: Sequence[RunOrRange], upstream_skips: Iterable[RunOrRange]
+) -> Iterator[tuple[RunOrRange, RunOrRange]]:
+    """Yield each of a dependant's skips with each skip of its upstream that overlaps it, and is resolved as done."""
+    for upstream in upstream_skips:
+        if upstream.resolution and upstream.resolution.outcome == DONE:
+            yield from ((row, upstream) for row in skips if overlaps(row, upstream))
+
+
+def overlaps(one: RunOrRange, other: RunOrRange) -> bool:
+    starts = datetime.fromisoformat(first_due(one)), datetime.fromisoformat(first_due(other))
+    ends = datetime.fromisoformat(last_due(one)), datetime.fromisoformat(last_due(other))
+    return max(starts) <= min(ends)
 
 
 def _was_lost(run: ShowForm) -> bool:

@@ -41,13 +41,13 @@ class Finding:
 
 
 def findings(
-    status: StatusForm, problems: Sequence[Problem], unknown_runs: int, stopped_runs: int, skipped: int
+    status: StatusForm, problems: Sequence[Problem], unknown_runs: int, stopped_runs: int, *, has_skips: bool
 ) -> Iterator[Finding]:
     """Yield the overview's alerts for the conditions that need action; at least one if there is any.
 
     Args:
         stopped_runs: the number of Quiesced runs that await a decision, although no condition reports them.
-        skipped: likewise for skipped occurrences.
+        has_skips: skipped occurrences do so too.
     """
     conditions = [each for problem in problems for each in (*problem.causes, *problem.symptoms)]
     names, workers = {each.name for each in conditions}, worker_rows(status)
@@ -82,9 +82,14 @@ def findings(
         title = f"{plural(stopped_runs, 'run')} stopped without a result"
         detail = "Nothing retries such work, and it may be partly or fully done."
         yield Finding("human", title, detail, "review", "Say whether it was done")
-    if skipped:
-        title = f"{plural(skipped, 'skipped occurrence needs', 'skipped occurrences need')} a decision"
-        yield Finding("human", title, "Nothing runs this work unless you do.", "#undecided", "Run or resolve it")
+    if has_skips:
+        yield Finding(
+            "human",
+            "Skipped work needs a decision",
+            "Nothing runs this work unless you do.",
+            "#undecided",
+            "Run or resolve it",
+        )
 
 
 def _describe_workers(workers: Sequence[WorkerRow], pending: int) -> str:

@@ -6,6 +6,7 @@ from typing import NamedTuple
 from fencepost.client.skipped_work import NOT_SUCCEEDED
 from fencepost.console.times import parse_time
 from fencepost.models.common import ActionForm
+from fencepost.models.once import UPSTREAM_SETTLED
 from fencepost.models.outstanding import OutstandingForm
 
 
@@ -30,7 +31,7 @@ def run_button(work: OutstandingForm) -> RunButton | None:
 
 def upstreams_first(items: Sequence[OutstandingForm]) -> list[OutstandingForm]:
     """Sort by due time. A dependant follows its upstream, whose rerun or resolution decides what it needs."""
-    return sorted(items, key=lambda each: (parse_time(each.at), each.reason == NOT_SUCCEEDED))
+    return sorted(items, key=lambda each: (parse_time(each.at), each.reason in {NOT_SUCCEEDED, UPSTREAM_SETTLED}))
 
 
 def dialog_fields(action: ActionForm) -> dict[str, str]:

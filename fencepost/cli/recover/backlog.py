@@ -12,7 +12,6 @@ from fencepost.cli.recover.chains import (
     backfills_after_done_skips,
     list_left_by_holders,
     list_undecided,
-    overlaps,
 )
 from fencepost.cli.recover.failures import MAX_HISTORY, Found, list_failures, list_failures_of
 from fencepost.cli.recover.session import Session
@@ -24,7 +23,7 @@ from fencepost.client.records import (
     is_of_job,
     schedule_of,
 )
-from fencepost.client.skipped_work import main_blockers, skipped_meanwhile, unlisted_skips
+from fencepost.client.skipped_work import main_blockers, overlaps, skipped_meanwhile, unlisted_skips
 from fencepost.errors import Failure, NoResponse
 from fencepost.models.cluster import StatusForm
 from fencepost.models.common import ActionForm

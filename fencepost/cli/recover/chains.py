@@ -8,9 +8,8 @@ from fencepost.cli.output import parse_time
 from fencepost.cli.recover.failures import MAX_HISTORY
 from fencepost.cli.recover.session import Session
 from fencepost.client import api
-from fencepost.client.grouping import group_by
-from fencepost.client.records import IN_PROGRESS, blocking_run, first_due, last_due, schedule_of
-from fencepost.client.skipped_work import NOT_SUCCEEDED
+from fencepost.client.records import IN_PROGRESS, first_due, last_due, schedule_of
+from fencepost.client.skipped_work import NOT_SUCCEEDED, after_done_skips, behind_upstream_skips
 from fencepost.errors import Failure
 from fencepost.models.common import ActionForm
 from fencepost.models.once import UPSTREAM_SETTLED
@@ -57,18 +56,15 @@ def awaits_upstream(session: Session, skip: RangeForm) -> bool:
 
 def backfills_after_done_skips(session: Session, skips: Iterable[RunOrRange]) -> Iterator[ActionForm]:
     """Yield the backfills that an earlier resolution of an upstream's skip offered. Such a skip names no run."""
-    waiting = (row for row in skips if row.reason == NOT_SUCCEEDED and blocking_run(row) is None)
-    for rows in group_by(waiting, schedule_of):
+    for rows in behind_upstream_skips(skips):
         name = schedule_of(rows[0])
         if (upstream := next(upstreams_of(session, name), None)) is None:
             continue
         since, until = min(map(first_due, rows), key=parse_time), max(map(last_due, rows), key=parse_time)
         skipped = session.list_scheduled(schedule=upstream, state="Skipped", since=since, until=until)
-        for row in islice(skipped, MAX_HISTORY):
-            is_done = row.resolution and row.resolution.outcome == DONE
-            if is_done and any(overlaps(row, each) for each in rows):
-                first, last = first_due(row), last_due(row)
-                yield ActionForm(verb="backfill", schedule=name, first=first, last=last, include_skipped=True)
+        pairs = after_done_skips(rows, islice(skipped, MAX_HISTORY))
+        for first, last in dict.fromkeys((first_due(done), last_due(done)) for _, done in pairs):
+            yield ActionForm(verb="backfill", schedule=name, first=first, last=last, include_skipped=True)
 
 
 def list_left_by_holders(session: Session, name: str) -> Iterator[RangeForm]:
@@ -82,12 +78,6 @@ def list_left_by_holders(session: Session, name: str) -> Iterator[RangeForm]:
             continue
         if name in upstreams_of(session, schedule_of(row)):
             yield row
-
-
-def overlaps(one: RunOrRange, other: RunOrRange) -> bool:
-    starts = parse_time(first_due(one)), parse_time(first_due(other))
-    ends = parse_time(last_due(one)), parse_time(last_due(other))
-    return max(starts) <= min(ends)
 
 
 def list_undecided(session: Session, backfill: ActionForm) -> list[RunOrRange]:

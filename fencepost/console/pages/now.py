@@ -91,7 +91,7 @@ async def _load_problems(ctx: PageContext) -> PageData:
         "problems": [(each, await _waiting_schedules(ctx, each.stalled_pools)) for each in problems],
         "retrying": [parts_of(message) for _, message in summarize(retrying)],
         "unreported_retries": status and describe_unreported_retries(status),
-        "findings": list(findings(status, problems, len(held), len(stopped), undecided.skipped_count))
+        "findings": list(findings(status, problems, len(held), len(stopped), has_skips=bool(undecided.skipped)))
         if status
         else [],
     }

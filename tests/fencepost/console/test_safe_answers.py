@@ -77,9 +77,21 @@ async def test_the_dependant_of_work_that_was_done_stays_listed_until_it_runs(us
     async with serve(work) as site:
         await site.sign_in()
         result = await answer(site, load, "done")
-        assert "1 skipped occurrence needs a decision" in await headline(site)
+        assert "Skipped work needs a decision" in await headline(site)
         await confirm(site, await press(site, await site.get() if uses_overview else result, "Backfill"))
         assert work.work() == [("pay", 1)]
+        assert "needs a decision" not in await headline(site)
+
+
+async def test_the_overview_lists_just_the_dependants_of_the_skips_that_were_done():
+    work = await site_with(schedule("load"), schedule("pay", after="load", required=False))
+    work.skip(1, 4, name="load")
+    for first, last, outcome in ((1, 1, "not_needed"), (2, 3, "done")):
+        await work.named("/v1/resolve/range", "load", outcome=outcome, **{"from": work.at(first), "to": work.at(last)})
+    async with serve(work) as site:
+        await site.sign_in()
+        await confirm(site, await press(site, (await site.get()).partition('id="undecided"')[2], "Backfill"))
+        assert work.work() == [("pay", 2), ("pay", 3)]
         assert "needs a decision" not in await headline(site)
 
 
@@ -94,10 +106,11 @@ async def test_skips_behind_a_lost_run_need_action_after_the_schedule_has_recove
         await answer(site, lost, "not_done")
         work.work()
         work.succeed(work.due(5))
-        assert "3 skipped occurrences need a decision" in await headline(site)
+        assert "Skipped work needs a decision" in await headline(site)
+        assert "3 occurrences" in section(await site.get(), "undecided")
         await confirm(site, await press(site, await site.get(), "Backfill"))
         assert work.work() == [("payout", 2), ("payout", 3), ("payout", 4)]
-        assert "need a decision" not in await headline(site)
+        assert "needs a decision" not in await headline(site)
 
 
 async def test_skips_behind_a_slow_run_need_no_action_unless_too_many_to_check(monkeypatch):
@@ -109,7 +122,7 @@ async def test_skips_behind_a_slow_run_need_no_action_unless_too_many_to_check(m
     async with console(payouts.voters(bad=False, driver=driver), now_ms=lambda: driver.now_ms) as site:
         await site.sign_in()
         assert (await headline(site)).startswith("No action needed")
-        monkeypatch.setattr(undecided, "MAX_BLOCKERS_READ", 0)
+        monkeypatch.setattr(undecided, "MAX_READS", 0)
         assert (await headline(site)).startswith("No known problem")
 
 
