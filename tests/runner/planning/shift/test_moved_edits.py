@@ -199,3 +199,11 @@ async def test_pruning_a_schedule_leaves_a_waiting_payday_outstanding():
     await payroll.apply(PAYSLIPS | {"after": None, "cron": "0 0 1 1 *"}, source="file", prune="true")
     assert payroll.row().was_pruned
     assert payroll.outstanding() == {"01-25": "shift_removed"}
+
+
+async def test_an_outstanding_occurrence_is_backfilled_although_its_date_is_excluded_by_now():
+    payroll = await Payroll.declared(None, since="02-01")
+    payroll.jump_to("02-25 12:00")
+    await payroll.edit(**closed("02-25"))
+    await payroll.in_range("backfill", "02-25", include_skipped=True)
+    assert (payroll.payments, payroll.outstanding()) == ([("02-25", "02-25 12:00")], {})

@@ -92,6 +92,7 @@ async def test_an_interval_keeps_its_order_across_a_dst_change():
     payroll.live_until("10-26 23:00")
     # Saturday's 11:00 is an hour later than Sunday's and Monday's 10:00.
     assert payroll.payments == [(nominal, "10-26 10:00") for nominal in ("10-24", "10-25", "10-26")]
+    assert payroll.moved("10-25") == "10-26 10:00"
 
 
 @pytest.mark.parametrize("shift", [NEXT, PREVIOUS])
