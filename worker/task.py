@@ -13,6 +13,7 @@ from types import MappingProxyType
 from typing import Any, Final, Literal, TypeVar
 from urllib.parse import unquote
 
+from fencepost.worker.shifted_time import shifted_local_time
 from fencepost.worker.task_policy import (
     Duration,
     RetryLater,
@@ -105,6 +106,7 @@ class Run:
     task: str = ""
     job_id: str | None = None
     utc_offset: timedelta | None = timedelta(0)
+    _shifted_instant: datetime | None = field(default=None, repr=False)
     _cancelled: StopRequest = field(default_factory=StopRequest, repr=False)
     _retry_on: Collection[str] | None = field(default=None, repr=False, compare=False)
     _is_last_attempt: bool | None = field(default=None, repr=False, compare=False)
@@ -124,6 +126,15 @@ class Run:
                 " had then is unknown; upgrade all voters and rerun it, or convert run.instant where run.utc_offset is None"
             )
         return self.instant.astimezone(timezone(self.utc_offset))
+
+    @property
+    def shifted_to(self) -> datetime:
+        """The local time to which the schedule's `shift` moved this run, or `local_time` if it was not moved.
+
+        Raises:
+            RuntimeError: as for `local_time`.
+        """
+        return shifted_local_time(self.local_time, self._shifted_instant or self.instant)
 
     @property
     def cancelled(self) -> bool:

@@ -46,6 +46,10 @@ HEADERS: Final[dict[str, tuple[str, dict[str, Any]]]] = {
         "Scheduled time, not the time of sending. For a manual run, the trigger time.",
         {"type": "string", "pattern": r"^\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d{6})?Z$"},
     ),
+    "X-Shifted-To": (
+        "The time to which the schedule's `shift` moved the occurrence. Omitted if it was not moved.",
+        {"type": "string", "pattern": r"^\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d{6})?Z$"},
+    ),
     "webhook-id": ("The same as X-Idempotency-Key.", {"type": "string", "pattern": "^[0-9a-f]{64}$"}),
     "webhook-timestamp": (
         "Signing time of this request, in Unix seconds. Reject requests that are more than 5 minutes off.",
@@ -78,7 +82,7 @@ EVENT: Final[dict[str, tuple[str, dict[str, Any]]]] = {
     "http_status": ("Status of the endpoint's last response.", {"type": "integer"}),
     "text": ("Human-readable description with a suggested command.", {"type": "string"}),
 }
-OPTIONAL: Final = ("webhook-signature", "X-Signature")
+OPTIONAL: Final = ("X-Shifted-To", "webhook-signature", "X-Signature")
 ANSWERS: Final = {
     "2XX": (
         "Delivered. Once Fencepost has this response, only a redelivery by an operator or a restore from backup "

@@ -811,6 +811,9 @@ components:
           type: integer
           exclusiveMinimum: -86400
           exclusiveMaximum: 86400
+        shifted_to:
+          description: the time to which `shift` has moved the occurrence, if that differs from `scheduled_for`.
+          type: string
     CommandTarget:
       description: A command to run on the worker's host; argv is never passed through a shell.
       type: object

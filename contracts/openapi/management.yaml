@@ -6741,8 +6741,8 @@ components:
           - string
           - 'null'
         skipped:
-          description: '`dst_gap`, `excluded`, `earlier_definition`, `period_held` or a `BlockedForm` reason; null
-            if it will run. With `frozen` and `no_task` it waits and may run later.'
+          description: '`dst_gap`, `excluded`, `no_business_day`, `shift_removed`, `earlier_definition`, `period_held`
+            or a `BlockedForm` reason; null if it will run. With `frozen` and `no_task` it waits and may run later.'
           type:
           - string
           - 'null'
@@ -6753,6 +6753,12 @@ components:
           - 'null'
         starts:
           description: start time including jitter, if the schedule has any.
+          type: string
+        shifted_to:
+          description: present if it is due at this time instead of `at`.
+          type: string
+        shifted_local:
+          description: the same time in the schedule's time zone.
           type: string
     Fact:
       description: A stable code with the fields that apply to it. Clients must tolerate unknown codes.
@@ -8613,6 +8619,12 @@ components:
           type:
           - string
           - 'null'
+        shifted_to:
+          description: present if it is due at this time instead of `at`.
+          type: string
+        shifted_local:
+          description: the same time in the schedule's time zone.
+          type: string
     PodTarget:
       description: A Kubernetes pod, given as an image or as a full pod spec.
       type: object
@@ -10005,6 +10017,9 @@ components:
           type:
           - string
           - 'null'
+        shifted_to:
+          description: present if `shift` moved the occurrence from `scheduled_for` to this time.
+          type: string
         triggered_at:
           type: string
         run_id:
@@ -10024,8 +10039,8 @@ components:
           - string
           - 'null'
         late_s:
-          description: seconds from the scheduled time, or a postponed job's due time, to the run's creation; null
-            for a manual run.
+          description: seconds from the scheduled, shifted or postponed time to the run's creation; null for a manual
+            run.
           type:
           - number
           - 'null'
@@ -10855,6 +10870,9 @@ components:
           type:
           - string
           - 'null'
+        shifted_to:
+          description: present if `shift` moved the occurrence from `scheduled_for` to this time.
+          type: string
         triggered_at:
           type: string
         run_id:
@@ -10874,8 +10892,8 @@ components:
           - string
           - 'null'
         late_s:
-          description: seconds from the scheduled time, or a postponed job's due time, to the run's creation; null
-            for a manual run.
+          description: seconds from the scheduled, shifted or postponed time to the run's creation; null for a manual
+            run.
           type:
           - number
           - 'null'
@@ -12393,6 +12411,9 @@ components:
           type:
           - string
           - 'null'
+        shifted_to:
+          description: present if `shift` makes it due at this time instead of `at`.
+          type: string
     ValueChange:
       description: A setting's old and new value as JSON text. `…` marks a cut in a long value or, as the key, further
         settings.
@@ -12602,6 +12623,9 @@ components:
         period:
           description: that of its run, under `once`.
           $ref: '#/components/schemas/RunPeriodForm'
+        shifted_to:
+          description: present if `shift` moved its run, or will move it, from `at` to this time.
+          type: string
     WorkerBody:
       description: 'Body of POST /v1/drain and /v1/undrain: a worker by name.'
       type: object

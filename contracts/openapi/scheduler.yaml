@@ -55,6 +55,13 @@ webhooks:
         schema:
           type: string
           pattern: ^\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d{6})?Z$
+      - name: X-Shifted-To
+        in: header
+        required: false
+        description: The time to which the schedule's `shift` moved the occurrence. Omitted if it was not moved.
+        schema:
+          type: string
+          pattern: ^\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d{6})?Z$
       - name: webhook-id
         in: header
         required: true
@@ -149,6 +156,13 @@ webhooks:
         in: header
         required: true
         description: Scheduled time, not the time of sending. For a manual run, the trigger time.
+        schema:
+          type: string
+          pattern: ^\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d{6})?Z$
+      - name: X-Shifted-To
+        in: header
+        required: false
+        description: The time to which the schedule's `shift` moved the occurrence. Omitted if it was not moved.
         schema:
           type: string
           pattern: ^\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d{6})?Z$

@@ -104,9 +104,7 @@ def _properties(details: ShowForm, job: JobForm | None) -> Iterator[tuple[str, o
     if work := describe_cancelled_work(details):
         yield "work", work
     yield from _resolution_properties(details)
-    yield ("triggered" if is_manual(details) else "planned for"), first_due(details)
-    if details.period:
-        yield "period", details.period.full_label
+    yield from _time_properties(details)
     if details.attempts and (pod := details.attempts[-1].worker_pod):
         yield "worker pod", Verbatim(pod.label)
     if details.caught_up:
@@ -117,6 +115,14 @@ def _properties(details: ShowForm, job: JobForm | None) -> Iterator[tuple[str, o
     for assignment in parameter_assignments(details):
         yield "parameter", Verbatim(assignment)
     yield from _retry_properties(details)
+
+
+def _time_properties(details: ShowForm) -> Iterator[tuple[str, object]]:
+    yield ("triggered" if is_manual(details) else "planned for"), first_due(details)
+    if details.shifted_to:
+        yield "shifted to", details.shifted_to
+    if details.period:
+        yield "period", details.period.full_label
 
 
 def _resolution_properties(details: ShowForm) -> Iterator[tuple[str, object]]:

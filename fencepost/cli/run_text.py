@@ -31,13 +31,14 @@ def runs(rows: Sequence[AnyRun], *, is_filtered: bool = True) -> Page:
 
 def run_row(row: AnyRun) -> tuple[object, ...]:
     """Return the cells for `RUN_HEADINGS`."""
+    shift_notes = [f"shifted to {row.shifted_to}"] if not isinstance(row, RangeForm) and row.shifted_to else []
     return (
         printed_name(row),
         first_due(row),
         styled_state(row),
         attempt_duration(last_attempt(row)),
         row.run_id,
-        "; ".join(state_notes(row)),
+        "; ".join((*state_notes(row), *shift_notes)),
     )
 
 

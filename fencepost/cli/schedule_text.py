@@ -27,7 +27,7 @@ def schedules(rows: Sequence[ScheduleForm]) -> Page:
                 row.timezone,
                 row.pool,
                 row.enabled,
-                row.next and RelativeTime(row.next.at),
+                row.next and RelativeTime(row.next.shifted_to or row.next.at),
             ),
             *(row.last and _last_result(row.last), row.last and RelativeTime(row.last.at), _problem(row)),
         )
@@ -144,25 +144,18 @@ def _delivery_notes(row: DeliveryOrRange) -> Iterator[str]:
 
 def planned(rows: Sequence[PlannedForm]) -> Page:
     """Format upcoming occurrences, with their explanations if present. LOCAL is in the schedule's time zone."""
+    columns: dict[str, list[object]] = {"AT": [row.at for row in rows], "LOCAL": [row.local for row in rows]}
+    if any(row.shifted_local for row in rows):
+        columns["SHIFTED TO"] = [row.shifted_local or None for row in rows]
     explained = [row for row in rows if isinstance(row, ExplainedForm)]
-    if not explained:
-        return [
-            Table(
-                ("AT", "LOCAL", "RULE"),
-                [(row.at, row.local, row.rule) for row in rows],
-                empty="No upcoming occurrences.",
-            )
-        ]
-    has_jitter = any(row.starts for row in explained)
-    cells = [
-        (
-            *(row.at, row.local, "waits" if row.skipped in WAITING else row.skipped is None),
-            *([row.starts or None] if has_jitter else []),
-            *(row.rule, row.because),
-        )
-        for row in explained
-    ]
-    return [Table(("AT", "LOCAL", "RUNS", *(["STARTS"] if has_jitter else []), "RULE", "BECAUSE"), cells)]
+    if explained:
+        columns["RUNS"] = ["waits" if row.skipped in WAITING else row.skipped is None for row in explained]
+    if any(row.starts for row in explained):
+        columns["STARTS"] = [row.starts or None for row in explained]
+    columns["RULE"] = [row.rule for row in rows]
+    if explained:
+        columns["BECAUSE"] = [row.because for row in explained]
+    return [Table(tuple(columns), list(zip(*columns.values(), strict=True)), empty="No upcoming occurrences.")]
 
 
 def why(rows: Sequence[WhyForm], schedule: str = "NS/NAME") -> Page:
@@ -177,6 +170,5 @@ def why(rows: Sequence[WhyForm], schedule: str = "NS/NAME") -> Page:
 
 
 def _explanation(row: WhyForm) -> str:
-    return (
-        f"{row.says}; reason given: {row.resolution.because}" if row.resolution and row.resolution.because else row.says
-    )
+    text = f"shifted to {row.shifted_to}; {row.says}" if row.shifted_to else row.says
+    return f"{text}; reason given: {row.resolution.because}" if row.resolution and row.resolution.because else text

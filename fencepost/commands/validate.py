@@ -94,13 +94,16 @@ def print_schema(_: Namespace) -> Exit:
 def format_report(report: Report, *, json: bool) -> str:
     if json:
         return as_json(msgspec.to_builtins(report))
+    has_shift = any(row.shifted_local for row in report.schedules)
     rows = [
         (
             row.schedule,
             f"after {row.after}" if row.after else "manual" if row.manual else row.at,
             row.local,
+            *([row.shifted_local or None] if has_shift else []),
             row.frequency or None,
         )
         for row in report.schedules
     ]
-    return plain([Table(("SCHEDULE", "NEXT", "LOCAL", "FREQUENCY"), rows, empty="valid; no schedules")])
+    headings = ("SCHEDULE", "NEXT", "LOCAL", *(["SHIFTED TO"] if has_shift else []), "FREQUENCY")
+    return plain([Table(headings, rows, empty="valid; no schedules")])

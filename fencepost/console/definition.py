@@ -91,6 +91,9 @@ def _policies(schedule: ScheduleForm) -> Iterator[tuple[str, str, bool]]:
     yield "Attempts", str(schedule.attempts or "until the deadline"), False
     if schedule.exclude:
         yield "Excluded", ", ".join(schedule.exclude), False
+    if shift := schedule.shift:
+        further = f", and then {shift.days} more" if shift.days else ""
+        yield "Shift", f"to the {shift.to} business day{further}", False
     yield "Pool", schedule.pool, False
     yield "Retention", duration(schedule.retention_s), False
 

@@ -39,6 +39,7 @@ SKIP_REASONS: Final = MappingProxyType(
         "excluded": "excluded by the schedule",
         "frozen": "edited while the cluster was frozen",
         "missed_window": "could not start in time, and was not caught up",
+        "no_business_day": "no business day within 31 days",
         "not_succeeded": "its upstream had no recorded success",
         "overlap": "an earlier run had not finished",
         "period_held": "its period was held, or possibly held",
@@ -46,6 +47,7 @@ SKIP_REASONS: Final = MappingProxyType(
         "queue_full": "the queue was full",
         "restored": "may have run before the cluster was restored",
         "shadow": "shadow mode",
+        "shift_removed": "shift or the schedule was removed while it waited",
         "superseded": "replaced by a later run",
         "unresolved": "stop requested but not confirmed",
         "unrecorded": "no run was recorded",
@@ -91,6 +93,7 @@ class RunRow:
     blocked_by: str | None
     resolution: ResolutionForm | None = None
     is_outstanding: bool = False
+    shifted_to: str | None = None
 
 
 def run_rows(rows: Iterable[AnyRun], status: StatusForm | None = None) -> list[RunRow]:
@@ -124,6 +127,7 @@ class UpcomingRow:
     skipped: str | None
     because: str
     more: bool = False
+    shifted_to: str | None = None
 
     @property
     def label(self) -> str:
@@ -141,9 +145,11 @@ def upcoming_rows(rows: Sequence[ExplainedForm], limit: int | None) -> list[Upco
         group, reason = list(same), because or ""
         if skipped is not None:
             until = group[-1].at if len(group) > 1 else None
-            merged.append(UpcomingRow(group[0].at, until, len(group), skipped, reason))
+            merged.append(
+                UpcomingRow(group[0].at, until, len(group), skipped, reason, shifted_to=group[0].shifted_to or None)
+            )
         else:
-            merged += [UpcomingRow(row.at, None, 1, None, reason) for row in group]
+            merged += [UpcomingRow(row.at, None, 1, None, reason, shifted_to=row.shifted_to or None) for row in group]
     if limit is not None and len(merged) > limit + 1:
         rest = merged[limit:]
         merged = [
@@ -207,6 +213,7 @@ def _run_row(run: AnyRun, status: StatusForm | None) -> RunRow:
         blocked_by=blocking_run(run),
         resolution=run.resolution or None,
         is_outstanding=bool(run.outstanding),
+        shifted_to=None if isinstance(run, RangeForm) else run.shifted_to or None,
     )
 
 

@@ -123,7 +123,7 @@ def _creation_step(run: ShowForm, event: EventForm) -> Step:
     if title != "Due":
         return Step(event.at, title, f"by {event.actor}", event.evidence or "")
     late = f"recorded {duration(run.late_s)} later" if run.late_s and run.late_s >= 1 else ""
-    return Step(run.scheduled_for, title, _comma_join(late, "caught up" if run.caught_up else ""))
+    return Step(run.shifted_to or run.scheduled_for, title, _comma_join(late, "caught up" if run.caught_up else ""))
 
 
 def _current_step(run: ShowForm, pool_problem: str | None) -> Iterator[Step]:

@@ -90,9 +90,10 @@ class RunFields(Struct, frozen=True, kw_only=True):
 
     Attributes:
         timezone: the schedule's current time zone.
+        shifted_to: present if `shift` moved the occurrence from `scheduled_for` to this time.
         idempotency_key: identifies the occurrence to jobs and endpoints; the same on every attempt.
         caught_up: the catch-up policy that allowed a late run; null if it was on time.
-        late_s: seconds from the scheduled time, or a postponed job's due time, to the run's creation; null for a manual run.
+        late_s: seconds from the scheduled, shifted or postponed time to the run's creation; null for a manual run.
         beside: it runs concurrently, without taking the schedule's overlap slot.
         pool: worker pool.
         endpoint: destination of a delivery; null for other runs.
@@ -109,6 +110,7 @@ class RunFields(Struct, frozen=True, kw_only=True):
     schedule_id: str
     timezone: str
     scheduled_for: str | None
+    shifted_to: str | UnsetType = UNSET
     triggered_at: str | UnsetType = UNSET
     run_id: str
     idempotency_key: str

@@ -45,7 +45,19 @@ class BlockedForm(Struct, frozen=True):
     command: str | None = None
 
 
-class PlannedForm(Struct, frozen=True):
+class ShiftFields(Struct, frozen=True, kw_only=True):
+    """Where `shift` moves an occurrence.
+
+    Attributes:
+        shifted_to: present if it is due at this time instead of `at`.
+        shifted_local: the same time in the schedule's time zone.
+    """
+
+    shifted_to: str | UnsetType = UNSET
+    shifted_local: str | UnsetType = UNSET
+
+
+class PlannedForm(ShiftFields, frozen=True):
     """A planned occurrence."""
 
     at: str
@@ -57,8 +69,8 @@ class ExplainedForm(PlannedForm, frozen=True):
     """A planned or skipped occurrence, with the reason.
 
     Attributes:
-        skipped: `dst_gap`, `excluded`, `earlier_definition`, `period_held` or a `BlockedForm` reason; null if it will
-            run. With `frozen` and `no_task` it waits and may run later.
+        skipped: `dst_gap`, `excluded`, `no_business_day`, `shift_removed`, `earlier_definition`, `period_held` or a
+            `BlockedForm` reason; null if it will run. With `frozen` and `no_task` it waits and may run later.
         because: explanation of the rule that applied; null if none did.
         starts: start time including jitter, if the schedule has any.
     """
@@ -77,6 +89,7 @@ class UpcomingForm(Struct, frozen=True):
         skipped: see `ExplainedForm`, also for `because`.
         starts: during a freeze, the number of occurrences that unfreezing now would start.
         blocked_by: the unfinished run that holds the schedule's overlap slot.
+        shifted_to: present if `shift` makes it due at this time instead of `at`.
     """
 
     namespace: str
@@ -88,6 +101,7 @@ class UpcomingForm(Struct, frozen=True):
     because: str | None
     starts: int | UnsetType = UNSET
     blocked_by: str | None = None
+    shifted_to: str | UnsetType = UNSET
 
 
 class WhyForm(Struct, frozen=True):
@@ -104,6 +118,7 @@ class WhyForm(Struct, frozen=True):
             while that is undecided.
         resolution: present if a person has resolved it.
         period: that of its run, under `once`.
+        shifted_to: present if `shift` moved its run, or will move it, from `at` to this time.
     """
 
     at: str
@@ -113,6 +128,7 @@ class WhyForm(Struct, frozen=True):
     launch: Launch | None = None
     resolution: ResolutionForm | UnsetType = UNSET
     period: RunPeriodForm | UnsetType = UNSET
+    shifted_to: str | UnsetType = UNSET
 
 
 class RunEndForm(Struct, frozen=True):

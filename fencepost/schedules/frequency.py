@@ -16,7 +16,9 @@ _MONTHS_PER_YEAR: Final = 12
 def describe_frequency(spec: ScheduleSpec, today: date) -> str:
     """Return text such as "5 times a week" for a schedule that has a calendar of its own."""
     text = _describe_trigger(spec.trigger, today)
-    if spec.exclude:
+    if spec.shift:
+        text += ", on business days"
+    elif spec.exclude:
         text += ", unless excluded"
     if spec.max_runs is not None:
         text += f", at most {_times(spec.max_runs)} in all"

@@ -5,24 +5,29 @@ from datetime import datetime
 from graphlib import CycleError, TopologicalSorter
 
 from msgspec import UNSET, Struct, UnsetType
+from msgspec.structs import replace
 
 from fencepost.errors import InputError
 from fencepost.models.definitions import ApplyBody
-from fencepost.runner.calendar import BadExpression, check_timing, next_run, timing_of
+from fencepost.models.schedules import ShiftFields
+from fencepost.runner.calendar import BadExpression, Occurrence, Timing, check_timing, next_run, occurrences, timing_of
 from fencepost.runner.calendar.local_clock import format_local_time
+from fencepost.runner.calendar.shifting import moved_ms
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.definitions.notes.schedule import collect_notes
 from fencepost.runner.management.definitions.notify import rule_spec
 from fencepost.runner.management.definitions.policies import InvalidDefinition
 from fencepost.runner.management.definitions.schedule import calendar_warnings, spec_of, target_warning
 from fencepost.runner.management.definitions.triggers import Calendars
-from fencepost.runner.schedule_spec import After, Manual, ScheduleSpec
+from fencepost.runner.management.forms.due_times import without_skips
+from fencepost.runner.planning.moves import Placed, place
+from fencepost.runner.schedule_spec import After, Manual, Moves, ScheduleSpec
 from fencepost.schedules.frequency import describe_frequency
 from fencepost.schedules.once_checks import check_once
 from fencepost.worker.protocol.kinds import endpoint_of
 
 
-class NextOccurrence(Struct, frozen=True):
+class NextOccurrence(ShiftFields, frozen=True):
     """When a schedule would first be due if it were created now, before jitter.
 
     Attributes:
@@ -86,10 +91,14 @@ def _next_occurrence(spec: ScheduleSpec, now_ms: int) -> NextOccurrence:
     if isinstance(spec.trigger, After):
         return NextOccurrence(name, after=f"{spec.namespace}/{spec.trigger.schedule}")
     timing = timing_of(spec, now_ms // 1000 * 1000)
-    if upcoming := next_run(timing, now_ms):
+    if upcoming := _first_run(timing, now_ms):
         local = format_local_time(upcoming.at_ms, timing.zone)
         since = datetime.fromtimestamp(max(now_ms, spec.start_ms or 0) // 1000, timing.zone).date()
-        return NextOccurrence(name, format_timestamp(upcoming.at_ms), local, frequency=describe_frequency(spec, since))
+        row = NextOccurrence(name, format_timestamp(upcoming.at_ms), local, frequency=describe_frequency(spec, since))
+        if upcoming.due_ms == upcoming.at_ms:
+            return row
+        shifted_local = format_local_time(upcoming.due_ms, timing.zone)
+        return replace(row, shifted_to=format_timestamp(upcoming.due_ms), shifted_local=shifted_local)
     if timing.is_within_end(now_ms):  # a finished schedule stays valid, or files would start to fail as they age
         try:
             check_timing(timing, now_ms)
@@ -97,6 +106,20 @@ def _next_occurrence(spec: ScheduleSpec, now_ms: int) -> NextOccurrence:
             if next_run(timing_of(spec, 0), 0) is None:
                 raise InputError(f"schedule {name}: {error}") from error
     return NextOccurrence(name)
+
+
+def _first_run(timing: Timing, now_ms: int) -> Placed | None:
+    """Return the first occurrence that a schedule runs if it is created now."""
+    if timing.shift is None:
+        found = next_run(timing, now_ms)
+        return None if found is None else Placed(found.at_ms, found.at_ms)
+
+    def place_new(occurrence: Occurrence) -> Placed:
+        # A new schedule moves nothing into the past.
+        is_unmoved = (moved_ms(timing, occurrence.at_ms) or occurrence.at_ms) <= now_ms
+        return place(timing, Moves(unmoved_until_ms=occurrence.at_ms if is_unmoved else 0), occurrence)
+
+    return next(without_skips(map(place_new, occurrences(timing, now_ms))), None)
 
 
 def _check_cycles(rows: Sequence[NextOccurrence]) -> None:

@@ -22,6 +22,7 @@ from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.open_attempts import WorkerAttempts
 from fencepost.runner.owner.local_times import fixed_offset_s
 from fencepost.runner.ports import CheckpointCache
+from fencepost.runner.shifted_runs import shifted_to
 from fencepost.runner.workers.contact import AttemptKey
 from fencepost.runner.workers.registry import PollItem
 from fencepost.worker.protocol import (
@@ -258,6 +259,7 @@ def build_claim(
         is_last_attempt=is_last,
         idempotent=_idempotent_for_claim(db, memory, run),
         utc_offset_s=UNSET if offset_s is None else offset_s,
+        shifted_to=shifted_to(run),
     )
 
 

@@ -18,7 +18,7 @@ from tests.contracts.management_rig import (
     Rig,
     serving,
 )
-from tests.support import occurrences
+from tests.support import occurrences, payroll
 from tests.support.deployments import hourly
 from tests.support.occurrences import FIXED, HOURLY, ScheduleDriver
 from tests.support.required import JOB, schedule, site_with
@@ -68,6 +68,24 @@ async def held_period():
         site.advance(24)
         await at.ask(200, "POST /v1/trigger?because=test", occurrences.NAME | {"force": True}, key=site.key())
         await at.ask(200, "POST /v1/apply", {"schedules": [daily | {"start": occurrences.at(96)}]}, key=site.key())
+    return at
+
+
+async def shifted_payday():
+    """Read a payday before and after `shift` has moved its run; return the rig."""
+    site = await payroll.Payroll.declared(payroll.PREVIOUS, payroll.PAYSLIPS)
+    site.live.contacts = None
+    async with serving(site.owner) as at:
+        site.live_until("01-23 08:30")
+        for path in ("next?namespace=demo&name=tick", "next?namespace=demo&name=tick&explain=true", "schedules"):
+            await at.ask(200, f"GET /v1/{path}")
+        await at.ask(200, "GET /v1/upcoming")
+        site.live_until("01-23 12:00")
+        await at.ask(200, "GET /v1/why?namespace=demo&name=tick&to=2026-01-23T12:00:00Z")
+        await at.ask(200, "GET /v1/runs")
+        await at.ask(200, f"GET /v1/runs/{site.record('01-25').run_id}")
+        await site.edit(shift={"to": "next", "days": 1})
+        await at.ask(200, "GET /v1/schedules/demo/tick")
     return at
 
 

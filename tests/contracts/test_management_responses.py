@@ -40,6 +40,7 @@ async def test_every_status_of_every_path_matches_the_document(monkeypatch: pyte
         recovery_scenarios.required_work,
         recovery_scenarios.refused_reruns,
         recovery_scenarios.held_period,
+        recovery_scenarios.shifted_payday,
         recovery_scenarios.unfinished_manual_run,
     ):
         at.members |= (await scenario()).members

@@ -5,6 +5,7 @@ import json
 from pathlib import Path
 from typing import Any
 
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from contracts.generator.scheduler import HEADERS, OPTIONAL, document, text
@@ -19,7 +20,7 @@ from tests.support.receiver import delivery_claim, receiver, run_delivery, webho
 HERE = Path(__file__).parent
 YAML = HERE.parents[1] / "contracts" / "openapi" / "scheduler.yaml"
 VECTORS: dict[str, Any] = json.loads((HERE / "webhook_vectors.json").read_text())
-FROZEN = "5466375963062305a37e9d8a8147c154d94a4143b369299d8c6ec9f5424ed462"
+FROZEN = "3ce1c4277dc169948a4f134be5f1b30909e095b57163f457ab4ccba2c4521164"
 OF_THE_CONNECTION = {"host", "content-length", "content-type", "accept", "accept-encoding", "user-agent", "connection"}
 
 
@@ -72,12 +73,13 @@ async def test_a_worker_sends_only_documented_headers(tmp_path: Path) -> None:
     write_secret(tmp_path, "key", VECTORS["delivery"]["secrets"][0])
     made = replace(delivery_claim("", sign_with=("key",)), idempotency_key=VECTORS["keys"][0]["key"])
     async with receiver() as at, webhook_engine(tmp_path) as engine:
-        for secrets in (("key",), ()):
+        for secrets, shifted_to in ((("key",), "2025-12-31T00:00:00Z"), ((), UNSET)):
             assert made.endpoint is not None
-            await run_delivery(engine, replace(made, endpoint=replace(made.endpoint, url=at.url, sign_with=secrets)))
+            endpoint = replace(made.endpoint, url=at.url, sign_with=secrets)
+            await run_delivery(engine, replace(made, endpoint=endpoint, shifted_to=shifted_to))
     signed, unsigned = at.received
     assert set(signed.names()) - OF_THE_CONNECTION == {name.lower() for name in HEADERS}
     assert set(signed.names()) - set(unsigned.names()) == {name.lower() for name in OPTIONAL}
     for name, (_, schema) in HEADERS.items():
         assert list(validation_errors(schema, signed[name], document())) == []
-    assert set(RESERVED_HEADERS) == set(HEADERS)
+    assert {*RESERVED_HEADERS, "X-Shifted-To"} == set(HEADERS)

@@ -40,6 +40,7 @@ from fencepost.worker.engine.secret_files import SecretFiles
 from fencepost.worker.outcome import Outcome, Receipt, refused_outcome
 from fencepost.worker.ports import Clock
 from fencepost.worker.protocol import Claim, CommandTarget, SecretName, StreamName
+from fencepost.worker.shifted_time import shifted_local_time
 
 INHERITED_VARIABLES: Final = ("PATH", "HOME", "LANG", "TZ")
 _CRON_DEFAULTS: Final = {"PATH": "/usr/bin:/bin", "SHELL": "/bin/sh"}
@@ -465,6 +466,8 @@ def attempt_environment(claim: Claim, token: int) -> dict[str, str]:
         zone = timezone(timedelta(seconds=claim.utc_offset_s))
         local_time = datetime.fromisoformat(claim.scheduled_for).astimezone(zone)
         variables["FENCEPOST_SCHEDULED_FOR_LOCAL"] = local_time.isoformat()
+        shifted = datetime.fromisoformat(claim.shifted_to or claim.scheduled_for)
+        variables["FENCEPOST_SHIFTED_TO"] = shifted_local_time(local_time, shifted).isoformat()
     return variables
 
 

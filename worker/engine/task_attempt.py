@@ -45,6 +45,7 @@ def build_run(claim: Claim, token: int, now_ms: int) -> Run:
         task=target.task,
         job_id=job_id_of(claim.schedule),
         utc_offset=None if claim.utc_offset_s is UNSET else timedelta(seconds=claim.utc_offset_s),
+        _shifted_instant=None if claim.shifted_to is UNSET else datetime.fromisoformat(claim.shifted_to),
         _retry_on=None if target.retry_on is UNSET else target.retry_on,
         _is_last_attempt=None if claim.is_last_attempt is UNSET else claim.is_last_attempt,
         _idempotent=None if claim.idempotent is UNSET else claim.idempotent,

@@ -117,6 +117,7 @@ def _build_run(request: Request) -> Run:
     """Build the task's `Run` from the request and the FENCEPOST_* environment variables."""
     deadline_ms = request["deadline_ms"]
     offset_s = request.get("utc_offset_s")
+    shifted_to = os.environ.get("FENCEPOST_SHIFTED_TO")
     return Run(
         id=os.environ["FENCEPOST_RUN_ID"],
         instant=datetime.fromisoformat(os.environ["FENCEPOST_SCHEDULED_FOR"]),
@@ -127,6 +128,7 @@ def _build_run(request: Request) -> Run:
         task=request["task"],
         job_id=job_id_of(os.environ["FENCEPOST_SCHEDULE"]),
         utc_offset=None if offset_s is None else timedelta(seconds=offset_s),
+        _shifted_instant=None if shifted_to is None else datetime.fromisoformat(shifted_to),
         _retry_on=request.get("retry_on"),
         _is_last_attempt=request.get("is_last_attempt"),
         _idempotent=request.get("idempotent"),

@@ -27,7 +27,7 @@ RESERVED_HEADERS: Final = (
     *("X-Idempotency-Key", "X-Schedule-Id", "X-Run-Id", "X-Attempt", "X-Scheduled-For"),
     *("webhook-id", "webhook-timestamp", *SIGNATURES),
 )
-"""The headers defined in `contracts/openapi/scheduler.yaml`, which an endpoint cannot override."""
+"""The headers of every delivery in `contracts/openapi/scheduler.yaml`, which an endpoint cannot override."""
 
 _NON_SECRET_HEADERS: Final = frozenset({"content-type", "accept", "user-agent"})
 _DISCORD_HOSTS: Final = ("discord.com", "*.discord.com", "discordapp.com", "*.discordapp.com")
@@ -159,7 +159,7 @@ def _endpoint_headers(
 
 def _contract_headers(claim: Claim, now_ms: int) -> dict[str, str]:
     """Return the standard headers of every delivery: idempotency key, run identity and timestamp."""
-    return {
+    headers = {
         "Accept-Encoding": "identity",
         "X-Idempotency-Key": claim.idempotency_key,
         "X-Schedule-Id": claim.binding.schedule_id,
@@ -169,6 +169,9 @@ def _contract_headers(claim: Claim, now_ms: int) -> dict[str, str]:
         "webhook-id": claim.idempotency_key,
         "webhook-timestamp": str(now_ms // 1000),
     }
+    if claim.shifted_to:
+        headers["X-Shifted-To"] = claim.shifted_to
+    return headers
 
 
 def _signature_header(key: str, body: bytes, signing: Mapping[str, str], now_ms: int) -> str:

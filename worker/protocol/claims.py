@@ -55,6 +55,7 @@ class Claim(Struct, frozen=True):
         is_last_attempt: for a task, whether a failure would use up the run's attempts. It affects only messages.
         idempotent: the run's effective setting, if it has one. It affects only messages.
         utc_offset_s: of the schedule's time zone at `scheduled_for`, if the cluster knows it.
+        shifted_to: the time to which `shift` has moved the occurrence, if that differs from `scheduled_for`.
     """
 
     binding: Binding
@@ -67,3 +68,4 @@ class Claim(Struct, frozen=True):
     is_last_attempt: bool | UnsetType = UNSET
     idempotent: bool | UnsetType = UNSET
     utc_offset_s: Annotated[int, Meta(gt=-86_400, lt=86_400)] | UnsetType = UNSET
+    shifted_to: str | UnsetType = UNSET

@@ -26,6 +26,8 @@ _SKIP_REASONS: Final[Mapping[str | None, str]] = {
     "earlier_definition": "an earlier definition covered that period",
     "period_held": "its period was held, or possibly held",
     "period_omitted": "an edit left its period without an occurrence",
+    "no_business_day": "there was no business day within 31 days",
+    "shift_removed": "`shift` or the schedule was removed while it waited for a business day",
     "upstream_settled": "a manual run did the work of the schedule before it",
     "unknown_times": "a wrong clock passed over that period",
 }

@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterator
 from itertools import islice
 from typing import Final, NamedTuple
 
-from fencepost.runner.calendar import next_run, plan
+from fencepost.runner.calendar import Timing, next_run, plan
 from fencepost.runner.calendar.periods import Unit
 from fencepost.runner.calendar.timestamps import parse_utc_ms
 from fencepost.runner.calendar.wall import DAY_S
@@ -29,6 +29,8 @@ from fencepost.runner.management.advice.manual_params import has_default_params,
 from fencepost.runner.management.advice.manual_period import LocalTime, ManualPeriod
 from fencepost.runner.management.advice.repeat_evidence import MAX_DEPENDANTS
 from fencepost.runner.management.advice.waiting_occurrences import find_waiting, resolve_waiting_command
+from fencepost.runner.management.forms import due_times
+from fencepost.runner.planning import moves
 from fencepost.runner.schedule_spec import max_lateness_ms
 
 OTHER_PARAMS: Final = "this run has other parameters, so check whether it is the same work"
@@ -210,20 +212,31 @@ def _coming_occurrences(commit: Commit, period: ManualPeriod) -> Iterator[_Other
     db, head, root, timing = commit.tables, commit.head, period.root, period.timing
     if timing is None or root.spec.shadow or period.schedule.spec.shadow:
         return
-    after_ms = max(root.watermark_ms, head.now_ms - max_lateness_ms(root.spec) - 1)
-    times_ms = list(plan(timing, root.spec.catch_up, after_ms, head.now_ms).due)
-    if (following := next_run(timing, max(root.watermark_ms, head.now_ms))) is not None:
-        times_ms.append(following.at_ms)
-    for due_ms in islice(filter(period.span.covers, times_ms), MAX_NEARBY):
+    for due_ms in islice(filter(period.span.covers, _coming_times_ms(root, timing, head.now_ms)), MAX_NEARBY):
         if surplus.is_surplus(db, head, period.schedule, due_ms) or is_blocked(commit, period.schedule, due_ms):
             continue
         if (other := _describe_coming(commit, period, due_ms)) is not None:
             yield other
 
 
-def _describe_coming(commit: Commit, period: ManualPeriod, due_ms: int) -> _Other | None:
+def _coming_times_ms(root: Schedule, timing: Timing, now_ms: int) -> Iterator[int]:
+    """Yield the scheduled times that a catch-up would run, those that wait for their shifted times, and the next."""
+    after_ms = now_ms - max_lateness_ms(root.spec) - 1
+    if root.is_shifted:
+        for each in due_times.without_skips(moves.upcoming(root, after_ms)):
+            yield each.at_ms
+            if min(each.at_ms, each.due_ms) > now_ms:
+                return
+        return
+    yield from plan(timing, root.spec.catch_up, max(root.watermark_ms, after_ms), now_ms).due
+    if (following := next_run(timing, max(root.watermark_ms, now_ms))) is not None:
+        yield following.at_ms
+
+
+def _describe_coming(commit: Commit, period: ManualPeriod, at_ms: int) -> _Other | None:
     """Return None if a pause with an end will leave the occurrence out."""
-    schedule, time = period.schedule, period.time_of_occurrence(due_ms)
+    schedule, time = period.schedule, period.time_of_occurrence(at_ms)
+    due_ms = due_times.due_ms(period.root, at_ms)
     occurrence = f"the occurrence due {format_timestamp(due_ms)}"
     is_past = due_ms <= commit.head.now_ms
     for link in _chain_of(commit.tables, schedule):
@@ -239,9 +252,9 @@ def _describe_coming(commit: Commit, period: ManualPeriod, due_ms: int) -> _Othe
         return _Other(time, description, is_certain=False)
     if schedule.schedule_id != period.root.schedule_id:
         description = f"{occurrence} will also run, after {period.root.spec.qualified_name}"
-        return _Other(time, description, _pause_of_dependant(commit, period, due_ms))
+        return _Other(time, description, _pause_of_dependant(commit, period, at_ms))
     if is_past:
-        remedy = _cancellation(occurrence_run_id(commit.head, schedule, due_ms))
+        remedy = _cancellation(occurrence_run_id(commit.head, schedule, at_ms))
     else:
         remedy = _pause(schedule, due_ms + 1_000)
     if commit.cache.dependants(*schedule.spec.full_name):
@@ -252,7 +265,7 @@ def _describe_coming(commit: Commit, period: ManualPeriod, due_ms: int) -> _Othe
 def _pause_of_dependant(commit: Commit, period: ManualPeriod, due_ms: int) -> str:
     """The upstream may finish at any time, so the pause lasts until the following occurrence is due."""
     following = None if period.timing is None else next_run(period.timing, due_ms)
-    remedy = _pause(period.schedule, None if following is None else following.at_ms)
+    remedy = _pause(period.schedule, None if following is None else due_times.due_ms(period.root, following.at_ms))
     if earlier := find_waiting(commit, period.schedule, lambda at_ms: at_ms < due_ms):
         remedy = f"let the occurrence due {earlier.latest} run first, and only then {remedy}"
     return f"{remedy}, which works only if its upstream finishes during that pause"

@@ -36,7 +36,9 @@ from fencepost.runner.management.advice.outstanding import describe, without_pol
 from fencepost.runner.management.advice.period_holders import describe_holder, holder_run
 from fencepost.runner.management.advice.repeat_evidence import backfill_action
 from fencepost.runner.management.advice.waiting_occurrences import find_waiting
+from fencepost.runner.management.forms import due_times
 from fencepost.runner.owner.local_times import manual_offset_s, occurrence_offset_s, run_offset_s
+from fencepost.runner.planning.moves import Placed
 
 MAX_EXAMINED: Final = 400
 """How many occurrences, or records of an `id`, one search reads. A year has fewer days."""
@@ -129,6 +131,10 @@ class TriggerPeriod:
     def next_time_ms(self, after_ms: int) -> int | None:
         found = None if self._timing is None or self.root.reached_max_runs else next_run(self._timing, after_ms)
         return None if found is None else found.at_ms
+
+    def first_unplanned(self) -> Placed | None:
+        is_planning = self.root.enabled and not self.root.spec.shadow and not self.root.reached_max_runs
+        return next(due_times.unplanned_runs(self.root), None) if is_planning and self._timing is not None else None
 
 
 def find_objections(period: TriggerPeriod, *, besides: Run | None = None) -> Iterator[Objection]:
@@ -236,7 +242,7 @@ def _open_records(commit: Commit, schedule: Schedule) -> Iterator[tuple[Run | Sk
 
 def _check_earlier_occurrences(period: TriggerPeriod) -> Objection | None:
     """Find an earlier period whose occurrence has no run yet."""
-    commit, root = period.commit, period.root
+    commit = period.commit
     if (
         waiting := find_waiting(commit, period.schedule, is_wanted=lambda at_ms: _is_earlier(period, at_ms))
     ) is not None:
@@ -244,11 +250,13 @@ def _check_earlier_occurrences(period: TriggerPeriod) -> Objection | None:
         assert due_ms is not None, "it was formatted from a time"
         fix = f"it waits for {waiting.upstream}; see `fencepost show {waiting.run_id}`"
         return _earlier_period(period, period.date_of_time(due_ms), "is still to run", fix)
-    unplanned_ms = period.next_time_ms(root.watermark_ms) if root.enabled and not root.spec.shadow else None
-    if unplanned_ms is None or unplanned_ms > commit.now_ms or not _is_earlier(period, unplanned_ms):
+    unplanned = period.first_unplanned()
+    if unplanned is None or unplanned.at_ms > commit.now_ms or not _is_earlier(period, unplanned.at_ms):
         return None
     fix = "its occurrence is not planned yet, so try again in a moment, or see `fencepost status`"
-    return _earlier_period(period, period.date_of_time(unplanned_ms), "is still to run", fix)
+    if unplanned.due_ms > commit.now_ms:
+        fix = f"it is shifted to {format_timestamp(unplanned.due_ms)}, and will run then"
+    return _earlier_period(period, period.date_of_time(unplanned.at_ms), "is still to run", fix)
 
 
 def _is_earlier(period: TriggerPeriod, at_ms: int) -> bool:
@@ -268,8 +276,8 @@ def _check_calendar(period: TriggerPeriod) -> Objection | None:
     problem = f"the schedule has no occurrence in {period.name}, so a manual run is an extra one"
     if is_over:
         problem += ", beyond max_runs"
-    elif (next_ms := period.next_time_ms(period.commit.now_ms)) is not None:
-        problem += f"; the next is due {format_timestamp(next_ms)}"
+    elif (next_ms := period.next_time_ms(due_times.past_until_ms(period.root, period.commit.now_ms))) is not None:
+        problem += f"; the next is due {format_timestamp(due_times.due_ms(period.root, next_ms))}"
     name = period.schedule.spec.qualified_name
     fix = f"to find an earlier period that did not run, see `fencepost runs --schedule {name}`; {_MANUAL}"
     return Objection(PERIOD_WITHOUT_OCCURRENCE, problem, fix)

@@ -5,17 +5,16 @@
 import heapq
 import json
 import sqlite3
-from collections.abc import Collection, Iterator
+from collections.abc import Collection
 from contextlib import suppress
 from typing import Final
 
-from fencepost.runner.calendar import BadExpression, next_run, timing_of
+from fencepost.runner.calendar import BadExpression
 from fencepost.runner.checkpoint.apply.freeze import current_freeze
-from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.tables import coverage, queries, required_chains, time_jumps
 from fencepost.runner.checkpoint.tables.schema import IS_DEFINED_SCHEDULE
 from fencepost.runner.checkpoint.tables.slices import SLICE_ROWS, Sliced, batches
-from fencepost.runner.schedule_spec import After, Manual
+from fencepost.runner.management.forms.due_times import unplanned_runs
 
 CALENDARS_PER_SLICE: Final = 20
 """A rare date takes milliseconds to find."""
@@ -27,21 +26,6 @@ _DEFINED_AFTER: Final = (
 _REQUIRED_BELOW: Final = f"{required_chains.chains_through()} SELECT DISTINCT required_id, within_ms FROM chains"
 _NAMES: Final = "SELECT namespace, name, schedule_id FROM json_each(?) CROSS JOIN schedules ON schedule_id = value"
 _REWINDS: Final = "SELECT from_ms, to_ms FROM time_jumps WHERE to_ms < from_ms"
-
-
-def unplanned_times_ms(root: Schedule) -> Iterator[int]:
-    """Yield the occurrences after a schedule's watermark.
-
-    Raises:
-        BadExpression: it cannot be planned.
-    """
-    if isinstance(root.spec.trigger, After | Manual):
-        return
-    timing = timing_of(root.spec, root.anchor_ms, root.defined_ms, offsets=root.zone_offsets)
-    at_ms = root.watermark_ms
-    while (found := next_run(timing, at_ms)) is not None:
-        at_ms = found.at_ms
-        yield at_ms
 
 
 class FreezeDeadlines:
@@ -121,5 +105,5 @@ def _first_unplanned_ms(db: sqlite3.Connection, schedule_id: str) -> int | None:
             break
         root = upstream
     with suppress(BadExpression):
-        return next(unplanned_times_ms(root), None)
+        return next((each.due_ms for each in unplanned_runs(root)), None)
     return None

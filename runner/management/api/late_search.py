@@ -32,11 +32,14 @@ from fencepost.runner.checkpoint.tables.outstanding import TASK_PREFIX
 from fencepost.runner.checkpoint.tables.required_chains import chains_through, shortest_limit_ms
 from fencepost.runner.checkpoint.tables.schema import JOB_RUN, JOB_TASK
 from fencepost.runner.checkpoint.tables.slices import Sliced
-from fencepost.runner.management.api.late_in_freeze import FreezeDeadlines, unplanned_times_ms
+from fencepost.runner.management.api.late_in_freeze import FreezeDeadlines
+from fencepost.runner.management.forms import due_times
 from fencepost.runner.schedule_spec import max_lateness_ms
 
 MAX_EXAMINED: Final = 20
 """Runs of one kind, per schedule or task."""
+MAX_EARLY: Final = 5
+"""How many open runs of each busy schedule are examined for a move to an earlier day."""
 
 
 def _id_bound(at_ms: str) -> str:
@@ -46,11 +49,27 @@ def _id_bound(at_ms: str) -> str:
 
 
 _OPEN: Final = "FROM runs INDEXED BY runs_open WHERE ended_ms IS NULL AND beside IN (0, 1) AND apart IN (0, 1)"
-_HAS_OLD_RUN: Final = f"EXISTS (SELECT 1 {_OPEN} AND schedule_id = value AND run_id < {_id_bound(':now - :shortest')})"
+
+
+def _early_runs(schedule_id: str, due_ms: str) -> str:
+    """Return SQL for the runs that `shift` moved to a time up to `due_ms`, but whose IDs have a later time.
+
+    A move keeps the order of occurrences, so the first that fell due is among the first open runs.
+    """
+    first = f"SELECT run_id, triggered_ms, scheduled_for_ms {_OPEN} AND schedule_id = {schedule_id} LIMIT {MAX_EARLY}"
+    return f"SELECT run_id FROM ({first}) WHERE triggered_ms <= {due_ms} AND scheduled_for_ms > {due_ms}"
+
+
+def _has_old_run(schedule_id: str, due_ms: str) -> str:
+    by_id = f"SELECT 1 {_OPEN} AND schedule_id = {schedule_id} AND run_id < {_id_bound(due_ms)}"
+    return f"(EXISTS ({by_id}) OR EXISTS ({_early_runs(schedule_id, due_ms)}))"
+
+
 _SUSPECTS: Final = (
-    f"{chains_through(_HAS_OLD_RUN)} SELECT DISTINCT namespace, name, required_id FROM chains"
-    f" WHERE EXISTS (SELECT 1 {_OPEN} AND schedule_id = link_id AND run_id < {_id_bound(':now - within_ms')})"
+    f"{chains_through(_has_old_run('value', ':now - :shortest'))} SELECT DISTINCT namespace, name, required_id"
+    f" FROM chains WHERE {_has_old_run('link_id', ':now - within_ms')}"
 )
+_EARLY_RUNS: Final = _early_runs(":id", ":due")
 _IS_REPEAT: Final = (
     "(IFNULL(backlog, 'delayed') != 'delayed' OR reopened_after > 0 OR outstanding_revision IS NOT NULL)"
 )
@@ -143,7 +162,8 @@ def late_span_ms(db: sqlite3.Connection, record: Run | SkipRange) -> tuple[int, 
     else:
         query = "SELECT MAX(at_ms) FROM events WHERE revision = ? AND ordinal = ?"
         ended_ms = db.execute(query, (record.line_revision, record.line_ordinal)).fetchone()[0]
-        late_ms = record.first_ms + lateness.allowed_ms(schedule.spec, schedule.spec.target)
+        due_ms = due_times.due_ms(coverage.root_of(db, schedule), record.first_ms)
+        late_ms = due_ms + lateness.allowed_ms(schedule.spec, schedule.spec.target)
     return None if ended_ms is None or ended_ms < late_ms else (late_ms, ended_ms)
 
 
@@ -198,7 +218,8 @@ def _old_runs(db: sqlite3.Connection, schedule: Schedule, due_ms: int) -> list[R
     rows = db.execute(_FIRST_RUNS, values).fetchall()
     if len(rows) < MAX_EXAMINED:  # otherwise the search would pass over any number of them
         rows += db.execute(_REPEATS, values).fetchall()
-    return queries.runs_by_id(db, [run_id for (run_id,) in rows])
+    rows += db.execute(_EARLY_RUNS, values).fetchall()
+    return queries.runs_by_id(db, list(dict.fromkeys(run_id for (run_id,) in rows)))
 
 
 def _awaited_runs(db: sqlite3.Connection, chain: list[Schedule], upstream: Schedule, due_ms: int) -> list[Run]:
@@ -231,8 +252,8 @@ def _awaits(db: sqlite3.Connection, dependant: Schedule, run: Run) -> bool:
 
 
 def _unplanned_starts_ms(root: Schedule, until_ms: int) -> Iterator[int]:
-    for at_ms in takewhile(lambda each: each <= until_ms, unplanned_times_ms(root)):
-        yield _jittered_ms(root, at_ms)
+    for each in takewhile(lambda each: each.due_ms <= until_ms, due_times.unplanned_runs(root)):
+        yield each.due_ms + _jitter_ms(root, each.at_ms)
 
 
 def _allowed_ms(db: sqlite3.Connection, schedule: Schedule, run: Run) -> int:
@@ -251,16 +272,16 @@ def _start_ms(db: sqlite3.Connection, schedule: Schedule, run: Run) -> int:
     due_ms = run.triggered_ms or run.scheduled_for_ms or 0
     if run.scheduled_for_ms is not None:
         with suppress(BadExpression):
-            due_ms = _jittered_ms(root, due_ms)
+            due_ms += _jitter_ms(root, run.scheduled_for_ms)
     return _before_rewind_ms(db, max(due_ms, min(schedule.created_ms or 0, run.created_ms)))
 
 
-def _jittered_ms(root: Schedule, at_ms: int) -> int:
-    """Compute an occurrence's jittered start again, because a retry replaces the stored one."""
+def _jitter_ms(root: Schedule, at_ms: int) -> int:
+    """Compute an occurrence's jitter again, because a retry replaces the stored start."""
     if not root.spec.jitter_ms:
-        return at_ms
+        return 0
     timing = timing_of(root.spec, root.anchor_ms, root.defined_ms, offsets=root.zone_offsets)
-    return jittered_starts_ms(root.spec, root.schedule_id, timing, max_lateness_ms(root.spec), (at_ms,))[0]
+    return jittered_starts_ms(root.spec, root.schedule_id, timing, max_lateness_ms(root.spec), (at_ms,))[0] - at_ms
 
 
 def _turn_ms(db: sqlite3.Connection, run: Run, asked_ms: int) -> int:

@@ -27,6 +27,7 @@ from fencepost.runner.management.api.permissions import live_schedule, may_read_
 from fencepost.runner.management.api.recent_periods import recent_periods
 from fencepost.runner.management.api.request_kinds import Page
 from fencepost.runner.management.api.schedule_problems import recovering_among
+from fencepost.runner.management.forms.due_times import past_until_ms
 from fencepost.runner.management.forms.periods import held_ahead
 from fencepost.runner.management.forms.schedules import schedule_form
 from fencepost.runner.schedule_spec import FullName
@@ -113,17 +114,18 @@ class ScheduleList:
         builders = []
         for row in rows:
             links, schedule_id = chains.chain_of(row), row.schedule_id
-            held = held_ahead(commit, row, links[-1], max(links[-1].watermark_ms, head.now_ms))
+            held = held_ahead(commit, row, links[-1], past_until_ms(links[-1], head.now_ms)) if row.once_history else {}
             recent = schedule_lists.recent_states(db, schedule_id, self.recent) if self.recent else UNSET
             build = partial(
                 schedule_form,
                 row,
-                max(held, default=head.now_ms),
+                head.now_ms,
                 chains.first_blocker(links),
                 results[schedule_id],
                 links[-1],
                 recent,
                 served=periods_to_skip(db, head, links),
+                held_until_ms=max(held, default=0),
             )
             fields: dict[str, object] = {} if row.enabled else {"pause": self._pause_form(db, row)}
             if schedule_id in stalled:

@@ -2,9 +2,12 @@
 
 import sqlite3
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import Final
+
+from msgspec import UNSET, UnsetType, structs
 
 from fencepost.cluster.http.auth import Principal
 from fencepost.models.common import ActionForm, Launch
@@ -31,6 +34,7 @@ from fencepost.runner.management.api.parameters import parse_timestamp
 from fencepost.runner.management.api.permissions import may_read_output, visible_schedule
 from fencepost.runner.management.api.replies import refusal_problem
 from fencepost.runner.management.api.request_kinds import Read, Steps
+from fencepost.runner.management.forms.due_times import due_ms
 from fencepost.runner.management.forms.leftover_work import leftovers_of_run
 from fencepost.runner.management.forms.occurrence_lists import occurrence_forms, planned_until_ms, with_upstream_note
 from fencepost.runner.management.forms.periods import explained_period, held_ahead, with_held_periods
@@ -46,6 +50,9 @@ from fencepost.runner.management.forms.why import (
     with_verdict,
     without_held_backfill,
 )
+from fencepost.runner.planning import moves
+from fencepost.runner.schedule_spec import MAX_MOVE_MS
+from fencepost.runner.shifted_runs import shifted_to
 
 HOUR_MS: Final = 3_600_000
 DAY_MS: Final = 24 * HOUR_MS
@@ -83,6 +90,8 @@ def _read_schedule(
     row = visible_schedule(db, principal, (span.namespace, span.name))
     chains = DependencyChains(db, diagnose)
     chain = chains.chain_of(row)
+    if newest:
+        span = _with_shifted_into(span, chain[-1])
     blocked, slot_note = chains.first_blocker(chain), describe_slot_holder(db, row)
     planned_ms = planned_until_ms(chain[-1], queries.head(db), blocked)
     served = periods_to_skip(db, queries.head(db), chain)
@@ -97,6 +106,20 @@ def _read_schedule(
         return found if len(chain) == 1 else with_upstream_note(found, row, chain[1])
 
     return _enumerate_occurrences(span, chain, forms, newest=newest, with_reasons=may_read_output(principal))
+
+
+def _with_shifted_into(span: ScheduleRange, root: Schedule) -> ScheduleRange:
+    """Widen the last day to the scheduled times of the occurrences that `shift` made due in it, or that still wait."""
+    if not root.is_shifted:
+        return span
+    times_ms = [span.first_ms, span.last_ms]
+    with suppress(BadExpression):  # the enumeration reports it
+        for each in moves.placements(root, span.first_ms - MAX_MOVE_MS):
+            if each.at_ms > span.last_ms and each.due_ms > span.last_ms:
+                break
+            if each.due_ms >= span.first_ms:
+                times_ms.append(each.at_ms)
+    return replace(span, first_ms=min(times_ms), last_ms=max(times_ms))
 
 
 def _enumerate_occurrences(
@@ -219,6 +242,8 @@ def _explain_all(
     rows: list[tuple[WhyForm, ActionForm | None]] = []
     for at_ms in times_ms:
         form = _explain_one(commit, chain, at_ms, planned.get(at_ms), blocked, with_evidence=with_reasons)
+        if chain[-1].moves is not None:
+            form = structs.replace(form, shifted_to=_shifted_to(db, chain, at_ms, planned.get(at_ms)))
         decided = _deciding_schedule(
             db, head, chain, at_ms, shifted=at_ms in shifted, reproduced=at_ms in calendar.reproduced
         )
@@ -231,6 +256,14 @@ def _explain_all(
         is_excluded = at_ms in planned and planned[at_ms].skipped in DELIBERATE
         rows.append((form, None if is_excluded and decided is not None and decided[0] is chain[-1] else action))
     return with_backfill_commands(rows, partial(_with_caution, db, chain), partial(offer, commit))
+
+
+def _shifted_to(db: sqlite3.Connection, chain: Chain, at_ms: int, form: ExplainedForm | None) -> str | UnsetType:
+    """Return the shifted time of an occurrence's run, or of one to come. Today's calendar cannot give that of a skip."""
+    for schedule in chain:
+        if isinstance(record := queries.run_or_skip_at(db, schedule.schedule_id, at_ms), Run):
+            return shifted_to(record)
+    return form.shifted_to if form is not None and at_ms > chain[-1].watermark_ms else UNSET
 
 
 def _with_caution(db: sqlite3.Connection, chain: Chain, backfill: ActionForm) -> ActionForm:
@@ -287,4 +320,4 @@ def _explain_one(
     root = chain[-1]
     if at_ms <= root.watermark_ms:
         return explain_unplanned(form, root, at_ms)
-    return explain_future(form, row, blocked, is_due=at_ms <= commit.head.now_ms)
+    return explain_future(form, row, blocked, is_due=due_ms(root, at_ms) <= commit.head.now_ms)

@@ -38,6 +38,9 @@ def checked_shift(body: ScheduleBody, trigger: TriggerSpec) -> Shift | UnsetType
     if body.dst_fold == "both":
         message = '"both" can run twice on one day, which `shift` does not allow; use "first" or "last"'
         raise InvalidDefinition(("dst_fold",), message)
+    if body.dst_gap == "skip":
+        message = '"skip" would drop an occurrence, which `shift` does not allow; use "next"'
+        raise InvalidDefinition(("dst_gap",), message)
     return body.shift
 
 

@@ -88,6 +88,17 @@ class Code(StrEnum):
     SURPLUS_AFTER_MANUAL_RUN = auto()
     SURPLUS_OF_OTHER_WORK = auto()
 
+    # `shift`
+    SHIFTED_AND_MISSED = auto()
+    SHIFTED_BY_RETIMING = auto()
+    SHIFTED_INTO_LOST_HISTORY = auto()
+    SHIFTED_TOO_FAR = auto()
+    SHIFTED_TO_CATCH_UP = auto()
+    SHIFT_STRANDED = auto()
+    UNSHIFTED = auto()
+    UNSHIFTED_AND_EXCLUDED = auto()
+    UNSHIFTED_PAST = auto()
+
     # `once`
     DUE_TWICE = auto()
     OMITTED_BY_REVIVAL = auto()
@@ -178,6 +189,16 @@ RULES: Final[Mapping[Code, Rule]] = {
     Code.PAST_TIME_WHILE_PAUSED: _WARNING,
     Code.SURPLUS_AFTER_MANUAL_RUN: _WARNING,  # `strict` has always accepted it
     Code.SURPLUS_OF_OTHER_WORK: _WARNING,  # it adds to the finding about that skip
+    # `shift`. Only the clock decides these, so `strict` must not refuse a file for them.
+    Code.SHIFTED_AND_MISSED: _WARNING,
+    Code.SHIFTED_BY_RETIMING: _WARNING,
+    Code.SHIFTED_INTO_LOST_HISTORY: _WARNING,
+    Code.SHIFTED_TOO_FAR: _WARNING,
+    Code.SHIFTED_TO_CATCH_UP: _WARNING,
+    Code.SHIFT_STRANDED: _WARNING,
+    Code.UNSHIFTED: _WARNING,
+    Code.UNSHIFTED_AND_EXCLUDED: _WARNING,
+    Code.UNSHIFTED_PAST: _WARNING,
     # `once`
     Code.DUE_TWICE: _INVALID,
     Code.OMITTED_BY_REVIVAL: _WARNING,

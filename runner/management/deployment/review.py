@@ -38,6 +38,7 @@ from fencepost.runner.management.deployment.checks import (
     predecessors,
     replacements,
     revivals,
+    shifted_times,
     sources,
     targets,
     times,
@@ -119,6 +120,7 @@ _SLICE_CHECKS: Final[Sequence[Check[Callable[[Context, Sequence[ScheduleSpec]], 
 
 _DEFINITION_CHECKS: Final[Sequence[Check[Callable[[Context, ScheduleSpec], Iterable[Finding]]]]] = (
     Check(times.check_future_run),
+    Check(shifted_times.check_shifted_times),
     Check(exclusion_edits.check_exclusion_edit),
 )
 """These search a calendar, so they see one definition in a step. They must not read tables."""

@@ -17,6 +17,9 @@ from fencepost.runner.management.forms.deployment_text import (
 )
 
 _SKIP_LIMIT: Final = f"one apply records at most {MAX_DISPLACED:,} skipped occurrences of dependants"
+_SHIFTED_TO_PAST: Final = "{schedule}: the occurrence of {at} is now due at {due}, which has passed"
+_UNSHIFTED: Final = "{schedule}: the occurrence of {at} is not shifted to {due}"
+_SEE_WHY: Final = "see `fencepost runs --schedule {schedule}`"
 
 _TEMPLATES: Final[Mapping[Code, str]] = {
     Code.ENABLED_COPY: (
@@ -68,6 +71,33 @@ _TEMPLATES: Final[Mapping[Code, str]] = {
     Code.UNRECORDED_SKIPS: (
         "{schedule}: " + _SKIP_LIMIT + ", so some that it leaves out have no record, such as {example};"
         " compare its runs with those of {upstream}"
+    ),
+    Code.SHIFTED_TO_CATCH_UP: _SHIFTED_TO_PAST + ", so it is due immediately",
+    Code.SHIFTED_AND_MISSED: (
+        _SHIFTED_TO_PAST
+        + ", and is too late to catch up; it is recorded as missed, so backfill it if it is still needed"
+    ),
+    Code.SHIFTED_BY_RETIMING: (
+        _SHIFTED_TO_PAST + ", so it is skipped; backfill it if its work has not been done at another time"
+    ),
+    Code.SHIFTED_INTO_LOST_HISTORY: (
+        "{schedule}: the occurrence of {at} may have run before the cluster was restored, so it is skipped;"
+        " check the job's effects, and " + _SEE_WHY
+    ),
+    Code.SHIFTED_TOO_FAR: (
+        "{schedule}: the occurrence of {at} no longer finds a business day, so it becomes outstanding; " + _SEE_WHY
+    ),
+    Code.SHIFT_STRANDED: (
+        "{schedule}: the occurrence of {at} is waiting for a business day, and without shift its date is excluded,"
+        " so it becomes outstanding; backfill or resolve it"
+    ),
+    Code.UNSHIFTED: _UNSHIFTED + ", which has passed; it runs at its scheduled time",
+    Code.UNSHIFTED_AND_EXCLUDED: (
+        _UNSHIFTED
+        + ", which has passed; its date is excluded, so it will not run: unless its work is done, do it by hand"
+    ),
+    Code.UNSHIFTED_PAST: (
+        _UNSHIFTED + ", because its scheduled time has passed; it will not run: unless its work is done, do it by hand"
     ),
     Code.PERIOD_DONE: "{schedule}: its work for {dates} is done under `once`, so this change neither repeats nor loses it",
     Code.ENDED: "{schedule}: it has ended, so this change runs nothing; remove it, or move its end",

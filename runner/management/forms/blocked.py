@@ -2,6 +2,8 @@
 
 from typing import Final, Literal
 
+from msgspec.structs import replace
+
 from fencepost.models.schedules import BlockedForm, ExplainedForm
 from fencepost.runner.calendar.local_clock import format_local_time
 from fencepost.runner.calendar.zones import zone
@@ -121,4 +123,8 @@ def waiting_for_upstream_form(run: Run, timezone: str) -> ExplainedForm:
     skipped = "blocked" if run.state is RunState.UNKNOWN else None
     because = f"waits for {run.namespace}/{run.schedule}: its run {describe_run(run)}"
     local = format_local_time(run.scheduled_for_ms, zone(timezone))
-    return ExplainedForm(format_timestamp(run.scheduled_for_ms), local, None, skipped, because)
+    form = ExplainedForm(format_timestamp(run.scheduled_for_ms), local, None, skipped, because)
+    if run.moved_ms is None or run.moved_ms == run.scheduled_for_ms:
+        return form
+    shifted_local = format_local_time(run.moved_ms, zone(timezone))
+    return replace(form, rule="shift", shifted_to=format_timestamp(run.moved_ms), shifted_local=shifted_local)

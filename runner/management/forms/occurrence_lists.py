@@ -28,6 +28,9 @@ from fencepost.runner.calendar.tally import unmerged_tallies
 from fencepost.runner.calendar.zones import zone
 from fencepost.runner.checkpoint.records import Head, Schedule
 from fencepost.runner.ids import format_timestamp
+from fencepost.runner.management.forms.due_times import past_until_ms, without_skips
+from fencepost.runner.management.forms.shifted_occurrences import explain_placement
+from fencepost.runner.planning import moves
 from fencepost.runner.schedule_spec import LATENESS_MS, Cron, Every, ScheduleSpec, ServedPeriod, max_lateness_ms
 
 MAX_COUNTED: Final = 2_000
@@ -44,7 +47,7 @@ StartMs = Callable[[int], int]
 def planned_until_ms(root: Schedule, head: Head, blocked: BlockedForm | None) -> int:
     """Return the time after which occurrences are still to come. During a freeze, that includes overdue ones."""
     is_frozen = blocked is not None and blocked.why == "frozen"
-    return root.watermark_ms if is_frozen else max(root.watermark_ms, head.now_ms)
+    return root.watermark_ms if is_frozen else past_until_ms(root, head.now_ms)
 
 
 def occurrence_forms(
@@ -69,35 +72,60 @@ def occurrence_forms(
         BadExpression: as `occurrences`.
     """
     timing = timing_of(row.spec, row.anchor_ms, offsets=row.zone_offsets)
-    start_ms = partial(_start_ms, row, timing) if row.spec.jitter_ms else None
     remaining = _remaining_runs(row, timing, planned_ms, after_ms)
     may_have_ended = remaining is None and row.spec.max_runs is not None
     surplus_ms = {at_ms for period in served for at_ms in surplus_times(timing, period) if at_ms > planned_ms}
     explain = explain or blocked is not None or may_have_ended or bool(surplus_ms)
-    for occurrence in occurrences(timing, after_ms) if explain else _unskipped_occurrences(timing, after_ms):
-        if occurrence.at_ms > planned_ms and remaining == 0:
+    list_forms = _shifted_forms if row.is_shifted else _calendar_forms
+    for at_ms, listed in list_forms(row, timing, after_ms, explain=explain):
+        is_coming = at_ms > planned_ms
+        if is_coming and remaining == 0:
             return
-        if (early_ms := row.early_until_ms(occurrence.at_ms)) is not None and occurrence.at_ms > planned_ms:
+        if is_coming and (early_ms := row.early_until_ms(at_ms)) is not None:
             yield from occurrence_forms(row, early_ms, planned_ms, explain=explain, blocked=blocked, served=served)
             return
-        if occurrence.at_ms in surplus_ms and blocked is None:
-            form = _explained_form(timing, occurrence, None)
-            yield occurrence.at_ms, replace(form, skipped="earlier_definition", because=_SURPLUS)
+        if at_ms in surplus_ms and blocked is None:
+            rule = None if listed.rule == "jitter" else listed.rule
+            yield at_ms, replace(listed, rule=rule, skipped="earlier_definition", because=_SURPLUS, starts=UNSET)
             continue
-        if occurrence.at_ms > planned_ms and occurrence.skipped is None and remaining is not None:
+        will_run = is_coming and not (isinstance(listed, ExplainedForm) and listed.skipped)
+        if will_run and remaining is not None:
             remaining -= 1
-        if not explain:
-            yield occurrence.at_ms, _planned_form(timing, occurrence, start_ms)
+        if not isinstance(listed, ExplainedForm):
+            yield at_ms, listed
             continue
-        form = _explained_form(timing, occurrence, start_ms)
-        if occurrence.at_ms > planned_ms and occurrence.skipped is None:
-            if blocked is not None:
-                form = replace(
-                    form, skipped=blocked.why, because=_describe_block(row, blocked, slot_note), starts=UNSET
-                )
-            elif slot_note is not None and after_ms <= planned_ms:
-                form, slot_note = _with_note(form, slot_note), None
-        yield occurrence.at_ms, _with_note(form, _MAY_HAVE_ENDED) if may_have_ended and not form.skipped else form
+        form = listed
+        if will_run and blocked is not None:
+            form = replace(form, skipped=blocked.why, because=_describe_block(row, blocked, slot_note), starts=UNSET)
+        elif will_run and slot_note is not None and after_ms <= planned_ms:
+            form, slot_note = _with_note(form, slot_note), None
+        yield at_ms, _with_note(form, _MAY_HAVE_ENDED) if may_have_ended and not form.skipped else form
+
+
+def _calendar_forms(
+    row: Schedule, timing: Timing, after_ms: int, *, explain: bool
+) -> Iterator[tuple[int, PlannedForm]]:
+    """Yield what the calendar alone says about each occurrence. Only an explained list has the skipped ones."""
+    start_ms = partial(_start_ms, row, timing) if row.spec.jitter_ms else None
+    if explain:
+        return ((each.at_ms, _explained_form(timing, each, start_ms)) for each in occurrences(timing, after_ms))
+    return ((each.at_ms, _planned_form(timing, each, start_ms)) for each in _unskipped_occurrences(timing, after_ms))
+
+
+def _shifted_forms(row: Schedule, timing: Timing, after_ms: int, *, explain: bool) -> Iterator[tuple[int, PlannedForm]]:
+    """Like `_calendar_forms`, for a schedule that `is_shifted`."""
+    placements = moves.placements(row, after_ms)
+    for placed in placements if explain else without_skips(placements):
+        form = explain_placement(timing, placed)
+        if row.spec.jitter_ms and placed.skipped is None:
+            starts_ms = placed.due_ms + _start_ms(row, timing, placed.at_ms) - placed.at_ms
+            rule = form.rule or ("jitter" if starts_ms > placed.due_ms else None)
+            because = _with_jitter_note(form.because, placed.due_ms, starts_ms)
+            form = replace(form, rule=rule, because=because, starts=format_timestamp(starts_ms))
+        plain = PlannedForm(
+            form.at, form.local, form.rule, shifted_to=form.shifted_to, shifted_local=form.shifted_local
+        )
+        yield placed.at_ms, form if explain else plain
 
 
 def _describe_block(row: Schedule, blocked: BlockedForm, slot_note: str | None) -> str:
@@ -126,7 +154,8 @@ def next_form(row: Schedule, planned_ms: int, served: Sequence[ServedPeriod] = (
         while (due := next_run(timing, planned_ms)) is not None and due.at_ms in surplus_ms:
             planned_ms = due.at_ms
     is_unbounded = spec.start_ms is None and spec.end_ms is None and spec.max_runs is None
-    if isinstance(spec.trigger, Cron) and is_unbounded and not (spec.exclude or spec.jitter_ms or row.early_spans):
+    is_plain = not (spec.exclude or spec.jitter_ms or row.early_spans or row.moves)
+    if isinstance(spec.trigger, Cron) and is_unbounded and is_plain:
         rules = (spec.timezone, row.zone_offsets, zone(spec.timezone))
         shared = _next_cron_run(spec.trigger, rules, spec.dst_gap, spec.dst_fold, planned_ms - planned_ms % MINUTE_MS)
         if shared is not None and shared[0] > planned_ms:

@@ -45,6 +45,7 @@ from fencepost.runner.management.forms.periods import listed_period
 from fencepost.runner.management.forms.resolutions import resolution_form
 from fencepost.runner.management.forms.schedules import retry_body
 from fencepost.runner.schedule_spec import Retry
+from fencepost.runner.shifted_runs import shifted_to
 from fencepost.worker.protocol.worker_pod import WorkerPod
 
 
@@ -54,6 +55,7 @@ class _RunFields(TypedDict):
     schedule_id: str
     timezone: str
     scheduled_for: str | None
+    shifted_to: str | UnsetType
     triggered_at: str | UnsetType
     run_id: str
     idempotency_key: str
@@ -220,6 +222,7 @@ def _run_fields(run: Run, timezone: str) -> _RunFields:
         "schedule_id": run.schedule_id,
         "timezone": timezone,
         "scheduled_for": _optional_timestamp(run.scheduled_for_ms),
+        "shifted_to": shifted_to(run),
         "triggered_at": UNSET if due_ms is not None or run.triggered_ms is None else format_timestamp(run.triggered_ms),
         "run_id": run.run_id,
         "idempotency_key": idempotency_key(run.schedule_id, run.occurrence),

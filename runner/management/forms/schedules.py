@@ -15,6 +15,7 @@ from fencepost.runner.calendar import BadExpression
 from fencepost.runner.checkpoint.records import RunState, Schedule
 from fencepost.runner.checkpoint.run_end import RunEnd
 from fencepost.runner.ids import format_timestamp
+from fencepost.runner.management.forms.due_times import past_until_ms
 from fencepost.runner.management.forms.occurrence_lists import next_form
 from fencepost.runner.schedule_spec import (
     After,
@@ -84,20 +85,21 @@ def retry_body(policy: Retry) -> RetryBody:
 
 def schedule_form(
     row: Schedule,
-    after_ms: int,
+    now_ms: int,
     blocked: BlockedForm | None,
     latest_results: Sequence[RunEnd],
     root: Schedule,
     recent: list[str] | UnsetType,
     *,
     served: Sequence[ServedPeriod],
+    held_until_ms: int,
 ) -> ScheduleForm:
     """Return a schedule's settings and status, without its target.
 
     Args:
-        after_ms: the present, or the last coming time that `once` will skip. The next run is later.
         root: the schedule whose trigger applies: `row` itself, unless it runs after another schedule.
         served: the chain's `periods_to_skip`.
+        held_until_ms: the last coming time that `once` will skip, or 0. The next run is later.
     """
     spec, trigger = row.spec, row.spec.trigger
     parts = trigger.triggers if isinstance(trigger, AnyOf) else ()
@@ -126,7 +128,7 @@ def schedule_form(
         disabled_until=UNSET if row.resume_ms is None else format_timestamp(row.resume_ms),
         anchor=_timestamp(row.anchor_ms) if counts_from_apply(trigger) else simple.origin,
         attempts=spec.retry.attempts,
-        next=_next_occurrence_form(root, after_ms, served) if blocked is None else None,
+        next=_next_occurrence_form(root, now_ms, held_until_ms, served) if blocked is None else None,
         blocked=blocked,
         last=None
         if last is None
@@ -170,9 +172,11 @@ def _trigger_body(trigger: TriggerSpec) -> TriggerBody:
             raise AssertionError("a union holds neither a union nor news, and a rule has a body of its own")
 
 
-def _next_occurrence_form(row: Schedule, after_ms: int, served: Sequence[ServedPeriod]) -> PlannedForm | None:
+def _next_occurrence_form(
+    row: Schedule, now_ms: int, held_until_ms: int, served: Sequence[ServedPeriod]
+) -> PlannedForm | None:
     """Return the next occurrence that runs; None if there is none or this voter cannot compute it."""
     try:
-        return next_form(row, max(row.watermark_ms, after_ms), served)
+        return next_form(row, max(past_until_ms(row, now_ms), held_until_ms), served)
     except BadExpression:
         return None  # accepted under time zone data that this voter does not have; the owner's decides

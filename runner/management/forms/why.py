@@ -31,6 +31,7 @@ from fencepost.runner.checkpoint.states.occurrence import (
 from fencepost.runner.checkpoint.states.run import MISSED_WINDOW, TERMINAL
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import format_timestamp
+from fencepost.runner.management.forms import shifted_occurrences
 from fencepost.runner.management.forms.advice import Offer
 from fencepost.runner.management.forms.blocked import describe_run
 from fencepost.runner.management.forms.occurrence_lists import schedule_name
@@ -45,6 +46,7 @@ _SKIPPED: Final = MappingProxyType(
     {
         "missed_window": "it missed its start time, and `catch_up` did not allow a late run",
         "excluded": "the schedule excluded it at the time",
+        **shifted_occurrences.SKIP_REASONS,
         "dst_gap": "it fell into a daylight saving gap",
         "frozen": "the schedule was edited while the cluster was frozen",
         NOT_SUCCEEDED: "a schedule that it runs after skipped this time, or had no result yet",

@@ -57,6 +57,7 @@ def test_a_schedule_with_one_time_of_day_takes_shift(client, changes):
         ({"cron": None, "trigger": [{"cron": "0 9 5 * *"}, {"every": "7d"}]}, "`every` beside another trigger"),
         ({"exclude": ["sat,sun", "fri 12:00-24:00"]}, "'fri 12:00-24:00' excludes part of a day"),
         ({"dst_fold": "both"}, 'use "first" or "last"'),
+        ({"dst_gap": "skip"}, "would drop an occurrence"),
         ({"cron": None, "exclude": None, "manual": True}, "runs only manually"),
         ({"cron": None, "exclude": None, "after": "load"}, "runs after 'load'"),
     ],

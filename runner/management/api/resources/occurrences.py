@@ -41,6 +41,7 @@ from fencepost.runner.management.api.ports import Voter
 from fencepost.runner.management.api.request_kinds import OwnerRequest, Page, ParsedRequest, Read
 from fencepost.runner.management.api.router import Router
 from fencepost.runner.management.forms.blocked import waiting_for_upstream_form
+from fencepost.runner.management.forms.due_times import past_until_ms
 from fencepost.runner.management.forms.occurrence_lists import (
     occurrence_forms,
     planned_until_ms,
@@ -125,8 +126,9 @@ def list_next_occurrences(
     planned_ms = planned_until_ms(root, head, blocked)
     from_ms = after_ms
     if from_ms is None:
-        overdue = due_after_unfreeze(root, head, head.now_ms) if planned_ms < head.now_ms else []
-        from_ms = overdue[0] - 1 if overdue else max(planned_ms, head.now_ms)
+        past_ms = past_until_ms(root, head.now_ms)
+        overdue = due_after_unfreeze(root, head, head.now_ms) if planned_ms < past_ms else []
+        from_ms = overdue[0] - 1 if overdue else past_ms
     held = held_ahead(Commit.read_only(db, 0, VERSION), row, root, planned_ms)
     forms = occurrence_forms(
         root,
@@ -176,10 +178,10 @@ def _upcoming_form(
 ) -> UpcomingForm | None:
     """Explain a schedule's next occurrence, or during a freeze the latest overdue one that would start; else None."""
     planned_ms = planned_until_ms(row, head, blocked)
-    from_ms, overdue = max(planned_ms, head.now_ms), list[int]()
+    from_ms, overdue = planned_ms, list[int]()
     if blocked is not None and blocked.why == "frozen":
         overdue = due_after_unfreeze(row, head, now_ms)
-        from_ms = overdue[-1] - 1 if overdue else max(planned_ms, now_ms)
+        from_ms = overdue[-1] - 1 if overdue else past_until_ms(row, now_ms)
     forms = occurrence_forms(
         row, from_ms, planned_ms, explain=True, blocked=blocked, slot_note=slot_note, served=served
     )
@@ -193,6 +195,7 @@ def _upcoming_form(
         *(spec.namespace, spec.name, spec.timezone, every_s, form.at, form.skipped, form.because),
         starts=len(overdue) or UNSET,
         blocked_by=row.slot_run_id,
+        shifted_to=form.shifted_to,
     )
 
 

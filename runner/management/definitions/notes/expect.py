@@ -9,6 +9,7 @@ from fencepost.runner.calendar import BadExpression, Timing
 from fencepost.runner.calendar.dst import DEFAULT_DST_POLICY
 from fencepost.runner.calendar.exclusions import NO_EXCLUSIONS
 from fencepost.runner.calendar.expression import parse, split_fields
+from fencepost.runner.calendar.shifting import moved_ms
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.definitions.notes.coming_year import UpcomingRuns
 from fencepost.runner.schedule_spec import After, Cron, Every, FullName, ScheduleSpec
@@ -56,7 +57,7 @@ def _root_timing(spec: ScheduleSpec, timings: Mapping[FullName, Timing]) -> Timi
 
 def _has_only_short_gaps(timing: Timing, expect_ms: int) -> bool:
     """Recognize the usual intervals and daily calendars that meet `expect`, which spares the owner their search."""
-    if timing.exclusions != NO_EXCLUSIONS or timing.policy != DEFAULT_DST_POLICY:
+    if timing.shift is not None or timing.exclusions != NO_EXCLUSIONS or timing.policy != DEFAULT_DST_POLICY:
         return False
     if isinstance(timing.trigger, Every):
         return timing.trigger.interval_s * 1000 <= expect_ms
@@ -82,10 +83,17 @@ def _describe_long_wait(timing: Timing, expect_ms: int, now_ms: int, budget: int
         next_ms = yield from runs.next_after(from_ms)
         if next_ms is None:
             break
-        if next_ms - from_ms > expect_ms:
-            start, end = format_timestamp(from_ms), format_timestamp(next_ms)
+        start_ms, end_ms = _due_ms(timing, from_ms), _due_ms(timing, next_ms)
+        if end_ms - start_ms > expect_ms:
+            start, end = format_timestamp(start_ms), format_timestamp(end_ms)
             return f"nothing is due from {start} until {end}, which is longer than expect"
-        from_ms = max(next_ms, from_ms + expect_ms // 4)
+        # Only an occurrence has a moved time, so the search passes over none of a schedule with `shift`.
+        from_ms = next_ms if timing.shift else max(next_ms, from_ms + expect_ms // 4)
+    first_ms = _due_ms(timing, first_ms)
     if first_ms - now_ms > expect_ms:  # it counts from the schedule's creation, whatever its `start`
         return f"expect expires before the next occurrence, at {format_timestamp(first_ms)}"
     return None
+
+
+def _due_ms(timing: Timing, at_ms: int) -> int:
+    return moved_ms(timing, at_ms) or at_ms

@@ -1,4 +1,4 @@
-"""Notes on settings for retries and catch-up."""
+"""Notes on settings for retries, catch-up and `shift`."""
 
 from collections.abc import Iterator, Sequence
 from typing import Final
@@ -48,3 +48,8 @@ def describe_partial_catch_up(spec: ScheduleSpec) -> Iterator[str]:
             'catch-up policy "all" covers an outage of the voters, but while only workers are down, the overlap policy'
             ' can drop occurrences; set overlap = "queue_all" to keep them'
         )
+
+
+def describe_shift_without_exclusions(spec: ScheduleSpec) -> Iterator[str]:
+    if spec.shift and not spec.exclude:
+        yield 'it has shift but no exclude, so every day is a business day; for weekends, set exclude = ["sat,sun"]'

@@ -23,6 +23,7 @@ def notes_on_schedule(spec: ScheduleSpec, timing: Timing, now_ms: int) -> Genera
     notes = [
         *policies.describe_killed_exit_codes(spec),
         *policies.describe_partial_catch_up(spec),
+        *policies.describe_shift_without_exclusions(spec),
         *shell_syntax.describe_unread_syntax(spec),
     ]
     from_ms = min(max(now_ms, timing.start_ms or 0), LAST_S * 1000)

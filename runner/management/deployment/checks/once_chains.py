@@ -12,6 +12,7 @@ from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.tables import coverage, queries
 from fencepost.runner.management.deployment.checks.surplus import chain_after_apply
 from fencepost.runner.management.deployment.context import Context
+from fencepost.runner.management.forms.due_times import scheduled_now_ms
 from fencepost.runner.schedule_spec import After, ScheduleSpec
 
 
@@ -54,7 +55,8 @@ def calendar_after_apply(context: Context, spec: ScheduleSpec) -> Calendar | Non
     for _ in range(queries.MAX_CHAIN + 1):
         if not isinstance(spec.trigger, After):
             anchor_ms = planning_start(spec, row, commit.head, commit.version).anchor_ms
-            first_ms = min(new_past_times(spec, row, commit.head), default=commit.now_ms + 1)
+            now_ms = commit.now_ms if row is None else scheduled_now_ms(row, commit.now_ms)
+            first_ms = min(new_past_times(spec, row, commit.head), default=now_ms + 1)
             with suppress(BadExpression):
                 return Calendar(spec, timing_of(spec, anchor_ms, commit.now_ms), first_ms - 1)
             return None

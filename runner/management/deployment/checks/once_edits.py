@@ -21,6 +21,7 @@ from fencepost.runner.management.deployment.checks import once_chains
 from fencepost.runner.management.deployment.checks.once_chains import Calendar
 from fencepost.runner.management.deployment.checks.once_frequency import may_need_search
 from fencepost.runner.management.deployment.context import Context
+from fencepost.runner.management.forms.due_times import scheduled_now_ms
 from fencepost.runner.schedule_spec import After, ScheduleSpec
 
 _ANY_ZONE: Final = timedelta(days=2)
@@ -140,7 +141,8 @@ def read_edits(context: Context, spec: ScheduleSpec) -> Iterator[OnceEdit]:
         onces.append(spec.once)
     if replaced is not None:
         onces.append(replaced.once)
-    records = {once.id: _current_records(context, spec.namespace, once.id, onces) for once in onces}
+    until_ms = max(_scheduled_now_ms(context, each) for each in rows)
+    records = {once.id: _current_records(context, spec.namespace, once.id, onces, until_ms) for once in onces}
     has_dependants = any(commit.cache.dependants(*each.spec.full_name) for each in rows)
     restored_ms = commit.head.restored_ms
     yield OnceEdit(spec, row, calendar, formers, pers, records, commit.now_ms, restored_ms, has_dependants, replaced)
@@ -157,9 +159,15 @@ def _former_rows(context: Context, spec: ScheduleSpec) -> list[Schedule]:
     return live or sorted(distinct.values(), key=lambda row: row.deleted_ms or 0)[-1:]
 
 
+def _scheduled_now_ms(context: Context, row: Schedule) -> int:
+    return scheduled_now_ms(coverage.root_of(context.db, row), context.commit.now_ms)
+
+
 def _last_day(context: Context, row: Schedule) -> date | None:
     commit = context.commit
-    times_ms = coverage.recorded_times(context.db, row.schedule_id, (0, commit.now_ms), 1, newest=True)
+    times_ms = coverage.recorded_times(
+        context.db, row.schedule_id, (0, _scheduled_now_ms(context, row)), 1, newest=True
+    )
     record = queries.run_or_skip_at(context.db, row.schedule_id, max(times_ms)) if times_ms else None
     if isinstance(record, Run):
         return day_of_run(commit, record).day
@@ -168,8 +176,11 @@ def _last_day(context: Context, row: Schedule) -> date | None:
     return day_at(commit, row, record.last_ms).day
 
 
-def _current_records(context: Context, namespace: str, once_id: str, onces: Sequence[Once]) -> list[PeriodRecord]:
-    today = local_date(context.commit.now_ms, 0)
+def _current_records(
+    context: Context, namespace: str, once_id: str, onces: Sequence[Once], until_ms: int
+) -> list[PeriodRecord]:
+    """Return the records from the current periods to those of `until_ms`, which `shift` may have run early."""
+    today, last_day = (local_date(at_ms, 0) for at_ms in (context.commit.now_ms, until_ms))
     first = min(period_dates(once.per, today - _ANY_ZONE).first for once in onces)
-    last = max(period_dates(once.per, today + _ANY_ZONE).last for once in onces)
+    last = max(period_dates(once.per, last_day + _ANY_ZONE).last for once in onces)
     return period_records.within(context.db, namespace, once_id, Dates(first, last))

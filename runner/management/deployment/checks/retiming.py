@@ -45,6 +45,8 @@ from fencepost.runner.management.deployment.checks.surplus import (
     read_guarded_work,
 )
 from fencepost.runner.management.deployment.findings import Code, Finding
+from fencepost.runner.management.forms import due_times
+from fencepost.runner.planning.moves import Placed
 from fencepost.runner.schedule_spec import (
     After,
     AnyOf,
@@ -69,6 +71,7 @@ class Retiming:
         is_critical: it or a dependant is required, or is under `idempotent = false`.
         is_only_delayed: its times stay, but it has a later `start`.
         offsets_s: the UTC offsets of the last occurrence on record and of the last before an earlier edit, by time.
+        root: the stored schedule that has the old calendar, if it has had `shift`.
     """
 
     spec: ScheduleSpec
@@ -82,6 +85,11 @@ class Retiming:
     is_critical: bool = False
     is_only_delayed: bool = False
     offsets_s: Mapping[int, int | None] = dataclasses.field(default_factory=dict)
+    root: Schedule | None = None
+
+    def scheduled_now_ms(self, head: Head) -> int:
+        """Return the time that the calendars are compared at. It includes what `shift` has run ahead of its date."""
+        return head.now_ms if self.root is None else due_times.scheduled_now_ms(self.root, head.now_ms)
 
 
 def read_retiming(
@@ -107,7 +115,9 @@ def read_retiming(
     new = _calendar_of(commit, spec.full_name, declared, plan.rows)
     if old is None or new is None or not _has_periods(old, new):
         return None
-    times = coverage.recorded_times(commit.tables, row.schedule_id, (0, commit.now_ms), 1, newest=True)
+    root = coverage.root_of(commit.tables, row)
+    now_ms = due_times.scheduled_now_ms(root, commit.now_ms)
+    times = coverage.recorded_times(commit.tables, row.schedule_id, (0, now_ms), 1, newest=True)
     last = queries.run_or_skip_at(commit.tables, row.schedule_id, max(times)) if times else None
     overdue_ms = min(new_past_times(spec, plan.rows.get(spec.full_name), commit.head), default=None)
     # A dependant inherits the skips of its upstream.
@@ -117,8 +127,9 @@ def read_retiming(
     is_critical = is_required or any(each.required or each.idempotent is False for each, _ in chain)
     known_ms = {*times, *(each.last_ms for each in row.served_periods[-1:] if each.last_ms is not None)}
     offsets_s = {at_ms: offset_of_occurrence_s(commit.tables, row, at_ms) for at_ms in known_ms}
+    shifted = None if root.moves is None else root
     return Retiming(
-        spec, row, old, new, last, overdue_ms, is_required, guarded, is_critical, is_only_delayed, offsets_s
+        spec, row, old, new, last, overdue_ms, is_required, guarded, is_critical, is_only_delayed, offsets_s, shifted
     )
 
 
@@ -174,13 +185,25 @@ def check_retiming(retiming: Retiming, head: Head, *, with_values: bool) -> Reti
 def _review_commit_times(retiming: Retiming, head: Head) -> RetimingReview:
     """Review a commit before the next occurrence, and one after it."""
     try:
-        following = [next_run(timing, head.now_ms) for timing in (retiming.old, retiming.new)]
-        due_ms = min((each.at_ms for each in following if each is not None), default=None)
-        before = _review_commit_between(retiming, head, 0, due_ms)
-        after = RetimingReview() if due_ms is None else _review_commit_between(retiming, head, due_ms, None)
+        now_ms = retiming.scheduled_now_ms(head)
+        following = _next_change(retiming, now_ms)
+        before = _review_commit_between(retiming, head, now_ms, 0, None if following is None else following.due_ms)
+        after = RetimingReview()
+        if following is not None:
+            after = _review_commit_between(retiming, head, following.at_ms, following.due_ms, None)
     except BadExpression:  # the stored zone is not installed any more, and this apply may be the repair
         return RetimingReview()
     return RetimingReview(before.findings + after.findings, before.served + after.served)
+
+
+def _next_change(retiming: Retiming, now_ms: int) -> Placed | None:
+    """Return the next occurrence of either calendar, and the time from which an edit can no longer take it away."""
+    old, new = (next_run(timing, now_ms) for timing in (retiming.old, retiming.new))
+    changes = [] if new is None else [Placed(new.at_ms, new.at_ms)]
+    if old is not None:
+        due_ms = old.at_ms if retiming.root is None else due_times.due_ms(retiming.root, old.at_ms)
+        changes.append(Placed(old.at_ms, min(due_ms, old.at_ms)))  # one that waits survives the edit
+    return min(changes, key=lambda each: each.due_ms, default=None)
 
 
 def _check_manual_runs(retiming: Retiming, head: Head) -> Iterator[Finding]:
@@ -189,11 +212,12 @@ def _check_manual_runs(retiming: Retiming, head: Head) -> Iterator[Finding]:
         return
     if all(at_ms < 0 for at_ms in retiming.guarded.manual_runs_ms.values()):
         return
+    now_ms = retiming.scheduled_now_ms(head)
     try:
-        periods, surplus = _find_surplus(retiming, head, head.now_ms)
+        periods, surplus = _find_surplus(retiming, head, now_ms)
         reported = (surplus.skipped or ()) if surplus else ()
         runs_ms = {name: at_ms for name, at_ms in retiming.guarded.manual_runs_ms.items() if name not in reported}
-        caution = _caution_of_surplus(retiming, head, head.now_ms, periods, runs_ms)
+        caution = _caution_of_surplus(retiming, head, now_ms, periods, runs_ms)
         repeat = None if surplus or caution else _find_repeat_of_manual_run(retiming, head)
     except BadExpression:  # as in `_review_commit_times`
         return
@@ -206,7 +230,7 @@ def _check_manual_runs(retiming: Retiming, head: Head) -> Iterator[Finding]:
 
 def _find_repeat_of_manual_run(retiming: Retiming, head: Head) -> Repeat | None:
     """Return the new occurrence in a local period for which a manual run has made up, if nothing skips it."""
-    old, new, now_ms = retiming.old, retiming.new, head.now_ms
+    old, new, now_ms = retiming.old, retiming.new, retiming.scheduled_now_ms(head)
     if not is_counted_by_date(new.trigger) or find_repeat(retiming, head) is not None:
         return None
     history = _history_with_manual_run(retiming, head, now_ms, _last_manual_run_ms(retiming))
@@ -220,7 +244,7 @@ def gap_of_revival(retiming: Retiming, head: Head) -> Gap | None:
     """Return the period that a removed schedule leaves out by returning with other times."""
     revived = dataclasses.replace(retiming, row=replace(retiming.row, deleted_ms=None))
     try:
-        found = _compare(revived, head, head.now_ms)
+        found = _compare(revived, head, retiming.scheduled_now_ms(head))
     except BadExpression:  # as in `_review_commit_times`
         return None
     return found if isinstance(found, Gap) and found.is_local else None
@@ -229,15 +253,16 @@ def gap_of_revival(retiming: Retiming, head: Head) -> Gap | None:
 def find_repeat(retiming: Retiming, head: Head) -> Repeat | None:
     """Return the period that the new times would run again if the apply committed now."""
     try:
-        found = _compare(retiming, head, head.now_ms)
+        found = _compare(retiming, head, retiming.scheduled_now_ms(head))
     except BadExpression:  # as in `_review_commit_times`
         return None
     return found if isinstance(found, Repeat) and found.at_ms < found.start_ms else None
 
 
-def _review_commit_between(retiming: Retiming, head: Head, from_ms: int, until_ms: int | None) -> RetimingReview:
-    """Return what holds if the apply commits between two times."""
-    now_ms = max(head.now_ms, from_ms)
+def _review_commit_between(
+    retiming: Retiming, head: Head, now_ms: int, from_ms: int, until_ms: int | None
+) -> RetimingReview:
+    """Return what holds if the apply commits between two times, when the occurrences up to `now_ms` have passed."""
     periods, surplus = _find_surplus(retiming, head, now_ms)
     findings = []
     found = _compare(retiming, head, now_ms)

@@ -2,6 +2,7 @@
 
 import sqlite3
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from typing import Final, NamedTuple
 
 from msgspec.structs import replace
@@ -21,6 +22,7 @@ from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.deployment.checks.retiming import gap_of_revival, read_retiming
 from fencepost.runner.management.deployment.context import Context
 from fencepost.runner.management.deployment.findings import Code, Finding
+from fencepost.runner.planning.replanning import replan
 from fencepost.runner.schedule_spec import After, Manual, ScheduleSpec
 
 _LAST_DELETION: Final = "SELECT at_ms, json_extract(fact, '$.reason') FROM events WHERE op = 'delete' AND why = ? ORDER BY at_ms DESC LIMIT 1"
@@ -102,7 +104,9 @@ def _read_missed(commit: Commit, spec: ScheduleSpec, row: Schedule, deleted_ms: 
     if resumed_ms is None or resumed_ms > commit.now_ms:
         return None
     if not isinstance(row.spec.trigger, After):
-        return _missed_by_calendar(spec, row, max(resumed_ms - 1, row.watermark_ms), commit.now_ms)
+        return _missed_by_calendar(
+            spec, row, max(resumed_ms - 1, row.watermark_ms), _passed_until_ms(commit, spec, row)
+        )
     upstream = coverage.upstream_of(commit.tables, row)
     if upstream is None:
         return None
@@ -113,6 +117,14 @@ def _read_missed(commit: Commit, spec: ScheduleSpec, row: Schedule, deleted_ms: 
     if not times_ms:
         return None
     return _Missed(min(times_ms), max(times_ms), can_backfill=not isinstance(spec.trigger, Manual))
+
+
+def _passed_until_ms(commit: Commit, spec: ScheduleSpec, row: Schedule) -> int:
+    """Return the last scheduled time that a revival passes over. `shift` may have made a future one due meanwhile."""
+    if spec.shift:
+        with suppress(BadExpression):  # the apply refuses it, and gives the reason
+            return max(commit.now_ms, replan(row, spec, commit.head, commit.now_ms).watermark_ms)
+    return commit.now_ms
 
 
 def _missed_by_calendar(spec: ScheduleSpec, row: Schedule, after_ms: int, until_ms: int) -> _Missed | None:

@@ -11,12 +11,14 @@ from fencepost.runner.calendar.retiming import start_after
 from fencepost.runner.calendar.served_periods import surplus_times
 from fencepost.runner.checkpoint.apply.deployment.plan import Deployment
 from fencepost.runner.checkpoint.records import Schedule
+from fencepost.runner.checkpoint.tables import coverage
 from fencepost.runner.checkpoint.tables.surplus import MAX_FORMER_IDS, last_manual_run_ms, last_possible_run_ms
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.advice.manual_params import has_default_params
 from fencepost.runner.management.advice.other_work import OtherWork, find_other_work
 from fencepost.runner.management.deployment.findings import Code, Finding
+from fencepost.runner.management.forms.due_times import scheduled_now_ms
 from fencepost.runner.schedule_spec import After, FullName, ScheduleSpec, ServedPeriod
 
 
@@ -42,6 +44,8 @@ def read_guarded_work(
     commit: Commit, spec: ScheduleSpec, row: Schedule, plan: Deployment, declared: Mapping[FullName, ScheduleSpec]
 ) -> GuardedWork:
     """Read the history of a definition that continues or replaces `row`, and that of its dependants."""
+    # A run that `shift` has brought forward has a scheduled time in the future.
+    before_ms = scheduled_now_ms(coverage.root_of(commit.tables, row), commit.now_ms) + 1
     ids = [each for period in row.served_periods if commit.now_ms < period.end_ms for each in period.former_ids]
     if spec.full_name in plan.replaced:
         ids.append(row.schedule_id)
@@ -54,7 +58,7 @@ def read_guarded_work(
         if definition.idempotent is False and not definition.shadow:
             own_ids = former_ids if link is row else ()
             name = definition.qualified_name
-            last_runs_ms[name] = last_possible_run_ms(commit.tables, commit.head, link, own_ids, commit.now_ms + 1)
+            last_runs_ms[name] = last_possible_run_ms(commit.tables, commit.head, link, own_ids, before_ms)
             manual_runs_ms[name] = last_manual_run_ms(commit.tables, commit.head, link, own_ids, commit.now_ms + 1)
             if manual_runs_ms[name] >= 0:
                 default_run_ms = max(default_run_ms, _last_default_run_ms(commit, link, own_ids))

@@ -12,6 +12,7 @@ from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.definitions.schedule import calendar_warnings
 from fencepost.runner.management.deployment.context import Context
 from fencepost.runner.management.deployment.findings import Code, Finding
+from fencepost.runner.management.forms.due_times import past_until_ms
 from fencepost.runner.schedule_spec import (
     After,
     AnyOf,
@@ -71,6 +72,8 @@ def check_future_run(context: Context, spec: ScheduleSpec) -> Iterator[Finding]:
     if row is not None and row.was_pruned and (row.spec.trigger, row.spec.end_ms) == (spec.trigger, spec.end_ms):
         return  # a rollback may bring back a schedule that has ended
     head = context.state.stored_head
+    if row is not None and row.deleted_ms is None and past_until_ms(row, head.now_ms) < head.now_ms:
+        return  # an occurrence still waits for its shifted time
     # Past `at` times still run within the catch-up window.
     parts = spec.trigger.triggers if isinstance(spec.trigger, AnyOf) else (spec.trigger,)
     after_ms = head.now_ms - (max_lateness_ms(spec) + 1 if any(isinstance(part, At) for part in parts) else 0)

@@ -8,7 +8,7 @@ required work, and reported for other work.
 from collections.abc import Iterator
 
 from fencepost.models.definitions import Caution
-from fencepost.runner.calendar import BadExpression, next_run, timing_of
+from fencepost.runner.calendar import BadExpression
 from fencepost.runner.checkpoint.apply.deployment.plan import Deployment
 from fencepost.runner.checkpoint.apply.deployment.upstreams import follow_upstream
 from fencepost.runner.checkpoint.apply.deployment.waiting_work import find_dependency_edits
@@ -23,6 +23,7 @@ from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.deployment.context import Context
 from fencepost.runner.management.deployment.findings import Code, Finding
+from fencepost.runner.management.forms.due_times import unplanned_runs
 from fencepost.runner.schedule_spec import After, FullName, ScheduleSpec, changed_keys
 
 
@@ -94,11 +95,10 @@ def _first_unplanned_ms(schedule: Schedule, now_ms: int) -> int | None:
     if schedule.reached_max_runs:
         return None
     try:
-        timing = timing_of(schedule.spec, schedule.anchor_ms, offsets=schedule.zone_offsets)
-        following = next_run(timing, schedule.watermark_ms)
+        following = next(unplanned_runs(schedule), None)
     except BadExpression:  # it cannot be planned at all
         return None
-    return following.at_ms if following is not None and following.at_ms <= now_ms else None
+    return following.at_ms if following is not None and following.due_ms <= now_ms else None
 
 
 def check_skip_limit(context: Context) -> Iterator[Finding]:

@@ -1,0 +1,77 @@
+"""Finds the occurrences that an apply shifts into the past, strands on an excluded date, or does not shift.
+
+It asks `replan`, as the owner will when it proposes the apply.
+"""
+
+from collections.abc import Iterator
+from contextlib import suppress
+from itertools import takewhile
+from typing import Final
+
+from fencepost.models.shift import SHIFT_REMOVED
+from fencepost.runner.calendar import BadExpression, Occurrence, Timing, occurrences, timing_of
+from fencepost.runner.calendar.shifting import is_excluded, moved_ms
+from fencepost.runner.checkpoint.apply.new_runs.first_watermark import planning_start
+from fencepost.runner.checkpoint.records import Schedule
+from fencepost.runner.ids import format_timestamp
+from fencepost.runner.management.deployment.context import Context
+from fencepost.runner.management.deployment.findings import Code, Finding
+from fencepost.runner.planning.moves import Placed, place
+from fencepost.runner.planning.replanning import replan
+from fencepost.runner.schedule_spec import LATENESS_MS, MAX_MOVE_MS, Moves, ScheduleSpec, max_lateness_ms
+
+_MAX_NAMED: Final = 3
+"""Occurrences with a warning of their own, for each schedule and code."""
+
+
+def check_shifted_times(context: Context, spec: ScheduleSpec) -> Iterator[Finding]:
+    row = context.continued_row(spec)
+    if not (spec.shift or (row is not None and row.is_shifted)) or spec.shadow or context.is_unchanged(spec):
+        return
+    commit = context.commit
+    before = Moves() if row is None else row.move_state
+    found: list[tuple[Code, int, int]] = []
+    with suppress(BadExpression):  # the apply refuses it, and gives the reason
+        replanned = replan(row, spec, commit.head, commit.now_ms)
+        moves = replanned.moves
+        timing = timing_of(spec, planning_start(spec, row, commit.head, commit.version).anchor_ms)
+        for at_ms in sorted({*moves.overdue} - {*before.overdue}):
+            placed = place(timing, moves, Occurrence(at_ms))
+            found.append((_code_of_overdue(context, spec, moves, placed), at_ms, placed.due_ms))
+        skipped_ms = (skip.first_ms for skip in replanned.skipped)
+        found += ((Code.SHIFTED_BY_RETIMING, at_ms, moved_ms(timing, at_ms) or at_ms) for at_ms in skipped_ms)
+        if moves.unmoved_until_ms > before.unmoved_until_ms:
+            found += _not_shifted(timing, row, moves, commit.now_ms)
+    for code in dict.fromkeys(code for code, _, _ in found):
+        times_ms = [(at_ms, due_ms) for each, at_ms, due_ms in found if each is code]
+        for count, (at_ms, due_ms) in enumerate(times_ms[:_MAX_NAMED], 1):
+            others = len(times_ms) - count if count == _MAX_NAMED else 0
+            at = format_timestamp(at_ms) + (f" (and {others} more)" if others else "")
+            yield Finding(code, spec.qualified_name, {"at": at, "due": format_timestamp(due_ms)})
+
+
+def _code_of_overdue(context: Context, spec: ScheduleSpec, moves: Moves, placed: Placed) -> Code:
+    """Return what becomes of an occurrence that was still to come, and is due at once."""
+    restored_ms = context.commit.head.restored_ms or 0
+    if not spec.is_delivery and (placed.at_ms <= moves.lost_until_ms or placed.due_ms <= restored_ms):
+        return Code.SHIFTED_INTO_LOST_HISTORY
+    if placed.skipped is not None:
+        return Code.SHIFT_STRANDED if placed.skipped == SHIFT_REMOVED else Code.SHIFTED_TOO_FAR
+    catches_up = spec.is_delivery or spec.catch_up.policy != "none"
+    allowed_ms = max_lateness_ms(spec) if catches_up else LATENESS_MS
+    is_in_time = context.commit.now_ms - placed.due_ms <= allowed_ms
+    return Code.SHIFTED_TO_CATCH_UP if is_in_time else Code.SHIFTED_AND_MISSED
+
+
+def _not_shifted(timing: Timing, row: Schedule | None, moves: Moves, now_ms: int) -> Iterator[tuple[Code, int, int]]:
+    """Yield the occurrences that a new `shift` leaves alone, although one of their two times is still to come."""
+    has_run_past = row is not None and row.deleted_ms is None
+    for each in takewhile(lambda each: each.at_ms <= moves.unmoved_until_ms, occurrences(timing, now_ms - MAX_MOVE_MS)):
+        due_ms = moved_ms(timing, each.at_ms) or each.at_ms
+        if due_ms == each.at_ms or max(due_ms, each.at_ms) <= now_ms:
+            continue
+        if each.at_ms > now_ms:
+            code = Code.UNSHIFTED_AND_EXCLUDED if is_excluded(timing, each.at_ms) else Code.UNSHIFTED
+            yield code, each.at_ms, due_ms
+        elif not has_run_past or is_excluded(timing, each.at_ms):
+            yield Code.UNSHIFTED_PAST, each.at_ms, due_ms

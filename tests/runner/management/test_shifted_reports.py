@@ -1,0 +1,274 @@
+"""What commands, the console and an apply report about a payroll with `shift`, compared with what it then pays.
+
+25 January 2026 is a Sunday, so it moves to Friday the 23rd or Monday the 26th.
+"""
+
+import json
+import re
+
+import pytest
+
+from fencepost.runner.ids import format_timestamp
+from tests.support.console import console
+from tests.support.live_management import NAME
+from tests.support.management import decoded
+from tests.support.payroll import NEXT, PAYSLIPS, PREVIOUS, Payroll, closed, ms, text_of
+from tests.support.required import Site
+
+MONTHLY = {"once": {"id": "payroll", "per": "month"}}
+FRIDAY, SUNDAY, MONDAY = (format_timestamp(ms(each)) for each in ("01-23", "01-25", "01-26"))
+FEBRUARY = format_timestamp(ms("02-25"))
+BOTH_WAYS = pytest.mark.parametrize(("shift", "due"), [(PREVIOUS, FRIDAY), (NEXT, MONDAY)])
+
+
+class Desk(Payroll):
+    cli = Site.cli
+
+    def __init__(self):
+        super().__init__()
+        self.live.contacts = None  # so that nothing warns of a missing worker
+
+    @property
+    def voter(self):
+        return self.owner
+
+    async def get(self, path, **query):
+        return decoded(await self.owner.ask("GET", path, **query))
+
+    async def printed(self, line):
+        result = await self.cli(line)
+        assert not result.code, result.err
+        return result.out
+
+    async def upcoming(self, name="tick"):
+        """Return the scheduled and shifted time of the next occurrence, on which both lists must agree."""
+        (first,) = json.loads(await self.printed(f"next demo/{name} -n 1 --json"))
+        (listed,) = await self.get("/v1/schedules", schedule=f"demo/{name}")
+        times = [(each["at"], each.get("shifted_to")) for each in (first, listed["next"])]
+        assert times[0] == times[1]
+        return times[0]
+
+    async def warnings(self, **changes):
+        return "\n".join((await self.edit(**changes)).get("warnings", ()))
+
+    async def late_at(self, at_ms):
+        self.clock.now_ms = at_ms
+        return sorted(each["name"] for each in (await self.get("/v1/status"))["late"])
+
+
+@BOTH_WAYS
+@pytest.mark.parametrize("name", ["tick", "payslips"])
+async def test_an_occurrence_is_next_until_its_shifted_time(shift, due, name):
+    desk = await Desk.declared(shift, PAYSLIPS)
+    for day in range(22, 28):
+        desk.live_until(f"01-{day} 12:00")
+        assert await desk.upcoming(name) == ((FEBRUARY, None) if desk.payments else (SUNDAY, due))
+    assert [format_timestamp(ms(paid)) for _, paid in desk.payments] == [due]
+
+
+async def test_next_shows_both_times_and_counts_jitter_from_the_shifted_one():
+    desk = await Desk.declared(NEXT, timezone="Europe/Berlin", jitter="10m", max_runs=2)
+    assert re.search(
+        r"2026-01-25T09:00:00\+01:00 +2026-01-26T09:00:00\+01:00 +shift", await desk.printed("next demo/tick")
+    )
+    first, _ = json.loads(await desk.printed("next demo/tick --explain --json"))
+    desk.live_until("01-26 08:00", work=False)
+    assert format_timestamp(desk.record("01-25 08:00").not_before_ms) == first["starts"] > first["shifted_to"]
+
+
+async def test_next_lists_an_occurrence_without_a_business_day_only_when_explained():
+    desk = await Desk.declared(NEXT, **closed("01-24..2026-02-27"))
+    assert await desk.upcoming() == (FEBRUARY, format_timestamp(ms("03-02")))
+    assert "no business day within 31 days" in await desk.printed("next demo/tick -n 1 --explain")
+
+
+@BOTH_WAYS
+async def test_a_run_and_its_dependant_show_both_times(shift, due):
+    desk = await Desk.declared(shift, PAYSLIPS)
+    desk.live_until("01-27")
+    for name in ("tick", "payslips"):
+        run_id = desk.record("01-25", name).run_id
+        assert re.search(f"planned for +{SUNDAY}\nshifted to +{due}", await desk.printed(f"show {run_id}"))
+        assert re.search(f"{SUNDAY} .* shifted to {due}", await desk.printed(f"runs --schedule demo/{name}"))
+        assert (await desk.get(f"/v1/runs/{run_id}"))["late_s"] == 0
+
+
+async def test_why_finds_the_run_of_today_although_it_is_scheduled_for_later():
+    desk = await Desk.declared(PREVIOUS)
+    desk.live_until("01-23 12:00")
+    assert re.search(f"{SUNDAY} .* Succeeded +shifted to {FRIDAY}", await desk.printed("why demo/tick"))
+
+
+async def test_why_calls_a_waiting_occurrence_planned():
+    desk = await Desk.declared(NEXT | {"days": 3}, PAYSLIPS)
+    desk.live_until("01-28")
+    for name in ("tick", "payslips"):
+        (row,) = json.loads(await desk.printed(f"why demo/{name} --json"))
+        assert (row["at"], row["what"], row["shifted_to"]) == (SUNDAY, "planned", format_timestamp(ms("01-29")))
+
+
+async def test_a_shown_definition_applies_unchanged():
+    desk = await Desk.declared(NEXT | {"days": 3})
+    assert re.search(r'shift.*to = "next".*days = 3', await desk.printed("show demo/tick"), re.DOTALL)
+    definition = await desk.get("/v1/schedules/demo/tick")
+    assert (await desk.post("apply", definition, dry_run="true"))["unchanged"] == ["demo/tick"]
+    definition["schedules"][0]["shift"]["days"] = 2
+    assert (await desk.post("apply", definition, dry_run="true"))["differences"] == {"demo/tick": ["shift"]}
+
+
+async def test_the_console_shows_both_times():
+    desk = await Desk.declared(PREVIOUS)
+    desk.live_until("01-23 12:00")
+    async with console((desk.owner, desk.follower)) as site:
+        await site.sign_in()
+        schedule_page = await site.get("schedules/demo/tick?next=all")
+        run_page = await site.get(f"runs/{desk.record('01-25').run_id}")
+
+    def pairs(page):
+        return re.findall(r'datetime="(\S{10})[^"]*"(?:(?!datetime=).)*shifted to <time[^>]* datetime="(\S{10})', page)
+
+    assert pairs(run_page) == [("2026-01-25", "2026-01-23")]
+    assert {("2026-01-25", "2026-01-23"), ("2026-04-25", "2026-04-24")} <= set(pairs(schedule_page))
+    assert "to the previous business day" in schedule_page
+
+
+@pytest.mark.parametrize(("shift", "due"), [(PREVIOUS, "01-23"), (NEXT, "01-26")])
+@pytest.mark.parametrize("is_frozen", [False, True])
+async def test_work_is_late_from_its_shifted_time(shift, due, is_frozen):
+    limit = {"required_within": "1h"}
+    desk = await Desk.declared(shift, PAYSLIPS | limit, **limit)
+    if is_frozen:
+        await desk.post("freeze", {}, because="maintenance")
+    else:
+        desk.live_until(due, work=False)
+        desk.start()
+    assert await desk.late_at(ms(f"{due} 10:00") - 1) == []
+    assert await desk.late_at(ms(f"{due} 10:00")) == ["payslips", "tick"]
+
+
+async def test_a_note_finds_the_wait_that_shift_makes_longer_than_expect():
+    desk = await Desk.declared(NEXT)
+    assert not (await desk.edit(expect="32d", shift=None, exclude=None)).get("definition_notes")
+    (note,) = (await desk.edit(shift=PREVIOUS, **closed()))["definition_notes"]
+    assert f"nothing is due from {FRIDAY} until {FEBRUARY}" in note
+
+
+async def test_a_note_says_that_weekends_are_not_built_in():
+    (note,) = (await (await Desk.declared(NEXT)).edit(exclude=None))["definition_notes"]
+    assert "every day is a business day" in note
+
+
+@pytest.mark.parametrize(
+    ("now", "warning", "payments", "outstanding"),
+    [
+        ("01-22 08:00", "", [("01-25", "01-22")], {}),
+        ("01-22 09:30", "is due immediately", [("01-25", "01-22 09:30")], {}),
+        ("01-22 12:00", "is recorded as missed", [], {"01-25": "missed_window"}),
+        ("01-23 12:00", "", [("01-25", "01-23")], {}),
+    ],
+)
+async def test_an_apply_predicts_what_a_new_holiday_does(now, warning, payments, outstanding):
+    desk = await Desk.declared(PREVIOUS)
+    desk.live_until(now)
+    printed = await desk.warnings(**closed("01-23"))
+    assert warning in printed
+    assert (f"{SUNDAY} is now due at 2026-01-22T09:00:00Z" in printed) == bool(printed) == bool(warning)
+    desk.live_until("01-31")
+    assert (desk.payments, desk.outstanding()) == (payments, outstanding)
+
+
+async def test_an_apply_warns_that_removing_shift_strands_a_waiting_payday():
+    desk = await Desk.declared(NEXT)
+    desk.live_until("01-25 12:00")
+    assert f"{SUNDAY} is waiting for a business day" in await desk.warnings(shift=None)
+    desk.live_until("01-31")
+    assert desk.outstanding() == {"01-25": "shift_removed"}
+    assert "when `shift` or the schedule was removed" in await desk.printed("why demo/tick --from 2026-01-25")
+
+
+@pytest.mark.parametrize(
+    ("shift", "cron", "now", "warning", "payments"),
+    [
+        (PREVIOUS, "0 9 25 * *", "01-23 08:00", "", [("01-25", "01-23")]),
+        (PREVIOUS, "0 9 25 * *", "01-23 12:00", "its date is excluded, so it will not run", []),
+        (PREVIOUS | {"days": 2}, "0 9 23 * *", "01-22", "it runs at its scheduled time", [("01-23", "01-23")]),
+        (NEXT, "0 9 25 * *", "01-25 12:00", "its scheduled time has passed; it will not run", []),
+        (NEXT, "0 9 25 * *", "01-26 12:00", "", []),
+    ],
+)
+@pytest.mark.parametrize("is_new", [True, False])
+async def test_an_apply_warns_of_a_coming_occurrence_that_it_does_not_shift(
+    shift, cron, now, warning, payments, is_new
+):
+    desk = Desk() if is_new else await Desk.declared(None, cron=cron)
+    desk.live_until(now)
+    printed = await desk.warnings(shift=shift, cron=cron)
+    assert warning in printed
+    assert bool(printed) == bool(warning)
+    desk.live_until("01-31")
+    assert desk.payments == payments
+
+
+@pytest.mark.parametrize("shift", [PREVIOUS, NEXT])
+async def test_a_later_day_in_a_month_that_is_paid_early_or_waits_is_a_repeat(shift):
+    desk = await Desk.declared(shift)
+    desk.live_until("01-23 12:00" if shift is PREVIOUS else "01-25 12:00")
+    (caution,) = (await desk.edit(cron="0 9 28 * *"))["cautions"]
+    assert (caution["kind"], caution["old_time"]) == ("repeated_period", SUNDAY)
+    desk.live_until("01-31")
+    assert [nominal for nominal, _ in desk.payments] == ["01-25"]
+
+
+async def test_once_knows_that_the_next_month_is_paid_already():
+    desk = await Desk.declared(PREVIOUS, cron="0 9 1 * *", since="01-10", **MONTHLY)
+    desk.live_until("01-30 12:00")
+    assert "cautions" not in await desk.edit(cron="0 9 10 * *")
+    desk.live_until("03-11")
+    assert desk.payments == [("02-01", "01-30"), ("03-10", "03-10")]
+
+
+async def test_an_apply_names_the_payday_that_a_retiming_shifts_into_the_past():
+    desk = await Desk.declared(PREVIOUS, cron="0 9 28 * *")
+    desk.live_until("01-23 12:00")
+    assert f"{SUNDAY} is now due at {FRIDAY}, which has passed, so it is skipped" in await desk.warnings(
+        cron="0 9 25 * *"
+    )
+    assert desk.outstanding() == {"01-25": "retimed"}
+
+
+async def test_a_single_payment_has_not_ended_while_it_waits():
+    desk = await Desk.declared(NEXT, cron=None, at=SUNDAY)
+    desk.live_until("01-25 12:00")
+    assert await desk.warnings(**closed("01-26")) == ""
+    desk.live_until("01-31")
+    assert desk.payments == [("01-25", "01-27")]
+
+
+async def test_a_revival_names_the_payday_whose_shifted_time_passed_meanwhile():
+    desk = Desk()
+    payroll = desk.settings | {"shift": PREVIOUS}
+    other = NAME | {"name": "other", "manual": True, "command": {"argv": ["other"]}}
+    for now, schedules in (("01-02", [payroll, other]), ("01-20", [other]), ("01-24", [payroll, other])):
+        desk.live_until(now)
+        reply = await desk.apply(*schedules, prune="true", source="file", set="hr")
+    assert f"it missed the occurrence of {SUNDAY}" in "\n".join(reply["warnings"])
+
+
+async def test_a_trigger_names_the_earlier_month_that_waits():
+    desk = await Desk.declared(NEXT, cron="0 9 L * *", **MONTHLY)
+    desk.live_until("02-01 12:00")
+    refusal = await desk.post("trigger")
+    assert refusal["code"] == "earlier_period_open"
+    assert "shifted to 2026-02-02T09:00:00Z" in refusal["detail"]
+
+
+@pytest.mark.parametrize(("shift", "now"), [(PREVIOUS, "01-22 12:00"), (NEXT, "01-25 12:00")])
+async def test_the_pause_that_a_trigger_advises_skips_only_the_shifted_occurrence(shift, now):
+    desk = await Desk.declared(shift)
+    desk.live_until(now)
+    (warning,) = (await desk.post("trigger"))["warnings"]
+    desk.work()
+    await desk.printed(re.search(r"`(fencepost disable [^`]+)`", warning)[1])
+    assert text_of(desk.row().resume_ms) == ("01-23" if shift is PREVIOUS else "01-26")
+    desk.live_until("02-28")
+    assert [nominal for nominal, _ in desk.payments] == ["manual", "02-25"]
