@@ -102,7 +102,7 @@ def screen(snapshot: Snapshot | None, error: str | None, now_ms: int, rows: int)
 def _tables(snapshot: Snapshot, from_ms: int) -> Iterator[Table]:
     """Yield the tables of active runs, occurrences from `from_ms` on, and finished runs."""
     yield Table(("RUNNING", "SINCE", "WORKER", "RUN"), list(map(_active_row, snapshot.active)), empty="No active runs.")
-    due = sorted((row.at, f"{row.namespace}/{row.name}") for row in snapshot.upcoming or () if not row.skipped)
+    due = sorted((row.due_at, f"{row.namespace}/{row.name}") for row in snapshot.upcoming or () if not row.skipped)
     upcoming = [(name, RelativeTime(at), at) for at, name in due if parse_time(at).timestamp() * 1_000 >= from_ms]
     empty = "Upcoming occurrences are unavailable." if snapshot.upcoming is None else "No upcoming occurrences."
     yield Table(("NEXT", "IN", "AT"), upcoming, empty=empty)

@@ -103,6 +103,10 @@ class UpcomingForm(Struct, frozen=True):
     blocked_by: str | None = None
     shifted_to: str | UnsetType = UNSET
 
+    @property
+    def due_at(self) -> str:
+        return self.shifted_to or self.at
+
 
 class WhyForm(Struct, frozen=True):
     """The outcome of one occurrence.

@@ -79,6 +79,7 @@ async def shifted_payday():
         site.live_until("01-23 08:30")
         for path in ("next?namespace=demo&name=tick", "next?namespace=demo&name=tick&explain=true", "schedules"):
             await at.ask(200, f"GET /v1/{path}")
+        site.live.soonest = [(payroll.ms("01-23"), site.row().schedule_id)]
         await at.ask(200, "GET /v1/upcoming")
         site.live_until("01-23 12:00")
         await at.ask(200, "GET /v1/why?namespace=demo&name=tick&to=2026-01-23T12:00:00Z")

@@ -209,7 +209,7 @@ async def _load_activity(ctx: PageContext) -> PageData:
     return {
         "running": sorted(run_rows(active.rows), key=lambda row: (row.started_at is None, row.started_at or "")),
         "upcoming": upcoming,
-        "soon": sorted((row for row in upcoming.rows if row.at <= until), key=lambda row: row.at),
+        "soon": sorted((row for row in upcoming.rows if row.due_at <= until), key=lambda row: row.due_at),
         "waits": WAITING,
         "events": events,
         "paused": paused,

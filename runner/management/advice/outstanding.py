@@ -341,6 +341,8 @@ def _first_backfilled_ms(
     """Return the first time of a range that a backfill would run; None if the schedule has excluded all of them since."""
     if not (schedule.spec.exclude or schedule.spec.calendars):
         return skip.first_ms
+    if schedule.moves is not None:  # after `shift`, an outstanding occurrence is owed although its date is excluded
+        return skip.first_ms
     try:
         timing = timing_of(schedule.spec, schedule.anchor_ms, offsets=schedule.zone_offsets)
         found = next_run(timing, skip.first_ms - 1) if has_known_times else None

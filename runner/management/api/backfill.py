@@ -255,7 +255,9 @@ def _change_or_preview(
 
 
 def _with_outstanding(db: sqlite3.Connection, op: Backfill, schedule: Schedule) -> Backfill:
-    """Add the outstanding occurrences whose dates are excluded by now. An exclusion must not strand work that is owed."""
+    """Add the outstanding occurrences on excluded dates, if the schedule has had `shift`, under which those are owed."""
+    if schedule.moves is None:
+        return op
     records = {each.at_ms: queries.run_or_skip_at(db, schedule.schedule_id, each.at_ms) for each in op.unplanned}
     owed_ms = {at_ms for at_ms, record in records.items() if record is not None and is_outstanding(record)}
     unplanned = tuple(each for each in op.unplanned if each.at_ms not in owed_ms)

@@ -17,6 +17,7 @@ from fencepost.runner.checkpoint.limits import MAX_WAITING
 from fencepost.runner.checkpoint.ops import VERSION
 from fencepost.runner.checkpoint.records import Head, Run, Schedule, SkipRange
 from fencepost.runner.checkpoint.states.occurrence import DELIBERATE, HAS_RUN, Verdict
+from fencepost.runner.checkpoint.states.outstanding import is_outstanding
 from fencepost.runner.checkpoint.states.run import TERMINAL
 from fencepost.runner.checkpoint.tables import coverage, queries
 from fencepost.runner.checkpoint.tables.coverage import recorded_times
@@ -254,8 +255,15 @@ def _explain_all(
             form, action = without_held_backfill(commit, form, action, *decided, at_ms)
         # A backfill omits what the calendar has excluded since. That of a dependant has no calendar.
         is_excluded = at_ms in planned and planned[at_ms].skipped in DELIBERATE
-        rows.append((form, None if is_excluded and decided is not None and decided[0] is chain[-1] else action))
+        if is_excluded and decided is not None and decided[0] is chain[-1] and not _is_owed(*decided):
+            action = None
+        rows.append((form, action))
     return with_backfill_commands(rows, partial(_with_caution, db, chain), partial(offer, commit))
+
+
+def _is_owed(row: Schedule, verdict: Verdict) -> bool:
+    """Return whether a backfill runs an occurrence although its date is excluded, as after `shift`."""
+    return row.moves is not None and verdict.record is not None and is_outstanding(verdict.record)
 
 
 def _shifted_to(db: sqlite3.Connection, chain: Chain, at_ms: int, form: ExplainedForm | None) -> str | UnsetType:

@@ -9,6 +9,7 @@ import re
 import pytest
 
 from fencepost.runner.ids import format_timestamp
+from fencepost.runner.planning.due_schedules import next_fire_time_of
 from tests.support.console import console
 from tests.support.live_management import NAME
 from tests.support.management import decoded
@@ -132,6 +133,15 @@ async def test_the_console_shows_both_times():
     assert "to the previous business day" in schedule_page
 
 
+async def test_the_overview_lists_a_payday_in_the_hour_before_its_shifted_time():
+    desk = await Desk.declared(PREVIOUS)
+    desk.live_until("01-23 08:30")
+    desk.live.soonest = [(next_fire_time_of(desk.row()).next_ms, desk.row().schedule_id)]
+    async with console((desk.owner, desk.follower)) as site:
+        await site.sign_in()
+        assert f'datetime="{FRIDAY}"' in (await site.get()).partition("Next hour")[2]
+
+
 @pytest.mark.parametrize(("shift", "due"), [(PREVIOUS, "01-23"), (NEXT, "01-26")])
 @pytest.mark.parametrize("is_frozen", [False, True])
 async def test_work_is_late_from_its_shifted_time(shift, due, is_frozen):
@@ -184,6 +194,19 @@ async def test_an_apply_warns_that_removing_shift_strands_a_waiting_payday():
     desk.live_until("01-31")
     assert desk.outstanding() == {"01-25": "shift_removed"}
     assert "when `shift` or the schedule was removed" in await desk.printed("why demo/tick --from 2026-01-25")
+
+
+@pytest.mark.parametrize("edit", [{"shift": None}, closed("01-24..2026-02-27")])
+@pytest.mark.parametrize("listing", ["runs --outstanding", "why demo/tick --from 2026-01-25"])
+@pytest.mark.parametrize("required", [True, None])
+async def test_the_printed_backfill_pays_an_outstanding_payday_on_an_excluded_date(edit, listing, required):
+    desk = await Desk.declared(NEXT, required=required)
+    desk.live_until("01-25 12:00")
+    assert "becomes outstanding" in await desk.warnings(**edit)
+    desk.live_until("01-28")
+    await desk.printed(re.search(r"fencepost backfill [^`\n]+", await desk.printed(listing))[0])
+    desk.work()
+    assert (desk.payments, desk.outstanding()) == ([("01-25", "01-28")], {})
 
 
 @pytest.mark.parametrize(

@@ -202,8 +202,8 @@ async def test_pruning_a_schedule_leaves_a_waiting_payday_outstanding():
 
 
 async def test_an_outstanding_occurrence_is_backfilled_although_its_date_is_excluded_by_now():
-    payroll = await Payroll.declared(None, since="02-01")
+    payroll = await Payroll.declared(NEXT, since="02-01")
     payroll.jump_to("02-25 12:00")
-    await payroll.edit(**closed("02-25"))
+    await payroll.edit(shift=None, **closed("02-25"))
     await payroll.in_range("backfill", "02-25", include_skipped=True)
     assert (payroll.payments, payroll.outstanding()) == ([("02-25", "02-25 12:00")], {})
