@@ -16,11 +16,19 @@ ROOT: Final = _PACKAGED if _PACKAGED.is_dir() else Path(__file__).parents[2] / "
 CONTENTS: Final = "README"
 LINK: Final = re.compile(r"\[([^\[\]\n]*)\]\(([^)\s]+)\)")
 MOVED: Final = {
+    "jobs/retries-and-timeouts#outcomes-after-a-cancellation-timeout-or-shutdown": "reference/outcomes",
     "recovery#7-if-an-attested-job-reappears": "incidents/attested-job-still-running",
     "recovery#10-resolve-an-unknown-pod": "incidents/pod-unknown",
     "recovery#reverted-voter": "incidents/data-rolled-back",
+    "reference/python-tasks#tracked-work": "reference/tracked-work",
+    "reference/python-tasks#what-tracking-changes-in-your-process": (
+        "reference/tracked-work#what-tracking-changes-in-your-process"
+    ),
 }
-"""The sections that messages of earlier releases cite, and where they are now."""
+"""Where to find the pages that were removed, and the moved sections that earlier releases cite.
+
+A section of a removed page needs its own entry only if it changed its heading, or went to another page than the rest.
+"""
 _SOURCE: Final = "source/"
 _FENCE: Final = re.compile(r"(?ms)(^ *```.*?^ *```$)")
 _HEADING: Final = re.compile(r"(#+) (.+)")
@@ -37,7 +45,14 @@ class Section(NamedTuple):
 
 def follow_move(location: str) -> str:
     """Return the current location of a page or section."""
-    return MOVED.get(location.removeprefix("docs/").replace(".md#", "#"), location)
+    path, _, anchor = location.partition("#")
+    name = path.removeprefix("docs/").removesuffix(".md")
+    if (section := f"{name}#{anchor}") in MOVED:
+        return MOVED[section]
+    if name not in MOVED:
+        return location
+    new_page = MOVED[name].partition("#")[0]
+    return f"{new_page}#{anchor}" if anchor else MOVED[name]
 
 
 def read_runbook() -> str:

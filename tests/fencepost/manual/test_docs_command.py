@@ -133,6 +133,20 @@ def test_sections_that_released_messages_cite_are_reachable(docs, cited, advice)
     assert advice in output
 
 
+@pytest.mark.parametrize(
+    ("cited", "current"),
+    [
+        ("old/page", "reference/cli#exit-codes"),
+        ("old/page.md", "reference/cli#exit-codes"),
+        ("old/page#fencepost-docs", "reference/cli#fencepost-docs"),
+        ("old/page#elsewhere", "recovery"),
+    ],
+)
+def test_a_removed_page_and_its_sections_open_where_they_went(docs, monkeypatch, cited, current):
+    monkeypatch.setattr(pages, "MOVED", {"old/page": "reference/cli#exit-codes", "old/page#elsewhere": "recovery"})
+    assert docs(cited) == (0, docs(current)[1], "")
+
+
 def test_a_narrow_terminal_loses_nothing_and_code_is_unchanged():
     text = format_page(PAGE, pages.ROOT / "operate" / "x.md", 40)
     assert "See [restoring](operate/x#restore-a-backup) and [the alerts](source/deploy/alerts.yml)." in " ".join(
