@@ -27,6 +27,7 @@ from fencepost.runner.checkpoint.apply.deployment.former_names import (
 )
 from fencepost.runner.checkpoint.apply.deployment.match import match_rows
 from fencepost.runner.checkpoint.apply.deployment.plan import HAS_DEPENDANTS, Deployment
+from fencepost.runner.checkpoint.apply.deployment.pruning import GoneNames
 from fencepost.runner.checkpoint.apply.deployment.served_periods import served_after
 from fencepost.runner.checkpoint.apply.freeze import FROZEN
 from fencepost.runner.checkpoint.apply.new_runs import first_watermark, moves
@@ -167,7 +168,7 @@ def check_apply(commit: Commit, op: Apply) -> ApplyPlan | OpResult:
 
 def _check_dependencies(commit: Commit, edits: Sequence[Edit], found: Deployment) -> OpResult | None:
     """Return the refusal of the first invalid dependency that an apply would leave, or None."""
-    db, gone = commit.tables, {*found.new_names, *found.pruned_names}
+    db, gone = commit.tables, GoneNames(commit.tables, found)
     if found.removed and (orphan := upstreams.find_orphan(db, found, [edit.spec for edit in edits], gone)):
         return orphan
     error = dependencies.find_invalid_dependency(db, [(edit.spec, edit.stored) for edit in edits], gone)

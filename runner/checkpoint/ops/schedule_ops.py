@@ -34,12 +34,14 @@ class Pruning(Struct, frozen=True):
         any_source: in those namespaces, also delete definitions with another source or none.
         rules: which notification rules may be deleted; `namespace` excludes those that watch the cluster.
         limit: refuse the apply if it would delete more.
+        suspects: among very many schedules, the IDs of those that the owner found to need the state machine's attention.
     """
 
     namespaces: dict[Source, tuple[str, ...]]
     any_source: bool = False
     rules: Literal["none", "namespace", "all"] = "none"
     limit: int | None = None
+    suspects: tuple[str, ...] | UnsetType = UNSET
 
 
 class Finding(Struct, frozen=True):

@@ -151,6 +151,10 @@ def scan_unhealthy(namespaces: Collection[str] | None, limit: int) -> Sliced[lis
     return unhealthy_by_name(namespaces).first(limit, *_SELECT_UNHEALTHY)
 
 
+def all_by_name(namespaces: Collection[str] | None) -> NameScan:
+    return NameScan(_ALL_BY_NAME, namespaces)
+
+
 def unhealthy_by_name(namespaces: Collection[str] | None) -> NameScan:
     return NameScan(_TROUBLED_BY_NAME, namespaces)
 
@@ -302,9 +306,9 @@ def summaries_by_id(db: sqlite3.Connection, schedule_ids: Collection[str]) -> It
     return starmap(Summary, db.execute(query, (json.dumps(sorted(schedule_ids)),)))
 
 
-def ids_of_renamed(db: sqlite3.Connection, namespace: str) -> list[str]:
+def ids_of_renamed(db: sqlite3.Connection, namespace: str, limit: int = -1) -> list[str]:
     query = "SELECT schedule_id FROM schedules INDEXED BY schedules_renamed WHERE namespace = ?"
-    return [row[0] for row in db.execute(f"{query} AND former_names IS NOT NULL", (namespace,))]
+    return [row[0] for row in db.execute(f"{query} AND former_names IS NOT NULL LIMIT ?", (namespace, limit))]
 
 
 def ids_with_digests(db: sqlite3.Connection, namespace: str, digests: Collection[str]) -> list[str]:

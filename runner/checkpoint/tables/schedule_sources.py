@@ -16,6 +16,7 @@ from fencepost.runner.checkpoint.tables.schema import (
     RUNS_AFTER,
     SHARES_PAYLOAD,
 )
+from fencepost.runner.schedule_spec import FullName
 
 _OF_SOURCE: Final = "namespace = :namespace AND set_name IS :set_name AND source IS :source"
 _IN_GROUP: Final = f"{LIVE_DEFINITION} AND {_OF_SOURCE}"
@@ -42,6 +43,13 @@ class SourceGroup(NamedTuple):
     namespace: str
     set_name: str | None
     source: Source | None
+
+
+def group_of(db: sqlite3.Connection, name: FullName) -> SourceGroup | None:
+    """Return the group of a live schedule."""
+    query = f"SELECT namespace, set_name, source FROM schedules WHERE namespace = ? AND name = ? AND +{LIVE_SCHEDULE}"
+    row = db.execute(query, name).fetchone()
+    return None if row is None else SourceGroup(*row)
 
 
 def rule_ids(db: sqlite3.Connection, group: SourceGroup) -> list[str]:

@@ -47,6 +47,7 @@ from fencepost.runner.management.deployment.checks import (
 from fencepost.runner.management.deployment.checks.retiming import Retiming, check_retiming, read_retiming
 from fencepost.runner.management.deployment.context import ApplyRequest, Context, State
 from fencepost.runner.management.deployment.findings import Code, Finding
+from fencepost.runner.management.deployment.large_pruning import PruningSearch, begin_search
 from fencepost.runner.management.deployment.report import Report
 from fencepost.runner.owner.long_work import is_long_check
 from fencepost.runner.schedule_spec import ScheduleSpec
@@ -132,6 +133,8 @@ def review_apply(request: ApplyRequest, op: Apply) -> ReviewSteps[Report | OpRes
     Raises:
         Problem: the first finding that is a refusal, unless `force` could lift it.
     """
+    if op.pruning and not request.is_retry:
+        op = yield from _with_suspects(op)
     is_long = is_long_check(op, request.principal.targets)
     report: Report | OpResult = yield Query(partial(_check_whole_apply, request, op), is_long)
     if isinstance(report, OpResult):
@@ -159,6 +162,20 @@ def review_apply(request: ApplyRequest, op: Apply) -> ReviewSteps[Report | OpRes
 def _select(checks: Sequence[Check[T]], request: ApplyRequest) -> list[T]:
     functions = (each.retry if request.is_retry else each.first_try for each in checks)
     return [function for function in functions if function is not None]
+
+
+def _with_suspects(op: Apply) -> ReviewSteps[Apply]:
+    """Set `Pruning.suspects`, if the apply prunes among very many schedules."""
+
+    def begin(state: State) -> PruningSearch | None:
+        return begin_search(state.commit.tables, op) if state.commit.has(Feature.SEARCHED_PRUNING) else None
+
+    search: PruningSearch | None = yield Query(begin)
+    if search is None:
+        return op
+    while not search.scan.is_done:
+        yield Query(lambda state: search.read_slice(state.commit.tables))
+    return replace(op, pruning=replace(search.scope, suspects=search.suspects))
 
 
 def _check_whole_apply(request: ApplyRequest, op: Apply, state: State) -> Report | OpResult:

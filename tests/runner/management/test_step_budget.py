@@ -32,6 +32,8 @@ from tests.support.step_meter import MAX_CALENDAR_SEARCHES, MAX_SQL_STEPS, meter
 
 CUSTOMERS = {"healthy": 1_000, "killed": 500, "paused": 2_000, "failed": 4_000, "missed": 500, "late": 4_000}
 CUSTOMERS["dependant"] = CUSTOMERS["late"]
+PRUNING_STEPS = 700_000
+"""A step of a large pruning compares a few thousand schedules, which the larger site confirms. It is announced."""
 
 
 @pytest.fixture(scope="module", params=[1, pytest.param(7, marks=pytest.mark.exhaustive)], ids="{}x".format)
@@ -98,6 +100,29 @@ async def test_a_step_of_a_large_pruning_costs_no_more_in_a_larger_set(site):
     assert preview["deletes"] == [
         f"demo/{name_of(kind, n)}" for kind in ("healthy", "paused") for n in range(count_customers(site, kind))
     ]
+
+
+PRUNING = {"source": "file", "set": "shop", "prune": "true", "namespaces": "demo"}
+
+
+@pytest.mark.parametrize(
+    ("kinds", "assignments", "created"),
+    [
+        pytest.param(("late", "dependant"), "source = 'file', set_name = 'shop'", (), id="chains"),
+        pytest.param(("failed", "late", "dependant"), "source = 'file', set_name = 'shop'", ("new",), id="replaced"),
+        pytest.param(("failed", "late"), "source = NULL", ("new",), id="without a source"),
+        pytest.param(("failed", "late"), "source = 'client', former_names = 'old-' || name", ("new",), id="renamed"),
+    ],
+)
+async def test_a_step_of_a_pruning_apply_reads_a_bounded_number_of_schedules(site, kinds, assignments, created):
+    for kind in kinds:
+        edit_customers(site, kind, assignments)
+    with metering(site) as meter:
+        preview = await site.post("/v1/apply", {"schedules": list(map(schedule, created))}, dry_run="true", **PRUNING)
+    is_pruned = "shop" in assignments
+    meter.assert_within_budget(max_sql_steps=PRUNING_STEPS if is_pruned else MAX_SQL_STEPS)
+    assert len(preview.get("deletes", ())) == is_pruned * sum(count_customers(site, kind) for kind in kinds)
+    assert preview["creates"] == [f"demo/{name}" for name in created]
 
 
 async def test_a_new_dependant_passes_over_renamed_schedules_and_those_with_its_target(site):

@@ -6,12 +6,15 @@ from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass, field
 from itertools import chain
 
+from msgspec import UNSET
+
 from fencepost.runner.checkpoint.apply.deployment import pruning
 from fencepost.runner.checkpoint.apply.deployment.former_names import names_to_look_up
 from fencepost.runner.checkpoint.apply.restraints import has_progress, is_paused
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Pruning
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.tables import schedule_lists, schedule_sources
+from fencepost.runner.checkpoint.tables.queries import MAX_CHAIN
 from fencepost.runner.checkpoint.tables.schedule_lists import Summary
 from fencepost.runner.checkpoint.tables.schedule_sources import SourceGroup
 from fencepost.runner.checkpoint.tables.similar_schedules import ids_with_work
@@ -68,8 +71,8 @@ def digests_of(*specs: ScheduleSpec) -> list[str]:
     return [digest for spec in specs for digest in equivalent_digests(default_target(spec))]
 
 
-def read_inventory(db: sqlite3.Connection, op: Apply, *, ignores_limits: bool = False) -> Inventory:
-    """Read the rows that an apply names, may rename or omits."""
+def read_named(db: sqlite3.Connection, op: Apply, *, ignores_limits: bool) -> Inventory:
+    """Read only the rows that an apply names or may rename."""
     declared = {spec.full_name for spec in op.schedules}
     named = schedule_lists.by_name(db, declared)
     wanted = {
@@ -80,11 +83,24 @@ def read_inventory(db: sqlite3.Connection, op: Apply, *, ignores_limits: bool = 
     stored = Inventory(named | schedule_lists.by_name(db, wanted - declared), schedule_lists.by_former_name(db, wanted))
     stored.decoded = {row.schedule_id: row for row in chain(stored.named.values(), *stored.formerly_named.values())}
     stored.ignores_limits = ignores_limits
-    new = [spec for spec in op.schedules if spec.full_name not in named or named[spec.full_name].deleted_ms is not None]
+    return stored
+
+
+def new_definitions(op: Apply, stored: Inventory) -> list[ScheduleSpec]:
+    """Return the definitions whose name no live schedule has."""
+    live = {name for name, row in stored.named.items() if row.deleted_ms is None}
+    return [spec for spec in op.schedules if spec.full_name not in live]
+
+
+def read_inventory(db: sqlite3.Connection, op: Apply, *, ignores_limits: bool = False) -> Inventory:
+    """Read the rows that an apply names, may rename or omits."""
+    stored = read_named(db, op, ignores_limits=ignores_limits)
+    declared, new = {spec.full_name for spec in op.schedules}, new_definitions(op, stored)
     if ignores_limits and (op.pruning or op.withdrawn):
         stored.same_work = ids_with_work(db, new)
     if op.pruning:
-        ids = _ids_to_summarize(db, op, op.pruning, new, stored).difference(row.schedule_id for row in named.values())
+        ids = _ids_to_summarize(db, op, op.pruning, new, stored)
+        ids.difference_update(row.schedule_id for name, row in stored.named.items() if name in declared)
         namespaces = set(pruning.namespaces_of(op.pruning))
         omitted = (row for row in schedule_lists.summaries_by_id(db, ids) if row.namespace in namespaces)
         stored.omitted, stored.others = pruning.split_omitted(op, op.pruning, omitted)
@@ -105,11 +121,12 @@ def _ids_to_summarize(
 ) -> set[str]:
     """Select what an apply may prune, and the few others that its rules can concern, out of perhaps 100,000."""
     new_digests = set(digests_of(*new))
-    ids = {*stored.decoded, *stored.same_work}
-    if new:
+    ids = {*stored.decoded, *stored.same_work, *(scope.suspects or ())}
+    for namespace in pruning.namespaces_of(scope) if new else ():
+        ids.update(schedule_lists.ids_with_digests(db, namespace, new_digests))
+    if new and scope.suspects is UNSET:
         for namespace in pruning.namespaces_of(scope):
             ids.update(schedule_lists.ids_of_renamed(db, namespace))
-            ids.update(schedule_lists.ids_with_digests(db, namespace, new_digests))
         for group in pruning.unsourced_groups(op):
             ids.update(schedule_sources.first_schedules(db, group, -1).values())
     for group in pruning.pruned_groups(op):
@@ -127,13 +144,28 @@ def _ids_to_prune(
     """
     ids = set(schedule_sources.rule_ids(db, group))
     limit = known + pruning.MAX_ROWS + 1
-    if schedule_sources.count_schedules(db, group, limit + 1) > limit:
-        ids.update(schedule_sources.linked_ids(db, group), _ids_of_declared_upstreams(db, op, group.namespace))
-        ids.update(schedule_sources.ids_with_digests(db, group, new_digests))
-        limit += len(ids)
-        if new_digests:
-            ids.update(schedule_sources.first_restrained_ids(db, group, limit))
+    if schedule_sources.count_schedules(db, group, limit + 1) <= limit:
+        return ids.union(schedule_sources.first_schedules(db, group, limit).values())
+    ids.update(_ids_of_declared_upstreams(db, op, group.namespace))
+    ids.update(schedule_sources.ids_with_digests(db, group, new_digests))
+    if op.pruning and op.pruning.suspects is not UNSET:
+        return ids | _first_ids_with_dependants(db, group, limit + len(ids))
+    ids.update(schedule_sources.linked_ids(db, group))
+    limit += len(ids)
+    if new_digests:
+        ids.update(schedule_sources.first_restrained_ids(db, group, limit))
     return ids.union(schedule_sources.first_schedules(db, group, limit).values())
+
+
+def _first_ids_with_dependants(db: sqlite3.Connection, group: SourceGroup, limit: int) -> set[str]:
+    """Select the first schedules of a group, and the first at each depth below them. A chain is pruned from its end."""
+    level = schedule_sources.first_schedules(db, group, limit)
+    ids = set(level.values())
+    for _ in range(MAX_CHAIN):
+        dependants = schedule_lists.dependants_among(db, ((group.namespace, name) for name in level))
+        level = {name: schedule_id for (_, name), (schedule_id, _) in sorted(dependants.items())[:limit]}
+        ids.update(level.values())
+    return ids
 
 
 def _ids_of_declared_upstreams(db: sqlite3.Connection, op: Apply, namespace: str) -> list[str]:

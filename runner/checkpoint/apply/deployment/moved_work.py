@@ -1,7 +1,7 @@
 """Finds work that an apply moves or copies to another schedule without a rename."""
 
 from collections import defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple
 
 from msgspec import json, to_builtins
@@ -114,6 +114,16 @@ def check_copies(op: Apply, stored: Inventory, plan: Deployment) -> OpResult | N
         if was_ours and source and row.set_name in {None, source.set_name}:
             plan.cautions.append(Caution("possible_copy", spec.qualified_name, row.spec.qualified_name))
     return None
+
+
+def possible_originals(rows: Iterable[Schedule], new: Sequence[ScheduleSpec], stored: Inventory) -> Iterator[Schedule]:
+    """Yield the rows that `check_copies` may report only because they have the program of a new definition."""
+    programs = {_task_or_work(spec, stored) for spec in new}
+    for row in rows:
+        former_names = (entry.partition(":")[0] for entry in (row.former_names or "").split())
+        may_have_been_ours = row.source is None or row.spec.name in former_names
+        if may_have_been_ours and _task_or_work(row.spec, stored) in programs:
+            yield row
 
 
 def _work(spec: ScheduleSpec, stored: Inventory) -> bytes:

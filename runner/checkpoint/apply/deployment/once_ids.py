@@ -5,6 +5,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from fencepost.runner.checkpoint.apply.deployment.plan import Deployment, name_refusal
+from fencepost.runner.checkpoint.apply.deployment.pruning import GoneNames
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.tables.once_ids import live_owner
 from fencepost.runner.schedule_spec import ScheduleSpec
@@ -18,8 +19,7 @@ def refuse_shared_id(db: sqlite3.Connection, specs: Sequence[ScheduleSpec], plan
     if not declaring:
         return None
     # A continued row gets the `id` of its new definition. A withdrawn one is not deleted, and so keeps its own.
-    released_ids = plan.continued_ids.union(row.schedule_id for row in plan.removed)
-    released_ids.update(row.schedule_id for row in plan.remaining)
+    continued_ids, gone = plan.continued_ids, GoneNames(db, plan)
     first_names: dict[tuple[str, str], str] = {}
     for spec, once_id in declaring:
         first_name = first_names.setdefault((spec.namespace, once_id), spec.name)
@@ -29,6 +29,6 @@ def refuse_shared_id(db: sqlite3.Connection, specs: Sequence[ScheduleSpec], plan
         if row is not None and row.spec.once and row.spec.once.id == once_id:
             continue  # the usual case, which needs no query
         owner = live_owner(db, spec.namespace, once_id)
-        if owner is not None and owner[0] not in released_ids:
+        if owner is not None and owner[0] not in continued_ids and (spec.namespace, owner[1]) not in gone:
             return name_refusal(spec, owner[1], ONCE_ID_TAKEN, once_id=once_id)
     return None

@@ -11,6 +11,7 @@ from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Omitted
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.tables.schedule_lists import Summary
+from fencepost.runner.checkpoint.tables.schedule_sources import SourceGroup
 from fencepost.runner.schedule_spec import FullName, ScheduleSpec, ServedPeriod
 
 FORMER_NAME: Final = "former_name"
@@ -35,7 +36,7 @@ class Deployment:
         displaced: the tombstones that have a renamed schedule's new name. Each takes its old name instead.
         removed: what it prunes, or at least `MAX_ROWS` of that.
         remaining: the rest of what it prunes, unless it `has_unlisted`.
-        has_unlisted: later steps prune further schedules, which cannot affect this one.
+        unlisted_in: the groups that it prunes, if later steps prune further schedules of them.
         first_step: if it is too large for one command, what to prune before anything else is changed.
         inferred: the new names of the schedules that it renames without `renamed_from`.
         replaced: for a new schedule, the removed one that did the same work.
@@ -49,7 +50,7 @@ class Deployment:
     displaced: list[Schedule] = field(default_factory=list)
     removed: list[Schedule] = field(default_factory=list)
     remaining: list[Summary] = field(default_factory=list)
-    has_unlisted: bool = False
+    unlisted_in: list[SourceGroup] = field(default_factory=list)
     first_step: list[Schedule] = field(default_factory=list)
     inferred: set[FullName] = field(default_factory=set)
     replaced: dict[FullName, Schedule] = field(default_factory=dict)
@@ -58,6 +59,10 @@ class Deployment:
     served: dict[str, tuple[ServedPeriod, ...]] = field(default_factory=dict)
     omitted: dict[str, Omitted] = field(default_factory=dict)
     cautions: list[Caution] = field(default_factory=list)
+
+    @property
+    def has_unlisted(self) -> bool:
+        return bool(self.unlisted_in)
 
     @property
     def pruned_names(self) -> set[FullName]:

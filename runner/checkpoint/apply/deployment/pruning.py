@@ -3,14 +3,15 @@
 import sqlite3
 from collections import defaultdict
 from collections.abc import Container, Hashable, Iterable, Mapping, Sequence
-from typing import Final, get_args
+from typing import Final, cast, get_args
 
 from fencepost.models.common import Source
+from fencepost.runner.checkpoint.apply.deployment.plan import Deployment
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Pruning
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.tables import schedule_lists
 from fencepost.runner.checkpoint.tables.schedule_lists import Summary
-from fencepost.runner.checkpoint.tables.schedule_sources import SourceGroup
+from fencepost.runner.checkpoint.tables.schedule_sources import SourceGroup, group_of
 from fencepost.runner.params import default_target
 from fencepost.runner.schedule_spec import After, FullName, ScheduleSpec
 from fencepost.runner.target_fields import work_of
@@ -19,6 +20,22 @@ MAX_ROWS: Final = 1_050
 """The definitions that one command may apply and prune together."""
 DELETIONS_PER_STEP: Final = 500
 """A larger apply first prunes in steps of this size, so that no old schedule runs beside a new one."""
+
+
+class GoneNames:
+    """The names that an apply renames or prunes, including those that only a later step lists."""
+
+    def __init__(self, db: sqlite3.Connection, plan: Deployment) -> None:
+        self._db, self._groups = db, set(plan.unlisted_in)
+        self._listed = {*plan.new_names, *plan.pruned_names}
+        self._declared = plan.rows.keys()
+
+    def __contains__(self, name: object) -> bool:
+        if name in self._listed:
+            return True
+        if not self._groups or name in self._declared:
+            return False
+        return group_of(self._db, cast("FullName", name)) in self._groups
 
 
 def namespaces_of(pruning: Pruning) -> list[str]:

@@ -76,12 +76,12 @@ def _add_removals(op: Apply, stored: Inventory, plan: Deployment) -> OpResult | 
     omitted = [row for row in stored.omitted if row.schedule_id not in continued_ids]
     plan.removed = stored.rows_of(omitted)
     plan.remaining = [row for row in omitted if row.schedule_id not in stored.decoded]
-    plan.has_unlisted = stored.unlisted > 0
+    plan.unlisted_in = pruning.pruned_groups(op) if stored.unlisted > 0 else []
     if len(op.schedules) + len(omitted) > pruning.MAX_ROWS:
         removable = [row for row in plan.removed if row.spec.full_name not in stored.upstreams]
         step = pruning.first_step(removable, set(digests_of(*plan.created(op.schedules))))
         plan.first_step = pruning.extend_by_work(step, removable, stored.same_work)
-    if plan.remaining and not plan.first_step:
+    if (plan.remaining or plan.has_unlisted) and not plan.first_step:
         return OpResult("refused", TOO_MANY_DELETIONS)
     if op.pruning.limit is not None and len(omitted) + stored.unlisted > op.pruning.limit:
         return OpResult("refused", UNCONFIRMED_DELETIONS)
