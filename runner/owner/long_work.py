@@ -1,6 +1,6 @@
 """Decides which work the owner announces to the other voters, so that its silence starts no election.
 
-An announcement delays the replacement of an owner that hangs. Only large bulk operations get one, and not those that
+An announcement delays the replacement of an owner that hangs. Only operations on many rows get one, and not those that
 the caller's target patterns rule out. Its role and namespaces were checked before the operation was built.
 """
 
@@ -12,7 +12,9 @@ from msgspec import UNSET
 
 from fencepost.runner.checkpoint.apply.target_scope import ScopeCheck, allows_definition
 from fencepost.runner.checkpoint.ops import Change, Op
+from fencepost.runner.checkpoint.ops.management_ops import RewindClock
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply
+from fencepost.runner.checkpoint.tables import schedule_lists
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.owner.op_queue import QueuedOp, rows_of
 from fencepost.runner.ports import Node
@@ -20,6 +22,8 @@ from fencepost.runner.ports import Node
 LONG_ROWS: Final = 200
 LONG_BYTES: Final = 128 << 10
 """Bulk operations are long from either size on: roughly a tenth of the election timeout, in CPU time."""
+LONG_REWRITE_ROWS: Final = 10_000
+"""The same for rows that one SQL statement changes."""
 
 
 def is_long_check(op: Apply, targets: Sequence[str] | None) -> bool:
@@ -30,14 +34,26 @@ def is_long_check(op: Apply, targets: Sequence[str] | None) -> bool:
 async def is_long_batch(node: Node, entries: Sequence[QueuedOp], now_ms: int) -> bool:
     """Return whether to announce the planning or the command of these operations."""
     bulk = [entry for entry in entries if entry.rows > 1]
-    if not _is_large(bulk):
+    rewrites = [entry.op for entry in entries if _may_rewrite_many(entry.op)]
+    if not (_is_large(bulk) or rewrites):
         return False
 
-    def select_in_scope(db: sqlite3.Connection) -> list[QueuedOp]:
+    def is_long(db: sqlite3.Connection) -> bool:
         commit = Commit.read_only(db, now_ms, node.cluster_version)
-        return [entry for entry in bulk if _is_in_scope(commit, entry.op)]
+        if any(_rewrites_many(db, op) and _is_in_scope(commit, op) for op in rewrites):
+            return True
+        return _is_large([entry for entry in bulk if _is_in_scope(commit, entry.op)])
 
-    return _is_large(await node.read(select_in_scope))
+    return await node.read(is_long)
+
+
+def _may_rewrite_many(op: Op) -> bool:
+    return type(op) is RewindClock or (type(op) is Apply and any(spec.is_rule for spec in op.schedules))
+
+
+def _rewrites_many(db: sqlite3.Connection, op: Op) -> bool:
+    """A rewind must move all deadlines back at once, and a new rule marks every failing schedule as not yet reported."""
+    return type(op) is RewindClock or schedule_lists.count_troubled(db, LONG_REWRITE_ROWS) == LONG_REWRITE_ROWS
 
 
 def _is_large(entries: Sequence[QueuedOp]) -> bool:

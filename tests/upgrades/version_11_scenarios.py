@@ -10,9 +10,18 @@ from msgspec.structs import replace
 
 from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.ops.job_ops import CancelJob, PruneJobs
-from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Materialise, Origin, Prune, Pruning, SetEnabled, Trigger
+from fencepost.runner.checkpoint.ops.schedule_ops import (
+    Apply,
+    ClusterTrouble,
+    Materialise,
+    Origin,
+    Prune,
+    Pruning,
+    SetEnabled,
+    Trigger,
+)
 from fencepost.runner.ids import uuid7
-from fencepost.runner.schedule_spec import Cron, Missed
+from fencepost.runner.schedule_spec import Cron, Missed, OnEvents
 from fencepost.worker.protocol import CommandTarget
 from tests.support.checkpoint import SCHEDULE, owned_checkpoint, spec
 from tests.support.jobs import submit
@@ -86,7 +95,18 @@ def replaced_occurrence():
     return payout
 
 
+def discarding_of_a_long_queue():
+    trigger = OnEvents(("no_worker",), all_namespaces=True)
+    driver = owned_checkpoint(spec("page", trigger=trigger, overlap="allow"))
+    driver.send(*(ClusterTrouble("no_worker", f"pool{n}", False) for n in range(520)))
+    (run_id,) = driver.db.execute("SELECT run_id FROM notices").fetchone()
+    driver.cancel(run_id)
+    driver.do(ClusterTrouble("no_worker", "another", False))
+    return driver
+
+
 SCENARIOS = {
+    discarding_of_a_long_queue: [()],
     rename_with_another_limit: [("0 6 * * *",), ("0 9 * * *",)],
     pruning_of_a_manual_run: [()],
     removal_of_a_job_after_a_week: [()],

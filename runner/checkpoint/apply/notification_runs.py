@@ -88,7 +88,7 @@ def _enqueue(commit: Commit, rule: Schedule, entry: Entry) -> None:
     batch = batch_of(commit.tables, rule.schedule_id)
     if batch is None or not _is_collecting(commit, batch):
         # Whatever is queued belongs to a notification that expired or was cancelled.
-        event_queue.discard(commit.tables, rule.schedule_id, keeps_conditions=True)
+        discard_events(commit, rule.schedule_id, keeps_conditions=True)
         event_queue.add(commit.tables, rule.schedule_id, entry, folds=False)
         _open_batch(commit, rule, entry.event, _next_start_ms(commit, batch))
         return
@@ -99,6 +99,11 @@ def _enqueue(commit: Commit, rule: Schedule, entry: Entry) -> None:
     event_queue.add(commit.tables, rule.schedule_id, entry, folds=folds)
     if not batch.news:  # a batch from before the upgrade is sent as it is
         commit.tables.execute("UPDATE notices SET count = count + 1 WHERE schedule_id = ?", (rule.schedule_id,))
+
+
+def discard_events(commit: Commit, rule_id: str, *, keeps_conditions: bool) -> None:
+    is_gradual = commit.has(Feature.GRADUAL_DISCARDS)
+    event_queue.discard(commit.tables, rule_id, keeps_conditions=keeps_conditions, is_gradual=is_gradual)
 
 
 def _add_to_batch_v1(commit: Commit, rule: Schedule, event: NotificationEvent) -> None:
@@ -143,7 +148,7 @@ def _close_batch(commit: Commit, rule: Schedule) -> None:
     is_defined = rule.spec.is_rule and rule.deleted_ms is None
     if not (is_defined and rule.enabled):
         # A disabled rule's alerts stay open, so nothing would announce them again.
-        event_queue.discard(commit.tables, rule.schedule_id, keeps_conditions=is_defined)
+        discard_events(commit, rule.schedule_id, keeps_conditions=is_defined)
     if rest := event_queue.first_entries(commit.tables, rule.schedule_id):
         first = rest[0].event
         interval_ms = URGENT_INTERVAL_MS if first.kind == CONDITION else MIN_INTERVAL_MS
@@ -156,7 +161,7 @@ def on_notification_ended(commit: Commit, run: Run) -> None:
     if batch is None or batch.run_id != run.run_id:
         return
     if any(each.event.kind == CONDITION for each in event_queue.first_entries(commit.tables, run.schedule_id)):
-        event_queue.discard(commit.tables, run.schedule_id, keeps_conditions=True)
+        discard_events(commit, run.schedule_id, keeps_conditions=True)
         _close_batch(commit, commit.cache.schedule_of(run))
 
 

@@ -7,12 +7,13 @@ from typing import Final
 import msgspec
 
 from fencepost.runner.checkpoint.apply.expired import ExpiredHistory, ExpiredRun, expired_history, is_tombstone_expired
+from fencepost.runner.checkpoint.apply.notification_runs import discard_events
 from fencepost.runner.checkpoint.apply.once import retention
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Prune
 from fencepost.runner.checkpoint.records import RunState, Schedule
-from fencepost.runner.checkpoint.tables import events, open_failures, payloads, revisions, rows
+from fencepost.runner.checkpoint.tables import event_queue, events, open_failures, payloads, revisions, rows
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.schedule_spec import After
 
@@ -28,7 +29,7 @@ _DELETE_SKIPS: Final = (
 )
 _DELETE_SCHEDULE: Final = tuple(
     f"DELETE FROM {table} WHERE schedule_id = ?"  # noqa: S608 -- constants only
-    for table in ("notices", "queued_events", "open_failures", "schedules")
+    for table in ("notices", "open_failures", "schedules")
 )
 
 
@@ -53,12 +54,22 @@ def prune(commit: Commit, op: Prune) -> OpResult:
         _delete_skips(commit, schedule, expired.skips)
     retention.merge_old_records(commit, schedule.spec.namespace, once_ids)
     pruned_before_ms = _advance_pruned_before(commit, schedule, expired)
+    has_more = expired.more
     if is_tombstone_expired(commit.tables, schedule, commit.now_ms):
-        for statement in _DELETE_SCHEDULE:
-            commit.db.execute(statement, (schedule.schedule_id,))
-        commit.cache.forget_metrics(schedule.schedule_id)
-    detail = {"runs": len(runs), "skips": len(expired.skips), "more": expired.more}
+        has_more |= not _delete_tombstone(commit, schedule.schedule_id)
+    detail = {"runs": len(runs), "skips": len(expired.skips), "more": has_more}
     return OpResult("done", detail={**detail, "pruned_before_ms": pruned_before_ms})
+
+
+def _delete_tombstone(commit: Commit, schedule_id: str) -> bool:
+    """Return False if only a part of a rule's queued events could be deleted."""
+    discard_events(commit, schedule_id, keeps_conditions=False)
+    if event_queue.has_discarded(commit.tables, schedule_id):
+        return False
+    for statement in _DELETE_SCHEDULE:
+        commit.db.execute(statement, (schedule_id,))
+    commit.cache.forget_metrics(schedule_id)
+    return True
 
 
 def _keep_revisions(commit: Commit, schedule: Schedule, expired: ExpiredHistory) -> None:

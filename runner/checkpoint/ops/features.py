@@ -267,6 +267,8 @@ class Feature(Enum):
     """Submitting an unfinished or outstanding job again stores nothing, and does not count toward the rate limit."""
     ONCE = 11
     """A schedule can declare `once`, so that at most one run launches for each day, week, month, quarter or year."""
+    GRADUAL_DISCARDS = 11
+    """When a notification rule's long queue of events is discarded, its rows are deleted over several commands."""
     SEARCHED_PRUNING = 11
     """The owner searches a large namespace once before pruning there, so that each step reads few schedules."""
     WORK_WITHOUT_LIMITS = 11

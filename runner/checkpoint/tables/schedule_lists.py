@@ -146,6 +146,13 @@ def count_all(db: sqlite3.Connection, namespaces: Collection[str] | None) -> int
     return count
 
 
+def count_troubled(db: sqlite3.Connection, limit: int) -> int:
+    """Count the schedules that have a problem, up to a limit."""
+    query = f"SELECT COUNT(*) FROM (SELECT 1 FROM schedules INDEXED BY {_TROUBLED_BY_NAME} LIMIT ?)"
+    count: int = db.execute(query, (limit,)).fetchone()[0]
+    return count
+
+
 def scan_unhealthy(namespaces: Collection[str] | None, limit: int) -> Sliced[list[tuple[str, str, str]]]:
     """Return the namespace, name and ID of the first enabled schedules and rules with a problem since their last success."""
     return unhealthy_by_name(namespaces).first(limit, *_SELECT_UNHEALTHY)

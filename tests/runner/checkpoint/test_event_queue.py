@@ -12,9 +12,11 @@ from fencepost.runner.checkpoint.ops.schedule_ops import (
     ClusterTrouble,
     ConditionChanged,
     Delete,
+    Prune,
     SetEnabled,
     WorkStranded,
 )
+from fencepost.runner.checkpoint.tables import event_queue, queries
 from fencepost.worker.protocol import Interruption, Quiet, TaskTarget
 from tests.runner.checkpoint.test_alerts import PAGERDUTY, with_rule
 from tests.runner.checkpoint.test_notifications import RULE_ID, ended, notices, sent
@@ -190,6 +192,39 @@ def test_disabling_or_deleting_a_rule_stops_its_backlog(change, hosts):
     name = (driver.operation(), "ops", "all")
     driver.do(SetEnabled(*name, enabled=False) if change == "disable" else Delete(*name))
     assert re.findall(r"(?:host|pool)\d+", str(lines(driver))) == [f"host{n}" for n in range(hosts)]
+
+
+def test_no_event_of_a_discarded_queue_is_sent_while_its_rows_remain(monkeypatch):
+    monkeypatch.setattr(event_queue, "MAX_DELETED", 3)
+    monkeypatch.setattr(event_queue, "DELETED_PER_EVENT", 2)
+    driver = subscribed(body="events")
+    stall_pools(driver, 30)
+    page(driver, "host1")
+    driver.cancel(pending(driver)[0].run_id)
+    driver.do(ClusterTrouble("no_worker", "pool29", True))
+    assert driver.db.execute("SELECT COUNT(*) FROM queued_events").fetchone()[0] > 20
+    assert event_queue.count_waiting(driver.db, RULE_ID) == 2
+    listed = [
+        (each.event.subject, each.event.is_over, each.repeats) for each in event_queue.first_entries(driver.db, RULE_ID)
+    ]
+    assert listed == [("unresolved/host1", False, 0), ("pool29", True, 0)]
+
+    driver.send(*(ClusterTrouble("no_worker", f"later{n}", False) for n in range(15)))
+    (message,) = send_all(driver)
+    assert set(re.findall(r"pool\d+", json.dumps(message))) == {"pool29"}
+
+
+def test_the_tombstone_of_a_rule_outlasts_its_long_queue(monkeypatch):
+    monkeypatch.setattr(event_queue, "MAX_DELETED", 8)
+    driver = subscribed()
+    stall_pools(driver, 30)
+    rule = queries.schedule(driver.db, RULE_ID)
+    driver.cancel(pending(driver)[0].run_id)
+    driver.do(Delete(driver.operation(), *rule.spec.full_name))
+    driver.now_ms += 400 * 86_400_000
+    assert [driver.do(Prune(RULE_ID, driver.now_ms, 100)).detail["more"] for _ in range(4)] == [True, True, True, False]
+    assert queries.schedule(driver.db, RULE_ID) is None
+    assert driver.db.execute("SELECT * FROM queued_events").fetchall() == []
 
 
 def test_a_full_batch_from_before_the_upgrade_takes_no_later_event(monkeypatch):

@@ -91,6 +91,23 @@ def test_the_owners_search_changes_no_outcome(seeds, monkeypatch):
     assert outcomes >= {"done", "has_dependants", "unconfirmed_deletions"}
 
 
+def test_a_large_fan_of_dependants_is_pruned_with_its_upstreams(monkeypatch):
+    monkeypatch.setattr(pruning, "MAX_ROWS", 6)
+    monkeypatch.setattr(pruning, "DELETIONS_PER_STEP", 3)
+    driver, upstreams = owned_checkpoint(), [f"a{n}" for n in range(10)]
+    stored = [
+        *map(definition, upstreams),
+        *(definition(name, after=upstreams[n % 10]) for n, name in enumerate(STORED)),
+    ]
+    assert driver.do(Apply(driver.operation(), (), tuple(stored), origin=OURS)).kind == "done"
+    scope = Pruning({"file": ("demo",)}, any_source=False, rules="all", limit=None)
+    op = with_suspects(driver.db, Apply(driver.operation(), (), (), origin=OURS, pruning=scope))
+    results = [driver.do(op)]
+    while results[-1].kind == "partial":
+        results.append(driver.do(op))
+    assert summarize(results) == ("done", True, upstreams + STORED)
+
+
 def test_a_dependant_that_appears_after_the_search_keeps_its_upstream(monkeypatch):
     monkeypatch.setattr(pruning, "MAX_ROWS", 6)
     monkeypatch.setattr(pruning, "DELETIONS_PER_STEP", 3)

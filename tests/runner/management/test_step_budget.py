@@ -13,17 +13,24 @@ from fencepost.runner.checkpoint.apply.deployment.pruning import DELETIONS_PER_S
 from fencepost.runner.checkpoint.apply.restore import Restore, restore
 from fencepost.runner.checkpoint.apply.schedules import check_apply
 from fencepost.runner.checkpoint.ops import VERSION
+from fencepost.runner.checkpoint.ops.attempt_ops import ClaimOp
 from fencepost.runner.checkpoint.ops.management_ops import Operation, RewindClock
-from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Origin, Pruning
+from fencepost.runner.checkpoint.ops.results import NotificationEvent
+from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Origin, Overdue, Pruning
+from fencepost.runner.checkpoint.tables import event_queue, queries
 from fencepost.runner.checkpoint.tables.failures import find_failures
+from fencepost.runner.checkpoint.tables.notifications import batch_of
 from fencepost.runner.checkpoint.tables.slices import INDEX_SLICE_ROWS
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.management.advice.stopped_work import MAX_EXAMINED, notes_on, notes_on_stop
 from fencepost.runner.management.api import condition_monitor
 from fencepost.runner.management.api.probes import scan_overview
 from fencepost.runner.management.api.routes import management_routes
+from fencepost.runner.notification_text import render
 from fencepost.runner.owner.health_watch import HealthWatch
+from fencepost.runner.owner.notification_drafts import read_drafts
 from fencepost.runner.owner.stranded import SLICE_ROWS, Survey
+from fencepost.runner.owner.turn_view import MAX_CLOSING
 from tests.support.large_site import large_site, name_of, run_of, undoing_changes
 from tests.support.management import OPERATOR, RECOVERY, TOKENS, decoded
 from tests.support.required import DAY_MS, schedule
@@ -216,6 +223,64 @@ async def test_failures_soon_after_a_large_apply_stay_within_the_budget(site):
         found = find_failures(site.db, site.clock.now_ms)
     meter.assert_within_budget(max_sql_steps=10_000)
     assert found.rows_read > 0
+
+
+async def queue_an_event_for_each_failure(site):
+    """Return the ID of the Pending notification of a rule that has yet to report any of the failed schedules."""
+    rule = {"namespace": "demo", "name": "mail", "on": ["failed", "overdue"], "command": {"argv": ["mail"]}}
+    await site.post("/v1/apply", {"notify": [rule]})
+    site.fail(run_of(site, "late", 2))
+    rule_id = site.row("mail").schedule_id
+    for n in range(count_customers(site, "failed")):
+        event = NotificationEvent("failed", "demo", name_of("failed", n), site.clock.now_ms, run_of(site, "failed"))
+        event_queue.add(site.db, rule_id, event_queue.Entry(event), folds=True)
+    return batch_of(site.db, rule_id).run_id
+
+
+async def test_rendering_a_notification_reads_only_the_events_that_it_lists(site):
+    run_id = await queue_an_event_for_each_failure(site)
+    with metering(site) as meter:
+        rendered = render(read_drafts(site.db, [run_id])[run_id], None)
+    meter.assert_within_budget(max_sql_steps=10_000)
+    assert rendered.listed == event_queue.MAX_LISTED
+    with metering(site) as meter:
+        claim = site.live.commit(ClaimOp(run_id, 1, "w1", "a", "l1", ("default",), notification=rendered))
+    assert claim.kind == "claimed"
+    # The next notification adds up the waiting events from an index, which takes 6 ms for 100,000.
+    meter.assert_within_budget(max_sql_steps=10_000 + 6 * count_customers(site, "failed"))
+
+
+async def test_discarding_a_long_queue_of_events_stays_within_the_budget(site):
+    await site.post("/v1/cancel", {"run_id": await queue_an_event_for_each_failure(site)})
+    run_id = site.launch(run_of(site, "late", 3))
+    with metering(site) as meter:
+        site.finish(run_id, succeeded=False)
+    meter.assert_within_budget(max_sql_steps=30_000)
+    assert event_queue.count_waiting(site.db, site.row("mail").schedule_id) == 1
+
+
+async def test_missed_expectations_are_recorded_in_batches(site):
+    await queue_an_event_for_each_failure(site)
+    expecting = "spec = CAST(json_set(CAST(spec AS TEXT), '$.expect_s', 86400) AS BLOB), well_ms = 1, overdue_ms = 2"
+    edit_customers(site, "late", expecting)
+    with metering(site) as meter:
+        overdue = queries.overdue_schedule_ids(site.db, site.clock.now_ms, MAX_CLOSING)
+        assert {site.live.commit(Overdue(each)).kind for each in overdue} == {"done"}
+    meter.assert_within_budget(max_sql_steps=MAX_CLOSING * 1_000)
+    assert len(overdue) == MAX_CLOSING < count_customers(site, "late")
+
+
+async def test_the_atomic_rewrites_take_few_steps_for_each_schedule(site):
+    """These two grow with the site, so the owner announces them (`owner/long_work.py`)."""
+    edit_customers(site, "failed", "troubled_by = 'failed'")
+    rule = {"namespace": "demo", "name": "mail", "on": ["failed"], "command": {"argv": ["mail"]}}
+    with metering(site) as meter:
+        await site.post("/v1/apply", {"notify": [rule]})
+    meter.assert_within_budget(max_sql_steps=MAX_SQL_STEPS + 200 * count_customers(site, "failed"))
+    with metering(site) as meter:
+        result = site.live.commit(RewindClock(Operation("olga", site.key(), "d"), to_ms=site.clock.now_ms - 1_000))
+    assert result.detail["finished"]
+    meter.assert_within_budget(max_sql_steps=150 * count_customers(site, "*"))
 
 
 async def test_the_survey_of_waiting_work_stays_within_the_budget(site):

@@ -5,10 +5,13 @@ import asyncio
 import pytest
 from msgspec.structs import replace
 
+from fencepost.runner.checkpoint.ops.management_ops import RewindClock
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Backfill
 from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.owner import long_work
 from fencepost.runner.owner.ticker import Ticker
 from tests.support.clock import VirtualClock, simulate
+from tests.support.monitored import PAGER, rule
 from tests.support.runner import NOON_MS, operation, running, tick, voter
 
 HOUR_MS = 3_600_000
@@ -29,6 +32,30 @@ def test_only_a_large_command_is_announced_and_with_its_entry():
             planning, command = one.node.announced
             assert planning.entry_index == 0
             assert before < command.entry_index <= await one.node.barrier()
+
+    simulate(scenario)
+
+
+@pytest.mark.parametrize("failing", [2, 3])
+def test_a_rule_is_announced_only_while_many_schedules_fail(monkeypatch, failing):
+    async def scenario():
+        one = voter()
+        async with running(one):
+            await one.apply(*hourly(failing))
+            one.log.db.execute("UPDATE schedules SET troubled_by = 'failed'")
+            assert (await one.apply(rule(), endpoints=(PAGER,), key="rule")).kind == "done"
+            assert bool(one.node.announced) is (failing == 3)
+
+    monkeypatch.setattr(long_work, "LONG_REWRITE_ROWS", 3)
+    simulate(scenario)
+
+
+def test_a_rewind_is_announced():
+    async def scenario():
+        one = voter()
+        async with running(one):
+            await one.runner.submit(RewindClock(operation("rewind")))
+            assert one.node.announced[-1].entry_index > 0
 
     simulate(scenario)
 
