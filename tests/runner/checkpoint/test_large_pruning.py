@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from fencepost.runner.checkpoint.apply.deployment import inventory, pruning
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Origin, Pruning, Review, SetEnabled
 from fencepost.runner.management.deployment.large_pruning import begin_search
-from fencepost.runner.schedule_spec import After, Every, Manual
+from fencepost.runner.schedule_spec import After, Cron, Every, Manual, Once
 from fencepost.worker.protocol import CommandTarget, TaskTarget
 from tests.support.checkpoint import owned_checkpoint, spec
 
@@ -106,6 +106,16 @@ def test_a_large_fan_of_dependants_is_pruned_with_its_upstreams(monkeypatch):
     while results[-1].kind == "partial":
         results.append(driver.do(op))
     assert summarize(results) == ("done", True, upstreams + STORED)
+
+
+def test_a_schedule_that_a_later_step_prunes_releases_its_id_of_once(monkeypatch):
+    monkeypatch.setattr(pruning, "MAX_ROWS", 6)
+    driver, monthly = owned_checkpoint(), {"trigger": Cron("0 0 1 * *"), "once": Once("rent", "month")}
+    stored = (*map(definition, STORED), replace(definition("z"), idempotent=False, **monthly))
+    assert driver.do(Apply(driver.operation(), (), stored, origin=OURS)).kind == "done"
+    successor = replace(definition("new"), idempotent=False, **monthly)
+    scope = Pruning({"file": ("demo",)}, any_source=False, rules="all", limit=None)
+    assert driver.do(Apply(driver.operation(), (), (successor,), origin=OURS, pruning=scope)).kind == "partial"
 
 
 def test_a_dependant_that_appears_after_the_search_keeps_its_upstream(monkeypatch):
