@@ -282,17 +282,13 @@ def plan_turn(
         elif may_jump_ahead and changes_occurrences(entry.op, view.edited):
             # It would be dated before the jump: a pause would excuse a whole outage, and a new schedule would miss one.
             batch.undated.append(entry)
-        elif edited_schedules(entry.op) and _must_wait(entry.op, batch, view):
-            batch.put_back.append(entry)
-        elif _plan_before_edit(batch, entry, view, owned, caught_up, context.now_ms):
-            edited = (view.edited.get(name) for name in edited_schedules(entry.op))
-            needs = caught_up.intersection(row.schedule_id for row in edited if row is not None)
-            op = _with_signs_of_life(entry.op, view, owned, timing)
-            if edited_schedules(op):
-                batch.has_edit, batch.has_moved_edit = True, concerns_shift(op, view.edited)
-                op = with_replanning(op, view.edited, view.head, context.now_ms) if batch.has_moved_edit else op
-            batch.items.append(BatchItem(op, entry, frozenset(needs)))
+        elif not edited_schedules(entry.op):
+            batch.items.append(BatchItem(_with_signs_of_life(entry.op, view, owned, timing), entry))
             batch.toggles_freeze = batch.toggles_freeze or isinstance(entry.op, SetFrozen | RecordRollback)
+        elif not _must_wait(entry.op, batch, view) and _plan_before_edit(
+            batch, entry, view, owned, caught_up, context.now_ms
+        ):
+            _add_edit(batch, entry, view, caught_up, context.now_ms)
         else:
             batch.put_back.append(entry)
     deadlines = _deadline_ops(view, owned, context, timing)
@@ -304,6 +300,15 @@ def plan_turn(
     batch.items = with_permits_after_claims(batch.items, batch.claimed)
     batch.items = with_notifications(batch.items, view.drafts, context.console_url)
     return batch
+
+
+def _add_edit(batch: TurnBatch, entry: QueuedOp, view: TurnView, caught_up: set[str], now_ms: int) -> None:
+    """Add an edit whose schedules' due occurrences have been planned."""
+    edited = (view.edited.get(name) for name in edited_schedules(entry.op))
+    needs = caught_up.intersection(row.schedule_id for row in edited if row is not None)
+    batch.has_edit, batch.has_moved_edit = True, concerns_shift(entry.op, view.edited)
+    op = with_replanning(entry.op, view.edited, view.head, now_ms) if batch.has_moved_edit else entry.op
+    batch.items.append(BatchItem(op, entry, frozenset(needs)))
 
 
 def _must_wait(edit: Op, batch: TurnBatch, view: TurnView) -> bool:

@@ -3,7 +3,7 @@
 from collections import deque
 from collections.abc import Iterable, Iterator
 from heapq import merge
-from itertools import dropwhile, groupby, takewhile
+from itertools import dropwhile, groupby, islice, takewhile
 from typing import Literal, NamedTuple
 
 from msgspec.structs import replace
@@ -94,10 +94,18 @@ def place(timing: Timing, moves: Moves, occurrence: Occurrence) -> Placed:
 def shared_days(row: Schedule, planned: list[Placed]) -> set[int]:
     """Return the local dates on which several occurrences run, among the dates of the `planned` ones."""
     timing = stored_timing(row)
-    first_ms, last_ms = planned[0].due_ms - MAX_MOVE_MS, planned[-1].due_ms + MAX_MOVE_MS
-    nearby = takewhile(lambda each: each.at_ms <= last_ms, placements(row, first_ms)) if row.spec.shift else ()
-    days = {each.at_ms: local_day(timing, each.due_ms) for each in (*nearby, *planned) if each.skipped is None}
-    return {day for day, same in groupby(sorted(days.values())) if len(list(same)) > 1}
+    # Moved times are in order, so only the nearest occurrence on each side can add a shared day.
+    neighbours = [*_preceding(row, planned[0].at_ms), *islice(placements(row, planned[-1].at_ms), 1)]
+    days = [local_day(timing, each.due_ms) for each in (*neighbours, *planned) if each.skipped is None]
+    return {day for day, same in groupby(sorted(days)) if len(list(same)) > 1}
+
+
+def _preceding(row: Schedule, at_ms: int) -> list[Placed]:
+    """Return the occurrence before a nominal time, if one is near enough to move to the same day."""
+    for reach_ms in (MAX_MOVE_MS // 16, MAX_MOVE_MS) if row.spec.shift else ():  # the first finds a daily one cheaply
+        if earlier := list(takewhile(lambda each: each.at_ms < at_ms, placements(row, at_ms - reach_ms))):
+            return earlier[-1:]
+    return []
 
 
 def _own_occurrences(row: Schedule, timing: Timing, after_ms: int) -> Iterator[Occurrence]:

@@ -25,7 +25,7 @@ from fencepost.runner.checkpoint.states.occurrence import (
 from fencepost.runner.checkpoint.states.outstanding import KEPT
 from fencepost.runner.checkpoint.tables import coverage, outstanding, predecessors
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit
-from fencepost.runner.schedule_spec import After
+from fencepost.runner.schedule_spec import MAX_MOVE_MS, After
 
 
 def follow_skips(commit: Commit) -> None:
@@ -82,13 +82,19 @@ def _copy_to_dependants(commit: Commit, skip: SkipRange) -> None:
     schedule = commit.cache.schedule(skip.schedule_id)
     assert schedule is not None, "it has just skipped"
     for dependant in heirs_of(commit, schedule, skip):
-        is_earlier = skip.last_ms <= coverage_of(dependant).served_until_ms
+        is_earlier = _latest_due_ms(commit, schedule, skip) <= coverage_of(dependant).served_until_ms
         if is_earlier and not (_lost_to_retiming(commit, dependant, skip) or _is_held_back(commit, dependant, skip)):
             continue  # it did not exist yet, or had another trigger
         span_ms = (skip.first_ms, skip.last_ms)
         if not coverage.recorded_times(commit.tables, dependant.schedule_id, span_ms, 1, newest=False):
             awaits_kept = skip.retained_from_ms == KEPT
             insert_skip(commit, dependant, (*span_ms, skip.count), NOT_SUCCEEDED, awaits_kept=awaits_kept)
+
+
+def _latest_due_ms(commit: Commit, schedule: Schedule, skip: SkipRange) -> int:
+    """Return the latest time at which a skipped occurrence can have been due. It may have waited for a business day."""
+    shift = coverage.root_of(commit.tables, schedule).spec.shift if skip.count == 1 else None
+    return skip.last_ms + (MAX_MOVE_MS if shift and shift.to == "next" else 0)
 
 
 def _lost_to_retiming(commit: Commit, dependant: Schedule, skip: SkipRange) -> bool:

@@ -207,3 +207,12 @@ async def test_an_outstanding_occurrence_is_backfilled_although_its_date_is_excl
     await payroll.edit(shift=None, **closed("02-25"))
     await payroll.in_range("backfill", "02-25", include_skipped=True)
     assert (payroll.payments, payroll.outstanding()) == ([("02-25", "02-25 12:00")], {})
+
+
+async def test_a_dependant_that_is_created_while_a_payday_waits_records_that_it_was_missed():
+    payroll = await Payroll.declared(NEXT, required=None)
+    payroll.live_until("01-25 12:00")
+    payroll.others = (PAYSLIPS,)
+    await payroll.edit()
+    payroll.jump_to("01-27")
+    assert payroll.outstanding("payslips") == {"01-25": "not_succeeded"}

@@ -171,3 +171,15 @@ async def test_a_missed_webhook_is_redelivered_before_its_nominal_time():
     reply = await payroll.post("redeliver", {"endpoint": "demo/bank", "since": "2026-01-01T00:00:00Z"})
     assert payroll.moved("01-25") == "01-23", reply
     assert payroll.record("01-25").not_before_ms <= payroll.clock.now_ms
+
+
+async def test_an_occurrence_that_an_edit_adds_to_a_day_queues_behind_its_run():
+    payroll = await Payroll.declared(PREVIOUS, cron="0 9 23,26 * *")
+    payroll.live_until("01-23", work=False)
+    attempt = payroll.start()
+    await payroll.edit(**closed("01-26"))
+    payroll.live_until("01-23 09:30")
+    payroll.live_until("01-23 15:00")
+    payroll.finish(attempt)
+    payroll.work()
+    assert payroll.payments == [("01-23", "01-23"), ("01-26", "01-23 15:00")]
