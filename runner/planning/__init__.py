@@ -1,1 +1,1 @@
-"""Finds due schedules and the next wake-up time."""
+"""Finds due schedules and the next wake-up time. DESIGN.md explains how `shift` is planned."""

@@ -8,10 +8,10 @@ from msgspec import UNSET, Meta, UnsetType, defstruct
 
 from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.ops.features import Feature
-from fencepost.runner.checkpoint.ops.versions import EVENTS_SINCE, SINCE, required_version
+from fencepost.runner.checkpoint.ops.versions import EVENTS_SINCE, REASONS_SINCE, SINCE, required_version
 from fencepost.runner.checkpoint.tables import schema
 from fencepost.runner.checkpoint.tables.schema_upgrade import RETIRED_INDEXES
-from fencepost.runner.schedule_spec import OnEvents
+from fencepost.runner.schedule_spec import Missed, OnEvents
 from tests.support.releases import CLUSTER_VERSIONS, PREVIOUS, fixtures_of
 from tests.upgrades.formats import describe_sql, describe_structs, recorded_name
 
@@ -75,6 +75,9 @@ def test_everything_new_in_a_command_is_gated(release):
         for key, feature in SINCE.items()
         if FORMATS[release]["version"] < feature.since <= ops.VERSION
     } | {repr(kind) for kind in EVENTS_SINCE if required_version(OnEvents((kind,))) > FORMATS[release]["version"]}
+    gated |= {
+        repr(why) for why in REASONS_SINCE if required_version(Missed(0, 0, 1, why)) > FORMATS[release]["version"]
+    }
     assert list(command_violations(FORMATS[release]["structs"], describe_structs(ops.Command), gated)) == []
 
 

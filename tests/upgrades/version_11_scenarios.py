@@ -1,6 +1,6 @@
 """Scenarios whose results differ between cluster versions 10 and 11. As in `scenarios.py`, they assert nothing.
 
-Release 0.10.0 runs them too, so they use only what it had. It leaves out those of `once`, which import the rest themselves.
+Release 0.10.0 runs them too, so they use only what it had. It leaves out those of `once` and `shift`, which import the rest themselves.
 """
 
 from random import Random
@@ -20,6 +20,7 @@ from fencepost.runner.checkpoint.ops.schedule_ops import (
     SetEnabled,
     Trigger,
 )
+from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.ids import uuid7
 from fencepost.runner.schedule_spec import Cron, Missed, OnEvents
 from fencepost.worker.protocol import CommandTarget
@@ -95,6 +96,31 @@ def replaced_occurrence():
     return payout
 
 
+def moved_paydays(to):
+    """Move a daily payment off a weekend, retime it on the Saturday, and remove `shift` a week later."""
+    from fencepost.models.shift import Shift  # noqa: PLC0415
+    from fencepost.runner.planning.due_schedules import plan_catch_up  # noqa: PLC0415
+    from fencepost.runner.planning.replanning import replan  # noqa: PLC0415
+    from tests.support.once import at  # noqa: PLC0415
+
+    driver = owned_checkpoint()
+    edits = {
+        1: {"trigger": Cron("0 6 * * *"), "shift": Shift(to)},
+        3: {"trigger": Cron("0 7 * * *"), "shift": Shift(to)},
+        10: {"trigger": Cron("0 7 * * *")},
+    }
+    for day in range(1, 13):
+        driver.now_ms = at(day, 7)
+        row = queries.schedule(driver.db, SCHEDULE)
+        for plan in [] if row is None else plan_catch_up(row, driver.now_ms)[0]:
+            driver.do(plan)
+        if day in edits:
+            payment = spec(exclude=("sat,sun",), required=True, **edits[day])
+            replanned = replan(row, payment, queries.head(driver.db), driver.now_ms)
+            driver.do(Apply(driver.operation(), (), (payment,), replanned=(replanned,)))
+    return driver
+
+
 def discarding_of_a_long_queue():
     trigger = OnEvents(("no_worker",), all_namespaces=True)
     driver = owned_checkpoint(spec("page", trigger=trigger, overlap="allow"))
@@ -113,3 +139,4 @@ SCENARIOS = {
 }
 if ops.VERSION >= 11:
     SCENARIOS |= {omitted_period: [(False,), (True,)], replaced_occurrence: [()]}
+    SCENARIOS |= {moved_paydays: [("next",), ("previous",)]}

@@ -77,6 +77,7 @@ from fencepost.runner.schedule_spec import (
     STRANDED,
     Every,
     Manual,
+    Missed,
     Moves,
     Omission,
     OnEvents,
@@ -235,6 +236,10 @@ SINCE: Final[Mapping[type[Struct] | tuple[type[Struct], str], Feature]] = {
 """The feature that introduced a struct or field. A field counts only when it is set."""
 EVENTS_SINCE: Final[Mapping[str, Feature]] = {STRANDED: Feature.STRANDED_WORK, CONDITION: Feature.CONDITIONS}
 """The feature that introduced each event type that a rule can subscribe to."""
+REASONS_SINCE: Final[Mapping[str, Feature]] = dict.fromkeys(
+    ("no_business_day", "shift_removed", "retimed", "pruned"), Feature.SHIFT
+)
+"""The feature that introduced each reason that a plan can give for a skip."""
 ROLES_SINCE: Final[Mapping[str, Feature]] = {"inspector": Feature.INSPECTORS}
 """The feature that introduced each role. An older owner could not revoke such a credential."""
 _DISPENSABLE: Final[Mapping[type[Struct], tuple[str, ...]]] = {
@@ -296,6 +301,8 @@ def required_version(value: object) -> int:
             features += tuple(map(EVENTS_SINCE.get, value.kinds))
         elif isinstance(value, AddCredential):
             features += (ROLES_SINCE.get(value.role),)
+        elif isinstance(value, Missed):
+            features += (REASONS_SINCE.get(value.reason),)
         own = (feature.since for feature in features if feature is not None)
         return max((FIRST_VERSION, *own, *map(required_version, fields.values())))
     if isinstance(value, tuple | list | dict):
