@@ -16,6 +16,7 @@ class Bank(NamedTuple):
         by_hand: the days that a person paid, or cancelled, on behalf of a run.
         owed: the days that began with a payment due under `once`, and that no pause or deletion has excused.
         warned: the days that an apply named, except the first of each warning, which must become outstanding.
+        forced: the runs that a person allowed to repeat their day.
     """
 
     declared: frozenset[tuple[int, str]] = frozenset()
@@ -24,13 +25,14 @@ class Bank(NamedTuple):
     paid: frozenset[int] = frozenset()
     owed: frozenset[int] = frozenset()
     warned: frozenset[int] = frozenset()
+    forced: frozenset[int] = frozenset()
 
     def ids_of(self, run):
         return {once for each, once in self.declared if each == run}
 
     def repeats(self, launch):
         """Return whether a run's first launch comes after another run's launch or decision for the same payment."""
-        if launch in self.launches or launch in self.by_hand:
+        if launch in self.launches or launch in self.by_hand or launch.run in self.forced:
             return False
         others = [each for each in self.launches | self.by_hand if each.day == launch.day]
         return any(self.ids_of(each.run) & self.ids_of(launch.run) for each in others)

@@ -22,6 +22,10 @@ class Rules(NamedTuple):
     gap_uses_pruned_definition: bool = True
     gap_uses_former_id: bool = True
     undo_keeps_other_holds: bool = True
+    forced_runs_hold: bool = True
+    forced_range_keeps_holders: bool = True
+    settled_skips_offer_report: bool = True
+    one_report_per_day: bool = True
 
 
 class Definition(NamedTuple):
@@ -40,6 +44,7 @@ class Run(NamedTuple):
         is_test: it has other parameters than the schedule's, so it pays nobody.
         state: also `skipped`, for an occurrence in a held day, and `gap`, for one that an edit left out.
         is_pruned: retention has removed it. It keeps its index, but only a hold may still read its result.
+        force: what a person overrode: `possible` for a backfill of a range, or else `holder`.
     """
 
     day: int
@@ -51,6 +56,7 @@ class Run(NamedTuple):
     has_launched: bool = False
     resolution: str | None = None
     is_pruned: bool = False
+    force: str | None = None
 
 
 class Hold(NamedTuple):
@@ -66,6 +72,8 @@ class State(NamedTuple):
         definition: that of the latest row, even if it is deleted.
         possibly_held: for each value of `once`, the days whose holder is no longer known.
         gap: the day that an edit left without an occurrence, and its former time, until that time has come.
+        reports: the day and time of each run of a dependant, which has no `once`.
+        offers: likewise, its outstanding occurrences, which a backfill runs.
     """
 
     definition: Definition
@@ -77,6 +85,8 @@ class State(NamedTuple):
     holds: frozenset[Hold] = frozenset()
     possibly_held: frozenset[tuple[str, int]] = frozenset()
     gap: tuple[int, int] | None = None
+    reports: frozenset[tuple[int, int]] = frozenset()
+    offers: frozenset[tuple[int, int]] = frozenset()
 
     @property
     def today(self):
@@ -148,9 +158,48 @@ def advance(state):
 def permit(rules, state, index):
     run = state.runs[index]
     is_checked = rules.permit_checks_holder and not run.has_launched
-    if is_checked and is_blocked(state, run.ids, run.day, index):
-        return state.with_run(index, state="skipped")
-    return take_day(state.with_run(index, state="running", has_launched=True), index)
+    if is_checked and is_blocked(state, run.ids, run.day, index) and not _is_overridden(rules, state, run):
+        return state.with_run(index, state="skipped", force=None)
+    state = state.with_run(index, state="running", has_launched=True)
+    return state if run.force and not rules.forced_runs_hold else take_day(state, index)
+
+
+def _is_overridden(rules, state, run):
+    if run.force == "possible" and rules.forced_range_keeps_holders:
+        return not holders(state, run.ids, run.day)
+    return run.force is not None
+
+
+def succeed(state, index):
+    """Finish a run. A scheduled one starts the dependant for its own time."""
+    run = state.runs[index]
+    state = state.with_run(index, state="succeeded")
+    return state if run.time_of_day is None else run_report(state, (run.day, run.time_of_day))
+
+
+def run_report(state, time):
+    return state._replace(reports=state.reports | {time}, offers=state.offers - {time})
+
+
+def offer_reports(rules, state):
+    """Make the dependant outstanding for each skip that a matching success has settled. This follows every step."""
+    for run in state.runs if rules.settled_skips_offer_report else ():
+        if run.state not in {"skipped", "gap"} or run.time_of_day is None or run.is_pruned or run.resolution:
+            continue
+        others = (state.runs[index] for index in holders(state, run.ids, run.day))
+        if not any(each.state == "succeeded" and not each.is_test for each in others):
+            continue
+        time, known = (run.day, run.time_of_day), state.reports | state.offers
+        has_report = any(day == run.day for day, _ in known) if rules.one_report_per_day else time in known
+        if not has_report:
+            state = state._replace(offers=state.offers | {time})
+    return state
+
+
+def force_trigger(state):
+    return state._replace(
+        runs=(*state.runs, Run(state.today, None, state.row, ids_of(state.definition), force="holder"))
+    )
 
 
 def trigger(rules, state, is_test):

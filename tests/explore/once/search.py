@@ -33,12 +33,21 @@ def events(rules, state, bank, days):
             if after.runs[index].state != "running":
                 yield f"permit {index} is denied", after, bank, None
             else:
-                violation = f"day {run.day} is paid twice" if bank.repeats(launch) else None
+                is_repeat = bank.repeats(launch) and not _may_force_range(state, bank, index)
+                violation = f"day {run.day} is paid twice" if is_repeat else None
                 yield f"launch {index}", after, bank._replace(launches=bank.launches | {launch}), violation
         if run.state == "running":
             paid = bank.paid if run.is_test else bank.paid | {run.day}
-            yield f"{index} succeeds", state.with_run(index, state="succeeded"), bank._replace(paid=paid), None
+            yield f"{index} succeeds", model.succeed(state, index), bank._replace(paid=paid), None
             yield f"{index} fails", state.with_run(index, state="failed"), bank, None
+
+
+def _may_force_range(state, bank, index):
+    """A forced range accepts the risk of history that is gone, and of no run that is still listed."""
+    run = state.runs[index]
+    others = (each for each in bank.launches | bank.by_hand if each.day == run.day and each.run != index)
+    rivals = (state.runs[each.run] for each in others if bank.ids_of(each.run) & bank.ids_of(index))
+    return run.force == "possible" and all(each.is_pruned for each in rivals)
 
 
 def _declare(state, bank):
@@ -85,6 +94,11 @@ def commands(rules, state, bank):
     for is_test in (False, True):
         if not state.is_deleted and (after := model.trigger(rules, state, is_test)):
             yield "trigger a test" if is_test else "trigger", after, _declare(after, bank)
+    if not state.is_deleted:
+        after = model.force_trigger(state)
+        yield "force a trigger", after, _declare(after, bank)._replace(forced=bank.forced | {len(state.runs)})
+    for time in sorted(state.offers):
+        yield f"backfill the report of {time}", model.run_report(state, time), bank
     for index, run in enumerate(state.runs):
         if run.is_pruned:
             continue
@@ -96,6 +110,10 @@ def commands(rules, state, bank):
             yield f"undo {index}", model.undo(rules, state, index), bank._replace(by_hand=bank.by_hand - own)
         elif run.state in {"failed", "skipped", "gap"}:
             yield f"rerun or backfill {index}", state.with_run(index, state="pending"), bank
+            if run.time_of_day is not None and not run.has_launched:
+                yield f"force a range with {index}", state.with_run(index, state="pending", force="possible"), bank
+                noted = bank._replace(forced=bank.forced | {index})
+                yield f"force {index} alone", state.with_run(index, state="pending", force="holder"), noted
             for outcome in ("done", "not needed"):
                 yield f"resolve {index} as {outcome}", model.decide(rules, state, index, resolution=outcome), decided
 
@@ -109,6 +127,24 @@ def lost_day(rules, state, bank):
         is_closed |= any(run.has_launched and (run.resolution or run.state == "cancelled") for run in payments)
         if not is_open and not is_closed:
             return f"day {day} is lost"
+    return None
+
+
+def wrong_report(state, bank):
+    """Return a violation if a day with one payment has two reports, or has an occurrence and no report."""
+    for day in bank.paid:
+        if sum(each.day == day for each in bank.launches) > 1:
+            continue  # it was forced, or `once` did not apply
+        if sum(each == day for each, _ in state.reports) > 1:
+            return f"the report of day {day} is paid twice"
+        (payment,) = (each.run for each in bank.launches if each.day == day)
+        skips = [run for run in state.runs if run.day == day and run.state == "skipped" and run.time_of_day is not None]
+        is_replaced = any(
+            run.ids & state.runs[payment].ids and not run.resolution and not run.is_pruned for run in skips
+        )
+        is_known = any(hold.run == payment for hold in state.holds)
+        if is_replaced and is_known and all(each != day for each, _ in state.reports | state.offers):
+            return f"the report of day {day} is lost"
     return None
 
 
@@ -129,8 +165,9 @@ def search(rules, max_commands, days):
         steps = [(*each, used) for each in events(rules, state, bank, days)]
         if used < max_commands:
             steps += [(*each, None, used + 1) for each in commands(rules, state, bank)]
-        for label, after, noted, repeat, count in steps:
-            if violation := repeat or lost_day(rules, after, noted):
+        for label, stepped, noted, repeat, count in steps:
+            after = model.offer_reports(rules, stepped)
+            if violation := repeat or lost_day(rules, after, noted) or wrong_report(after, noted):
                 return Result(len(fewest_commands), violation, (*history, label))
             if count < fewest_commands.get((after, noted), count + 1):
                 fewest_commands[after, noted] = count
@@ -151,8 +188,9 @@ def walk(rules, seeds, days):
                 kind = random.choice(sorted({label.split()[0] for label, *_ in steps}))
                 steps = [each for each in steps if each[0].startswith(kind)]
             label, state, bank, repeat = random.choice(steps)
+            state = model.offer_reports(rules, state)
             history.append(label)
             states += 1
-            if violation := repeat or lost_day(rules, state, bank):
+            if violation := repeat or lost_day(rules, state, bank) or wrong_report(state, bank):
                 return Result(states, violation, tuple(history))
     return Result(states)

@@ -5,7 +5,22 @@ import pytest
 from tests.explore.once.rules import Rules
 from tests.explore.once.search import search, walk
 
-LOSSES = ("only_a_match_settles", "only_a_match_closes_gap", "gap_uses_pruned_definition", "gap_uses_former_id")
+LOSSES = (
+    "only_a_match_settles",
+    "only_a_match_closes_gap",
+    "gap_uses_pruned_definition",
+    "gap_uses_former_id",
+    "settled_skips_offer_report",
+)
+FIRST_SEEDS = {
+    "pruned_days_possibly_held": 578,
+    "only_a_match_closes_gap": 2377,
+    "gap_uses_pruned_definition": 682,
+    "gap_uses_former_id": 1796,
+    "undo_keeps_other_holds": 138,
+    "one_report_per_day": 405,
+}
+"""Where the search for a rare history starts, which only saves time."""
 
 
 @pytest.mark.parametrize(
@@ -26,5 +41,5 @@ def test_no_long_history_repeats_or_loses_a_day(seeds):
 
 @pytest.mark.parametrize("rule", Rules._fields)
 def test_the_bank_notices_a_missing_rule(rule):
-    result = walk(Rules(**{rule: False}), range(3_000), days=2)
+    result = walk(Rules(**{rule: False}), range(FIRST_SEEDS.get(rule, 0), 5_000), days=2)
     assert (result.violation or "").endswith("is lost" if rule in LOSSES else "is paid twice")

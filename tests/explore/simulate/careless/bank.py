@@ -228,7 +228,7 @@ class Bank:
             due.is_promised = False
 
     def deleted(self, account, waiting):
-        """Record a deletion. The times that an edit omitted and that are yet to come are no longer due.
+        """Record a deletion. A time that an edit omitted is no longer due, unless the account returns before it.
 
         Args:
             waiting: its occurrences that wait for a worker or an upstream run. The deletion excuses them.
@@ -237,7 +237,10 @@ class Bank:
         self._closed += [(item, self._days_of(item), False) for item in waiting]
         self._live.pop(account, None)
         self._deleted_at.setdefault(account, self._now())
-        self._dues = [each for each in self._dues if each.account != account or each.local <= self._now()]
+
+    def _drop_dues_while_deleted(self):
+        now = self._now()
+        self._dues = [each for each in self._dues if not self._deleted_at.get(each.account, now) < each.local <= now]
 
     def paused(self, accounts, waiting):
         """Record the pause of the first of these accounts. The others follow it. `waiting` is as for a deletion."""
@@ -267,6 +270,7 @@ class Bank:
         return terms.max_runs is not None and self._most_runs() >= terms.max_runs
 
     def _advance(self):
+        self._drop_dues_while_deleted()
         self._add_dues()
         # Every account shares the times of the first, and so its end.
         if self._history and (limit := self._history[-1][1].max_runs) is not None:
