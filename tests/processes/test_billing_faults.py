@@ -103,6 +103,7 @@ class Business:
         app = self.cluster.folder / "app"
         issued = self.cluster.cli("credential", "issue", "app", str(app), "--namespaces=billing", "--targets=task")
         assert issued.returncode == 0, issued.stderr
+        self.project.move_nightly_run()
         self.project.env |= {
             "FENCEPOST_CONFIG": str(app / "app.toml"),
             "FENCEPOST_SLOTS": str(SLOTS),

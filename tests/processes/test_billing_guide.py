@@ -32,6 +32,7 @@ def test_the_projects_own_tests_pass(tmp_path, server):
 
 def test_the_walkthrough(tmp_path):
     project, port, log = Project(tmp_path), free_base_port(2) + 1, tmp_path / "demo.log"
+    project.move_nightly_run()
 
     def run(words):
         line = guide_command(words).replace(":8000", f":{port}").replace(":8001", f":{port + 1}")

@@ -32,7 +32,6 @@ class Project:
         self.folder = parent / "project"
         ignored = (example / ".gitignore").read_text().replace("/", "").split()
         shutil.copytree(example, self.folder, ignore=shutil.ignore_patterns(*ignored))
-        self._move_nightly_run()
         self.env = {name: value for name, value in ENVIRON.items() if not name.startswith(("BILLING_", "PG"))}
         paths = [ROOT, *os.environ["PYTHONPATH"].split(":")]
         self.env["PYTHONPATH"] = ":".join(str(Path(each).absolute()) for each in paths)
@@ -40,7 +39,7 @@ class Project:
         if database:
             self.env |= {"BILLING_DATABASE": "postgres", "PGHOST": str(database.folder), "PGUSER": "postgres"}
 
-    def _move_nightly_run(self):
+    def move_nightly_run(self):
         """Keep the occurrence hours away. If it ran during a test, it would hold the day that the test triggers."""
         hour = (datetime.now(UTC).hour + 12) % 24
         for module in self.folder.rglob("*.py"):
