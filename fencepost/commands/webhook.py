@@ -129,7 +129,7 @@ def _forward(shell: Shell, run: RunForm, url: str, secret: SecretFiles) -> None:
         dict.fromkeys(_UNUSED_BINDING_FIELDS, "") | {"generation": 0, "epoch": 0} | identity, Binding
     )
     endpoint = Endpoint(url, timeout_ms=1, sign_with=("own",))
-    claim = Claim(binding, run.schedule, at, run.idempotency_key, target, 0, endpoint)
+    claim = Claim(binding, run.schedule, at, run.idempotency_key, target, 0, endpoint, shifted_to=run.shifted_to)
     try:
         request = build_request(claim, secret, now_ms=shell.now_ms())
     except Refused as refused:

@@ -11,6 +11,7 @@ from fencepost.models.params import ParamValue
 from fencepost.runner.checkpoint.apply.follow_edit import trigger_values
 from fencepost.runner.checkpoint.records import Run, Schedule, SkipRange
 from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.management.advice.early_occurrences import earlier_time_ms
 from fencepost.runner.management.advice.edit_history import edits_since
 
 
@@ -37,4 +38,4 @@ def has_same_params(db: sqlite3.Connection, schedule: Schedule, manual: Run, oth
 
 def work_edited_since(db: sqlite3.Connection, schedule: Schedule, due_ms: int) -> Sequence[str]:
     """Return the keys in which a manual run may differ from an earlier occurrence. Limits do not count."""
-    return edits_since(db, schedule, due_ms, queries.head(db).now_ms).keys
+    return edits_since(db, schedule, earlier_time_ms(db, schedule, due_ms), queries.head(db).now_ms).keys

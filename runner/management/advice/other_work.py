@@ -15,6 +15,7 @@ from fencepost.models.facts import ValueChange
 from fencepost.runner.checkpoint.apply import value_changes
 from fencepost.runner.checkpoint.records import Run, Schedule
 from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.management.advice.early_occurrences import earlier_time_ms
 from fencepost.runner.management.advice.edit_history import changes_since, keys_of_work
 from fencepost.runner.params import default_target
 from fencepost.runner.schedule_spec import ScheduleSpec
@@ -69,7 +70,7 @@ def find_other_work(
         if isinstance(run, Run) and (old := queries.verified_target(db, schedule_id, run.digest)) is not None:
             return None if work_of(old) == work_of(target) else OtherWork(target, _compare(spec, old, target))
     # Retention has deleted the run, as it usually has before a monthly job is due again.
-    recorded = changes_since(db, row, ran_ms)
+    recorded = changes_since(db, row, earlier_time_ms(db, row, ran_ms))
     if recorded is None or row.deleted_ms is not None:
         return OtherWork(target, ())
     changes = _net_changes([*recorded, *_compare(spec, default_target(row.spec), target)])

@@ -192,7 +192,7 @@ def resolve_command(db: sqlite3.Connection, record: Run | SkipRange, outcome: st
     if isinstance(record, Run):
         return f"fencepost resolve {record.run_id} {options}" if record.state in TERMINAL else None
     schedule = _schedule_of(db, record)
-    if record.last_ms > queries.head(db).now_ms or coverage.is_upstream_running(db, schedule, record.first_ms):
+    if _is_in_future(db, schedule, record) or coverage.is_upstream_running(db, schedule, record.first_ms):
         return None
     return f"fencepost resolve {schedule.spec.qualified_name} {_span(record.first_ms, record.last_ms)} {options}"
 
@@ -289,7 +289,9 @@ def _advise_backfill(
         return _advise_override(db, schedule, skip, verdict.reason, version)
     obstacles = {
         _DELETED: schedule.deleted_ms is not None,
-        "A clock rewind left it in the future. It can be run or resolved after its time.": skip.last_ms > head.now_ms,
+        "A clock rewind left it in the future. It can be run or resolved after its time.": _is_in_future(
+            db, schedule, skip
+        ),
         "It cannot be backfilled while the cluster is frozen.": head.frozen,
         "It cannot be backfilled while its schedule is held.": schedule.is_held,
         "Its schedule is now manual or in shadow mode, so it cannot be backfilled.": bool(
@@ -301,6 +303,12 @@ def _advise_backfill(
     if verdict.forbidden:
         return _advise_upstream(db, schedule, skip, is_running, version)
     return _advise_on_hold(db, schedule, skip, is_running, version) or _backfill(db, schedule, skip, version)
+
+
+def _is_in_future(db: sqlite3.Connection, schedule: Schedule, skip: SkipRange) -> bool:
+    """Return whether a clock rewind has left a skip ahead. One that `shift` brought forward is in the past."""
+    now_ms = queries.head(db).now_ms
+    return skip.last_ms > now_ms and skip.last_ms > coverage.nominal_present_ms(db, schedule, now_ms)
 
 
 def _advise_override(

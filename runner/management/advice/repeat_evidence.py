@@ -30,6 +30,7 @@ from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import MAX_TIMESTAMP_MS, format_timestamp
 from fencepost.runner.management.advice import caution
 from fencepost.runner.management.advice.caution import Doubt, Evidence, Rival
+from fencepost.runner.management.advice.early_occurrences import earlier_time_ms
 from fencepost.runner.management.advice.edit_history import edits_since, removal_ms
 from fencepost.runner.management.advice.same_work import find_same_work
 from fencepost.runner.management.forms import lost_work
@@ -136,7 +137,7 @@ def _evidence_of_occurrences(
     overlaps = _find_blockers(db, schedule, due_ms) + _find_overlaps(db, schedule.schedule_id, due_ms, [due_ms])
     head = queries.head(db)
     evidence = _evidence_for_period(db, head, schedule, due_ms, overlaps)
-    edits = edits_since(db, schedule, due_ms[0], head.now_ms)
+    edits = edits_since(db, schedule, earlier_time_ms(db, schedule, due_ms[0]), head.now_ms)
     upstream_run = _find_upstream_run(db, schedule, due_ms, is_resolving=resolves_upstream)
     return replace(evidence, edits=edits, upstream_run=upstream_run)
 
@@ -224,6 +225,8 @@ def _evidence_for_period(
     db: sqlite3.Connection, head: Head, schedule: Schedule, due_ms: Span, overlaps: list[Rival]
 ) -> Evidence:
     since_ms = _period_start_ms(db, schedule, due_ms[0])
+    first_ms = earlier_time_ms(db, schedule, due_ms[0])
+    since_ms = min(since_ms, first_ms)  # `shift` can make it due before the previous scheduled time
     evidence = _evidence_of_schedule(db, head, schedule, since_ms, due_ms[0])
     if evidence.restored_ms is None and _was_due_at_restore(db, head, schedule, due_ms):
         evidence = replace(evidence, restored_ms=head.restored_ms)
@@ -231,7 +234,7 @@ def _evidence_for_period(
     return replace(
         evidence,
         rivals=_find_manual_runs(db, schedule.schedule_id, since_ms) + overlaps + _find_retimed(db, schedule, due_ms),
-        removed_ms=removal_ms(db, schedule, *due_ms),
+        removed_ms=removal_ms(db, schedule, first_ms, due_ms[1]),
         dependants={
             each.spec.qualified_name: _evidence_of_dependant(db, head, each, since_ms, due_ms) for each in started
         },
@@ -245,11 +248,12 @@ def _evidence_of_dependant(
     """Return the evidence for the occurrences that an upstream's success would start. They share its period."""
     schedule_id = dependant.schedule_id
     overlaps = _find_overlaps(db, schedule_id, due_ms, [due_ms])
+    first_ms = earlier_time_ms(db, dependant, due_ms[0])
     return replace(
         _evidence_of_schedule(db, head, dependant, since_ms, due_ms[0]),
         rivals=_find_manual_runs(db, schedule_id, since_ms) + overlaps + _find_retimed(db, dependant, due_ms),
-        removed_ms=removal_ms(db, dependant, *due_ms),
-        edits=edits_since(db, dependant, due_ms[0], head.now_ms),
+        removed_ms=removal_ms(db, dependant, first_ms, due_ms[1]),
+        edits=edits_since(db, dependant, first_ms, head.now_ms),
     )
 
 

@@ -125,6 +125,8 @@ class TriggerPeriod:
         due_ms = self.calendar_time_ms()
         if due_ms is None or due_ms > self.commit.now_ms or self.recorded_time_ms() is not None:
             return None
+        if due_times.due_ms(self.root, due_ms) > self.commit.now_ms and due_ms > self.root.watermark_ms:
+            return None  # it waits for its shifted time
         # A dependant has no record while its upstream runs. That result will give it one.
         return due_ms if coverage.awaited_run(self.commit.tables, self.schedule, due_ms) is None else None
 

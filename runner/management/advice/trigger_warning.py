@@ -15,10 +15,11 @@ from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.records import Run, RunState, Schedule, SkipRange
 from fencepost.runner.checkpoint.states.occurrence import is_reproducible
 from fencepost.runner.checkpoint.states.outstanding import is_outstanding
-from fencepost.runner.checkpoint.tables import nearby_runs, outstanding, queries
+from fencepost.runner.checkpoint.tables import coverage, nearby_runs, outstanding, queries
 from fencepost.runner.checkpoint.tables.nearby_runs import MAX_NEARBY
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import format_timestamp
+from fencepost.runner.management.advice.early_occurrences import earlier_time_ms
 from fencepost.runner.management.advice.manual_params import has_default_params, has_same_params, work_edited_since
 from fencepost.runner.management.advice.manual_period import LocalTime, ManualPeriod
 from fencepost.runner.management.advice.outstanding import describe, resolve_command, without_polls
@@ -102,7 +103,7 @@ def _advise_rerun(commit: Commit, period: ManualPeriod, record: Run | SkipRange,
 
 def _warn_of_earlier_manual_run(db: sqlite3.Connection, schedule: Schedule, run: Run, due_ms: int) -> str | None:
     """The occurrence may look undone only because nobody resolved it after an earlier manual run."""
-    for summary in nearby_runs.manual(db, run.schedule_id, due_ms):
+    for summary in nearby_runs.manual(db, run.schedule_id, earlier_time_ms(db, schedule, due_ms)):
         if not summary.is_success or summary.run_id == run.run_id:
             continue
         other = queries.run(db, summary.run_id)
@@ -193,7 +194,8 @@ def _find_waiting(commit: Commit, period: ManualPeriod) -> _Undone | None:
 def _find_latest_failure(commit: Commit, period: ManualPeriod) -> _Undone | None:
     """Work that is not required is never outstanding, but the page about its failure still advises a rerun."""
     db, schedule, run = commit.tables, period.schedule, period.run
-    due_ms = nearby_runs.previous_occurrence_ms(db, run.schedule_id, run.created_ms + 1)
+    until_ms = coverage.nominal_present_ms(db, schedule, run.created_ms)
+    due_ms = nearby_runs.previous_occurrence_ms(db, run.schedule_id, until_ms + 1)
     latest = None if due_ms is None else queries.run_or_skip_at(db, run.schedule_id, due_ms)
     if due_ms is None or not isinstance(latest, Run) or latest.state not in {RunState.FAILED, RunState.QUIESCED}:
         return None

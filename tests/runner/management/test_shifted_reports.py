@@ -295,3 +295,36 @@ async def test_the_pause_that_a_trigger_advises_skips_only_the_shifted_occurrenc
     assert text_of(desk.row().resume_ms) == ("01-23" if shift is PREVIOUS else "01-26")
     desk.live_until("02-28")
     assert [nominal for nominal, _ in desk.payments] == ["manual", "02-25"]
+
+
+@pytest.mark.parametrize("name", ["tick", "payslips"])
+@pytest.mark.parametrize("verb", ["backfill", "resolve"])
+async def test_a_payday_that_was_missed_ahead_of_its_date_has_commands_that_work_at_once(name, verb):
+    desk = await Desk.declared(PREVIOUS, PAYSLIPS)
+    desk.jump_to("01-23 12:00")
+    listed = await desk.printed(f"runs --outstanding --schedule demo/{name}")
+    await desk.printed(re.search(f"fencepost {verb} [^`\n]+", listed)[0].replace("TEXT", "checked"))
+    desk.work()
+    assert desk.outstanding(name) == {}
+    assert desk.paid.get(name) == ([("01-25", "01-23 12:00")] if verb == "backfill" else None)
+
+
+async def test_a_backfill_is_cautioned_about_what_happened_between_the_two_times():
+    desk = await Desk.declared(PREVIOUS, cron="0 9 24,25 * *", since="01-20")
+    desk.jump_to("01-23 12:00")
+    await desk.post("trigger")
+    desk.work()
+    await desk.edit(command={"argv": ["pay", "--all"]})
+    desk.live_until("01-26")
+    preview = await desk.in_range("backfill", "01-25", include_skipped=True, dry_run=True)
+    (caution,) = preview["warnings"]
+    assert "manual run" in caution
+    assert "command.argv" in caution
+
+
+async def test_a_trigger_knows_of_the_failure_that_came_ahead_of_its_date():
+    desk = await Desk.declared(PREVIOUS, required=None)
+    desk.live_until("01-23", work=False)
+    desk.finish(desk.start(), succeeded=False)
+    desk.live_until("01-23 12:00")
+    assert f"the latest occurrence, due {SUNDAY}, is Failed" in (await desk.post("trigger"))["warnings"][0]
