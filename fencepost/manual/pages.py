@@ -16,14 +16,18 @@ ROOT: Final = _PACKAGED if _PACKAGED.is_dir() else Path(__file__).parents[2] / "
 CONTENTS: Final = "README"
 LINK: Final = re.compile(r"\[([^\[\]\n]*)\]\(([^)\s]+)\)")
 MOVED: Final = {
-    "jobs/retries-and-timeouts#outcomes-after-a-cancellation-timeout-or-shutdown": "reference/outcomes",
-    "recovery#7-if-an-attested-job-reappears": "incidents/attested-job-still-running",
+    "jobs/retries-and-timeouts#outcomes-after-a-cancellation-timeout-or-shutdown": (
+        "reference/run-states#outcomes-after-a-cancellation-timeout-or-shutdown"
+    ),
     "recovery#10-resolve-an-unknown-pod": "incidents/pod-unknown",
+    "recovery#7-if-an-attested-job-reappears": "incidents/attested-job-still-running",
     "recovery#reverted-voter": "incidents/data-rolled-back",
+    "reference/outcomes": "reference/run-states#outcomes-after-a-cancellation-timeout-or-shutdown",
     "reference/python-tasks#tracked-work": "reference/tracked-work",
     "reference/python-tasks#what-tracking-changes-in-your-process": (
         "reference/tracked-work#what-tracking-changes-in-your-process"
     ),
+    "reference/retry-requests": "jobs/retries-and-timeouts#what-asks-for-a-retry",
 }
 """Where to find the pages that were removed, and the moved sections that earlier releases cite.
 

@@ -1,4 +1,4 @@
-"""The table that decides an attempt's outcome for every engine. docs/reference/outcomes.md prints it.
+"""The table that decides an attempt's outcome for every engine. docs/reference/run-states.md prints it.
 
 An engine reports two facts: how the work ended, and what had asked it to stop. The verdict answers two separate
 questions: whether the work has stopped, and what it did.
@@ -53,7 +53,7 @@ class Verdict(Enum):
     CANCELLED = "Cancelled"
     POSSIBLY_COMPLETE = f"Cancelled (`{POSSIBLY_COMPLETE}`)"
     INTERRUPTED = f"Quiesced (`{INTERRUPTED}`)"
-    PROVED_STOPPED = "Unknown, with a [host proof](run-states.md#host-proofs)"
+    PROVED_STOPPED = "Unknown, with a [host proof](#host-proofs)"
     UNKNOWN = "Unknown"
     CANCELLING = "Cancelling"
 
