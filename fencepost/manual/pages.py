@@ -22,12 +22,17 @@ MOVED: Final = {
     "recovery#10-resolve-an-unknown-pod": "incidents/pod-unknown",
     "recovery#7-if-an-attested-job-reappears": "incidents/attested-job-still-running",
     "recovery#reverted-voter": "incidents/data-rolled-back",
+    "reference/dev": "reference/python-tasks#reloading-in-development",
     "reference/outcomes": "reference/run-states#outcomes-after-a-cancellation-timeout-or-shutdown",
-    "reference/python-tasks#tracked-work": "reference/tracked-work",
+    "reference/python-tasks#tracked-work": "reference/task-isolation#tracked-work",
     "reference/python-tasks#what-tracking-changes-in-your-process": (
-        "reference/tracked-work#what-tracking-changes-in-your-process"
+        "reference/task-isolation#what-tracking-changes-in-your-process"
     ),
     "reference/retry-requests": "jobs/retries-and-timeouts#what-asks-for-a-retry",
+    "reference/task-context": "reference/python-tasks#hooks",
+    "reference/task-context#context-variables": "reference/task-isolation#context-variables",
+    "reference/tracked-work": "reference/task-isolation#tracked-work",
+    "reference/waiting-runs": "reference/python-tasks#deployments-and-waiting-runs",
 }
 """Where to find the pages that were removed, and the moved sections that earlier releases cite.
 

@@ -39,7 +39,7 @@ from fencepost.worker.withheld_secrets import WITHHELD
 
 _USE_AN_INIT: Final = (
     "this process is PID 1, so it adopts every orphan, and a task can mistake one for its own child; run the application"
-    f" under an init, such as `docker run --init` or tini (see {cite('docs/reference/tracked-work.md#running-as-pid-1')})"
+    f" under an init, such as `docker run --init` or tini (see {cite('docs/reference/task-isolation.md#running-as-pid-1')})"
 )
 
 _log = get_logger("fencepost.embedded")

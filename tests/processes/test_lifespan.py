@@ -234,7 +234,7 @@ def test_tasks_share_a_playwright_browser(app, submit, site, shared_by):
 @pytest.mark.host
 def test_the_manuals_shared_http_client(app, submit, site):
     del app.environ["SSL_CERT_FILE"]  # httpx rejects an empty one
-    page = (ROOT / "docs/reference/task-context.md").read_text()
+    page = (ROOT / "docs/reference/python-tasks.md").read_text()
     app.write({"jobs.py": re.search(r"## Shared resources.*?```python\n(.*?)```", page, re.DOTALL)[1]})
     app.start_worker(WORKER, NO_PROXY="127.0.0.1")
     assert submit("pages.check", args={"url": site}).wait(HANG_S).state == "Succeeded"
