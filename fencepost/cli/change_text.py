@@ -196,7 +196,7 @@ def _describe_refused_rerun(run_id: str, code: str) -> str:
     why = _REFUSED_RERUNS.get(code)
     if why is None:
         return f"run {cell(run_id)} may have run, and cannot be rerun ({cell(code)})"
-    return f"run {cell(run_id)} {why}; check its effects, then see `fencepost docs reference/overrides`"
+    return f"run {cell(run_id)} {why}; check its effects, then see `fencepost docs jobs/run-work-again#overrides`"
 
 
 def _field_lines(result: Result[Struct]) -> Iterator[str]:

@@ -16,18 +16,23 @@ ROOT: Final = _PACKAGED if _PACKAGED.is_dir() else Path(__file__).parents[2] / "
 CONTENTS: Final = "README"
 LINK: Final = re.compile(r"\[([^\[\]\n]*)\]\(([^)\s]+)\)")
 MOVED: Final = {
+    "jobs/backfill": "jobs/run-work-again#backfill",
     "jobs/retries-and-timeouts#outcomes-after-a-cancellation-timeout-or-shutdown": (
         "reference/run-states#outcomes-after-a-cancellation-timeout-or-shutdown"
     ),
     "recovery#10-resolve-an-unknown-pod": "incidents/pod-unknown",
     "recovery#7-if-an-attested-job-reappears": "incidents/attested-job-still-running",
     "recovery#reverted-voter": "incidents/data-rolled-back",
+    "reference/cautions": "jobs/run-work-again#cautions",
+    "reference/cautions#reasons-for-caution": "reference/required-work#reasons-for-caution",
     "reference/dev": "reference/python-tasks#reloading-in-development",
     "reference/outcomes": "reference/run-states#outcomes-after-a-cancellation-timeout-or-shutdown",
+    "reference/overrides": "jobs/run-work-again#overrides",
     "reference/python-tasks#tracked-work": "reference/task-isolation#tracked-work",
     "reference/python-tasks#what-tracking-changes-in-your-process": (
         "reference/task-isolation#what-tracking-changes-in-your-process"
     ),
+    "reference/resolutions": "reference/required-work#resolutions",
     "reference/retry-requests": "jobs/retries-and-timeouts#what-asks-for-a-retry",
     "reference/task-context": "reference/python-tasks#hooks",
     "reference/task-context#context-variables": "reference/task-isolation#context-variables",

@@ -1,4 +1,4 @@
-"""Requests and responses for resolving work that ended without success (docs/reference/resolutions.md)."""
+"""Requests and responses for resolving work that ended without success (docs/reference/required-work.md)."""
 
 from typing import Final, Literal, TypeAlias
 

@@ -23,7 +23,7 @@ from tests.project.introductions import INTRODUCTIONS
 
 DOCS = Path(__file__).parents[2] / "docs"
 PAGES = {
-    DOCS / "reference" / "cautions.md": ["cautions"],
+    DOCS / "reference" / "required-work.md": ["cautions"],
     DOCS / "reference" / "run-states.md": ["run_states", "attempt_path", "outcomes"],
 }
 """The generated tables and diagrams within written pages. `test_safety_page.py` checks the safety page's."""

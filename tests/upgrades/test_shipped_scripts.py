@@ -101,10 +101,15 @@ def test_a_strict_pipeline_finds_nothing_to_change_after_the_upgrade(cluster, te
         each.run(deploy)
 
 
+def reference_page(release, name):
+    """Return a reference page of a release. Today's manual may no longer have it."""
+    return Shipped(release, f"docs/reference/{name}.md")
+
+
 def reference_examples(release, language, page, split_off):
     """Return the examples of a reference page, and then those of the page that 0.10.0 split off from it."""
     pages = (page, split_off) if CLUSTER_VERSIONS[release] >= 10 else (page,)
-    return [text for each in pages for text in getattr(Shipped(release, f"docs/reference/{each}.md"), language)]
+    return [text for each in pages for text in getattr(reference_page(release, each), language)]
 
 
 def test_a_strict_pipeline_renames_and_prunes_required_work(cluster, terminal, release):
@@ -136,7 +141,7 @@ def mail():
 
 def test_bulk_reruns_and_resolutions(cluster, terminal, release):
     preview, rerun, cancel, *_ = Shipped(release, "docs/incidents/rerun-and-cancel-in-bulk.md").commands
-    _, resolve_jobs, resolve_days, undo, backfill, _ = Shipped(release, "docs/reference/resolutions.md").commands
+    _, resolve_jobs, resolve_days, undo, backfill, _ = reference_page(release, "resolutions").commands
     write(terminal.folder / "shop.py", SHOP)
     with (
         terminal.background("fencepost worker --config worker.toml --tasks shop", stop=signal.SIGTERM),

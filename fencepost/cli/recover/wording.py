@@ -9,7 +9,7 @@ from fencepost.client.review import undo_command
 from fencepost.manual import cite
 from fencepost.models.resolutions import outcome_text
 
-OVERRIDES: Final = cite("docs/reference/overrides.md")
+OVERRIDES: Final = cite("docs/jobs/run-work-again.md#overrides")
 ONCE_GUIDE: Final = cite("docs/reference/once-commands.md")
 RESTORE_GUIDE: Final = cite("docs/incidents/disaster-recovery.md#after-the-restore")
 _SKIP_REASONS: Final[Mapping[str | None, str]] = {

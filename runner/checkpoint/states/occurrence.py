@@ -7,7 +7,7 @@ needs proof, and a missing run is none if:
 - the time precedes a restore, whose backup lacks later runs;
 - an earlier definition of the schedule *served* the period, and so may have done the same work at another time.
 
-Backfill, rerun, `why`, apply and dependent schedules all decide by this module. See docs/jobs/backfill.md.
+Backfill, rerun, `why`, apply and dependent schedules all decide by this module. See docs/jobs/run-work-again.md.
 
 `tables.coverage` reads the evidence. A backfill is classified in the command that stores its runs, so a second request
 finds those runs. Only `reproduced` and `shifted` need the calendar, and the leading voter computes them beforehand.

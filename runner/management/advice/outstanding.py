@@ -64,7 +64,7 @@ MAX_GROUPS: Final = 100
 FIRST_BACKFILLED: Final = 100
 """How many occurrences the printed backfill covers, if the range is too long for one."""
 
-_OVERRIDES: Final = "If it was not done, `fencepost docs reference/overrides` explains how to run it."
+_OVERRIDES: Final = "If it was not done, `fencepost docs jobs/run-work-again#overrides` explains how to run it."
 _UPSTREAM_SETTLED: Final = "Another run did its upstream's work for this period, and did not start it."
 _WITHDRAWN: Final = "Its rerun was withdrawn before it started."
 _ASK_OWNER: Final = (

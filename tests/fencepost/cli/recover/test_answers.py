@@ -261,7 +261,7 @@ def test_work_that_reported_success_gets_the_override_as_a_command():
     site.finish(run_id, succeeded=True)
     person = Person(site.voter, "r", "", "q")
     assert "--succeeded" in person.commands[-1]
-    assert "reference/overrides" in person.summary
+    assert "jobs/run-work-again#overrides" in person.summary
     assert minutes(site) == []
 
 
