@@ -17,6 +17,8 @@ CONTENTS: Final = "README"
 LINK: Final = re.compile(r"\[([^\[\]\n]*)\]\(([^)\s]+)\)")
 MOVED: Final = {
     "jobs/backfill": "jobs/run-work-again#backfill",
+    "jobs/deploy-an-application": "jobs/production#deploy-a-worker-in-a-container",
+    "jobs/embed-a-worker": "jobs/production#embed-a-worker-in-an-application",
     "jobs/retries-and-timeouts#outcomes-after-a-cancellation-timeout-or-shutdown": (
         "reference/run-states#outcomes-after-a-cancellation-timeout-or-shutdown"
     ),

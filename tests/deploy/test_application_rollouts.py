@@ -11,13 +11,12 @@ import yaml
 
 from tests.support.node_release import build, build_application_image
 from tests.support.processes import HANG_S, ROOT, STABLE_OWNER, wait_for
+from tests.support.production import PAGE, commands, example
 from tests.support.real_node import HOST_MOUNT, running_node
 
 pytestmark = [pytest.mark.host, pytest.mark.real_node, pytest.mark.timeout(3600)]
 
-HOW_TO = (ROOT / "docs/jobs/deploy-an-application.md").read_text()
-FILES = {name: text for text, name in re.findall(r"(?s)```\w+\n(# (\S+)\n.*?)```", HOW_TO)}
-COMMANDS = re.findall(r"(?m)^\$ (.*)", HOW_TO)
+COMMANDS = commands(PAGE, "Deploy a worker in a container")
 IMAGE = "localhost/shop:1"
 TASKS = ("async", "cooperative", "isolated")
 ROLLOUTS = 20
@@ -66,7 +65,7 @@ class Shop:
 
     def deploy(self, **pod):
         """Apply the documented Deployment, with the local image and a working directory on the node."""
-        deployment = yaml.safe_load(re.sub(r"image: \S+", f"image: {IMAGE}", FILES["deployment.yaml"]))
+        deployment = yaml.safe_load(re.sub(r"image: \S+", f"image: {IMAGE}", example(PAGE, "deployment.yaml")))
         spec = deployment["spec"]["template"]["spec"]
         spec.update(pod)
         spec["volumes"].append({"name": "host", "hostPath": {"path": str(self.host)}})

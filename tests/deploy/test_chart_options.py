@@ -79,7 +79,7 @@ def test_the_chart_meets_the_restricted_standard():
 
 
 def test_the_guides_meet_the_restricted_standard():
-    files = [example("jobs/deploy-an-application.md", name) for name in ("deployment.yaml", "release.yaml")]
+    files = [example("jobs/production.md", name) for name in ("deployment.yaml", "release.yaml")]
     page = (ROOT / "docs/jobs/kubernetes-pods.md").read_text()
     (schedule,) = tomllib.loads("".join(re.findall(r"(?s)```toml\n(.*?)```", page)))["schedule"]
     pod = {"apiVersion": "v1", "kind": "Pod", "metadata": {}, "spec": schedule["pod"]["spec"]}

@@ -28,7 +28,7 @@ from tests.support.real_node import IMAGE, running_node
 
 pytestmark = [pytest.mark.host, pytest.mark.real_node, pytest.mark.timeout(3600)]
 
-CLUSTER, APPLICATION, REFERENCE = "operate/kubernetes.md", "jobs/deploy-an-application.md", "reference/helm-chart.md"
+CLUSTER, REFERENCE = "operate/kubernetes.md", "reference/helm-chart.md"
 GOOD, BROKEN = "registry.example.org/shop:1", "registry.example.org/shop:2"
 ON_VOTER = "kubectl -n fencepost exec -i fencepost-voter-1 --"
 INVOICES = """
@@ -110,7 +110,7 @@ class Shop(Release):
         return json.loads(wait_for(command, lambda: self.cli(f"{command} --json"), LONG_S))
 
     def run_deploy_step(self, fragment):
-        (command,) = (each for each in commands(APPLICATION, "Deploy") if fragment in each)
+        (command,) = (each for each in commands(PAGE, "Deploy a worker in a container") if fragment in each)
         return self.run(command)
 
     def run_as(self, name, command):
@@ -183,7 +183,7 @@ def write_the_manifests(shop):
     shop.add_claim("shop-data", "default")
     shop.run("install --mode 666 /dev/null shop-data/effects")
 
-    deployment = yaml.safe_load(example(APPLICATION, "deployment.yaml"))
+    deployment = yaml.safe_load(example(PAGE, "deployment.yaml"))
     pod = deployment["spec"]["template"]["spec"]
     (worker,) = pod["containers"]
     sidecar = {"name": "proxy", "image": IMAGE, "command": ["sh", "-c", "while sleep 1; do :; done"]}
@@ -192,7 +192,7 @@ def write_the_manifests(shop):
     worker["volumeMounts"].append({"name": "data", "mountPath": "/data"})
     worker["resources"]["limits"] = {"memory": "300Mi"}
     (shop.folder / "deployment.yaml").write_text(json.dumps(deployment))
-    (shop.folder / "release.yaml").write_text(example(APPLICATION, "release.yaml"))
+    (shop.folder / "release.yaml").write_text(example(PAGE, "release.yaml"))
 
 
 def deploy_the_application(shop):
@@ -202,7 +202,7 @@ def deploy_the_application(shop):
         (shop.folder / f"{name}.token").write_text(shop.run_documented(f"credential add {name}"))
     shop.run_deploy_step("apply -f deployment.yaml")
     shop.run_deploy_step("rollout status")
-    assert "shop/invoices" in shop.run("\n".join(commands(APPLICATION, "Apply the schedules with a Job")))
+    assert "shop/invoices" in shop.run("\n".join(commands(PAGE, "Apply the schedules with a Job")))
     shop.wait_for_ticks()
 
 

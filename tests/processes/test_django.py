@@ -94,7 +94,7 @@ def stop_database(server):
 @pytest.fixture
 def cluster(tmp_path):
     with running_cluster(tmp_path, voters=1) as running:
-        page = (ROOT / "docs/jobs/embed-a-worker.md").read_text()
+        page = (ROOT / "docs/jobs/production.md").read_text()
         gunicorn = re.search(r"# gunicorn.conf.py\n(.*?)```", page, re.DOTALL)[1].replace(
             "serving(", 'serving("worker.toml", '
         )

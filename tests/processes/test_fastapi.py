@@ -1,4 +1,4 @@
-"""The FastAPI program of `docs/jobs/embed-a-worker.md`, served by uvicorn with several processes."""
+"""The FastAPI program of `docs/jobs/production.md`, served by uvicorn with several processes."""
 
 import sys
 from pathlib import Path

@@ -66,7 +66,7 @@ class Site(Application):
         self.run(commands(PAGE, "3. Apply the schedules at each release")[0], **variables)
         gunicorn = f"gunicorn --preload --bind 127.0.0.1:{self.port} {options} wsgi"
         if is_embedded:
-            self.write({"gunicorn.conf.py": example("jobs/embed-a-worker.md", "gunicorn.conf.py")})
+            self.write({"gunicorn.conf.py": example(PAGE, "gunicorn.conf.py")})
             self.gunicorn = self.start_worker(gunicorn, **variables)
         else:
             self.gunicorn = self.spawn(gunicorn, **variables)

@@ -15,7 +15,7 @@ import pytest
 from tests.support.examples import write_python_examples
 from tests.support.processes import ENVIRON, FENCEPOST, ROOT, Cluster, never_due, running_cluster, wait_for
 
-EMBEDDING = (ROOT / "docs" / "jobs" / "embed-a-worker.md").read_text()
+EMBEDDING = (ROOT / "docs" / "jobs" / "production.md").read_text()
 BLOCKS = {
     "with_fastapi.py": re.findall(r"(?s)# with_fastapi.py\n(.*?)```", EMBEDDING)[0],
     "jobs.py": """

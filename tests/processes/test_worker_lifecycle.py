@@ -194,7 +194,7 @@ def test_a_starved_worker_names_its_tasks_and_does_not_blame_the_connection(app,
 
 @pytest.mark.host
 def test_sentry_receives_an_isolated_tasks_exception_and_tags_once(app, submit):
-    page = (ROOT / "docs/jobs/embed-a-worker.md").read_text()
+    page = (ROOT / "docs/reference/python-tasks.md").read_text()
     app.write({"reporting.py": SENTRY + re.search(r"(?s)### Sentry.*?```python\n(.*?)```", page)[1]})
     app.start_worker(f"{WORKER} --tasks reporting")
     for task in ("fail", "fail-isolated"):
@@ -236,7 +236,7 @@ def start_prometheus(app):
 @pytest.mark.host
 @pytest.mark.skipif(shutil.which("prometheus") is None, reason="needs Prometheus (apt-get install prometheus)")
 def test_the_advised_query_gives_the_slots_that_a_pool_can_use(app, submit):
-    page = (ROOT / "docs/jobs/deploy-an-application.md").read_text()
+    page = (ROOT / "docs/jobs/production.md").read_text()
     url = start_prometheus(app) + quote(re.search(r"(?s)```promql\n(.*?)```", page)[1])
 
     def slots_needed():

@@ -26,7 +26,7 @@ def test_a_containerized_worker_does_not_use_hand_over() -> None:
 
 
 def test_the_example_deployment_outlasts_its_workers_shutdown() -> None:
-    text = (Path(__file__).parents[2] / "docs/jobs/deploy-an-application.md").read_text()
+    text = (Path(__file__).parents[2] / "docs/jobs/production.md").read_text()
     (grace_s,) = re.findall(r"terminationGracePeriodSeconds: (\d+)", text)
     assert int(grace_s) >= DEFAULT_GRACE_S + 30
 

@@ -63,6 +63,7 @@ def test_cited_pages_and_headings_exist():
         (path, ROOT / "docs" / page, heading)
         for path in FILES
         for page, heading in CITATION.findall(URL.sub("", path.read_text(errors="replace")))
+        if not (path.match("test_shipped_*.py") and page.removesuffix(".md") in pages.MOVED)  # read from git history
     ]
     assert {".py", ".service"} <= {path.suffix for path, _, _ in citations}
     broken = [

@@ -6,7 +6,7 @@ from markdown_it import MarkdownIt
 
 SEARCHES = {
     "retry a job": "jobs/retries-and-timeouts.md",
-    "deploy a worker in a container": "jobs/deploy-an-application.md",
+    "deploy a worker in a container": "jobs/production.md",
     "recover an Unknown run": "recovery.md",
 }
 """What a new reader looks for, with the page that must come first."""

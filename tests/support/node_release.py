@@ -65,7 +65,7 @@ def build_application_image(folder, name):
 
     The wheel and the base image must exist, as after `build_chart_image`.
     """
-    (folder / "Dockerfile").write_text(example("jobs/deploy-an-application.md", "Dockerfile"))
+    (folder / "Dockerfile").write_text(example("jobs/production.md", "Dockerfile"))
     build(f"""
         cp dist/fencepost-*.whl {folder}
         buildah build --isolation chroot --pull-never {_HOST_CERTIFICATES} \\

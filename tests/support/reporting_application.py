@@ -1,4 +1,4 @@
-"""Runs failing tasks under a hook from docs/jobs/embed-a-worker.md, with the real SDK and an in-memory transport.
+"""Runs failing tasks under a hook from docs/reference/python-tasks.md, with the real SDK and an in-memory transport.
 
 Usage: python -m tests.support.reporting_application Sentry|OpenTelemetry FOLDER
 """
@@ -19,7 +19,7 @@ from sentry_sdk.transport import Transport
 from fencepost.worker.engine.base import Refused
 from tests.support.tasks import outcome_of
 
-PAGE = Path(__file__).parents[2] / "docs/jobs/embed-a-worker.md"
+PAGE = Path(__file__).parents[2] / "docs/reference/python-tasks.md"
 
 
 def run_example(library):

@@ -109,7 +109,7 @@ def test_a_guide_precedes_a_generated_entry_unless_the_query_is_its_name():
         ("sqlalchemy", "jobs/flask-and-fastapi"),
         *((name, "jobs/task-queues") for name in ("dramatiq", "rq", "huey", "apscheduler")),
         ("cancel a job", "jobs/retries-and-timeouts"),
-        ("run worker in docker", "jobs/deploy-an-application"),
+        ("run worker in docker", "jobs/production"),
         ("fix unknown run", "recovery"),
         ("container replaced", "incidents/container-killed"),
     ],
