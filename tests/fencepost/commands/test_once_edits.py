@@ -162,6 +162,12 @@ def test_days_that_the_definition_omits_on_purpose_are_not_reported(bank, edited
     assert outstanding(bank) == []
 
 
+def test_a_monthly_payment_with_a_daily_period_can_be_postponed_within_its_month(bank):
+    begin(bank, "01-02T12:00", payment("0 6 5 * *"))
+    bank.deploy(file=[payment("0 6 5,20 * *", start="2026-01-10T00:00:00Z")], options="--strict")
+    assert (bank.run_until("01-21T00:00"), outstanding(bank)) == (days(20), [])
+
+
 def test_a_monthly_payment_with_a_daily_period_omits_no_day_by_moving(bank):
     begin(bank, "01-02T12:00", payment("0 18 2 * *"))
     bank.deploy(file=[payment("0 6 2,20 * *", start="2026-01-03T00:00:00Z")])
