@@ -5,6 +5,8 @@
 
 import json
 import re
+from datetime import datetime
+from random import Random
 
 import pytest
 
@@ -328,3 +330,33 @@ async def test_a_trigger_knows_of_the_failure_that_came_ahead_of_its_date():
     desk.finish(desk.start(), succeeded=False)
     desk.live_until("01-23 12:00")
     assert f"the latest occurrence, due {SUNDAY}, is Failed" in (await desk.post("trigger"))["warnings"][0]
+
+
+def random_change(random):
+    if random.random() < 0.5:
+        return closed(*(f"01-{day:02}" for day in random.sample(range(5, 31), random.randint(0, 8))))
+    return {"shift": random.choice([None, *(to | {"days": days} for to in (NEXT, PREVIOUS) for days in (0, 2))])}
+
+
+def short(timestamp):
+    return text_of(int(datetime.fromisoformat(timestamp).timestamp()) * 1_000)
+
+
+@pytest.mark.parametrize("seed", [0, *(pytest.param(n, marks=pytest.mark.exhaustive) for n in range(1, 30))])
+async def test_warnings_and_next_predict_every_payment_among_random_edits(seed):
+    random = Random(seed)
+    desk = await Desk.declared(PREVIOUS, cron=random.choice(["0 9 10,11,24 * *", "0 9 * * sun,tue"]))
+    while desk.clock.now_ms < ms("02-01"):
+        paid, outstanding = len(desk.payments), set(desk.outstanding())
+        printed = await desk.warnings(**random_change(random))
+        desk.live_until(text_of(desk.clock.now_ms))
+        at_once = re.findall(r"occurrence of (\S+) .*due immediately", printed)
+        lost = re.findall(r"occurrence of (\S+) .*(?:as missed|becomes outstanding)", printed)
+        assert [nominal for nominal, _ in desk.payments[paid:]] == list(map(short, at_once))
+        assert set(desk.outstanding()) - outstanding == set(map(short, lost))
+
+        listed = [(row["at"], row.get("shifted_to", row["at"])) for row in await desk.get("/v1/next", **NAME)]
+        paid, until_ms = len(desk.payments), desk.clock.now_ms + random.choice([1, 20, 40, 70]) * 3_660_000
+        desk.live_until(text_of(until_ms))
+        assert desk.payments[paid:] == [(short(at), short(due)) for at, due in listed if ms(short(due)) <= until_ms]
+    assert desk.payments or desk.outstanding()
