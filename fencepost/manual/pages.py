@@ -27,6 +27,13 @@ MOVED: Final = {
     "recovery#reverted-voter": "incidents/data-rolled-back",
     "reference/cautions": "jobs/run-work-again#cautions",
     "reference/cautions#reasons-for-caution": "reference/required-work#reasons-for-caution",
+    "reference/cron-and-time-zones#a-new-time-does-not-pay-twice": (
+        "reference/pruning-and-renaming#a-new-time-does-not-pay-twice"
+    ),
+    "reference/cron-and-time-zones#changing-the-time-of-a-schedule": (
+        "reference/pruning-and-renaming#changing-the-time-of-a-schedule"
+    ),
+    "reference/cron-and-time-zones#schedule-edits": "reference/pruning-and-renaming#schedule-edits",
     "reference/dev": "reference/python-tasks#reloading-in-development",
     "reference/outcomes": "reference/run-states#outcomes-after-a-cancellation-timeout-or-shutdown",
     "reference/overrides": "jobs/run-work-again#overrides",

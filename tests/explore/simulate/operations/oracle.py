@@ -238,7 +238,7 @@ class Oracle:
         """Return whether another timetable was active at that time, and launched something near it.
 
         Launches of the previous period do not count if a retiming left out this period's run, unless they are within a
-        quarter of a period (docs/reference/cron-and-time-zones.md, "Changing the time of a schedule").
+        quarter of a period (docs/reference/pruning-and-renaming.md, "Changing the time of a schedule").
         """
         history = self.histories[name]
         period_start_s = at_s - self._identify(name, at_s) % CRON_STEP_S  # periods follow local time
