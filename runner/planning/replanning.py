@@ -53,12 +53,15 @@ def replan(row: Schedule | None, spec: ScheduleSpec, head: Head, now_ms: int) ->
 
     from_ms = max(start.watermark_ms, moves.paused_until_ms if moves.paused_until_ms > now_ms else 0)
     left_out_ms: list[int] = []
+    served_until_ms = 0
     if row is not None and row.deleted_ms is None and not has_same_times(spec, row):
-        from_ms = max(from_ms, _taken_until_ms(row, timing, moves, now_ms))
-        is_planning = row.enabled and not row.reached_max_runs and not row.spec.shadow and not spec.shadow
+        taken_ms = _taken_until_ms(row, timing, moves, now_ms)
+        from_ms = max(from_ms, taken_ms)
+        served_until_ms = taken_ms if moves.carried else 0  # those dates keep their former times, even in a pause
+        is_planning = not (_is_idle(row, now_ms) or spec.shadow)
         left_out_ms = [at_ms for at_ms in passed_ms if is_planning and at_ms > from_ms and at_ms not in overdue_ms]
     skipped = tuple(Missed(at_ms, at_ms, 1, "retimed") for at_ms in left_out_ms)
-    return Replanned(*identity, *_pass_over(moves, max([from_ms, *passed_ms])), skipped)
+    return Replanned(*identity, *_pass_over(moves, max([from_ms, *passed_ms])), skipped, served_until_ms)
 
 
 def replan_resumption(row: Schedule, head: Head, resumed_ms: int) -> Replanned:
@@ -75,6 +78,18 @@ def replan_removal(row: Schedule, head: Head, now_ms: int) -> Replanned:
     from_ms = max([now_ms, moves.paused_until_ms, *moves.carried])
     emptied = replace(moves, carried=(), overdue=())
     return Replanned(row.schedule_id, row.definition_revision, *_pass_over(emptied, from_ms), skipped)
+
+
+def _is_idle(row: Schedule, now_ms: int) -> bool:
+    """Return whether a schedule would not have paid its latest period anyway. A pause counts once it has left one out."""
+    if row.reached_max_runs or row.spec.shadow:
+        return True
+    if row.enabled:
+        return False
+    with suppress(BadExpression):  # as in `_survey`
+        first = next(placing.placements(row, row.watermark_ms), None)
+        return first is not None and first.due_ms <= now_ms
+    return False
 
 
 def _survey(row: Schedule, head: Head, now_ms: int) -> tuple[Moves, list[int]]:
@@ -95,9 +110,8 @@ def _survey(row: Schedule, head: Head, now_ms: int) -> tuple[Moves, list[int]]:
             lost_until_ms = max(_due_by(row, after_ms, head.restored_ms), default=0)
     waiting_ms = [at_ms for at_ms in coming_ms if at_ms <= now_ms or at_ms in moves.carried]
     moves = replace(moves, carried=tuple(sorted({*waiting_ms, *overdue_ms})), overdue=overdue_ms)
-    return replace(
-        moves, paused_until_ms=due_until_ms, lost_until_ms=max(moves.lost_until_ms, lost_until_ms)
-    ), coming_ms
+    moves = replace(moves, paused_until_ms=due_until_ms, lost_until_ms=max(moves.lost_until_ms, lost_until_ms))
+    return moves, coming_ms
 
 
 def _nominal_times(row: Schedule, after_ms: int, until_ms: int) -> Iterator[int]:

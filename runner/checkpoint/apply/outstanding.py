@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from fencepost.models.shift import NO_BUSINESS_DAY, SHIFT_REMOVED
 from fencepost.runner.checkpoint.records import Run, RunState, Schedule, SkipRange
 from fencepost.runner.checkpoint.states.attempt import was_launched
-from fencepost.runner.checkpoint.states.occurrence import EARLIER_DEFINITION, NOT_SUCCEEDED, is_pruned
+from fencepost.runner.checkpoint.states.occurrence import EARLIER_DEFINITION, NOT_SUCCEEDED, RETIMED, is_pruned
 from fencepost.runner.checkpoint.states.once import Verdict
 from fencepost.runner.checkpoint.states.outstanding import KEPT, Effect, Outcome, decide, is_outstanding
 from fencepost.runner.checkpoint.states.run import SUPERSEDED, WITHDRAWN, RunHistory
@@ -148,7 +148,8 @@ def marked_skip(commit: Commit, schedule: Schedule, skip: SkipRange, *, awaits_k
         revision = replaced.outstanding_revision
     # A surplus occurrence may have been meant as the next period's work, which only a person can tell.
     is_in_doubt = skip.reason == EARLIER_DEFINITION and is_surplus(commit, schedule, skip.first_ms)
-    if (schedule.spec.required or is_in_doubt) and not is_excused(schedule, skip):
+    is_omitted_period = bool(schedule.spec.once) and _is_dropped_by_edit(schedule, skip)
+    if (schedule.spec.required or is_in_doubt or is_omitted_period) and not is_excused(schedule, skip):
         revision = commit.revision
     if skip.reason in {NO_BUSINESS_DAY, SHIFT_REMOVED}:  # `shift` declares that no date is dropped
         revision = commit.revision
@@ -170,7 +171,13 @@ def is_surplus(commit: Commit, schedule: Schedule, at_ms: int) -> bool:
 
 def is_excused(schedule: Schedule, skip: SkipRange) -> bool:
     """Return whether a person or a deliberate exclusion caused a skip that is being recorded now."""
-    return decide(Outcome(RunState.SKIPPED, skip.reason, is_paused=not schedule.enabled)) is Effect.EXCUSED
+    is_paused = not schedule.enabled and not _is_dropped_by_edit(schedule, skip)
+    return decide(Outcome(RunState.SKIPPED, skip.reason, is_paused=is_paused)) is Effect.EXCUSED
+
+
+def _is_dropped_by_edit(schedule: Schedule, skip: SkipRange) -> bool:
+    """Return whether an edit left out an occurrence of `shift` that was still to come. No pause has caused that."""
+    return schedule.moves is not None and skip.reason in {RETIMED, SHIFT_REMOVED}
 
 
 def heirs_of(commit: Commit, schedule: Schedule, skip: SkipRange) -> list[Schedule]:

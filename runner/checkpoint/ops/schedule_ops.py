@@ -113,6 +113,7 @@ class Replanned(Struct, frozen=True):
     Attributes:
         schedule_revision: of the definition before the change; 0 for a new schedule.
         skipped: the occurrences that the change leaves out.
+        served_until_ms: the former times remain responsible for the nominal times up to here.
     """
 
     schedule_id: str
@@ -120,6 +121,7 @@ class Replanned(Struct, frozen=True):
     watermark_ms: int
     moves: Moves
     skipped: tuple[Missed, ...] = ()
+    served_until_ms: int = 0
 
 
 class Apply(Struct, frozen=True, tag="apply"):

@@ -1,13 +1,20 @@
 """Stores what the owner has worked out for an edit of a schedule with `shift`. See runner/planning/DESIGN.md."""
 
+from typing import Final
+
 from msgspec import UnsetType
 
+from fencepost.models.shift import SHIFT_REMOVED
 from fencepost.runner.checkpoint.apply.lost_moves import store_moves
 from fencepost.runner.checkpoint.apply.new_runs.materialise import insert_skip
+from fencepost.runner.checkpoint.apply.once.holders import is_blocked
+from fencepost.runner.checkpoint.apply.once.skips import skip_held_occurrence
 from fencepost.runner.checkpoint.ops.schedule_ops import Replanned
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.transaction import Commit
+
+_EXTEND_SERVED: Final = "UPDATE schedules SET served_until_ms = MAX(served_until_ms, ?) WHERE schedule_id = ?"
 
 
 def is_current(replanned: Replanned | UnsetType | None, stored: Schedule | None) -> bool:
@@ -30,5 +37,12 @@ def store_replanned(commit: Commit, replanned: Replanned, before: Schedule | Non
     commit.cache.update_schedule(schedule.schedule_id, watermark_ms=watermark_ms, revision=commit.revision)
     store_moves(commit, schedule, replanned.moves)
     for each in replanned.skipped:
-        if queries.run_or_skip_at(commit.tables, schedule.schedule_id, each.first_ms) is None:
+        if queries.run_or_skip_at(commit.tables, schedule.schedule_id, each.first_ms) is not None:
+            continue
+        # A deleted schedule's skip ranges are not judged under `once`, but its Skipped runs are.
+        if each.reason == SHIFT_REMOVED and is_blocked(commit, schedule, each.first_ms):
+            skip_held_occurrence(commit, schedule, each.first_ms, "materialise", None)
+        else:
             insert_skip(commit, schedule, (each.first_ms, each.last_ms, each.count), each.reason)
+    if replanned.served_until_ms:
+        commit.db.execute(_EXTEND_SERVED, (replanned.served_until_ms, schedule.schedule_id))

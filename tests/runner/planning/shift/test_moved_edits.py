@@ -216,3 +216,47 @@ async def test_a_dependant_that_is_created_while_a_payday_waits_records_that_it_
     await payroll.edit()
     payroll.jump_to("01-27")
     assert payroll.outstanding("payslips") == {"01-25": "not_succeeded"}
+
+
+async def test_a_backfill_does_not_repeat_the_dates_that_waited_through_a_retiming_in_a_pause():
+    payroll = await Payroll.declared(NEXT, cron="0 9 * * *", since="01-23 10:00")
+    await payroll.change("disable")
+    payroll.live_until("01-25 12:00")
+    await payroll.edit(cron="0 23 * * *")
+    payroll.live_until("01-26 09:30")
+    await payroll.change("enable", catch_up=True)
+    payroll.live_until("01-26 10:00")
+    assert (await payroll.in_range("backfill", "01-23 10:00", "01-26 10:00"))["runs"] == []
+    assert [nominal for nominal, _ in payroll.payments] == ["01-24", "01-25"]
+
+
+@pytest.mark.parametrize(
+    ("paused", "settings", "outstanding"),
+    [
+        ("01-23 08:00", {}, ["01-25 06:00"]),
+        ("01-23 08:00", {"required": None, **MONTHLY}, ["01-25 06:00"]),
+        ("01-23 05:00", {"cron": "0 7 24 * *"}, []),
+    ],
+)
+async def test_a_retiming_in_a_pause_loses_only_a_payday_that_the_pause_left_out(paused, settings, outstanding):
+    payroll = await Payroll.declared(PREVIOUS, **settings)
+    payroll.live_until(paused)
+    await payroll.change("disable")
+    payroll.live_until("01-23 08:30")
+    await payroll.edit(cron="0 6 25 * *")
+    await payroll.change("enable")
+    payroll.live_until("02-01")
+    assert (payroll.payments, list(payroll.outstanding())) == ([], outstanding)
+
+
+@pytest.mark.parametrize("is_deleted", [False, True])
+async def test_a_waiting_payday_whose_period_is_paid_needs_nobody_when_it_is_removed(is_deleted):
+    payroll = await Payroll.declared(NEXT, since="02-01", **MONTHLY)
+    payroll.live_until("02-25 12:00")
+    await payroll.edit(cron="0 17 25 * *")
+    await payroll.edit(**closed("02-25"))
+    payroll.live_until("02-25 20:00")
+    await (payroll.change("delete") if is_deleted else payroll.edit(shift=None))
+    payroll.live_until("03-01")
+    assert (payroll.payments, payroll.outstanding()) == ([("02-25", "02-25")], {})
+    assert payroll.record("02-25 17:00").reason == "period_held"
