@@ -68,6 +68,7 @@ NEEDS = {
     "required_within": {"required": "true"},
     "max_concurrent": {"overlap": '"allow"'},
     "queue_limit": {"overlap": '"queue_all"'},
+    "shift": {"every": '"14d"', "origin": '"2027-01-08T09:00"', "exclude": '["sat,sun"]'},
     "deadline": HOOK,
     "routing_key": {"body": '"pagerduty"'},
     "run_in": {"namespace": '"*"', "command": '{ argv = ["true"] }'},

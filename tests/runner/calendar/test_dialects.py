@@ -107,7 +107,8 @@ def test_jenkins(expression, expected):
 
 def test_documented_suggestions():
     page = (Path(__file__).parents[3] / "docs/reference/cron-and-time-zones.md").read_text()
-    rows = re.findall(r"^\| [A-Za-z ]+ \| `(.+)` \| `(.+)` \|$", page, re.MULTILINE)
+    section = page.partition("## Quartz, AWS and Jenkins syntax\n")[2].partition("\n## ")[0]
+    rows = re.findall(r"^\| [A-Za-z ]+ \| `(.+)` \| `(.+)` \|$", section, re.MULTILINE)
     assert rows
     for expression, suggestion in rows:
         assert suggestion in error_of(expression)
