@@ -24,7 +24,9 @@ def register(commands: Commands) -> None:
         metavar="FILE",
         help=f"client configuration ({DEFAULT_CONFIG})",
     )
-    mcp.add_argument("--allow-changes", action="store_true", help="also offer trigger, cancel, disable and freeze")
+    mcp.add_argument(
+        "--allow-changes", action="store_true", help="also offer trigger, cancel, resolve, disable and freeze"
+    )
     mcp.add_argument(
         "--recovery",
         type=Path,
