@@ -14,9 +14,9 @@ Each takes effect once the [cluster version](../operate/upgrade.md#cluster-versi
     "reference/conditions.md": """\
 # Conditions
 
-A condition is something that needs an operator. `status`, `top`, `doctor`, the console, \
-[notifications](../jobs/notifications.md#conditions) and the metric `fencepost_condition` all show the same list, \
-and `status` prints "No action needed" only if it has nothing but `info` entries, no failed jobs, and no work that is being retried after an error. \
+`status`, `top`, `doctor`, the console, \
+[notifications](../jobs/notifications.md#conditions) and the metric `fencepost_condition` all show the same list of \
+[conditions](glossary.md#failures). `status` prints "No action needed" only if the list has nothing but `info` entries, no failed jobs, and no work that is being retried after an error. \
 Programs read `conditions` in \
 `fencepost status --json`. In `GET /v1/status`, only the owner includes those of workers, clocks and waiting work.
 
@@ -29,8 +29,8 @@ Programs read `conditions` in \
 A condition that reports an application's failed work is a note in `doctor`, whatever its severity. \
 `doctor --strict` fails on it.
 
-A condition that another one explains, such as a stalled pool whose only worker is out of contact, is marked as a \
-[symptom](alerts.md#symptoms). A credential that is limited to some namespaces sees only their conditions and those of the cluster.""",
+A condition can be marked as a [symptom](alerts.md#symptoms) of another. \
+A credential that is limited to some namespaces sees only their conditions and those of the cluster.""",
     "reference/http-routes.md": """\
 # HTTP routes and schemas
 
