@@ -38,6 +38,8 @@ from tests.explore.simulate.operations.scenario import Scenario
 from tests.explore.simulate.overload import OverloadScenario, draw_overload
 from tests.explore.simulate.pairs.plans import draw_pairs
 from tests.explore.simulate.pairs.scenario import PairScenario
+from tests.explore.simulate.paydays.plans import draw_paydays
+from tests.explore.simulate.paydays.scenario import PaydayScenario
 from tests.explore.simulate.plan import FAULTY_S, Plan, draw, with_cache_size
 from tests.explore.simulate.retimings.plans import draw_retimings
 from tests.explore.simulate.retimings.scenario import RetimingScenario
@@ -61,6 +63,7 @@ DRAW = {
     "dates": lambda seed: with_cache_size(draw_dates(seed)),
     "alerts": lambda seed: with_cache_size(draw_alerts(seed)),
     "careless": lambda seed: with_cache_size(draw_careless(seed)),
+    "paydays": lambda seed: with_cache_size(draw_paydays(seed)),
     "reverts": draw_reverts,
     "pairs": lambda seed: with_cache_size(with_charges(draw_pairs(seed))),
     "adoption": lambda seed: with_command_bank(draw_adoption(seed)),
@@ -78,6 +81,7 @@ _SCENARIOS = {
     "dates": DateScenario,
     "alerts": AlertScenario,
     "careless": CarelessScenario,
+    "paydays": PaydayScenario,
     "reverts": RevertScenario,
     "pairs": PairScenario,
     "volumes": VolumeScenario,

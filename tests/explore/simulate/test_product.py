@@ -19,6 +19,7 @@ from tests.explore.simulate.edits.oracle import Oracle as EditOracle
 from tests.explore.simulate.jobs.oracle import Oracle as JobOracle
 from tests.explore.simulate.operations.oracle import Oracle as OperationsOracle
 from tests.explore.simulate.pairs.oracle import Oracle as PairOracle
+from tests.explore.simulate.paydays.bank import Bank as PaydayBank
 from tests.explore.simulate.plan import Plan, draw
 from tests.explore.simulate.quiet import logs_silenced
 from tests.explore.simulate.retimings.oracle import Oracle as RetimingOracle
@@ -28,7 +29,7 @@ from tests.explore.simulate.shrink import kind_of, shrink
 from tests.explore.simulate.volumes.oracle import Oracle as VolumeOracle
 
 SEEDS = (2, *(pytest.param(seed, marks=pytest.mark.exhaustive) for seed in (10, 49)))
-LONG = ("bursts", "backlog", "alerts", "overload", "dates", "careless")
+LONG = ("bursts", "backlog", "alerts", "overload", "dates", "careless", "paydays")
 SAVED_PLANS = [pytest.param(path, id=path.stem) for path in sorted(simulate.REGRESSIONS.glob("*.json"))]
 PLANTED_IN = {
     "operations": OperationsOracle,
@@ -40,6 +41,7 @@ PLANTED_IN = {
     "retimings": RetimingOracle,
     "dates": DateOracle,
     "careless": Bank,
+    "paydays": PaydayBank,
     "reverts": RevertOracle,
     "pairs": PairOracle,
     "volumes": VolumeOracle,

@@ -23,6 +23,7 @@ SEEDS = {
     "retimings": 40,
     "dates": 120,
     "careless": 120,
+    "paydays": 120,
     "reverts": 60,
     "pairs": 400,
     "adoption": 20,

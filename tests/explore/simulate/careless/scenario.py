@@ -3,64 +3,21 @@
 import asyncio
 import re
 import shlex
-from contextlib import suppress
-from contextvars import copy_context
 from dataclasses import replace
-from datetime import UTC, datetime, timedelta
+from datetime import datetime, timedelta
 from itertools import count
 
 from tests.explore.simulate.careless.bank import Bank, Item, Terms
+from tests.explore.simulate.careless.command_line import CommandLineScenario
 from tests.explore.simulate.careless.plans import HOUR_S, PERIOD_HOURS
-from tests.explore.simulate.careless.project import UNRELATED, Release, account_of
+from tests.explore.simulate.careless.project import Release, account_of
 from tests.explore.simulate.careless.timetable import Timetable
-from tests.explore.simulate.careless.worker import NO_ANSWER, SLOW_S, Worker
-from tests.explore.simulate.dates.scenario import DateScenario
-from tests.explore.simulate.jobs.deployment import Deployment
-from tests.explore.simulate.operations.cluster import Cluster
+from tests.explore.simulate.careless.worker import SLOW_S
 from tests.explore.simulate.operations.scenario import NAMESPACE
-from tests.explore.simulate.operations.timetable import timestamp
-from tests.explore.simulate.pairs.interfaces import Interfaces
-from tests.support.deployments import toml_file
 
-_COMMAND = re.compile(r"fencepost ((?:rerun|backfill|trigger) (?:[0-9a-f-]{36}|demo/)[^`\n]*)")
-_OVERRIDES = {"--force", "--succeeded"}
 _TIMES = {"rhythm", "day", "hour", "zone"}
-MAX_PASTED = 8
 MAX_ATTESTATION_DAYS = 30
 """After a restore, an attestation waits until every worker could have polled, which takes days here."""
-
-
-class CrashingCluster(Cluster):
-    def __init__(self, *parts):
-        super().__init__(*parts)
-        self.is_up = asyncio.Event()
-
-    def stop(self):
-        self.is_up.clear()
-        super().stop()
-
-    async def start(self):
-        await super().start()
-        self.is_up.set()
-
-    def spawn(self, coroutine):
-        """Start a task whose crash ends the plan."""
-        return self._tasks.create_task(coroutine)
-
-    async def crash_after(self, request):
-        """Commit a request's command, lose the reply and replace the owner."""
-        self._node.fail = self._node.lose_reply
-        with suppress(*NO_ANSWER):
-            await request
-        await self.start()
-
-
-class _RetryingInterfaces(Interfaces):
-    async def _answer(self, method, target, *rest):
-        if self._cluster.loses_reply and method == "POST" and "dry_run" not in target:
-            self._cluster.loses_reply = False
-            await self._cluster.crash_after(super()._answer(method, target, *rest))
-        return await super()._answer(method, target, *rest)
 
 
 def _item_of(row):
@@ -69,27 +26,14 @@ def _item_of(row):
     return Item(account_of(row["schedule"]), row["run_id"], *times, is_manual=not row["scheduled_for"])
 
 
-class CarelessScenario(Deployment):
-    timing, cluster_type = DateScenario.timing, CrashingCluster
-    watches_idle_slots = False
-
+class CarelessScenario(CommandLineScenario):
     def _create_oracle(self):
         return Bank(self._now, self.report)
 
-    def _now(self):
-        return datetime.fromtimestamp(self.cluster.now_s(), UTC)
-
     async def _set_up(self):
-        self._cli = _RetryingInterfaces(self.cluster, copy_context(), self.note)
-        self._tasks = []
-        self._start_worker()
+        await super()._set_up()
         self._is_paused = self._was_paused = False
         self._releases, self._numbers = [], count(2)
-        self._advice = {}  # an ordered set
-
-    def _start_worker(self):
-        self._worker = Worker(self.cluster, self.oracle, self.note, self.timing.poll_s)
-        self._tasks.append(self.cluster.spawn(self._worker.run()))
 
     async def _act(self, kind, *args):
         has_adopted = any(each.terms.per is not None for each in self._releases)
@@ -121,20 +65,6 @@ class CarelessScenario(Deployment):
         resumes = max(next(each.terms.timetable.after(self._now())) for each in self._releases)
         period_s = PERIOD_HOURS[self._releases[-1].terms.unit] * HOUR_S
         await asyncio.sleep((resumes - self._now()).total_seconds() + 1.2 * period_s + 72 * HOUR_S + 600)
-
-    async def _command(self, *words):
-        """Run a command, and keep those that it prints."""
-        outcome = await self._cli.command(*words)
-        for line in _COMMAND.findall("\n".join((*outcome.output, str(outcome.error)))):
-            if _OVERRIDES.isdisjoint(line.split()):
-                self._advice[line.strip()] = None
-        self.oracle.counts[f"{words[0]}: {'accepted' if outcome.succeeded else 'refused'}"] += 1
-        return outcome
-
-    async def _apply(self, tables, *, prunes=True):
-        path = self.home / "schedules.toml"
-        path.write_text(toml_file([*tables, UNRELATED]))
-        return await self._command("apply", "-f", path, "--set", "shop", *["--prune", "--yes"] * prunes)
 
     async def _deploy(self, release, *, prunes=True):
         outcome = await self._apply(release.tables(), prunes=prunes)
@@ -243,12 +173,7 @@ class CarelessScenario(Deployment):
         """Restore a backup after some hours without a command. The guarantee does not cover a lost edit or trigger."""
         image = self.cluster.log.db.serialize()
         await asyncio.sleep(hours * HOUR_S - 1_200)
-        for task in self._tasks:
-            task.cancel()
-        self.cluster.restore(image)
-        await self.cluster.start()
-        self._start_worker()
-        self.oracle.counts["restores"] += 1
+        await self._restore(image)
 
     async def do_trigger(self, account, is_test):
         triggered_s = self.cluster.now_s()
@@ -258,9 +183,6 @@ class CarelessScenario(Deployment):
         if outcome.succeeded and is_test:
             self.oracle.tests.add(outcome.value["run_id"])
 
-    def _last_hours(self, hours):
-        return "--from", timestamp(self.cluster.now_s() - hours * HOUR_S), "--to", timestamp(self.cluster.now_s())
-
     async def do_backfill(self, account, hours, includes_skipped):
         options = ["--include-skipped"] * includes_skipped
         await self._command("backfill", self._name_of(account), *self._last_hours(hours), *options)
@@ -269,13 +191,6 @@ class CarelessScenario(Deployment):
         await self._command("runs", "--outstanding")
         hours = 2 * PERIOD_HOURS[self._releases[-1].terms.unit]
         await self._command("why", self._name_of("payment"), *self._last_hours(hours))
-
-    async def do_paste(self):
-        """Paste the latest commands that were printed, whatever their age and their cautions."""
-        for line in list(self._advice)[-MAX_PASTED:]:
-            del self._advice[line]
-            outcome = await self._command(*shlex.split(line))
-            self.oracle.counts["pasted commands"] += outcome.succeeded
 
     async def do_resolve(self, number, is_done):
         rows = await self.cluster.list_runs(outstanding="true")
@@ -304,14 +219,3 @@ class CarelessScenario(Deployment):
 
         await self._worker.set_occupied(is_occupied=True)
         self._tasks.append(self.cluster.spawn(free_later()))
-
-    def do_lose_reply(self, request):
-        if request == "permit":
-            self._worker.loses_permit = True
-        else:
-            self.cluster.loses_reply = True
-
-    async def do_outage(self, hours):
-        self.cluster.stop()
-        await asyncio.sleep(hours * HOUR_S - 1_200)
-        await self.cluster.start()

@@ -16,6 +16,10 @@ NO_ANSWER = (AssertionError, Problem, NotApplied, OutcomeUnknown)
 """The scripted client asserts that it reached the owner."""
 
 
+def local_time_of(claim):
+    return datetime.fromisoformat(claim.scheduled_for).astimezone(timezone(timedelta(seconds=claim.utc_offset_s)))
+
+
 class Worker:
     """Its requests wait for the end of an outage.
 
@@ -23,6 +27,8 @@ class Worker:
         outcomes: by account, what its next run does if not succeed at once: "failed", "lost" or "slow".
         loses_permit: the owner crashes once it has committed the next permit.
     """
+
+    duration_s = 1
 
     def __init__(self, cluster, bank, note, poll_s):
         self._cluster, self._bank, self._note, self._poll_s = cluster, bank, note, poll_s
@@ -69,19 +75,27 @@ class Worker:
         self._client.drop(claim)
         await self._poll(0)  # replaces the poll that lists it
 
-    async def _work(self, claim):
-        client, run_id, account = self._client, claim.binding.run_id, claim.target.argv[1]
-        local = datetime.fromisoformat(claim.scheduled_for).astimezone(timezone(timedelta(seconds=claim.utc_offset_s)))
+    def _launch(self, claim):
+        """Take a launch to the bank, and return it."""
+        run_id, account = claim.binding.run_id, claim.target.argv[1]
         is_test = claim.target.env["PARAM_DRY_RUN"] == "true"
-        launch = Launch(account, run_id, local.date(), is_test, self._cluster.now_s(), self._bank.triggers.get(run_id))
-        outcome = self.outcomes.pop(account, "succeeded")
-        self._note(f"launch {claim.schedule} for {local.isoformat()}{' as a test' * is_test}, {run_id}: {outcome}")
+        day = local_time_of(claim).date()
+        launch = Launch(account, run_id, day, is_test, self._cluster.now_s(), self._bank.triggers.get(run_id))
+        if is_test:
+            self._note("  as a test")
         self._bank.launched(claim.schedule, launch)
+        return launch
+
+    async def _work(self, claim):
+        client, run_id = self._client, claim.binding.run_id
+        outcome = self.outcomes.pop(claim.target.argv[1], "succeeded")
+        self._note(f"launch {claim.schedule} for {local_time_of(claim).isoformat()}, {run_id}: {outcome}")
+        launch = self._launch(claim)
         attempt = client._of(run_id, claim.binding.attempt)
         await self._retried(
-            client.report, Accept(**attempt, execution_id="job", started_ms=int(launch.started_s * 1e3))
+            client.report, Accept(**attempt, execution_id="job", started_ms=int(self._cluster.now_s() * 1e3))
         )
-        await asyncio.sleep(SLOW_S if outcome == "slow" else 1)
+        await asyncio.sleep(SLOW_S if outcome == "slow" else self.duration_s)
         launch.has_succeeded = outcome in {"succeeded", "slow"}
         report = (
             client.cannot_tell(claim) if outcome == "lost" else client.finish(claim, succeeded=launch.has_succeeded)

@@ -1,0 +1,107 @@
+"""Follows each payday through the accepted files until it falls due. It imports no product code."""
+
+from dataclasses import dataclass, replace
+from datetime import date, datetime
+from itertools import accumulate
+
+from tests.explore.simulate.paydays.terms import DAY, dates_from
+
+HORIZON_DAYS = 500
+
+
+@dataclass(frozen=True)
+class Payday:
+    """A nominal date under the current file.
+
+    Attributes:
+        due: its moved time. If it has no business day, its nominal time.
+        has_day: it has a business day.
+        is_overdue: an edit has moved it to a time that had passed.
+        is_doubtful: a retiming may have made it a second occurrence of its period, which is held back.
+    """
+
+    day: date
+    nominal: datetime
+    due: datetime
+    has_day: bool = True
+    is_overdue: bool = False
+    is_doubtful: bool = False
+
+
+class Forecast:
+    """The paydays that are still to come.
+
+    Attributes:
+        coming: by nominal date.
+    """
+
+    def __init__(self):
+        self.terms, self.coming = None, {}
+        self._unmoved = frozenset()  # the dates with a time that had passed when `shift` was added
+        self._doubtful = frozenset()
+
+    def take_due(self, now):
+        """Remove and return the paydays that are due."""
+        due = [each for each in self.coming.values() if each.due <= now]
+        self.coming = {day: each for day, each in self.coming.items() if each.due > now}
+        return due
+
+    def remove(self, now):
+        """Follow the removal of the schedule. Its waiting paydays fall due without a day."""
+        waiting = (each for each in self.coming.values() if each.nominal <= now)
+        self.coming = {each.day: replace(each, due=now, has_day=False) for each in waiting}
+
+    def deploy(self, terms, now, past):
+        """Place every coming payday again, and return the dates that the new terms have only in the past.
+
+        Args:
+            past: the dates that have fallen due, which are never placed again.
+        """
+        days = dates_from(terms.date_of(now) - DAY, HORIZON_DAYS)
+        times = {day: terms.time_on(day) for day in days if terms.is_nominal(day) and day not in past}
+        is_new = self.terms is None
+        if terms.shift is not None and (is_new or self.terms.shift is None):
+            self._unmoved = frozenset(day for day, at in times.items() if min(at, _moved(terms, day, at).due) <= now)
+        times = {day: nominal for day, nominal in times.items() if nominal > now}
+        is_retimed = not is_new and not terms.has_times_of(self.terms)
+        before, self.terms = self.coming, terms
+
+        placed = [self._place(day, nominal) for day, nominal in times.items()]
+        self.coming = {each.day: each for each in placed if each is not None}
+        for each in before.values():
+            if each.nominal <= now:  # it waits, and so keeps its nominal time
+                self.coming[each.day] = _moved(terms, each.day, each.nominal)
+
+        passed_over = [day for day, each in self.coming.items() if each.due <= now and day not in before]
+        self.coming = {day: each for day, each in sorted(self.coming.items()) if day not in passed_over}
+        if is_retimed:
+            # The period that the former trigger has served may last until its next occurrence that is not excluded.
+            served_until = min((day for day, each in before.items() if each.nominal > now), default=min(times))
+            first = min(day for day, each in self.coming.items() if each.nominal > now)
+            self._doubtful |= {day for day in times if day <= max(first, served_until)}
+            self._doubtful |= {day for day, each in self.coming.items() if each.due <= now}
+        self._keep_order()
+        for day, each in self.coming.items():
+            is_overdue = each.due <= now
+            due = now if not each.has_day and is_overdue else each.due
+            self.coming[day] = replace(each, due=due, is_overdue=is_overdue, is_doubtful=day in self._doubtful)
+        return passed_over
+
+    def _keep_order(self):
+        """Make a moved payday wait for an earlier one that was left unmoved."""
+        payable = [each for each in self.coming.values() if each.has_day]
+        for each, due in zip(payable, accumulate((each.due for each in payable), max), strict=True):
+            self.coming[each.day] = replace(each, due=due)
+
+    def _place(self, day, nominal):
+        """Return the payday of a future date, or None if that is excluded and does not move."""
+        if self.terms.shift is None or day in self._unmoved:
+            return Payday(day, nominal, nominal) if self.terms.is_open(day) else None
+        return _moved(self.terms, day, nominal)
+
+
+def _moved(terms, day, nominal):
+    moved = terms.moved(day)
+    if moved is None:
+        return Payday(day, nominal, nominal, has_day=False)
+    return Payday(day, nominal, datetime.combine(moved, nominal.timetz()))

@@ -1,0 +1,209 @@
+"""Runs a payday plan through the CLI. Its operator reads no warning, and never uses `--force`."""
+
+import asyncio
+import json
+import shlex
+from datetime import datetime, timedelta
+from itertools import count
+
+from tests.explore.simulate.careless.command_line import MAX_PASTED, CommandLineScenario
+from tests.explore.simulate.careless.plans import HOUR_S
+from tests.explore.simulate.careless.project import account_of
+from tests.explore.simulate.careless.worker import Worker, local_time_of
+from tests.explore.simulate.operations.scenario import NAMESPACE
+from tests.explore.simulate.operations.timetable import timestamp
+from tests.explore.simulate.paydays.bank import PAYROLL, PAYSLIPS, Bank, Item, Launch
+from tests.explore.simulate.paydays.terms import Terms
+
+LAST_HOLIDAY = "2030-12-25"
+"""Keeps the calendar from being empty, or from running out."""
+
+
+class PayrollWorker(Worker):
+    duration_s = 70
+    """Longer than the shortest catch-up window, which a run that queues must outlive."""
+
+    def _launch(self, claim):
+        shifted_to = datetime.fromisoformat(claim.shifted_to or claim.scheduled_for)
+        launch = Launch(claim.target.argv[1], claim.binding.run_id, local_time_of(claim), shifted_to)
+        self._bank.launched(launch)
+        return launch
+
+
+def _item_of(row):
+    times = map(datetime.fromisoformat, (row["scheduled_for"], row.get("scheduled_until") or row["scheduled_for"]))
+    return Item(account_of(row["schedule"]), *times)
+
+
+class PaydayScenario(CommandLineScenario):
+    worker_type = PayrollWorker
+
+    def _create_oracle(self):
+        return Bank(self._now, self.report)
+
+    async def _set_up(self):
+        await super()._set_up()
+        self._terms, self._timeout, self._numbers = None, "5d", count(2)
+        self._is_paused = False
+
+    async def _act(self, kind, *args):
+        if self._terms is not None or kind == "define":  # a shrunk plan may lack its first step
+            await super()._act(kind, *args)
+
+    async def _finish(self):
+        if self._terms is not None:
+            await asyncio.sleep(60)
+            await self.do_resume(catches_up=False)
+            self._worker.outcomes.clear()
+            await self._pass_two_paydays()
+            await self._command("runs", "--outstanding")
+            self.oracle.check(list(map(_item_of, await self.cluster.list_runs(outstanding="true"))))
+            await self._pay_the_rest()
+        for task in self._tasks:
+            task.cancel()
+
+    async def _pass_two_paydays(self):
+        last = self.oracle.coming()[1]
+        await asyncio.sleep((max(last.due, last.nominal) - self._now()).total_seconds() + 2.5 * HOUR_S)
+
+    async def _pay_the_rest(self):
+        """Paste the command of each outstanding payday that the cluster is sure of."""
+        rows = await self.cluster.list_runs(outstanding="true")
+        rows = [row for row in rows if not row["outstanding"]["may_have_run"] and _item_of(row).account == PAYROLL]
+        rows = [row for row in rows if row["outstanding"]["run_command"]][:MAX_PASTED]
+        for row in rows:
+            await self._command(*shlex.split(row["outstanding"]["run_command"])[1:])
+        await asyncio.sleep(1)
+        await self._let_jobs_finish()
+        for row in rows:
+            self.oracle.check_made_up(_item_of(row))
+
+    def _tables(self, terms, names, former_names):
+        policy, minutes = self._shape["catch_up"]
+        trigger = terms.keys() | {"catch_up": {"policy": policy, "window": f"{minutes}m"}}
+        for account, name in names.items():
+            table = {"namespace": NAMESPACE, "name": name} | trigger
+            table["command"] = {"argv": ["work", account], "timeout": self._timeout}
+            table |= {"required": True, "idempotent": False, "retry": {"attempts": 1}}
+            table["retention"] = "1h" if self._shape["is_pruned"] else "900d"
+            if self._shape["per"] is not None:
+                table["once"] = {"id": account, "per": self._shape["per"]}
+            if account in former_names:
+                table["renamed_from"] = former_names[account]
+            yield table
+            trigger = {"after": name}
+
+    async def _deploy(self, terms, names, *, former_names=()):
+        calendar = f'[[calendar]]\nname = "bank"\ndates = {json.dumps([*sorted(terms.holidays), LAST_HOLIDAY])}\n'
+        undo = self.oracle.deploying()
+        overdue = self.oracle.deployed(terms)
+        is_retried = self.cluster.loses_reply
+        outcome = await self._apply(self._tables(terms, names, former_names), preamble=calendar)
+        if outcome.succeeded:
+            self._terms, self._names = terms, names
+        else:
+            undo()
+        if outcome.succeeded and not is_retried:  # a retry no longer sees what the first try replaced
+            self.oracle.check_warned(overdue, outcome.warnings)
+        return outcome.succeeded
+
+    def _name_of(self, account):
+        return f"{NAMESPACE}/{self._names[account]}"
+
+    async def _command(self, *words):
+        """Tell the bank beforehand which dates a backfill or rerun asks for."""
+        if words[0] == "backfill":
+            first, last = (datetime.fromisoformat(words[words.index(flag) + 1]) for flag in ("--from", "--to"))
+            self.oracle.requested(account_of(words[1].partition("/")[2]), first, last)
+        elif words[0] == "rerun":
+            status, row = await self.cluster.get(f"/v1/runs/{words[1]}")
+            if status == 200:
+                self.oracle.requested(*_item_of(row))
+        return await super()._command(*words)
+
+    async def do_define(self, times, shape):
+        self._shape = shape
+        policy, minutes = shape["catch_up"]
+        self.oracle.per, self.oracle.has_payslips = shape["per"], shape["has_payslips"]
+        self.oracle.catch_up = {"policy": policy, "window": timedelta(minutes=minutes)}
+        names = {each: each for each in (PAYROLL, *[PAYSLIPS] * shape["has_payslips"])}
+        assert await self._deploy(Terms(**times), names)
+
+    async def do_edit(self, edit):
+        self._timeout = edit.get("timeout", self._timeout)
+        await self._deploy(self._terms.edited(edit), self._names)
+
+    async def do_rename(self, account, is_declared):
+        """Rename with `renamed_from`, or by pruning the old name."""
+        account = account if account in self._names else PAYROLL
+        names = self._names | {account: f"{account}-{next(self._numbers)}"}
+        await self._deploy(self._terms, names, former_names={account: self._names[account]} if is_declared else {})
+
+    async def do_prune_by_mistake(self):
+        """Apply a file without the payroll, and then the right one."""
+        if (await self._apply([])).succeeded:
+            self.oracle.removed()
+            await asyncio.sleep(10)
+            assert await self._deploy(self._terms, self._names)
+
+    async def do_pause(self):
+        self.oracle.paused()
+        self._is_paused = True
+        assert (await self._command("disable", self._name_of(PAYROLL))).succeeded
+
+    async def do_resume(self, catches_up):
+        if self._is_paused:
+            self.oracle.resuming(catches_up=catches_up)
+            self._is_paused = False
+            assert (await self._command("enable", self._name_of(PAYROLL), *["--catch-up"] * catches_up)).succeeded
+
+    async def _let_jobs_finish(self):
+        while await self.cluster.list_runs(state="Active"):  # noqa: ASYNC110 - polls the cluster from outside
+            await asyncio.sleep(self._worker.duration_s + 5)
+
+    async def _sleep_to_hour(self, hours, since_s):
+        """Sleep until shortly before the burst that is so many hours after the one at `since_s`."""
+        await asyncio.sleep((since_s // HOUR_S + hours) * HOUR_S - 600 - self.cluster.now_s())
+
+    async def do_outage(self, hours):
+        since_s = self.cluster.now_s()
+        await self._let_jobs_finish()
+        self.oracle.going_down()
+        self.cluster.stop()
+        await self._sleep_to_hour(hours, since_s)
+        self.oracle.coming_up()
+        await self.cluster.start()
+
+    async def do_lose_history(self, hours, edit):
+        """Restore a backup as the manual does: frozen, until the current file is applied. The backup lacks `edit`."""
+        since_s = self.cluster.now_s()
+        await self._let_jobs_finish()
+        image, backup = self.cluster.log.db.serialize(), self.oracle.back_up()
+        if edit is not None:
+            await self.do_edit(edit)
+        await self._sleep_to_hour(hours, since_s)
+        await self._let_jobs_finish()
+        self.oracle.restored(backup)
+        await self._restore(image, freeze=True)
+        await self._deploy(self._terms, self._names)
+        assert (await self._command("unfreeze")).succeeded
+
+    async def do_backfill(self, hours_back, hours_ahead):
+        first, last = (timestamp(self.cluster.now_s() + hours * HOUR_S) for hours in (-hours_back, hours_ahead))
+        await self._command("backfill", self._name_of(PAYROLL), "--from", first, "--to", last, "--include-skipped")
+
+    async def do_read_advice(self):
+        await self._command("runs", "--outstanding")
+        await self._command("why", self._name_of(PAYROLL), *self._last_hours(10 * 24))
+
+    async def do_resolve(self, number):
+        rows = await self.cluster.list_runs(outstanding="true")
+        if not rows:
+            return
+        row = rows[number % len(rows)]
+        line = row["outstanding"]["resolve_command"]
+        if line and (await self._command(*shlex.split(line.replace("TEXT", "checked"))[1:])).succeeded:
+            self.oracle.resolved(_item_of(row))
+
+    def do_fail_next(self, account):
+        self._worker.outcomes[account] = "failed"

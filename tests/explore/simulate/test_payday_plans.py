@@ -1,0 +1,98 @@
+"""Payday plans: fixed seeds pass, and short plans kill the mutants named `paydays: ...`."""
+
+import ast
+from collections import Counter
+from datetime import date
+from pathlib import Path
+
+import pytest
+
+from tests.explore.simulate.paydays import bank, forecast, terms
+from tests.explore.simulate.paydays.plans import draw_paydays, payday_plan
+from tests.explore.simulate.quiet import logs_silenced
+from tests.explore.simulate.scenario import run_plan
+
+NEXT, PREVIOUS = ["next", 0], ["previous", 0]
+FRIDAY, SATURDAY, SUNDAY, MONDAY, TUESDAY = range(25, 30)
+"""Days of September 2026."""
+
+
+def passed(plan):
+    """Run a plan that must pass, and return its bank."""
+    with logs_silenced():
+        result = run_plan(plan)
+    assert not result.violations, plan.to_json()
+    return result.oracle
+
+
+def payroll(days, shift, *steps, **shape):
+    """Run a payroll at 17:00 UTC, and return its bank. Each step begins with a day of September and an hour."""
+    shape = {"per": None, "catch_up": ["latest", 1], "has_payslips": False, "is_pruned": False} | shape
+    define = (0, "define", {"days": str(days), "hour": 17, "zone": "UTC", "shift": shift}, shape)
+    return passed(payday_plan([define, *((24 * (day - 21) + hour - 15, *step) for day, hour, *step in steps)]))
+
+
+def september(day):
+    return date(2026, 9, day).isoformat()
+
+
+def test_fixed_seeds():
+    counts = sum((passed(draw_paydays(seed)).counts for seed in (2, 97, 166)), Counter())
+    assert counts.keys() >= {"payments on time, moved", "payroll: outstanding", "payslips: paid", "restores"}
+
+
+@pytest.mark.parametrize("per", [None, "month"])
+def test_a_withdrawn_holiday_does_not_repeat_an_early_payment(per):
+    close, reopen = ({key: [september(MONDAY)]} for key in ("close", "open"))
+    counts = payroll(MONDAY, PREVIOUS, (24, 12, "edit", close), (SUNDAY, 12, "edit", reopen), per=per).counts
+    assert (counts["payments on time, moved"], counts["payroll: paid"]) == (2, 3)  # 28 November is a Saturday
+
+
+def test_a_holiday_that_moves_a_payday_into_the_past_leaves_it_outstanding():
+    counts = payroll(MONDAY, PREVIOUS, (SUNDAY, 12, "edit", {"close": [september(MONDAY)]})).counts
+    assert (counts["payroll: outstanding"], counts["outstanding paydays that were made up"]) == (1, 1)
+
+
+def test_a_weekend_is_paid_in_order_on_monday_with_its_payslips():
+    counts = payroll("*", NEXT, (MONDAY, 12, "failover"), has_payslips=True).counts
+    assert (counts["payments on time, moved"], counts["payslips: outstanding"]) == (2, 0)
+
+
+def test_a_waiting_payday_survives_a_retiming():
+    assert payroll(SATURDAY, NEXT, (SUNDAY, 12, "edit", {"days": "10"})).is_paid("payroll", date(2026, 9, SATURDAY))
+
+
+@pytest.mark.parametrize("step", [("edit", {"shift": None}), ("prune_by_mistake",)], ids=["key", "schedule"])
+def test_a_removal_leaves_a_waiting_payday_outstanding(step):
+    assert payroll(SATURDAY, NEXT, (SUNDAY, 12, *step)).counts["outstanding paydays that were made up"] == 1
+
+
+def test_a_new_shift_does_not_pay_a_date_whose_moved_time_has_passed():
+    steps = (SATURDAY, 12, "edit", {"shift": PREVIOUS}), (SATURDAY, 13, "edit", {"shift": NEXT})
+    assert not payroll(SUNDAY, None, *steps).is_paid("payroll", date(2026, 9, SUNDAY))
+
+
+def test_an_early_payment_that_a_restore_loses_with_its_holiday_is_not_repeated():
+    lost = (FRIDAY, 12, "lose_history", 12, {"close": [september(MONDAY)]})
+    reopened = (SUNDAY, 12, "edit", {"open": [september(MONDAY)]})
+    assert payroll(MONDAY, PREVIOUS, lost, reopened).is_paid("payroll", date(2026, 9, MONDAY))
+
+
+def test_a_backfill_does_not_repeat_a_date_that_waited_through_a_retiming_in_a_pause():
+    pause = (FRIDAY, 12, "pause"), (SUNDAY, 20, "edit", {"hour": 23}), (MONDAY, 18, "resume", True)
+    result = payroll("*", NEXT, *pause, (MONDAY, 19, "backfill", 80, 0), catch_up=["latest", 720])
+    assert result.counts["backfill: accepted"] == 1
+
+
+@pytest.mark.parametrize("per", [None, "month"])
+def test_a_payday_that_a_retiming_moves_to_before_a_pause_is_outstanding(per):
+    steps = (FRIDAY, 12, "pause"), (FRIDAY, 12, "edit", {"hour": 9}), (FRIDAY, 12, "resume", False)
+    assert payroll(SUNDAY, PREVIOUS, *steps, per=per).counts["payroll: outstanding"] == 1
+
+
+@pytest.mark.parametrize("module", [bank, forecast, terms])
+def test_the_bank_imports_no_product_code(module):
+    nodes = ast.walk(ast.parse(Path(module.__file__).read_text()))
+    imported = {node.module for node in nodes if isinstance(node, ast.ImportFrom)}
+    own = {forecast.__name__, terms.__name__, "tests.explore.simulate.careless.timetable"}
+    assert imported - own <= {"collections", "copy", "dataclasses", "datetime", "itertools", "typing", "zoneinfo"}
