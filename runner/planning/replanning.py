@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from fencepost.models.shift import SHIFT_REMOVED
 from fencepost.runner.calendar import BadExpression, Occurrence, Timing, occurrences, timing_of
-from fencepost.runner.calendar.shifting import end_of_day_ms, local_day, moved_ms
+from fencepost.runner.calendar.shifting import end_of_day_ms, is_excluded, local_day, moved_ms
 from fencepost.runner.checkpoint.apply.new_runs.first_watermark import keeps_planning, planning_start
 from fencepost.runner.checkpoint.ops import VERSION
 from fencepost.runner.checkpoint.ops.schedule_ops import Replanned
@@ -43,13 +43,18 @@ def replan(row: Schedule | None, spec: ScheduleSpec, head: Head, now_ms: int) ->
         moves = replace(moves, lost_until_ms=max([moves.lost_until_ms, *lost_ms]))
     if spec.shift and not is_continued:  # what is past may have been paid by hand
         moves = replace(moves, unmoved_until_ms=max([now_ms, *passed_ms]))
+        moves = moves if row is None else _without_stranded(row, moves)
+    elif row is not None and spec.shift and not has_same_times(spec, row):
+        moves = replace(moves, unmoved_until_ms=_unmoved_dates_until_ms(row, timing))
     passed_ms = [at_ms for at_ms in passed_ms if at_ms > moves.unmoved_until_ms]
     overdue_ms = {*moves.overdue, *set(coming_ms).intersection(passed_ms)}
     overdue_ms.update(at_ms for at_ms in moves.carried if _due_ms(timing, moves, at_ms) <= now_ms)
     moves = replace(moves, overdue=tuple(sorted(overdue_ms)), carried=tuple(sorted({*moves.carried, *overdue_ms})))
+    # The apply records these itself, because no plan would during a pause.
+    removed = tuple(Missed(at_ms, at_ms, 1, SHIFT_REMOVED) for at_ms in _stranded(moves, timing) if not spec.shadow)
     identity = (spec.schedule_id, 0) if row is None else (row.schedule_id, row.definition_revision)
     if row is not None and keeps_planning(spec, row):
-        return Replanned(*identity, watermark_ms, moves)
+        return Replanned(*identity, watermark_ms, moves, removed)
 
     from_ms = max(start.watermark_ms, moves.paused_until_ms if moves.paused_until_ms > now_ms else 0)
     left_out_ms: list[int] = []
@@ -60,7 +65,7 @@ def replan(row: Schedule | None, spec: ScheduleSpec, head: Head, now_ms: int) ->
         served_until_ms = taken_ms if moves.carried else 0  # those dates keep their former times, even in a pause
         is_planning = not (_is_idle(row, now_ms) or spec.shadow)
         left_out_ms = [at_ms for at_ms in passed_ms if is_planning and at_ms > from_ms and at_ms not in overdue_ms]
-    skipped = tuple(Missed(at_ms, at_ms, 1, "retimed") for at_ms in left_out_ms)
+    skipped = (*removed, *(Missed(at_ms, at_ms, 1, "retimed") for at_ms in left_out_ms))
     return Replanned(*identity, *_pass_over(moves, max([from_ms, *passed_ms])), skipped, served_until_ms)
 
 
@@ -78,6 +83,30 @@ def replan_removal(row: Schedule, head: Head, now_ms: int) -> Replanned:
     from_ms = max([now_ms, moves.paused_until_ms, *moves.carried])
     emptied = replace(moves, carried=(), overdue=())
     return Replanned(row.schedule_id, row.definition_revision, *_pass_over(emptied, from_ms), skipped)
+
+
+def _unmoved_dates_until_ms(row: Schedule, new: Timing) -> int:
+    """Return `unmoved_until_ms` after a retiming. A date that was left unmoved stays so at a later time of day."""
+    until_ms = row.move_state.unmoved_until_ms
+    with suppress(BadExpression):  # as in `_survey`
+        old = replace(placing.stored_timing(row), defined_ms=None)
+        recent = takewhile(lambda each: each.at_ms <= until_ms, occurrences(old, until_ms - 2 * DAY_MS))
+        return max([until_ms, *(end_of_day_ms(new, local_day(old, each.at_ms)) for each in recent)])
+    return until_ms
+
+
+def _stranded(moves: Moves, timing: Timing) -> list[int]:
+    """Return the carried occurrences that a definition without `shift` excludes."""
+    return [at_ms for at_ms in moves.carried if timing.shift is None and is_excluded(timing, at_ms)]
+
+
+def _without_stranded(row: Schedule, moves: Moves) -> Moves:
+    """Forget the occurrences that the removal of `shift` has recorded as skipped, so that its return moves none."""
+    with suppress(BadExpression):  # as in `_survey`
+        stranded_ms = _stranded(moves, placing.stored_timing(row))
+        carried = tuple(at_ms for at_ms in moves.carried if at_ms not in stranded_ms)
+        return replace(moves, carried=carried, overdue=tuple(at_ms for at_ms in moves.overdue if at_ms in carried))
+    return moves
 
 
 def _is_idle(row: Schedule, now_ms: int) -> bool:

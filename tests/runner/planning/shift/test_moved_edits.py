@@ -260,3 +260,26 @@ async def test_a_waiting_payday_whose_period_is_paid_needs_nobody_when_it_is_rem
     payroll.live_until("03-01")
     assert (payroll.payments, payroll.outstanding()) == ([("02-25", "02-25")], {})
     assert payroll.record("02-25 17:00").reason == "period_held"
+
+
+@pytest.mark.parametrize(("shift", "now"), [(NEXT, "01-25 12:00"), (PREVIOUS, "01-23 12:00")])
+async def test_a_date_that_a_new_shift_left_unmoved_stays_so_at_a_later_hour(shift, now):
+    payroll = await Payroll.declared(None, idempotent=None)
+    payroll.live_until(now)
+    await payroll.edit(shift=shift)
+    await payroll.edit(cron="0 17 25 * *")
+    payroll.live_until("02-01")
+    assert (payroll.payments, payroll.outstanding()) == ([], {})
+
+
+@pytest.mark.parametrize("returns", [False, True])
+async def test_removing_shift_in_a_pause_makes_a_waiting_payday_outstanding_at_once(returns):
+    payroll = await Payroll.declared(NEXT)
+    payroll.live_until("01-25 12:00")
+    await payroll.change("disable")
+    await payroll.edit(shift=None)
+    assert payroll.outstanding() == {"01-25": "shift_removed"}
+    await payroll.edit(shift=NEXT if returns else None)
+    await payroll.change("enable", catch_up=True)
+    payroll.live_until("02-01")
+    assert (payroll.payments, payroll.outstanding()) == ([], {"01-25": "shift_removed"})
