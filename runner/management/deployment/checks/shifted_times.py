@@ -38,7 +38,7 @@ def check_shifted_times(context: Context, spec: ScheduleSpec) -> Iterator[Findin
         for at_ms in sorted({*moves.overdue} - {*before.overdue}):
             placed = place(timing, moves, Occurrence(at_ms))
             found.append((_code_of_overdue(context, spec, moves, placed), at_ms, placed.due_ms))
-        skipped_ms = (skip.first_ms for skip in replanned.skipped)
+        skipped_ms = (skip.first_ms for skip in replanned.skipped if skip.reason != SHIFT_REMOVED)
         found += ((Code.SHIFTED_BY_RETIMING, at_ms, moved_ms(timing, at_ms) or at_ms) for at_ms in skipped_ms)
         if moves.unmoved_until_ms > before.unmoved_until_ms:
             found += _not_shifted(timing, row, moves, commit.now_ms)
