@@ -72,7 +72,7 @@ def describe_other_work(worker: str, active: Sequence[RunOrRange]) -> str | None
         return None
     return (
         f"Worker {worker} is also running {plural(len(names), 'healthy job')}: {abbreviate(names)}. Before you kill it,"
-        f" run `fencepost drain {worker}`, and wait until `fencepost runs --worker {worker} --state Active` is empty."
+        f" run `fencepost drain {worker} --wait`, which returns once only unconfirmed work is left."
     )
 
 

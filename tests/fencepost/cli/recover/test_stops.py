@@ -1,11 +1,13 @@
 """`fencepost recover` asks whether work has stopped, once for each place and kind of check."""
 
+import re
 from unittest.mock import patch
 
 import pytest
 
 from fencepost.cli.recover.prompts import Kind
 from fencepost.cli.terminal import count_rows
+from fencepost.commands import parser
 from fencepost.runner.checkpoint.ops.attempt_ops import ReportOp
 from fencepost.runner.checkpoint.ops.management_ops import CancelOp, Operation
 from fencepost.runner.checkpoint.ops.results import OpResult
@@ -250,7 +252,10 @@ def stuck_cancellation():
 def test_a_stuck_cancellation_lists_the_healthy_jobs_of_its_worker_and_advises_a_drain():
     screen = Person(stuck_cancellation()[0], "q", rows=24).screen
     assert "2 healthy jobs: demo/refund-" in screen
-    assert "`fencepost drain fleet`" in screen
+    advised = [command.split() for command in re.findall("`fencepost ([^`]+)`", screen)]
+    assert ["drain", "fleet", "--wait"] in advised
+    for words in advised:
+        parser(words[0]).parse_words(words)
 
 
 ONE_RUN = {
