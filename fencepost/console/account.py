@@ -69,7 +69,7 @@ class Account:
     client: AsyncClient
     token: bytes = field(repr=False)
     wall_ms: Callable[[], int]
-    _cache: dict[str, _CacheEntry] = field(default_factory=dict, repr=False)
+    _cache: dict[tuple[str, bytes], _CacheEntry] = field(default_factory=dict, repr=False)
     _is_late: bool = False
 
     async def read(self, call: Read[T], *, fresh_s: float = FRESH_S, version: object = None) -> Fetched[T]:
@@ -79,10 +79,9 @@ class Account:
 
         If the refresh is slow, it continues in the background and the old data is returned with an error.
         """
-        assert not call.body, "the cache key is the URL"
         now_s = self.client.mono_s()
-        self._cache = {target: entry for target, entry in self._cache.items() if now_s - entry.used_s <= EVICT_AFTER_S}
-        entry = self._cache.setdefault(call.target, _CacheEntry())
+        self._cache = {key: entry for key, entry in self._cache.items() if now_s - entry.used_s <= EVICT_AFTER_S}
+        entry = self._cache.setdefault((call.target, call.body), _CacheEntry())
         entry.used_s = now_s
         if entry.refresh is None and (now_s - entry.requested_s >= fresh_s or version != entry.version):
             entry.version = version

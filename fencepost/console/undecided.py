@@ -1,9 +1,9 @@
 """Finds the work that `fencepost recover` asks about although no condition reports it. Every search is bounded."""
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
-from typing import Final, TypeVar
+from typing import Final, NamedTuple, TypeVar
 
 from msgspec.structs import replace
 
@@ -19,9 +19,11 @@ from fencepost.client.records import (
     schedule_of,
 )
 from fencepost.client.skipped_work import (
+    NOT_SUCCEEDED,
     after_done_skips,
     behind_upstream_skips,
     main_blockers,
+    overlaps,
     skipped_meanwhile,
     unlisted_skips,
 )
@@ -33,7 +35,9 @@ from fencepost.models.calls import Read
 from fencepost.models.cluster import StatusForm
 from fencepost.models.jobs import ALL_JOBS
 from fencepost.models.queries import MAX_ROWS, RunOrRange
+from fencepost.models.resolutions import DONE
 from fencepost.models.runs import RangeForm, ShowForm
+from fencepost.models.schedules import BackfillBody, BackfillForm, ScheduleForm
 
 T = TypeVar("T")
 
@@ -78,14 +82,17 @@ async def load_undecided(ctx: PageContext, status: StatusForm) -> Undecided:
         _read_pages(ctx, api.runs(state="Skipped", exclude=ALL_JOBS, limit=MAX_ROWS), version),
     )
     skips = unlisted_skips(skipped.rows)
-    (meanwhile, has_runs), (dependants, has_schedules) = await asyncio.gather(
-        _find_behind_runs(ctx, skips, stopped.rows, version), _find_behind_skips(ctx, skips, skipped.rows, version)
+    (meanwhile, has_runs), (dependants, has_schedules), (unrecorded, has_unrecorded) = await asyncio.gather(
+        _find_behind_runs(ctx, skips, stopped.rows, version),
+        _find_behind_skips(ctx, skips, skipped.rows, version),
+        _find_unrecorded(ctx, skipped.rows, version),
     )
+    dependants += [row for row in unrecorded if not _is_among(row, dependants)]
     has_lists = all(each.error is None and each.next_page is None for each in (stopped, skipped))
     return Undecided(
         stopped=[run for run in stopped.rows if not run.resolution and not is_answered_by_holder(run)],
         skipped=sorted((row for row in (*meanwhile, *dependants) if not is_answered_by_holder(row)), key=first_due),
-        is_complete=has_lists and has_runs and has_schedules,
+        is_complete=has_lists and has_runs and has_schedules and has_unrecorded,
     )
 
 
@@ -127,6 +134,92 @@ def _cut_to(row: RunOrRange, done: RunOrRange) -> RunOrRange:
     return replace(row, scheduled_for=first, scheduled_until=last, count=min(row.count, occurrence_count(done)))
 
 
+class _AfterDone(NamedTuple):
+    """A dependant, and the skips of its upstream that one request resolved as done, oldest first."""
+
+    dependant: ScheduleForm
+    done: Sequence[RangeForm]
+
+    def read_history(self) -> Read[list[RunOrRange]]:
+        name = f"{self.dependant.namespace}/{self.dependant.name}"
+        return api.runs(schedule=name, since=first_due(self.done[0]), until=last_due(self.done[-1]), limit=MAX_ROWS)
+
+    def is_recorded_in(self, history: Sequence[RunOrRange]) -> bool:
+        """Return whether the dependant has a run or a skip for each of the times."""
+        for skip in self.done:
+            records = (_cut_to(row, skip) for row in history if row.scheduled_for and overlaps(row, skip))
+            if sum(map(occurrence_count, records)) < skip.count:
+                return False
+        return True
+
+    def preview_backfill(self) -> Read[BackfillForm]:
+        """Return the dry run of the backfill that the resolution offered."""
+        first, last = first_due(self.done[0]), last_due(self.done[-1])
+        body = BackfillBody(self.dependant.namespace, self.dependant.name, first=first, last=last, include_skipped=True)
+        return api.preview_backfill(body)
+
+    def as_skip(self, times: Sequence[str]) -> RangeForm:
+        return RangeForm(
+            namespace=self.dependant.namespace,
+            schedule=self.dependant.name,
+            schedule_id=self.dependant.schedule_id,
+            timezone=self.dependant.timezone,
+            scheduled_for=times[0],
+            scheduled_until=times[-1],
+            count=len(times),
+            reason=NOT_SUCCEEDED,
+            blocked_by=None,
+        )
+
+
+async def _find_unrecorded(
+    ctx: PageContext, skipped: Sequence[RunOrRange], version: object
+) -> tuple[list[RangeForm], bool]:
+    """Like `_find_behind_skips`, for the dependants that have no record of those times.
+
+    A skip leaves none in its dependants if it was deliberate, or if nothing in the chain is required.
+    """
+    pairs, has_pairs = await _pair_with_dependants(ctx, skipped, version)
+    # Only an operator may preview a backfill, so the history rules out what it can.
+    histories = await _fetch_each(ctx, [pair.read_history() for pair in pairs], version)
+    suspects = [pair for pair, history in zip(pairs, histories, strict=False) if not pair.is_recorded_in(history.rows)]
+    previews = await _fetch_each(ctx, [pair.preview_backfill() for pair in suspects], version)
+    found = [
+        pair.as_skip(preview.value.creates)
+        for pair, preview in zip(suspects, previews, strict=True)
+        if preview.value is not None and preview.value.creates
+    ]
+    return found, has_pairs and len(pairs) <= MAX_READS and all(map(_is_answered, previews))
+
+
+async def _pair_with_dependants(
+    ctx: PageContext, skipped: Sequence[RunOrRange], version: object
+) -> tuple[list[_AfterDone], bool]:
+    """No filter selects the dependants of a schedule, so this reads the first page of its namespace."""
+    ranges = (
+        row for row in skipped if isinstance(row, RangeForm) and row.resolution and row.resolution.outcome == DONE
+    )
+    oldest_first = sorted(ranges, key=lambda row: parse_time(first_due(row)))
+    done: dict[str, list[list[RangeForm]]] = {}
+    for rows in group_by(oldest_first, lambda row: (row.schedule_id, row.resolution)):
+        done.setdefault(schedule_of(rows[0]), []).append(rows)
+    namespaces = sorted({row.namespace for row in oldest_first})
+    pages = await _fetch_each(ctx, [api.schedules(match=f"{each}/") for each in namespaces], version)
+    pairs = [
+        _AfterDone(schedule, rows)
+        for namespace, page in zip(namespaces, pages, strict=False)
+        for schedule in page.rows
+        if schedule.namespace == namespace and schedule.after is not None and not schedule.shadow
+        for rows in done.get(f"{namespace}/{schedule.after}", ())
+    ]
+    has_all = all(page.error is None and page.next_page is None for page in pages)
+    return pairs, has_all and len(namespaces) <= MAX_READS
+
+
+def _is_among(row: RunOrRange, others: Iterable[RunOrRange]) -> bool:
+    return any(each.schedule_id == row.schedule_id and overlaps(each, row) for each in others)
+
+
 async def _read_pages(ctx: PageContext, call: Read[list[RunOrRange]], version: object) -> Fetched[list[RunOrRange]]:
     rows: list[RunOrRange] = []
     before = None
@@ -141,15 +234,24 @@ async def _read_pages(ctx: PageContext, call: Read[list[RunOrRange]], version: o
 
 async def _read_each(ctx: PageContext, calls: Sequence[Read[T]], version: object) -> tuple[list[T], bool]:
     """Return the responses to the first calls, and whether that covers all that still exists."""
+    fetched = await _fetch_each(ctx, calls, version)
+    is_complete = len(calls) <= MAX_READS and all(map(_is_answered, fetched))
+    return [each.value for each in fetched if each.value is not None], is_complete
+
+
+async def _fetch_each(ctx: PageContext, calls: Sequence[Read[T]], version: object) -> list[Fetched[T]]:
+    """Send the first `MAX_READS` calls."""
     semaphore = asyncio.Semaphore(CONCURRENCY)
 
     async def read(call: Read[T]) -> Fetched[T]:
         async with semaphore:
             return await ctx.read(call, fresh_s=DETAILS_REFRESH_S, version=version)
 
-    fetched = await asyncio.gather(*map(read, calls[:MAX_READS]))
-    is_complete = len(calls) <= MAX_READS and all(each.error is None or each.code in _GONE for each in fetched)
-    return [each.value for each in fetched if each.value is not None], is_complete
+    return await asyncio.gather(*map(read, calls[:MAX_READS]))
+
+
+def _is_answered(fetched: Fetched[T]) -> bool:
+    return fetched.error is None or fetched.code in _GONE
 
 
 def _awaits_attestation(run: ShowForm) -> bool:

@@ -83,8 +83,9 @@ async def test_the_dependant_of_work_that_was_done_stays_listed_until_it_runs(us
         assert "needs a decision" not in await headline(site)
 
 
-async def test_the_overview_lists_just_the_dependants_of_the_skips_that_were_done():
-    work = await site_with(schedule("load"), schedule("pay", after="load", required=False))
+@pytest.mark.parametrize("is_required", [True, False])  # otherwise the dependant has no record of the skipped times
+async def test_the_overview_lists_just_the_dependants_of_the_skips_that_were_done(is_required):
+    work = await site_with(schedule("load", required=is_required), schedule("pay", after="load", required=False))
     work.skip(1, 4, name="load")
     for first, last, outcome in ((1, 1, "not_needed"), (2, 3, "done")):
         await work.named("/v1/resolve/range", "load", outcome=outcome, **{"from": work.at(first), "to": work.at(last)})
@@ -92,6 +93,26 @@ async def test_the_overview_lists_just_the_dependants_of_the_skips_that_were_don
         await site.sign_in()
         await confirm(site, await press(site, (await site.get()).partition('id="undecided"')[2], "Backfill"))
         assert work.work() == [("pay", 2), ("pay", 3)]
+        assert "needs a decision" not in await headline(site)
+
+
+async def test_a_dependant_without_a_record_needs_action_until_it_is_resolved():
+    work = await site_with(schedule("load", required=False), schedule("pay", after="load", required=False))
+    work.skip(1, 1, name="load")
+    work.succeed(work.due(2, "load"))
+    work.work()
+    work.skip(3, 3, name="load")
+    work.succeed(work.due(4, "load"))
+    span = {"from": work.at(1), "to": work.at(3)}
+    await work.named("/v1/resolve/range", "load", outcome="done", **span)
+    work.work()
+    async with serve(work) as site:
+        await site.sign_in()
+        assert "Skipped work needs a decision" in await headline(site)
+        assert "2 occurrences" in section(await site.get(), "undecided")
+    await work.named("/v1/resolve/range", "pay", outcome="not_needed", **span)
+    async with serve(work) as site:
+        await site.sign_in()
         assert "needs a decision" not in await headline(site)
 
 
