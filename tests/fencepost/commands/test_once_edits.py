@@ -210,6 +210,16 @@ def test_a_dependants_day_is_outstanding_when_only_its_upstream_is_edited(bank):
     assert (sorted(bank.dates), outstanding(bank)) == (days(1, 1, 2, 2, 3, 3), [])
 
 
+@pytest.mark.parametrize("program", ["load", "other"])
+def test_a_dependants_day_is_outstanding_when_its_upstream_is_replaced(bank, program):
+    settings = {"once": DAILY, "required": True}
+    begin(bank, "01-02T12:00", hourly("tick", "load", cron=LATE), hourly("pay", after="tick", **settings))
+    bank.deploy(file=[hourly("new", program, cron=EARLY), hourly("pay", after="new", **settings)])
+    bank.advance(hour_of("2026-01-02T19:00Z"))
+    bank.paste(bank.alert())
+    assert (sorted(bank.dates), outstanding(bank)) == (days(1, 1, 2, 2), [])
+
+
 def test_a_new_time_in_lost_history_is_restored_instead(bank):
     begin(bank, "01-02T00:00", payment(LATE))
     bank.restore(hour_of("2026-01-02T10:00Z"))

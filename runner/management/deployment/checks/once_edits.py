@@ -99,30 +99,30 @@ def may_concern_once(context: Context, spec: ScheduleSpec) -> bool:
     if spec.once or any(_onces_of(row) or row.omitted for row in rows):
         return not context.is_unchanged(spec)
     return may_need_search(context, spec) or (
-        spec.full_name in context.created and bool(_returning_pers(context, spec))
+        spec.full_name in context.created and bool(_known_dependants(context, spec))
     )
 
 
-def _returning_pers(context: Context, spec: ScheduleSpec) -> list[Per]:
-    """Return the `per` of each dependant that the apply creates or revives with a known `id`, below a chain's start."""
+def _known_dependants(context: Context, spec: ScheduleSpec) -> list[tuple[Per, Schedule]]:
+    """Return the `per` of each declared dependant of a chain's start whose `id` is known, and that `id`'s last row."""
     if isinstance(spec.trigger, After):
         return []  # it may be part of a cycle, which another check refuses
-    pers, waiting = [], [spec]
+    found, waiting = [], [spec]
     while waiting:
         for dependant in context.declared_dependants.get(waiting.pop().full_name, ()):
             waiting.append(dependant)
             once = dependant.once
-            is_created = dependant.full_name in context.created
-            if once and is_created and once_ids.last_owner(context.db, spec.namespace, once.id) is not None:
-                pers.append(once.per)
-    return pers
+            if once and (row := once_ids.last_owner(context.db, spec.namespace, once.id)) is not None:
+                found.append((once.per, row))
+    return found
 
 
 def read_edits(context: Context, spec: ScheduleSpec) -> Iterator[OnceEdit]:
     """Yield a definition's edit, unless it follows no other definition, launches nothing or has no link with `once`."""
     row = context.plan.rows.get(spec.full_name)
-    rows = _former_rows(context, spec)
-    pers = [member.once.per for member in once_chains.members_from(context, spec)] + _returning_pers(context, spec)
+    dependants = _known_dependants(context, spec)
+    rows = _former_rows(context, spec) or _pruned_starts(context, [each for _, each in dependants])
+    pers = [member.once.per for member in once_chains.members_from(context, spec)] + [per for per, _ in dependants]
     if spec.shadow or not rows or not (pers or any(_onces_of(each) or each.omitted for each in rows)):
         return
     live = context.plan.live_row(spec)
@@ -161,6 +161,13 @@ def _former_rows(context: Context, spec: ScheduleSpec) -> list[Schedule]:
 
 def _scheduled_now_ms(context: Context, row: Schedule) -> int:
     return scheduled_now_ms(coverage.root_of(context.db, row), context.commit.now_ms)
+
+
+def _pruned_starts(context: Context, dependants: Sequence[Schedule]) -> list[Schedule]:
+    """Return the first schedule of a former chain, if it is removed. Only its dependants link it to the new one."""
+    roots = (coverage.root_of(context.db, each) for each in dependants)
+    pruned = (root for root in roots if root.deleted_ms is not None or root.spec.full_name in context.plan.pruned_names)
+    return [root for root in pruned if not isinstance(root.spec.trigger, After)][:1]
 
 
 def _last_day(context: Context, row: Schedule) -> date | None:
