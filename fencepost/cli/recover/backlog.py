@@ -1,6 +1,6 @@
 """Reads from the cluster what awaits a decision."""
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Collection, Container, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from datetime import datetime, timedelta
 from itertools import islice
@@ -9,7 +9,8 @@ from typing import Final, NamedTuple
 from fencepost.cli.output import parse_time
 from fencepost.cli.recover.chains import (
     awaits_upstream,
-    backfills_after_done_skips,
+    backfills_after_done_work,
+    list_blockers,
     list_left_by_holders,
     list_undecided,
 )
@@ -23,7 +24,7 @@ from fencepost.client.records import (
     is_of_job,
     schedule_of,
 )
-from fencepost.client.skipped_work import main_blockers, overlaps, skipped_meanwhile, unlisted_skips
+from fencepost.client.skipped_work import NOT_SUCCEEDED, main_blockers, overlaps, skipped_meanwhile, unlisted_skips
 from fencepost.errors import Failure, NoResponse
 from fencepost.models.cluster import StatusForm
 from fencepost.models.common import ActionForm
@@ -75,11 +76,13 @@ class Backlog:
 
     Attributes:
         unexamined: the offered backfills whose occurrences could not be read.
+        blocker_ids: the runs that are listed only because a dependant waits for them.
     """
 
     runs: Sequence[ListedRun]
     ranges: Sequence[RangeForm]
     unexamined: Sequence[ActionForm]
+    blocker_ids: Container[str]
 
     def runs_in(self, *states: str) -> list[ListedRun]:
         return [each for each in self.runs if each.state in states]
@@ -134,12 +137,34 @@ def find_backlog(session: Session, *, with_skips: bool, max_runs: int | None = N
         if len(runs) == max_runs:
             break
     dependants, unexamined = _list_dependants(session, backfills, ranges.values())
-    for row in dependants:
+    blockers = list(_list_blockers(session, ranges.values(), runs))
+    for row in (*dependants, *blockers):
         if isinstance(row, RangeForm):
             ranges[parse_time(row.scheduled_for), row.schedule_id] = row
         elif not is_answered_by_holder(row):
             runs.setdefault(row.run_id, _of_schedule(row, task=None))
-    return Backlog([runs[each] for each in sorted(runs)], [ranges[each] for each in sorted(ranges)], unexamined)
+    return Backlog(
+        runs=[runs[each] for each in sorted(runs)],
+        ranges=[ranges[each] for each in sorted(ranges)],
+        unexamined=unexamined,
+        blocker_ids={row.run_id for row in blockers if row.run_id},
+    )
+
+
+def _list_blockers(session: Session, ranges: Collection[RangeForm], run_ids: Container[str]) -> Iterator[RunOrRange]:
+    """Yield the work for which the listed skips wait, unless it is listed too."""
+    known = list(ranges)
+    for skip in ranges:
+        is_explained = skip.count == 1 and skip.blocked_by is not None and skip.blocked_by in run_ids
+        if skip.reason != NOT_SUCCEEDED or is_explained:
+            continue
+        for row in list_blockers(session, skip):
+            if isinstance(row, RunForm):
+                if row.run_id not in run_ids:
+                    yield row
+            elif not any(each.schedule_id == row.schedule_id and overlaps(row, each) for each in known):
+                known.append(row)
+                yield row
 
 
 def _list_dependants(
@@ -171,7 +196,8 @@ def _list_unresolved(session: Session, *, with_skips: bool) -> Iterator[ListedRu
     """Yield the backlog, reading no further than the caller. Work can appear more than once."""
     status = session.read(api.status())
     skips = unlisted_skips(islice(session.list_scheduled(state="Skipped"), MAX_HISTORY)) if with_skips else []
-    yield from backfills_after_done_skips(session, skips)
+    if with_skips:
+        yield from backfills_after_done_work(session)
     if with_skips and session.scope.schedule is not None:
         yield from list_left_by_holders(session, session.scope.schedule)
     for row, task in _list_rows(session, status, skips, with_skips=with_skips):

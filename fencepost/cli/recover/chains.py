@@ -1,22 +1,23 @@
 """Reads how skipped work depends on the schedules that it runs after."""
 
-from collections.abc import Iterable, Iterator
-from itertools import islice
+from collections.abc import Iterator, Sequence
+from itertools import islice, product
 from typing import Final
 
 from fencepost.cli.output import parse_time
 from fencepost.cli.recover.failures import MAX_HISTORY
 from fencepost.cli.recover.session import Session
 from fencepost.client import api
+from fencepost.client.grouping import group_by
 from fencepost.client.records import IN_PROGRESS, first_due, last_due, schedule_of
-from fencepost.client.skipped_work import NOT_SUCCEEDED, after_done_skips, behind_upstream_skips
-from fencepost.errors import Failure
+from fencepost.client.skipped_work import NOT_SUCCEEDED
+from fencepost.errors import Failure, NoResponse
 from fencepost.models.common import ActionForm
 from fencepost.models.once import UPSTREAM_SETTLED
 from fencepost.models.queries import MAX_ROWS, RunOrRange
-from fencepost.models.resolutions import DONE, ResolveRangeBody
+from fencepost.models.resolutions import DONE, RESOLVABLE, ResolveRangeBody
 from fencepost.models.runs import RangeForm, RunForm
-from fencepost.models.schedules import ScheduleForm
+from fencepost.models.schedules import AwaitingUpstreamForm, BackfillBody, ScheduleForm
 
 _GONE: Final = frozenset({"no_such_schedule", "schedule_deleted"})
 
@@ -54,17 +55,88 @@ def awaits_upstream(session: Session, skip: RangeForm) -> bool:
     return False
 
 
-def backfills_after_done_skips(session: Session, skips: Iterable[RunOrRange]) -> Iterator[ActionForm]:
-    """Yield the backfills that an earlier resolution of an upstream's skip offered. Such a skip names no run."""
-    for rows in behind_upstream_skips(skips):
-        name = schedule_of(rows[0])
-        if (upstream := next(upstreams_of(session, name), None)) is None:
-            continue
-        since, until = min(map(first_due, rows), key=parse_time), max(map(last_due, rows), key=parse_time)
-        skipped = session.list_scheduled(schedule=upstream, state="Skipped", since=since, until=until)
-        pairs = after_done_skips(rows, islice(skipped, MAX_HISTORY))
-        for first, last in dict.fromkeys((first_due(done), last_due(done)) for _, done in pairs):
-            yield ActionForm(verb="backfill", schedule=name, first=first, last=last, include_skipped=True)
+def find_waiting(session: Session, name: str) -> AwaitingUpstreamForm | None:
+    """Return the occurrences of a dependant that start when an unfinished run up the chain succeeds."""
+    schedule = _fetch_schedule(session, name)
+    return (schedule and schedule.awaiting_upstream) or None
+
+
+def backfill_of(name: str, first: str, last: str) -> ActionForm:
+    return ActionForm(verb="backfill", schedule=name, first=first, last=last, include_skipped=True)
+
+
+def list_blockers(session: Session, skip: RangeForm) -> Iterator[RunOrRange]:
+    """Yield the undecided work up the chain for which a dependant's skip waits.
+
+    Unless it is required, `status` stops reporting such work. The dependant could then never be run from here.
+    """
+    first, last = skip.scheduled_for, skip.scheduled_until
+    for upstream in filter(session.scope.includes, upstreams_of(session, schedule_of(skip))):
+        rows = islice(session.list_scheduled(schedule=upstream, since=first, until=last), MAX_HISTORY)
+        undecided = [row for row in rows if row.scheduled_for and not row.resolution and row.state in RESOLVABLE]
+        yield from (row for row in undecided if isinstance(row, RunForm))
+        reasons = {row.reason for row in undecided if isinstance(row, RangeForm)} - {NOT_SUCCEEDED}
+        if reasons:
+            parts = list_undecided(session, backfill_of(upstream, first, last))
+            yield from (part for part in parts if part.reason in reasons)
+
+
+def backfills_after_done_work(session: Session) -> Iterator[ActionForm]:
+    """Yield the backfills that earlier resolutions offered, and that nobody has run.
+
+    The search begins upstream, because a dependant that is not required may have no record of such a time.
+    """
+    for done in group_by(_list_done(session), schedule_of):
+        upstream = schedule_of(done[0])
+        for name in _dependants_of(session, upstream):
+            if session.scope.includes(upstream) or session.scope.includes(name):
+                yield from _backfills_of_dependant(session, name, done)
+
+
+def _list_done(session: Session) -> Iterator[RunOrRange]:
+    """Yield the occurrences that are resolved as done, in the scope and directly above it."""
+    named = session.scope.schedule
+    sources = [None] if named is None else [named, *islice(upstreams_of(session, named), 1)]
+    for name, state in product(sources, sorted(RESOLVABLE)):
+        filters = {"state": state} if name is None else {"state": state, "schedule": name}
+        rows = islice(session.list_scheduled(**filters), MAX_HISTORY)
+        yield from (row for row in rows if row.scheduled_for and row.resolution and row.resolution.outcome == DONE)
+
+
+def _dependants_of(session: Session, name: str) -> Sequence[str]:
+    """No filter selects them, so the schedules of their namespace are listed, once in a session."""
+    namespace = name.partition("/")[0]
+    if namespace not in session.dependants:
+        by_upstream: dict[str, list[str]] = {}
+        pages = session.client.read_pages(api.schedules(match=f"{namespace}/"))
+        for each in session.report_progress((each for page in pages for each in page.value), "schedules listed"):
+            if each.after is not None and not each.shadow:
+                by_upstream.setdefault(f"{each.namespace}/{each.after}", []).append(f"{each.namespace}/{each.name}")
+        session.dependants[namespace] = by_upstream
+    return session.dependants[namespace].get(name, ())
+
+
+def _backfills_of_dependant(session: Session, name: str, done: Sequence[RunOrRange]) -> Iterator[ActionForm]:
+    since, until = min(map(first_due, done), key=parse_time), max(map(last_due, done), key=parse_time)
+    history = islice(session.list_scheduled(schedule=name, since=since, until=until), MAX_HISTORY)
+    # One list saves a preview for each time that was dealt with long ago.
+    settled = {(first_due(row), last_due(row)) for row in history if row.resolution or row.state != "Skipped"}
+    for first, last in ((first_due(row), last_due(row)) for row in done):
+        if (first, last) not in settled and _would_run(session, name, first, last):
+            yield backfill_of(name, first, last)
+
+
+def _would_run(session: Session, name: str, first: str, last: str) -> bool:
+    """Return whether a backfill runs anything that is due since the schedule exists. Assume so after a refusal."""
+    namespace, _, schedule = name.partition("/")
+    body = BackfillBody(namespace, schedule, first=first, last=last, include_skipped=True)
+    try:
+        preview = session.read(api.preview_backfill(body))
+    except NoResponse:
+        raise
+    except Failure:
+        return True
+    return len(preview.creates) > (preview.before_creation or 0)
 
 
 def list_left_by_holders(session: Session, name: str) -> Iterator[RangeForm]:

@@ -13,7 +13,9 @@ from fencepost.runner.management.api.plain_line import is_one_plain_line
 
 LATER: Final = "later"
 QUIT: Final = "quit"
+RUN: Final = "run"
 SOME: Final = "some"
+EACH: Final = "each"
 YES: Final = "yes"
 NO: Final = "no"
 INFO: Final = "info"

@@ -5,6 +5,8 @@ from dataclasses import dataclass
 from enum import Enum, auto
 from typing import NamedTuple
 
+from fencepost.models.resolutions import Outcome
+
 
 class Kind(Enum):
     """What a prompt asks for."""
@@ -56,3 +58,16 @@ class Prompt:
     subjects: Sequence[Subject]
     text: str
     choices: Sequence[str] = ()
+
+
+class Answer(NamedTuple):
+    """A confirmed answer.
+
+    Attributes:
+        outcome: None to run the work.
+        current: run it under its schedule's current definition.
+    """
+
+    outcome: Outcome | None
+    because: str
+    current: bool = False

@@ -2,15 +2,16 @@
 
 from collections.abc import Hashable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Final, Generic, NamedTuple, Protocol, TypeVar
+from typing import Final, Generic, Protocol, TypeVar
 
 from fencepost.cli.output import Part, Table, Warn
-from fencepost.cli.recover.dialog import LATER, NO, SOME, YES, Dialog, format_numbers
-from fencepost.cli.recover.prompts import Kind, Subject
+from fencepost.cli.recover import started_dependants
+from fencepost.cli.recover.dialog import EACH, LATER, NO, RUN, SOME, YES, Dialog, format_numbers
+from fencepost.cli.recover.prompts import Answer, Kind, Subject
 from fencepost.cli.recover.queued_work import await_trial, describe_trial, is_unfinished, warn_of_missing_workers
 from fencepost.cli.recover.screens import Detail
 from fencepost.cli.recover.session import Session
-from fencepost.client.review import PARTLY, RUN_MEANS, STILL_WANTED, describe_awaited
+from fencepost.client.review import PARTLY, RUN_MEANS, STILL_WANTED
 from fencepost.models.resolutions import DONE, NOT_NEEDED, Outcome, outcome_text
 from fencepost.models.runs import ShowForm
 
@@ -18,8 +19,6 @@ T = TypeVar("T")
 
 MAX_PREVIEWED: Final = 10
 """A longer list is printed in full only when the person chooses from it, or answers for all of it."""
-RUN: Final = "run"
-EACH: Final = "each"
 WAIT: Final = "wait"
 UNNEEDED: Final = "unneeded"
 """Not "not needed": an "n" for "no, it was not done" would then drop the work."""
@@ -39,7 +38,8 @@ class Item(Generic[T]):
         count: of the occurrences that it stands for.
         cautions: sentences that are shown before any answer.
         obstacle: why no answer can run it, and the next command.
-        awaits_run: an unfinished run with the same parameters. No answer can run it meanwhile.
+        awaits_run: an unfinished run that may do the same work, or start it. No answer can run it meanwhile.
+        doubted: the dependants that its success starts, although another run may have done their work.
         canceller: the sentence on who cancelled it and why, if anyone did.
         is_edited: it can run under either of two definitions.
         runs_alone: an answer for a group cannot run it.
@@ -54,6 +54,7 @@ class Item(Generic[T]):
     cautions: Sequence[str] = ()
     obstacle: Sequence[Part] = ()
     awaits_run: str | None = None
+    doubted: Sequence[str] = ()
     canceller: str | None = None
     is_edited: bool = False
     runs_alone: bool = False
@@ -66,21 +67,7 @@ class Item(Generic[T]):
 
     @property
     def all_cautions(self) -> list[str]:
-        awaited = self.awaits_run and describe_awaited(self.awaits_run)
-        return list(dict.fromkeys(filter(None, (self.canceller, awaited, *self.cautions))))
-
-
-class Answer(NamedTuple):
-    """A confirmed answer.
-
-    Attributes:
-        outcome: None to run the work.
-        current: run it under its schedule's current definition.
-    """
-
-    outcome: Outcome | None
-    because: str
-    current: bool = False
+        return list(dict.fromkeys(filter(None, (self.canceller, *self.cautions))))
 
 
 class Topic(Protocol[T]):
@@ -138,6 +125,11 @@ def _ask_once(session: Session, topic: Topic[T], items: Sequence[Item[T]], trial
     """Return the numbers about which to ask again. `trial` has the runs that the person queued before the rest."""
     dialog, numbers = session.dialog.about(each.subject for each in items), [each.number for each in items]
     choice = _choose(session, dialog, topic, items, trial)
+    if choice == RUN:
+        doubts = [(each.subject, name) for each in items for name in each.doubted]
+        choice = started_dependants.ask(session, doubts, is_group=len(items) > 1)
+    if choice == started_dependants.ASK_AGAIN:
+        return numbers
     if choice == WAIT:
         await_trial(session, sorted({each.awaits_run for each in items if each.awaits_run})[:MAX_PREVIEWED])
         return numbers

@@ -9,13 +9,16 @@ from fencepost.cli import outstanding_text
 from fencepost.cli.output import Bad, Part, ShellCommand, Verbatim, Warn
 from fencepost.cli.recover import questions
 from fencepost.cli.recover.backlog import ListedRun
-from fencepost.cli.recover.prompts import Subject
-from fencepost.cli.recover.questions import Answer, Item
+from fencepost.cli.recover.chains import find_waiting
+from fencepost.cli.recover.dialog import EACH
+from fencepost.cli.recover.prompts import Answer, Subject
+from fencepost.cli.recover.questions import Item
 from fencepost.cli.recover.run_details import describe_cited_runs, describe_output, describe_run, quote, shorten
 from fencepost.cli.recover.run_groups import group_by_work, spans_schedules, split_group, work_of
 from fencepost.cli.recover.run_reader import RunReader
 from fencepost.cli.recover.screens import Detail
 from fencepost.cli.recover.session import Session
+from fencepost.cli.recover.started_dependants import doubted_dependants
 from fencepost.cli.recover.wording import (
     ONCE_GUIDE,
     OVERRIDES,
@@ -134,7 +137,8 @@ class RunTopic:
             first, *later = errors_of(run) or [_describe_result(run)]
             texts += [first, *(f"then: {each}" for each in later)]
         in_group = len(self._listed) > 1
-        cautions = _list_cautions(run, in_group=in_group)
+        awaited_id, cautions = self._find_awaited(run)
+        cautions += _list_cautions(run, in_group=in_group)
         cautions += describe_cited_runs(self._session, run.reasons or (), is_skipped=run.state == "Skipped")
         if run.definition_changed:
             name = f"{run.namespace}/NAME" if self._spans_schedules else schedule_of(run)  # one sentence for all
@@ -148,9 +152,24 @@ class RunTopic:
             obstacle=tuple(_describe_override(run)),
             is_edited=bool(run.definition_changed) and not run.endpoint,
             runs_alone=has_twin or _raised_permanent_error(run),
-            awaits_run=run.awaits_run or None,
+            awaits_run=awaited_id,
+            doubted=doubted_dependants(run.reasons or ()),
             canceller=review.describe_canceller(run, in_group=in_group),
         )
+
+    def _find_awaited(self, run: ShowForm) -> tuple[str | None, list[str]]:
+        """Return the ID of an unfinished run that may do the same work or start it, with its caution."""
+        if run.awaits_run:
+            return run.awaits_run, [review.describe_awaited(run.awaits_run)]
+        if not is_manual(run) or is_of_job(run):
+            return None, []
+        if (waiting := find_waiting(self._session, schedule_of(run))) is None:
+            return None, []
+        caution = (
+            f"Run {waiting.run_id} of {waiting.upstream} is unfinished, and its success starts {schedule_of(run)}."
+            " That may be the same work, so wait for its result."
+        )
+        return waiting.run_id, [caution]
 
     def _name(self, runs: Sequence[ShowForm]) -> str:
         if len(runs) == 1:
@@ -177,7 +196,7 @@ class RunTopic:
             rerun = BulkAction(verb="rerun", filters=(*self._work.filters, "--permanent"))
             yield ShellCommand(f"  {rerun.preview_command}")
         elif items[0].runs_alone and len(runs) > 1:
-            yield f'One answer cannot run these, so choose "{questions.EACH}" to run any.'
+            yield f'One answer cannot run these, so choose "{EACH}" to run any.'
 
     def _introduce_one(self, run: ShowForm) -> Iterator[Part | Detail]:
         yield from (f"It {last.interruption}." for last in run.attempts[-1:] if last.reason == INTERRUPTED)

@@ -84,6 +84,7 @@ class Session:
         offered: the backfills of dependants that replies have returned. They may be outside the scope.
         partly_done: how to finish each piece of work for which that was the answer.
         cited: the details of the other runs that cautions name, by ID; only for what never changes.
+        dependants: the direct dependants of each schedule, for the namespaces that have been listed.
         unconfirmed: the changes that may or may not have been committed.
         referrals: paragraphs on what these questions cannot settle, each with its next command.
         heading: of the current step, until its first question has printed it.
@@ -103,6 +104,7 @@ class Session:
     offered: list[ActionForm] = field(default_factory=list)
     partly_done: dict[Subject, str] = field(default_factory=dict)
     cited: dict[str, ShowForm | None] = field(default_factory=dict)
+    dependants: dict[str, dict[str, list[str]]] = field(default_factory=dict)
     unconfirmed: list[str] = field(default_factory=list)
     referrals: list[Sequence[Part]] = field(default_factory=list)
     has_queued_work: bool = False

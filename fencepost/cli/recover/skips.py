@@ -11,16 +11,17 @@ from fencepost.cli.output import Bad, Part, ShellCommand, Warn, parse_time
 from fencepost.cli.recover import questions
 from fencepost.cli.recover.backlog import list_unconfirmed
 from fencepost.cli.recover.chains import upstreams_of
-from fencepost.cli.recover.prompts import Subject
-from fencepost.cli.recover.questions import Answer, Item
+from fencepost.cli.recover.prompts import Answer, Subject
+from fencepost.cli.recover.questions import Item
 from fencepost.cli.recover.run_details import describe_cited_runs
 from fencepost.cli.recover.session import Session
+from fencepost.cli.recover.started_dependants import doubted_dependants
 from fencepost.cli.recover.wording import OVERRIDES, RESTORE_GUIDE, describe_answer, describe_skip, describe_undo
 from fencepost.client import api
 from fencepost.client.formatting import plural
 from fencepost.client.grouping import group_by
 from fencepost.client.records import may_have_run_despite_skip, schedule_of
-from fencepost.client.review import as_sentence
+from fencepost.client.review import as_sentence, describe_awaited
 from fencepost.client.skipped_work import NOT_SUCCEEDED
 from fencepost.errors import Failure, NoResponse
 from fencepost.models.common import ActionForm
@@ -174,7 +175,8 @@ class SkipTopic:
 
     def _items(self, span: Span, numbers: Sequence[int]) -> Iterator[Item[Span]]:
         preview, obstacle = self._preview(span)
-        cautions = [as_sentence(each) for each in preview.warnings or ()]
+        cautions = [describe_awaited(preview.awaits_run)] if preview.awaits_run else []
+        cautions += map(as_sentence, preview.warnings or ())
         reasons = list(preview.reasons or ())
         if obstacle and not _lacks_upstream(preview):  # a backfill that runs nothing has no caution
             listed = self._fetch_outstanding(span)
@@ -195,6 +197,7 @@ class SkipTopic:
                 cautions=cautions,
                 obstacle=obstacle,
                 awaits_run=preview.awaits_run or None,
+                doubted=doubted_dependants(reasons),
                 is_surplus=bool(span.skip.outstanding and span.skip.outstanding.is_surplus),
             )
 

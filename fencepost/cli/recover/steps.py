@@ -103,7 +103,8 @@ def _ask_down_the_chains(session: Session) -> None:
     backlog, depth = find_backlog(session, with_skips=True), 0
     while True:
         offered = {each.schedule for each in session.offered}
-        runs = [(depth_of(each.work.name, each.reason), each) for each in backlog.runs_in("Skipped")]
+        unasked = (each for each in backlog.runs if each.state == "Skipped" or each.run_id in backlog.blocker_ids)
+        runs = [(depth_of(each.work.name, each.reason), each) for each in unasked]
         ranges = [(depth_of(schedule_of(each), each.reason), each) for each in backlog.ranges]
         if all(at < depth for at, _ in (*runs, *ranges)):
             return

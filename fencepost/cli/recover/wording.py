@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from typing import Final
 
 from fencepost.cli.output import Part, ShellCommand
-from fencepost.cli.recover.questions import Answer
+from fencepost.cli.recover.prompts import Answer
 from fencepost.client.review import undo_command
 from fencepost.manual import cite
 from fencepost.models.resolutions import outcome_text
@@ -29,6 +29,7 @@ _SKIP_REASONS: Final[Mapping[str | None, str]] = {
     "no_business_day": "there was no business day within 31 days",
     "shift_removed": "`shift` or the schedule was removed while it waited for a business day",
     "upstream_settled": "a manual run did the work of the schedule before it",
+    "unrecorded": "the schedule before it did not start it",
     "unknown_times": "a wrong clock passed over that period",
 }
 

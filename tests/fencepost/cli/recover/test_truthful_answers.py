@@ -290,3 +290,40 @@ def test_a_namespace_can_be_an_option():
     for scope, namespace in (("shop/pay", "demo"), (None, "demo/pay"), (None, "")):
         with pytest.raises(InputError):
             Scope.parse(scope, namespace)
+
+
+def loads_with_a_manual_payout(count):
+    """Each load has failed, and a colleague has triggered `pay` since."""
+    site, loads = new_site(schedule("load"), schedule("pay", after="load", required=False)), set()
+    for minute in range(1, count + 1):
+        site.fail(run_id := site.due(minute, "load"))
+        loads.add(run_id)
+    site.succeed(trigger(site, "pay"))
+    return site, loads
+
+
+@pytest.mark.parametrize(
+    ("answers", "runs_load"), [(("r", *RUN), True), (("r", "p"), False), (("r", ""), False), (("r", "d", ""), False)]
+)
+def test_a_rerun_waits_for_the_answer_on_a_dependant_that_a_manual_run_may_have_done(answers, runs_load):
+    site, loads = loads_with_a_manual_payout(1)
+    person = Person(site.voter, *answers)
+    assert person.asked()[1] == ("demo/pay", ["done", "run", "partly"])
+    assert pending(site) == (loads if runs_load else set())
+    assert ("demo/pay, due" in person.summary) == ("p" in answers)
+
+
+def test_a_group_is_asked_once_about_a_dependant_that_a_manual_run_may_have_done():
+    site, loads = loads_with_a_manual_payout(4)
+    person = Person(site.voter, "r", *RUN, "4")
+    assert person.asked()[1] == ("demo/pay", ["run", "each"])
+    assert pending(site) == loads
+
+
+def test_a_dependant_is_not_asked_about_work_that_was_done_before_it_existed():
+    site = new_site(schedule("load"))
+    stopped(site, site.launch(site.due(1, "load")))
+    Person(site.voter, *DONE)
+    site.clock.now_ms += 60_000
+    asyncio.run(site.post("/v1/apply", {"schedules": [schedule("pay", after="load", required=False)]}))
+    assert Person(site.voter).code == 0
