@@ -41,6 +41,8 @@ from tests.explore.simulate.pairs.scenario import PairScenario
 from tests.explore.simulate.paydays.plans import draw_paydays
 from tests.explore.simulate.paydays.scenario import PaydayScenario
 from tests.explore.simulate.plan import FAULTY_S, Plan, draw, with_cache_size
+from tests.explore.simulate.recoveries.plans import draw_recoveries
+from tests.explore.simulate.recoveries.scenario import RecoveryScenario
 from tests.explore.simulate.retimings.plans import draw_retimings
 from tests.explore.simulate.retimings.scenario import RetimingScenario
 from tests.explore.simulate.reverts.plans import draw_reverts
@@ -65,6 +67,7 @@ DRAW = {
     "careless": lambda seed: with_cache_size(draw_careless(seed)),
     "paydays": lambda seed: with_cache_size(draw_paydays(seed)),
     "reverts": draw_reverts,
+    "recoveries": lambda seed: with_cache_size(draw_recoveries(seed)),
     "pairs": lambda seed: with_cache_size(with_charges(draw_pairs(seed))),
     "adoption": lambda seed: with_command_bank(draw_adoption(seed)),
     "bursts": lambda seed: with_command_bank(draw_bursts(seed)),
@@ -83,6 +86,7 @@ _SCENARIOS = {
     "careless": CarelessScenario,
     "paydays": PaydayScenario,
     "reverts": RevertScenario,
+    "recoveries": RecoveryScenario,
     "pairs": PairScenario,
     "volumes": VolumeScenario,
     "overload": OverloadScenario,

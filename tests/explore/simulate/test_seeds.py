@@ -24,6 +24,7 @@ SEEDS = {
     "dates": 120,
     "careless": 120,
     "paydays": 120,
+    "recoveries": 60,
     "reverts": 60,
     "pairs": 400,
     "adoption": 20,
