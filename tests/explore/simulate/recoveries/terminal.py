@@ -11,7 +11,7 @@ from fencepost.client.sync import RetryPolicy
 from fencepost.cluster.http.auth import Principal
 from fencepost.errors import Exit, Failure
 from fencepost.worker.protocol import NotOwner
-from tests.explore.simulate.careless.scenario import CrashingCluster
+from tests.explore.simulate.careless.command_line import CrashingCluster
 from tests.explore.simulate.pairs.interfaces import Interfaces
 from tests.support.clients import client_of
 
