@@ -168,10 +168,15 @@ def _is_second_occurrence(commit: Commit, run: Run, holding: Holding) -> bool:
     if run.scheduled_for_ms <= retimed_ms:
         return False
     others = (each for each in holding.records if each.schedule_id == run.schedule_id and each.is_scheduled)
-    return any(
-        retimed_ms < each.at_ms != run.scheduled_for_ms and (each.is_holder or each.at_ms < run.scheduled_for_ms)
-        for each in others
-    )
+    rivals = (each for each in others if retimed_ms < each.at_ms != run.scheduled_for_ms)
+    preceding = (each for each in rivals if each.is_holder or each.at_ms < run.scheduled_for_ms)
+    return any(not _was_shifted_before(commit, each, retimed_ms) for each in preceding)
+
+
+def _was_shifted_before(commit: Commit, record: PeriodRecord, retimed_ms: int) -> bool:
+    """Return whether `shift` made a run due under the former times, although it is scheduled for after the retiming."""
+    run = None if record.run_id is None else commit.cache.run(record.run_id)
+    return run is not None and run.moved_ms is not None and run.moved_ms <= retimed_ms
 
 
 def _retimed_ms(commit: Commit, schedule: Schedule) -> int:

@@ -34,6 +34,7 @@ async def test_a_later_day_of_the_month_does_not_repeat_an_early_payment(once):
     await payroll.edit(cron="0 9 28 * *")
     payroll.live_until("03-01")
     assert payroll.payments == [("01-25", "01-23"), ("02-28", "02-27")]
+    assert list(payroll.outstanding()) == ([] if once else ["01-28"])
 
 
 @pytest.mark.parametrize(
