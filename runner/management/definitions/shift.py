@@ -13,7 +13,7 @@ from fencepost.runner.calendar.expression import parse
 from fencepost.runner.calendar.wall import DAY_S
 from fencepost.runner.calendar.zones import zone
 from fencepost.runner.management.definitions.policies import InvalidDefinition
-from fencepost.runner.schedule_spec import AnyOf, At, Cron, Every, TriggerSpec
+from fencepost.runner.schedule_spec import AnyOf, At, Cron, Every, ScheduleSpec, TriggerSpec
 
 MAX_DAYS: Final = 20
 """The business days of four weeks. No occurrence moves by more than 31 days."""
@@ -29,6 +29,12 @@ def checked_shift(body: ScheduleBody, trigger: TriggerSpec) -> Shift | UnsetType
         raise InvalidDefinition(
             ("shift", "days"), f"it is out of range; use 0 to {MAX_DAYS}, and `to` for the direction"
         )
+    check_shiftable(body, trigger)
+    return body.shift
+
+
+def check_shiftable(body: ScheduleBody | ScheduleSpec, trigger: TriggerSpec) -> None:
+    """Raise InvalidDefinition if no `shift` can apply to this trigger and these exclusions."""
     _check_whole_days(body.exclude)
     parts = trigger.triggers if isinstance(trigger, AnyOf) else (trigger,)
     _check_combination(parts)
@@ -41,7 +47,6 @@ def checked_shift(body: ScheduleBody, trigger: TriggerSpec) -> Shift | UnsetType
     if body.dst_gap == "skip":
         message = '"skip" would drop an occurrence, which `shift` does not allow; use "next"'
         raise InvalidDefinition(("dst_gap",), message)
-    return body.shift
 
 
 def _check_whole_days(exclude: tuple[str, ...]) -> None:

@@ -113,6 +113,19 @@ def test_each_excluded_payday_is_named(trigger, is_payday, declared):
 
 
 @pytest.mark.parametrize(
+    ("settings", "obstacle"),
+    [
+        ({"cron": "0 9,15 25 * *", "exclude": ["sat,sun"]}, "needs one time of day"),
+        ({"cron": "0 9 25 * *", "exclude": ["sat,sun 08:00-12:00"]}, "exclude whole days only"),
+    ],
+)
+def test_the_note_on_paydays_does_not_advise_a_shift_that_would_be_refused(settings, obstacle):
+    (note,) = notes(required=True, idempotent=False, **settings)
+    assert "set shift" not in note
+    assert obstacle in note
+
+
+@pytest.mark.parametrize(
     ("days", "origin", "timezone", "moved"),
     [
         (14, "2027-07-02T00:00", "Europe/Berlin", "2027-11-04"),

@@ -17,15 +17,13 @@ from fencepost.runner.management.definitions.notes.coming_year import (
     walk_coming_year,
 )
 from fencepost.runner.management.definitions.notes.month_days import format_months, is_monthly
+from fencepost.runner.management.definitions.policies import InvalidDefinition
+from fencepost.runner.management.definitions.shift import check_shiftable
 from fencepost.runner.schedule_spec import Cron, Every, ScheduleSpec
 
 _MAX_DATES: Final = 5 * MONTHS
 """Sixty dates a year, which includes a weekly schedule."""
 _MIN_INTERVAL_S: Final = 6 * DAY_S
-_ADVICE: Final = (
-    "because an excluded occurrence is skipped;"
-    f" to move it to a business day, set shift (see {cite('docs/jobs/business-days.md')})"
-)
 
 
 def find_excluded_dates(spec: ScheduleSpec, timing: Timing, from_ms: int) -> Generator[None, None, list[str]]:
@@ -36,9 +34,9 @@ def find_excluded_dates(spec: ScheduleSpec, timing: Timing, from_ms: int) -> Gen
     if spec.idempotent is False or spec.required is True:
         if any(_is_frequent(each, local_date(from_ms, timing)) for each in triggers):
             return []  # this spares most schedules the walk
-        return _describe_dates((yield from walk_coming_year(timing, from_ms)))
+        return _describe_dates(spec, (yield from walk_coming_year(timing, from_ms)))
     if any(isinstance(each, Cron) and is_monthly(each.expression) for each in triggers):
-        return _describe_months((yield from walk_coming_year(timing, from_ms)))
+        return _describe_months(spec, (yield from walk_coming_year(timing, from_ms)))
     return []
 
 
@@ -48,19 +46,29 @@ def _is_frequent(trigger: object, today: date) -> bool:
     return isinstance(trigger, Every) and trigger.interval_s < _MIN_INTERVAL_S
 
 
-def _describe_dates(year: ComingYear) -> list[str]:
+def _describe_dates(spec: ScheduleSpec, year: ComingYear) -> list[str]:
     count = len(year.with_run | year.excluded)
     # Exclusions that remove most dates select the others, as for Friday the 13th.
     if not 0 < len(year.excluded) <= count / 2 or count > _MAX_DATES:
         return []
-    return [f"it has no run on {', '.join(map(str, sorted(year.excluded)))}, {_ADVICE}"]
+    return [f"it has no run on {', '.join(map(str, sorted(year.excluded)))}, {_advise(spec)}"]
 
 
-def _describe_months(year: ComingYear) -> list[str]:
+def _describe_months(spec: ScheduleSpec, year: ComingYear) -> list[str]:
     omitted = _first_days(year.excluded) - _first_days(year.with_run)
     if not 0 < len(omitted) <= MONTHS // 2:  # as for dates
         return []
-    return [f"it has no run in {format_months(sorted(omitted))}, {_ADVICE}"]
+    return [f"it has no run in {format_months(sorted(omitted))}, {_advise(spec)}"]
+
+
+def _advise(spec: ScheduleSpec) -> str:
+    cause = "because an excluded occurrence is skipped"
+    try:
+        check_shiftable(spec, spec.trigger)
+    except InvalidDefinition as refusal:
+        obstacle = f"{refusal.keys[0]}: {refusal}"
+        return f"{cause}; shift could move it to a business day, but would be refused ({obstacle})"
+    return f"{cause}; to move it to a business day, set shift (see {cite('docs/jobs/business-days.md')})"
 
 
 def _first_days(days: Iterable[date]) -> set[date]:
