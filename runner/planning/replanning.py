@@ -170,6 +170,12 @@ def _due_ms(timing: Timing, moves: Moves, at_ms: int) -> int:
     return placing.place(timing, moves, Occurrence(at_ms)).due_ms
 
 
+def taken_until_ms(row: Schedule, new: Timing, head: Head, now_ms: int) -> int:
+    """Return the nominal time up to which a retiming adds no occurrence, because the date has one already; else 0."""
+    moves, _ = _survey(row, head, now_ms)
+    return _taken_until_ms(row, new, moves, now_ms)
+
+
 def _taken_until_ms(row: Schedule, new: Timing, moves: Moves, now_ms: int) -> int:
     """Return the end of the last nominal date whose occurrence waits or has moved. New times must not add another."""
     with suppress(BadExpression):  # as in `_survey`

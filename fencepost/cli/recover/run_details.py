@@ -44,6 +44,8 @@ def describe_run(session: Session, run: ShowForm, arguments: str) -> Iterator[Pa
     last = run.attempts[-1] if run.attempts else None
     started = f", started {last.started_at} on {last.host or last.worker}" if last and last.started_at else ""
     yield f"  run {run.run_id}, {'triggered' if is_manual(run) else 'due'} {first_due(run)}{started}"
+    if run.shifted_to:
+        yield f"  shifted to {run.shifted_to}"
     if run.period:
         yield f"  period: {run.period.full_label}"
     if arguments:

@@ -56,7 +56,9 @@ from fencepost.runner.management.advice.repeat_evidence import (
 from fencepost.runner.management.advice.rerun_advice import EDITED, rerun_action
 from fencepost.runner.management.advice.surplus import advise_on_free_period, advise_on_surplus
 from fencepost.runner.management.forms import lost_work
+from fencepost.runner.management.forms.due_times import due_ms
 from fencepost.runner.management.forms.interruptions import was_rerun_withdrawn
+from fencepost.runner.shifted_runs import shifted_to
 from fencepost.worker.protocol import TaskTarget
 
 MAX_ITEMS: Final = 20
@@ -161,12 +163,24 @@ def describe(
         _without_advice(schedule, record),
         may_have_run=advice.doubt.may_have_run,
         reasons=advice.doubt.reasons,
-        guidance=_sentences(_WITHDRAWN if is_withdrawn else None, advice.note),
+        guidance=_sentences(_note_shift(db, schedule, record), _WITHDRAWN if is_withdrawn else None, advice.note),
         run_command=action.unmarked_command if action else None,
         action=action or UNSET,
     )
     command = resolve_command(db, record, "--not-needed" if form.is_surplus else "--done")
     return replace(form, resolve_command=command).with_note(advice.doubt.caution)
+
+
+def _note_shift(db: sqlite3.Connection, schedule: Schedule, record: Run | SkipRange) -> str | None:
+    """Give the shifted time. Without it, a payment that is overdue can seem to have days to spare."""
+    if isinstance(record, Run):
+        shifted = shifted_to(record)
+        return f"It was shifted to {shifted}." if shifted else None
+    # A skip stores no shifted time, so this is the one that a backfill would have.
+    moved_ms = due_ms(coverage.root_of(db, schedule), record.first_ms)
+    if record.count > 1 or moved_ms == record.first_ms:
+        return None
+    return f"The current definition shifts it to {format_timestamp(moved_ms)}."
 
 
 def _without_advice(schedule: Schedule, record: Run | SkipRange) -> OutstandingForm:

@@ -2,23 +2,30 @@
 
 import json
 import sqlite3
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from typing import Any, Final
 
+from fencepost.models.shift import SHIFT_REMOVED
 from fencepost.models.wording import MAX_NAMED, abbreviate
 from fencepost.runner.checkpoint.ops import Op
 from fencepost.runner.checkpoint.ops.management_ops import RewindClock
 from fencepost.runner.checkpoint.ops.schedule_ops import Delete, SetEnabled
-from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.records import Schedule
+from fencepost.runner.checkpoint.states.outstanding import is_outstanding
+from fencepost.runner.checkpoint.tables import coverage, queries
 from fencepost.runner.checkpoint.tables.required_chains import chains_through
 from fencepost.runner.checkpoint.tables.schema import NOT_JOB
 from fencepost.runner.checkpoint.tables.slices import SLICE_ROWS, Sliced
 from fencepost.runner.ids import format_timestamp
+from fencepost.runner.planning.replanning import replan_removal
+from fencepost.runner.schedule_spec import MAX_MOVE_MS
 
 NOTED_OPS: Final = (SetEnabled, Delete, RewindClock)
 MAX_NOTES: Final = 100
 MAX_EXAMINED: Final = 500
 """The schedules that the note on a stop reads."""
+MAX_SEARCHED: Final = 50
+"""The removed schedules that are searched for a waiting occurrence."""
 _RECORDED_AHEAD: Final = f"""{chains_through()}, spans AS (
     SELECT chains.namespace, name, first_ms, last_ms FROM chains CROSS JOIN skips ON schedule_id = link_id AND last_ms > :now
     UNION ALL SELECT chains.namespace, chains.name, json_extract(value, '$[0]'), json_extract(value, '$[1]')
@@ -33,16 +40,42 @@ _NEXT_IDS: Final = (
 def notes_on(op: Op, result: Mapping[str, Any]) -> Sliced[list[str]]:
     """Return the notes on a change that has just been committed."""
     match op:
-        case SetEnabled(enabled=False) | Delete():
+        case SetEnabled(enabled=False):
             db = yield
-            return notes_on_stop(db, [(op.namespace, op.name)])
+            return _notes_on_stop(db, [(op.namespace, op.name)])
+        case Delete():
+            db = yield
+            return notes_on_removal(db, [(op.namespace, op.name)], queries.head(db).now_ms)
         case RewindClock() if result.get("finished"):
             return (yield from _notes_on_rewind())
         case _:
             return []
 
 
-def notes_on_stop(db: sqlite3.Connection, full_names: Iterable[tuple[str, str]]) -> list[str]:
+def notes_on_removal(db: sqlite3.Connection, full_names: Collection[tuple[str, str]], now_ms: int) -> list[str]:
+    """Return the notes on deleting or pruning these schedules, before or after the commit."""
+    notes = _notes_on_stop(db, full_names)
+    for full_name in sorted(full_names)[:MAX_SEARCHED]:
+        row = queries.schedule_named(db, *full_name)
+        if row is not None and row.is_shifted and (times_ms := _stranded_times(db, row, now_ms)):
+            notes.append(
+                f"{row.spec.qualified_name}: the occurrence of {abbreviate(list(map(format_timestamp, times_ms)))} is"
+                " waiting for a business day, and removing the schedule skips it, even if the schedule returns in"
+                " time; see `fencepost runs --outstanding`"
+            )
+    return notes
+
+
+def _stranded_times(db: sqlite3.Connection, row: Schedule, now_ms: int) -> list[int]:
+    """Return the scheduled times of the waiting occurrences that a schedule's removal has skipped, or would skip."""
+    if row.deleted_ms is None:
+        return [skip.first_ms for skip in replan_removal(row, queries.head(db), now_ms).skipped]
+    span_ms = row.deleted_ms - MAX_MOVE_MS, row.deleted_ms + MAX_MOVE_MS
+    skips = coverage.skips_within(db, row.schedule_id, *span_ms, MAX_NOTES)
+    return [skip.first_ms for skip in skips if skip.reason == SHIFT_REMOVED and is_outstanding(skip)]
+
+
+def _notes_on_stop(db: sqlite3.Connection, full_names: Iterable[tuple[str, str]]) -> list[str]:
     """Name the required schedules among these and their dependants."""
     stopped, waiting, seen = list[str](), list(full_names), set[tuple[str, str]]()
     while waiting:

@@ -286,7 +286,7 @@ def _check_calendar(period: TriggerPeriod) -> Objection | None:
 
 
 def _check_later(period: TriggerPeriod, newest: list[PeriodRecord]) -> Objection | None:
-    """A change of time zone or a clock rewind can put the current date before one that has run."""
+    """`shift`, a change of time zone or a clock rewind can put the current date before one that has run."""
     last_day = period.dates.last.isoformat()
     later = next((each for each in newest if each.role == "launched" and each.first_day > last_day), None)
     if later is None:
@@ -295,7 +295,9 @@ def _check_later(period: TriggerPeriod, newest: list[PeriodRecord]) -> Objection
         f"a manual run has the local date {period.day}, but run {later.run_id} has already run for {later.first_day}"
     )
     due_ms = period.recorded_time_ms()
-    if due_ms is None:  # nothing shows that the period was ever due
+    if due_ms is None and period.root.is_shifted and later.is_scheduled and later.at_ms > period.commit.now_ms:
+        fix = f"`shift` ran it ahead of that date; {_MANUAL}"
+    elif due_ms is None:  # nothing shows that the period was ever due
         fix = f"check the schedule's time zone and the clock, and see `fencepost next {period.schedule.spec.qualified_name}`"
     else:
         action = offer(period.commit, backfill_action(period.commit.tables, period.schedule, due_ms, due_ms))

@@ -23,7 +23,7 @@ from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.management.advice.offers import offer
 from fencepost.runner.management.advice.ports import UNSENT, DiagnoseTarget
-from fencepost.runner.management.advice.stopped_work import notes_on_stop
+from fencepost.runner.management.advice.stopped_work import notes_on_removal
 from fencepost.runner.management.api.apply_request import with_source
 from fencepost.runner.management.api.dry_run import dry_run
 from fencepost.runner.management.api.permissions import protect_global_rules
@@ -172,7 +172,7 @@ def _advise(report: Report | None, commit: Commit, result: Mapping[str, Any]) ->
     fields = {
         "warnings": warnings + describe_cautions(cautions, offer_now, restored_ms),
         "cautions": to_builtins(cautions),
-        "notes": notes_on_stop(commit.tables, deleted),
+        "notes": notes_on_removal(commit.tables, deleted, commit.head.now_ms),
         "definition_notes": [] if report is None else report.notes(offer_now),
     }
     return {name: value for name, value in fields.items() if value}

@@ -12,7 +12,7 @@ from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.transaction import Commit
-from fencepost.runner.management.advice.stopped_work import notes_on_stop
+from fencepost.runner.management.advice.stopped_work import notes_on_removal
 from fencepost.runner.management.deployment.report import Report
 from fencepost.runner.management.deployment.wording import describe_cautions
 from fencepost.runner.management.forms.fact_text import describe_keys
@@ -45,7 +45,7 @@ def build_preview(commit: Commit, plan: ApplyPlan, report: Report) -> PreviewFor
         cautions=cautions or UNSET,
         renames={name: _full_name(row.spec) for name, row in renames.items() if row} or UNSET,
         deletes=sorted(map("/".join, pruned_names)) or UNSET,
-        notes=notes_on_stop(db, pruned_names) or UNSET,
+        notes=notes_on_removal(db, pruned_names, commit.now_ms) or UNSET,
         definition_notes=report.notes(None) or UNSET,
     )
 

@@ -3,6 +3,7 @@
 25 January 2026 is a Sunday, so it moves to Friday the 23rd or Monday the 26th.
 """
 
+import asyncio
 import json
 import re
 from datetime import datetime
@@ -10,12 +11,15 @@ from random import Random
 
 import pytest
 
+from fencepost.runner.checkpoint.records import Run
 from fencepost.runner.ids import format_timestamp
+from fencepost.runner.management.advice.stopped_work import notes_on_removal
 from fencepost.runner.planning.due_schedules import next_fire_time_of
 from tests.support.console import console
 from tests.support.live_management import NAME
 from tests.support.management import decoded
 from tests.support.payroll import NEXT, PAYSLIPS, PREVIOUS, Payroll, closed, ms, text_of
+from tests.support.recovering import Person
 from tests.support.required import Site
 
 MONTHLY = {"once": {"id": "payroll", "per": "month"}}
@@ -242,6 +246,67 @@ async def test_a_later_day_in_a_month_that_is_paid_early_or_waits_is_a_repeat(sh
     assert (caution["kind"], caution["old_time"]) == ("repeated_period", SUNDAY)
     desk.live_until("01-31")
     assert [nominal for nominal, _ in desk.payments] == ["01-25"]
+
+
+@pytest.mark.parametrize("shift", [PREVIOUS, NEXT])
+async def test_a_later_hour_of_a_date_that_is_paid_early_or_waits_is_no_repeat(shift):
+    desk = await Desk.declared(shift, PAYSLIPS | {"idempotent": False})
+    desk.live_until("01-23 12:00" if shift is PREVIOUS else "01-25 12:00")
+    assert await desk.warnings(cron="0 15 25 * *") == ""
+    desk.live_until("01-27")
+    assert desk.outstanding() == {}
+    assert "will skip" in await desk.warnings(cron="0 15 28 * *")
+    desk.live_until("01-31")
+    assert [nominal for nominal, _ in desk.payments] == ["01-25"]
+
+
+@pytest.mark.parametrize("shift", [PREVIOUS, NEXT])
+async def test_under_once_a_later_day_in_that_month_neither_pages_nor_is_said_to(shift):
+    desk = await Desk.declared(shift, PAYSLIPS, **MONTHLY)
+    desk.live_until("01-23 12:00" if shift is PREVIOUS else "01-25 12:00")
+    assert "outstanding" not in await desk.warnings(cron="0 9 28 * *")
+    desk.live_until("01-31")
+    assert [nominal for nominal, _ in desk.payments] == ["01-25"]
+    assert (desk.outstanding(), desk.outstanding("payslips")) == ({}, {})
+
+
+@pytest.mark.parametrize(("now", "stranded"), [("01-25 12:00", ["01-25"]), ("01-24", []), ("01-27", [])])
+async def test_deleting_a_schedule_names_its_waiting_payday(now, stranded):
+    desk = await Desk.declared(NEXT)
+    desk.live_until(now)
+    predicted = notes_on_removal(desk.db, [("demo", "tick")], ms(now))
+    notes = (await desk.change("delete"))["notes"]
+    assert notes == predicted
+    assert any(f"{SUNDAY} is waiting" in each for each in notes) == bool(stranded)
+    assert list(desk.outstanding()) == stranded
+
+
+@pytest.mark.parametrize("has_run", [True, False])
+async def test_outstanding_work_that_was_due_early_has_both_times(has_run):
+    desk = await Desk.declared(PREVIOUS)
+    if has_run:
+        desk.live_until("01-23", work=False)
+        desk.live_until("01-24", work=False)
+    else:
+        desk.jump_to("01-24")
+    assert isinstance(desk.record("01-25"), Run) == has_run
+    assert re.search(f"due {SUNDAY}: .* to {FRIDAY}", await desk.printed("runs --outstanding"))
+
+
+async def test_recover_gives_the_shifted_time_of_a_run():
+    desk = await Desk.declared(PREVIOUS)
+    desk.live_until("01-23", work=False)
+    desk.live_until("01-24", work=False)
+    person = await asyncio.to_thread(Person, desk.owner, "l")
+    assert f"shifted to {FRIDAY}" in person.screen
+
+
+async def test_a_trigger_does_not_blame_the_clock_for_an_early_payment():
+    desk = await Desk.declared(PREVIOUS, cron="0 9 1 * *", since="01-10", **MONTHLY)
+    desk.live_until("01-30 12:00")
+    refusal = await desk.cli("trigger demo/tick")
+    assert refusal.code
+    assert "`shift` ran it ahead of that date" in refusal.err
 
 
 async def test_once_knows_that_the_next_month_is_paid_already():

@@ -22,7 +22,7 @@ from fencepost.runner.checkpoint.tables.failures import find_failures
 from fencepost.runner.checkpoint.tables.notifications import batch_of
 from fencepost.runner.checkpoint.tables.slices import INDEX_SLICE_ROWS
 from fencepost.runner.checkpoint.tables.transaction import Commit
-from fencepost.runner.management.advice.stopped_work import MAX_EXAMINED, notes_on, notes_on_stop
+from fencepost.runner.management.advice.stopped_work import MAX_EXAMINED, notes_on, notes_on_removal
 from fencepost.runner.management.api import condition_monitor
 from fencepost.runner.management.api.probes import scan_overview
 from fencepost.runner.management.api.routes import management_routes
@@ -143,7 +143,7 @@ async def test_a_new_dependant_passes_over_renamed_schedules_and_those_with_its_
 
 async def test_the_note_on_a_large_stop_reads_only_some_of_its_schedules(site):
     with metering(site) as meter:
-        (note,) = notes_on_stop(site.db, [("demo", name_of("late", n)) for n in range(CUSTOMERS["late"])])
+        (note,) = notes_on_removal(site.db, [("demo", name_of("late", n)) for n in range(CUSTOMERS["late"])], 0)
     meter.assert_within_budget(max_sql_steps=MAX_EXAMINED * 150)
     assert note.startswith(
         "this stops more than 500 schedules; further occurrences of any required ones, such as demo/"

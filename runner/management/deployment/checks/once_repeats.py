@@ -2,6 +2,7 @@
 
 import dataclasses
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from datetime import date
 from typing import Final
 
@@ -10,7 +11,7 @@ from msgspec.structs import replace
 
 from fencepost.models.definitions import Caution
 from fencepost.models.once import Once
-from fencepost.runner.calendar import next_run
+from fencepost.runner.calendar import BadExpression, next_run
 from fencepost.runner.calendar.due_twice import day_of
 from fencepost.runner.calendar.omitted_periods import is_whole_period, span_of
 from fencepost.runner.calendar.periods import times_within, unbounded
@@ -23,6 +24,8 @@ from fencepost.runner.ids import format_timestamp
 from fencepost.runner.local_dates import Dates, period_dates
 from fencepost.runner.management.deployment.checks.once_edits import Former, OnceEdit
 from fencepost.runner.management.deployment.findings import Code, Finding
+from fencepost.runner.management.forms.due_times import without_skips
+from fencepost.runner.planning.moves import upcoming
 from fencepost.runner.schedule_spec import After
 
 _REPEATS: Final = frozenset({Code.REPEATED_PERIOD, Code.SURPLUS_AFTER_MANUAL_RUN})
@@ -64,11 +67,24 @@ def _with_awaited_period(edit: OnceEdit, finding: Finding, days: Sequence[date])
     if finding.caution is None or finding.code not in _REPEATS or len(set(days)) != 1:
         return finding
     once = edit.once_on(days[0])
-    if once is None or edit.verdict_on(days[0]) not in {"waiting", "covered"}:
+    if once is None:
+        return finding
+    if edit.verdict_on(days[0]) not in {"waiting", "covered"} and not _waits_for_business_day(edit, once, days[0]):
         return finding
     caution = replace(finding.caution, dates=_format_period(once, days[0]))
     recorded = finding.recorded and replace(finding.recorded, caution=caution)
     return dataclasses.replace(finding, caution=caution, recorded=recorded)
+
+
+def _waits_for_business_day(edit: OnceEdit, once: Once, day: date) -> bool:
+    """Return whether an occurrence without a run survives the edit, and will hold the period of this date."""
+    if edit.row is None or edit.row.deleted_ms is not None or not (edit.row.spec.shift and edit.spec.shift):
+        return False
+    with suppress(BadExpression):  # the stored zone is not installed any more, and this apply may be the repair
+        first = next(without_skips(upcoming(edit.row, edit.now_ms)), None)
+        if first is not None and first.at_ms <= edit.now_ms:
+            return period_dates(once.per, day).includes(day_of(edit.calendar.timing, first.at_ms))
+    return False
 
 
 def note_done_period(edit: OnceEdit, reported: Sequence[Finding]) -> Iterator[Finding]:

@@ -47,6 +47,7 @@ from fencepost.runner.management.deployment.checks.surplus import (
 from fencepost.runner.management.deployment.findings import Code, Finding
 from fencepost.runner.management.forms import due_times
 from fencepost.runner.planning.moves import Placed
+from fencepost.runner.planning.replanning import taken_until_ms
 from fencepost.runner.schedule_spec import (
     After,
     AnyOf,
@@ -89,7 +90,18 @@ class Retiming:
 
     def scheduled_now_ms(self, head: Head) -> int:
         """Return the time that the calendars are compared at. It includes what `shift` has run ahead of its date."""
-        return head.now_ms if self.root is None else due_times.scheduled_now_ms(self.root, head.now_ms)
+        if self.root is None:
+            return head.now_ms
+        now_ms = due_times.scheduled_now_ms(self.root, head.now_ms)
+        if self.root.deleted_ms is not None:
+            return now_ms
+        # A later hour on a date that has moved is never planned, so it repeats nothing.
+        taken_ms = taken_until_ms(self.root, self.new, head, head.now_ms)
+        if taken_ms > now_ms and (following := next_run(self.old, now_ms)) is not None:
+            taken_ms = min(
+                taken_ms, following.at_ms - 1
+            )  # in another zone, that date can end after the next one begins
+        return max(now_ms, taken_ms)
 
 
 def read_retiming(
