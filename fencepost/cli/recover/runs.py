@@ -24,6 +24,7 @@ from fencepost.cli.recover.wording import (
     OVERRIDES,
     RESTORE_GUIDE,
     describe_answer,
+    describe_bulk_undo,
     describe_skip,
     describe_undo,
 )
@@ -284,8 +285,10 @@ class RunTopic:
             session.has_queued_work = True
             session.queued_runs += [run.run_id for run in runs]
             session.rerun_failures |= {run.run_id: run for run in runs if run.state == "Failed"}
+        elif len(runs) <= questions.MAX_PREVIEWED:
+            session.dialog.show(*describe_undo(*(run.run_id for run in runs)))
         else:
-            session.dialog.show(*describe_undo(runs[0].run_id if len(runs) == 1 else "RUN"))
+            session.dialog.show(*describe_bulk_undo(*self._work.filters, "--state", runs[0].state))
 
     def _report_refusals(self, results: Iterable[ItemResult]) -> set[str]:
         """Return the IDs of the runs for which the answer came too late."""

@@ -1,5 +1,6 @@
 """The texts that the questions on runs and on skipped occurrences share."""
 
+import shlex
 from collections.abc import Mapping
 from typing import Final
 
@@ -43,6 +44,14 @@ def describe_answer(answer: Answer) -> str:
     return "Queued to run" if answer.outcome is None else f"Recorded as {outcome_text(answer.outcome)}"
 
 
-def describe_undo(work: str) -> list[Part]:
-    """Return how to remove a resolution; see `review.undo_command`."""
-    return ["If that was a mistake:", ShellCommand(f"  {undo_command(work)}")]
+def describe_undo(*works: str) -> list[Part]:
+    """Return how to remove resolutions; see `review.undo_command`."""
+    return ["If that was a mistake:", *(ShellCommand(f"  {undo_command(each)}") for each in works)]
+
+
+def describe_bulk_undo(*filters: str) -> list[Part]:
+    """Return how to remove more resolutions than anyone would undo one at a time."""
+    return [
+        "If that was a mistake, preview the undo. It also matches work that was resolved earlier, so narrow it first:",
+        ShellCommand(f"  {undo_command(shlex.join(filters))} --dry-run"),
+    ]

@@ -96,6 +96,16 @@ def test_the_printed_commands_undo_each_resolution_and_the_summary_has_none():
     assert (minutes(site), outcomes(site)) == ([], [])
 
 
+@pytest.mark.parametrize("count", [4, 11])
+def test_the_printed_commands_undo_the_resolution_of_a_group(count):
+    site = failed_mails(["down"] * count)
+    person = Person(site.voter, *DONE, str(count))
+    assert outcomes(site) == ["done"] * count
+    for command in person.commands:
+        assert asyncio.run(site.cli(command.replace("TEXT", "slip").removesuffix(" --dry-run"))).code == 0
+    assert (mails(site), outcomes(site)) == ([], [])
+
+
 STEPS = (ATTEST, RUN, (*RUN, "3"))
 
 
