@@ -22,6 +22,7 @@ from tests.explore.simulate.pairs.oracle import Oracle as PairOracle
 from tests.explore.simulate.paydays.bank import Bank as PaydayBank
 from tests.explore.simulate.plan import Plan, draw
 from tests.explore.simulate.quiet import logs_silenced
+from tests.explore.simulate.recoveries.bank import Bank as RecoveryBank
 from tests.explore.simulate.retimings.oracle import Oracle as RetimingOracle
 from tests.explore.simulate.reverts.oracle import Oracle as RevertOracle
 from tests.explore.simulate.scenario import DRAW, run_plan
@@ -29,7 +30,7 @@ from tests.explore.simulate.shrink import kind_of, shrink
 from tests.explore.simulate.volumes.oracle import Oracle as VolumeOracle
 
 SEEDS = (2, *(pytest.param(seed, marks=pytest.mark.exhaustive) for seed in (10, 49)))
-LONG = ("bursts", "backlog", "alerts", "overload", "dates", "careless", "paydays")
+LONG = ("bursts", "backlog", "alerts", "overload", "dates", "careless", "paydays", "recoveries")
 SAVED_PLANS = [pytest.param(path, id=path.stem) for path in sorted(simulate.REGRESSIONS.glob("*.json"))]
 PLANTED_IN = {
     "operations": OperationsOracle,
@@ -42,6 +43,7 @@ PLANTED_IN = {
     "dates": DateOracle,
     "careless": Bank,
     "paydays": PaydayBank,
+    "recoveries": RecoveryBank,
     "reverts": RevertOracle,
     "pairs": PairOracle,
     "volumes": VolumeOracle,
