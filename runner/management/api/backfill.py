@@ -372,7 +372,7 @@ def _enumerate_occurrences(span: ScheduleRange, schedule: Schedule, reached_ms: 
             if each.at_ms > span.last_ms:
                 break
             if each.at_ms > reached_ms:
-                advice = _range_advice(schedule, reached_ms)
+                advice = _range_advice(schedule, each, reached_ms)
                 raise unprocessable(f"{format_timestamp(each.at_ms)} is not planned yet: {advice}", RangeInFuture)
             if len(times_ms) + len(unplanned) == MAX_WAITING:
                 raise too_many_occurrences(span, each.at_ms)
@@ -400,9 +400,11 @@ def _backfillable_schedule(db: sqlite3.Connection, body: BackfillBody) -> Schedu
     return row
 
 
-def _range_advice(schedule: Schedule, reached_ms: int) -> str:
-    """Return the fix to suggest for a backfill range that extends beyond `reached_ms`."""
+def _range_advice(schedule: Schedule, first: moves.Placed, reached_ms: int) -> str:
+    """Return the fix to suggest for a backfill range that extends beyond `reached_ms`, to the occurrence `first`."""
     until = f"end at or before {format_timestamp(reached_ms)}"
+    if schedule.enabled and first.due_ms != first.at_ms:
+        return f"it is shifted to {format_timestamp(first.due_ms)}, so wait until then, or {until}"
     return until if schedule.enabled else f"{until}, or enable the schedule first"
 
 

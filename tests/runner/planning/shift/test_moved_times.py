@@ -114,7 +114,9 @@ async def test_an_occurrence_without_a_business_day_delays_no_other():
 async def test_a_backfill_and_a_resolution_judge_the_past_by_the_moved_time():
     waiting, missed = await Payroll.declared(NEXT), await Payroll.declared(PREVIOUS, PAYSLIPS)
     waiting.live_until("01-25 12:00")
-    assert (await waiting.in_range("backfill", "01-25", force=True))["status"] == 422
+    refusal = await waiting.in_range("backfill", "01-25", force=True)
+    assert refusal["status"] == 422
+    assert "it is shifted to 2026-01-26T09:00:00Z" in refusal["detail"]
     assert (await waiting.in_range("resolve/range", "01-25", outcome="done"))["status"] == 409
     waiting.live_until("02-01")
     assert waiting.payments == [("01-25", "01-26")]
