@@ -22,6 +22,7 @@ from fencepost.runner.checkpoint.records import RunState, Schedule, SkipRange
 from fencepost.runner.checkpoint.states.occurrence import DELIBERATE
 from fencepost.runner.checkpoint.tables import coverage, queries
 from fencepost.runner.checkpoint.tables.transaction import Commit
+from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.advice.dependant_backfills import backfills_after, response_fields
 from fencepost.runner.management.advice.max_runs_warning import uncounted_work_warnings
 from fencepost.runner.management.advice.ports import UNSENT
@@ -38,7 +39,8 @@ from fencepost.runner.management.api.request_kinds import (
     Steps,
     after_yield,
 )
-from fencepost.runner.planning.moves import due_until_ms, placements
+from fencepost.runner.management.forms.advice import Advice
+from fencepost.runner.planning.moves import due_until_ms, placements, upcoming
 
 
 def parse(body: ResolveRangeBody, principal: Principal) -> ParsedRequest:
@@ -99,6 +101,8 @@ def _read_records(
         with suppress(BadExpression):  # `_calendar_times` reports it
             op = replace(op, due_until_ms=due_until_ms(schedule, commit.now_ms))
     dry_run(commit, op, principal, check_range)  # so that the calendar is not searched for a range that is refused
+    if op.outcome != UNDO:
+        _refuse_waiting_occurrence(schedule, span, commit.now_ms)
     within = (span.first_ms, span.last_ms, MAX_WAITING + 1)
     skips = coverage.skips_within(db, schedule.schedule_id, *within)
     # A dependant has the times of the schedule at the start of its chain, including those of that one's former triggers.
@@ -119,6 +123,23 @@ def _read_records(
         return Read(partial(finish, op=complete), needs_commit=True)
 
     return build()
+
+
+def _refuse_waiting_occurrence(schedule: Schedule, span: ScheduleRange, now_ms: int) -> None:
+    """Refuse an occurrence that waits for its business day, as the state machine would, but with advice that fits."""
+    if not schedule.spec.shift or schedule.deleted_ms is not None or schedule.reached_max_runs:
+        return
+    with suppress(BadExpression):  # `_calendar_times` reports it
+        first = next(upcoming(schedule, now_ms), None)
+        if first is None or first.skipped is not None or not span.first_ms <= first.at_ms <= span.last_ms:
+            return
+        at, due = format_timestamp(first.at_ms), format_timestamp(first.due_ms)
+        advice = Advice(
+            f"the occurrence of {at} is shifted to {due}, and only past occurrences can be resolved",
+            "choose an earlier end; to keep it from running, use {}",
+            f"fencepost disable {schedule.spec.qualified_name} --until {format_timestamp(first.due_ms + 1_000)}",
+        )
+        raise refusal_problem("not_planned", {"scheduled_for": at}, advice)
 
 
 def _times_outside_skips(

@@ -301,6 +301,16 @@ async def test_recover_gives_the_shifted_time_of_a_run():
     assert f"shifted to {FRIDAY}" in person.screen
 
 
+async def test_the_pause_that_resolve_advises_skips_only_the_waiting_payday():
+    desk = await Desk.declared(NEXT)
+    desk.live_until("01-25 12:00")
+    refusal = await desk.cli(f"resolve demo/tick --from {SUNDAY} --to {SUNDAY} --done --because paid")
+    assert f"is shifted to {MONDAY}" in refusal.err
+    await desk.printed(re.search("`fencepost (disable [^`]+)`", refusal.err)[1])
+    desk.live_until("02-26")
+    assert (desk.payments, desk.outstanding()) == ([("02-25", "02-25")], {})
+
+
 async def test_a_trigger_does_not_blame_the_clock_for_an_early_payment():
     desk = await Desk.declared(PREVIOUS, cron="0 9 1 * *", since="01-10", **MONTHLY)
     desk.live_until("01-30 12:00")
