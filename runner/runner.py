@@ -159,7 +159,7 @@ class Runner:
                 pools=contact.pools,
                 denied_pools=contact.denied_pools,
                 listed_pools=contact.listed_pools,
-                places=contact.places,
+                slot_limits=contact.slot_limits,
                 taken=contact.taken,
                 resources=contact.resources,
                 host=contact.host,

@@ -1,7 +1,11 @@
-"""Reports for the ledgers that exited instances left on a shared volume.
+"""Lets a running worker report the results of workers that have exited, if they shared a volume with it.
+
+Several instances of a worker can keep their ledgers on one volume. When a deployment scales down or replaces one, its
+ledger may still hold unreported results, or jobs that are running. The remaining instances scan for such ledgers.
 
 Adopting a ledger is a restart that takes no work: a new incarnation locks it, recovers its rows and polls under its
-name (`Worker.run_adopted`). It unlocks the ledger once nothing is left to follow or report, or a start recalls it.
+name (`Worker.run_adopted`). It unlocks the ledger once nothing is left to follow or report, or its own worker
+restarts.
 """
 
 import asyncio
@@ -71,7 +75,7 @@ class WorkerFactory(Protocol):
 class _Unused:
     """Since when a ledger has been unused at this start count, and its need as of the last check."""
 
-    life: int
+    start_count: int
     since_s: float
     check_at_s: float = float("-inf")
     need: Need | None = None
@@ -145,8 +149,8 @@ class AdoptedLedgers:
             if isinstance(content, Unfit):
                 self._postpone(folder, content)
             elif content.cluster_id == self._own.lineage.cluster_id:
-                is_same = folder in known and known[folder].life == content.life
-                unused = self._unused[folder] = known[folder] if is_same else _Unused(content.life, now_s)
+                is_same = folder in known and known[folder].start_count == content.start_count
+                unused = self._unused[folder] = known[folder] if is_same else _Unused(content.start_count, now_s)
                 if now_s >= unused.check_at_s:
                     unused.need, unused.check_at_s = self._assess(folder, content), now_s + HOST_CHECK_INTERVAL_S
                 if unused.need is not None and now_s - unused.since_s >= unused.need.value:

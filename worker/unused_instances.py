@@ -113,7 +113,7 @@ class UnusedInstances:
         sender = Incarnation(
             worker=ledger.worker,
             ledger=ledger.id,
-            life=ledger.life,
+            start_count=ledger.start_count,
             lineage=ledger.lineage,
             randomness=self._randomness,
         )

@@ -75,7 +75,7 @@ class Worker:
     def __init__(
         self,
         *,
-        places: Places,
+        slots: Places,
         ledger: Ledger,
         engine: HostEngine,
         admission: Admission,
@@ -101,13 +101,13 @@ class Worker:
     ) -> None:
         """Create the worker for an open ledger, which the caller closes after `run`.
 
-        It fills the slots in `places` (1 to `MAX_SLOTS`, or ValueError) with work from `pools` of the kinds in `serves`
+        It fills its `slots` (1 to `MAX_SLOTS`, or ValueError) with work from `pools` of the kinds in `serves`
         (None: all). At shutdown it waits for work, or with `hands_over` leaves what outlives it to its successor.
         """
-        _check_slot_count(places.total)
+        _check_slot_count(slots.total)
         me = _new_incarnation(ledger, randomness)
         self.incarnation, self._ledger, self._engine, self._timing, self._host = me.id, ledger, engine, timing, host
-        self._live, self._occupied, self._in_reserve = dict[Key, ActiveAttempt](), Occupancy(places), set[Key]()
+        self._live, self._occupied, self._in_reserve = dict[Key, ActiveAttempt](), Occupancy(slots), set[Key]()
         self._attempt_finished, self._drain_requested = asyncio.Event(), asyncio.Event()
         self.plan, self._siblings = plan_shutdown(timing, Stopping.PROCESS, hands_over=hands_over), siblings
         self._hands_over, self._output_log, self._output_retention = hands_over, output_log, output_retention
@@ -138,7 +138,7 @@ class Worker:
 
     @cached_property
     def _offers(self) -> ReservedOffers:
-        slots = self._occupied.places.total
+        slots = self._occupied.slot_limits.total
         return ReservedOffers(self._context, slots, start_if_fits=self._start_offer, on_granted=self._on_offer_granted)
 
     def _create_reporter(self, admission: Admission, backoff: Backoff) -> Reporter:
@@ -543,7 +543,11 @@ def _check_slot_count(count: int) -> None:
 def _new_incarnation(ledger: Ledger, randomness: Randomness) -> Incarnation:
     """Return an incarnation of the ledger's worker with a new random ID."""
     return Incarnation(
-        worker=ledger.worker, ledger=ledger.id, life=ledger.life, lineage=ledger.lineage, randomness=randomness
+        worker=ledger.worker,
+        ledger=ledger.id,
+        start_count=ledger.start_count,
+        lineage=ledger.lineage,
+        randomness=randomness,
     )
 
 

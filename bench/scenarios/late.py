@@ -74,7 +74,7 @@ def fill(db: sqlite3.Connection, runs: int) -> int:
 def _time_search_ms(db: sqlite3.Connection, now_ms: int) -> float:
     start_s = time.process_time()
     for _ in range(REPEATS):
-        suspects = slices.complete(db, late_search.scan_suspects(None, now_ms, FreezeDeadlines()))
+        suspects = slices.complete(db, late_search.scan_possibly_late_work(None, now_ms, FreezeDeadlines()))
         found = [late_search.find(db, each, now_ms) for each in suspects]
         if [each is not None and each.has_more for each in found] != [True, True]:
             raise Failed(f"the search found {found}")

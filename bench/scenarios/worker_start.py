@@ -44,11 +44,11 @@ def run(folder: Path, rows: int, rounds: int) -> None:
         sizes = {name: (path / "ledger.db").stat().st_size for name, path in ledgers.items()}
         data_dir.rename(folder / "original")
         times_s: dict[str, list[float]] = {name: [] for name in ledgers}
-        lives = count(10, 10)
+        start_counts = count(10, 10)
         for _ in range(rounds):
             for name, path in ledgers.items():
                 path.rename(data_dir)
-                set_start_counter(data_dir, next(lives))
+                set_start_counter(data_dir, next(start_counts))
                 times_s[name].append(time_start(voters))
                 data_dir.rename(path)
                 print_progress(f"{name}: {times_s[name][-1]:.2f} s")
@@ -75,10 +75,10 @@ def copy_with_rows(source: Path, target: Path, rows: int, full_rows: int) -> Non
         db.execute("PRAGMA journal_mode = WAL")
 
 
-def set_start_counter(data_dir: Path, life: int) -> None:
+def set_start_counter(data_dir: Path, start_count: int) -> None:
     """Make a ledger the newest copy. The owner makes an older one wait until the previous worker is out of contact."""
     with closing(sqlite3.connect(data_dir / "ledger.db")) as db, db:
-        db.execute("UPDATE ledger SET value = ? WHERE name = 'life'", (str(life),))
+        db.execute("UPDATE ledger SET value = ? WHERE name = 'life'", (str(start_count),))
         update_metadata_checksum(db)
 
 

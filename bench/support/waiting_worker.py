@@ -139,7 +139,7 @@ async def _run_worker(kind: str, count: int, url: str) -> None:
     calls = TaskEngine(signatures(registered()), clock, folder)
     async with RemoteEngine(SecretFiles(folder), networks=[ip_network("127.0.0.0/8")], clock=clock) as remote:
         worker = Worker(
-            places=Places(count),
+            slots=Places(count),
             ledger=ledger,
             engine=Engines(calls, {"task": calls, "remote": remote}),
             admission=owner,

@@ -328,7 +328,7 @@ def load_worker(path: Path, overrides: WorkerOverrides | None = None) -> WorkerC
     for i, pool in enumerate(form.pools or ()):
         _check_name(file, ("pools", i), pool)
     serves = served_kinds(file, form.serves, form.kubernetes)
-    places = parse_slots(file, form.slots, form.pools, serves)
+    slots = parse_slots(file, form.slots, form.pools, serves)
     timing = parse_timing(file, form.timing, WorkerTiming)
     if timing.poll_wait_s > MAX_POLL_S:
         raise file.error_at(("timing", "poll_wait_s"), f"timing.poll_wait_s must be at most {MAX_POLL_S:g}")
@@ -343,7 +343,7 @@ def load_worker(path: Path, overrides: WorkerOverrides | None = None) -> WorkerC
     return WorkerConfig(
         name=form.name,
         pools=None if form.pools is None else frozenset(form.pools),
-        slots=places,
+        slots=slots,
         data_dir=overrides.data_dir or resolve_path(file, ("data_dir",), form.data_dir),
         admission_urls=urls,
         token=load_token(credential),

@@ -71,7 +71,7 @@ class AdoptedWorkers:
             if "pod" in kinds and (pods := await enter(open_pod_engine(config, ledger.id, folder, clock))):
                 others["pod"] = pods
             yield Worker(
-                places=config.slots,
+                slots=config.slots,
                 ledger=ledger,
                 engine=self._engines(folder, others),
                 admission=self.admission.as_instance(folder.name),

@@ -211,7 +211,7 @@ def _assemble(setup: WorkerSetup, engine: HostEngine, admission: HttpAdmission, 
         unused_output = UnusedOutput(folder, ledger, clock, randomness)
         siblings = AdoptedWorkers(config, admission, setup.host, clock, randomness).beside(folder, ledger)
     return Worker(
-        places=config.slots,
+        slots=config.slots,
         ledger=ledger,
         engine=engine,
         admission=admission,

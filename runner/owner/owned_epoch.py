@@ -1,4 +1,8 @@
-"""The owner's in-memory state. Each epoch starts empty, so stale state cannot affect a decision."""
+"""Everything that the owner remembers between turns, and how a committed operation updates it.
+
+None of it is replicated. It is gathered in one object so that losing ownership discards all of it at once: each epoch
+starts empty, and stale state cannot affect a decision. The fields are grouped by the step of a turn that uses them.
+"""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
@@ -111,19 +115,19 @@ class OwnedEpoch:
     retention: RetentionScan
     backlogs: Backlogs
     first_head: Head
-    workers: WorkerRegistry = field(default_factory=WorkerRegistry)
-    congestion: Congestion = field(default_factory=Congestion)
-    outputs: OutputRequests = field(default_factory=OutputRequests)
-    untracked_pods: UntrackedPods = field(default_factory=UntrackedPods)
-    checked_attempts: Sequence[Attempt] = ()
-    attempt_timers: dict[AttemptKey, StateTimer] = field(default_factory=dict)
-    fire_times: NextFireTimes = field(init=False)
+
+    # Committing commands
     history: EpochHistory = field(init=False)
     time_estimate: TimeEstimate | None = None
     quarantine: Quarantine = field(default_factory=Quarantine)
     batch_limit: int = MIN_BATCH_OPS
     cluster_version: int = 1
-    unreported_runs: set[str] = field(default_factory=set)
+
+    # Planning runs
+    fire_times: NextFireTimes = field(init=False)
+    next_job_ms: int | None = None
+
+    # Assigning runs to workers
     scan_cursors: Mapping[Kind, ScanCursor] = field(default_factory=dict)
     delivery_cursor: EndpointKey | None = None
     notification_cursors: tuple[ScanCursor, EndpointKey | None] = (ScanCursor(), None)
@@ -133,11 +137,23 @@ class OwnedEpoch:
     stranded: StrandedWatch = field(default_factory=StrandedWatch)
     last_claims: dict[str, int] = field(default_factory=dict)
     turnover: Turnover = field(default_factory=Turnover)
+
+    # Following workers and their attempts
+    workers: WorkerRegistry = field(default_factory=WorkerRegistry)
+    congestion: Congestion = field(default_factory=Congestion)
+    outputs: OutputRequests = field(default_factory=OutputRequests)
+    untracked_pods: UntrackedPods = field(default_factory=UntrackedPods)
+    unreported_runs: set[str] = field(default_factory=set)
+    checked_attempts: Sequence[Attempt] = ()
+    attempt_timers: dict[AttemptKey, StateTimer] = field(default_factory=dict)
     deadline_check_mono_s: float = 0.0
     silence_unchecked: bool = False
+
+    # Pruning history
     prune_keys_at_s: float = 60.0
     prunes_from_ms: int = 0
-    next_job_ms: int | None = None
+
+    # Giving up ownership
     winding_down: bool = False
     draining_attempts: int | None = None
     ended: bool = False

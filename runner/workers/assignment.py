@@ -98,11 +98,11 @@ def worker_capacity(
         attempt = None if key in contact.reported else attempts[contact.worker].get(key)
         if attempt is not None and attempt.incarnation == contact.incarnation and not attempt.unresolved:
             capacity.occupy_slot(attempt.kind, attempt.authority, exempt=bool(attempt.exempt))
-    if open_here and contact.places is not None:
+    if open_here and contact.slot_limits is not None:
         # A worker states a slot as free before its result is recorded. Refilled that early, the slot would have two
         # open permits, and losing the host would leave more Unknown runs than it has slots.
         unrecorded = open_here.count_in_slots(contact.incarnation, without=results)
-        capacity.free = min(capacity.free, contact.places.total - unrecorded)
+        capacity.free = min(capacity.free, contact.slot_limits.total - unrecorded)
     return capacity if capacity.free > 0 or capacity.reserve > 0 else None
 
 

@@ -43,7 +43,7 @@ def run_filters(capacities: Sequence[WorkerCapacity], pools: Mapping[str, Pool])
     One scan normally covers all kinds. If a worker has per-kind limits, each kind is scanned separately, so that one
     kind's backlog cannot hide another's runs.
     """
-    if any(each.occupied is not None and each.occupied.places.kinds for each in capacities):
+    if any(each.occupied is not None and each.occupied.slot_limits.kinds for each in capacities):
         return {kind: _build_filter((kind,), capacities, pools) for kind in _RUNS}
     return {"command": _build_filter(_RUNS, capacities, pools)}
 

@@ -35,7 +35,7 @@ class Contact:
         mono_s: monotonic time of the poll.
         since_s: served time of this incarnation's first poll.
         revoked: a token of its credential was revoked since the poll, so the next process to poll gets the name.
-        places: its slot limits; None if it reports only the free count in `slots`.
+        slot_limits: its slot limits; None if it reports only the free count in `slots`.
         taken: its occupied slots.
         reserve: its free slots that only notifications may use.
         leaves: it is shutting down gracefully.
@@ -56,7 +56,7 @@ class Contact:
     namespaces: frozenset[str] | None
     incarnation: str
     ledger: str
-    life: int
+    start_count: int
     number: int
     epoch: int
     slots: int
@@ -69,7 +69,7 @@ class Contact:
     serves: frozenset[str] | None = None
     tasks: Mapping[str, TaskForm] = field(default_factory=dict)
     known: bool = True
-    places: Places | None = None
+    slot_limits: Places | None = None
     taken: Sequence[Taken] = ()
     reserve: int = 0
     leaves: bool = False
@@ -95,9 +95,9 @@ class Contact:
 
     def occupancy(self) -> Occupancy | None:
         """Return slot use by kind and pool; None if the worker has only an overall limit."""
-        if self.places is None or not (self.places.kinds or self.places.pools):
+        if self.slot_limits is None or not (self.slot_limits.kinds or self.slot_limits.pools):
             return None
-        return Occupancy(self.places, self.taken)
+        return Occupancy(self.slot_limits, self.taken)
 
     @property
     def offers_last_slot(self) -> bool:
@@ -107,7 +107,7 @@ class Contact:
 
     def slot_group(self, kind: Kind, pool: str) -> SlotGroup:
         """Return the kind and pool whose slot limits apply; each is None if it has no separate limit."""
-        return (None, None) if self.places is None else self.places.group_of(kind, pool)
+        return (None, None) if self.slot_limits is None else self.slot_limits.group_of(kind, pool)
 
     def can_launch(self, kind: Kind) -> bool:
         """Whether the worker can launch this kind. For tasks, it must have at least one."""

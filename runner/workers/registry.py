@@ -50,7 +50,7 @@ class WorkerContact:
         pools: the pools that it serves; None for all.
         denied_pools: pools that it lists but its credential does not allow.
         listed_pools: the pools to which its configuration restricts it, if any.
-        places: its slot limits, if reported.
+        slot_limits: its slot limits, if reported.
         taken: its occupied slots.
         namespaces: its credential's namespaces; None for all.
     """
@@ -60,7 +60,7 @@ class WorkerContact:
     last_contact_s: float
     takes_nothing: bool = False
     pools: frozenset[str] | None = None
-    places: Places | None = None
+    slot_limits: Places | None = None
     taken: Sequence[Taken] = ()
     denied_pools: frozenset[str] = frozenset()
     listed_pools: frozenset[str] | None = None
@@ -200,7 +200,7 @@ class WorkerRegistry:
             namespaces=namespaces,
             incarnation=poll.incarnation,
             ledger=poll.ledger,
-            life=poll.life,
+            start_count=poll.life,
             number=poll.number,
             epoch=poll.epoch,
             slots=free.slots,
@@ -213,7 +213,7 @@ class WorkerRegistry:
             serves=None if poll.serves is None else frozenset(poll.serves),
             extensions=supported_extensions().intersection(poll.extensions),
             tasks=tasks,
-            places=poll.places,
+            slot_limits=poll.places,
             taken=free.taken,
             reserve=free.reserve,
             leaves=poll.leaves,
@@ -268,9 +268,9 @@ class WorkerRegistry:
     def record_started_offers(self, worker: str, number: int, started: Sequence[Attempt]) -> None:
         """Count the slots that message `number` gave as free, and that its own permit requests have taken."""
         contact = self._contacts.get(worker)
-        if contact is None or contact.update_number != number or contact.places is None:
+        if contact is None or contact.update_number != number or contact.slot_limits is None:
             return
-        occupied = Occupancy(contact.places, contact.taken)
+        occupied = Occupancy(contact.slot_limits, contact.taken)
         for attempt in started:
             occupied.add(attempt.kind, attempt.authority)
         slots = max(contact.slots - len(started), 0)
@@ -481,13 +481,13 @@ def _refuse_unless_later(previous: Contact, poll: Poll, contact_s: float) -> Non
         f"If that process has exited, the name is free within {contact_s:g} s;"
         " otherwise give each process its own worker name and data directory"
     )
-    if poll.ledger != previous.ledger or poll.life == previous.life:
+    if poll.ledger != previous.ledger or poll.life == previous.start_count:
         whose = "a copy of this worker's ledger" if poll.ledger == previous.ledger else "a different ledger"
         raise IncarnationRefused(
             f"another process is connected as {previous.worker}: incarnation {previous.incarnation}, with {whose}."
             f" {fix}"
         )
-    if poll.life < previous.life:
+    if poll.life < previous.start_count:
         raise IncarnationRefused(
             f"incarnation {poll.incarnation} of {previous.worker} was superseded by a later start with the same ledger."
             f" {fix}"

@@ -47,9 +47,14 @@ class WorkerGroups:
 
 def _offer_key(contact: Contact, forms: frozenset[TaskForm]) -> Hashable:
     """Return all that `assignment.can_run` and `WorkerCapacity` read, except what only a retry depends on."""
-    places, table = contact.places, None
-    if places is not None and (places.kinds or places.pools):
-        table = places.other, tuple(places.kinds.items()), tuple(places.pools.items()), tuple(contact.taken)
+    slot_limits, table = contact.slot_limits, None
+    if slot_limits is not None and (slot_limits.kinds or slot_limits.pools):
+        table = (
+            slot_limits.other,
+            tuple(slot_limits.kinds.items()),
+            tuple(slot_limits.pools.items()),
+            tuple(contact.taken),
+        )
     accepted = contact.pools, contact.namespaces, contact.serves, contact.extensions, contact.users, forms
     return contact.slots, contact.reserve, contact.leaves, contact.takes_nothing, table, accepted
 

@@ -174,8 +174,8 @@ class BusyOwner(FakeOwner):
         mixed = Places(10, {"command": 8, "remote": 2_000}, {"gpu": 1})
         taken = [Taken("command", "default", 7), Taken("command", "gpu", 1), Taken("remote", "default", 1_204)]
         return [
-            WorkerContact("worker1", "a4c1e7", 0.8, places=mixed, taken=taken),
-            WorkerContact("worker3", "77d0aa", 2.4, takes_nothing=True, places=Places(8)),
+            WorkerContact("worker1", "a4c1e7", 0.8, slot_limits=mixed, taken=taken),
+            WorkerContact("worker3", "77d0aa", 2.4, takes_nothing=True, slot_limits=Places(8)),
         ]
 
 

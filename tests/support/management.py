@@ -248,7 +248,7 @@ class FakeOwner:
         """Return one fixed worker with some slots in use."""
         places = Places(8, {"remote": 2_000}, {"gpu": 1})
         taken = [Taken("command", "gpu", 1), Taken("webhook", "default", 2), Taken("remote", "default", 7)]
-        return [WorkerContact("w1", "a4", 1.23456, places=places, taken=taken)]
+        return [WorkerContact("w1", "a4", 1.23456, slot_limits=places, taken=taken)]
 
     async def read_output(
         self, _worker: str, of: tuple[str, int], stream: str, offset: int, *, back: bool = False

@@ -134,5 +134,5 @@ def voters(*, bad: bool, driver: PayoutsDriver | None = None) -> tuple[Voter, Vo
     for voter in found:
         voter.node.clocks = lambda: tuple(PeerClock(f"node{n}", incident.NOW_MS, 0.0) for n in (1, 2, 3))
         object.__setattr__(voter.management, "bearers", bearers_with_workers(*WORKERS))
-        voter.owner.workers = lambda: [WorkerContact(name, "a4c1e7", 0.8, places=Places(8)) for name in connected]
+        voter.owner.workers = lambda: [WorkerContact(name, "a4c1e7", 0.8, slot_limits=Places(8)) for name in connected]
     return found

@@ -309,7 +309,7 @@ class World:
         ledger = self.open()
         try:
             yield Worker(
-                places=Places(slots) if isinstance(slots, int) else slots,
+                slots=Places(slots) if isinstance(slots, int) else slots,
                 ledger=ledger,
                 engine=Engines(self, {"webhook": FakeWebhookEngine(self)}),
                 admission=self,

@@ -243,7 +243,7 @@ class Poller:
         if self._has_inherited_offers():
             slots = 0  # their rows would block new claims of the same runs, and their fences would close those
         update = SlotUpdate(me.id, me.ledger, slots, min(self._handler.free_reserve, at_most), self._occupied.taken)
-        if self.owner_makes_offers and self._occupied.places.total <= MAX_OFFERS:
+        if self.owner_makes_offers and self._occupied.slot_limits.total <= MAX_OFFERS:
             # No poll follows the start of an offer, so the owner would count its slot a second time.
             unlisted = [AttemptRef(*key) for key in self._handler.live if not self._listing.is_listed(key)]
             update = replace(update, unlisted=unlisted[:MAX_ITEMS])
@@ -406,7 +406,7 @@ class Poller:
             version=VERSION,
             incarnation=self._incarnation.id,
             ledger=self._incarnation.ledger,
-            life=self._incarnation.life,
+            life=self._incarnation.start_count,
             number=stated.number,
             epoch=self._incarnation.epoch,
             slots=stated.update.slots,
@@ -419,7 +419,7 @@ class Poller:
             serves=self._serves,
             tasks=self._tasks,
             since=since,
-            places=self._occupied.places,
+            places=self._occupied.slot_limits,
             taken=stated.update.taken,
             leaves=self._closing.is_set(),
             extensions=sorted(supported_extensions()),
@@ -481,7 +481,7 @@ class Poller:
 
     def _may_conflict_with_offers(self, claims: Sequence[Claim]) -> bool:
         """Return whether a claim lacks a slot or is live, as when it overtakes the denial of the offer that it replaces."""
-        if self._occupied.places.total > MAX_OFFERS:
+        if self._occupied.slot_limits.total > MAX_OFFERS:
             return False
         if any((claim.binding.run_id, claim.binding.attempt) in self._handler.live for claim in claims):
             return True

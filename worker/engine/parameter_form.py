@@ -1,4 +1,8 @@
-"""Describes a parameter to the owner, given the JSON Schema of its type."""
+"""Converts the JSON Schema of a task's parameter into the description that the worker sends in its polls.
+
+The owner cannot import a task. It uses these descriptions to refuse a job or schedule whose arguments no worker accepts,
+before anything runs. `worker/protocol/task_form.py` defines their form.
+"""
 
 import json
 from collections.abc import Iterator, Mapping

@@ -89,7 +89,7 @@ class OpenLedgerFile:
     Attributes:
         locks: descriptors that lock the directory until they are closed.
         ledger_id: a random ID, generated when the file was created.
-        life: the start counter, including this start.
+        start_count: the start counter, including this start.
         lineage: the ledger's cluster, and its generation, which rises with each restore from a backup.
         witnessed: the latest position seen in that generation's history. It exposes voters that were reverted.
         unanswered: rows without a final acknowledgement, by run ID (and so by time) and attempt.
@@ -99,7 +99,7 @@ class OpenLedgerFile:
     db: sqlite3.Connection
     locks: list[int]
     ledger_id: str
-    life: int
+    start_count: int
     lineage: Lineage
     witnessed: Witnessed
     unanswered: Sequence[LedgerRow]
@@ -418,7 +418,7 @@ def _initialize_and_load(
         db=db,
         locks=locks,
         ledger_id=metadata["id"],
-        life=int(metadata["life"]),
+        start_count=int(metadata["life"]),
         lineage=lineage,
         witnessed=by_generation.get(lineage.generation, Witnessed()),
         unanswered=unanswered,

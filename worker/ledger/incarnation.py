@@ -20,19 +20,19 @@ class Incarnation:
     Attributes:
         id: 32 random hex digits, new at each start.
         ledger: the ledger's ID.
-        life: the ledger's start counter.
+        start_count: the ledger's start counter.
         worker: the worker's name.
         epoch: the owner epoch of the latest reply; initially 0.
         lineage: the cluster and highest generation stored in the ledger; sent with every message.
     """
 
-    def __init__(self, *, worker: str, ledger: str, life: int, lineage: Lineage, randomness: Randomness) -> None:
+    def __init__(self, *, worker: str, ledger: str, start_count: int, lineage: Lineage, randomness: Randomness) -> None:
         # The ID is never reused. A restarted process with the same ID could use its predecessor's permits, and recovery
         # would mistake the predecessor's unfinished attempts for its own.
         self.id = random_id(randomness)
         self.worker = worker
         self.ledger = ledger
-        self.life = life
+        self.start_count = start_count
         self.epoch = 0
         self.lineage = lineage
         self._numbers = count(1)

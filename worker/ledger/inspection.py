@@ -46,12 +46,12 @@ class UnusedLedger:
     """What a ledger held while no process had it.
 
     Attributes:
-        life: its start counter. If that is the same at the next read, no process has opened the ledger in between.
+        start_count: its start counter. If that is the same at the next read, no process has opened the ledger in between.
         lost: the lost rows that have no outcome.
     """
 
     cluster_id: str
-    life: int
+    start_count: int
     unanswered: Sequence[LedgerRow]
     lost: Sequence[LedgerRow]
 
@@ -92,7 +92,7 @@ def read_unused_ledger(data_dir: Path, worker: str) -> UnusedLedger | None:
             lost = _select_intact_rows(db, "state = 'lost'")
         return UnusedLedger(
             cluster_id=metadata["cluster_id"],
-            life=int(metadata["life"]),
+            start_count=int(metadata["life"]),
             unanswered=unanswered,
             lost=[row for row in lost if row.outcome is None],
         )

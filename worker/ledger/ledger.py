@@ -78,7 +78,7 @@ class Ledger:
     Attributes:
         id: 32 random hex digits, generated when the file was created.
         worker: the name of the worker that owns the ledger.
-        life: the start counter, including this start; it orders incarnations.
+        start_count: the start counter, including this start; it orders incarnations.
         lineage: the ledger's cluster and the highest generation seen.
         witnessed: the history seen in that generation. It is on disk before any launch that follows from it.
         retention: compacts and deletes acknowledged rows.
@@ -88,7 +88,7 @@ class Ledger:
         """Take over an opened ledger file and its locks."""
         self.id = file.ledger_id
         self.worker = worker
-        self.life = file.life
+        self.start_count = file.start_count
         self._clock = clock
         self._locks = file.locks  # shared, so that a lock which `file.close` has closed is not closed again
         # A forked child that kept the locks could outlive this process, and lock its successor out.

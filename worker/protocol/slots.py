@@ -59,14 +59,14 @@ class Taken(Struct, frozen=True):
 
 
 class Occupancy:
-    """Holds a worker's slot limits (`places`) and counts its active attempts by kind and pool, to find free slots."""
+    """Holds a worker's slot limits and counts its active attempts by kind and pool, to find free slots."""
 
-    __slots__ = ("_by_kind", "_by_pool", "_counts", "_reserved", "_unreserved_by_kind", "places")
+    __slots__ = ("_by_kind", "_by_pool", "_counts", "_reserved", "_unreserved_by_kind", "slot_limits")
 
-    def __init__(self, places: Places, taken: Iterable[Taken] = ()) -> None:
+    def __init__(self, slot_limits: Places, taken: Iterable[Taken] = ()) -> None:
         """Count the `taken` slots, which may exceed the limit if that was lowered while work was running."""
-        self.places = places
-        self._reserved = sum(places.pools.values())
+        self.slot_limits = slot_limits
+        self._reserved = sum(slot_limits.pools.values())
         self._counts = Counter[tuple[str, str]]()
         self._by_kind = Counter[str | None]()
         self._by_pool = Counter[str | None]()
@@ -82,24 +82,26 @@ class Occupancy:
     @property
     def total_free(self) -> int:
         """The number of free slots across all kinds."""
-        return sum(max(0, self.places.of_kind(kind) - self._by_kind[kind]) for kind in (*self.places.kinds, None))
+        return sum(
+            max(0, self.slot_limits.of_kind(kind) - self._by_kind[kind]) for kind in (*self.slot_limits.kinds, None)
+        )
 
     @property
     def free_by_group(self) -> dict[SlotGroup, int]:
         """The free slots of each (kind, pool) pair; None stands for those without dedicated slots."""
-        kinds, pools = (*self.places.kinds, None), (*self.places.pools, None)
+        kinds, pools = (*self.slot_limits.kinds, None), (*self.slot_limits.pools, None)
         return {(kind, pool): max(self._free_in_group((kind, pool)), 0) for kind in kinds for pool in pools}
 
     def copy(self) -> Self:
-        return type(self)(self.places, self.taken)
+        return type(self)(self.slot_limits, self.taken)
 
     def free(self, kind: str, pool: str) -> int:
         """Return how many more attempts of this kind and pool fit; zero or less if none does."""
-        return self._free_in_group(self.places.group_of(kind, pool))
+        return self._free_in_group(self.slot_limits.group_of(kind, pool))
 
     def add(self, kind: str, pool: str, count: int = 1) -> None:
         """Occupy slots, or release them if `count` is negative."""
-        of_kind, of_pool = self.places.group_of(kind, pool)
+        of_kind, of_pool = self.slot_limits.group_of(kind, pool)
         self._counts[kind, pool] += count
         self._by_kind[of_kind] += count
         self._by_pool[of_pool] += count
@@ -112,9 +114,9 @@ class Occupancy:
         Pools without dedicated slots share the kind's limit minus all pool reservations, but at least one slot.
         """
         kind, pool = group
-        limit = self.places.of_kind(kind)
+        limit = self.slot_limits.of_kind(kind)
         if pool is None:
             pool_free = max(limit - self._reserved, 1) - self._unreserved_by_kind[kind]
         else:
-            pool_free = self.places.pools[pool] - self._by_pool[pool]
+            pool_free = self.slot_limits.pools[pool] - self._by_pool[pool]
         return min(limit - self._by_kind[kind], pool_free)

@@ -1,4 +1,8 @@
-"""Describes required work that has no result yet: what is late, and what no rule would page for.
+"""Builds two fields of the status: `late` and `unpaged_namespaces`.
+
+Required work is late if it is unfinished after its `required_within`. `late_search.py` finds that work, this module says
+what each group of it waits for, and `fencepost/conditions/late.py` words the alert. A namespace is unpaged if it has
+required work, and no notification rule would report it.
 
 Pages are replicated, so these lists stay empty until the cluster version has `Feature.LATE_WORK`.
 """
@@ -34,18 +38,18 @@ _WAITS_FOR: Final = {
 }
 
 
-def scan_suspects(
+def scan_possibly_late_work(
     management: Management, namespaces: Collection[str] | None, now_ms: int
-) -> Sliced[list[late_search.Suspect]]:
+) -> Sliced[list[late_search.PossiblyLateWork]]:
     """Return the work that may be late; none while the clocks are in doubt."""
     is_clock_in_doubt = management.owner.is_owner and management.owner.clock_state() != "ok"
     if is_clock_in_doubt or not Feature.LATE_WORK.is_in(management.node.status().cluster_version):
         return []
-    return (yield from late_search.scan_suspects(namespaces, now_ms, management.freeze_deadlines))
+    return (yield from late_search.scan_possibly_late_work(namespaces, now_ms, management.freeze_deadlines))
 
 
 def scan_late(
-    management: Management, suspects: Iterable[late_search.Suspect], now_ms: int
+    management: Management, suspects: Iterable[late_search.PossiblyLateWork], now_ms: int
 ) -> Sliced[list[LateGroupForm]]:
     """Describe the first groups of late work among the suspects, and one more if there is one."""
     version, found = management.node.status().cluster_version, list[LateGroupForm]()
@@ -65,7 +69,11 @@ def with_late(form: StatusForm, groups: list[LateGroupForm]) -> StatusForm:
 
 
 def late_forms(
-    db: sqlite3.Connection, suspects: Iterable[late_search.Suspect], now_ms: int, diagnose: DiagnoseTarget, version: int
+    db: sqlite3.Connection,
+    suspects: Iterable[late_search.PossiblyLateWork],
+    now_ms: int,
+    diagnose: DiagnoseTarget,
+    version: int,
 ) -> Iterator[LateGroupForm]:
     """Describe those suspects that have late work."""
     for suspect in suspects:

@@ -84,7 +84,7 @@ _TASK_MOVED: Final = (
 _REWOUND_TO: Final = "SELECT MAX(to_ms) FROM time_jumps WHERE to_ms < from_ms AND from_ms >= ?"
 
 
-class Suspect(NamedTuple):
+class PossiblyLateWork(NamedTuple):
     """Required work that may be late. `work` is as in `outstanding`: a schedule's ID, or a prefixed task."""
 
     namespace: str
@@ -118,9 +118,9 @@ class LateWork(NamedTuple):
     latest_ms: int
 
 
-def scan_suspects(
+def scan_possibly_late_work(
     namespaces: Collection[str] | None, now_ms: int, freeze: FreezeDeadlines, busy: BusyScan | None = None
-) -> Sliced[list[Suspect]]:
+) -> Sliced[list[PossiblyLateWork]]:
     """Return the schedules by name, and then the tasks, that `find` must examine.
 
     Args:
@@ -132,16 +132,16 @@ def scan_suspects(
     with_old_runs = yield from busy.select(_SUSPECTS, values, namespaces)
     held_back = (yield from freeze.suspects(namespaces, now_ms)) if busy.is_done else []
     schedules = yield from slices.merge(with_old_runs + held_back)
-    found: list[Suspect] = []
+    found: list[PossiblyLateWork] = []
     for batch in slices.batches(schedules.items(), slices.INDEX_SLICE_ROWS):
-        found += (Suspect(namespace, schedule_id) for (namespace, _), schedule_id in batch)
+        found += (PossiblyLateWork(namespace, schedule_id) for (namespace, _), schedule_id in batch)
         yield
     db = yield
-    tasks = (Suspect(namespace, f"{TASK_PREFIX}{task}") for namespace, task in job_deadlines.tasks(db))
+    tasks = (PossiblyLateWork(namespace, f"{TASK_PREFIX}{task}") for namespace, task in job_deadlines.tasks(db))
     return found + [each for each in tasks if namespaces is None or each.namespace in namespaces]
 
 
-def find(db: sqlite3.Connection, suspect: Suspect, now_ms: int) -> LateWork | None:
+def find(db: sqlite3.Connection, suspect: PossiblyLateWork, now_ms: int) -> LateWork | None:
     """Return a suspect's late occurrences, or None if it has none."""
     if suspect.work.startswith(TASK_PREFIX):
         return _of_task(db, suspect.namespace, suspect.work.removeprefix(TASK_PREFIX), now_ms)

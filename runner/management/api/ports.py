@@ -103,7 +103,7 @@ class Contact(Protocol):
         ...
 
     @property
-    def places(self) -> Places | None:
+    def slot_limits(self) -> Places | None:
         """Its slot limits, if reported."""
         ...
 

@@ -105,7 +105,7 @@ def scan_status(management: Management, principal: Principal) -> Sliced[StatusFo
     namespaces, version = principal.namespaces, management.node.status().cluster_version
     management.failures.get(db, management.clock.wall_ms(), management.clock.mono_s())  # if it is slow, it is reused
     # The long searches go first, so that the descriptions are as recent as possible.
-    maybe_late = yield from late_work.scan_suspects(management, namespaces, now_ms)
+    maybe_late = yield from late_work.scan_possibly_late_work(management, namespaces, now_ms)
     maybe_troubled = yield from schedule_problems.scan_suspects(namespaces, now_ms, MAX_LISTED + 1)
     killed_processes = yield from scan_killed_processes(namespaces)
     paused = yield from schedule_problems.scan_paused(namespaces, now_ms, version, MAX_LISTED + 1)

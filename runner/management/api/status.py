@@ -202,7 +202,7 @@ def _worker_forms(db: sqlite3.Connection, owner: Owner) -> list[WorkerForm]:
             listed_pools=None if each.listed_pools is None else sorted(each.listed_pools),
             takes_nothing=each.takes_nothing,
             pools=None if each.pools is None else sorted(each.pools),
-            places=[] if each.places is None else _slot_usage(each.places, each.taken),
+            places=[] if each.slot_limits is None else _slot_usage(each.slot_limits, each.taken),
             namespaces=None if each.namespaces is None else sorted(each.namespaces),
             host=each.host,
             free_bytes=None if left.free_mib is None else left.free_mib << 20,

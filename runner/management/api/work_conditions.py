@@ -71,7 +71,7 @@ class WorkReader:
         for group in outstanding_table.groups_of_work(db, namespace, subject):
             found += self._outstanding(db, group)
         if self.finds_late_work:
-            found += self._late(db, late_search.Suspect(namespace, subject))
+            found += self._late(db, late_search.PossiblyLateWork(namespace, subject))
         return list(map(_compact, found))
 
     def of_unknown_runs(self, groups: list[UnknownGroupForm]) -> list[Condition]:
@@ -109,7 +109,7 @@ class WorkReader:
             )
             yield replace(each, finding=finding)
 
-    def _late(self, db: sqlite3.Connection, suspect: late_search.Suspect) -> list[Condition]:
+    def _late(self, db: sqlite3.Connection, suspect: late_search.PossiblyLateWork) -> list[Condition]:
         fleet = self.owner.fleet(queries.drained_workers(db))
         forms = list(late_forms(db, [suspect], self.now_ms, fleet.diagnose, self.status.cluster_version))
         found = []

@@ -264,7 +264,7 @@ class WorkTracker:
     def _list_late(self) -> Sliced[None]:
         busy, freeze = BusyScan(SLICES_PER_PART), self._management.freeze_deadlines
         while not busy.is_done:
-            suspects = yield from late_search.scan_suspects(None, self._now_ms, freeze, busy)
+            suspects = yield from late_search.scan_possibly_late_work(None, self._now_ms, freeze, busy)
             for batch in slices.batches(suspects, slices.INDEX_SLICE_ROWS):
                 for namespace, work in batch:
                     self._note(LATE, work_id(namespace, work), namespace)

@@ -147,7 +147,7 @@ def contact(
         namespaces=None,
         incarnation=who.incarnation,
         ledger=who.ledger,
-        life=who.number,
+        start_count=who.number,
         number=POLL,
         epoch=epoch,
         slots=slots,

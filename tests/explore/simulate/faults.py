@@ -124,7 +124,9 @@ class Faults:
         process = self._world.live_workers.get(host)
         if process is not None:
             plan = self._world.plan
-            host_shutdown = plan.power and Random(f"{plan.seed} {host} shuts down {process.ledger.life}").random() < 0.5
+            host_shutdown = (
+                plan.power and Random(f"{plan.seed} {host} shuts down {process.ledger.start_count}").random() < 0.5
+            )
             self._world.loop.after(0.0, process.life, process.stop, host_shutdown)
             self.restart_after_exit(host, down_s)
 

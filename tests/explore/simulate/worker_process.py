@@ -131,7 +131,7 @@ class WorkerProcess:
             engine, self._pods = engines_with_pods(self)
         admission = SimulatedHttp(self, world.urls, world.tokens[name])
         self.worker = Worker(
-            places=_slot_limits(world.plan),
+            slots=_slot_limits(world.plan),
             ledger=self.ledger,
             engine=engine,
             pods=self._pods,
@@ -140,7 +140,8 @@ class WorkerProcess:
             clock=clock,
             randomness=self.random,
             timing=world.timing.worker,
-            hands_over=Random(f"{world.plan.seed} {host_name} hands over {self.ledger.life}").random() < HANDS_OVER,
+            hands_over=Random(f"{world.plan.seed} {host_name} hands over {self.ledger.start_count}").random()
+            < HANDS_OVER,
             host_id=host_id_of(world.plan.seed, name),
             own_pod=WorkerPod("apps", "worker", "0" * 32, "worker") if world.plan.seed % 2 else None,
             host=self._host(),
@@ -175,8 +176,8 @@ class WorkerProcess:
         machine = self.machine
         if not machine.is_container:
             return Host(self.host_name, f"boot {machine.boots}", self._cgroup(), machine.confines_jobs)
-        namespace = Random(f"{self.world.plan.seed} {self.host_name} namespace {self.ledger.life}").randrange(2)
-        container = Container(namespace, self.ledger.life, self.ledger.life)
+        namespace = Random(f"{self.world.plan.seed} {self.host_name} namespace {self.ledger.start_count}").randrange(2)
+        container = Container(namespace, self.ledger.start_count, self.ledger.start_count)
         return Host(None, f"{self.host_name} boot {machine.boots}", container=container)
 
     def _cgroup(self) -> str | None:

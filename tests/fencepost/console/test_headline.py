@@ -55,7 +55,7 @@ async def test_a_silent_worker_is_not_counted_as_ready() -> None:
     async with console(voters) as site:
         await site.sign_in()
         assert "4 of 5 ready" in words(await site.get())
-        voters[0].owner.workers = lambda: [WorkerContact("w1", "a4c1e7", 55.0, places=Places(8))]  # type: ignore[method-assign]  # what this owner has heard
+        voters[0].owner.workers = lambda: [WorkerContact("w1", "a4c1e7", 55.0, slot_limits=Places(8))]  # type: ignore[method-assign]  # what this owner has heard
         mark, headline = await verdict(site)
         assert mark == "human"
         assert headline.startswith("No worker is ready")
@@ -72,7 +72,7 @@ async def test_runs_without_a_worker_are_reported_on_all_relevant_pages() -> Non
     scenario.apply(scenario.define_schedule("shop/train", Cron("25 3 * * *"), pool="gpu"), pools=(PoolSpec("gpu", 1),))
     run_id = scenario.plan("shop/train", "17T03:25:00")
     voters = payouts.voters(bad=False, driver=scenario)
-    contact = WorkerContact("w1", "a4c1e7", 0.8, places=Places(8), pools=frozenset({"default"}))
+    contact = WorkerContact("w1", "a4c1e7", 0.8, slot_limits=Places(8), pools=frozenset({"default"}))
     voters[0].owner.workers = lambda: [contact]  # type: ignore[method-assign]  # what this owner has heard
     async with console(voters, now_ms=lambda: scenario.now_ms) as site:
         await site.sign_in()

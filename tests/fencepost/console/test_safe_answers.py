@@ -26,7 +26,7 @@ REGION = {"params": {"region": {"type": "string", "default": "eu"}}, "command": 
 async def site_with(*schedules):
     """Return a cluster with a worker in contact, so that only its work can need action."""
     work = await required.site_with(*schedules)
-    work.voter.owner.workers = lambda: [WorkerContact("w1", "a", 0.5, places=Places(8))]
+    work.voter.owner.workers = lambda: [WorkerContact("w1", "a", 0.5, slot_limits=Places(8))]
     return work
 
 

@@ -1,4 +1,8 @@
-"""The volume of other work delays the search for failing workers, but does not change its result."""
+"""A worker is reported as failing if a schedule keeps failing on it, while it succeeds on another worker.
+
+The search reads a bounded number of rows in each call. Much other work therefore delays its result, but must not
+change it.
+"""
 
 from itertools import count
 
@@ -35,7 +39,9 @@ def test_other_work_does_not_hide_a_failing_worker_or_its_recovery(monkeypatch, 
             if (found := find_failures(db, NOW_MS + 10_000, found)).is_complete:
                 yield tuple(each[:4] for each in found.workers)
 
+    # The payout fails three times on the worker "broken", in the middle of the other work.
     record([*NOISE[noise], *[(payout, "broken", "Failed"), (payout, "good", "Succeeded")] * 3, *NOISE[noise]])
     assert set(complete_results()) == {(("broken", "shop", "payout", 3),)}
+    # One success there ends the report.
     record([(payout, "broken", "Succeeded")])
     assert list(complete_results())[-1] == ()

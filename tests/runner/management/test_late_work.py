@@ -180,7 +180,9 @@ def steps_of_a_check(site):
     site.db.set_progress_handler(lambda: steps.append(1), 1)
     found = [
         late_search.find(site.db, each, site.clock.now_ms)
-        for each in slices.complete(site.db, late_search.scan_suspects(None, site.clock.now_ms, FreezeDeadlines()))
+        for each in slices.complete(
+            site.db, late_search.scan_possibly_late_work(None, site.clock.now_ms, FreezeDeadlines())
+        )
     ]
     site.db.set_progress_handler(None, 0)
     return len(steps), [each.has_more for each in found]

@@ -1,4 +1,8 @@
-"""Attempt numbers in requests for job output."""
+"""The route for a job's output accepts every attempt number that can exist.
+
+A forced backfill or a restore numbers the next attempt far above the last, so that it cannot repeat a lost attempt's
+number. Each case gives a stored attempt such a number, and requests its output.
+"""
 
 import pytest
 

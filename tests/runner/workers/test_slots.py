@@ -24,12 +24,12 @@ NEEDS: dict[Kind, str | None] = {"command": None, "webhook": None, "task": "t", 
 Work = tuple[Kind, str]
 
 
-def worker(places: Places, at_work: Iterable[Work] = (), name: str = "w1") -> Contact:
+def worker(slot_limits: Places, at_work: Iterable[Work] = (), name: str = "w1") -> Contact:
     taken = Counter(at_work)
     return contact(
         name,
-        slots=max(0, places.total - taken.total()),
-        places=places,
+        slots=max(0, slot_limits.total - taken.total()),
+        slot_limits=slot_limits,
         taken=[Taken(*work, count) for work, count in taken.items()],
         tasks={"t": TaskForm("t")},
     )
@@ -61,18 +61,21 @@ def test_remote_jobs_do_not_use_command_slots() -> None:
 
 
 def test_a_pools_dedicated_slot_is_reserved_for_it() -> None:
-    places = Places(8, pools={"gpu": 1})
+    slot_limits = Places(8, pools={"gpu": 1})
     default, gpu = ("command", "default"), ("command", "gpu")
-    assert Counter(work for _, work in given_out([default] * 20 + [gpu] * 20, worker(places))) == {default: 7, gpu: 1}
-    assert given_out([default] * 20, worker(places, [default] * 7)) == []
-    assert given_out([gpu] * 20, worker(places, [default] * 7)) == [("w1", gpu)]
+    assert Counter(work for _, work in given_out([default] * 20 + [gpu] * 20, worker(slot_limits))) == {
+        default: 7,
+        gpu: 1,
+    }
+    assert given_out([default] * 20, worker(slot_limits, [default] * 7)) == []
+    assert given_out([gpu] * 20, worker(slot_limits, [default] * 7)) == [("w1", gpu)]
     assert given_out([default], worker(Places(1, pools={"gpu": 1}))) == [("w1", default)], "the only place is for all"
 
 
 def test_a_claim_newer_than_the_last_poll_uses_a_slot_of_its_kind() -> None:
-    places = Places(1, {"remote": 1})
+    slot_limits = Places(1, {"remote": 1})
     new = attempt("r1", state=AttemptState.CLAIMED, kind="remote")
-    assert given_out([("remote", "default"), ("command", "default")], worker(places), claimed=[new]) == [
+    assert given_out([("remote", "default"), ("command", "default")], worker(slot_limits), claimed=[new]) == [
         ("w1", ("command", "default"))
     ]
 
@@ -90,14 +93,14 @@ def test_only_work_with_a_free_slot_is_read() -> None:
     }
     assert delivery_filter(room, LIMITS).by_pool == {"default": 2, "big": 2, "gpu": 1}
     shared = worker_capacities([contact(slots=3)], {}, served_s=0.0, poll_s=5.0)
-    assert run_filters(shared, LIMITS).keys() == {"command"}, "one look is enough where all share their places"
+    assert run_filters(shared, LIMITS).keys() == {"command"}, "one look is enough where all share their slots"
 
 
 def test_hung_commands_of_one_namespace_leave_a_command_slot_for_another() -> None:
-    """However many places are free for other work."""
-    places, hang = Places(5, {"command": 3}), [attempt(f"h{n}", namespace="a") for n in range(2)]
+    """However many slots are free for other work."""
+    slot_limits, hang = Places(5, {"command": 3}), [attempt(f"h{n}", namespace="a") for n in range(2)]
     mine = {key: row for each in hang for key, row in held(each.run_id).items()}
-    busy = contact(slots=6, places=places, taken=[Taken("command", "default", 2)], held=mine)
+    busy = contact(slots=6, slot_limits=slot_limits, taken=[Taken("command", "default", 2)], held=mine)
     planned = tuple(WorkScope("default", "command", name) for name in "ab")
     shared = slot_demand(planned, hang, {"w1": busy}.get)
     room = worker_capacities([busy], by_worker(hang), served_s=0.0, poll_s=5.0)
@@ -106,7 +109,7 @@ def test_hung_commands_of_one_namespace_leave_a_command_slot_for_another() -> No
 
 
 work = st.tuples(st.sampled_from(DEFAULT_KINDS), st.sampled_from(POOLS))
-some_places = st.builds(
+some_slot_limits = st.builds(
     Places,
     st.integers(0, 4),
     st.dictionaries(st.sampled_from(DEFAULT_KINDS), st.integers(1, 4)),
@@ -114,24 +117,27 @@ some_places = st.builds(
 )
 
 
-def reached(places: Places, at_work: Counter[Work], wanted: Work) -> bool:
+def reached(slot_limits: Places, at_work: Counter[Work], wanted: Work) -> bool:
     """Return whether a limit that was stated keeps work from a worker, counted the long way."""
     kind, where = wanted
-    alike = {kind} if kind in places.kinds else set(DEFAULT_KINDS) - places.kinds.keys()
-    size = places.kinds.get(kind, places.other)
+    alike = {kind} if kind in slot_limits.kinds else set(DEFAULT_KINDS) - slot_limits.kinds.keys()
+    size = slot_limits.kinds.get(kind, slot_limits.other)
     if sum(count for (one, _), count in at_work.items() if one in alike) >= size:
         return True
-    if where in places.pools:
-        return sum(count for (_, one), count in at_work.items() if one == where) >= places.pools[where]
-    rest = sum(count for (one, pool), count in at_work.items() if one in alike and pool not in places.pools)
-    return rest >= max(1, size - sum(places.pools.values()))
+    if where in slot_limits.pools:
+        return sum(count for (_, one), count in at_work.items() if one == where) >= slot_limits.pools[where]
+    rest = sum(count for (one, pool), count in at_work.items() if one in alike and pool not in slot_limits.pools)
+    return rest >= max(1, size - sum(slot_limits.pools.values()))
 
 
-@given(places=st.lists(some_places, min_size=1, max_size=3), rounds=st.lists(st.lists(work, max_size=25), max_size=4))
-def test_no_limit_is_exceeded_and_no_usable_slot_is_idle(places: list[Places], rounds: list[list[Work]]) -> None:
-    """Nothing ends, so the places fill up; each round's claims are known to the next one's polls."""
-    at_work = {f"w{n}": Counter[Work]() for n in range(len(places))}
-    by_name = dict(zip(at_work, places, strict=True))
+@given(
+    slot_limits=st.lists(some_slot_limits, min_size=1, max_size=3),
+    rounds=st.lists(st.lists(work, max_size=25), max_size=4),
+)
+def test_no_limit_is_exceeded_and_no_usable_slot_is_idle(slot_limits: list[Places], rounds: list[list[Work]]) -> None:
+    """Nothing ends, so the slots fill up; each round's claims are known to the next one's polls."""
+    at_work = {f"w{n}": Counter[Work]() for n in range(len(slot_limits))}
+    by_name = dict(zip(at_work, slot_limits, strict=True))
     for wanted in rounds:
         workers = [worker(by_name[name], at_work[name].elements(), name) for name in at_work]
         got = given_out(wanted, *workers)
@@ -148,17 +154,17 @@ def test_no_limit_is_exceeded_and_no_usable_slot_is_idle(places: list[Places], r
             assert all(reached(those, at_work[name], left) for name, those in by_name.items())
 
 
-@given(places=some_places, others=st.lists(work, max_size=60), wanted=work)
+@given(slot_limits=some_slot_limits, others=st.lists(work, max_size=60), wanted=work)
 def test_dedicated_slots_are_never_taken_by_another_kind_or_pool(
-    places: Places, others: list[Work], wanted: Work
+    slot_limits: Places, others: list[Work], wanted: Work
 ) -> None:
     """Everything else came first, and never ends."""
     kind, where = wanted
-    own_kind, own_pool = kind in places.kinds, where in places.pools
+    own_kind, own_pool = kind in slot_limits.kinds, where in slot_limits.pools
     if not own_kind and not own_pool:
         return
-    if own_pool and places.kinds.get(kind, places.other) <= sum(places.pools.values()):
+    if own_pool and slot_limits.kinds.get(kind, slot_limits.other) <= sum(slot_limits.pools.values()):
         return  # the pools have more for themselves than there is
     rivals = [(one, pool) for one, pool in others if (pool != where if own_pool else one != kind)]
-    at_work = [one for _, one in given_out(rivals, worker(places))]
-    assert given_out([wanted], worker(places, at_work)) == [("w1", wanted)]
+    at_work = [one for _, one in given_out(rivals, worker(slot_limits))]
+    assert given_out([wanted], worker(slot_limits, at_work)) == [("w1", wanted)]

@@ -119,7 +119,9 @@ class Place:
 def place(loop: VirtualLoop, folder: Path) -> Iterator[Place]:
     clock, timing, owner = VirtualClock(START_MS, loop), Timing(retention_s=30 * DAY_S, prune_every_s=3_600), Owner()
     ledger = Ledger.open(folder / "w1", worker="w1", clock=clock, randomness=Random(1))
-    life = Incarnation(worker="w1", ledger=ledger.id, life=ledger.life, lineage=Lineage("c", 3), randomness=Random(2))
+    life = Incarnation(
+        worker="w1", ledger=ledger.id, start_count=ledger.start_count, lineage=Lineage("c", 3), randomness=Random(2)
+    )
     deleted: list[tuple[str, int]] = []
     forgetter = LedgerPruner(
         ledger, owner, life, clock=clock, timing=timing, delete_files=lambda *key: deleted.append(key)

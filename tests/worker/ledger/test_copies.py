@@ -37,7 +37,7 @@ def test_the_ledger_of_an_exited_process_is_reused(tmp_path: Path) -> None:
     (one, _), (other, _) = opened(tmp_path), opened(tmp_path)
     one.close()
     next_life, _ = opened(tmp_path)
-    assert (next_life.worker, next_life.id, next_life.life) == (one.worker, one.id, 2)
+    assert (next_life.worker, next_life.id, next_life.start_count) == (one.worker, one.id, 2)
     next_life.close()
     other.close()
 
@@ -54,7 +54,7 @@ async def test_a_ledger_with_an_unreported_attempt_is_reused_before_idle_ones(tm
     for each in restarted:
         each.close()
     assert (restarted[0].id, restarted[0].unanswered_count) == (ledgers[busy].id, 1)
-    assert {(each.id, each.life) for each in restarted} == {(each.id, 2) for each in ledgers}
+    assert {(each.id, each.start_count) for each in restarted} == {(each.id, 2) for each in ledgers}
 
 
 @pytest.mark.parametrize("order", list(itertools.permutations(range(3))))

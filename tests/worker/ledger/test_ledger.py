@@ -360,5 +360,5 @@ def test_an_open_that_hits_a_resource_limit_leaves_the_ledger_unlocked(folder, f
         Ledger.open(folder, worker="w1", clock=FrozenClock(), randomness=Random(1), runner=DiskThread)
 
     with closing(open_ledger(folder)) as ledger:
-        assert ledger.life == 2
+        assert ledger.start_count == 2
     assert set(threading.enumerate()) <= threads

@@ -182,7 +182,7 @@ class WorkerHost:
         webhooks = WebhookEngine(SecretFiles(folder / "secrets"), networks=(), clock=clock)
         webhooks._client = scenario.application
         self._worker = Worker(
-            places=Places(self.slots),
+            slots=Places(self.slots),
             ledger=self.ledger,
             engine=Engines(task_engine, {"task": task_engine, "webhook": webhooks}),
             admission=self._admission,

@@ -95,7 +95,7 @@ class Instance:
 
     def _create_worker(self, ledger, folder, engine, **parts):
         return Worker(
-            places=Places(SLOTS),
+            slots=Places(SLOTS),
             ledger=ledger,
             engine=engine,
             admission=Link(self._scenario, folder.name),
@@ -113,7 +113,7 @@ class Instance:
             while (opened := next(tries)) is None:
                 self._scenario.oracle.counts["waits for a borrower"] += 1
                 await asyncio.sleep(loans.RECALL_CHECK_S)
-        if opened[0].life == 1 and any(map(loans.is_borrowed, copies.instance_folders(self._scenario.home))):
+        if opened[0].start_count == 1 and any(map(loans.is_borrowed, copies.instance_folders(self._scenario.home))):
             self._scenario.report(f"{self.life.name} took a new name, although a ledger was only borrowed")
         return opened
 
