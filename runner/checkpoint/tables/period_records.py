@@ -41,10 +41,11 @@ _SKIPPED_RUNS: Final = (
     " ORDER BY last_day, ref"
 )
 _SET_SUCCEEDED_UNLESS_SKIPS: Final = """
-    UPDATE period_records SET result = 'succeeded' WHERE namespace = ?1 AND once_id = ?2 AND last_day = ?3 AND ref = ?4
+    UPDATE period_records SET result = 'succeeded'
+    WHERE namespace = :namespace AND once_id = :id AND last_day = :day AND ref = :ref
     AND NOT EXISTS (
         SELECT 1 FROM period_records
-        WHERE namespace = ?1 AND once_id = ?2 AND last_day >= ?3 AND first_day <= ?3 AND role = 'skipped'
+        WHERE namespace = :namespace AND once_id = :id AND last_day >= :day AND first_day <= :day AND role = 'skipped'
     )"""
 _NEWEST: Final = f"SELECT {_COLUMNS} FROM period_records WHERE {_OF_ID} ORDER BY last_day DESC, ref DESC LIMIT ?"
 _RANGES: Final = (
@@ -111,7 +112,8 @@ def set_result(db: sqlite3.Connection, key: tuple[str, str, str, str], result: R
 
 def set_succeeded_unless_skips(db: sqlite3.Connection, key: tuple[str, str, str, str]) -> bool:
     """Like `set_result`, but also write nothing and return False if the period of that day has a skipped run."""
-    return db.execute(_SET_SUCCEEDED_UNLESS_SKIPS, key).rowcount > 0
+    values = dict(zip(("namespace", "id", "day", "ref"), key, strict=True))
+    return db.execute(_SET_SUCCEEDED_UNLESS_SKIPS, values).rowcount > 0
 
 
 def delete(db: sqlite3.Connection, records: Iterable[PeriodRecord]) -> None:
