@@ -1,6 +1,6 @@
 """Completes an edit of schedules with `shift`, which needs their calendars at the very time of the edit."""
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 
 from msgspec import UNSET
 from msgspec.structs import replace
@@ -29,6 +29,14 @@ def with_replanning(op: Op, rows: Mapping[FullName, Schedule], head: Head, now_m
     if isinstance(op, SetEnabled) and op.enabled and not op.catch_up:
         return replace(op, replanned=replan_resumption(rows[op.namespace, op.name], head, now_ms))
     return op
+
+
+def with_removals(op: Op, names: Mapping[str, Sequence[str]]) -> Op:
+    """Return an apply for which the owner also replans these schedules, by ID, which its next step prunes."""
+    if not names or not isinstance(op, Apply):
+        return op
+    affected = {*(op.affected or ()), *((namespace, name) for namespace, name in names.values())}
+    return replace(op, affected=tuple(sorted(affected)), successors={**(op.successors or {}), **dict.fromkeys(names)})
 
 
 def end_of_pause(row: Schedule, head: Head) -> EndPause:

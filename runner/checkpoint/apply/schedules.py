@@ -179,11 +179,16 @@ def apply(commit: Commit, op: Apply) -> OpResult:
     """Store, prune and audit definitions: all of them, or none if `check_apply` refuses one.
 
     One that is too large only prunes a part, and returns `partial`. It is checked as a whole each time.
+    A step that would prune a schedule with `shift` unprepared changes nothing, and lists those as `to_replan`.
     """
     plan, principal = check_apply(commit, op), op.operation.principal
     if isinstance(plan, OpResult):
         return plan
     found, replanned = plan.deployment, {each.schedule_id: each for each in op.replanned or ()}
+    shifted = [row for row in found.first_step or found.removed if row.is_shifted]
+    if not all(moves.is_current(replanned.get(row.schedule_id), row) for row in shifted):
+        names = {row.schedule_id: list(row.spec.full_name) for row in shifted}
+        return OpResult("partial", detail={"deleted": [], "to_replan": names})
     if found.first_step:
         return OpResult("partial", detail={"deleted": _prune(commit, found.first_step, principal, replanned)})
     moved_edits = [edit for edit in plan.edits if edit.needs_replanning]

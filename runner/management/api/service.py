@@ -74,6 +74,7 @@ from fencepost.runner.management.api.stored_results import (
 )
 from fencepost.runner.management.api.version_hold import naming_hold
 from fencepost.runner.management.forms.explain import FIRST_ELECTION
+from fencepost.runner.owner.moved_edits import with_removals
 from fencepost.runner.owner.successor import has_disk_space
 from fencepost.runner.ports import CheckpointCache
 
@@ -378,9 +379,11 @@ class Management:
     async def _submit_in_steps(self, op: Op) -> OpResult:
         """Submit an operation until it is decided. The result of a large apply covers what its earlier steps pruned."""
         pruned: list[object] = []
+        step = op
         try:
-            while (result := await self.owner.submit(op)).kind == "partial":
+            while (result := await self.owner.submit(step)).kind == "partial":
                 pruned += result.detail["deleted"]
+                step = with_removals(op, result.detail.get("to_replan", {}))
         except NotApplied as error:
             if pruned:
                 raise outcome_unknown(f"{len(pruned)} definitions are pruned, but the apply is unfinished") from error
