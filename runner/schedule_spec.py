@@ -318,7 +318,8 @@ class Moves(Struct, frozen=True, omit_defaults=True):
     """What a schedule with `shift` remembers of its earlier definitions. See runner/planning/DESIGN.md.
 
     Attributes:
-        edited_ms: when the owner last replanned it. This and `rewound_ms` are clock times; the others are nominal.
+        edited_ms: when the owner last replanned it. This, `planned_ms` and `rewound_ms` are clock times; the others
+            are nominal.
         unmoved_until_ms: occurrences up to here had fallen due when `shift` was added, and behave as without it.
         calendar_from_ms: up to here, only the `carried` occurrences remain to be planned.
         carried: the occurrences that an edit found waiting, or made `overdue`. The calendar may no longer have them.
@@ -326,6 +327,8 @@ class Moves(Struct, frozen=True, omit_defaults=True):
         paused_until_ms: occurrences up to here had fallen due before the last edit, so a resumption leaves them out.
         lost_until_ms: occurrences up to here may have run in history that a restore lost.
         rewound_ms: the time to which the clock was rewound, if later nominal times had been pruned by then.
+        planned_ms: when it was last planned. A watermark that stays behind a waiting occurrence does not show that.
+        waited: the occurrences that were waiting at the latest restore, and fell due only after it.
     """
 
     edited_ms: int = 0
@@ -336,6 +339,8 @@ class Moves(Struct, frozen=True, omit_defaults=True):
     paused_until_ms: int = 0
     lost_until_ms: int = 0
     rewound_ms: int = 0
+    planned_ms: int = 0
+    waited: tuple[int, ...] = ()
 
     @property
     def until_ms(self) -> int:

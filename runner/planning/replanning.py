@@ -40,6 +40,7 @@ def replan(row: Schedule | None, spec: ScheduleSpec, head: Head, now_ms: int) ->
     passed_ms = _moved_by(timing, max(watermark_ms, now_ms), now_ms)
     if head.restored_ms is not None:  # the lost cluster may have had this very definition
         lost_ms = _moved_by(timing, max(watermark_ms, head.restored_ms), head.restored_ms)
+        lost_ms += [] if row is None else _no_longer_waiting(row, timing, moves, head.restored_ms)
         moves = replace(moves, lost_until_ms=max([moves.lost_until_ms, *lost_ms]))
     if spec.shift and not is_continued:  # what is past may have been paid by hand
         moves = replace(moves, unmoved_until_ms=max([now_ms, *passed_ms]))
@@ -83,6 +84,15 @@ def replan_removal(row: Schedule, head: Head, now_ms: int) -> Replanned:
     from_ms = max([now_ms, moves.paused_until_ms, *moves.carried])
     emptied = replace(moves, carried=(), overdue=())
     return Replanned(row.schedule_id, row.definition_revision, *_pass_over(emptied, from_ms), skipped)
+
+
+def _no_longer_waiting(row: Schedule, new: Timing, moves: Moves, restored_ms: int) -> list[int]:
+    """Return the occurrences that were waiting at a restore, and that a new definition makes due before it."""
+    waited_ms = list(moves.waited)
+    if row.spec.shift and row.deleted_ms is None:  # the plan that precedes this edit may add these
+        with suppress(BadExpression):  # as in `_survey`
+            waited_ms += _nominal_times(row, max(row.watermark_ms, restored_ms - MAX_MOVE_MS), restored_ms)
+    return [at_ms for at_ms in waited_ms if _due_ms(new, moves, at_ms) <= restored_ms]
 
 
 def _unmoved_dates_until_ms(row: Schedule, new: Timing) -> int:

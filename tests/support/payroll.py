@@ -163,7 +163,7 @@ class Payroll(ScheduleDriver):
         copy, self.settings = backup
         copy.backup(self.db)
         self.clock.now_ms = ms(text)
-        restore(self.db, Restore(2, ms(text), "olga", "the voters are gone"))
+        restore(self.db, Restore(queries.head(self.db).generation + 1, ms(text), "olga", "the voters are gone"))
         self.live.machine.clear_caches()
         self.clock.now_ms += 1_000
 

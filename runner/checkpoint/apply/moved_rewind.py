@@ -44,7 +44,7 @@ def rewind_moves(commit: Commit, schedule: Schedule, to_ms: int, watermark_ms: i
     """
     if schedule.moves is None or isinstance(schedule.spec.trigger, After):
         return
-    moves = schedule.move_state
+    moves = replace(schedule.move_state, planned_ms=min(schedule.move_state.planned_ms, to_ms))
     if moves.edited_ms > to_ms:  # the wrong time passed over these
         moves = replace(
             moves,

@@ -42,7 +42,10 @@ MAX_PER_STEP: Final = 200
 
 _UNDONE_SKIPS: Final = (run_states.MISSED_WINDOW, NO_BUSINESS_DAY, *DELIBERATE)
 """Skips that follow from the calendar and the time alone."""
-IS_AHEAD: Final = "MAX(watermark_ms, IFNULL(json_extract(moves, '$.edited_ms'), 0), IFNULL(pruned_before_ms, 0)) > ?"
+IS_AHEAD: Final = (
+    "MAX(watermark_ms, IFNULL(json_extract(moves, '$.edited_ms'), 0), IFNULL(json_extract(moves, '$.planned_ms'), 0),"
+    " IFNULL(pruned_before_ms, 0)) > ?"
+)
 """SQL: the schedule has been planned, pruned or replanned beyond a time. An index would have to be updated for every run."""
 _AHEAD: Final = f"SELECT schedule_id FROM schedules WHERE {NOT_JOB} AND {IS_AHEAD} ORDER BY schedule_id LIMIT ?"
 _FIRST_RUN: Final = "SELECT MIN(scheduled_for_ms) FROM runs WHERE schedule_id = ? AND scheduled_for_ms > ?"
@@ -249,6 +252,9 @@ def _rewind_schedule(commit: Commit, schedule_id: str, to_ms: int, cause: Cause)
         obsolete_until_ms = min(watermark_ms, schedule.pruned_before_ms or 0)
     spans = [span for span in schedule.early_spans_ms if span[1] > obsolete_until_ms]
     early_until_ms = max(commit.now_ms, schedule.watermark_ms) if lead_ms else commit.now_ms
+    if _waits(schedule):
+        # The later occurrences are still waiting, even by the wrong clock.
+        early_until_ms = max(schedule.watermark_ms, early_ms or 0)
     spans += [] if early_ms is None else [(early_ms, early_until_ms)]
     encoded = msgspec.json.encode(sorted(spans)).decode() if spans else None
     values = {"id": schedule_id, "watermark": watermark_ms, "spans": encoded, "revision": commit.revision}
@@ -257,6 +263,11 @@ def _rewind_schedule(commit: Commit, schedule_id: str, to_ms: int, cause: Cause)
     if any(skip.reason == run_states.MISSED_WINDOW for skip in skips):
         commit.db.execute(_CLEAR_MISSED, values)
     commit.mark_changed(f"schedule:{schedule_id}")
+
+
+def _waits(schedule: Schedule) -> bool:
+    """Return whether `shift` makes a schedule's occurrences due after their nominal times."""
+    return bool(schedule.spec.shift and schedule.spec.shift.to == "next")
 
 
 def _is_undone(skip: SkipRange) -> bool:
@@ -298,13 +309,15 @@ def _first_early_ms(
 
     That is the first time after `to_ms` that may have had a run, or has a skip that the rewind keeps.
     """
-    found = [skip.first_ms for skip in skips if not _is_undone(skip) and skip.last_ms > to_ms]
+    found = [max(skip.first_ms, to_ms + 1) for skip in skips if not _is_undone(skip) and skip.last_ms > to_ms]
     # A pruned run was created after the jump, and not later than its window allows.
     pruned_ms = time_jumps.landing_ms(commit.tables, to_ms) - max_lateness_ms(schedule.spec) - 1
-    if (schedule.pruned_before_ms or 0) > max(pruned_ms, to_ms):
-        waits = schedule.spec.shift and schedule.spec.shift.to == "next"
-        found.append(pruned_ms - MAX_MOVE_MS if waits else pruned_ms)
-    found = [max(each, to_ms + 1) for each in found]
+    resumed_ms = to_ms
+    if _waits(schedule):  # planning meets again whatever follows the first skip that is undone
+        pruned_ms -= MAX_MOVE_MS
+        resumed_ms = min([to_ms, *(skip.first_ms for skip in skips if _is_undone(skip))])
+    if (schedule.pruned_before_ms or 0) > max(pruned_ms, resumed_ms):
+        found.append(max(pruned_ms, resumed_ms + 1))
     # Under `shift`, a run that fell due after `to_ms` can have an earlier nominal time.
     return min(found if first_run_ms is None else [*found, first_run_ms], default=None)
 

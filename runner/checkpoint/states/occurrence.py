@@ -314,10 +314,11 @@ def lost_history_reason(
 
 
 def is_lost_to_restore(head: Head, schedule: Schedule, at_ms: int, moved_ms: int | None = None) -> bool:
-    """Return whether an occurrence may have fallen due by the latest restore. `shift` can move a later one there."""
+    """Return whether an occurrence may have fallen due by the latest restore. `shift` can move one across it."""
     if head.restored_ms is None:
         return False
-    return _is_before_restore(head, moved_ms or at_ms) or at_ms <= schedule.move_state.lost_until_ms
+    is_due_before = _is_before_restore(head, moved_ms or at_ms) and at_ms not in schedule.move_state.waited
+    return is_due_before or at_ms <= schedule.move_state.lost_until_ms
 
 
 def is_pruned(schedule: Schedule, at_ms: int) -> bool:

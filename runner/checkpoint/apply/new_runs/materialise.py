@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint.apply import notifications, outstanding
 from fencepost.runner.checkpoint.apply.freeze import FROZEN
-from fencepost.runner.checkpoint.apply.lost_moves import extend_lost_history
+from fencepost.runner.checkpoint.apply.lost_moves import extend_lost_history, record_waited, store_moves
 from fencepost.runner.checkpoint.apply.new_runs.new_run import NewRunPlacement, planned_run
 from fencepost.runner.checkpoint.apply.once import omissions, ranges, recording
 from fencepost.runner.checkpoint.apply.once.holders import is_blocked
@@ -102,8 +102,19 @@ def _store_moved_plan(
         if queries.run_or_skip_at(commit.tables, op.schedule_id, _first_ms(each)) is None
     ]
     lost_ms = [each.last_ms for each in op.missed if each.reason == RESTORED]
+    store_moves(commit, schedule, replace(schedule.move_state, planned_ms=commit.now_ms))
     extend_lost_history(commit, op.schedule_id, max(lost_ms, default=0))
+    record_waited(commit, op.schedule_id, _waited_through_restore(commit, schedule, items))
     return _store_plan(commit, schedule, op, items)
+
+
+def _waited_through_restore(commit: Commit, schedule: Schedule, items: Iterable[Missed | _Due]) -> list[int]:
+    """Return a moved plan's nominal times that precede the latest restore, although they fell due after it."""
+    restored_ms = commit.head.restored_ms
+    if restored_ms is None or schedule.spec.is_delivery:
+        return []  # a webhook's plan does not set apart those that fell due before it
+    later = (each for each in items if isinstance(each, _Due) or each.reason in {MISSED_WINDOW, FROZEN})
+    return [at_ms for at_ms in map(_first_ms, later) if at_ms <= restored_ms]
 
 
 def _record_omission(commit: Commit, schedule: Schedule, op: Materialise) -> None:

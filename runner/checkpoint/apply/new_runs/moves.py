@@ -3,6 +3,7 @@
 from typing import Final
 
 from msgspec import UnsetType
+from msgspec.structs import replace
 
 from fencepost.models.shift import SHIFT_REMOVED
 from fencepost.runner.checkpoint.apply.lost_moves import store_moves
@@ -35,7 +36,8 @@ def store_replanned(commit: Commit, replanned: Replanned, before: Schedule | Non
     (schedule,) = commit.cache.load_schedules([replanned.schedule_id])
     watermark_ms = max(replanned.watermark_ms, 0 if before is None else before.watermark_ms)
     commit.cache.update_schedule(schedule.schedule_id, watermark_ms=watermark_ms, revision=commit.revision)
-    store_moves(commit, schedule, replanned.moves)
+    planned = schedule.move_state  # the plans that precede the change are not in the owner's view
+    store_moves(commit, schedule, replace(replanned.moves, waited=planned.waited))
     for each in replanned.skipped:
         if queries.run_or_skip_at(commit.tables, schedule.schedule_id, each.first_ms) is not None:
             continue

@@ -3,6 +3,7 @@
 import pytest
 
 from fencepost.runner.ids import format_timestamp
+from fencepost.runner.planning.moves import upcoming
 from tests.support.payroll import NEXT, PAYSLIPS, PREVIOUS, Payroll, closed, ms
 
 TWO_DAYS_EARLIER = {"to": "previous", "days": 2}
@@ -281,6 +282,8 @@ async def test_removing_shift_in_a_pause_makes_a_waiting_payday_outstanding_at_o
     await payroll.edit(shift=None)
     assert payroll.outstanding() == {"01-25": "shift_removed"}
     await payroll.edit(shift=NEXT if returns else None)
+    announced = (each for each in upcoming(payroll.row(), payroll.clock.now_ms) if each.skipped is None)
+    assert next(announced).at_ms == ms("02-25")
     await payroll.change("enable", catch_up=True)
     payroll.live_until("02-01")
     assert (payroll.payments, payroll.outstanding()) == ([], {"01-25": "shift_removed"})

@@ -149,3 +149,58 @@ async def test_a_webhook_that_a_restore_lost_is_sent_again_under_a_new_attempt_n
     run = payroll.record("01-25")
     proposed = payroll.db.execute(f"SELECT {NEXT_ATTEMPT} FROM runs").fetchone()[0]
     assert proposed == next_attempt_number(queries.head(payroll.db), run, ()) == PER_GENERATION + 1
+
+
+WEEKDAYS_LATER = {"shift": {"to": "next", "days": 5}, "cron": "0 9 * * 1-5", "since": "02-02 00:00"}
+"""Monday 2 February and each later weekday is paid a week after its date."""
+
+
+@pytest.mark.parametrize("wrong", ["02-11 12:00", "02-11", "02-09"])
+async def test_a_rewind_brings_back_paydays_whose_dates_all_precede_the_corrected_time(wrong):
+    payroll = await Payroll.declared(**WEEKDAYS_LATER)
+    payroll.live_until("02-07")
+    payroll.jump_to(wrong)
+    early = dict(payroll.payments)
+    payroll.rewind_to("02-07")
+    payroll.live_until("02-17")
+    expected = {f"02-{day:02}": f"02-{day + 7:02}" for day in (2, 3, 4, 5, 6, 9, 10)}
+    assert (sorted(payroll.payments), payroll.outstanding()) == (sorted((expected | early).items()), {})
+
+
+async def test_a_rewind_does_not_repeat_a_waiting_payday_whose_early_run_is_pruned():
+    payroll = await Payroll.declared(**WEEKDAYS_LATER, keep=1)
+    payroll.live_until("02-07")
+    payroll.jump_to("02-11")
+    payroll.live_until("02-12 12:00")
+    payroll.prune_history()
+    assert payroll.record("02-04") is None
+    payroll.rewind_to("02-07")
+    payroll.live_until("02-13 12:00")
+    assert [nominal for nominal, _ in payroll.payments] == ["02-04", "02-05", "02-02", "02-06"]
+    assert payroll.outstanding()["02-03"] == "missed_window"
+
+
+async def _missed_after_a_restore():
+    """Restore on Sunday while its payday waits, and let Monday pass without a payment."""
+    payroll = await Payroll.declared(NEXT, PAYSLIPS)
+    payroll.restore_at(payroll.back_up(), "01-25 12:00")
+    payroll.jump_to("01-26 15:00")
+    return payroll
+
+
+async def test_a_payday_that_is_missed_after_a_restore_needs_no_force():
+    payroll = await _missed_after_a_restore()
+    await payroll.edit(command={"argv": ["fixed"]})
+    await payroll.in_range("backfill", "01-25", include_skipped=True)
+    assert payroll.paid["tick"] == payroll.paid["payslips"] == [("01-25", "01-26 15:00")]
+
+
+@pytest.mark.parametrize("doubt", ["second restore", "lost definition"])
+async def test_a_payday_that_is_missed_after_a_restore_can_come_into_doubt(doubt):
+    payroll = await _missed_after_a_restore()
+    if doubt == "second restore":
+        payroll.restore_at(payroll.back_up(), "01-26 16:00")
+    else:
+        await payroll.edit(exclude=None)
+    reply = await payroll.in_range("backfill", "01-25", include_skipped=True)
+    assert ([each["why"] for each in reply["left"]], payroll.payments) == (["restored"], [])
