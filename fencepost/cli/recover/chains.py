@@ -89,14 +89,16 @@ def backfills_after_done_work(session: Session) -> Iterator[ActionForm]:
     for done in group_by(_list_done(session), schedule_of):
         upstream = schedule_of(done[0])
         for name in _dependants_of(session, upstream):
-            if session.scope.includes(upstream) or session.scope.includes(name):
+            if upstream in session.done_schedules or session.scope.includes(upstream) or session.scope.includes(name):
                 yield from _backfills_of_dependant(session, name, done)
 
 
 def _list_done(session: Session) -> Iterator[RunOrRange]:
-    """Yield the occurrences that are resolved as done, in the scope and directly above it."""
+    """Yield the occurrences that are resolved as done, in the scope, directly above it, or by this call."""
     named = session.scope.schedule
-    sources = [None] if named is None else [named, *islice(upstreams_of(session, named), 1)]
+    sources: Sequence[str | None] = (
+        [None] if named is None else sorted({named, *islice(upstreams_of(session, named), 1), *session.done_schedules})
+    )
     for name, state in product(sources, sorted(RESOLVABLE)):
         filters = {"state": state} if name is None else {"state": state, "schedule": name}
         rows = islice(session.list_scheduled(**filters), MAX_HISTORY)

@@ -82,6 +82,7 @@ class Session:
         queued_runs: the IDs of the runs that this call reran or backfilled, in that order.
         changes: a sentence on each committed change.
         offered: the backfills of dependants that replies have returned. They may be outside the scope.
+        done_schedules: those whose skips this call resolved. The reply to a retried request offers no backfill.
         partly_done: how to finish each piece of work for which that was the answer.
         cited: the details of the other runs that cautions name, by ID; only for what never changes.
         dependants: the direct dependants of each schedule, for the namespaces that have been listed.
@@ -102,6 +103,7 @@ class Session:
     queued_runs: list[str] = field(default_factory=list)
     changes: list[str] = field(default_factory=list)
     offered: list[ActionForm] = field(default_factory=list)
+    done_schedules: set[str] = field(default_factory=set)
     partly_done: dict[Subject, str] = field(default_factory=dict)
     cited: dict[str, ShowForm | None] = field(default_factory=dict)
     dependants: dict[str, dict[str, list[str]]] = field(default_factory=dict)
@@ -136,7 +138,8 @@ class Session:
     @property
     def resume_command(self) -> str:
         """The command that also asks about any dependants outside the scope."""
-        if all(self.scope.includes(each.schedule or "") for each in self.offered):
+        names = {*self.done_schedules, *(each.schedule or "" for each in self.offered)}
+        if all(map(self.scope.includes, names)):
             return self.scope.command
         return Scope(self.scope.namespace).command
 

@@ -299,6 +299,7 @@ class SkipTopic:
             resolved = session.client.change(resolve, session.new_key(), answer.because).value
             count, warnings = sum(each.count for each in resolved.changed), resolved.warnings
             session.offered += resolved.actions
+            session.done_schedules.add(schedule_of(span.skip))
             for part in resolved.changed:
                 if part.replaces is not None:
                     self._report_replaced(Span(span.skip, part.first, part.last, part.count), part.replaces)

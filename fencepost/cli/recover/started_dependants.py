@@ -110,6 +110,7 @@ def _record_as_done(session: Session, work: _Occurrences, because: str) -> bool:
         with session.changing(f"your answer for {work.label}"):
             resolved = session.client.change(RESOLVE_RANGE.call(body), session.new_key(), because).value
             session.offered += resolved.actions
+            session.done_schedules.add(work.schedule)
             if resolved.changed:
                 session.record(f"Recorded as done: {work.label}.")
                 session.dialog.show(*describe_undo(work.selector))
