@@ -15,12 +15,25 @@ _RECORDED_AT: Final = "SELECT at_ms FROM events WHERE revision = ? AND ordinal =
 _RUNS: Final = "FROM runs WHERE schedule_id = :id AND scheduled_for_ms > :from"
 _IS_EARLY: Final = "IFNULL(triggered_ms, scheduled_for_ms) > :to"
 _FIRST_EARLY_RUN: Final = f"SELECT MIN(scheduled_for_ms) {_RUNS} AND {_IS_EARLY}"
+_LAST_RUN: Final = f"SELECT MAX(scheduled_for_ms) {_RUNS}"
 _LAST_RUN_AHEAD: Final = f"SELECT IFNULL(MAX(scheduled_for_ms), 0) {_RUNS} AND NOT {_IS_EARLY}"
 
 
 def has_moved_times(commit: Commit, schedule: Schedule) -> bool:
     """Return whether a schedule, or the one whose times it follows, has had `shift`."""
     return schedule.moves is not None or coverage.root_of(commit.tables, schedule).moves is not None
+
+
+def waits(commit: Commit, schedule: Schedule) -> bool:
+    """Return whether `shift` makes the occurrences of a schedule's chain due after their nominal times."""
+    shift = coverage.root_of(commit.tables, schedule).spec.shift
+    return bool(shift and shift.to == "next")
+
+
+def last_possible_run_ms(commit: Commit, schedule: Schedule) -> int:
+    """Return the last nominal time that has a run, or may have had one before pruning."""
+    run_ms: int = commit.tables.execute(_LAST_RUN, {"id": schedule.schedule_id, "from": 0}).fetchone()[0] or 0
+    return max(run_ms, schedule.pruned_before_ms or 0)
 
 
 def early_skips(commit: Commit, schedule: Schedule, to_ms: int) -> list[SkipRange]:

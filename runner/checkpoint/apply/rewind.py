@@ -252,9 +252,9 @@ def _rewind_schedule(commit: Commit, schedule_id: str, to_ms: int, cause: Cause)
         obsolete_until_ms = min(watermark_ms, schedule.pruned_before_ms or 0)
     spans = [span for span in schedule.early_spans_ms if span[1] > obsolete_until_ms]
     early_until_ms = max(commit.now_ms, schedule.watermark_ms) if lead_ms else commit.now_ms
-    if _waits(schedule):
+    if moved_rewind.waits(commit, schedule):
         # The later occurrences are still waiting, even by the wrong clock.
-        early_until_ms = max(schedule.watermark_ms, early_ms or 0)
+        early_until_ms = max(moved_rewind.last_possible_run_ms(commit, schedule), early_ms or 0)
     spans += [] if early_ms is None else [(early_ms, early_until_ms)]
     encoded = msgspec.json.encode(sorted(spans)).decode() if spans else None
     values = {"id": schedule_id, "watermark": watermark_ms, "spans": encoded, "revision": commit.revision}
@@ -263,11 +263,6 @@ def _rewind_schedule(commit: Commit, schedule_id: str, to_ms: int, cause: Cause)
     if any(skip.reason == run_states.MISSED_WINDOW for skip in skips):
         commit.db.execute(_CLEAR_MISSED, values)
     commit.mark_changed(f"schedule:{schedule_id}")
-
-
-def _waits(schedule: Schedule) -> bool:
-    """Return whether `shift` makes a schedule's occurrences due after their nominal times."""
-    return bool(schedule.spec.shift and schedule.spec.shift.to == "next")
 
 
 def _is_undone(skip: SkipRange) -> bool:
@@ -313,7 +308,7 @@ def _first_early_ms(
     # A pruned run was created after the jump, and not later than its window allows.
     pruned_ms = time_jumps.landing_ms(commit.tables, to_ms) - max_lateness_ms(schedule.spec) - 1
     resumed_ms = to_ms
-    if _waits(schedule):  # planning meets again whatever follows the first skip that is undone
+    if moved_rewind.waits(commit, schedule):  # planning meets again whatever follows the first skip that is undone
         pruned_ms -= MAX_MOVE_MS
         resumed_ms = min([to_ms, *(skip.first_ms for skip in skips if _is_undone(skip))])
     if (schedule.pruned_before_ms or 0) > max(pruned_ms, resumed_ms):

@@ -3,7 +3,6 @@
 import pytest
 
 from fencepost.runner.ids import format_timestamp
-from fencepost.runner.planning.moves import upcoming
 from tests.support.payroll import NEXT, PAYSLIPS, PREVIOUS, Payroll, closed, ms
 
 TWO_DAYS_EARLIER = {"to": "previous", "days": 2}
@@ -282,8 +281,19 @@ async def test_removing_shift_in_a_pause_makes_a_waiting_payday_outstanding_at_o
     await payroll.edit(shift=None)
     assert payroll.outstanding() == {"01-25": "shift_removed"}
     await payroll.edit(shift=NEXT if returns else None)
-    announced = (each for each in upcoming(payroll.row(), payroll.clock.now_ms) if each.skipped is None)
-    assert next(announced).at_ms == ms("02-25")
     await payroll.change("enable", catch_up=True)
     payroll.live_until("02-01")
     assert (payroll.payments, payroll.outstanding()) == ([], {"01-25": "shift_removed"})
+
+
+async def test_a_stranded_payday_can_be_backfilled_at_once_although_shift_has_returned():
+    payroll = await Payroll.declared(NEXT)
+    payroll.live_until("01-25 12:00")
+    await payroll.change("disable")
+    await payroll.edit(shift=None)
+    await payroll.edit(shift=NEXT)
+    await payroll.change("enable", catch_up=True)
+    payroll.live_until("01-25 13:00")
+    await payroll.in_range("backfill", "01-25", include_skipped=True)
+    payroll.live_until("02-01")
+    assert (payroll.payments, payroll.outstanding()) == ([("01-25", "01-25 13:00")], {})

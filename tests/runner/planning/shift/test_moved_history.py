@@ -2,10 +2,12 @@
 
 import pytest
 
+from fencepost.runner.checkpoint.ops import VERSION
 from fencepost.runner.checkpoint.ops.attempt_ops import ReportOp
 from fencepost.runner.checkpoint.states.attempt_numbers import PER_GENERATION, next_attempt_number
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.schema import NEXT_ATTEMPT
+from fencepost.runner.planning.due_schedules import plan_before_edit
 from fencepost.worker.protocol import Finish
 from tests.support.payroll import NEXT, PAYSLIPS, PREVIOUS, Payroll, closed, ms
 
@@ -167,6 +169,19 @@ async def test_a_rewind_brings_back_paydays_whose_dates_all_precede_the_correcte
     assert (sorted(payroll.payments), payroll.outstanding()) == (sorted((expected | early).items()), {})
 
 
+@pytest.mark.parametrize("is_paused", [False, True])
+async def test_a_dependant_follows_the_paydays_that_a_rewind_brings_back(is_paused):
+    payroll = await Payroll.declared(WEEKDAYS_LATER["shift"], PAYSLIPS, cron="0 9 * * 1-5", since="02-02 00:00")
+    payroll.live_until("02-07")
+    payroll.jump_to("02-11")
+    for path in ("disable", "enable") if is_paused else ():
+        await payroll.change(path, name="payslips")
+    payroll.rewind_to("02-07")
+    payroll.live_until("02-17")
+    assert len(payroll.payments) == 7
+    assert (payroll.paid["payslips"], payroll.outstanding("payslips")) == (payroll.payments, {})
+
+
 async def test_a_rewind_does_not_repeat_a_waiting_payday_whose_early_run_is_pruned():
     payroll = await Payroll.declared(**WEEKDAYS_LATER, keep=1)
     payroll.live_until("02-07")
@@ -204,3 +219,26 @@ async def test_a_payday_that_is_missed_after_a_restore_can_come_into_doubt(doubt
         await payroll.edit(exclude=None)
     reply = await payroll.in_range("backfill", "01-25", include_skipped=True)
     assert ([each["why"] for each in reply["left"]], payroll.payments) == (["restored"], [])
+
+
+@pytest.mark.parametrize(("edit", "payments"), [({"keep": 100}, [("01-25", "01-26 15:00")]), ({"exclude": None}, [])])
+async def test_an_edit_in_a_freeze_after_a_restore_decides_whether_its_skip_needs_force(monkeypatch, edit, payments):
+    payroll = await Payroll.declared(NEXT)
+    payroll.restore_at(payroll.back_up(), "01-25 12:00")
+    assert "status" not in await payroll.post("freeze", {})
+    payroll.clock.now_ms = ms("01-26 15:00")
+    commit = payroll.live.commit
+
+    def plan_and_commit(op):
+        """As the owner does, replan an edit first, and then commit it after the plan of what is due."""
+        for plan in plan_before_edit(payroll.row(), queries.head(payroll.db), payroll.clock.now_ms, VERSION)[0]:
+            assert commit(plan).kind == "done"
+        return commit(op)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(payroll.live, "commit", plan_and_commit)
+        await payroll.edit(**edit)
+    assert payroll.record("01-25").reason == "frozen"
+    assert "status" not in await payroll.post("unfreeze", {})
+    await payroll.in_range("backfill", "01-25", include_skipped=True)
+    assert payroll.payments == payments
