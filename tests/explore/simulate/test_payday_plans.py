@@ -72,10 +72,15 @@ def test_a_new_shift_does_not_pay_a_date_whose_moved_time_has_passed():
     assert not payroll(SUNDAY, None, *steps).is_paid("payroll", date(2026, 9, SUNDAY))
 
 
+def test_a_retiming_does_not_pay_a_date_that_a_new_shift_has_left_out():
+    steps = (FRIDAY, 18, "edit", {"shift": PREVIOUS}), (FRIDAY, 19, "edit", {"hour": 23})
+    assert not payroll(SUNDAY, None, *steps).is_paid("payroll", date(2026, 9, SUNDAY))
+
+
 def test_an_early_payment_that_a_restore_loses_with_its_holiday_is_not_repeated():
     lost = (FRIDAY, 12, "lose_history", 12, {"close": [september(MONDAY)]})
     reopened = (SUNDAY, 12, "edit", {"open": [september(MONDAY)]})
-    assert payroll(MONDAY, PREVIOUS, lost, reopened).is_paid("payroll", date(2026, 9, MONDAY))
+    assert payroll(MONDAY, PREVIOUS, lost, reopened, catch_up=["latest", 720]).is_paid("payroll", date(2026, 9, MONDAY))
 
 
 def test_a_backfill_does_not_repeat_a_date_that_waited_through_a_retiming_in_a_pause():

@@ -103,7 +103,9 @@ class Bank:
         delay = since - payday.due
         is_restored = any(payday.due <= end for _, end in self._lost)
         catches_up = self.catch_up["policy"] == "all" and delay < self.catch_up["window"] - QUEUE and not is_restored
-        must_start = (not delay or catches_up) and not payday.is_doubtful
+        # The lost cluster may have moved a date that this one leaves unmoved.
+        may_be_lost = bool(self._lost) and payday.day <= self._forecast.unmoved_until
+        must_start = (not delay or catches_up) and not payday.is_doubtful and not may_be_lost
         return Debt(payday, since, may_start=delay <= self.catch_up["window"], must_start=must_start)
 
     def deploying(self):
@@ -229,7 +231,7 @@ class Bank:
         debt = self._debts.get(launch.day)
         if debt is None or not debt.may_start:
             self._report(f"a date was paid that should not start unasked: {launch.day}, {debt}")
-        elif self._now() > debt.since + QUEUE:
+        elif self._now() > debt.since + QUEUE and not (debt.was_paused and debt.payday.is_overdue):
             self._report(f"a payday was paid late: {debt}")
         elif launch.shifted_to != debt.payday.due and not debt.was_paused:
             self._report(f"a job received the wrong moved time: {launch.shifted_to} for {debt.payday}")
@@ -256,7 +258,9 @@ class Bank:
         for account, day in sorted(listed):
             debt = self._debts.get(day)
             may_be_lost = debt is not None and any(debt.payday.due <= end for _, end in self._lost)
-            if self.is_paid(account, day) and not may_be_lost:
+            # Without `once`, a new hour gives a paid date a second occurrence, which a person has to resolve.
+            may_be_surplus = self.per is None and len({each.hour for each in self._history}) > 1
+            if self.is_paid(account, day) and not may_be_lost and not may_be_surplus:
                 self._report(f"a paid date is outstanding: {account} for {day}")
 
     def check_made_up(self, item):

@@ -33,11 +33,12 @@ class Forecast:
 
     Attributes:
         coming: by nominal date.
+        unmoved_until: the last date with a time that had passed when `shift` was added.
     """
 
     def __init__(self):
         self.terms, self.coming = None, {}
-        self._unmoved = frozenset()  # the dates with a time that had passed when `shift` was added
+        self.unmoved_until = date.min
         self._doubtful = frozenset()
 
     def take_due(self, now):
@@ -61,7 +62,8 @@ class Forecast:
         times = {day: terms.time_on(day) for day in days if terms.is_nominal(day) and day not in past}
         is_new = self.terms is None
         if terms.shift is not None and (is_new or self.terms.shift is None):
-            self._unmoved = frozenset(day for day, at in times.items() if min(at, _moved(terms, day, at).due) <= now)
+            passed = [day for day, at in times.items() if min(at, _moved(terms, day, at).due) <= now]
+            self.unmoved_until = max(passed, default=date.min)
         times = {day: nominal for day, nominal in times.items() if nominal > now}
         is_retimed = not is_new and not terms.has_times_of(self.terms)
         before, self.terms = self.coming, terms
@@ -95,7 +97,7 @@ class Forecast:
 
     def _place(self, day, nominal):
         """Return the payday of a future date, or None if that is excluded and does not move."""
-        if self.terms.shift is None or day in self._unmoved:
+        if self.terms.shift is None or day <= self.unmoved_until:
             return Payday(day, nominal, nominal) if self.terms.is_open(day) else None
         return _moved(self.terms, day, nominal)
 
