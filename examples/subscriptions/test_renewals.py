@@ -5,12 +5,14 @@ import re
 from datetime import timedelta
 
 import httpx
+import msgspec
 import pytest
 from sqlalchemy import event, text
 
 import fencepost
 from fake_provider import Fault
 from subscriptions import charges, models, outbox, provider
+from subscriptions.confirm_paid import confirm_paid
 from subscriptions.confirm_unpaid import confirm_unpaid
 from subscriptions.lookup import look_up_charges
 from subscriptions.outbox import NAMESPACE, sweep
@@ -115,6 +117,13 @@ def test_a_renewal_that_is_moved_after_its_submission_is_charged_at_the_new_time
     shop.advance("1h")
     shop.run(sweep)
     assert shop.charged() == [FIRST]
+
+
+@without_keys
+@pytest.mark.parametrize("due_at", ["0001-01-01T00:00:00+05:00", "9999-12-31T23:00:00-05:00", "2030-01-01T00:00:00"])
+def test_a_time_that_cannot_be_stored_is_refused(shop, due_at):
+    shop.subscribe()
+    assert shop.change(due_at=due_at) == 422
 
 
 def test_a_repeated_request_to_renew_early_charges_one_period(shop):
@@ -267,6 +276,63 @@ def test_bad_rows_fail_every_sweep_and_do_not_stop_the_others(shop, monkeypatch)
         assert run.state == "Failed"
         assert set(re.findall(r"customer-(\d)/period-1/job-1: ", str(run.attempts))) == {"1", "2", "3", "5"}
     assert (shop.state(4), shop.charged()) == ("waived", [FIRST, "customer-6/period-1"])
+
+
+@without_keys
+def test_a_row_whose_reference_is_no_valid_id_does_not_stop_the_others(shop, monkeypatch):
+    with monkeypatch.context() as patch:
+        patch.setattr(outbox, "submit", raising(fencepost.Unavailable("down")))
+        shop.subscribe(1)
+        shop.subscribe(2)
+    shop.call(execute, f"update renewals set reference = '{'é ' * 500}' where customer = 2")
+    assert shop.run(sweep).state == "Failed"
+    assert shop.charged() == [FIRST]
+
+
+@pytest.mark.parametrize("was_charged", [True, False])
+def test_the_sweeps_advice_repairs_a_row_that_a_restore_of_the_database_reopened(shop, was_charged):
+    shop.fake.faults[1] = [] if was_charged else [Fault.DECLINED]
+    shop.subscribe()
+    shop.advance()
+    shop.call(execute, "delete from renewals where period = 2")
+    shop.call(execute, "update renewals set state = 'QUEUED', charge_id = null")
+    run = shop.call(shop.client.get_run, shop.run(sweep).run_id)
+    reference = re.search(r"confirm_paid (\S+)`", str(run.attempts))[1]
+    if was_charged:
+        shop.call(confirm_paid, reference)
+    else:
+        with pytest.raises(ValueError, match="exactly one successful charge"):
+            shop.call(confirm_paid, reference)
+        shop.fake.by_key.clear()  # or the provider would repeat its refusal
+        rerun(shop, succeeded=True)
+    shop.advance("31d")
+    assert shop.run(sweep).state == "Succeeded"
+    assert shop.charged() == [FIRST, "customer-1/period-2"]
+
+
+@without_keys
+def test_a_contradicted_resolution_is_not_copied(shop, monkeypatch):
+    read_status = fencepost.AsyncJob.status
+
+    async def contradict(job):
+        """Only a lost worker that returns can contradict a resolution, and the test client has none."""
+        status = await read_status(job)
+        if not status.resolution:
+            return status
+        resolution = msgspec.structs.replace(status.resolution, contradiction="failed")
+        return msgspec.structs.replace(status, resolution=resolution)
+
+    shop.fake.faults[1] = [Fault.LOST_REQUEST]
+    shop.subscribe()
+    shop.advance()
+    resolve(shop, "done")
+    with monkeypatch.context() as patch:
+        patch.setattr(fencepost.AsyncJob, "status", contradict)
+        assert shop.run(sweep).state == "Succeeded"  # Fencepost reports the contradiction itself
+    assert (shop.state(), shop.state(period=2)) == ("sent", None)
+    resolve(shop, "not_needed")
+    shop.run(sweep)
+    assert (shop.state(), shop.charged()) == ("waived", [])
 
 
 def test_a_job_that_finishes_during_a_sweep_is_not_reported(shop):

@@ -27,11 +27,18 @@ async def _resolve_if_charged(client: fencepost.AsyncClient, job: fencepost.JobS
         return
     async with Session() as session:
         row = await session.get_one(Renewal, job.id.rpartition("/")[0])
-    charges = [each for each in await provider.find_charges(row.reference) if each.status != "declined"]
-    if [(each.status, each.cents) for each in charges] != [("succeeded", row.cents)]:
+    charge = await find_payment(row)
+    if charge is None:
         return
 
     # A person may have resolved or rerun the job while the provider answered.
     latest = await client.job(job.id, namespace=NAMESPACE).status()
     if not latest.resolution and latest.ended_at == job.ended_at:
-        await client.resolve(job.run_id, "done", because=f"the provider lists {charges[0].id}")
+        await client.resolve(job.run_id, "done", because=f"the provider lists {charge.id}")
+
+
+async def find_payment(row: Renewal) -> provider.Charge | None:
+    """Return the row's charge if the provider lists exactly one, which has succeeded and has the right amount."""
+    charges = [each for each in await provider.find_charges(row.reference) if each.status != "declined"]
+    is_paid = [(each.status, each.cents) for each in charges] == [("succeeded", row.cents)]
+    return charges[0] if is_paid else None

@@ -12,7 +12,10 @@ from subscriptions.models import OPEN, Renewal, Session, State, close_renewal, l
 NAMESPACE = "subscriptions"
 UNSUCCESSFUL = ("Failed", "Quiesced", "Cancelled")
 ADVICE = {
-    "Succeeded": "its job succeeded, but the row is open; correct the row from the provider's records",
+    "Succeeded": (
+        "its job succeeded, but the row is open; run `python -m subscriptions.confirm_paid {reference}` or, "
+        "if the provider's records show that it was not charged, rerun the job with --succeeded"
+    ),
     "Cancelled": "its job was cancelled; check the provider's records, and resolve or rerun the job",
 }
 """Fencepost reports a required job that is late, Unknown, Failed or Quiesced. Only the sweep can report these."""
@@ -83,4 +86,5 @@ async def _check(seen: Renewal, job: fencepost.AsyncJob) -> str | None:
             row.resolution = f"{resolution.by}: {resolution.because}"
             await close_renewal(session, row, State.PAID if resolution.outcome == "done" else State.WAIVED)
             return None
-    return ADVICE.get(status.state)
+    advice = ADVICE.get(status.state)
+    return advice.format(reference=seen.reference) if advice else None

@@ -2,10 +2,11 @@
 
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from datetime import UTC, datetime
 from typing import Annotated
 
 from fastapi import FastAPI, HTTPException, Path, Request, status
-from pydantic import AwareDatetime, BaseModel, ConfigDict
+from pydantic import AwareDatetime, BaseModel, ConfigDict, Field
 from sqlalchemy.exc import IntegrityError, NoResultFound
 
 import fencepost
@@ -15,12 +16,13 @@ from subscriptions.models import Renewal, Session, State, Subscription, build_re
 PRICE_CENTS = 900
 
 Number = Annotated[int, Path(ge=1, lt=2**31)]
+DueTime = Annotated[AwareDatetime, Field(ge=datetime(2000, 1, 1, tzinfo=UTC), lt=datetime(3000, 1, 1, tzinfo=UTC))]
 
 
 class Change(BaseModel):
     model_config = ConfigDict(extra="forbid")
 
-    due_at: AwareDatetime | None = None
+    due_at: DueTime | None = None
     is_enabled: bool | None = None
 
 
