@@ -28,6 +28,7 @@ from fencepost.models.recovery import (
     SkippedMeanwhile,
 )
 from fencepost.models.resolutions import RESOLVED_REASONS, RangeResolved, Resolved
+from fencepost.models.resolve_commands import format_resolve
 from fencepost.models.runs import RunMoved
 from fencepost.models.schedules import (
     MAY_HAVE_RUN_REASONS,
@@ -159,7 +160,7 @@ def _follow_up_commands(value: Attested | IncarnationAttested | HostAttested) ->
     yield "next: find out whether each run's work was done; a rerun needs an operator credential"
     if len(stopped) <= _MAX_FOLLOW_UPS:
         for each in stopped:
-            yield LabeledCommand("if it was", f"fencepost resolve {each.run_id} --done --because TEXT")
+            yield LabeledCommand("if it was", format_resolve(each.run_id))
             yield from _offer_rerun("if it was not", each)
     else:
         yield from _summarize_follow_ups(stopped)
@@ -171,7 +172,7 @@ def _follow_up_commands(value: Attested | IncarnationAttested | HostAttested) ->
 
 def _summarize_follow_ups(stopped: Sequence[Attested | AttestedAttempt]) -> Iterator[str]:
     """Yield the commands with a placeholder, and then those of the runs that need advice of their own."""
-    yield LabeledCommand("if it was", "fencepost resolve RUN --done --because TEXT")
+    yield LabeledCommand("if it was", format_resolve("RUN"))
     singles = [each for each in stopped if each.rerun_refusal or each.needs_single_rerun or _has_other_run(each)]
     if len(singles) < len(stopped):
         rerun = ActionForm(verb="rerun", run_id="RUN").offered(shared_mark(stopped))

@@ -6,6 +6,7 @@ from fencepost.cli.output import Part, ShellCommand, Table
 from fencepost.client.formatting import cell, plural
 from fencepost.client.records import printed_name
 from fencepost.models.common import ActionForm
+from fencepost.models.resolve_commands import format_resolve
 from fencepost.models.restored import LIST_COMMAND, RestoredDetails, UndecidedRun
 from fencepost.models.runs import RunForm
 
@@ -41,5 +42,5 @@ def undecided(runs: Sequence[UndecidedRun | RunForm], mark: str | None) -> list[
         "",
         Table(("NEEDS A DECISION", "RUN"), [(printed_name(run), run.run_id) for run in runs]),
         f"Check each run's effects. To repeat one, add its ID to `{cell(rerun)}`. If its work was done:",
-        ShellCommand(f"  fencepost resolve {run_id} --done --because TEXT"),
+        ShellCommand(f"  {format_resolve(run_id)}"),
     ]

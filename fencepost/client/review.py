@@ -13,6 +13,7 @@ from fencepost.models.jobs import JobForm
 from fencepost.models.reason_codes import CODES
 from fencepost.models.reason_text import describe_reasons
 from fencepost.models.reasons import ReasonForm
+from fencepost.models.resolve_commands import format_resolve
 from fencepost.models.runs import AttemptInFull, EventForm, ShowForm
 from fencepost.models.wording import describe_attempt_end, failure_line
 
@@ -79,7 +80,7 @@ def describe_partly(run: ShowForm) -> str:
     """Return how to finish work that was partly done."""
     return (
         "A rerun would repeat the part that was done. Do the rest by hand, and then record that with"
-        f" `fencepost resolve {run.run_id} --done --because TEXT`."
+        f" `{format_resolve(run.run_id)}`."
     )
 
 
@@ -97,11 +98,6 @@ def describe_parameters(cited: ShowForm) -> str | None:
     """Return a sentence by which to tell a manual run's work from other work; None if it has no visible parameters."""
     assignments = parameter_assignments(cited) if is_manual(cited) else []
     return f"Run {cited.run_id} has {_without_backticks(' '.join(assignments))}." if assignments else None
-
-
-def undo_command(work: str) -> str:
-    """Return the command that removes the resolution of a run ID, or of `NAMESPACE/NAME --from TIME --to TIME`."""
-    return f"fencepost resolve {work} --undo --because TEXT"
 
 
 def needed_override(run: ShowForm) -> str | None:

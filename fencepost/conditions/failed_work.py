@@ -18,6 +18,7 @@ from fencepost.models.common import ActionForm, BulkAction
 from fencepost.models.conditions import ConditionKey, PausedForm, UnsuccessfulJobsForm
 from fencepost.models.interruptions import describe_interruption
 from fencepost.models.marks import MARKS_SINCE, Mark
+from fencepost.models.resolve_commands import format_resolve
 from fencepost.models.wording import abbreviate, plural
 
 _CHECK_EFFECTS: Final = "Nothing retries such work, and it may be partly or fully done: check its effects"
@@ -369,7 +370,7 @@ def _faults(schedule: TroubledForm, namespace: str, name: str, status: StatusFor
 def _describe_run(schedule: TroubledForm) -> str:
     problem = _problem_of(schedule) or ""
     if problem == "cancelled":
-        resolve = f"fencepost resolve {schedule.run_id} --not-needed --because cancelled"
+        resolve = format_resolve(str(schedule.run_id), "not_needed", "cancelled")
         return f"A run of {schedule.name} was cancelled. If its work is not needed, record that with `{resolve}`."
     if problem == "interrupted" and (schedule.stop_cause or schedule.failed_later):
         end = _describe_end(schedule)

@@ -6,6 +6,7 @@ from typing import Final
 from fencepost.conditions.definition import SOON_S, Catalog, Finding
 from fencepost.models.cluster import StatusForm
 from fencepost.models.conditions import ContradictedForm
+from fencepost.models.resolve_commands import format_resolve
 
 catalog: Final = Catalog()
 
@@ -28,7 +29,7 @@ def _resolution_contradicted(status: StatusForm) -> Iterator[Finding]:
             each.run_id or f"{each.schedule}@{each.first}",
             each.namespace,
             next_step="Check its effects once it has stopped. Then confirm or correct the resolution:"
-            f" `fencepost resolve {selector} --done --because TEXT`, or with --not-needed or --undo.",
+            f" `{format_resolve(selector)}`, or with --not-needed or --undo.",
             run_id=each.run_id,
             names=f"{each.namespace}/{each.schedule or each.task}",
         )

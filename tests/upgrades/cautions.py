@@ -70,7 +70,7 @@ def evidence_of(combination, caution, rival_fields, new_run):
     if "rival" in fields:
         kind, state, ended_ms = fields.pop("rival")
         run = state and new_run(run_id="other", state=state, ended_ms=ended_ms)
-        fields |= rival_fields(caution.Rival(kind, run))
+        fields |= rival_fields(kind, run)
     if "edits" in fields:
         fields["edits"] = caution.Edits(*fields["edits"])
     if "dependant" in fields:
@@ -88,7 +88,7 @@ def record():
     caution = import_module("fencepost.runner.management.forms.caution")
     distinct, indexes = {}, []
     for combination in combinations():
-        evidence = evidence_of(combination, caution, lambda rival: {"rival": rival}, SimpleNamespace)
+        evidence = evidence_of(combination, caution, lambda *rival: {"rival": caution.Rival(*rival)}, SimpleNamespace)
         indexes.append(distinct.setdefault(caution.decide(evidence), len(distinct)))
     RECORDED.write_bytes(lzma.compress(json.dumps([list(distinct), indexes]).encode()))
 

@@ -29,7 +29,9 @@ def test_the_only_differences_are_added_reasons(max_pieces):
     for combination, (released, may_have_run) in zip(combinations(), read_decisions(), strict=True):
         if len(combination) - combination.count({}) > max_pieces:
             continue
-        doubt = caution.decide(evidence_of(combination, caution, lambda rival: {"rivals": [rival]}, RunSummary))
+        doubt = caution.decide(
+            evidence_of(combination, caution, lambda *other: {"other_runs": [caution.OtherRun(*other)]}, RunSummary)
+        )
         current = doubt.caution
         assert (current is None, doubt.may_have_run) == (released is None, may_have_run), combination
         if released is not None:

@@ -35,6 +35,7 @@ from fencepost.models.resolutions import (
     ResolveRangeBody,
     outcome_text,
 )
+from fencepost.models.resolve_commands import format_resolve
 from fencepost.models.runs import RangeForm
 from fencepost.models.schedules import BACKFILL_SCHEDULE, MAY_HAVE_RUN_REASONS, BackfillBody, BackfillForm
 
@@ -251,7 +252,7 @@ class SkipTopic:
     def describe_partly(self, item: Item[Span]) -> str:
         return (
             f"{item.work.label}, is partly done. A backfill would repeat that part. Do the rest by hand, and then"
-            f" record that with `fencepost resolve {item.work.selector} --done --because TEXT`."
+            f" record that with `{format_resolve(item.work.selector)}`."
         )
 
     def pools_of(self, items: Sequence[Item[Span]]) -> list[str]:

@@ -19,6 +19,7 @@ from fencepost.client.review import PARTLY, RUN_MEANS, as_sentence
 from fencepost.errors import Failure, NoResponse
 from fencepost.models.reasons import ReasonForm
 from fencepost.models.resolutions import DONE, RESOLVE_RANGE, UNLESS_RESOLVED_SINCE, ResolveRangeBody
+from fencepost.models.resolve_commands import format_resolve
 
 ASK_AGAIN: Final = "ask again"
 """A dependant was resolved, which changes what the upstream's question showed."""
@@ -82,7 +83,7 @@ def _ask_about_one(session: Session, dialog: Dialog) -> str:
     if choice == PARTLY:
         session.partly_done[subject] = (
             f"{work.label}, is partly done, and the success of its upstream would repeat that part. Do the rest by"
-            f" hand, and then record that with `fencepost resolve {work.selector} --done --because TEXT`."
+            f" hand, and then record that with `{format_resolve(work.selector)}`."
         )
         dialog.show(f"Nothing was changed. {session.partly_done[subject]}")
     if choice == DONE and (because := dialog.ask_text(Kind.REASON, "How do you know that it was done?")):

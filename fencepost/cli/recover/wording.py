@@ -6,9 +6,9 @@ from typing import Final
 
 from fencepost.cli.output import Part, ShellCommand
 from fencepost.cli.recover.prompts import Answer
-from fencepost.client.review import undo_command
 from fencepost.manual import cite
 from fencepost.models.resolutions import outcome_text
+from fencepost.models.resolve_commands import format_resolve
 
 OVERRIDES: Final = cite("docs/jobs/run-work-again.md#overrides")
 ONCE_GUIDE: Final = cite("docs/reference/once-commands.md")
@@ -45,13 +45,13 @@ def describe_answer(answer: Answer) -> str:
 
 
 def describe_undo(*works: str) -> list[Part]:
-    """Return how to remove resolutions; see `review.undo_command`."""
-    return ["If that was a mistake:", *(ShellCommand(f"  {undo_command(each)}") for each in works)]
+    """Return how to remove resolutions, given the `work` of `format_resolve`."""
+    return ["If that was a mistake:", *(ShellCommand(f"  {format_resolve(each, 'undo')}") for each in works)]
 
 
 def describe_bulk_undo(*filters: str) -> list[Part]:
     """Return how to remove more resolutions than anyone would undo one at a time."""
     return [
         "If that was a mistake, preview the undo. It also matches work that was resolved earlier, so narrow it first:",
-        ShellCommand(f"  {undo_command(shlex.join(filters))} --dry-run"),
+        ShellCommand(f"  {format_resolve(shlex.join(filters), 'undo')} --dry-run"),
     ]

@@ -29,7 +29,7 @@ from fencepost.runner.checkpoint.tables.nearby_runs import RunSummary
 from fencepost.runner.ids import format_timestamp
 from fencepost.worker.protocol import CUT_OFF, INTERRUPTED, PERMANENT
 
-RivalKind: TypeAlias = Literal["manual", "scheduled", "overlapping"]
+OtherRunKind: TypeAlias = Literal["manual", "scheduled", "overlapping"]
 
 _OWN_FAILURES: Final = frozenset({EXIT, "raised", "remote", PERMANENT, None})
 """The reasons with which work reports its own failure. Any other, such as a timeout, means that it was cut off."""
@@ -37,14 +37,14 @@ _SIGNAL_EXIT: Final = 128
 """A shell exits with a higher code if a signal killed its command."""
 
 
-class Rival(NamedTuple):
+class OtherRun(NamedTuple):
     """Another run of the same schedule, which may have done the work or is still to run.
 
     Attributes:
         run: None if it is no longer on record, or stands for those that a search did not reach.
     """
 
-    kind: RivalKind
+    kind: OtherRunKind
     run: RunSummary | None
 
 
@@ -80,7 +80,7 @@ class Evidence(Struct, frozen=True, kw_only=True):
         upstream_run: an unsuccessful or unfinished manual run, on which the resolution of its upstream may rest.
     """
 
-    rivals: Sequence[Rival] = ()
+    other_runs: Sequence[OtherRun] = ()
     restored_ms: int | None = None
     retimed_ms: int | None = None
     rewinds_ms: Sequence[int] = ()
@@ -98,7 +98,7 @@ class Evidence(Struct, frozen=True, kw_only=True):
     upstream_run: RunSummary | None = None
 
 
-class Doubt(Struct, frozen=True):
+class CautionReasons(Struct, frozen=True):
     """The decision: every reason for caution, and the fields of a response that derive from them."""
 
     reasons: tuple[ReasonForm, ...] = ()
@@ -120,9 +120,9 @@ class Doubt(Struct, frozen=True):
         return any(CODES[each.code].may_have_run for each in self.reasons)
 
 
-def decide(evidence: Evidence) -> Doubt:
+def decide(evidence: Evidence) -> CautionReasons:
     """Return every reason, because a person who rules out those that are given will run the command."""
-    return Doubt.of(
+    return CautionReasons.of(
         [
             *_other_runs(evidence),
             *_upstream_run(evidence.upstream_run),
@@ -135,7 +135,7 @@ def decide(evidence: Evidence) -> Doubt:
 
 
 class _OtherRun(NamedTuple):
-    kind: RivalKind
+    kind: OtherRunKind
     run: RunSummary
     dependants: tuple[str, ...]
 
@@ -156,7 +156,7 @@ def _other_runs(evidence: Evidence) -> Iterator[ReasonForm]:
 
 def _listed_runs(work: Evidence, dependants: tuple[str, ...]) -> list[_OtherRun]:
     by_id: dict[str, _OtherRun] = {}  # a manual run, for example, may also be an overlapping one
-    for kind, run in work.rivals:
+    for kind, run in work.other_runs:
         if run is not None:
             by_id.setdefault(run.run_id, _OtherRun(kind, run, dependants))
     return list(by_id.values())
@@ -189,7 +189,7 @@ def _count_runs(others: Sequence[_OtherRun]) -> ReasonForm:
 
 def _history(evidence: Evidence) -> Iterator[ReasonForm]:
     """Yield each way in which a run that cannot be named may do the work, or have done it."""
-    for kind in dict.fromkeys(each.kind for each in evidence.rivals if each.run is None):
+    for kind in dict.fromkeys(each.kind for each in evidence.other_runs if each.run is None):
         yield ReasonForm("unlisted_runs", kind=kind)
     if evidence.is_forced:
         yield ReasonForm("forced")

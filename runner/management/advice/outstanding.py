@@ -20,6 +20,8 @@ from fencepost.models.conditions import plain_reason
 from fencepost.models.once import UPSTREAM_SETTLED
 from fencepost.models.outstanding import OutstandingForm, OutstandingGroupForm
 from fencepost.models.reasons import ReasonForm
+from fencepost.models.resolutions import Outcome
+from fencepost.models.resolve_commands import format_resolve
 from fencepost.runner.calendar import BadExpression, next_occurrence, next_run, occurrences, timing_of
 from fencepost.runner.checkpoint.apply.new_runs.backfill import backfill_unsupported_reason
 from fencepost.runner.checkpoint.apply.reopen import check_rerun
@@ -43,15 +45,15 @@ from fencepost.runner.checkpoint.tables.outstanding import TASK_PREFIX, Group
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import format_timestamp, job_id
 from fencepost.runner.management.advice import period_holders
-from fencepost.runner.management.advice.caution import Doubt
+from fencepost.runner.management.advice.caution import CautionReasons
 from fencepost.runner.management.advice.offers import offer
 from fencepost.runner.management.advice.outstanding_lists import OutstandingPage
 from fencepost.runner.management.advice.ports import UNSENT, IsStillRunning
 from fencepost.runner.management.advice.repeat_evidence import (
     backfill_action,
-    doubt_besides_attempts,
-    doubt_of_occurrences,
-    doubt_of_run,
+    caution_reasons_besides_attempts,
+    caution_reasons_of_occurrences,
+    caution_reasons_of_run,
 )
 from fencepost.runner.management.advice.rerun_advice import EDITED, rerun_action
 from fencepost.runner.management.advice.surplus import advise_on_free_period, advise_on_surplus
@@ -97,7 +99,7 @@ class _Advice(NamedTuple):
 
     note: str = ""
     action: ActionForm | None = None
-    doubt: Doubt = Doubt()
+    doubt: CautionReasons = CautionReasons()
     needs_choice: bool = False
 
 
@@ -167,7 +169,7 @@ def describe(
         run_command=action.unmarked_command if action else None,
         action=action or UNSET,
     )
-    command = resolve_command(db, record, "--not-needed" if form.is_surplus else "--done")
+    command = resolve_command(db, record, "not_needed" if form.is_surplus else "done")
     return replace(form, resolve_command=command).with_note(advice.doubt.caution)
 
 
@@ -200,15 +202,14 @@ def _without_advice(schedule: Schedule, record: Run | SkipRange) -> OutstandingF
     )
 
 
-def resolve_command(db: sqlite3.Connection, record: Run | SkipRange, outcome: str = "--done") -> str | None:
+def resolve_command(db: sqlite3.Connection, record: Run | SkipRange, outcome: Outcome = "done") -> str | None:
     """Return the command that resolves a record; None if that would be refused, or it may still run."""
-    options = f"{outcome} --because TEXT"
     if isinstance(record, Run):
-        return f"fencepost resolve {record.run_id} {options}" if record.state in TERMINAL else None
+        return format_resolve(record.run_id, outcome) if record.state in TERMINAL else None
     schedule = _schedule_of(db, record)
     if _is_in_future(db, schedule, record) or coverage.is_upstream_running(db, schedule, record.first_ms):
         return None
-    return f"fencepost resolve {schedule.spec.qualified_name} {_span(record.first_ms, record.last_ms)} {options}"
+    return format_resolve(f"{schedule.spec.qualified_name} {_span(record.first_ms, record.last_ms)}", outcome)
 
 
 def _advise(
@@ -217,10 +218,10 @@ def _advise(
     if isinstance(record, SkipRange):
         advice = _advise_backfill(db, schedule, record, is_running, version)
         # The whole range's doubt matters without a command too, for the person who resolves it or does it by hand.
-        doubt = doubt_of_occurrences(db, schedule, record.first_ms, record.last_ms)
+        doubt = caution_reasons_of_occurrences(db, schedule, record.first_ms, record.last_ms)
         return advice._replace(doubt=_combine(advice.doubt, doubt)) if doubt.may_have_run else advice
     if record.state in {RunState.UNKNOWN, RunState.CANCELLING}:
-        doubt = _combine(_doubt_for("unconfirmed"), doubt_besides_attempts(db, record))
+        doubt = _combine(_caution_reasons_for("unconfirmed"), caution_reasons_besides_attempts(db, record))
         return _Advice("Attest it first: `fencepost unknown` prints the command.", None, doubt)
     if record.state not in TERMINAL:
         return _Advice(f"Its {'redelivery' if record.is_delivery else 'rerun'} or backfill has not finished.")
@@ -252,9 +253,9 @@ def _advise_on_hold(
         )
         if advice.action or advice.needs_choice:  # otherwise only force is left, as after its schedule's deletion
             return advice._replace(note=_sentences(note, advice.note))
-    doubt = Doubt.of([period_holders.reason_of(commit, record, blocked)])
+    doubt = CautionReasons.of([period_holders.reason_of(commit, record, blocked)])
     if isinstance(record, Run):
-        doubt = _combine(doubt, doubt_of_run(db, record))
+        doubt = _combine(doubt, caution_reasons_of_run(db, record))
     return _Advice(period_holders.advise_force(commit, schedule, record), None, doubt)
 
 
@@ -266,12 +267,14 @@ def _advise_rerun(db: sqlite3.Connection, run: Run, is_running: IsStillRunning, 
         rerun = replace(rerun, sign_of_life="a worker lists it as running")
     refusal = check_rerun(commit, rerun)
     if refusal is not None and refusal.reason in _REFUSED_RERUNS:
-        doubt = _combine(_doubt_for(_REFUSED_RERUNS[refusal.reason]), doubt_besides_attempts(db, run))
+        doubt = _combine(
+            _caution_reasons_for(_REFUSED_RERUNS[refusal.reason]), caution_reasons_besides_attempts(db, run)
+        )
         return _Advice(_OVERRIDES, None, doubt)
     if refusal is not None or is_listed is None:
         # Only a deletion remains as a refusal of an outstanding run. Workers poll only the owner, which may refuse too.
         obstacle = _ASK_OWNER.format(run.run_id) if refusal is None else _DELETED
-        return _Advice(obstacle, None, doubt_of_run(db, run))
+        return _Advice(obstacle, None, caution_reasons_of_run(db, run))
     action, doubt, choice = rerun_action(dataclasses.replace(commit, version=version), run)
     if choice is not None:
         return _Advice(choice, None, doubt, needs_choice=True)
@@ -279,7 +282,7 @@ def _advise_rerun(db: sqlite3.Connection, run: Run, is_running: IsStillRunning, 
 
 
 def _advise_redelivery(db: sqlite3.Connection, run: Run, version: int) -> _Advice:
-    doubt = doubt_of_run(db, run)
+    doubt = caution_reasons_of_run(db, run)
     endpoint = queries.endpoint(db, run.namespace, run.endpoint or "")
     if endpoint is None or endpoint.off:
         obstacle = f"Its endpoint {run.namespace}/{run.endpoint} is {'disabled' if endpoint else 'deleted'}."
@@ -329,15 +332,15 @@ def _advise_override(
     db: sqlite3.Connection, schedule: Schedule, skip: SkipRange, reason: str | None, version: int
 ) -> _Advice:
     """Return the advice for a range that only a forced backfill runs."""
-    doubt = _doubt_for("after_backup" if reason == RESTORED else "possibly_launched")
+    doubt = _caution_reasons_for("after_backup" if reason == RESTORED else "possibly_launched")
     if skip.reason == UPSTREAM_SETTLED:  # for example, a change of zone makes it look like a repeat
         force = period_holders.advise_force(Commit.read_only(db, 0, version), schedule, skip)
         return _Advice(_sentences(_UPSTREAM_SETTLED, force), None, doubt)
     is_covered = reason == EARLIER_DEFINITION and skip.reason in {EARLIER_DEFINITION, NOT_SUCCEEDED}
     if is_covered and surplus.is_surplus(db, queries.head(db), schedule, skip.first_ms):
         if skip.reason == EARLIER_DEFINITION and (note := advise_on_free_period(db, schedule, skip, version)):
-            return _Advice(note, None, _doubt_for("possibly_launched"))
-        return _Advice(advise_on_surplus(db, schedule, skip, version), None, _doubt_for("repeats_period"))
+            return _Advice(note, None, _caution_reasons_for("possibly_launched"))
+        return _Advice(advise_on_surplus(db, schedule, skip, version), None, _caution_reasons_for("repeats_period"))
     return _Advice(_OVERRIDES, None, doubt)
 
 
@@ -354,7 +357,7 @@ def _backfill(db: sqlite3.Connection, schedule: Schedule, skip: SkipRange, versi
         note = f"The backfill runs the first {FIRST_BACKFILLED}; one request can run up to {MAX_WAITING:,}."
         last_ms = min(last_ms, _nth_occurrence_ms(schedule, first_ms, FIRST_BACKFILLED))
     action = offer(Commit.read_only(db, 0, version), backfill_action(db, schedule, first_ms, last_ms))
-    return _Advice(note, action, Doubt(action.reasons))
+    return _Advice(note, action, CautionReasons(action.reasons))
 
 
 def _first_backfilled_ms(
@@ -403,29 +406,29 @@ def _advise_upstream(
             f"It waits for {name} to succeed for this time; see `fencepost why {name}`. It then needs a backfill,"
             " because its chain is paused or has changed."
         )
-    doubt = Doubt.of(replace(each, upstream=name) for each in advice.doubt.reasons)
+    doubt = CautionReasons.of(replace(each, upstream=name) for each in advice.doubt.reasons)
     if advice.needs_choice:
         return _Advice(f"It waits for {name} to succeed for this time. {name}: {advice.note}", None, doubt)
     if (action := advice.action) is None:
         return _Advice(f"It waits for {name} to succeed for this time; see `fencepost why {name}`.")
-    own = doubt_of_occurrences(db, schedule, skip.first_ms, skip.last_ms)
-    of_command = Doubt.of(replace(each, upstream=name) for each in action.reasons)
+    own = caution_reasons_of_occurrences(db, schedule, skip.first_ms, skip.last_ms)
+    of_command = CautionReasons.of(replace(each, upstream=name) for each in action.reasons)
     action = action.with_reasons(_combine(of_command, own).reasons)
     note = f"It waits for {name} to succeed for this time, so the command runs that."
     return _Advice(_sentences(note, advice.note), action, _combine(doubt, own))
 
 
-def _doubt_for(code: str) -> Doubt:
-    return Doubt.of([ReasonForm(code)])
+def _caution_reasons_for(code: str) -> CautionReasons:
+    return CautionReasons.of([ReasonForm(code)])
 
 
-def _combine(first: Doubt, second: Doubt) -> Doubt:
+def _combine(first: CautionReasons, second: CautionReasons) -> CautionReasons:
     """Add the reasons of `second` that `first` lacks. An upstream's already include most of its dependant's."""
     known = set(map(_facts_of, first.reasons))
     added = [each for each in second.reasons if _facts_of(each) not in known]
     if ReasonForm("after_backup") in known:  # which says the same
         added = [each for each in added if each.code != "restored"]
-    return Doubt.of([*first.reasons, *added]) if added else first
+    return CautionReasons.of([*first.reasons, *added]) if added else first
 
 
 def _facts_of(reason: ReasonForm) -> ReasonForm:

@@ -29,7 +29,7 @@ from fencepost.runner.checkpoint.tables.nearby_runs import MAX_NEARBY, MAX_SUMMA
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import MAX_TIMESTAMP_MS, format_timestamp
 from fencepost.runner.management.advice import caution
-from fencepost.runner.management.advice.caution import Doubt, Evidence, Rival
+from fencepost.runner.management.advice.caution import CautionReasons, Evidence, OtherRun
 from fencepost.runner.management.advice.early_occurrences import earlier_time_ms
 from fencepost.runner.management.advice.edit_history import edits_since, removal_ms
 from fencepost.runner.management.advice.same_work import find_same_work
@@ -43,37 +43,37 @@ _OVERLAP_REASONS: Final = frozenset({"overlap", "queue_full", "superseded"})
 Span = tuple[int, int]
 
 
-def doubt_of_run(db: sqlite3.Connection, run: Run) -> Doubt:
+def caution_reasons_of_run(db: sqlite3.Connection, run: Run) -> CautionReasons:
     """Decide about the rerun or redelivery of a finished run."""
     return _decide(db, _evidence_of_run(db, run))
 
 
-def examine_run(db: sqlite3.Connection, run: Run) -> tuple[Doubt, str | None]:
-    """Return `doubt_of_run`, and any unfinished run with the same work. That takes too many reads for a list."""
+def examine_run(db: sqlite3.Connection, run: Run) -> tuple[CautionReasons, str | None]:
+    """Return `caution_reasons_of_run`, and any unfinished run with the same work. That takes too many reads for a list."""
     evidence = _evidence_of_run(db, run)
     return _decide(db, evidence), find_same_work(db, evidence, run)
 
 
-def doubt_of_cached_run(commit: Commit, run: Run) -> Doubt:
-    """Return `doubt_of_run` without reading the run's rows again, since a list may have thousands of runs."""
+def caution_reasons_of_cached_run(commit: Commit, run: Run) -> CautionReasons:
+    """Return `caution_reasons_of_run` without reading the run's rows again, since a list may have thousands of runs."""
     cache = commit.cache  # not `commit.tables`: its flush would evict the finished runs
     evidence = _evidence_of_rows(cache.db, commit.head, cache.schedule_of(run), run, cache.attempts(run.run_id))
     return _decide(cache.db, evidence)
 
 
-def doubt_besides_attempts(db: sqlite3.Connection, run: Run) -> Doubt:
+def caution_reasons_besides_attempts(db: sqlite3.Connection, run: Run) -> CautionReasons:
     """Decide about a rerun without regard to the run's own attempts."""
     return _decide(db, replace(_evidence_of_run(db, run), effects=(), may_be_delivered=False))
 
 
-def doubt_of_attempts(commit: Commit, run: Run, attempts: Sequence[Attempt]) -> Doubt:
+def caution_reasons_of_attempts(commit: Commit, run: Run, attempts: Sequence[Attempt]) -> CautionReasons:
     """Return the doubt that these attempts of a run raise, if it is under `idempotent = false`."""
     if effective_idempotent(run, commit.cache.schedule_of(run).spec) is not False:
-        return Doubt()
+        return CautionReasons()
     return caution.decide(Evidence(effects=_cached_effects(commit, run, attempts)))
 
 
-def _decide(db: sqlite3.Connection, evidence: Evidence) -> Doubt:
+def _decide(db: sqlite3.Connection, evidence: Evidence) -> CautionReasons:
     return caution.decide(_with_rewinds(db, evidence))
 
 
@@ -101,7 +101,7 @@ def _evidence_of_rows(
         due_ms = (run.scheduled_for_ms, run.scheduled_for_ms)
         overlaps = _find_overlaps(db, run.schedule_id, due_ms, [due_ms, *_busy_spans(run, attempts)])
         if not overlaps and run.reason in _OVERLAP_REASONS:
-            overlaps = [Rival("overlapping", None)]
+            overlaps = [OtherRun("overlapping", None)]
         evidence = _evidence_for_period(db, head, schedule, due_ms, overlaps)
     if coverage.is_from_backup(db, head, run, attempts):  # after a rewind, times do not show that
         evidence = replace(evidence, restored_ms=head.restored_ms)
@@ -114,9 +114,9 @@ def _evidence_of_rows(
     )
 
 
-def doubt_of_occurrences(
+def caution_reasons_of_occurrences(
     db: sqlite3.Connection, schedule: Schedule, first_ms: int, last_ms: int, *, resolves_upstream: bool = False
-) -> Doubt:
+) -> CautionReasons:
     """Decide about a backfill of the occurrences in an inclusive span that never launched.
 
     Args:
@@ -125,8 +125,8 @@ def doubt_of_occurrences(
     return _decide(db, _evidence_of_occurrences(db, schedule, (first_ms, last_ms), resolves_upstream=resolves_upstream))
 
 
-def examine_occurrences(db: sqlite3.Connection, schedule: Schedule, due_ms: Span) -> tuple[Doubt, str | None]:
-    """Return `doubt_of_occurrences`, and any unfinished run with the same work."""
+def examine_occurrences(db: sqlite3.Connection, schedule: Schedule, due_ms: Span) -> tuple[CautionReasons, str | None]:
+    """Return `caution_reasons_of_occurrences`, and any unfinished run with the same work."""
     evidence = _evidence_of_occurrences(db, schedule, due_ms, resolves_upstream=False)
     return _decide(db, evidence), find_same_work(db, evidence, due_ms[0])
 
@@ -180,16 +180,16 @@ def backfill_action(
         last=format_timestamp(last_ms),
         include_skipped=include_skipped,
     )
-    doubt = doubt_of_occurrences(db, schedule, first_ms, last_ms, resolves_upstream=resolves_upstream)
+    doubt = caution_reasons_of_occurrences(db, schedule, first_ms, last_ms, resolves_upstream=resolves_upstream)
     return action.with_reasons(doubt.reasons)
 
 
 def is_in_doubt(commit: Commit, run: Run) -> bool:
-    """Return whether `doubt_of_run` has a caution. Most runs of a bulk rerun show that by their cached attempts."""
+    """Return whether `caution_reasons_of_run` has a caution. Most runs of a bulk rerun show that by their cached attempts."""
     effects = _cached_effects(commit, run, commit.cache.attempts(run.run_id))
     own = Evidence(effects=effects, is_idempotent=_is_idempotent(run, commit.cache.schedule_of(run)))
     # Not `commit.tables`: its flush would evict the finished runs.
-    return caution.decide(own).caution is not None or doubt_of_run(commit.cache.db, run).caution is not None
+    return caution.decide(own).caution is not None or caution_reasons_of_run(commit.cache.db, run).caution is not None
 
 
 def needs_single_rerun(commit: Commit, run: Run) -> bool:
@@ -222,7 +222,7 @@ def _effects(
 
 
 def _evidence_for_period(
-    db: sqlite3.Connection, head: Head, schedule: Schedule, due_ms: Span, overlaps: list[Rival]
+    db: sqlite3.Connection, head: Head, schedule: Schedule, due_ms: Span, overlaps: list[OtherRun]
 ) -> Evidence:
     since_ms = _period_start_ms(db, schedule, due_ms[0])
     first_ms = earlier_time_ms(db, schedule, due_ms[0])
@@ -233,7 +233,9 @@ def _evidence_for_period(
     started, has_more = _find_started_dependants(db, schedule, due_ms)
     return replace(
         evidence,
-        rivals=_find_manual_runs(db, schedule.schedule_id, since_ms) + overlaps + _find_retimed(db, schedule, due_ms),
+        other_runs=_find_manual_runs(db, schedule.schedule_id, since_ms)
+        + overlaps
+        + _find_retimed(db, schedule, due_ms),
         removed_ms=removal_ms(db, schedule, first_ms, due_ms[1]),
         dependants={
             each.spec.qualified_name: _evidence_of_dependant(db, head, each, since_ms, due_ms) for each in started
@@ -251,7 +253,7 @@ def _evidence_of_dependant(
     first_ms = earlier_time_ms(db, dependant, due_ms[0])
     return replace(
         _evidence_of_schedule(db, head, dependant, since_ms, due_ms[0]),
-        rivals=_find_manual_runs(db, schedule_id, since_ms) + overlaps + _find_retimed(db, dependant, due_ms),
+        other_runs=_find_manual_runs(db, schedule_id, since_ms) + overlaps + _find_retimed(db, dependant, due_ms),
         removed_ms=removal_ms(db, dependant, first_ms, due_ms[1]),
         edits=edits_since(db, dependant, first_ms, head.now_ms),
     )
@@ -282,10 +284,10 @@ def _evidence_for_manual_run(db: sqlite3.Connection, head: Head, schedule: Sched
     since_ms = run.created_ms if previous_ms is None else previous_ms
     scheduled = nearby_runs.scheduled_from(db, run.schedule_id, since_ms)
     instant_ms = (run.created_ms, run.created_ms)
-    rivals = [
+    other_runs = [
         *_find_manual_runs(db, run.schedule_id, since_ms, besides=run.run_id),
         *_find_earlier_successes(db, run, since_ms),
-        *_rivals_among(db, "scheduled", scheduled),
+        *_other_runs_among(db, "scheduled", scheduled),
         *_find_overlaps(db, run.schedule_id, instant_ms, [instant_ms]),
     ]
     evidence = _evidence_of_schedule(db, head, schedule, since_ms, run.created_ms)
@@ -295,16 +297,16 @@ def _evidence_for_manual_run(db: sqlite3.Connection, head: Head, schedule: Sched
     # Of two manual runs, the earlier one finds the later, and one caution is enough.
     has_later_run = any(each.run_id != run.run_id for each in nearby_runs.manual(db, run.schedule_id, run.created_ms))
     may_stand_in = has_later_run or not isinstance(schedule.spec.trigger, Manual)
-    return replace(evidence, rivals=rivals, is_pruned=has_lost_runs, may_stand_in=may_stand_in)
+    return replace(evidence, other_runs=other_runs, is_pruned=has_lost_runs, may_stand_in=may_stand_in)
 
 
-def _find_earlier_successes(db: sqlite3.Connection, run: Run, before_ms: int) -> list[Rival]:
+def _find_earlier_successes(db: sqlite3.Connection, run: Run, before_ms: int) -> list[OtherRun]:
     """Return the manual runs that may already have made up for a failure that this run was meant to make up for."""
     failure_ms = nearby_runs.first_open_failure_ms(db, run.schedule_id, run.created_ms)
     if failure_ms is None:
         return []
     successes = (each for each in nearby_runs.manual(db, run.schedule_id, failure_ms) if each.is_success)
-    return [Rival("manual", each) for each in successes if each.ended_ms is not None and each.ended_ms < before_ms]
+    return [OtherRun("manual", each) for each in successes if each.ended_ms is not None and each.ended_ms < before_ms]
 
 
 def _evidence_of_schedule(
@@ -334,23 +336,23 @@ def _period_start_ms(db: sqlite3.Connection, schedule: Schedule, at_ms: int) -> 
     return max((each for each in starts_ms if each is not None and each < at_ms), default=at_ms)
 
 
-def _find_manual_runs(db: sqlite3.Connection, schedule_id: str, since_ms: int, besides: str = "") -> list[Rival]:
-    rivals = _rivals_among(db, "manual", nearby_runs.manual(db, schedule_id, since_ms))
-    return [each for each in rivals if each.run is None or each.run.run_id != besides]
+def _find_manual_runs(db: sqlite3.Connection, schedule_id: str, since_ms: int, besides: str = "") -> list[OtherRun]:
+    other_runs = _other_runs_among(db, "manual", nearby_runs.manual(db, schedule_id, since_ms))
+    return [each for each in other_runs if each.run is None or each.run.run_id != besides]
 
 
-def _find_retimed(db: sqlite3.Connection, schedule: Schedule, due_ms: Span) -> list[Rival]:
+def _find_retimed(db: sqlite3.Connection, schedule: Schedule, due_ms: Span) -> list[OtherRun]:
     """Return the runs of the same period under the schedule's earlier or later times."""
-    rivals = []
+    other_runs = []
     for schedule_id, first_ms, last_ms in surplus.counterparts(db, schedule, *due_ms):
-        rivals += _rivals_among(db, "scheduled", nearby_runs.scheduled_from(db, schedule_id, first_ms, last_ms))
-    return rivals
+        other_runs += _other_runs_among(db, "scheduled", nearby_runs.scheduled_from(db, schedule_id, first_ms, last_ms))
+    return other_runs
 
 
-def _rivals_among(db: sqlite3.Connection, kind: caution.RivalKind, runs: Sequence[RunSummary]) -> list[Rival]:
+def _other_runs_among(db: sqlite3.Connection, kind: caution.OtherRunKind, runs: Sequence[RunSummary]) -> list[OtherRun]:
     """Return the runs that may have done any work, or still can. Attempts are costly, so only the first are ruled out."""
-    rivals = [Rival(kind, run) for n, run in enumerate(runs, 1) if n >= MAX_NEARBY or _may_do_work(db, run)]
-    return [*rivals, Rival(kind, None)] if len(runs) == MAX_SUMMARIES else rivals
+    other_runs = [OtherRun(kind, run) for n, run in enumerate(runs, 1) if n >= MAX_NEARBY or _may_do_work(db, run)]
+    return [*other_runs, OtherRun(kind, None)] if len(runs) == MAX_SUMMARIES else other_runs
 
 
 def _may_do_work(db: sqlite3.Connection, summary: RunSummary) -> bool:
@@ -360,28 +362,28 @@ def _may_do_work(db: sqlite3.Connection, summary: RunSummary) -> bool:
     return run is None or bool(_stored_effects(db, run))
 
 
-def _find_blockers(db: sqlite3.Connection, schedule: Schedule, due_ms: Span) -> list[Rival]:
+def _find_blockers(db: sqlite3.Connection, schedule: Schedule, due_ms: Span) -> list[OtherRun]:
     """Return the runs in whose favor the overlap policy skipped some of these occurrences."""
     skips = coverage.skips_within(db, schedule.schedule_id, *due_ms, MAX_NEARBY)
-    rivals = [Rival("overlapping", None)] if len(skips) == MAX_NEARBY else []
+    other_runs = [OtherRun("overlapping", None)] if len(skips) == MAX_NEARBY else []
     for skip in (each for each in skips if each.reason in _OVERLAP_REASONS):
         blocker = None if skip.blocked_by is None else queries.run(db, skip.blocked_by)
         summary = None if blocker is None else _summarize(blocker)
         if summary is None or _may_do_work(db, summary):
-            rivals.append(Rival("overlapping", summary))
-    return rivals
+            other_runs.append(OtherRun("overlapping", summary))
+    return other_runs
 
 
-def _find_overlaps(db: sqlite3.Connection, schedule_id: str, due_ms: Span, spans: Sequence[Span]) -> list[Rival]:
+def _find_overlaps(db: sqlite3.Connection, schedule_id: str, due_ms: Span, spans: Sequence[Span]) -> list[OtherRun]:
     """Return the runs of neighbouring occurrences that were executing during one of these spans."""
     open_ms = (min(first_ms for first_ms, _ in spans), max(last_ms for _, last_ms in spans))
-    rivals = []
+    other_runs = []
     for run in _runs(db, nearby_runs.around(db, schedule_id, due_ms, open_ms)):
         for start_ms, end_ms in map(_attempt_span, _stored_effects(db, run)):
             if any(start_ms < last_ms and first_ms < end_ms for first_ms, last_ms in spans):
-                rivals.append(Rival("overlapping", _summarize(run)))
+                other_runs.append(OtherRun("overlapping", _summarize(run)))
                 break
-    return rivals
+    return other_runs
 
 
 def _summarize(run: Run) -> RunSummary:

@@ -16,11 +16,11 @@ from fencepost.runner.checkpoint.ops.management_ops import Rerun
 from fencepost.runner.checkpoint.records import Run, Schedule
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.transaction import Commit
-from fencepost.runner.management.advice.caution import Doubt
+from fencepost.runner.management.advice.caution import CautionReasons
 from fencepost.runner.management.advice.edit_history import edited_keys
 from fencepost.runner.management.advice.offers import offer
 from fencepost.runner.management.advice.ports import UNSENT
-from fencepost.runner.management.advice.repeat_evidence import doubt_of_cached_run
+from fencepost.runner.management.advice.repeat_evidence import caution_reasons_of_cached_run
 from fencepost.worker.protocol.kinds import kind_of
 
 EDITED: Final = f"{EDITED_SINCE}; --current runs the new definition in place of the old one."
@@ -36,7 +36,7 @@ class RerunAdvice(NamedTuple):
     """
 
     action: ActionForm
-    doubt: Doubt
+    doubt: CautionReasons
     choice: str | None = None
 
 
@@ -46,7 +46,7 @@ def rerun_action(cluster: Commit, run: Run) -> RerunAdvice:
     Args:
         cluster: from `Commit.read_only`, at the cluster's version.
     """
-    commit, doubt = dataclasses.replace(cluster, version=VERSION), doubt_of_cached_run(cluster, run)
+    commit, doubt = dataclasses.replace(cluster, version=VERSION), caution_reasons_of_cached_run(cluster, run)
     action = _offer_rerun(cluster, run, doubt)
     if not has_earlier_definition(commit, run):
         return RerunAdvice(action, doubt)
@@ -61,9 +61,9 @@ def rerun_action(cluster: Commit, run: Run) -> RerunAdvice:
     else:
         edit, alternative = ReasonForm("two_definitions", keys=keys), with_current.command
         choice = f"To run the new one: `{alternative}`. {choice}"
-    doubt = Doubt.of([*doubt.reasons, edit])
+    doubt = CautionReasons.of([*doubt.reasons, edit])
     # Clients introduce an action with "if it was not done", which does not say which definition it runs.
-    labelled = Doubt.of([*doubt.reasons, ReasonForm("old_definition", command=alternative)])
+    labelled = CautionReasons.of([*doubt.reasons, ReasonForm("old_definition", command=alternative)])
     return RerunAdvice(action.with_reasons(labelled.reasons), doubt, choice)
 
 
@@ -71,11 +71,11 @@ def rerun_action_of_cached_run(commit: Commit, run: Run) -> RerunAdvice:
     """Return `rerun_action`. A job is never edited, so the rows that a bulk rerun has cached are enough for it."""
     if not run.is_job:
         return rerun_action(Commit.read_only(commit.cache.db, 0, commit.version), run)
-    doubt = doubt_of_cached_run(commit, run)
+    doubt = caution_reasons_of_cached_run(commit, run)
     return RerunAdvice(_offer_rerun(commit, run, doubt), doubt)
 
 
-def _offer_rerun(cluster: Commit, run: Run, doubt: Doubt) -> ActionForm:
+def _offer_rerun(cluster: Commit, run: Run, doubt: CautionReasons) -> ActionForm:
     return offer(cluster, ActionForm(verb="rerun", run_id=run.run_id).with_reasons(doubt.reasons))
 
 

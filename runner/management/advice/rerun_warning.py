@@ -14,13 +14,13 @@ from fencepost.runner.checkpoint.ops.management_ops import Rerun
 from fencepost.runner.checkpoint.records import Run, RunState
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.transaction import Commit
-from fencepost.runner.management.advice.caution import Doubt
+from fencepost.runner.management.advice.caution import CautionReasons
 from fencepost.runner.management.advice.manual_period import ManualPeriod
 from fencepost.runner.management.advice.period_holders import find_block
 from fencepost.runner.management.advice.ports import DiagnoseTarget
 from fencepost.runner.management.advice.repeat_evidence import (
-    doubt_besides_attempts,
-    doubt_of_attempts,
+    caution_reasons_besides_attempts,
+    caution_reasons_of_attempts,
     is_in_doubt,
 )
 from fencepost.runner.management.advice.rerun_dependants import dependants_of_rerun
@@ -73,10 +73,10 @@ def unmarked_rerun_warnings(commit: Commit, run_id: str, *, is_retry: bool) -> l
     if (run := commit.cache.run(run_id)) is None:
         return []
     attempts = [each for each in commit.cache.attempts(run_id) if not is_retry or each.n <= run.reopened_after]
-    reasons = doubt_besides_attempts(commit.cache.db, run).reasons
+    reasons = caution_reasons_besides_attempts(commit.cache.db, run).reasons
     dated = [_with_local_dates(commit, run, each) for each in reasons]
-    others = Doubt(tuple(with_dates or reason for with_dates, reason in zip(dated, reasons, strict=True)))
-    doubts = (others, doubt_of_attempts(commit, run, attempts))
+    others = CautionReasons(tuple(with_dates or reason for with_dates, reason in zip(dated, reasons, strict=True)))
+    doubts = (others, caution_reasons_of_attempts(commit, run, attempts))
     clauses = [ActionForm(verb="rerun", caution=each.caution).caution_clause for each in doubts if each.caution]
     if dated and all(dated):
         # `trigger` advises this very rerun, and withdrawing it would leave its period undone.

@@ -18,7 +18,7 @@ from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.records import Head
 from fencepost.runner.checkpoint.tables import attestable, queries, restored, slices
 from fencepost.runner.checkpoint.tables.slices import Sliced
-from fencepost.runner.management.advice.caution import Doubt
+from fencepost.runner.management.advice.caution import CautionReasons
 from fencepost.runner.workers.fleet import Fleet
 
 MAX_UNDECIDED: Final = 100
@@ -80,7 +80,7 @@ class RestoredSearch:
 
     def summary(self, db: sqlite3.Connection, now_ms: int, version: int) -> RestoredForm:
         backup_at = restored.backup_time(db, min(self._generations, default=None))
-        doubt = Doubt.of(_reasons(backup_at, now_ms, version))
+        doubt = CautionReasons.of(_reasons(backup_at, now_ms, version))
         rerun = BulkAction(verb="rerun", filters=("--restored",)).offered(_mark_of(self.head, version))
         return RestoredForm(
             unattested=self._unattested,

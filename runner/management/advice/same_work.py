@@ -21,7 +21,7 @@ def find_same_work(db: sqlite3.Connection, evidence: Evidence, work: Run | int) 
     Args:
         work: a run, or the time of the first of some occurrences.
     """
-    for other in _unfinished_rivals(db, evidence):
+    for other in _unfinished_other_runs(db, evidence):
         schedule = queries.schedule(db, other.schedule_id)
         assert schedule is not None, "a schedule's row outlives its records"
         own, theirs = _params_of(db, schedule, work), _params_of(db, schedule, other)
@@ -30,10 +30,10 @@ def find_same_work(db: sqlite3.Connection, evidence: Evidence, work: Run | int) 
     return None
 
 
-def _unfinished_rivals(db: sqlite3.Connection, evidence: Evidence) -> Iterator[Run]:
+def _unfinished_other_runs(db: sqlite3.Connection, evidence: Evidence) -> Iterator[Run]:
     """Leave out the runs that only overlap it. They are for other times."""
     for work in (evidence, *evidence.dependants.values()):
-        for kind, summary in work.rivals:
+        for kind, summary in work.other_runs:
             if kind == "overlapping" or summary is None or summary.state in TERMINAL:
                 continue
             if (run := queries.run(db, summary.run_id)) is not None:

@@ -8,6 +8,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from fencepost.models.resolve_commands import format_resolve
 from fencepost.models.schedules import AwaitingUpstreamForm
 from fencepost.runner.checkpoint.apply.new_runs.backfill import occurrence_run_id
 from fencepost.runner.checkpoint.apply.new_runs.dependants import read_records
@@ -58,7 +59,7 @@ def find_waiting(
 def resolve_waiting_command(dependant: Schedule, waiting: AwaitingUpstreamForm) -> str:
     """Return the command that keeps the latest of the waiting occurrences from starting."""
     span = f"--from {waiting.latest} --to {waiting.latest}"
-    return f"fencepost resolve {dependant.spec.qualified_name} {span} --done --because TEXT"
+    return format_resolve(f"{dependant.spec.qualified_name} {span}")
 
 
 def _may_still_succeed(commit: Commit, run: Run) -> bool:

@@ -26,7 +26,7 @@ from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.advice.offers import offer
 from fencepost.runner.management.advice.ports import DiagnoseTarget
-from fencepost.runner.management.advice.repeat_evidence import doubt_of_occurrences
+from fencepost.runner.management.advice.repeat_evidence import caution_reasons_of_occurrences
 from fencepost.runner.management.api import calendar_evidence
 from fencepost.runner.management.api.backfill import ScheduleRange, parse_range, too_many_occurrences, unprocessable
 from fencepost.runner.management.api.calendar_evidence import STEP
@@ -277,7 +277,7 @@ def _shifted_to(db: sqlite3.Connection, chain: Chain, at_ms: int, form: Explaine
 def _with_caution(db: sqlite3.Connection, chain: Chain, backfill: ActionForm) -> ActionForm:
     schedule = next(each for each in chain if each.spec.qualified_name == backfill.schedule)
     first_ms, last_ms = (parse_timestamp(each or "", "at") for each in (backfill.first, backfill.last))
-    return backfill.with_reasons(doubt_of_occurrences(db, schedule, first_ms, last_ms).reasons)
+    return backfill.with_reasons(caution_reasons_of_occurrences(db, schedule, first_ms, last_ms).reasons)
 
 
 def _deciding_schedule(

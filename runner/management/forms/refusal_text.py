@@ -8,6 +8,7 @@ import msgspec
 from fencepost.models.common import MAX_ATTESTED, MAX_POOLS, MAX_SCHEDULES, retry_now_command
 from fencepost.models.facts import Fact
 from fencepost.models.marks import OUTDATED
+from fencepost.models.resolve_commands import format_resolve
 from fencepost.runner.checkpoint import legacy_text
 from fencepost.runner.checkpoint.apply.dependencies import MAX_DEPENDANTS
 from fencepost.runner.checkpoint.apply.deployment.pruning import MAX_ROWS
@@ -312,7 +313,7 @@ def explain_refusal(reason: str, detail: Mapping[str, Any]) -> Advice:
             command = retry_now_command(detail["run_id"])
             advice = Advice(f"the run waits for a retry at {detail['retry_at']}", "to retry it now, run {}", command)
         if reason == "terminal" and detail.get("state") == "Quiesced":  # `rerun --restored` could still launch it
-            command = f"fencepost resolve {detail['run_id']} --not-needed --because TEXT"
+            command = format_resolve(str(detail["run_id"]), "not_needed")
             advice = Advice(advice.summary, "if it is unresolved, keep it out of bulk reruns with {}", command)
         subjects = ", ".join(f"{key} {detail[key]}" for key in _SUBJECTS if key in detail)
     notes = [note.format(detail[key]) for key, note in _NOTES.items() if detail.get(key)]

@@ -7,7 +7,7 @@ import pytest
 from fencepost.runner.checkpoint.ops.management_ops import RewindClock
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.nearby_runs import MAX_NEARBY
-from fencepost.runner.management.advice.repeat_evidence import doubt_of_occurrences
+from fencepost.runner.management.advice.repeat_evidence import caution_reasons_of_occurrences
 from fencepost.runner.schedule_spec import After, Every, Missed
 from tests.support.checkpoint import HOUR_MS, owned_checkpoint, spec
 
@@ -41,7 +41,7 @@ def restore(driver):
 
 def caution(driver, first_h, last_h, name="tick"):
     schedule = queries.schedule_named(driver.db, "demo", name)
-    return doubt_of_occurrences(driver.db, schedule, first_h * HOUR_MS, last_h * HOUR_MS).caution or ""
+    return caution_reasons_of_occurrences(driver.db, schedule, first_h * HOUR_MS, last_h * HOUR_MS).caution or ""
 
 
 @pytest.mark.parametrize("name", ["tick", "dependant"])

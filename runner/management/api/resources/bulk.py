@@ -45,7 +45,7 @@ from fencepost.runner.ids import job_name
 from fencepost.runner.management.advice import restored_work
 from fencepost.runner.management.advice.offers import requested_mark
 from fencepost.runner.management.advice.ports import UNSENT
-from fencepost.runner.management.advice.repeat_evidence import doubt_of_cached_run, needs_single_rerun
+from fencepost.runner.management.advice.repeat_evidence import caution_reasons_of_cached_run, needs_single_rerun
 from fencepost.runner.management.advice.rerun_advice import rerun_action_of_cached_run
 from fencepost.runner.management.advice.rerun_dependants import dependants_of_rerun
 from fencepost.runner.management.api import restore_wait
@@ -276,7 +276,7 @@ def _with_rerun_advice(match: MatchForm, commit: Commit, query: MatchesQuery, ru
         action, doubt, _ = rerun_action_of_cached_run(commit, run)
         match = structs.replace(match, action=action)
     else:
-        doubt = doubt_of_cached_run(commit, run)
+        doubt = caution_reasons_of_cached_run(commit, run)
     if refusal is None:
         dependants = dependants_of_rerun(commit, run)
         match = structs.replace(match, dependants=dependants or UNSET, in_doubt=bool(doubt.caution) or UNSET)
