@@ -48,7 +48,11 @@ def replan(row: Schedule | None, spec: ScheduleSpec, head: Head, now_ms: int) ->
     elif row is not None and spec.shift and not has_same_times(spec, row):
         moves = replace(moves, unmoved_until_ms=_unmoved_dates_until_ms(row, timing))
     passed_ms = [at_ms for at_ms in passed_ms if at_ms > moves.unmoved_until_ms]
+    if passed_ms and _has_unmoved(timing, moves, max(watermark_ms, now_ms)):
+        passed_ms = []  # they wait for the last unmoved one, and passing over them would drop it too
     overdue_ms = {*moves.overdue, *set(coming_ms).intersection(passed_ms)}
+    if row is not None:
+        overdue_ms.update(_lost_before_pause(row, timing, moves, head))
     overdue_ms.update(at_ms for at_ms in moves.carried if _due_ms(timing, moves, at_ms) <= now_ms)
     moves = replace(moves, overdue=tuple(sorted(overdue_ms)), carried=tuple(sorted({*moves.carried, *overdue_ms})))
     # The apply records these itself, because no plan would during a pause.
@@ -93,6 +97,29 @@ def _no_longer_waiting(row: Schedule, new: Timing, moves: Moves, restored_ms: in
         with suppress(BadExpression):  # as in `_survey`
             waited_ms += _nominal_times(row, max(row.watermark_ms, restored_ms - MAX_MOVE_MS), restored_ms)
     return [at_ms for at_ms in waited_ms if _due_ms(new, moves, at_ms) <= restored_ms]
+
+
+def _has_unmoved(timing: Timing, moves: Moves, after_ms: int) -> bool:
+    """Return whether an occurrence after `after_ms` runs at its nominal time, because it predates `shift`."""
+    unmoved = takewhile(lambda each: each.at_ms <= moves.unmoved_until_ms, occurrences(timing, after_ms))
+    return any(placing.place(timing, moves, each).skipped is None for each in unmoved)
+
+
+def _lost_before_pause(row: Schedule, new: Timing, moves: Moves, head: Head) -> list[int]:
+    """Return the occurrences that a restored pause has left out, and that a new definition makes due before it began.
+
+    The lost cluster may have had this edit while they were still to come. The pause would not have excused them then.
+    """
+    paused_ms = row.paused_ms
+    if paused_ms is None or paused_ms > (head.restored_ms or 0):
+        return []
+    if not row.is_shifted or row.deleted_ms is not None or row.spec.is_delivery:
+        return []
+    with suppress(BadExpression):  # as in `_survey`
+        old = placing.stored_timing(row)
+        left_out_ms = _nominal_times(row, row.watermark_ms, min(moves.paused_until_ms, paused_ms + MAX_MOVE_MS))
+        return [each for each in left_out_ms if _due_ms(new, moves, each) <= paused_ms < _due_ms(old, moves, each)]
+    return []
 
 
 def _unmoved_dates_until_ms(row: Schedule, new: Timing) -> int:

@@ -297,3 +297,14 @@ async def test_a_stranded_payday_can_be_backfilled_at_once_although_shift_has_re
     await payroll.in_range("backfill", "01-25", include_skipped=True)
     payroll.live_until("02-01")
     assert (payroll.payments, payroll.outstanding()) == ([("01-25", "01-25 13:00")], {})
+
+
+async def test_a_revival_keeps_the_coming_dates_that_a_new_shift_left_unmoved():
+    """Created on Monday, Tuesday to Thursday run on their own dates, and Friday waits for them."""
+    payroll = await Payroll.declared({"to": "previous", "days": 3}, cron="0 9 * * 1-5", since="02-02 12:00")
+    payroll.live_until("02-03 12:00")
+    await payroll.apply(PAYSLIPS | {"after": None, "cron": "0 0 1 1 *"}, source="file", prune="true")
+    assert payroll.row().was_pruned
+    await payroll.edit()
+    payroll.live_until("02-05 12:00")
+    assert payroll.payments[:4] == [("02-03", "02-03"), ("02-04", "02-04"), ("02-05", "02-05"), ("02-06", "02-05")]

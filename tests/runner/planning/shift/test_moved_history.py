@@ -242,3 +242,14 @@ async def test_an_edit_in_a_freeze_after_a_restore_decides_whether_its_skip_need
     assert "status" not in await payroll.post("unfreeze", {})
     await payroll.in_range("backfill", "01-25", include_skipped=True)
     assert payroll.payments == payments
+
+
+async def test_a_restored_pause_does_not_excuse_a_payday_that_an_apply_moves_to_before_it():
+    payroll = await Payroll.declared(NEXT)
+    payroll.live_until("01-25 12:00")
+    await payroll.change("disable")
+    payroll.restore_at(payroll.back_up(), "01-27")
+    await payroll.edit(exclude=None)
+    await payroll.change("enable")
+    payroll.live_until("02-01")
+    assert (payroll.payments, payroll.outstanding()) == ([], {"01-25": "restored"})
