@@ -74,15 +74,16 @@ class Forecast:
             if each.nominal <= now:  # it waits, and so keeps its nominal time
                 self.coming[each.day] = _moved(terms, each.day, each.nominal)
 
+        self.coming = dict(sorted(self.coming.items()))
+        self._keep_order()
         passed_over = [day for day, each in self.coming.items() if each.due <= now and day not in before]
-        self.coming = {day: each for day, each in sorted(self.coming.items()) if day not in passed_over}
+        self.coming = {day: each for day, each in self.coming.items() if day not in passed_over}
         if is_retimed:
             # The period that the former trigger has served may last until its next occurrence that is not excluded.
             served_until = min((day for day, each in before.items() if each.nominal > now), default=min(times))
             first = min(day for day, each in self.coming.items() if each.nominal > now)
             self._doubtful |= {day for day in times if day <= max(first, served_until)}
             self._doubtful |= {day for day, each in self.coming.items() if each.due <= now}
-        self._keep_order()
         for day, each in self.coming.items():
             is_overdue = each.due <= now
             due = now if not each.has_day and is_overdue else each.due
