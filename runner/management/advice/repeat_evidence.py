@@ -233,9 +233,11 @@ def _evidence_for_period(
     started, has_more = _find_started_dependants(db, schedule, due_ms)
     return replace(
         evidence,
-        other_runs=_find_manual_runs(db, schedule.schedule_id, since_ms)
-        + overlaps
-        + _find_retimed(db, schedule, due_ms),
+        other_runs=[
+            *_find_manual_runs(db, schedule.schedule_id, since_ms),
+            *overlaps,
+            *_find_retimed(db, schedule, due_ms),
+        ],
         removed_ms=removal_ms(db, schedule, first_ms, due_ms[1]),
         dependants={
             each.spec.qualified_name: _evidence_of_dependant(db, head, each, since_ms, due_ms) for each in started

@@ -50,7 +50,7 @@ def run_steps(monkeypatch):
 def test_a_monthly_trigger_is_searched_about_once_for_each_month(run_steps, triggers):
     specs = [spec(*(f"{n} {hour} 5 * *" for hour in range(triggers)), name=f"pay{n}") for n in range(3)]
     notes, searches = run_steps(collect_notes(specs, {}, NOW_MS))
-    assert len(notes) == 1
+    assert len(notes) == (1 if triggers == 1 else 3)  # with several times of day, each names its own
     assert all("no run in 2027-06, 2027-09, 2027-12, because" in note for note in notes)
     assert sum(searches) <= 3 * triggers * 20
     assert max(searches) <= 10
