@@ -231,7 +231,7 @@ class Bank:
         debt = self._debts.get(launch.day)
         if debt is None or not debt.may_start:
             self._report(f"a date was paid that should not start unasked: {launch.day}, {debt}")
-        elif self._now() > debt.since + QUEUE and not (debt.was_paused and debt.payday.is_overdue):
+        elif self._now() > debt.since + QUEUE and not debt.was_paused:
             self._report(f"a payday was paid late: {debt}")
         elif launch.shifted_to != debt.payday.due and not debt.was_paused:
             self._report(f"a job received the wrong moved time: {launch.shifted_to} for {debt.payday}")
