@@ -40,7 +40,7 @@ from fencepost.runner.schedule_spec import AnyOf, Every, Missed, max_lateness_ms
 MAX_CHAINED: Final = 2
 # Approximate limit on occurrences enumerated per turn: at most 0.1 s of work.
 MAX_ENUMERATED_PER_TURN: Final = 5_000
-MAX_MISSED_TIMES: Final = 100  # listed in one plan under `once`; a longer range is stored whole
+MAX_MISSED_TIMES: Final = 140  # listed in one plan under `once`, which spans at most 100 days and a catch-up window
 COST_PER_DAY: Final = 6  # counting one day costs as much as enumerating this many occurrences
 MOVED_PLAN_COST: Final = 100  # it places the occurrences of two months
 DAY_MS: Final = 86_400_000
@@ -144,8 +144,9 @@ def _fire_time(row: Schedule, watermark_ms: int, next_ms: int | None, error: str
 
 def _omitted_after(row: Schedule, watermark_ms: int) -> int | None:
     """Return the former time of a period that an edit left out. The plan that reaches it records that period."""
-    omission = row.omission
-    return omission.at_ms if omission is not None and omission.at_ms > watermark_ms else None
+    if row.omitted is None:
+        return None
+    return next((each.at_ms for each in row.omissions if each.at_ms > watermark_ms), None)
 
 
 def is_current(fire_time: NextFireTime, row: Schedule) -> bool:

@@ -73,16 +73,18 @@ class Served(Struct, frozen=True):
 
 
 class Omitted(Struct, frozen=True):
-    """A period that a commit from `from_ms` on leaves without an occurrence. An earlier entry takes precedence.
+    """A period that a commit from `from_ms` on leaves without an occurrence.
 
     Attributes:
         is_lost: the new calendar's time in it precedes a restore. `omission` has that time instead of the former one.
+        is_kept: an earlier edit left it out. Of the other entries, only the first that holds is stored.
     """
 
     schedule: str
     omission: Omission
     from_ms: int = 0
     is_lost: bool = False
+    is_kept: bool = False
 
     def holds_at(self, now_ms: int) -> bool:
         return self.is_lost or self.from_ms <= now_ms < self.omission.at_ms
@@ -216,7 +218,7 @@ class Trigger(Struct, frozen=True, tag="trigger"):
         params: the values as given; they are validated against the definition at commit time.
         force: the run launches even if its period of `once` is held.
         checked_until_ms: the end of the local date whose period the owner has checked. It is refused after that.
-        replaces_ms: the time of that period's occurrence, if it has passed without a run or a skip.
+        replaces_ms: the time of that period's occurrence, if it has neither a run nor a skip yet.
     """
 
     operation: Operation

@@ -115,20 +115,14 @@ class TriggerPeriod:
         return None
 
     def unrecorded_time_ms(self) -> int | None:
-        """Return the period's time if it has passed without a record, although dependants or `max_runs` need one.
+        """Return the period's time if it has no record yet, although dependants or `max_runs` need one.
 
-        For example, it was due in a pause, or before the schedule was created.
+        It may never get one: it may fall in a pause, or precede the schedule's creation.
         """
         spec = self.schedule.spec
         if spec.max_runs is None and not self.commit.cache.dependants(*spec.full_name):
             return None
-        due_ms = self.calendar_time_ms()
-        if due_ms is None or due_ms > self.commit.now_ms or self.recorded_time_ms() is not None:
-            return None
-        if due_times.due_ms(self.root, due_ms) > self.commit.now_ms and due_ms > self.root.watermark_ms:
-            return None  # it waits for its shifted time
-        # A dependant has no record while its upstream runs. That result will give it one.
-        return due_ms if coverage.awaited_run(self.commit.tables, self.schedule, due_ms) is None else None
+        return self.calendar_time_ms() if self.recorded_time_ms() is None else None
 
     def next_time_ms(self, after_ms: int) -> int | None:
         found = None if self._timing is None or self.root.reached_max_runs else next_run(self._timing, after_ms)

@@ -76,15 +76,11 @@ def _warn_of_dependants(period: TriggerPeriod, due_ms: int) -> list[str]:
     names = [each.spec.qualified_name for each in dependants if each.enabled and not each.spec.shadow]
     if not names:
         return []
-    # Dependants follow the skip of the occurrence. A time that is still to come gets none if it falls in a pause.
-    if due_ms <= period.commit.now_ms or (period.root.enabled and period.schedule.enabled):
-        fix = (
-            "once it has succeeded and its occurrence has been skipped,"
-            " `fencepost runs --outstanding` prints the backfill of each dependant that has not run"
-        )
-    else:
-        fix = (
-            "no dependant becomes outstanding if the occurrence falls in the pause;"
-            f" once this run has succeeded, trigger each that has not run, as with `fencepost trigger {names[0]}`"
-        )
+    # Dependants follow the skip of the occurrence. If that is still to come and falls in a pause, its end stores it.
+    waits_for_pause = due_ms > period.commit.now_ms and not period.root.enabled
+    event = "has passed, and the pause has ended" if waits_for_pause else "has been skipped"
+    fix = (
+        f"once it has succeeded and its occurrence {event},"
+        " `fencepost runs --outstanding` prints the backfill of each dependant that has not run"
+    )
     return [f"a manual run does not start {abbreviate(names)}; {fix}"]

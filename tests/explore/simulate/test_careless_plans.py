@@ -66,6 +66,11 @@ def test_the_first_day_that_a_start_leaves_out_is_outstanding():
     assert (counts["omitted periods: outstanding"], counts["omitted periods: named in a warning"]) == (1, 2)
 
 
+def test_each_of_two_starts_makes_its_first_day_outstanding():
+    counts = counts_of(daily((7, "edit", {"start_in_hours": 60}), (8, "edit", {"start_in_hours": 108})))
+    assert counts["omitted periods: outstanding"] == 2
+
+
 @pytest.mark.parametrize("rename", [{}, {"rename": ["load", "pruned"]}])
 def test_a_pruned_chain_that_returns_with_an_earlier_time_leaves_its_day_outstanding(rename):
     plan = daily((7, "prune"), (7, "edit", {"hour": 5} | rename), traits=["has_load"])

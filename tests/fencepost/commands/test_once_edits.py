@@ -60,6 +60,46 @@ def test_a_later_start_names_every_day_and_makes_the_first_outstanding_from_its_
     assert (sorted(bank.dates), outstanding(bank)) == (days(1, 2, 3, 6), [])
 
 
+@pytest.mark.parametrize("step", ["daily", "in_one_plan"])
+def test_each_of_several_later_starts_makes_its_own_first_day_outstanding(bank, step):
+    begin(bank, "01-02T12:00", payment(EARLY))
+    for first, start in [(3, 5), (5, 7), (7, 9)]:
+        warning = bank.deploy(file=[payment(EARLY, start=f"2026-01-0{start}T00:00:00Z")])
+        assert f"becomes outstanding at 2026-01-0{first}T06:00" in warning
+    if step == "daily":
+        bank.run_until("01-05T06:00")
+        assert sorted(outstanding(bank)) == [(f"{day}T06:00", "period_omitted") for day in days(3, 5)]
+    bank.advance(hour_of("2026-01-08T12:00Z"))
+    assert sorted(outstanding(bank)) == [(f"{day}T06:00", "period_omitted") for day in days(3, 5, 7)]
+    for each in bank.outstanding():
+        bank.paste(f"`{each['run_command']}`")
+    assert (sorted(bank.dates), outstanding(bank)) == (days(1, 2, 3, 5, 7), [])
+
+
+@pytest.mark.parametrize(
+    ("later", "items"),
+    [
+        (payment(EARLY, start="2026-01-05T00:00:00Z"), days(3)),
+        (payment(EARLY, start="2026-01-08T00:00:00Z", exclude=["2026-01-03"]), days(6)),
+    ],
+)
+def test_a_third_edit_reviews_both_omitted_days(bank, later, items):
+    begin(bank, "01-02T12:00", payment(EARLY))
+    for entry in (payment(EARLY, **FROM_THE_6TH), payment(EARLY, start="2026-01-08T00:00:00Z"), later):
+        bank.deploy(file=[entry])
+    bank.run_until("01-09T12:00")
+    assert outstanding(bank) == [(f"{day}T06:00", "period_omitted") for day in items]
+
+
+def test_two_omitted_days_that_become_one_week_leave_one_item(bank):
+    begin(bank, "01-04T12:00", payment(EARLY))  # a Sunday
+    weekly = payment("0 6 * * 1", {"id": "payout", "per": "week"}, start="2026-01-12T00:00:00Z")
+    for entry in (payment(EARLY, **FROM_THE_6TH), payment(EARLY, start="2026-01-08T00:00:00Z"), weekly):
+        bank.deploy(file=[entry])
+    bank.run_until("01-11T12:00")
+    assert outstanding(bank) == [("01-05T06:00", "period_omitted")]
+
+
 def test_an_owner_records_the_day_although_its_schedule_has_nothing_due():
     client = fencepost.testing.Client(now=datetime(2026, 1, 5, tzinfo=UTC))
     fencepost.task("pay")(lambda: None)
@@ -450,3 +490,24 @@ def test_a_late_run_settles_the_last_day_of_a_longer_outage(bank, is_moved):
         bank.paste("`fencepost trigger demo/tick --force --because urgent`")
     assert bank.run_until("01-04T20:00") == days(1, 4)
     assert [(each["at"][5:10], each["count"]) for each in bank.outstanding()] == [("01-02", 2)]
+
+
+@pytest.mark.parametrize("once", [DAILY, None])
+def test_an_early_run_settles_its_day_of_the_longest_range_that_a_plan_has(bank, once):
+    settings = {"catch_up": {"policy": "none", "window": "30d"}}
+    begin(bank, "01-02T03:00", payment(EARLY, **settings))
+    bank.paste("`fencepost trigger demo/tick`")
+    bank.advance(hour_of("2026-05-10T02:00Z"))
+    bank.deploy(file=[payment(EARLY, once, **settings)])
+    items = bank.outstanding()
+    for each in items:
+        bank.paste(f"`{each['run_command']}`")
+    assert (bank.dates.count("01-02"), items[0]["at"][5:10], sum(each["count"] for each in items)) == (1, "01-03", 127)
+
+
+def test_an_early_run_settles_its_day_of_an_outage_under_shift(bank):
+    settings = {"shift": {"to": "next"}, "exclude": ["2026-01-04"]}
+    begin(bank, "01-02T03:00", payment(EARLY, **settings))
+    bank.paste("`fencepost trigger demo/tick`")
+    bank.advance(hour_of("2026-01-08T03:00Z"))
+    assert sorted(at[:5] for at, _ in outstanding(bank)) == days(3, 4, 5, 6, 7)

@@ -233,6 +233,64 @@ def test_a_late_trigger_for_a_time_in_a_pause_leaves_its_dependant_outstanding(r
     assert (shop.paid_until(1), shop.done["report"], shop.outstanding()) == ([0, 1], [0, 1], [])
 
 
+@pytest.mark.parametrize("is_paused_first", [True, False])
+@pytest.mark.parametrize("resumption", ["enable", "enable --catch-up", "until"])
+def test_an_early_trigger_for_a_time_in_a_pause_leaves_its_dependant_outstanding(resumption, is_paused_first):
+    shop = OnceShop(max_runs=2)
+    shop.add_dependant()
+    pause = f"disable shop/pay --until {shop.at(0, 13)}" if resumption == "until" else "disable shop/pay"
+    for line in (pause, "trigger shop/pay")[:: 1 if is_paused_first else -1]:
+        shop.cli(line)
+    shop.go_to(0, 12)
+    if resumption != "until":
+        shop.cli(f"{resumption} shop/pay")
+    shop.go_to(0, 14)
+    assert shop.outstanding() == [("report", "upstream_settled")]
+    assert shop.paste(shop.cli(OUTSTANDING)) == ["backfill"]
+    assert (shop.paid_until(3), shop.done["report"], shop.outstanding()) == ([0, 1], [0, 1], [])
+
+
+def test_an_early_trigger_that_succeeds_only_after_the_pause_leaves_its_dependant_outstanding():
+    shop = OnceShop()
+    shop.add_dependant()
+    shop.failing.add("pay")
+    shop.cli("disable shop/pay")
+    shop.cli("trigger shop/pay")
+    shop.go_to(0, 12)
+    shop.cli("enable shop/pay")
+    assert shop.paste(shop.refused()) == ["rerun"]
+    shop.go_to(0, 13)
+    assert shop.outstanding() == [("report", "upstream_settled")]
+
+
+def test_a_pause_further_up_the_chain_does_not_hide_the_dependant_of_an_early_trigger():
+    shop = OnceShop()
+    shop.add_dependant(**ONCE)
+    shop.add_dependant("mail", after="report")
+    shop.cli("disable shop/pay")
+    shop.cli("trigger shop/report")
+    shop.go_to(0, 12)
+    shop.cli("enable shop/pay")
+    assert shop.paste(shop.cli(OUTSTANDING)) == ["backfill"]
+    assert (shop.paid_until(1), shop.done["report"], shop.done["mail"]) == ([1], [0, 1], [0, 1])
+
+
+@pytest.mark.parametrize(("hour", "resumed"), [(9, 5), (6, 7), (6, 12), (18, 12), (18, 20)])
+def test_an_early_trigger_that_is_moved_in_a_pause_leaves_one_item(hour, resumed):
+    shop = OnceShop()
+    shop.add_dependant()
+    shop.cli("disable shop/pay")
+    shop.cli("trigger shop/pay")
+    shop.go_to(0, 3)
+    shop.edit(cron=f"0 {hour} * * *")
+    shop.go_to(0, resumed)
+    shop.cli("enable shop/pay")
+    shop.go_to(0, 22)
+    assert shop.outstanding() == [("report", "upstream_settled")]
+    assert shop.paste(shop.cli(OUTSTANDING)) == ["backfill"]
+    assert (shop.paid_until(1), shop.done["report"], shop.outstanding()) == ([0, 1], [0, 1], [])
+
+
 def test_a_late_trigger_of_a_new_schedule_counts_toward_max_runs_and_leaves_its_dependant_outstanding():
     shop = OnceShop(cron="0 9 1 1 *")
     shop.go_to(0, 12)

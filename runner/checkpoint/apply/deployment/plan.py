@@ -43,7 +43,7 @@ class Deployment:
         left_out_ms: the `Schedule.left_out_ms` to store for a retimed schedule, by NAMESPACE/NAME.
         required_times: the occurrences to record as skipped for it, by the same key.
         served: the periods that earlier definitions have served, by the same key.
-        omitted: the first period of `once` that is left without an occurrence, by the same key.
+        omitted: the periods of `once` that are left without an occurrence, by the same key.
     """
 
     rows: dict[FullName, Schedule]
@@ -57,7 +57,7 @@ class Deployment:
     left_out_ms: dict[str, int] = field(default_factory=dict)
     required_times: dict[str, tuple[int, ...]] = field(default_factory=dict)
     served: dict[str, tuple[ServedPeriod, ...]] = field(default_factory=dict)
-    omitted: dict[str, Omitted] = field(default_factory=dict)
+    omitted: dict[str, list[Omitted]] = field(default_factory=dict)
     cautions: list[Caution] = field(default_factory=list)
 
     @property
@@ -88,10 +88,9 @@ class Deployment:
         return row if row is not None and row.deleted_ms is None else None
 
     def retimed_times(self, spec: ScheduleSpec) -> tuple[int, ...]:
-        """Return a definition's `required_times`, without the one that `once` records as lost to a restore."""
-        omitted = self.omitted.get(spec.qualified_name)
-        lost_ms = omitted.omission.at_ms if omitted is not None and omitted.is_lost else None
-        return tuple(at_ms for at_ms in self.required_times.get(spec.qualified_name, ()) if at_ms != lost_ms)
+        """Return a definition's `required_times`, without those that `once` records as lost to a restore."""
+        lost_ms = {each.omission.at_ms for each in self.omitted.get(spec.qualified_name, ()) if each.is_lost}
+        return tuple(at_ms for at_ms in self.required_times.get(spec.qualified_name, ()) if at_ms not in lost_ms)
 
     def created(self, specs: Iterable[ScheduleSpec]) -> list[ScheduleSpec]:
         """Return the definitions that create or revive a schedule. Notification rules are left out."""

@@ -13,6 +13,7 @@ from fencepost.runner.checkpoint.apply.deployment.plan import (
     name_refusal,
     strict_refusal,
 )
+from fencepost.runner.checkpoint.apply.once.omissions import select_omitted
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Review
 from fencepost.runner.checkpoint.states.occurrence import has_same_times
@@ -97,7 +98,7 @@ def _add_review(op: Apply, plan: Deployment, now_ms: int) -> OpResult | None:
     if op.review.is_strict and plan.cautions:
         return strict_refusal(plan.cautions)
     plan.served = {each.schedule: each.periods for each in op.review.served or () if each.from_ms <= now_ms}
-    plan.omitted = {each.schedule: each for each in reversed(op.review.omitted or ()) if each.holds_at(now_ms)}
+    plan.omitted = select_omitted(op.review.omitted or (), now_ms)
     unchecked = list(_retimed_since(op.review, op, plan))
     if not unchecked:
         plan.left_out_ms = {each.caution.schedule: each.left_out_ms for each in findings if each.left_out_ms}

@@ -118,17 +118,17 @@ def _waited_through_restore(commit: Commit, schedule: Schedule, items: Iterable[
 
 
 def _record_omission(commit: Commit, schedule: Schedule, op: Materialise) -> None:
-    """Record the period that an edit left without an occurrence, if the plan reaches its former time."""
-    omission = schedule.omission
-    if omission is not None and omission.at_ms > op.until_ms:
-        return
-    omissions.store(commit, schedule, None)
-    if omission is None or omission.at_ms in op.due or not omissions.needs_record(commit, schedule, omission):
-        return
-    if omission.at_ms <= (commit.head.restored_ms or -1):  # the lost cluster may have backfilled it
-        insert_skip(commit, schedule, (omission.at_ms, omission.at_ms, 1), RESTORED)
-    else:
-        omissions.record(commit, schedule, omission)
+    """Record the periods that edits left without an occurrence, as far as the plan reaches their former times."""
+    omissions.store(commit, schedule, [each for each in schedule.omissions if each.at_ms > op.until_ms])
+    for omission in schedule.omissions:
+        if omission.at_ms > op.until_ms:
+            return
+        if omission.at_ms in op.due or not omissions.needs_record(commit, schedule, omission):
+            continue
+        if omission.at_ms <= (commit.head.restored_ms or -1):  # the lost cluster may have backfilled it
+            insert_skip(commit, schedule, (omission.at_ms, omission.at_ms, 1), RESTORED)
+        else:
+            omissions.record(commit, schedule, omission)
 
 
 def _store_plan(commit: Commit, schedule: Schedule, op: Materialise, in_order: Iterable[Missed | _Due]) -> OpResult:

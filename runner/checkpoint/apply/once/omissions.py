@@ -1,9 +1,9 @@
-"""Keeps the first period that an edit left without an occurrence, and records it when its former time has come.
+"""Keeps the first period that each edit left without an occurrence, and records it when its former time has come.
 
-The owner finds that period, because it needs both calendars. It reviews the stored one at each later edit.
+The owner finds that period, because it needs both calendars. It reviews the stored ones at each later edit.
 """
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import Final
 
 from msgspec import json
@@ -15,6 +15,7 @@ from fencepost.runner.checkpoint.apply.once import holders, skips
 from fencepost.runner.checkpoint.apply.once.local_days import LocalDay, day_at, day_of_run
 from fencepost.runner.checkpoint.apply.outstanding import has_required_dependant
 from fencepost.runner.checkpoint.apply.write_run import insert_run
+from fencepost.runner.checkpoint.ops.schedule_ops import Omitted
 from fencepost.runner.checkpoint.records import Run, Schedule, SkipRange
 from fencepost.runner.checkpoint.states.occurrence import was_left_out
 from fencepost.runner.checkpoint.states.outstanding import is_outstanding
@@ -25,10 +26,33 @@ from fencepost.runner.schedule_spec import Omission
 
 MAX_NEIGHBOURS: Final = 8
 """How many of the newest records are searched for one of the omitted period."""
+MAX_STORED: Final = 100
+"""How many omitted periods of one schedule can wait for their former times. Each edit adds at most one."""
 
 
-def store(commit: Commit, schedule: Schedule, omission: Omission | None) -> None:
-    encoded = None if omission is None else json.encode(omission).decode()
+def select_omitted(reviewed: Iterable[Omitted], now_ms: int) -> dict[str, list[Omitted]]:
+    """Return each schedule's periods to store, oldest first: those of earlier edits, and the first of this one."""
+    selected: dict[str, list[Omitted]] = {}
+    for candidate in reviewed:
+        if not candidate.holds_at(now_ms):
+            continue
+        earlier = selected.setdefault(candidate.schedule, [])
+        if candidate.is_kept or all(each.is_kept for each in earlier):
+            earlier.append(candidate)
+    return {name: _one_for_each_period(omitted)[:MAX_STORED] for name, omitted in selected.items()}
+
+
+def _one_for_each_period(omitted: Iterable[Omitted]) -> list[Omitted]:
+    """A longer `per` can put several into one period, which needs only one item."""
+    by_period: dict[Dates, Omitted] = {}
+    for each in omitted:
+        day = local_date(each.omission.at_ms, each.omission.utc_offset_s)
+        by_period.setdefault(period_dates(each.omission.per, day), each)
+    return list(by_period.values())
+
+
+def store(commit: Commit, schedule: Schedule, omissions: Sequence[Omission]) -> None:
+    encoded = json.encode(omissions).decode() if omissions else None
     if encoded != schedule.omitted:
         commit.cache.update_schedule(schedule.schedule_id, omitted=encoded, revision=commit.revision)
         commit.mark_changed(f"schedule:{schedule.schedule_id}")

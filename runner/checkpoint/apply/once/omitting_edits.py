@@ -14,18 +14,19 @@ from fencepost.runner.local_dates import Dates, local_date
 from fencepost.runner.schedule_spec import Omission
 
 
-def store_omissions(commit: Commit, edits: Sequence[Edit], omitted: Mapping[str, Omitted]) -> None:
-    """Replace the omitted period of each edited schedule. `omitted` is `Deployment.omitted`."""
+def store_omissions(commit: Commit, edits: Sequence[Edit], omitted: Mapping[str, Sequence[Omitted]]) -> None:
+    """Replace the omitted periods of each edited schedule. `omitted` is `Deployment.omitted`."""
     for edit in edits:
-        found = omitted.get(edit.spec.qualified_name)
+        found = omitted.get(edit.spec.qualified_name, ())
         had_one = edit.stored is not None and edit.stored.omitted is not None
-        if edit.outcome == "unchanged" or (found is None and not had_one):
+        if edit.outcome == "unchanged" or (not found and not had_one):
             continue
         schedule = commit.cache.schedule(edit.spec.schedule_id if edit.stored is None else edit.stored.schedule_id)
         assert schedule is not None, "it was stored a moment ago"
-        omissions.store(commit, schedule, None if found is None or found.is_lost else found.omission)
-        if found is not None and found.is_lost:
-            _record_lost(commit, schedule, found.omission)
+        omissions.store(commit, schedule, [each.omission for each in found if not each.is_lost])
+        for each in found:
+            if each.is_lost:
+                _record_lost(commit, schedule, each.omission)
 
 
 def _record_lost(commit: Commit, schedule: Schedule, omission: Omission) -> None:

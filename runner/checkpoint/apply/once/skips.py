@@ -8,7 +8,7 @@ from fencepost.models.facts import Fact
 from fencepost.models.once import PERIOD_HELD, PERIOD_OMITTED
 from fencepost.runner.checkpoint.apply import outstanding
 from fencepost.runner.checkpoint.apply.new_runs.new_run import NewRunPlacement, planned_run
-from fencepost.runner.checkpoint.apply.once import holders
+from fencepost.runner.checkpoint.apply.once import holders, unplanned
 from fencepost.runner.checkpoint.apply.once.local_days import due_ms, offset_of_left_out_s
 from fencepost.runner.checkpoint.apply.write_run import insert_run
 from fencepost.runner.checkpoint.limits import MAX_WAITING
@@ -103,19 +103,18 @@ def _replace_settled_ranges(commit: Commit, schedule: Schedule, changed: Changed
 
 
 def _record_unplanned_occurrence(commit: Commit, schedule: Schedule, holder: PeriodRecord, period: Dates) -> None:
-    """Store the skip of an occurrence that a late manual run has replaced, if nothing has recorded the period's."""
-    run = None if holder.run_id is None else commit.cache.run(holder.run_id)
-    stamp = None if run is None else rules.stamp_of(run)
-    if stamp is None or stamp.replaces_ms is None or not schedule.spec.once:
+    """Store the skip of an occurrence that a manual run has replaced, if nothing else records the period's."""
+    at_ms = unplanned.passed_time_ms(commit, schedule, holder)
+    if at_ms is None or not schedule.spec.once:
         return
     records = holders.holding_of(commit, schedule.spec.namespace, schedule.spec.once, period.last).records
     if any(each.is_scheduled and each.run_id is not None for each in records):
         return
-    if queries.run_or_skip_at(commit.tables, schedule.schedule_id, stamp.replaces_ms) is not None:
+    if queries.run_or_skip_at(commit.tables, schedule.schedule_id, at_ms) is not None:
         return
-    skipped = holders.new_stamp(commit, schedule, stamp.replaces_ms)
+    skipped = holders.new_stamp(commit, schedule, at_ms)
     if skipped is not None and not skipped.is_guess and period.includes(skipped.day):
-        _insert(commit, _skipped_run(commit, schedule, stamp.replaces_ms, PERIOD_HELD), "materialise")
+        _insert(commit, _skipped_run(commit, schedule, at_ms, PERIOD_HELD), "materialise")
 
 
 def _is_replaceable(commit: Commit, schedule: Schedule, skip: SkipRange, period: Dates) -> bool:

@@ -39,14 +39,15 @@ class OmissionReview(NamedTuple):
 
 
 def check_omissions(edit: OnceEdit, reported: Sequence[Finding]) -> OmissionReview:
-    """Return the warning, and the periods of which the state machine stores the first that holds at the commit.
+    """Return the warning, and the periods from which the state machine selects those to store.
 
     Args:
         reported: what the other checks have found about this schedule.
     """
     if isinstance(edit.spec.trigger, After):
         return OmissionReview()  # the edits of its chain's first schedule are checked instead
-    periods = list(_still_omitted(edit))
+    kept = list(_still_omitted(edit))
+    periods = list(kept)
     findings: list[Finding] = []
     for former in edit.formers:
         if found := _newly_omitted(edit, former):
@@ -54,18 +55,15 @@ def check_omissions(edit: OnceEdit, reported: Sequence[Finding]) -> OmissionRevi
             findings += _warn(edit, former, found, reported)
             break
     periods.sort(key=lambda each: each.omission.at_ms)
-    return OmissionReview(findings, [_to_store(edit, each) for each in periods])
+    return OmissionReview(findings, [replace(_to_store(edit, each), is_kept=each in kept) for each in periods])
 
 
 def _still_omitted(edit: OnceEdit) -> Iterator[OmittedPeriod]:
-    """Yield the period that an earlier edit left out, unless this one gives it an occurrence."""
+    """Yield the periods that earlier edits left out, unless this one gives them an occurrence."""
     new = edit.calendar.timing
-    for former in edit.formers:
-        omission = former.row.omission
-        if omission is None or omission.at_ms <= edit.now_ms:
-            continue
-        if edit.spec.once:
-            omission = replace(omission, per=edit.spec.once.per)
+    coming = [(former, each) for former in edit.formers for each in former.row.omissions if each.at_ms > edit.now_ms]
+    for former, stored in coming:
+        omission = replace(stored, per=edit.spec.once.per) if edit.spec.once else stored
         found = check_omission(omission, new, edit.calendar.after_ms) if is_whole_period(omission.per, new) else None
         if found is None:
             continue

@@ -172,7 +172,7 @@ class Bank:
             if (old := self._last_terms.get(account)) is not None and not is_forgotten:
                 self._dues += self._omitted(account, old, terms, warnings)
                 self._follow_replaced(account, old, terms, is_same_work=is_same_work)
-                self._promise_only_the_first(account, terms)
+                self._withdraw_other_periods(account, terms)
             self._live[account], self._last_terms[account] = self._now(), terms
             self._per_by_name[name] = terms.per
 
@@ -214,18 +214,10 @@ class Bank:
                 )
                 is_first = False
 
-    def _promise_only_the_first(self, account, terms):
-        """If several edits have omitted coming periods, the earliest becomes outstanding. Warnings name the others."""
+    def _withdraw_other_periods(self, account, terms):
         for due in self._dues:
             if due.account == account and due.is_omitted and due.local > self._now() and due.per != terms.unit:
                 due.is_promised = False  # the work has other periods now
-        resumes = next(terms.timetable.after(self._now())).date()
-        coming = (
-            each for each in self._dues if each.account == account and each.is_promised and each.local > self._now()
-        )
-        omitted = [each for each in coming if each.local.date() < period_of(each.per, resumes)]
-        for due in sorted(omitted, key=lambda each: each.local)[1:]:
-            due.is_promised = False
 
     def deleted(self, account, waiting):
         """Record a deletion. A time that an edit omitted is no longer due, unless the account returns before it.
