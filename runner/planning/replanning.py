@@ -68,6 +68,7 @@ def replan(row: Schedule | None, spec: ScheduleSpec, head: Head, now_ms: int) ->
         taken_ms = _taken_until_ms(row, timing, moves, now_ms)
         from_ms = max(from_ms, taken_ms)
         served_until_ms = taken_ms if moves.carried else 0  # those dates keep their former times, even in a pause
+        served_until_ms = max(served_until_ms, taken_ms if row.enabled else _paid_ahead_until_ms(row, timing))
         is_planning = not (_is_idle(row, now_ms) or spec.shadow)
         left_out_ms = [at_ms for at_ms in passed_ms if is_planning and at_ms > from_ms and at_ms not in overdue_ms]
     skipped = (*removed, *(Missed(at_ms, at_ms, 1, "retimed") for at_ms in left_out_ms))
@@ -223,6 +224,14 @@ def _taken_until_ms(row: Schedule, new: Timing, moves: Moves, now_ms: int) -> in
         taken_ms = [*moves.carried, *(each.at_ms for each in recent if each.due_ms != each.at_ms)]
         if taken_ms:
             return end_of_day_ms(new, local_day(old, max(taken_ms)))
+    return 0
+
+
+def _paid_ahead_until_ms(row: Schedule, new: Timing) -> int:
+    """Return the end of the last date that was planned ahead of a pause, or 0. Its run may have been pruned."""
+    if row.spec.shift and row.watermark_ms > (row.paused_ms or 0):
+        with suppress(BadExpression):  # as in `_survey`
+            return end_of_day_ms(new, local_day(placing.stored_timing(row), row.watermark_ms))
     return 0
 
 

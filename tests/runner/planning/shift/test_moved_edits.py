@@ -308,3 +308,19 @@ async def test_a_revival_keeps_the_coming_dates_that_a_new_shift_left_unmoved():
     await payroll.edit()
     payroll.live_until("02-05 12:00")
     assert payroll.payments[:4] == [("02-03", "02-03"), ("02-04", "02-04"), ("02-05", "02-05"), ("02-06", "02-05")]
+
+
+@pytest.mark.parametrize("is_paused", [False, True])
+async def test_a_backfill_does_not_repeat_a_retimed_date_whose_early_run_is_pruned(is_paused):
+    payroll = await Payroll.declared(PREVIOUS, retention_s=3_600, catch_up={"window_s": 600})
+    payroll.live_until("01-24")
+    if is_paused:
+        await payroll.change("disable")
+    payroll.live_until("01-25 10:00")
+    payroll.prune_history()
+    assert payroll.record("01-25") is None
+    await payroll.edit(cron="0 23 25 * *")
+    await payroll.change("enable")
+    payroll.live_until("01-27")
+    await payroll.in_range("backfill", "01-25 23:00")
+    assert payroll.payments == [("01-25", "01-23")]
