@@ -48,7 +48,8 @@ def replan(row: Schedule | None, spec: ScheduleSpec, head: Head, now_ms: int) ->
     elif row is not None and spec.shift and not has_same_times(spec, row):
         moves = replace(moves, unmoved_until_ms=_unmoved_dates_until_ms(row, timing))
     passed_ms = [at_ms for at_ms in passed_ms if at_ms > moves.unmoved_until_ms]
-    if passed_ms and _has_unmoved(timing, moves, max(watermark_ms, now_ms)):
+    decided_ms = max(watermark_ms, now_ms, 0 if spec.is_delivery else moves.lost_until_ms)
+    if passed_ms and _has_unmoved(timing, moves, decided_ms):
         passed_ms = []  # they wait for the last unmoved one, and passing over them would drop it too
     overdue_ms = {*moves.overdue, *set(coming_ms).intersection(passed_ms)}
     if row is not None:

@@ -13,7 +13,7 @@ from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Prune
 from fencepost.runner.checkpoint.records import RunState, Schedule
-from fencepost.runner.checkpoint.tables import event_queue, events, open_failures, payloads, revisions, rows
+from fencepost.runner.checkpoint.tables import coverage, event_queue, events, open_failures, payloads, revisions, rows
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.schedule_spec import After
 
@@ -128,6 +128,10 @@ def _advance_pruned_before(commit: Commit, schedule: Schedule, expired: ExpiredH
     runs_after = isinstance(schedule.spec.trigger, After)
     is_planned = (schedule.enabled or commit.has(Feature.PRUNE_STOPS_AT_WATERMARK)) and not runs_after
     reached_ms = min(expired.until_ms, schedule.watermark_ms) if is_planned else expired.until_ms
+    if runs_after and (root := coverage.root_of(commit.tables, schedule)).spec.shift:
+        # Occurrences that wait for a business day are still to come, however old their nominal times are.
+        deleted_ms = (*(run.at_ms for run in expired.planned), *expired.skips)
+        reached_ms = min(reached_ms, max([root.watermark_ms, *deleted_ms]))
     before = schedule.pruned_before_ms
     pruned_before_ms = reached_ms if before is None else max(before, reached_ms)
     tail_ms = None if schedule.tail_skip_ms in expired.skips else schedule.tail_skip_ms

@@ -242,7 +242,7 @@ def _prune(
     """Prune schedules, and return their entries in an apply's result."""
     for row in rows:
         if moves.is_current(replanned.get(row.schedule_id), row):
-            moves.store_replanned(commit, replanned[row.schedule_id], row)
+            moves.store_removal(commit, replanned[row.schedule_id], row)
     busy = schedule_lists.with_open_runs(commit.tables, [row.schedule_id for row in rows])
     entries = [
         {"namespace": row.spec.namespace, "name": row.spec.name, "schedule_id": row.schedule_id}

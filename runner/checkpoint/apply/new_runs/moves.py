@@ -7,9 +7,10 @@ from msgspec.structs import replace
 
 from fencepost.models.shift import SHIFT_REMOVED
 from fencepost.runner.checkpoint.apply.lost_moves import store_moves
+from fencepost.runner.checkpoint.apply.new_runs.inherited_skips import follow_skips
 from fencepost.runner.checkpoint.apply.new_runs.materialise import insert_skip
 from fencepost.runner.checkpoint.apply.once.holders import is_blocked
-from fencepost.runner.checkpoint.apply.once.skips import skip_held_occurrence
+from fencepost.runner.checkpoint.apply.once.skips import judge_skips, skip_held_occurrence
 from fencepost.runner.checkpoint.ops.schedule_ops import Replanned
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.tables import queries
@@ -25,6 +26,13 @@ def is_current(replanned: Replanned | UnsetType | None, stored: Schedule | None)
     if stored is None:
         return replanned.schedule_revision == 0
     return (replanned.schedule_id, replanned.schedule_revision) == (stored.schedule_id, stored.definition_revision)
+
+
+def store_removal(commit: Commit, replanned: Replanned, before: Schedule) -> None:
+    """Store what the removal of a schedule leaves out, and copy that to its dependants, which may be removed next."""
+    store_replanned(commit, replanned, before)
+    judge_skips(commit)
+    follow_skips(commit)
 
 
 def store_replanned(commit: Commit, replanned: Replanned, before: Schedule | None) -> None:

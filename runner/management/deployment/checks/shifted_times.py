@@ -41,7 +41,10 @@ def check_shifted_times(context: Context, spec: ScheduleSpec) -> Iterator[Findin
         skipped_ms = (skip.first_ms for skip in replanned.skipped if skip.reason != SHIFT_REMOVED)
         found += ((Code.SHIFTED_BY_RETIMING, at_ms, moved_ms(timing, at_ms) or at_ms) for at_ms in skipped_ms)
         if moves.unmoved_until_ms > before.unmoved_until_ms:
-            found += _not_shifted(timing, row, moves, commit.now_ms)
+            lost_until_ms = 0 if spec.is_delivery else moves.lost_until_ms
+            for code, at_ms, due_ms in _not_shifted(timing, row, moves, commit.now_ms):
+                is_lost = commit.now_ms < at_ms <= lost_until_ms
+                found.append((Code.SHIFTED_INTO_LOST_HISTORY if is_lost else code, at_ms, due_ms))
     for code in dict.fromkeys(code for code, _, _ in found):
         times_ms = [(at_ms, due_ms) for each, at_ms, due_ms in found if each is code]
         for count, (at_ms, due_ms) in enumerate(times_ms[:_MAX_NAMED], 1):

@@ -167,6 +167,7 @@ class Bank:
         self._advance()
         taken_at, self._forecast = backup
         self._forecast.coming = {day: each for day, each in self._forecast.coming.items() if day not in self._debts}
+        self._forecast.restored_at = self._now()
         self._lost.append((taken_at, self._now()))
         self._advance()
 

@@ -34,11 +34,14 @@ class Forecast:
     Attributes:
         coming: by nominal date.
         unmoved_until: the last date with a time that had passed when `shift` was added.
+        restored_at: the time of the latest restore, or None.
     """
 
     def __init__(self):
         self.terms, self.coming = None, {}
         self.unmoved_until = date.min
+        self.restored_at = None
+        self._lost_until = date.min  # the last date that a file has placed in lost history
         self._doubtful = frozenset()
 
     def take_due(self, now):
@@ -64,6 +67,9 @@ class Forecast:
         if terms.shift is not None and (is_new or self.terms.shift is None):
             passed = [day for day, at in times.items() if min(at, _moved(terms, day, at).due) <= now]
             self.unmoved_until = max(passed, default=date.min)
+        if terms.shift is not None and self.restored_at is not None:
+            lost = (day for day, at in times.items() if _moved(terms, day, at).due <= self.restored_at)
+            self._lost_until = max([self._lost_until, *lost])
         times = {day: nominal for day, nominal in times.items() if nominal > now}
         is_retimed = not is_new and not terms.has_times_of(self.terms)
         before, self.terms = self.coming, terms
@@ -91,8 +97,9 @@ class Forecast:
         return passed_over
 
     def _keep_order(self):
-        """Make a moved payday wait for an earlier one that was left unmoved."""
-        payable = [each for each in self.coming.values() if each.has_day]
+        """Make a moved payday wait for an earlier one that was left unmoved, unless a restore has put that in doubt."""
+        skipped_until = min(self._lost_until, self.unmoved_until)
+        payable = [each for each in self.coming.values() if each.has_day and each.day > skipped_until]
         for each, due in zip(payable, accumulate((each.due for each in payable), max), strict=True):
             self.coming[each.day] = replace(each, due=due)
 

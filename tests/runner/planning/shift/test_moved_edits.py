@@ -324,3 +324,16 @@ async def test_a_backfill_does_not_repeat_a_retimed_date_whose_early_run_is_prun
     payroll.live_until("01-27")
     await payroll.in_range("backfill", "01-25 23:00")
     assert payroll.payments == [("01-25", "01-23")]
+
+
+async def test_a_dependant_that_is_pruned_with_its_payroll_keeps_the_waiting_payday():
+    payroll = await Payroll.declared(NEXT, PAYSLIPS | {"retention_s": 3_600, "catch_up": {"window_s": 600}})
+    payroll.live_until("01-25 12:00")
+    other = {"name": "other", "after": None, "cron": "0 0 1 1 *", "command": {"argv": ["other"]}}
+    await payroll.apply(PAYSLIPS | other, source="file", prune="true")
+    assert payroll.outstanding("payslips") == {"01-25": "not_succeeded"}
+    await payroll.edit()
+    payroll.live_until("01-27")
+    payroll.prune_history()
+    await payroll.in_range("backfill", "01-25", include_skipped=True)
+    assert payroll.paid["tick"] == payroll.paid["payslips"] == [("01-25", "01-27")]

@@ -253,3 +253,20 @@ async def test_a_restored_pause_does_not_excuse_a_payday_that_an_apply_moves_to_
     await payroll.change("enable")
     payroll.live_until("02-01")
     assert (payroll.payments, payroll.outstanding()) == ([], {"01-25": "restored"})
+
+
+async def test_a_new_shift_does_not_promise_a_payday_that_it_places_in_lost_history():
+    payroll = await Payroll.declared(None, since="02-01")
+    payroll.restore_at(payroll.back_up(), "02-24 09:20")
+    warnings = (await payroll.edit(shift={"to": "previous", "days": 1}))["warnings"]
+    (warning,) = (each for each in warnings if "the occurrence of 2026-02-25" in each)
+    assert "2026-02-25T09:00:00Z may have run before the cluster was restored" in warning
+
+
+async def test_the_retention_of_a_dependant_does_not_pass_a_waiting_payday():
+    payslips = PAYSLIPS | {"retention_s": 3_600, "catch_up": {"window_s": 600}}
+    payroll = await Payroll.declared(NEXT, payslips)
+    payroll.live_until("01-26 08:00")
+    payroll.prune_history()
+    payroll.live_until("01-27")
+    assert payroll.paid.get("payslips") == [("01-25", "01-26")]
