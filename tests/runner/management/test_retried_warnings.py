@@ -4,6 +4,7 @@ import pytest
 
 from fencepost.runner.management.deployment.review import SLICE
 from fencepost.worker.protocol.task_form import Parameter, TaskForm
+from tests.support import required
 from tests.support.management import decoded
 from tests.support.occurrences import JOB, NAME, ScheduleDriver, at
 from tests.support.rows import contact
@@ -86,3 +87,19 @@ async def test_an_apply_and_its_retry_warn_once_about_a_calendar_without_future_
     for _ in range(2):
         (warning,) = decoded(await site.owner.ask("POST", "/v1/apply", body, key=key))["warnings"]
         assert warning.startswith("calendar de has no dates after 1970-01-01")
+
+
+async def test_a_retried_range_resolution_offers_the_backfills_that_remain():
+    work = await required.site_with(required.schedule("load"), required.schedule(after="load"))
+    work.skip(1, 3, name="load")
+    body = {"namespace": "demo", "name": "load", "from": work.at(1), "to": work.at(2), "outcome": "done"}
+    key = work.key()
+
+    async def resolve():
+        return decoded(await work.voter.ask("POST", "/v1/resolve/range", body, key=key, because="loaded by hand"))
+
+    first, retried = await resolve(), await resolve()
+    assert (retried["commands"], retried["actions"]) == (first["commands"], first["actions"])
+    await work.follow(*retried["commands"])
+    assert work.work() == [("payout", 1), ("payout", 2)]
+    assert (await resolve())["actions"] == []
