@@ -13,6 +13,7 @@ from fencepost.client.records import describe_cancel_reply, may_be_complete
 from fencepost.console import attestation, bulk_preview, resolving
 from fencepost.console.bulk import dependants_data, run_timeout_ms
 from fencepost.console.cautions import cited_parameters, load_second_run
+from fencepost.console.chains import Fetch, check_backfill, check_rerun, recheck_rerun
 from fencepost.console.context import PageContext
 from fencepost.console.filters import since_presets, to_utc
 from fencepost.console.param_form import param_input, submitted_values
@@ -59,7 +60,7 @@ DialogData: TypeAlias = Mapping[str, object]
 MAX_UNSETTLED: Final = 2
 MAX_BULK: Final = 400
 """Schedules per bulk action; a credential's rate limit allows a burst of 500."""
-_NO_OTHER_RUNS: Final[DialogData] = {"parameters": (), "awaited": None}
+_NO_OTHER_RUNS: Final[DialogData] = {"parameters": (), "awaited": None, "doubted": ()}
 
 
 @dataclass(frozen=True)
@@ -74,6 +75,7 @@ class Action(Generic[B, T]):
         awaits_stop: whether a committed change has only asked running work to stop.
         bulk_field: a form field of comma-separated values, each of which becomes a separate change.
         other_role: the role whose token the dialog asks for, if the user's own may not make the change.
+        recheck: explains why a submitted form must not be sent; returns None if it may be.
     """
 
     name: str
@@ -85,6 +87,7 @@ class Action(Generic[B, T]):
     awaits_stop: Callable[[T], bool] = lambda _: False
     bulk_field: str | None = None
     other_role: str | None = None
+    recheck: Callable[[Form, Fetch], Awaitable[str | None]] | None = None
 
 
 @dataclass(frozen=True)
@@ -134,19 +137,22 @@ async def _load_resolution(ctx: PageContext) -> DialogData:
     run = (await ctx.fetch(api.run(ctx.params["run_id"]))).value
     reasons = [each for each in (run and run.reasons) or () if each.is_about_other_runs]
     return {
+        **_NO_OTHER_RUNS,
         "run": run,
         "cautions": [each.text for each in reasons if each.text],
         "parameters": await cited_parameters(reasons, ctx.fetch),
-        "awaited": None,
     }
 
 
 async def _load_other_runs(ctx: PageContext, work: ShowForm | BackfillForm) -> DialogData:
     """Return the values of `other_runs.html`. While the same work is unfinished, the dialog offers nothing."""
-    data = {"parameters": await cited_parameters(work.reasons or (), ctx.fetch), "awaited": work.awaits_run or None}
-    if not work.awaits_run:
-        return data
-    return {**data, "count": 0, "error": review.describe_awaited(work.awaits_run)}
+    chain = await (check_rerun(work, ctx.fetch) if isinstance(work, ShowForm) else check_backfill(work, ctx.fetch))
+    data = {
+        "parameters": await cited_parameters(work.reasons or (), ctx.fetch),
+        "awaited": chain.awaited_id,
+        "doubted": chain.doubted,
+    }
+    return data if chain.obstacle is None else {**data, "count": 0, "error": chain.obstacle}
 
 
 def _with_mark(fields: Form, mark: str | UnsetType) -> Form:
@@ -395,7 +401,9 @@ def _describe_freeze(result: Frozen) -> str:
     return "No new runs start until the cluster is unfrozen." if result.frozen else "Due runs start now."
 
 
-RERUN_RUN: Final = Action("rerun", RERUN, _rerun_body, _load_repeat, _describe_warnings, other_role="operator")
+RERUN_RUN: Final = Action(
+    "rerun", RERUN, _rerun_body, _load_repeat, _describe_warnings, other_role="operator", recheck=recheck_rerun
+)
 RESOLVE_RUN: Final = Action("resolve", RESOLVE, resolving.run_body, _load_resolution, resolving.describe_run)
 ACTIONS: Final[Sequence[AnyAction]] = (
     Action("cancel", CANCEL_RUN, _cancel_body, _load_run, _describe_cancel, awaits_stop=_is_cancelling),
@@ -431,7 +439,13 @@ ACTIONS: Final[Sequence[AnyAction]] = (
         resolving.describe_range,
         not_run=resolving.describe_empty_range,
     ),
-    Action("redeliver", REDELIVER, lambda form: RedeliverBody(form["run_id"], mark=form.get("mark")), _load_repeat),
+    Action(
+        "redeliver",
+        REDELIVER,
+        lambda form: RedeliverBody(form["run_id"], mark=form.get("mark")),
+        _load_repeat,
+        recheck=recheck_rerun,
+    ),
     Action("redeliver-all", REDELIVER, _redeliver_all_body, _load_redelivery, _describe_redelivery),
     Action[ManualBody, Triggered](
         "trigger",

@@ -8,6 +8,7 @@ from typing import Final
 from fencepost.client import api, bulk, rerun_dependants
 from fencepost.console.account import Account
 from fencepost.console.bulk_choices import OVERRIDES
+from fencepost.console.chains import find_awaiting_upstream
 from fencepost.console.filters import selection_filter
 from fencepost.console.form_keys import FormKey
 from fencepost.console.resolving import decision, offer_backfills
@@ -29,6 +30,9 @@ from fencepost.models.calls import Change, Read
 from fencepost.models.runs import DependantForm
 
 NOT_PREVIEWED: Final = RefusalForm(NOT_SELECTED.code, "not included in the preview that you confirmed")
+AWAITS_UPSTREAM: Final = RefusalForm(
+    NOT_SELECTED.code, "a manual run whose upstream may start the same work; rerun it once that is settled"
+)
 CHANGED_SINCE_PREVIEW: Final = "the run changed after the preview"
 _BATCHES: Final = {
     "rerun": RERUN_BATCH.path,
@@ -103,7 +107,10 @@ class BulkRun:
                 raise Failure(fetched.error or "No owner is reachable.")
             page = bulk.selected(selection, fetched.value)
             self._after = page.next
-            calls = bulk.batches(selection, self._take_previewed(page), self._timeout_ms, self._outcome)
+            matches = self._take_previewed(page)
+            if self._action == "rerun":
+                matches = await self._without_awaiting(matches, account)
+            calls = bulk.batches(selection, matches, self._timeout_ms, self._outcome)
             self._batch = next((call.body for call in calls), b"")
         if self._batch:
             path = _BATCHES[self._action]
@@ -116,6 +123,12 @@ class BulkRun:
             self.in_doubt += sum(each.in_doubt is True for each in results)
             self._batch = b""
         return self._after is not None
+
+    async def _without_awaiting(self, matches: Sequence[MatchForm], account: Account) -> list[MatchForm]:
+        """Count as left the manual runs whose upstream was rerun after the preview. The mark does not cover that."""
+        run_ids = await find_awaiting_upstream((each.run for each in matches if each.run), account.fetch)
+        self.left.update(AWAITS_UPSTREAM.message for _ in run_ids)
+        return [each for each in matches if each.run is None or each.run.run_id not in run_ids]
 
     def _take_previewed(self, page: MatchesForm) -> list[MatchForm]:
         """Return the matches that the preview counted, and count the others as left.

@@ -5,6 +5,8 @@ from collections.abc import Iterator, Mapping, Sequence
 from hashlib import sha256
 from typing import Final, NamedTuple
 
+from fencepost.client.chain_rules import doubted_dependants
+from fencepost.client.grouping import group_by
 from fencepost.client.rerun_preview import Group, count_cautions, count_errors, needed_overrides
 from fencepost.models.bulk import BulkAction, MatchForm
 
@@ -31,12 +33,19 @@ class ErrorChoice(NamedTuple):
     def cautions(self) -> list[Group]:
         return count_cautions(self.group.matches)
 
+    @property
+    def doubted(self) -> list[str]:
+        """The dependants of which a tick for a rerun also states that they were not done."""
+        return _doubted_by(self.group.matches)
+
 
 def offer_errors(action: BulkAction, matches: Sequence[MatchForm], query: Mapping[str, str]) -> Iterator[ErrorChoice]:
-    """Group the matches by error. A group has a checkbox if it needs an override, or the action can change several."""
+    """Group the matches by error. A group has a checkbox unless it is the only one, and a tick would state nothing more."""
     # The one run that another may already have paid needs its own choice, and comes first.
     citing = [each for each in matches if _cites_other_run(each)]
-    groups = [*count_errors(citing), *count_errors([each for each in matches if not _cites_other_run(each)])]
+    others = [each for each in matches if not _cites_other_run(each)]
+    kinds = [*group_by(citing, lambda each: bool(_doubted_by([each]))), others]
+    groups = [group for alike in kinds for group in count_errors(alike)]
     eligible = sum(map(_is_eligible, groups))
     for group in groups:
         name = _checkbox_name(group)
@@ -44,7 +53,7 @@ def offer_errors(action: BulkAction, matches: Sequence[MatchForm], query: Mappin
             yield ErrorChoice(group)
         elif HAS_CHOSEN in query:
             yield ErrorChoice(group, name, is_ticked=name in query)
-        elif eligible == 1 and not needed_overrides(group.matches[0]):
+        elif eligible == 1 and not needed_overrides(group.matches[0]) and not _doubted_by(group.matches):
             yield ErrorChoice(group)
         else:
             yield ErrorChoice(group, name, is_ticked=not _needs_decision(action, group))
@@ -52,6 +61,10 @@ def offer_errors(action: BulkAction, matches: Sequence[MatchForm], query: Mappin
 
 def _cites_other_run(match: MatchForm) -> bool:
     return any(each.is_about_other_runs and each.text for each in match.reasons or ())
+
+
+def _doubted_by(matches: Sequence[MatchForm]) -> list[str]:
+    return doubted_dependants(reason for each in matches for reason in each.reasons or ())
 
 
 def _is_eligible(group: Group) -> bool:
@@ -67,9 +80,8 @@ def _needs_decision(action: BulkAction, group: Group) -> bool:
 def _checkbox_name(group: Group) -> str:
     """Name a group by its messages. If a later preview groups them differently, no tick passes to another error."""
     first = group.matches[0]
-    content = json.dumps(
-        [needed_overrides(first), _cites_other_run(first), bool(first.cancelled), sorted(group.errors)]
-    )
+    kind = [needed_overrides(first), _cites_other_run(first), bool(first.cancelled)]
+    content = json.dumps([*kind, sorted(_doubted_by(group.matches)), sorted(group.errors)])
     return _ERROR_PREFIX + sha256(content.encode()).hexdigest()[:16]
 
 

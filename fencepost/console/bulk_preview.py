@@ -2,17 +2,20 @@
 
 import asyncio
 from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Container, Iterator, Mapping, Sequence
 from typing import Final
 
 from msgspec import UNSET
 from msgspec.structs import replace
 
 from fencepost.client import api, bulk
+from fencepost.client.chain_rules import may_repeat_occurrence
+from fencepost.client.records import schedule_of
 from fencepost.client.rerun_preview import Group, needed_overrides
-from fencepost.console.bulk import NOT_PREVIEWED, dependants_data, selection_of
+from fencepost.console.bulk import AWAITS_UPSTREAM, NOT_PREVIEWED, dependants_data, selection_of
 from fencepost.console.bulk_choices import HAS_CHOSEN, OVERRIDES, ErrorChoice, offer_errors
 from fencepost.console.cautions import cited_parameters, describe_cancellers
+from fencepost.console.chains import find_awaiting_upstream
 from fencepost.console.context import PageContext
 from fencepost.console.filters import selection_filter
 from fencepost.errors import Failure, Unauthenticated
@@ -26,6 +29,8 @@ MAX_NAMED: Final = 10
 MAX_COMPARED: Final = 50
 """Further runs whose caution names an unfinished run are left out unread."""
 AWAITS_RUN: Final = RefusalForm(NOT_SELECTED.code, "an unfinished run may be doing the same work; wait for its result")
+_WITHHELD: Final = (AWAITS_RUN, AWAITS_UPSTREAM)
+"""The console's own refusals, of which the voters know nothing."""
 
 
 async def load_dialog(action: BulkAction, ctx: PageContext) -> Mapping[str, object]:
@@ -57,11 +62,27 @@ async def _refuse_awaiting(found: MatchesForm, ctx: PageContext) -> MatchesForm:
     suspects = [each.run.run_id for each in found.matches if each.run and _cites_unfinished_run(each)]
     details = await asyncio.gather(*(ctx.fetch(api.run(each)) for each in suspects[:MAX_COMPARED]))
     cleared = {each.value.run_id for each in details if each.value and not each.value.awaits_run}
-    awaiting = set(suspects) - cleared
+    return _refuse(found, set(suspects) - cleared, AWAITS_RUN)
 
+
+async def _refuse_manual_dependants(found: MatchesForm, ctx: PageContext) -> MatchesForm:
+    """Leave out the manual runs of the schedules that an unfinished run, or another of these reruns, would start."""
+    eligible = [each for each in found.matches if each.refusal is None or needed_overrides(each)]
+    manual = [each.run for each in eligible if each.run and may_repeat_occurrence(each.run)]
+    if not manual:
+        return found
+    if any(each.refusal for each in eligible):  # a refused match does not list its dependants
+        overrides = {name: "true" for each in eligible for name in needed_overrides(each)}
+        eligible = (await _list_matches("rerun", ctx, {"as_of": found.as_of, **overrides})).matches
+    started = {each.schedule for match in eligible for each in match.dependants or () if each.starts}
+    run_ids = {run.run_id for run in manual if schedule_of(run) in started}
+    return _refuse(found, run_ids | await find_awaiting_upstream(manual, ctx.fetch), AWAITS_UPSTREAM)
+
+
+def _refuse(found: MatchesForm, run_ids: Container[str], refusal: RefusalForm) -> MatchesForm:
     def decide(match: MatchForm) -> MatchForm:
-        is_awaiting = match.run is not None and match.run.run_id in awaiting
-        return replace(match, refusal=AWAITS_RUN, needs=UNSET) if is_awaiting else match
+        is_refused = match.run is not None and match.run.run_id in run_ids
+        return replace(match, refusal=refusal, needs=UNSET) if is_refused else match
 
     return replace(found, matches=list(map(decide, found.matches)))
 
@@ -72,6 +93,8 @@ def _cites_unfinished_run(match: MatchForm) -> bool:
 
 async def _load_preview(action: BulkAction, ctx: PageContext) -> Mapping[str, object]:
     found = await _refuse_awaiting(await _list_matches(action, ctx, {}), ctx)
+    if action == "rerun":
+        found = await _refuse_manual_dependants(found, ctx)
     filters = selection_filter(ctx.params) | ({"one_off": "true"} if ctx.param("one_off") == "true" else {})
     mark = ctx.param("mark") or found.mark  # ticking a choice must not vouch for later changes
     query = filters | ({"mark": mark} if mark else {}) | {"as_of": found.as_of}
@@ -112,7 +135,7 @@ async def _preview_choices(
     is_complete = found.next is None and len(run_ids) <= MAX_PREVIEWED
     # A choice applies only to the runs that the person has seen counted.
     is_chosen = HAS_CHOSEN in ctx.params or not all(each.is_ticked for each in errors)
-    is_chosen |= any(each.refusal == AWAITS_RUN for each in found.matches)
+    is_chosen |= any(each.refusal in _WITHHELD for each in found.matches)
     previewed_errors = " ".join(each.name for each in errors if each.name and each.is_ticked)
     fields = query | overrides | {"previewed_errors": previewed_errors}
     if is_chosen or is_complete:
@@ -137,7 +160,7 @@ def _with_overrides(errors: Sequence[ErrorChoice], overridden: Sequence[MatchFor
     by_id = {each.run.run_id: each for each in overridden if each.run is not None}
 
     def override(match: MatchForm) -> MatchForm:
-        found = by_id.get(match.run.run_id) if match.run else None
+        found = by_id.get(match.run.run_id) if match.run and match.refusal not in _WITHHELD else None
         # An older voter reveals what a match needs only by refusing it.
         return match if found is None else replace(found, needs=needed_overrides(match) or UNSET)
 

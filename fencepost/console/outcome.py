@@ -70,6 +70,8 @@ async def perform(action: AnyAction, fields: Mapping[str, str], key: FormKey, ac
         if problem := check_confirmation(fields):
             return replace(not_sent(key, problem), is_final=True)
         return await _perform_batch(action, fields, key, account)
+    if action.recheck and (objection := await action.recheck(fields, account.fetch)):
+        return not_sent(key, objection)
     if action.bulk_field is None:
         return await _perform_one(action, fields, key, account)
     semaphore, bulk_field = asyncio.Semaphore(CONCURRENCY), action.bulk_field

@@ -6,26 +6,26 @@ never reruns work that has had another attempt since, and never replaces a resol
 
 import asyncio
 import json
-from collections.abc import Awaitable, Callable, Mapping, Sequence
-from dataclasses import dataclass, replace
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field, replace
 from hashlib import sha256
 from typing import Any, Final
 
 from fencepost.client import api, review
 from fencepost.client.grouping import group_by
-from fencepost.client.records import schedule_of
+from fencepost.client.records import is_of_job, schedule_of
 from fencepost.client.review import PARTLY, RUN_MEANS, version_of
 from fencepost.console import resolving
-from fencepost.console.account import Account, Fetched
+from fencepost.console.account import Account
 from fencepost.console.actions import RERUN_RUN, Action
 from fencepost.console.cautions import cited_parameters
+from fencepost.console.chains import ChainCheck, Fetch, check_rerun
 from fencepost.console.form_keys import FormKey
 from fencepost.console.jobs import split_job_name
 from fencepost.console.outcome import CONCURRENCY, Outcome, not_sent, perform
 from fencepost.console.sign_in import UNRECOGNIZED
 from fencepost.errors import Unauthenticated
 from fencepost.models.bulk import RERUN_BATCH, RESOLVE_BATCH, BatchResult, RerunBatchBody, ResolveBatchBody
-from fencepost.models.calls import Read
 from fencepost.models.jobs import JobForm
 from fencepost.models.resolutions import DONE, NOT_NEEDED
 from fencepost.models.runs import ShowForm
@@ -43,6 +43,10 @@ ANSWERS: Final = {
 }
 NEEDS_CONFIRMATION: Final = (
     "This rerun has a caution. Tick its confirmation and submit again, or choose another answer."
+)
+NEEDS_DEPENDANT: Final = (
+    "Its success starts {name}, which another run may have done. Resolve that work first, or tick that none of it was"
+    " done, and submit again."
 )
 NEEDS_OPERATOR: Final = "A rerun needs an operator credential. Enter one below, and submit again."
 _DONE_TITLES: Final = {DONE: "Resolved as done.", NOT_DONE: "Queued for rerun.", NOT_NEEDED: "Resolved as not needed."}
@@ -62,6 +66,7 @@ class Question:
         sent_mark: the mark in the submitted form, if any.
         sent_confirmation: the `confirmation` in the submitted form, if the person ticked it.
         parameters: sentences on the parameters of the runs that its cautions cite.
+        chain: what other runs mean for its rerun.
     """
 
     run_id: str
@@ -74,6 +79,14 @@ class Question:
     sent_mark: str | None = None
     sent_confirmation: str | None = None
     parameters: Sequence[str] = ()
+    chain: ChainCheck = field(default_factory=ChainCheck)
+
+    @property
+    def group(self) -> str:
+        """What it shares with the runs that may be the same work, or start it. A chain stays within its namespace."""
+        if self.run is None:
+            return ""
+        return self.run.schedule_id if is_of_job(self.run) else self.run.namespace
 
     @property
     def mark(self) -> str | None:
@@ -115,8 +128,8 @@ class Question:
         """Why no answer can rerun it."""
         if self.run is None:
             return None
-        if self.run.awaits_run:
-            return review.describe_awaited(self.run.awaits_run)
+        if self.chain.obstacle:
+            return self.chain.obstacle
         if self.run.still_running:
             return "A worker lists it as still running. Answer once it has ended."
         if review.is_blocked_by_period(self.run):
@@ -130,13 +143,14 @@ class Question:
         return "" if self.run is None else review.describe_partly(self.run)
 
 
-async def with_details(question: Question, fetch: Callable[[Read[Any]], Awaitable[Fetched[Any]]]) -> Question:
-    """Add the job and the cited runs' parameters to an open question. IDs alone do not show which effects to check."""
+async def with_details(question: Question, fetch: Fetch) -> Question:
+    """Add the job and what concerns other runs to an open question. IDs alone do not show which effects to check."""
     if question.run is None or question.is_settled:
         return question
     name = split_job_name(schedule_of(question.run))
     job = None if name is None else (await fetch(api.job(**name))).value
-    return replace(question, job=job, parameters=await cited_parameters(question.run.reasons or (), fetch))
+    parameters = await cited_parameters(question.run.reasons or (), fetch)
+    return replace(question, job=job, parameters=parameters, chain=await check_rerun(question.run, fetch))
 
 
 def is_open(run: ShowForm) -> bool:
@@ -176,9 +190,10 @@ _FIRST_RESOLUTION: Final = Action(
 
 @dataclass(frozen=True, slots=True)
 class Submission:
-    """A submitted form, with `because` and the fields `seen.RUN`, `schedule.RUN`, `mark.RUN`, `answer.RUN` and `confirm.RUN`.
+    """A submitted form, with an answer for each run.
 
     Attributes:
+        form: `because`, `seen.RUN`, `group.RUN`, `mark.RUN`, `answer.RUN`, `confirm.RUN` and `starts.RUN.DEPENDANT`.
         account: the user's own, which reads and resolves.
         operator: the account that reruns; None if the user has none.
     """
@@ -207,9 +222,9 @@ class Submission:
 
         # Reruns go first, because the resolution of a manual run would outdate their marks.
         reruns = [each for each in run_ids if self.form.get(f"answer.{each}") == NOT_DONE]
-        # Two runs of a schedule may be the same work. The second must be read after the first is queued, to see that.
-        by_schedule = group_by(reruns, lambda each: self.form.get(f"schedule.{each}"))
-        questions = [each for sent in await asyncio.gather(*map(send_in_turn, by_schedule)) for each in sent]
+        # Two runs of a chain may be the same work. The second must be read after the first is queued, to see that.
+        groups = group_by(reruns, lambda each: self.form.get(f"group.{each}"))
+        questions = [each for sent in await asyncio.gather(*map(send_in_turn, groups)) for each in sent]
         questions += await asyncio.gather(*(send_limited(each) for each in run_ids if each not in reruns))
         return sorted(questions, key=lambda question: run_ids.index(question.run_id))
 
@@ -224,7 +239,7 @@ class Submission:
         key = FormKey(derive_key(self.key.text, f"{run_id}/{answer}"), self.key.sent_before)
         if run is None or fetched.stale:
             outcome = not_sent(key, fetched.error or "No owner is reachable.")
-        elif answer == NOT_DONE and (objection := self._object_to_rerun(Question(run_id, seen, run))):
+        elif answer == NOT_DONE and (objection := await self._object_to_rerun(run)):
             outcome = not_sent(key, objection)
         else:
             outcome = await self._act(run_id, answer, key)
@@ -234,10 +249,16 @@ class Submission:
             outcome = replace(outcome, title=_DONE_TITLES[answer])
         return Question(run_id, seen, run, answer, outcome, is_settled=outcome.kind == "done")
 
-    def _object_to_rerun(self, question: Question) -> str | None:
-        if question.confirmation and not question.obstacle and f"confirm.{question.run_id}" not in self.form:
+    async def _object_to_rerun(self, run: ShowForm) -> str | None:
+        question = Question(run.run_id, version_of(run), run, chain=await check_rerun(run, self.account.fetch))
+        if question.obstacle:
+            return question.obstacle
+        for each in question.chain.doubted:
+            if f"starts.{run.run_id}.{each.schedule}" not in self.form:
+                return NEEDS_DEPENDANT.format(name=each.schedule)
+        if question.confirmation and f"confirm.{run.run_id}" not in self.form:
             return NEEDS_CONFIRMATION
-        return question.obstacle
+        return None
 
     async def _act(self, run_id: str, answer: str, key: FormKey) -> Outcome:
         """Resolve or rerun one run, without any override."""

@@ -17,12 +17,12 @@ from fencepost.models.once import UPSTREAM_SETTLED
 from fencepost.models.queries import MAX_ROWS, RunOrRange
 from fencepost.models.resolutions import DONE, RESOLVABLE, ResolveRangeBody
 from fencepost.models.runs import RangeForm, RunForm
-from fencepost.models.schedules import AwaitingUpstreamForm, BackfillBody, ScheduleForm
+from fencepost.models.schedules import BackfillBody, ScheduleForm
 
 _GONE: Final = frozenset({"no_such_schedule", "schedule_deleted"})
 
 
-def _fetch_schedule(session: Session, name: str) -> ScheduleForm | None:
+def fetch_schedule(session: Session, name: str) -> ScheduleForm | None:
     try:
         return next(iter(session.read(api.schedules(schedule=name))), None)
     except Failure as error:
@@ -33,7 +33,7 @@ def _fetch_schedule(session: Session, name: str) -> ScheduleForm | None:
 
 def upstreams_of(session: Session, name: str) -> Iterator[str]:
     """Yield the schedules up the chain, nearest first."""
-    while (schedule := _fetch_schedule(session, name)) is not None and schedule.after is not None:
+    while (schedule := fetch_schedule(session, name)) is not None and schedule.after is not None:
         name = f"{schedule.namespace}/{schedule.after}"
         yield name
 
@@ -53,12 +53,6 @@ def awaits_upstream(session: Session, skip: RangeForm) -> bool:
             if isinstance(row, RunForm) and row.scheduled_for is not None:
                 return row.state in IN_PROGRESS
     return False
-
-
-def find_waiting(session: Session, name: str) -> AwaitingUpstreamForm | None:
-    """Return the occurrences of a dependant that start when an unfinished run up the chain succeeds."""
-    schedule = _fetch_schedule(session, name)
-    return (schedule and schedule.awaiting_upstream) or None
 
 
 def backfill_of(name: str, first: str, last: str) -> ActionForm:
@@ -143,7 +137,7 @@ def _would_run(session: Session, name: str, first: str, last: str) -> bool:
 
 def list_left_by_holders(session: Session, name: str) -> Iterator[RangeForm]:
     """Yield the dependants that a manual run has left outstanding under `once`. No reply offers their backfills."""
-    schedule = _fetch_schedule(session, name)
+    schedule = fetch_schedule(session, name)
     if schedule is None or not schedule.once:
         return
     outstanding = api.runs(namespace=schedule.namespace, state="Skipped", outstanding=True, limit=MAX_ROWS)
@@ -159,7 +153,7 @@ def list_undecided(session: Session, backfill: ActionForm) -> list[RunOrRange]:
     name, first, last = backfill.schedule, backfill.first, backfill.last
     if name is None or first is None or last is None:
         raise Failure(f"`{backfill.command}` is not a backfill")
-    if (schedule := _fetch_schedule(session, name)) is None:
+    if (schedule := fetch_schedule(session, name)) is None:
         return []
     # A list of skips would miss the occurrences without a record, and would not cut a range to these times.
     resolution = ResolveRangeBody(schedule.namespace, schedule.name, first=first, last=last, outcome=DONE)

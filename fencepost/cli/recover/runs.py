@@ -9,7 +9,7 @@ from fencepost.cli import outstanding_text
 from fencepost.cli.output import Bad, Part, ShellCommand, Verbatim, Warn
 from fencepost.cli.recover import questions
 from fencepost.cli.recover.backlog import ListedRun
-from fencepost.cli.recover.chains import find_waiting
+from fencepost.cli.recover.chains import fetch_schedule
 from fencepost.cli.recover.dialog import EACH
 from fencepost.cli.recover.prompts import Answer, Subject
 from fencepost.cli.recover.questions import Item
@@ -18,7 +18,6 @@ from fencepost.cli.recover.run_groups import group_by_work, spans_schedules, spl
 from fencepost.cli.recover.run_reader import RunReader
 from fencepost.cli.recover.screens import Detail
 from fencepost.cli.recover.session import Session
-from fencepost.cli.recover.started_dependants import doubted_dependants
 from fencepost.cli.recover.wording import (
     ONCE_GUIDE,
     OVERRIDES,
@@ -29,6 +28,7 @@ from fencepost.cli.recover.wording import (
     describe_undo,
 )
 from fencepost.client import review
+from fencepost.client.chain_rules import Awaited, doubted_dependants, find_awaited, may_repeat_occurrence
 from fencepost.client.formatting import plural
 from fencepost.client.grouping import group_by
 from fencepost.client.records import (
@@ -138,7 +138,8 @@ class RunTopic:
             first, *later = errors_of(run) or [_describe_result(run)]
             texts += [first, *(f"then: {each}" for each in later)]
         in_group = len(self._listed) > 1
-        awaited_id, cautions = self._find_awaited(run)
+        awaited = self._find_awaited(run)
+        cautions = [awaited.caution] if awaited else []
         cautions += _list_cautions(run, in_group=in_group)
         cautions += describe_cited_runs(self._session, run.reasons or (), is_skipped=run.state == "Skipped")
         if run.definition_changed:
@@ -153,24 +154,14 @@ class RunTopic:
             obstacle=tuple(_describe_override(run)),
             is_edited=bool(run.definition_changed) and not run.endpoint,
             runs_alone=has_twin or _raised_permanent_error(run),
-            awaits_run=awaited_id,
+            awaits_run=awaited.run_id if awaited else None,
             doubted=doubted_dependants(run.reasons or ()),
             canceller=review.describe_canceller(run, in_group=in_group),
         )
 
-    def _find_awaited(self, run: ShowForm) -> tuple[str | None, list[str]]:
-        """Return the ID of an unfinished run that may do the same work or start it, with its caution."""
-        if run.awaits_run:
-            return run.awaits_run, [review.describe_awaited(run.awaits_run)]
-        if not is_manual(run) or is_of_job(run):
-            return None, []
-        if (waiting := find_waiting(self._session, schedule_of(run))) is None:
-            return None, []
-        caution = (
-            f"Run {waiting.run_id} of {waiting.upstream} is unfinished, and its success starts {schedule_of(run)}."
-            " That may be the same work, so wait for its result."
-        )
-        return waiting.run_id, [caution]
+    def _find_awaited(self, run: ShowForm) -> Awaited | None:
+        schedule = fetch_schedule(self._session, schedule_of(run)) if may_repeat_occurrence(run) else None
+        return find_awaited(run, schedule)
 
     def _name(self, runs: Sequence[ShowForm]) -> str:
         if len(runs) == 1:

@@ -15,9 +15,9 @@ from fencepost.cli.recover.prompts import Answer, Subject
 from fencepost.cli.recover.questions import Item
 from fencepost.cli.recover.run_details import describe_cited_runs
 from fencepost.cli.recover.session import Session
-from fencepost.cli.recover.started_dependants import doubted_dependants
 from fencepost.cli.recover.wording import OVERRIDES, RESTORE_GUIDE, describe_answer, describe_skip, describe_undo
 from fencepost.client import api
+from fencepost.client.chain_rules import doubted_dependants
 from fencepost.client.formatting import plural
 from fencepost.client.grouping import group_by
 from fencepost.client.records import may_have_run_despite_skip, schedule_of

@@ -7,17 +7,15 @@ from collections.abc import Iterable
 from typing import Final, NamedTuple
 
 from fencepost.cli.output import Warn
-from fencepost.cli.recover.chains import backfill_of, list_undecided
 from fencepost.cli.recover.dialog import EACH, LATER, RUN, Dialog
 from fencepost.cli.recover.prompts import Kind, Subject
 from fencepost.cli.recover.session import Session
 from fencepost.cli.recover.wording import describe_undo
-from fencepost.client import api
+from fencepost.client import api, chain_rules
 from fencepost.client.formatting import plural
 from fencepost.client.grouping import group_by
 from fencepost.client.review import PARTLY, RUN_MEANS, as_sentence
 from fencepost.errors import Failure, NoResponse
-from fencepost.models.reasons import ReasonForm
 from fencepost.models.resolutions import DONE, RESOLVE_RANGE, UNLESS_RESOLVED_SINCE, ResolveRangeBody
 from fencepost.models.resolve_commands import format_resolve
 
@@ -38,10 +36,6 @@ class _Occurrences(NamedTuple):
     @property
     def selector(self) -> str:
         return f"{self.schedule} --from {self.first} --to {self.last}"
-
-
-def doubted_dependants(reasons: Iterable[ReasonForm]) -> list[str]:
-    return list(dict.fromkeys(name for each in reasons if each.is_about_other_runs for name in each.dependants))
 
 
 def ask(session: Session, doubts: Iterable[tuple[Subject, str]], *, is_group: bool) -> str:
@@ -92,9 +86,8 @@ def _ask_about_one(session: Session, dialog: Dialog) -> str:
 
 
 def _is_undecided(session: Session, work: _Occurrences) -> bool:
-    """An occurrence that has a run was skipped by `once`, which would skip it again."""
     try:
-        return any(row.run_id is None for row in list_undecided(session, backfill_of(*work)))
+        return chain_rules.is_undecided(session.read(chain_rules.preview_dependant(*work)))
     except NoResponse:
         raise
     except Failure:  # a needless question is safer than a repeat

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from fencepost.cluster.http.auth import Principal
 from fencepost.models.resolutions import DONE, UNDO, OccurrencesForm, RangePreview, ResolveRangeBody
 from fencepost.runner.calendar import BadExpression
-from fencepost.runner.checkpoint.apply.resolve_range import RangeSelection, check_range
+from fencepost.runner.checkpoint.apply.resolve_range import check_range
 from fencepost.runner.checkpoint.apply.schedules import NO_SUCH_SCHEDULE
 from fencepost.runner.checkpoint.limits import MAX_WAITING
 from fencepost.runner.checkpoint.ops.resolution_ops import ResolveRange, SkipCut
@@ -59,14 +59,24 @@ def parse(body: ResolveRangeBody, principal: Principal) -> ParsedRequest:
         return read
 
     def retry(stored: OpResult) -> Steps[Read]:
-        return after_yield(Read(partial(_repeat_change, op=op, stored=stored)))
+        return after_yield(Read(partial(_repeat_change, op=op, stored=stored), needs_commit=True))
 
     return DeferredChange(lambda _: read, retry=retry)
 
 
-def _repeat_change(db: sqlite3.Connection, *, op: ResolveRange, stored: OpResult) -> Change:
-    """Return the change that gets a key's stored result, with its warnings, which are not stored."""
-    return Change(lambda operation, _: replace(op, operation=operation), _warning_fields(db, op, stored.detail))
+def _repeat_change(_db: sqlite3.Connection, *, op: ResolveRange, stored: OpResult, commit: Commit) -> Change:
+    """Return the change that gets a key's stored result, with its advice, which is not stored."""
+    return _change_with_advice(commit, op, stored.detail)
+
+
+def _change_with_advice(commit: Commit, op: ResolveRange, report: Mapping[str, Any]) -> Change:
+    """Return the change whose response has the warnings and the dependants' backfills for its report."""
+    db = commit.tables
+    schedule = queries.schedule_named(db, op.namespace, op.name)
+    ends_ms = sorted({at_ms for each in _spans_done(op, report) for at_ms in (each.first_ms, each.last_ms)})
+    actions = backfills_after(commit, schedule, ends_ms) if schedule is not None and ends_ms else []
+    fields = response_fields(actions) | _warning_fields(db, op, report)
+    return Change(lambda operation, _: replace(op, operation=operation), fields)
 
 
 def _warning_fields(db: sqlite3.Connection, op: ResolveRange, report: Mapping[str, Any]) -> dict[str, object]:
@@ -74,13 +84,19 @@ def _warning_fields(db: sqlite3.Connection, op: ResolveRange, report: Mapping[st
     schedule = queries.schedule_named(db, op.namespace, op.name)
     if op.outcome != DONE or schedule is None:
         return {}
+    warnings = list(uncounted_work_warnings(db, schedule, [each.first_ms for each in _spans_done(op, report)]))
+    return {"warnings": warnings} if warnings else {}
+
+
+def _spans_done(op: ResolveRange, report: Mapping[str, Any]) -> list[ScheduleRange]:
+    """Return the parts that a report resolves as done."""
+    if op.outcome != DONE:
+        return []
     try:
         changed = convert(report.get("changed"), list[OccurrencesForm])
     except ValidationError:  # the key has a refusal, or the result of another request
-        return {}
-    times_ms = [parse_range(op.namespace, op.name, each.first, each.last).first_ms for each in changed]
-    warnings = list(uncounted_work_warnings(db, schedule, times_ms))
-    return {"warnings": warnings} if warnings else {}
+        return []
+    return [parse_range(op.namespace, op.name, each.first, each.last) for each in changed]
 
 
 def _read_records(
@@ -207,16 +223,7 @@ def _unplanned_after_ms(schedule: Schedule, span: ScheduleRange, restored_ms: in
 def _change_or_preview(
     db: sqlite3.Connection, *, op: ResolveRange, principal: Principal, is_dry_run: bool, commit: Commit
 ) -> RangePreview | Change:
-    selection = dry_run(commit, op, principal, check_range)
-    report = selection.report()
-    warnings = _warning_fields(db, op, report)
+    report = dry_run(commit, op, principal, check_range).report()
     if is_dry_run:
-        return convert(report | warnings, RangePreview)
-    actions = backfills_after(commit, selection.schedule, _ends_ms(selection)) if op.outcome == DONE else []
-    return Change(lambda operation, _: replace(op, operation=operation), response_fields(actions) | warnings)
-
-
-def _ends_ms(selection: RangeSelection) -> list[int]:
-    """Return the first and last time of each part that changes, ascending."""
-    skip_ends_ms = (at_ms for each in selection.skips for at_ms in each.part[:2])
-    return sorted({*selection.waiting, *selection.unrecorded, *skip_ends_ms})
+        return convert(report | _warning_fields(db, op, report), RangePreview)
+    return _change_with_advice(commit, op, report)
