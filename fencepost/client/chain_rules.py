@@ -1,18 +1,19 @@
-"""Keeps a true answer about one schedule from repeating the work of another in its chain.
+"""Keeps a true answer about one schedule from repeating the work of another run in its chain.
 
 The console and `fencepost recover` share these rules.
 """
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping, Sequence
 from typing import NamedTuple
 
 from fencepost.client import api
+from fencepost.client.grouping import group_by
 from fencepost.client.records import AnyRun, is_manual, is_of_job, schedule_of
 from fencepost.client.review import describe_awaited
 from fencepost.models.calls import Read
 from fencepost.models.reasons import ReasonForm
 from fencepost.models.resolutions import DONE, RangePreview, ResolveRangeBody
-from fencepost.models.runs import ShowForm
+from fencepost.models.runs import RunForm, ShowForm
 from fencepost.models.schedules import ScheduleForm
 
 
@@ -48,6 +49,21 @@ def is_undecided(preview: RangePreview) -> bool:
 def may_repeat_occurrence(run: AnyRun) -> bool:
     """Return whether a run may be the same work as an occurrence that its schedule's upstream starts."""
     return is_manual(run) and not is_of_job(run)
+
+
+def find_twins(runs: Sequence[RunForm | ShowForm], parameters: Mapping[str, str]) -> set[str]:
+    """Return the manual runs that may be for the work of another of these. One answer would run it twice.
+
+    Args:
+        parameters: by run ID. The runs that it lacks count as having none.
+    """
+    scheduled = {run.schedule_id for run in runs if not is_manual(run)}
+    manual = [run for run in runs if may_repeat_occurrence(run)]
+    twins = {run.run_id for run in manual if run.schedule_id in scheduled}
+    for alike in group_by(manual, lambda run: (run.schedule_id, parameters.get(run.run_id, ""))):
+        if len(alike) > 1:
+            twins.update(run.run_id for run in alike)
+    return twins
 
 
 def find_awaited(run: ShowForm, schedule: ScheduleForm | None) -> Awaited | None:

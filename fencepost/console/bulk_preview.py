@@ -15,7 +15,7 @@ from fencepost.client.rerun_preview import Group, needed_overrides
 from fencepost.console.bulk import AWAITS_UPSTREAM, NOT_PREVIEWED, dependants_data, selection_of
 from fencepost.console.bulk_choices import HAS_CHOSEN, OVERRIDES, ErrorChoice, offer_errors
 from fencepost.console.cautions import cited_parameters, describe_cancellers
-from fencepost.console.chains import find_awaiting_upstream
+from fencepost.console.chains import find_awaiting_upstream, find_twins
 from fencepost.console.context import PageContext
 from fencepost.console.filters import selection_filter
 from fencepost.errors import Failure, Unauthenticated
@@ -29,7 +29,10 @@ MAX_NAMED: Final = 10
 MAX_COMPARED: Final = 50
 """Further runs whose caution names an unfinished run are left out unread."""
 AWAITS_RUN: Final = RefusalForm(NOT_SELECTED.code, "an unfinished run may be doing the same work; wait for its result")
-_WITHHELD: Final = (AWAITS_RUN, AWAITS_UPSTREAM)
+HAS_TWIN: Final = RefusalForm(
+    NOT_SELECTED.code, "a manual run that may be the same work as another of these; rerun it from its own page"
+)
+_WITHHELD: Final = (AWAITS_RUN, AWAITS_UPSTREAM, HAS_TWIN)
 """The console's own refusals, of which the voters know nothing."""
 
 
@@ -67,7 +70,7 @@ async def _refuse_awaiting(found: MatchesForm, ctx: PageContext) -> MatchesForm:
 
 async def _refuse_manual_dependants(found: MatchesForm, ctx: PageContext) -> MatchesForm:
     """Leave out the manual runs of the schedules that an unfinished run, or another of these reruns, would start."""
-    eligible = [each for each in found.matches if each.refusal is None or needed_overrides(each)]
+    eligible = _list_eligible(found)
     manual = [each.run for each in eligible if each.run and may_repeat_occurrence(each.run)]
     if not manual:
         return found
@@ -77,6 +80,15 @@ async def _refuse_manual_dependants(found: MatchesForm, ctx: PageContext) -> Mat
     started = {each.schedule for match in eligible for each in match.dependants or () if each.starts}
     run_ids = {run.run_id for run in manual if schedule_of(run) in started}
     return _refuse(found, run_ids | await find_awaiting_upstream(manual, ctx.fetch), AWAITS_UPSTREAM)
+
+
+async def _refuse_twins(found: MatchesForm, ctx: PageContext) -> MatchesForm:
+    runs = [each.run for each in _list_eligible(found) if each.run]
+    return _refuse(found, await find_twins(runs, ctx.fetch), HAS_TWIN)
+
+
+def _list_eligible(found: MatchesForm) -> list[MatchForm]:
+    return [each for each in found.matches if each.refusal is None or needed_overrides(each)]
 
 
 def _refuse(found: MatchesForm, run_ids: Container[str], refusal: RefusalForm) -> MatchesForm:
@@ -95,6 +107,7 @@ async def _load_preview(action: BulkAction, ctx: PageContext) -> Mapping[str, ob
     found = await _refuse_awaiting(await _list_matches(action, ctx, {}), ctx)
     if action == "rerun":
         found = await _refuse_manual_dependants(found, ctx)
+        found = await _refuse_twins(found, ctx)
     filters = selection_filter(ctx.params) | ({"one_off": "true"} if ctx.param("one_off") == "true" else {})
     mark = ctx.param("mark") or found.mark  # ticking a choice must not vouch for later changes
     query = filters | ({"mark": mark} if mark else {}) | {"as_of": found.as_of}

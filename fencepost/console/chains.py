@@ -5,7 +5,8 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from typing import Any, Final, NamedTuple, TypeAlias
 
 from fencepost.client import api, chain_rules, review
-from fencepost.client.records import IN_PROGRESS, schedule_of
+from fencepost.client.grouping import group_by
+from fencepost.client.records import IN_PROGRESS, parameter_assignments, schedule_of
 from fencepost.console.account import Fetched
 from fencepost.models.calls import Read
 from fencepost.models.reasons import ReasonForm
@@ -17,6 +18,9 @@ Fetch: TypeAlias = Callable[[Read[Any]], Awaitable[Fetched[Any]]]
 
 MAX_SCHEDULES: Final = 200
 """The manual runs of further schedules are left out of a bulk rerun unread."""
+MAX_MANUAL: Final = 1_000
+"""Likewise, the further manual runs of schedules that have several."""
+CONCURRENCY: Final = 20
 _GONE: Final = frozenset({"no_such_schedule", "schedule_deleted"})
 
 
@@ -79,6 +83,22 @@ async def find_awaiting_upstream(runs: Iterable[RunForm], fetch: Fetch) -> set[s
     schedules = (schedule for each in fetched if not each.stale for schedule in each.rows)
     cleared = {f"{each.namespace}/{each.name}" for each in schedules if not each.awaiting_upstream}
     return {run.run_id for run in manual if schedule_of(run) not in cleared}
+
+
+async def find_twins(runs: Sequence[RunForm], fetch: Fetch) -> set[str]:
+    """Return the `chain_rules.find_twins` of a bulk rerun. Only a run's details have its parameters."""
+    by_schedule = group_by(filter(chain_rules.may_repeat_occurrence, runs), schedule_of)
+    run_ids = [run.run_id for alike in by_schedule if len(alike) > 1 for run in alike]
+    semaphore = asyncio.Semaphore(CONCURRENCY)
+
+    async def read(run_id: str) -> ShowForm | None:
+        async with semaphore:
+            return (await fetch(api.run(run_id))).value
+
+    details = await asyncio.gather(*map(read, run_ids[:MAX_MANUAL]))
+    parameters = {run.run_id: " ".join(parameter_assignments(run)) for run in details if run}
+    unread = set(run_ids) - parameters.keys()
+    return unread | chain_rules.find_twins(runs, parameters)
 
 
 async def check_backfill(preview: BackfillForm, fetch: Fetch) -> ChainCheck:

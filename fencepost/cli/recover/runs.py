@@ -28,14 +28,13 @@ from fencepost.cli.recover.wording import (
     describe_undo,
 )
 from fencepost.client import review
-from fencepost.client.chain_rules import Awaited, doubted_dependants, find_awaited, may_repeat_occurrence
+from fencepost.client.chain_rules import Awaited, doubted_dependants, find_awaited, find_twins, may_repeat_occurrence
 from fencepost.client.formatting import plural
 from fencepost.client.grouping import group_by
 from fencepost.client.records import (
     describe_withdrawal,
     first_due,
     is_answered_by_holder,
-    is_manual,
     is_of_job,
     printed_name,
     schedule_of,
@@ -114,21 +113,11 @@ class RunTopic:
         for alike in group_by(settled, _describe_settled):
             self._session.dialog.show(f"{self._name(alike)}: {_describe_settled(alike[0])}")
         results = {(_describe_result(run), *errors_of(run)) for run in runs.values()}
-        twins = self._find_twins(list(runs.values()))
+        twins = find_twins(list(runs.values()), self._reader.arguments)
         return [
             self._item(number, run, with_result=len(results) > 1, has_twin=run.run_id in twins)
             for number, run in runs.items()
         ]
-
-    def _find_twins(self, runs: Sequence[ShowForm]) -> set[str]:
-        """Return the manual runs that may be for the work of another of these. One answer would run it twice."""
-        scheduled = {run.schedule_id for run in runs if not is_manual(run)}
-        manual = [run for run in runs if is_manual(run) and not is_of_job(run)]
-        twins = {run.run_id for run in manual if run.schedule_id in scheduled}
-        for alike in group_by(manual, lambda run: (run.schedule_id, self._reader.arguments[run.run_id])):
-            if len(alike) > 1:
-                twins.update(run.run_id for run in alike)
-        return twins
 
     def _item(self, number: int, run: ShowForm, *, with_result: bool, has_twin: bool) -> Item[ShowForm]:
         label = job_id(run.schedule) if is_of_job(run) else f"due {first_due(run)}"

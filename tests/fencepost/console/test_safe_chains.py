@@ -9,7 +9,7 @@ from tests.fencepost.console.test_bulk_actions import hidden_fields
 from tests.fencepost.console.test_incident_overview import section
 from tests.fencepost.console.test_rerun_preview import confirm, renew, serve, words
 from tests.fencepost.console.test_review import form_of, send
-from tests.fencepost.console.test_safe_answers import press, site_with, stop, waiting
+from tests.fencepost.console.test_safe_answers import REGION, press, site_with, stop, waiting
 from tests.support.required import DAY_MS, schedule
 
 ABOUT_PAYOUT = "none of demo/payout was done"
@@ -144,6 +144,22 @@ async def test_an_upstream_and_a_manual_run_of_its_dependant_are_not_both_rerun(
         await site.sign_in()
         await run_again(site, route, load, manual)
     assert launches(work).count("payout") == 1
+
+
+@pytest.mark.parametrize(
+    ("regions", "has_occurrence", "count"),
+    [(["eu"], True, 1), (["eu", "us"], False, 2), (["eu", "eu", "us"], False, 1)],
+)
+async def test_a_bulk_rerun_does_not_run_the_same_work_twice(regions, has_occurrence, count):
+    work = await site_with(schedule(idempotent=False, **REGION))
+    if has_occurrence:
+        stop(work, work.launch(work.due(1)))
+    for region in regions:
+        stop(work, work.launch((await work.named("/v1/trigger", params={"region": region}))["run_id"]))
+    async with serve(work) as site:
+        await site.sign_in()
+        await run_again(site, "rerun-all")
+    assert launches(work) == ["payout"] * count
 
 
 async def test_an_old_failure_that_blocks_required_work_can_be_rerun_from_the_overview():
