@@ -198,3 +198,14 @@ async def test_an_open_dialog_does_not_rerun_a_manual_run_after_its_upstream_was
         await work.post("/v1/rerun", {"run_id": load})
         assert "the same work" in await confirm(site, dialog, typed_count="1")
     assert launches(work) == ["load", "payout"]
+
+
+async def test_an_override_for_another_group_does_not_include_work_that_a_manual_run_is_doing():
+    work = await site_with(schedule(idempotent=False), schedule("refund", idempotent=False))
+    stop(work, work.launch(work.due(1)))
+    refund = stop(work, work.launch(work.due(1, "refund")))
+    work.launch(await trigger_payout(work))
+    async with serve(work) as site:
+        await site.sign_in()
+        await run_again(site, "rerun-all")
+    assert waiting(work) == {refund}
