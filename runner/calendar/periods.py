@@ -19,6 +19,7 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from fencepost.models.once import Per
+from fencepost.runner.calendar.exclusions import NO_EXCLUSIONS
 from fencepost.runner.calendar.expression import parse
 from fencepost.runner.calendar.fire_times import offset_s
 from fencepost.runner.calendar.months import selected_months
@@ -110,11 +111,14 @@ class SharedPeriod(NamedTuple):
 
     Attributes:
         span: of that period, in the zone in which the old calendar is read.
+        can_repeat: False if only exclusions kept a shorter period from ending the comparison. This one can then show a
+            gap, but no repeat: a monthly job whose date is excluded does not become a quarterly one.
     """
 
     span: Span
     old: Sequence[int]
     new: Sequence[int]
+    can_repeat: bool = True
 
 
 def period_of(unit: Unit, at_ms: int, utc_offset_s: int) -> Period:
@@ -169,6 +173,13 @@ def _is_last_unit(unit: Unit, old: TriggerSpec, new: TriggerSpec) -> bool:
     return unit >= Unit.DAY and any(unit >= (unit_of(trigger) or Unit.YEAR) for trigger in (old, new))
 
 
+def _is_own_period(period: Period, old: Timing, new: Timing, old_zone: tzinfo, new_zone: tzinfo) -> bool:
+    """Return whether a period would end a comparison if neither calendar had exclusions."""
+    if old.exclusions == new.exclusions == NO_EXCLUSIONS or not _is_last_unit(period.unit, old.trigger, new.trigger):
+        return False
+    return bool(nominal_times(old, period.span_in(old_zone)) and nominal_times(new, period.span_in(new_zone)))
+
+
 def shared_periods(
     old: Timing, new: Timing, now_ms: int, zone: tzinfo, last_ms: int | None = None
 ) -> Iterator[SharedPeriod]:
@@ -183,21 +194,25 @@ def shared_periods(
     # Asking for the day first lets one search answer for the minute and the hour too.
     if times_within(new, period_of(Unit.DAY, now_ms, utc_offset_s).span_in(zone)) == ():
         units = [unit for unit in units if unit >= Unit.DAY]
+    can_repeat = True
     for unit in units:
-        span = period_of(unit, now_ms, utc_offset_s).span_in(zone)
+        period = period_of(unit, now_ms, utc_offset_s)
+        span = period.span_in(zone)
         new_times = times_within(new, span)
         if new_times is None:
             return
-        # A daily job's day counts even without a new occurrence, which the removal of an exclusion may yet add.
-        if not new_times and unit is not only_date_unit:
+        is_own = _is_own_period(period, old, new, zone, zone)
+        # A job's own period counts even without a new occurrence, which the removal of an exclusion may yet add.
+        if not new_times and not is_own and unit is not only_date_unit:
             continue
         old_times = times_within(old, span)
         if old_times is None:
             return
         if old_times or (last_ms is not None and last_ms >= span.start_ms):
-            yield SharedPeriod(span, old_times, new_times)
-            if _is_last_unit(unit, old.trigger, new.trigger):
+            yield SharedPeriod(span, old_times, new_times, can_repeat)
+            if new_times and _is_last_unit(unit, old.trigger, new.trigger):
                 return
+        can_repeat = can_repeat and not is_own
 
 
 def local_periods(
@@ -211,24 +226,29 @@ def local_periods(
         last: the time and UTC offset of the last run, which an earlier zone may have put in a later period.
     """
     old_zone, new_zone = old.zone, new.zone
+    can_repeat = True
     for unit in units_of_edit(old.trigger, new.trigger):
         if unit < Unit.DAY:
             continue
         current = [period_in(unit, now_ms, zone) for zone in (old_zone, new_zone)]
         latest = max(current if last is None else [*current, period_of(unit, *last)])
         shared = {}
+        is_own = False
         period = min(current)
         for _ in range(_MAX_CURRENT):
             span = period.span_in(old_zone)
             new_times = times_within(new, period.span_in(new_zone))
             if new_times and (old_times := times_within(old, span)):
-                shared[period] = SharedPeriod(span, old_times, new_times)
+                shared[period] = SharedPeriod(span, old_times, new_times, can_repeat)
+            else:
+                is_own = is_own or _is_own_period(period, old, new, old_zone, new_zone)
             if period == latest:
                 break
             period = period.following()
         yield shared
         if shared and _is_last_unit(unit, old.trigger, new.trigger):
             return
+        can_repeat = can_repeat and not is_own
 
 
 def has_date_periods(old: TriggerSpec, new: TriggerSpec) -> bool:
@@ -243,6 +263,11 @@ def times_within(timing: Timing, span: Span) -> Sequence[int] | None:
     if len(found) > MAX_PER_PERIOD:
         return None
     return tuple(each.at_ms for each in found if each.skipped is None)
+
+
+def nominal_times(timing: Timing, span: Span) -> Sequence[int]:
+    """Like `times_within`, but include the excluded times. Return none if there are too many to compare."""
+    return times_within(replace(timing, exclusions=NO_EXCLUSIONS), span) or ()
 
 
 def unbounded(timing: Timing) -> Timing:

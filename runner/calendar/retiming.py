@@ -336,7 +336,7 @@ class _Count(NamedTuple):
 
     def surplus_times(self, new: Timing) -> Sequence[int]:
         """Return the first coming occurrences, as many as the period has too many."""
-        if not (self.history.has_run and self.has_last):
+        if not (self.history.has_run and self.has_last and self.period.can_repeat):
             return ()
         coming = [at_ms for at_ms in self.period.new if at_ms >= self.next_ms and new.is_within_end(at_ms)]
         surplus = self.passed + len(coming) - max(len(self.period.old), len(self.period.new))

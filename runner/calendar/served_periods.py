@@ -12,6 +12,7 @@ from fencepost.runner.calendar.periods import (
     SharedPeriod,
     Span,
     half_interval_ms,
+    nominal_times,
     shared_periods,
     times_within,
     unbounded,
@@ -106,7 +107,7 @@ def _served_calendar_units(
         start_ms, end_ms = period.span
         shorter = [each for each in served if start_ms <= each.start_ms and each.end_ms <= end_ms]
         from_ms = max((each.until_ms for each in shorter), default=now_ms + 1)
-        until_ms = _first_needed_ms(period, passed, now_ms)
+        until_ms = _first_needed_ms(new, period, passed, now_ms)
         served.append(ServedPeriod(start_ms, end_ms, passed, history.last_ms, from_ms, until_ms))
     return served
 
@@ -118,7 +119,8 @@ def _periods_to_count(
     periods: dict[Span, SharedPeriod] = {}
     for zone in {timing.timezone: timing.zone for timing in (new, old)}.values():
         for period in shared_periods(old, new, now_ms, zone, history.last_ms):
-            periods[period.span] = period
+            if period.can_repeat:
+                periods[period.span] = period
     for each in earlier:
         span = Span(each.start_ms, each.end_ms)
         if span in periods or each.until_ms <= now_ms:
@@ -130,9 +132,13 @@ def _periods_to_count(
     return sorted(periods.values(), key=lambda period: period.span.end_ms - period.span.start_ms)
 
 
-def _first_needed_ms(period: SharedPeriod, passed: int, now_ms: int) -> int:
+def _first_needed_ms(new: Timing, period: SharedPeriod, passed: int, now_ms: int) -> int:
     """Return the first coming occurrence that the period has room for, or else its end."""
     room = max(len(period.old), len(period.new)) - passed
     coming = [at_ms for at_ms in period.new if at_ms > now_ms]
     needed = coming[-room:] if room > 0 else []
-    return needed[0] if needed else period.span.end_ms
+    if (spare := room - len(needed)) > 0:
+        # An excluded occurrence takes the remaining room if its exclusion is removed, or `shift` is added.
+        excluded = [at_ms for at_ms in nominal_times(new, period.span) if at_ms > now_ms and at_ms not in coming]
+        needed += excluded[-spare:]
+    return min(needed, default=period.span.end_ms)
