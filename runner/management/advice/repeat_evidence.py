@@ -316,8 +316,8 @@ def _evidence_of_schedule(
 ) -> Evidence:
     """Return the reasons for which another run may have done work that was due at `at_ms`, without a record of it."""
     # A dependant has the times of the schedule at the start of its chain.
-    covered = [coverage_of(each) for each in (schedule, coverage.root_of(db, schedule))]
-    retimed_ms = max((each.retimed_ms for each in covered if each.retimed_ms != each.created_ms), default=None)
+    retimed = filter(_was_retimed, (schedule, coverage.root_of(db, schedule)))
+    retimed_ms = max((coverage_of(each).retimed_ms for each in retimed), default=None)
     # Only retention deletes manual runs, whereas `keep` also advances `pruned_before_ms`.
     is_past_retention = at_ms + schedule.spec.retention_s * 1_000 <= head.now_ms
     return Evidence(
@@ -326,6 +326,12 @@ def _evidence_of_schedule(
         max_runs=schedule.spec.max_runs,
         is_pruned=is_past_retention and _if_since(schedule.pruned_before_ms, at_ms) is not None,
     )
+
+
+def _was_retimed(schedule: Schedule) -> bool:
+    """Return whether a schedule's times have changed, or it left a run out by replacing one with other times."""
+    covered = coverage_of(schedule)
+    return covered.retimed_ms != covered.created_ms or schedule.left_out_ms is not None
 
 
 def _period_start_ms(db: sqlite3.Connection, schedule: Schedule, at_ms: int) -> int:

@@ -4,6 +4,7 @@ from collections.abc import Callable, Iterable, Mapping
 from typing import Final
 
 from fencepost.models.definitions import Caution
+from fencepost.models.shift import MAX_MOVE_DAYS
 from fencepost.runner.checkpoint.tables.transaction import MAX_DISPLACED
 from fencepost.runner.management.deployment.findings import Code, Finding
 from fencepost.runner.management.forms.advice import Offer
@@ -85,7 +86,8 @@ _TEMPLATES: Final[Mapping[Code, str]] = {
         " check the job's effects, and " + _SEE_WHY
     ),
     Code.SHIFTED_TOO_FAR: (
-        "{schedule}: the occurrence of {at} no longer finds a business day, so it becomes outstanding; " + _SEE_WHY
+        f"{{schedule}}: the occurrence of {{at}} finds no business day within {MAX_MOVE_DAYS} days,"
+        " so it becomes outstanding instead of running; check exclude and its calendars, or backfill it once it is due"
     ),
     Code.SHIFT_STRANDED: (
         "{schedule}: the occurrence of {at} is waiting for a business day, and without shift its date is excluded,"

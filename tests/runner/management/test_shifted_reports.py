@@ -16,6 +16,7 @@ from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.advice.stopped_work import notes_on_removal
 from fencepost.runner.planning.due_schedules import next_fire_time_of
 from tests.support.console import console
+from tests.support.deployments import toml_file
 from tests.support.live_management import NAME
 from tests.support.management import decoded
 from tests.support.payroll import NEXT, PAYSLIPS, PREVIOUS, Payroll, closed, ms, text_of
@@ -87,6 +88,27 @@ async def test_next_lists_an_occurrence_without_a_business_day_only_when_explain
     desk = await Desk.declared(NEXT, **closed("01-24..2026-02-27"))
     assert await desk.upcoming() == (FEBRUARY, format_timestamp(ms("03-02")))
     assert "no business day within 31 days" in await desk.printed("next demo/tick -n 1 --explain")
+
+
+@pytest.mark.parametrize(("shift", "days"), [(NEXT, "03-25..2026-04-{}"), (PREVIOUS, "02-{}..2026-03-25")])
+async def test_an_apply_warns_of_a_coming_occurrence_without_a_business_day(shift, days):
+    desk = await Desk.declared(shift)
+    within_reach, out_of_reach = (23, 24) if shift == NEXT else (24, 23)
+    assert "no business day" not in await desk.warnings(**closed(days.format(within_reach)))
+    warnings = await desk.warnings(**closed(days.format(out_of_reach)))
+    assert re.findall(r"occurrence of (\S+) finds no business day", warnings) == [format_timestamp(ms("03-25"))]
+    desk.live_until("04-30")
+    assert desk.outstanding() == {"03-25": "no_business_day"}
+
+
+async def test_the_backfill_of_a_payday_from_before_a_replacement_has_a_caution(tmp_path):
+    desk, path = Desk(), tmp_path / "schedules.toml"
+    for day, name, cron in (("01-02", "tick", "0 9 27 * *"), ("01-20", "salaries", "0 9 15 * *")):
+        desk.live_until(day)
+        path.write_text(toml_file([desk.settings | {"shift": NEXT, "name": name, "cron": cron}]))
+        await desk.printed(f"apply -f {path} --set shop --prune --yes")
+    explanation = await desk.printed("why demo/salaries --from 2026-01-14 --to 2026-01-16")
+    assert re.search("may have done this work; `fencepost backfill demo/salaries --from 2026-01-15", explanation)
 
 
 @BOTH_WAYS

@@ -1,14 +1,14 @@
-"""Finds the occurrences that an apply shifts into the past, strands on an excluded date, or does not shift.
+"""Finds the occurrences that an apply shifts into the past, leaves without a business day, or does not shift.
 
 It asks `replan`, as the owner will when it proposes the apply.
 """
 
 from collections.abc import Iterator
 from contextlib import suppress
-from itertools import takewhile
+from itertools import islice, takewhile
 from typing import Final
 
-from fencepost.models.shift import SHIFT_REMOVED
+from fencepost.models.shift import NO_BUSINESS_DAY, SHIFT_REMOVED
 from fencepost.runner.calendar import BadExpression, Occurrence, Timing, occurrences, timing_of
 from fencepost.runner.calendar.shifting import is_excluded, moved_ms
 from fencepost.runner.checkpoint.apply.new_runs.first_watermark import planning_start
@@ -22,6 +22,8 @@ from fencepost.runner.schedule_spec import LATENESS_MS, MAX_MOVE_MS, Moves, Sche
 
 _MAX_NAMED: Final = 3
 """Occurrences with a warning of their own, for each schedule and code."""
+_MAX_COMING: Final = 62
+"""How many coming occurrences are checked for a business day: a year of weekly ones, or two months of daily ones."""
 
 
 def check_shifted_times(context: Context, spec: ScheduleSpec) -> Iterator[Finding]:
@@ -45,6 +47,9 @@ def check_shifted_times(context: Context, spec: ScheduleSpec) -> Iterator[Findin
             for code, at_ms, due_ms in _not_shifted(timing, row, moves, commit.now_ms):
                 is_lost = commit.now_ms < at_ms <= lost_until_ms
                 found.append((Code.SHIFTED_INTO_LOST_HISTORY if is_lost else code, at_ms, due_ms))
+        if spec.shift:
+            after_ms = max(commit.now_ms, replanned.watermark_ms, moves.calendar_from_ms)
+            found += ((Code.SHIFTED_TOO_FAR, at_ms, at_ms) for at_ms in _without_business_day(timing, moves, after_ms))
     for code in dict.fromkeys(code for code, _, _ in found):
         times_ms = [(at_ms, due_ms) for each, at_ms, due_ms in found if each is code]
         for count, (at_ms, due_ms) in enumerate(times_ms[:_MAX_NAMED], 1):
@@ -64,6 +69,12 @@ def _code_of_overdue(context: Context, spec: ScheduleSpec, moves: Moves, placed:
     allowed_ms = max_lateness_ms(spec) if catches_up else LATENESS_MS
     is_in_time = context.commit.now_ms - placed.due_ms <= allowed_ms
     return Code.SHIFTED_TO_CATCH_UP if is_in_time else Code.SHIFTED_AND_MISSED
+
+
+def _without_business_day(timing: Timing, moves: Moves, after_ms: int) -> list[int]:
+    """Return the coming occurrences that will be skipped because every day in their reach is excluded."""
+    placed = (place(timing, moves, each) for each in islice(occurrences(timing, after_ms), _MAX_COMING))
+    return [each.at_ms for each in placed if each.skipped == NO_BUSINESS_DAY and each.at_ms not in moves.overdue]
 
 
 def _not_shifted(timing: Timing, row: Schedule | None, moves: Moves, now_ms: int) -> Iterator[tuple[Code, int, int]]:
