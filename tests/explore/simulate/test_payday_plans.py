@@ -95,6 +95,27 @@ def test_a_payday_that_a_retiming_moves_to_before_a_pause_is_outstanding(per):
     assert payroll(SUNDAY, PREVIOUS, *steps, per=per).counts["payroll: outstanding"] == 1
 
 
+def test_a_retiming_among_excluded_dates_holds_back_no_later_month():
+    holidays = {"close": ["2026-11-25", "2026-11-26"]}  # 25 December is open, and the 26th is a Saturday
+    steps = (
+        (82, 12, "edit", holidays | {"shift": None}),
+        (83, 12, "edit", {"days": "26"}),
+        (83, 13, "edit", {"shift": NEXT}),
+    )
+    result = payroll(FRIDAY, NEXT, *steps)  # day 83 of September is 22 November
+    assert [result.is_paid("payroll", date(2026, month, 26)) for month in (11, 12)] == [True, True]
+
+
+def test_a_backfill_from_before_the_creation_is_printed_with_a_caution():
+    steps = (22, 12, "edit", {"days": "15"}), (22, 13, "read_advice")
+    assert payroll(FRIDAY, NEXT, *steps).counts["printed backfills from before the creation"] >= 2
+
+
+def test_a_backfill_from_before_the_creation_warns_that_it_may_repeat_a_date():
+    steps = (22, 8, "edit", {"hour": 9}), (22, 12, "backfill", 30, 0)
+    assert [each.day for each in payroll("*", NEXT, *steps).launches()].count(date(2026, 9, 21)) == 2
+
+
 @pytest.mark.parametrize("module", [bank, forecast, terms])
 def test_the_bank_imports_no_product_code(module):
     nodes = ast.walk(ast.parse(Path(module.__file__).read_text()))

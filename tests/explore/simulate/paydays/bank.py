@@ -66,7 +66,8 @@ class Bank:
 
     def __init__(self, now, report):
         self.counts, self._now, self._report = Counter(), now, report
-        self.per, self.catch_up, self.has_payslips = None, None, False
+        self.per, self.catch_up, self.has_payslips, self.is_pruned = None, None, False, False
+        self._repeated, self._warned = set(), set()  # dates before the creation
         self._forecast, self._debts, self._launches = Forecast(), {}, []
         self._history = []  # the terms of every accepted file
         self._requested, self._closed = set(), set()  # accounts and dates
@@ -177,6 +178,17 @@ class Bank:
         for day in self._days_of(Item(account, first, last)) - self._forecast.coming.keys():
             self._requested |= {(account, day), (PAYSLIPS, day)}
 
+    def warned_of_creation(self, item):
+        """Record that a backfill has warned of times before the schedule's creation."""
+        self._warned |= self._days_of(item)
+
+    def check_offered(self, first, has_caution):
+        """Check a printed backfill. Someone else may have paid a time before the first apply."""
+        if self._created_at is not None and first < self._created_at:
+            self.counts["printed backfills from before the creation"] += 1
+            if not has_caution:
+                self._report(f"a backfill from before the creation was printed without a caution: {first}")
+
     def resolved(self, item):
         self._closed |= {(item.account, day) for day in self._days_of(item)}
 
@@ -209,7 +221,9 @@ class Bank:
         for other in self._launches:
             is_retry = other.run_id == launch.run_id and other.has_succeeded is False
             is_same = other.account == launch.account and period_of(per, other.day) == period_of(per, launch.day)
-            if is_same and not is_retry and not self._is_before_creation(launch):
+            if is_same and not is_retry and self._is_before_creation(launch):
+                self._repeated.add(launch.day)
+            elif is_same and not is_retry:
                 self._report(
                     f"a payday was paid twice: the {per} of {launch.account}, for {other.day} and {launch.day}"
                 )
@@ -248,6 +262,8 @@ class Bank:
     def check(self, outstanding):
         """Account for each debt, given the outstanding items once every run has finished."""
         self._advance()
+        for day in sorted(self._repeated - self._warned):
+            self._report(f"a backfill from before the creation paid a date twice without a warning: {day}")
         listed = {(item.account, day) for item in outstanding for day in self._days_of(item)}
         for day, debt in self._debts.items():
             if debt.must_start and not self._has_launch_in_period(day):
@@ -263,6 +279,19 @@ class Bank:
             may_be_surplus = self.per is None and len({each.hour for each in self._history}) > 1
             if self.is_paid(account, day) and not may_be_lost and not may_be_surplus:
                 self._report(f"a paid date is outstanding: {account} for {day}")
+
+    def check_not_needed(self, item):
+        """Check that a payday which is advised to be closed unpaid shares its period with work that may be done."""
+        per = self._history[-1].per
+        days = [each.day for each in self._launches if each.account == PAYROLL]
+        days += [day for account, day in self._closed if account == PAYROLL]
+        for day in self._days_of(item):
+            self.counts["paydays that were advised as not needed"] += 1
+            # The cluster cannot rule out a payment in history that it has lost or pruned.
+            unknown = [self._history[-1].date_of(end) for _, end in self._lost]
+            unknown += [each for each in self._debts if self.is_pruned and each < day]
+            if all(period_of(per, each) != period_of(per, day) for each in (*days, *unknown)):
+                self._report(f"the only payday of an unpaid {per} is advised as not needed: {day}")
 
     def check_made_up(self, item):
         """Check that the printed command of an outstanding item has paid it."""

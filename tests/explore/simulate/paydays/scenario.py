@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import re
 import shlex
 from datetime import datetime, timedelta
 from itertools import count
@@ -17,6 +18,8 @@ from tests.explore.simulate.paydays.terms import Terms
 
 LAST_HOLIDAY = "2030-12-25"
 """Keeps the calendar from being empty, or from running out."""
+_PRINTED_BACKFILL = re.compile(r"fencepost backfill demo/payroll\S* --from (\S+)")
+_CAUTION = re.compile(r"may already be done|may have done this work")
 
 
 class PayrollWorker(Worker):
@@ -57,7 +60,11 @@ class PaydayScenario(CommandLineScenario):
             self._worker.outcomes.clear()
             await self._pass_two_paydays()
             await self._command("runs", "--outstanding")
-            self.oracle.check(list(map(_item_of, await self.cluster.list_runs(outstanding="true"))))
+            rows = await self.cluster.list_runs(outstanding="true")
+            self.oracle.check(list(map(_item_of, rows)))
+            for row in rows:
+                if "--not-needed" in (row["outstanding"]["resolve_command"] or ""):
+                    self.oracle.check_not_needed(_item_of(row))
             await self._pay_the_rest()
         for task in self._tasks:
             task.cancel()
@@ -111,20 +118,31 @@ class PaydayScenario(CommandLineScenario):
         return f"{NAMESPACE}/{self._names[account]}"
 
     async def _command(self, *words):
-        """Tell the bank beforehand which dates a backfill or rerun asks for."""
+        """Tell the bank beforehand which dates a backfill or rerun asks for, and afterwards what was printed."""
+        backfill = None
         if words[0] == "backfill":
             first, last = (datetime.fromisoformat(words[words.index(flag) + 1]) for flag in ("--from", "--to"))
-            self.oracle.requested(account_of(words[1].partition("/")[2]), first, last)
+            backfill = Item(account_of(words[1].partition("/")[2]), first, last)
+            self.oracle.requested(*backfill)
         elif words[0] == "rerun":
             status, row = await self.cluster.get(f"/v1/runs/{words[1]}")
             if status == 200:
                 self.oracle.requested(*_item_of(row))
-        return await super()._command(*words)
+        outcome = await super()._command(*words)
+        if backfill is not None and any("predate" in each for each in outcome.warnings):
+            self.oracle.warned_of_creation(backfill)
+        text = "\n".join((*outcome.output, str(outcome.error)))
+        for printed in _PRINTED_BACKFILL.finditer(text):
+            # A caution precedes its command, on the same line or the one before.
+            preceding = "\n".join(text[: printed.start()].split("\n")[-2:])
+            self.oracle.check_offered(datetime.fromisoformat(printed[1]), has_caution=bool(_CAUTION.search(preceding)))
+        return outcome
 
     async def do_define(self, times, shape):
         self._shape = shape
         policy, minutes = shape["catch_up"]
         self.oracle.per, self.oracle.has_payslips = shape["per"], shape["has_payslips"]
+        self.oracle.is_pruned = shape["is_pruned"]
         self.oracle.catch_up = {"policy": policy, "window": timedelta(minutes=minutes)}
         names = {each: each for each in (PAYROLL, *[PAYSLIPS] * shape["has_payslips"])}
         assert await self._deploy(Terms(**times), names)

@@ -30,6 +30,13 @@ class Terms:
     holidays: frozenset = frozenset()
     shift: list | None = None
 
+    @property
+    def per(self):
+        """The period in which the payroll recurs."""
+        if self.days == "*":
+            return "day"
+        return "week" if self.days in WEEKDAYS else "month"
+
     def edited(self, edit):
         """Return the terms after a plan's edit, whose `close` adds holidays and whose `open` withdraws them."""
         holidays = self.holidays.union(edit.get("close", ())).difference(edit.get("open", ()))
