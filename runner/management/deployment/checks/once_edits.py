@@ -32,11 +32,13 @@ class Former(NamedTuple):
 
     Attributes:
         last_day: the local date of its last occurrence on record.
+        passed_ms: its occurrences up to this scheduled time are past. `shift` can make a future one due, also in a pause.
     """
 
     row: Schedule
     timing: Timing
     last_day: date | None
+    passed_ms: int
 
     @property
     def onces(self) -> list[Once]:
@@ -131,7 +133,7 @@ def read_edits(context: Context, spec: ScheduleSpec) -> Iterator[OnceEdit]:
     if (calendar := once_chains.calendar_after_apply(context, spec)) is None:
         return
     try:
-        formers = [Former(each, once_chains.stored_timing(context, each), _last_day(context, each)) for each in rows]
+        formers = [_read_former(context, each) for each in rows]
     except BadExpression:
         return
     commit = context.commit
@@ -146,6 +148,11 @@ def read_edits(context: Context, spec: ScheduleSpec) -> Iterator[OnceEdit]:
     has_dependants = any(commit.cache.dependants(*each.spec.full_name) for each in rows)
     restored_ms = commit.head.restored_ms
     yield OnceEdit(spec, row, calendar, formers, pers, records, commit.now_ms, restored_ms, has_dependants, replaced)
+
+
+def _read_former(context: Context, row: Schedule) -> Former:
+    passed_ms = _scheduled_now_ms(context, row) if row.deleted_ms is None else context.commit.now_ms
+    return Former(row, once_chains.stored_timing(context, row), _last_day(context, row), passed_ms)
 
 
 def _former_rows(context: Context, spec: ScheduleSpec) -> list[Schedule]:

@@ -95,7 +95,7 @@ def _newly_omitted(edit: OnceEdit, former: Former) -> list[OmittedPeriod]:
     per = _compared_per(edit, former)
     if per is None or former.row.spec.shadow or former.row.reached_max_runs:
         return []
-    found = islice(find_omitted(old, new, per, edit.now_ms, edit.calendar.after_ms), _CANDIDATES)
+    found = islice(find_omitted(old, new, per, former.passed_ms, edit.calendar.after_ms), _CANDIDATES)
     return [each for each in found if not _has_had_occurrence(edit, each)]
 
 
