@@ -102,8 +102,8 @@ def test_two_omitted_days_that_become_one_week_leave_one_item(bank):
 
 def test_an_owner_records_the_day_although_its_schedule_has_nothing_due():
     client = fencepost.testing.Client(now=datetime(2026, 1, 5, tzinfo=UTC))
-    fencepost.task("pay")(lambda: None)
-    keys = {"task": "pay", "cron": EARLY, "once": DAILY, "required": True}
+    fencepost.task("pay-after-start")(lambda: None)
+    keys = {"task": "pay-after-start", "cron": EARLY, "once": DAILY, "required": True}
     client.put_schedule("shop/pay", **keys)
     client.put_schedule("shop/pay", **keys, start="2026-02-01T00:00:00Z")
     client.advance(7 * 3_600)
