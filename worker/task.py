@@ -13,7 +13,7 @@ from types import MappingProxyType
 from typing import Any, Final, Literal, TypeVar
 from urllib.parse import unquote
 
-from fencepost.worker.protocol.shifted_time import shifted_local_time
+from fencepost.worker.shifted_time import shifted_local_time
 from fencepost.worker.task_policy import (
     Duration,
     RetryLater,

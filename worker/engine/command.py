@@ -40,7 +40,7 @@ from fencepost.worker.engine.secret_files import SecretFiles
 from fencepost.worker.outcome import Outcome, Receipt, refused_outcome
 from fencepost.worker.ports import Clock
 from fencepost.worker.protocol import Claim, CommandTarget, SecretName, StreamName
-from fencepost.worker.protocol.shifted_time import shifted_local_time
+from fencepost.worker.shifted_time import shifted_local_time
 
 INHERITED_VARIABLES: Final = ("PATH", "HOME", "LANG", "TZ")
 _CRON_DEFAULTS: Final = {"PATH": "/usr/bin:/bin", "SHELL": "/bin/sh"}
