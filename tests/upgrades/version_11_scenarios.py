@@ -9,6 +9,7 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from fencepost.runner.checkpoint import ops
+from fencepost.runner.checkpoint.ops.attempt_ops import ReportOp
 from fencepost.runner.checkpoint.ops.job_ops import CancelJob, PruneJobs
 from fencepost.runner.checkpoint.ops.schedule_ops import (
     Apply,
@@ -21,9 +22,10 @@ from fencepost.runner.checkpoint.ops.schedule_ops import (
     Trigger,
 )
 from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.ids import run_id as derive_run_id
 from fencepost.runner.ids import uuid7
 from fencepost.runner.schedule_spec import Cron, Missed, OnEvents
-from fencepost.worker.protocol import CommandTarget
+from fencepost.worker.protocol import CommandTarget, Finish
 from tests.support.checkpoint import SCHEDULE, owned_checkpoint, spec
 from tests.support.jobs import submit
 
@@ -59,6 +61,16 @@ def pruning_of_a_manual_run():
     driver.finish(run_id)
     driver.now_ms += 2 * WEEK_S * 1_000
     driver.do(Prune(SCHEDULE, driver.now_ms, 10))
+
+
+def lost_success_of_an_early_run():
+    """After a restore, report the success of a run whose scheduled time is still a week away."""
+    driver = owned_checkpoint(spec())
+    driver.restore()
+    early_id = derive_run_id(queries.head(driver.db).cluster_id, SCHEDULE, "early", driver.now_ms + WEEK_S * 1_000)
+    success = Finish(run_id=early_id, attempt=1, incarnation="a", ledger="disk", ended_ms=driver.now_ms, succeeded=True)
+    driver.acquire()
+    driver.do(ReportOp("w1", success))
 
 
 def omitted_period(is_lost):
@@ -134,6 +146,7 @@ def discarding_of_a_long_queue():
 SCENARIOS = {
     discarding_of_a_long_queue: [()],
     rename_with_another_limit: [("0 6 * * *",), ("0 9 * * *",)],
+    lost_success_of_an_early_run: [()],
     pruning_of_a_manual_run: [()],
     removal_of_a_job_after_a_week: [()],
 }
