@@ -22,7 +22,7 @@ from fencepost.runner.checkpoint.ops.management_ops import (
     RewindClock,
     SetFrozen,
 )
-from fencepost.runner.checkpoint.ops.schedule_ops import Materialise, Overdue
+from fencepost.runner.checkpoint.ops.schedule_ops import Materialise, Overdue, SkipReplaced
 from fencepost.runner.checkpoint.records import AttemptState
 from fencepost.runner.checkpoint.states.run import MISSED_WINDOW
 from fencepost.runner.checkpoint.tables.notifications import Draft
@@ -68,6 +68,7 @@ from fencepost.runner.workers.finishing import results_by_worker, successes_amon
 
 MAX_DRAINED: Final = 1_000
 MAX_CATCH_UP: Final = 1_000
+MAX_REPLACED: Final = 20  # each costs a few queries for every dependant
 MAX_PRUNED_KEYS: Final = 10_000
 MAX_DEFERRAL_MS: Final = LATENESS_MS // 3
 """Planning this late stops yielding to other work if a failover would skip its occurrences as misfires."""
@@ -431,6 +432,8 @@ def _owner_ops(
         yield from pins.values()
         planned = _plan_due(batch, view, owned, caught_up | pins.keys(), context)
         yield from planned
+        if view.has_replaced:  # after the plans, which store the skip unless the schedule is paused
+            yield SkipReplaced(MAX_REPLACED)
     if served_s >= owned.prune_keys_at_s:
         yield ForgetOperations(context.now_ms - round(timing.operation_kept_s * 1000), MAX_PRUNED_KEYS, owned.may_prune)
     if may_start:

@@ -14,7 +14,7 @@ from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.job_ops import PruneJobs, StartJobs, SubmitJob
 from fencepost.runner.checkpoint.records import Attempt, AttemptState, Head, Pool, Schedule
 from fencepost.runner.checkpoint.states.run import expiry_ms
-from fencepost.runner.checkpoint.tables import coverage, jobs, queries, schedule_lists
+from fencepost.runner.checkpoint.tables import coverage, jobs, period_records, queries, schedule_lists
 from fencepost.runner.checkpoint.tables.claimable import (
     ONLY_NOTIFICATIONS,
     Claimable,
@@ -167,6 +167,7 @@ class TurnView:
         demand: excludes the same attempts, and is computed on first use.
         submitted: the runs that this turn's submissions will create.
         expired_claims: after a takeover, the claims that an outage has made too late.
+        has_replaced: an occurrence that a manual run has replaced may need its skip.
         following: frees the stranded runs that the survey found.
         capacities: enough of the available workers for this turn's claims.
         passing: the IDs of the `schedules` that pass a burst, because a worker is idle for them.
@@ -189,6 +190,7 @@ class TurnView:
     expired: ScanResult | None
     notification_cursors: NotificationCursors = (ScanCursor(), None)
     resuming: Sequence[Schedule] = ()
+    has_replaced: bool = False
     jobs: DueJobs = field(default_factory=DueJobs)
     drafts: Mapping[str, Draft] = field(default_factory=dict)
     rejections: Mapping[AttemptKey, str] = field(default_factory=dict)
@@ -250,6 +252,7 @@ def read_view(db: sqlite3.Connection, query: TurnQuery, memory: CheckpointCache)
         closing=tuple(queries.expired_pending_run_ids(db, query.now_ms, MAX_CLOSING)),
         overdue=tuple(queries.overdue_schedule_ids(db, query.now_ms, MAX_CLOSING)),
         resuming=memory.schedules(db, resuming_ids) if resuming_ids else (),
+        has_replaced=period_records.has_due_check(db, query.now_ms),
         drafts=read_drafts(db, [each.run_id for each in claimable if each.lane == Lane.NOTIFICATION]),
         jobs=due_jobs,
         expired=_scan_retention(db, query),

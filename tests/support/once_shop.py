@@ -52,7 +52,7 @@ class OnceShop:
 
     def edit(self, **changes):
         self._payout = {key: value for key, value in (self._payout | changes).items() if value is not None}
-        self.client.put_schedule("shop/pay", task="pay", idempotent=False, params=PARAMS, **self._payout)
+        self.client.put_schedule("shop/pay", task="pay", idempotent=False, **{"params": PARAMS} | self._payout)
 
     def add_dependant(self, name="report", after="pay", **settings):
         self.client.put_schedule(f"shop/{name}", task=name, after=after, params=PARAMS, **settings)

@@ -108,6 +108,20 @@ def replaced_occurrence():
     return payout
 
 
+def replaced_occurrence_in_a_pause():
+    """Trigger a payment early, and pause it past its time."""
+    from fencepost.runner.checkpoint.ops.schedule_ops import SkipReplaced  # noqa: PLC0415
+    from tests.support.once import Payout, at  # noqa: PLC0415
+
+    payout = Payout.declared(required=True)
+    payout.now_ms = at(1, 5)
+    payout.pay(payout.do(Trigger(payout.operation(), "demo", "tick", replaces_ms=at(1, 6))).detail["run_id"])
+    payout.do(SetEnabled(payout.operation(), "demo", "tick", enabled=False))
+    payout.now_ms = at(1, 7)
+    payout.do(SkipReplaced(1))
+    return payout
+
+
 def moved_paydays(to):
     """Move a daily payment off a weekend, retime it on the Saturday, and remove `shift` a week later."""
     from fencepost.models.shift import Shift  # noqa: PLC0415
@@ -152,4 +166,5 @@ SCENARIOS = {
 }
 if ops.VERSION >= 11:
     SCENARIOS |= {omitted_period: [(False,), (True,)], replaced_occurrence: [()]}
+    SCENARIOS |= {replaced_occurrence_in_a_pause: [()]}
     SCENARIOS |= {moved_paydays: [("next",), ("previous",)]}

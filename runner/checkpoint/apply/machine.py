@@ -54,6 +54,7 @@ from fencepost.runner.checkpoint.apply import (
 from fencepost.runner.checkpoint.apply.new_runs import backfill, dependants, inherited_skips, materialise, redeliver
 from fencepost.runner.checkpoint.apply.once.dependants import follow_settled_skips
 from fencepost.runner.checkpoint.apply.once.skips import judge_skips
+from fencepost.runner.checkpoint.apply.once.unplanned import skip_replaced
 from fencepost.runner.checkpoint.apply.target_scope import ScopeCheck
 from fencepost.runner.checkpoint.limits import DEFAULT_POOL, DEFAULT_POOL_LIMIT, NO_POOL_LIMIT
 from fencepost.runner.checkpoint.ops import Op
@@ -89,6 +90,7 @@ from fencepost.runner.checkpoint.ops.schedule_ops import (
     Overdue,
     PinZone,
     Prune,
+    SkipReplaced,
     WorkStranded,
 )
 from fencepost.runner.checkpoint.records import Attempt, Pool, Run, Schedule
@@ -413,6 +415,7 @@ _UNKEYED_OPS: Final[Handlers] = {
     **jobs.OWNER_OPS,
     **deadlines.OWNER_OPS,
     EndPause: pause.end_pause,
+    SkipReplaced: skip_replaced,
     FollowEdit: follow_edit.follow_edit,
     Overdue: notifications.mark_overdue,
     PinZone: pin_zone.pin_zone,

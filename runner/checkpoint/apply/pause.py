@@ -9,7 +9,6 @@ from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint.apply import notifications
 from fencepost.runner.checkpoint.apply.lost_moves import store_moves
 from fencepost.runner.checkpoint.apply.new_runs import moves
-from fencepost.runner.checkpoint.apply.once.unplanned import note_resumption
 from fencepost.runner.checkpoint.apply.schedules import DELETED, NO_SUCH_SCHEDULE, RUNS_AFTER, count_runs
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.results import OpResult
@@ -120,8 +119,6 @@ def _store_enabled(
     planning = (enabled, max(schedule.watermark_ms, from_ms), *expected.values(), paused_ms, resume_ms, held_ms)
     commit.db.execute(_SET_ENABLED, (*planning, commit.revision, schedule.schedule_id))
     commit.mark_changed(f"schedule:{schedule.schedule_id}")
-    if enabled and commit.has(Feature.ONCE):
-        note_resumption(commit, schedule, schedule.paused_ms or 0)
 
 
 CHANGES: Final[Handlers] = {SetEnabled: set_enabled}

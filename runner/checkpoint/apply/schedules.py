@@ -305,7 +305,8 @@ def _create_manual_run(commit: Commit, schedule: Schedule, op: Trigger, values: 
     run = manual_run(commit, schedule, key, placement)
     holder = blocking_run(commit, schedule.schedule_id) if decision.skipped else None
     fact = None if holder is None else Fact("blocked", run.reason, run_id=holder)
-    if op.replaces_ms is not msgspec.UNSET:
+    # A run with other parameters, such as a test, replaces nothing.
+    if op.replaces_ms is not msgspec.UNSET and (not values or digest_of(target) == schedule.digest):
         run = with_replaced_time(run, op.replaces_ms)
     if op.force:
         run, fact = with_force(run, "holder"), fact or Fact("forced", "once")

@@ -49,6 +49,7 @@ Op = (
     | job_ops.TrackJobs
     | schedule_ops.Overdue
     | schedule_ops.EndPause
+    | schedule_ops.SkipReplaced
     | schedule_ops.PinZone
     | schedule_ops.ClusterTrouble
     | schedule_ops.WorkStranded

@@ -185,6 +185,12 @@ class EndPause(Struct, frozen=True, tag="end_pause"):
     replanned: Replanned | UnsetType = UNSET
 
 
+class SkipReplaced(Struct, frozen=True, tag="skip_replaced"):
+    """Store the skips of up to `limit` past occurrences that manual runs have replaced, and that no plan records."""
+
+    limit: int
+
+
 class Delete(Struct, frozen=True, tag="delete"):
     """Delete a schedule, leaving a tombstone. Unfinished runs continue."""
 

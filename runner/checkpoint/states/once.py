@@ -60,7 +60,7 @@ class Stamp(Struct, frozen=True, omit_defaults=True):
         verdict: set while it is skipped for its period, or is settled.
         held_by: the run that the verdict rests on. None if the period is free, or is held without a run.
         is_final: a success has settled it, which no later change of the holder takes back.
-        replaces_ms: see `Trigger`. The run's success stores the skip of that occurrence.
+        replaces_ms: see `Trigger`. The run's permit copies it to its records.
     """
 
     day: date
@@ -122,6 +122,8 @@ class PeriodRecord(Struct, frozen=True, gc=False):
         is_scheduled: it is not of a manual run.
         work: from `work_key`; None matches nothing.
         is_forced: a person forced its run.
+        replaces_ms: the time of the occurrence that its manual run replaces, if that had no record yet.
+        check_ms: when to check that this occurrence has its skip; None once it has. See `apply.once.unplanned`.
     """
 
     namespace: str
@@ -137,6 +139,8 @@ class PeriodRecord(Struct, frozen=True, gc=False):
     is_scheduled: bool
     work: str | None
     is_forced: bool = False
+    replaces_ms: int | None = None
+    check_ms: int | None = None
 
     @property
     def run_id(self) -> str | None:

@@ -14,7 +14,7 @@ from msgspec.structs import astuple
 
 from fencepost.runner.checkpoint.states.once import PeriodRecord, Result
 from fencepost.runner.checkpoint.tables.batch_writes import execute_for_rows
-from fencepost.runner.checkpoint.tables.schema import REVOCABLE
+from fencepost.runner.checkpoint.tables.schema import AWAITS_SKIP, REVOCABLE
 from fencepost.runner.local_dates import Dates
 
 Success = tuple[str, str, str, str, str, int, int, int]
@@ -30,7 +30,7 @@ _PUT: Final = f"INSERT OR REPLACE INTO period_records ({_COLUMNS}) VALUES ({_PLA
 _ADD_SUCCESSES: Final = f"""
     INSERT OR IGNORE INTO period_records ({_COLUMNS})
     SELECT column1, column2, column3, column4, column3, 'launched', 'succeeded', column5, column6, column6, column7, NULL,
-        column8
+        column8, NULL, NULL
     FROM (VALUES {{rows}})"""
 _WITHIN: Final = (
     f"SELECT {_COLUMNS} FROM period_records WHERE {_OF_ID} AND last_day >= ? AND first_day <= ? ORDER BY last_day, ref"
@@ -52,6 +52,9 @@ _RANGES: Final = (
     f"SELECT {_COLUMNS} FROM {_OF_SCHEDULE} AND until_ms >= ? AND at_ms <= ? AND ref GLOB '~*'"
     " ORDER BY until_ms, once_id, ref"
 )
+_TO_CHECK: Final = f"FROM period_records INDEXED BY period_records_to_check WHERE {AWAITS_SKIP} AND check_ms <= ?"
+_ANY_TO_CHECK: Final = f"SELECT 1 {_TO_CHECK} LIMIT 1"
+_FIRST_TO_CHECK: Final = f"SELECT {_COLUMNS} {_TO_CHECK} ORDER BY check_ms, namespace, once_id, last_day, ref LIMIT ?"
 _OLD_WITHOUT_RUN: Final = f"""
     SELECT {_COLUMNS} FROM (
         SELECT * FROM period_records WHERE {_OF_ID} ORDER BY last_day DESC, ref DESC LIMIT -1 OFFSET ?
@@ -84,6 +87,15 @@ def skipped_run_ids(db: sqlite3.Connection, namespace: str, once_id: str, dates:
 def newest(db: sqlite3.Connection, namespace: str, once_id: str, limit: int) -> list[PeriodRecord]:
     """Return the latest records of an `id`, newest first."""
     return [PeriodRecord(*row) for row in db.execute(_NEWEST, (namespace, once_id, limit))]
+
+
+def has_due_check(db: sqlite3.Connection, now_ms: int) -> bool:
+    return db.execute(_ANY_TO_CHECK, (now_ms,)).fetchone() is not None
+
+
+def with_due_check(db: sqlite3.Connection, now_ms: int, limit: int) -> list[PeriodRecord]:
+    """Return the records whose work is done and whose `check_ms` has passed, earliest first."""
+    return [PeriodRecord(*row) for row in db.execute(_FIRST_TO_CHECK, (now_ms, limit))]
 
 
 def of_ranges(db: sqlite3.Connection, schedule_id: str, first_ms: int, last_ms: int) -> list[PeriodRecord]:

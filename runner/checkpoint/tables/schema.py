@@ -191,11 +191,13 @@ _PERIOD_RECORDS: Final = """
 CREATE TABLE period_records (
     namespace TEXT NOT NULL, once_id TEXT NOT NULL, last_day TEXT NOT NULL, ref TEXT NOT NULL, first_day TEXT NOT NULL,
     role TEXT NOT NULL, result TEXT NOT NULL, schedule_id TEXT NOT NULL, at_ms INTEGER NOT NULL, until_ms INTEGER NOT NULL,
-    is_scheduled INTEGER NOT NULL, work TEXT, is_forced INTEGER NOT NULL,
+    is_scheduled INTEGER NOT NULL, work TEXT, is_forced INTEGER NOT NULL, replaces_ms INTEGER, check_ms INTEGER,
     PRIMARY KEY (namespace, once_id, last_day, ref)
 ) STRICT, WITHOUT ROWID"""
 REVOCABLE: Final = "role != 'launched'"
 """SQL: the period record can still be replaced or removed."""
+AWAITS_SKIP: Final = "check_ms IS NOT NULL AND (result = 'succeeded' OR result = 'resolved_done')"
+"""SQL: the period record's manual run has done the work of an occurrence that may have no skip yet."""
 
 # See `job_deadlines.py`.
 _JOB_DEADLINES: Final = """
@@ -550,6 +552,7 @@ _INDEXES: Final = (
     "CREATE INDEX outstanding_of_work ON outstanding (namespace, work, at_ms, is_run, id)",
     "CREATE INDEX outstanding_by_revision ON outstanding (namespace, work, stage, revision)",
     f"CREATE INDEX period_records_of_schedule ON period_records (schedule_id, until_ms) WHERE {REVOCABLE}",
+    f"CREATE INDEX period_records_to_check ON period_records (check_ms) WHERE {AWAITS_SKIP}",
     "CREATE INDEX removed_jobs_by_time ON removed_jobs (keys_before_ms)",
     "CREATE INDEX job_deadlines_of_task ON job_deadlines (namespace, task, is_repeat, late_ms)",
     f"CREATE INDEX attempts_holding ON attempts (authority) WHERE {HOLDING}",

@@ -47,7 +47,7 @@ def describe_replacement(commit: Commit, run: Run) -> Replacement:
         return Replacement(None, tuple(warnings))
     if rival is not None:
         return Replacement(None, tuple(warnings))
-    return Replacement(due, (*warnings, *_warn_of_dependants(period, due_ms)))
+    return Replacement(due, (*warnings, *_warn_of_dependants(period)))
 
 
 def _has_had_its_run(period: TriggerPeriod, holding: Holding) -> bool:
@@ -70,17 +70,14 @@ def _find_waiting_rival(period: TriggerPeriod, run: Run) -> Run | None:
     return None
 
 
-def _warn_of_dependants(period: TriggerPeriod, due_ms: int) -> list[str]:
+def _warn_of_dependants(period: TriggerPeriod) -> list[str]:
     cache = period.commit.cache
     dependants = cache.load_schedules(cache.dependants(*period.schedule.spec.full_name))
     names = [each.spec.qualified_name for each in dependants if each.enabled and not each.spec.shadow]
     if not names:
         return []
-    # Dependants follow the skip of the occurrence. If that is still to come and falls in a pause, its end stores it.
-    waits_for_pause = due_ms > period.commit.now_ms and not period.root.enabled
-    event = "has passed, and the pause has ended" if waits_for_pause else "has been skipped"
     fix = (
-        f"once it has succeeded and its occurrence {event},"
+        "once it has succeeded and its occurrence has been skipped,"
         " `fencepost runs --outstanding` prints the backfill of each dependant that has not run"
     )
     return [f"a manual run does not start {abbreviate(names)}; {fix}"]

@@ -31,7 +31,7 @@ def daily(*steps, traits=(), hour=9):
 
 
 def test_fixed_seeds():
-    counts = sum((counts_of(draw_careless(seed)) for seed in (3, 18)), Counter())
+    counts = sum((counts_of(draw_careless(seed)) for seed in (4, 5)), Counter())
     assert counts.keys() >= {"pasted commands", "trigger: refused", "due periods: outstanding", "restores"}
 
 
@@ -111,6 +111,20 @@ def test_the_days_that_a_restore_loses_are_not_paid_again():
 def test_the_dependant_of_an_early_trigger_is_outstanding():
     plan = daily((7, "trigger", "payment", False), traits=["has_receipt"])
     assert counts_of(plan)["due periods: outstanding"] == 1
+
+
+@pytest.mark.parametrize(
+    "step",
+    [
+        (8, "edit", {"version": 2}),
+        (12, "edit", {"version": 2}),
+        (8, "edit", {"removes_once": True}),
+        (12, "edit", {"rename": ["payment", "pruned"]}),
+    ],
+)
+def test_a_pause_does_not_excuse_the_dependant_of_an_early_trigger(step):
+    steps = (7, "trigger", "payment", False), (7, "pause", "payment"), step, (60, "resume", False)
+    assert counts_of(daily(*steps, traits=["has_receipt"]))["due periods: outstanding"] == 1
 
 
 @pytest.mark.parametrize("module", [bank, timetable])

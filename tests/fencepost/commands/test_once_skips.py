@@ -250,6 +250,86 @@ def test_an_early_trigger_for_a_time_in_a_pause_leaves_its_dependant_outstanding
     assert (shop.paid_until(3), shop.done["report"], shop.outstanding()) == ([0, 1], [0, 1], [])
 
 
+def paid_early_and_paused():
+    shop = OnceShop()
+    shop.add_dependant(required=True)
+    shop.cli("trigger shop/pay")
+    shop.go_to(0, 1)
+    shop.cli("disable shop/pay")
+    return shop
+
+
+def test_the_dependant_of_an_early_trigger_is_outstanding_at_its_time_although_the_pause_lasts():
+    shop = paid_early_and_paused()
+    shop.go_to(0, 8)
+    assert shop.outstanding() == []
+    shop.go_to(0, 10)
+    assert shop.paste(shop.cli(OUTSTANDING)) == ["backfill"]
+    assert (shop.paid_until(2), shop.done["report"], shop.outstanding()) == ([0], [0], [])
+
+
+@pytest.mark.parametrize("hour", [3, 12])
+@pytest.mark.parametrize(
+    "edit",
+    [
+        {"params": {"dry_run": {"default": True}}},
+        {"once": None},
+        {"once": {"id": "other", "per": "day"}},
+        {"cron": "0 18 * * *"},
+    ],
+    ids=lambda edit: str(*edit),
+)
+def test_an_edit_in_the_pause_does_not_hide_the_dependant_of_an_early_trigger(edit, hour):
+    shop = paid_early_and_paused()
+    shop.go_to(0, hour)
+    shop.edit(**edit)
+    shop.go_to(3, 12)
+    assert [name for name, _ in shop.outstanding()].count("report") == 1
+    assert shop.paid_until(3) == [0]
+
+
+def test_the_dependant_of_an_early_trigger_stays_outstanding_when_its_paused_chain_is_deleted():
+    shop = paid_early_and_paused()
+    shop.go_to(0, 12)
+    shop.cli("delete shop/report")
+    shop.cli("delete shop/pay")
+    assert shop.outstanding() == [("report", "upstream_settled")]
+
+
+def test_an_early_trigger_that_is_resolved_as_done_in_a_pause_leaves_its_dependant_outstanding():
+    shop = OnceShop()
+    shop.add_dependant(required=True)
+    shop.failing.add("pay")
+    holder = shop.client.trigger("shop/pay")
+    shop.cli("disable shop/pay")
+    shop.go_to(0, 12)
+    shop.cli(f"resolve {holder.run_id} --done --because 'paid by hand'")
+    shop.go_to(0, 13)
+    assert shop.paste(shop.cli(OUTSTANDING)) == ["backfill"]
+    assert (shop.paid_until(1), shop.done["report"], shop.outstanding()) == ([], [0], [])
+
+
+def test_a_pause_excuses_the_dependant_of_a_test_run():
+    shop = OnceShop()
+    shop.add_dependant(required=True)
+    shop.cli("trigger shop/pay --param dry_run=true")
+    shop.cli("disable shop/pay")
+    assert (shop.paid_until(1), shop.outstanding()) == ([], [])
+
+
+@pytest.mark.parametrize("has_upstream_failed", [False, True])
+def test_a_pause_in_the_middle_of_a_chain_does_not_hide_the_dependant_of_an_early_trigger(has_upstream_failed):
+    shop = OnceShop(required=False)
+    shop.add_dependant(**ONCE)
+    shop.add_dependant("mail", after="report", required=True)
+    shop.cli("trigger shop/report")
+    shop.cli("disable shop/report")
+    shop.failing.update(["pay"] * has_upstream_failed)
+    shop.go_to(0, 12)
+    assert shop.paste(shop.cli(OUTSTANDING)) == ["backfill"]
+    assert (shop.paid_until(1, "report"), shop.done["mail"], shop.outstanding()) == ([0], [0], [])
+
+
 def test_an_early_trigger_that_succeeds_only_after_the_pause_leaves_its_dependant_outstanding():
     shop = OnceShop()
     shop.add_dependant()

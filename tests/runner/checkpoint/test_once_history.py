@@ -1,13 +1,16 @@
 """`once` across its own edits, renames, retention, restores and clock rewinds."""
 
+from random import Random
+
 import pytest
 from msgspec import UNSET
 
 from fencepost.models.once import Once
 from fencepost.runner.checkpoint.apply.once import adoption, holders, retention
 from fencepost.runner.checkpoint.ops.management_ops import RewindClock
-from fencepost.runner.checkpoint.ops.schedule_ops import Delete
+from fencepost.runner.checkpoint.ops.schedule_ops import Delete, SetEnabled, SkipReplaced, Trigger
 from fencepost.runner.checkpoint.tables.transaction import Commit
+from fencepost.runner.ids import uuid7
 from fencepost.runner.local_dates import local_date
 from fencepost.runner.schedule_spec import After, Cron
 from tests.support.checkpoint import spec
@@ -150,7 +153,22 @@ def test_a_manual_run_that_version_10_pruned_is_dated_by_the_audit_log(day, expe
     assert states(payout, 56, once=MONTHLY) == [expected]
 
 
+def test_the_dependant_of_a_pruned_manual_run_is_outstanding_when_its_time_passes_in_a_pause():
+    payout = Payout.declared(once=MONTHLY, retention_s=60, trigger=Cron("0 6 25 * *"))
+    payout.edit(spec("receipt", schedule_id=NEW_ID, trigger=After("tick")))
+    payout.now_ms = at(2)
+    operation = payout.operation(uuid7(payout.now_ms, Random(1)))
+    payout.pay(payout.do(Trigger(operation, "demo", "tick", replaces_ms=at(25, 6))).detail["run_id"])
+    assert payout.prune(20) == 1
+    payout.do(SetEnabled(payout.operation(), "demo", "tick", enabled=False))
+    payout.now_ms = at(25, 7)
+    payout.do(SkipReplaced(1))
+    skip = payout.record_at(at(25, 6), "receipt")
+    assert (skip.reason, skip.outstanding_revision is not None) == ("upstream_settled", True)
+
+
 def test_the_scenarios_of_version_11_store_what_they_are_meant_to_record():
+    assert version_11_scenarios.replaced_occurrence_in_a_pause().record_at(at(1, 6)).reason == "period_held"
     assert version_11_scenarios.omitted_period(is_lost=False).record_at(at(2, 18)).reason == "period_omitted"
     assert version_11_scenarios.omitted_period(is_lost=True).record_at(at(2, 6)).reason == "restored"
     payout = version_11_scenarios.replaced_occurrence()

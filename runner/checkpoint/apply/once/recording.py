@@ -87,6 +87,7 @@ def _record_of(run: Run, stamp: Stamp, once: Once, role: Role, work: str | None)
     else:
         first_day = last_day = stamp.day.isoformat()
     at_ms = due_ms(run)
+    replaces_ms = stamp.replaces_ms if role == "launched" else None
     return PeriodRecord(
         namespace=run.namespace,
         once_id=once.id,
@@ -101,6 +102,8 @@ def _record_of(run: Run, stamp: Stamp, once: Once, role: Role, work: str | None)
         is_scheduled=run.scheduled_for_ms is not None,
         work=work,
         is_forced=stamp.force is not None,
+        replaces_ms=replaces_ms,
+        check_ms=replaces_ms,
     )
 
 

@@ -8,7 +8,7 @@ from fencepost.models.facts import Fact
 from fencepost.models.once import PERIOD_HELD, PERIOD_OMITTED
 from fencepost.runner.checkpoint.apply import outstanding
 from fencepost.runner.checkpoint.apply.new_runs.new_run import NewRunPlacement, planned_run
-from fencepost.runner.checkpoint.apply.once import holders, unplanned
+from fencepost.runner.checkpoint.apply.once import holders
 from fencepost.runner.checkpoint.apply.once.local_days import due_ms, offset_of_left_out_s
 from fencepost.runner.checkpoint.apply.write_run import insert_run
 from fencepost.runner.checkpoint.limits import MAX_WAITING
@@ -16,7 +16,7 @@ from fencepost.runner.checkpoint.records import Run, RunState, Schedule, SkipRan
 from fencepost.runner.checkpoint.states import once as rules
 from fencepost.runner.checkpoint.states.occurrence import DELIBERATE, RETIMED, UNKNOWN_TIMES, coverage_of
 from fencepost.runner.checkpoint.states.once import Holding, Judgement, PeriodRecord
-from fencepost.runner.checkpoint.tables import coverage, period_records, queries
+from fencepost.runner.checkpoint.tables import coverage, period_records
 from fencepost.runner.checkpoint.tables.transaction import Cause, ChangedPeriod, Commit
 from fencepost.runner.local_dates import Dates, local_date, period_dates, times_in_any_zone
 
@@ -94,27 +94,18 @@ def _replace_settled_ranges(commit: Commit, schedule: Schedule, changed: Changed
     period = period_dates(once.per, day)
     for skip in coverage.skips_within(commit.tables, schedule.schedule_id, *times_in_any_zone(period), MAX_WAITING):
         if _is_replaceable(commit, schedule, skip, period):
-            commit.cache.drop_skip(skip)
-            commit.mark_changed(f"skip:{skip.schedule_id}.{skip.first_ms}")
-            commit.cache.update_schedule(skip.schedule_id, tail_skip_ms=None, revision=commit.revision)
-            run = _skipped_run(commit, schedule, skip.first_ms, PERIOD_HELD)
-            _insert(commit, replace(run, utc_offset_s=offset_of_left_out_s(commit, schedule, skip)), "materialise")
-    _record_unplanned_occurrence(commit, schedule, holder, period)
+            replace_range(commit, schedule, skip)
 
 
-def _record_unplanned_occurrence(commit: Commit, schedule: Schedule, holder: PeriodRecord, period: Dates) -> None:
-    """Store the skip of an occurrence that a manual run has replaced, if nothing else records the period's."""
-    at_ms = unplanned.passed_time_ms(commit, schedule, holder)
-    if at_ms is None or not schedule.spec.once:
-        return
-    records = holders.holding_of(commit, schedule.spec.namespace, schedule.spec.once, period.last).records
-    if any(each.is_scheduled and each.run_id is not None for each in records):
-        return
-    if queries.run_or_skip_at(commit.tables, schedule.schedule_id, at_ms) is not None:
-        return
-    skipped = holders.new_stamp(commit, schedule, at_ms)
-    if skipped is not None and not skipped.is_guess and period.includes(skipped.day):
-        _insert(commit, _skipped_run(commit, schedule, at_ms, PERIOD_HELD), "materialise")
+def replace_range(commit: Commit, schedule: Schedule, skip: SkipRange) -> Run:
+    """Replace a skip range of one occurrence by a run that is skipped for its period, and return that."""
+    commit.cache.drop_skip(skip)
+    commit.mark_changed(f"skip:{skip.schedule_id}.{skip.first_ms}")
+    commit.cache.update_schedule(skip.schedule_id, tail_skip_ms=None, revision=commit.revision)
+    run = _skipped_run(commit, schedule, skip.first_ms, PERIOD_HELD)
+    run = replace(run, utc_offset_s=offset_of_left_out_s(commit, schedule, skip))
+    _insert(commit, run, "materialise")
+    return run
 
 
 def _is_replaceable(commit: Commit, schedule: Schedule, skip: SkipRange, period: Dates) -> bool:

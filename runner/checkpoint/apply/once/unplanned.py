@@ -1,48 +1,77 @@
-"""Finds the occurrences that a manual run has replaced, and that no plan will record, as in a pause.
+"""Stores the skip of an occurrence that a manual run has replaced, if no plan will, as in a pause.
 
-Dependants and `max_runs` follow the skip of such an occurrence, so `skips.py` must store it.
+Dependants and `max_runs` follow that skip. It is stored at the occurrence's time and judged like any other, so a pause
+changes nothing for them. The time is kept in the holder's period record, which outlives edits and retention.
 """
 
-from datetime import date
 from typing import Final
 
-from fencepost.runner.checkpoint.records import Schedule
-from fencepost.runner.checkpoint.states.occurrence import coverage_of
-from fencepost.runner.checkpoint.states.once import PeriodRecord, stamp_of
-from fencepost.runner.checkpoint.tables import coverage, period_records
-from fencepost.runner.checkpoint.tables.transaction import ChangedPeriod, Commit
-from fencepost.runner.local_dates import Dates, period_dates, times_in_any_zone
+from msgspec.structs import replace
 
-MAX_RECORDS: Final = 200
-"""How many of the newest records of an `id` the end of a pause reads."""
+from fencepost.runner.checkpoint.apply.once import holders, skips
+from fencepost.runner.checkpoint.ops.results import OpResult
+from fencepost.runner.checkpoint.ops.schedule_ops import SkipReplaced
+from fencepost.runner.checkpoint.records import Schedule, SkipRange
+from fencepost.runner.checkpoint.states.occurrence import DISABLED, coverage_of
+from fencepost.runner.checkpoint.states.once import PeriodRecord
+from fencepost.runner.checkpoint.tables import coverage, once_ids, period_records, queries
+from fencepost.runner.checkpoint.tables.transaction import Commit
+
+RECHECK_MS: Final = 3_600_000
+"""The delay after a check that found the occurrence still to come, as after a retiming or while its upstream runs."""
 
 
-def passed_time_ms(commit: Commit, schedule: Schedule, holder: PeriodRecord) -> int | None:
-    """Return the time of the occurrence that a manual run replaces; None until planning or a pause has passed it."""
-    run = None if holder.run_id is None else commit.cache.run(holder.run_id)
-    stamp = None if run is None else stamp_of(run)
-    if stamp is None or stamp.replaces_ms is None:
-        return None
+def skip_replaced(commit: Commit, op: SkipReplaced) -> OpResult:
+    for holder in period_records.with_due_check(commit.cache.db, commit.now_ms, max(op.limit, 0)):
+        schedule = _schedule_of(commit, holder)
+        is_decided = schedule is None or _skip_if_passed(commit, schedule, holder)
+        check_ms = None if is_decided else commit.now_ms + RECHECK_MS
+        period_records.put(commit.cache.db, replace(holder, check_ms=check_ms))
+    return OpResult("done")
+
+
+def _schedule_of(commit: Commit, holder: PeriodRecord) -> Schedule | None:
+    """Return the schedule that has the holder's work now; None if it was deleted without a successor."""
+    owner = once_ids.live_owner(commit.tables, holder.namespace, holder.once_id)
+    schedule = commit.cache.schedule(holder.schedule_id if owner is None else owner[0])
+    return None if schedule is None or schedule.deleted_ms is not None else schedule
+
+
+def _skip_if_passed(commit: Commit, schedule: Schedule, holder: PeriodRecord) -> bool:
+    """Store the occurrence's skip if it needs one. Return False if a plan or an upstream run may still do that."""
+    assert holder.replaces_ms is not None, "it has a `check_ms`"
     root = coverage.root_of(commit.tables, schedule)
-    passed_ms = root.watermark_ms if root.enabled else max(root.watermark_ms, commit.now_ms)
     retimed_ms = coverage_of(root).retimed_ms
-    if holder.at_ms <= retimed_ms < stamp.replaces_ms:
-        # An edit took that time away, and only the calendar knows the new one. The run's own time stands in for it.
-        return holder.at_ms // 1_000 * 1_000 if retimed_ms < passed_ms else None
-    if stamp.replaces_ms > passed_ms or coverage.awaited_run(commit.tables, schedule, stamp.replaces_ms) is not None:
-        return None
-    return stamp.replaces_ms
+    # If an edit took that time away, only the calendar knows the new one. The run's own time then stands in for it.
+    is_retimed = holder.at_ms <= retimed_ms < holder.replaces_ms
+    at_ms = holder.at_ms // 1_000 * 1_000 if is_retimed else holder.replaces_ms
+    if not _is_unrecorded_period(commit, schedule, holder, at_ms):
+        return True
+    passed_ms = root.watermark_ms if root.enabled else commit.now_ms
+    if passed_ms <= retimed_ms if is_retimed else passed_ms < at_ms:
+        return root.reached_max_runs
+    if coverage.awaited_run(commit.tables, schedule, at_ms) is not None:
+        return False
+    record = queries.run_or_skip_at(commit.tables, schedule.schedule_id, at_ms)
+    if record is None:
+        skips.skip_held_occurrence(commit, schedule, at_ms, "materialise", None)
+    elif isinstance(record, SkipRange) and _is_left_by_pause(record):
+        commit.finished_runs.append(skips.replace_range(commit, schedule, record))
+    return True
 
 
-def note_resumption(commit: Commit, schedule: Schedule, paused_ms: int) -> None:
-    """Have the periods of a pause judged again if a manual run holds them, all the way down a chain."""
-    if once := schedule.spec.once:
-        for record in period_records.newest(commit.cache.db, schedule.spec.namespace, once.id, MAX_RECORDS):
-            day = date.fromisoformat(record.last_day)
-            _, until_ms = times_in_any_zone(period_dates(once.per, day))
-            if until_ms < paused_ms:
-                break
-            if record.is_holder and not record.is_scheduled:
-                commit.changed_periods[ChangedPeriod(schedule.schedule_id, once.id, Dates(day, day))] = None
-    for dependant in commit.cache.load_schedules(commit.cache.dependants(*schedule.spec.full_name)):
-        note_resumption(commit, dependant, paused_ms)
+def _is_unrecorded_period(commit: Commit, schedule: Schedule, holder: PeriodRecord, at_ms: int) -> bool:
+    """Return whether a time is certain to be in the holder's period, and no occurrence of that period has a run."""
+    stamp = holders.new_stamp(commit, schedule, at_ms)
+    if stamp is None or stamp.is_guess:
+        return False
+    # If `once` was edited after the manual run, the first check is the former one.
+    records = holders.holding_of(commit, holder.namespace, stamp.checks[0], stamp.day).records
+    if not any(each.ref == holder.ref for each in records):
+        return False
+    return not any(each.is_scheduled and each.run_id is not None for each in records)
+
+
+def _is_left_by_pause(skip: SkipRange) -> bool:
+    """Return whether a paused dependant has recorded one success of its upstream. Its own dependants get no copy."""
+    return skip.reason == DISABLED and skip.count == 1 and skip.resolution is None

@@ -7,7 +7,7 @@ import re
 from collections import Counter
 from dataclasses import dataclass
 from datetime import date, datetime, timedelta
-from itertools import takewhile
+from itertools import pairwise, takewhile
 from typing import NamedTuple
 from zoneinfo import ZoneInfo
 
@@ -34,7 +34,7 @@ class Terms(NamedTuple):
 
 @dataclass
 class Launch:
-    """One attempt. A test has other parameters, and pays nobody."""
+    """One attempt. A test has other parameters, and pays nobody. `per` is that of its `once`, if it had one."""
 
     account: str
     run_id: str
@@ -43,6 +43,7 @@ class Launch:
     started_s: float
     triggered_s: float | None = None
     has_succeeded: bool = False
+    per: str | None = None
 
     @property
     def is_manual(self):
@@ -58,6 +59,7 @@ class Due:
         is_warned: the apply's warning named it.
         is_promised: it is the first that its edit omitted, so it must become outstanding in spite of the warning.
         is_excused: a pause or `max_runs` may have stopped it.
+        paused_upstream: the account that it follows, if only a pause of that one or an earlier one stopped it.
     """
 
     account: str
@@ -67,6 +69,7 @@ class Due:
     is_warned: bool = False
     is_promised: bool = False
     is_excused: bool = False
+    paused_upstream: str | None = None
 
     def includes(self, day):
         return period_of(self.per, day) == period_of(self.per, self.local.date())
@@ -112,6 +115,7 @@ class Bank:
         self._deleted_at = {}
         self._per_by_name = {}
         self._paused = {}  # by account, since when it or one of its upstreams is paused
+        self._paused_upstreams = {}  # by account that is not paused itself, the stopped one that it follows
         self._replaced = {}  # by account, the `per` and period that a manual run had paid when `once` was removed
 
     def launches(self):
@@ -130,6 +134,7 @@ class Bank:
                 self._report(f"a rerun of {launch.account} for {own[0].day} received {launch.day}")
         elif per is not None and launch.account in self.guarded:
             self.counts["periods taken"] += 1
+            launch.per = per
             period = period_of(per, launch.day)
             for other in earlier:
                 if period_of(per, other.day) == period:
@@ -238,6 +243,8 @@ class Bank:
         """Record the pause of the first of these accounts. The others follow it. `waiting` is as for a deletion."""
         self._advance()
         self._closed += [(item, self._days_of(item), False) for item in waiting]
+        self._paused_upstreams.pop(accounts[0], None)
+        self._paused_upstreams |= {each: upstream for upstream, each in pairwise(accounts) if each not in self._paused}
         for account in accounts:
             self._paused.setdefault(account, self._now())
 
@@ -246,8 +253,10 @@ class Bank:
         self._advance()
         for due in self._dues:
             if due.account in self._paused and self._paused[due.account] <= due.local <= self._now():
+                due.paused_upstream = None if due.is_excused else self._paused_upstreams.get(due.account)
                 due.is_excused = True
         self._paused.clear()
+        self._paused_upstreams.clear()
 
     def most_runs(self):
         """Return the highest count for `max_runs` that any account can have so far."""
@@ -306,7 +315,7 @@ class Bank:
                 result = "outstanding"
             elif self._is_covered(due, closed):
                 result = "closed"
-            elif self._is_excused(due):
+            elif self._is_excused(due) and not self._follows_manual_payment(due):
                 result = "paused or beyond max_runs"
             elif due.is_warned and not due.is_promised:
                 result = "named in a warning"
@@ -329,6 +338,12 @@ class Bank:
         """An edit may have given an omitted period another occurrence, which a pause then stopped."""
         excused = (each for each in self._dues if each.account == due.account and each.is_excused)
         return any(each is due or (due.is_omitted and due.includes(each.local.date())) for each in excused)
+
+    def _follows_manual_payment(self, due):
+        """A pause excuses a dependant only because its upstream's work is not done. Under `once`, a trigger does it."""
+        manual = (each for each in self._launches if each.is_manual and each.has_succeeded and not each.is_test)
+        upstream = (each for each in manual if each.account == due.paused_upstream and each.per == due.per)
+        return not due.is_omitted and any(due.includes(each.day) for each in upstream)
 
     def _is_covered(self, due, items):
         own = (days for item, days in items if item.account == due.account and item.run_id not in self.tests)

@@ -105,6 +105,7 @@ def _draw_steps(random, rhythm):
         (3, [("end_next", account, random.choice(("failed", "failed", "lost", "slow")))]),
         (1, [("attest",)]),
         (2, [("pause", account)]),
+        (1, [("trigger", account, False), ("pause", random.choice((account, "load"))), edit]),
         (3, [("resume", random.random() < 0.5)]),
         (2, [("occupy_worker", random.randint(1, 2 * PERIOD_HOURS[rhythm]))]),
         (1, [("failover",)]),
