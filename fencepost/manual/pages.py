@@ -34,6 +34,7 @@ MOVED: Final = {
         "reference/pruning-and-renaming#changing-the-time-of-a-schedule"
     ),
     "reference/cron-and-time-zones#schedule-edits": "reference/pruning-and-renaming#schedule-edits",
+    "reference/data-files#what-bounds-each-table": "internals/table-bounds",
     "reference/dev": "reference/python-tasks#reloading-in-development",
     "reference/outcomes": "reference/run-states#outcomes-after-a-cancellation-timeout-or-shutdown",
     "reference/overrides": "jobs/run-work-again#overrides",

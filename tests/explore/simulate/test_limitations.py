@@ -1,6 +1,7 @@
 """Without each precaution of the simulated operator, a saved plan does the harm that the manual's limitations state.
 
-When the product prevents one, delete its precaution and its entry in docs/reference/limitations.md.
+When the product prevents one, delete its precaution and its entry in the manual. The deployments are listed in
+docs/reference/pruning-and-renaming.md, and the others in docs/reference/limitations.md.
 """
 
 from collections import Counter
