@@ -75,9 +75,9 @@ def lost_success_of_an_early_run():
 
 def omitted_period(is_lost):
     """Move a required payment so that a day has no occurrence, and plan past the former time."""
-    from fencepost.runner.checkpoint.ops.schedule_ops import Omitted, Review  # noqa: PLC0415
-    from fencepost.runner.schedule_spec import Omission  # noqa: PLC0415
-    from tests.support.once import Payout, at  # noqa: PLC0415
+    from fencepost.runner.checkpoint.ops.schedule_ops import Omitted, Review  # noqa: PLC0415 - 0.10.0 lacks it
+    from fencepost.runner.schedule_spec import Omission  # noqa: PLC0415 - 0.10.0 lacks it
+    from tests.support.once import Payout, at  # noqa: PLC0415 - 0.10.0 lacks it
 
     payout = Payout.declared(required=True, hour=18)
     payout.pay(payout.due(1, 18))
@@ -92,7 +92,7 @@ def omitted_period(is_lost):
 
 def replaced_occurrence():
     """Trigger a payment early, miss that day and two more, and remove `once`."""
-    from tests.support.once import Payout, at  # noqa: PLC0415
+    from tests.support.once import Payout, at  # noqa: PLC0415 - 0.10.0 lacks it
 
     payout = Payout.declared(required=True)
     payout.pay(payout.trigger(1, 5))
@@ -124,10 +124,10 @@ def replaced_occurrence_in_a_pause():
 
 def moved_paydays(to):
     """Move a daily payment off a weekend, retime it on the Saturday, and remove `shift` a week later."""
-    from fencepost.models.shift import Shift  # noqa: PLC0415
-    from fencepost.runner.planning.due_schedules import plan_catch_up  # noqa: PLC0415
-    from fencepost.runner.planning.replanning import replan  # noqa: PLC0415
-    from tests.support.once import at  # noqa: PLC0415
+    from fencepost.models.shift import Shift  # noqa: PLC0415 - 0.10.0 lacks it
+    from fencepost.runner.planning.due_schedules import plan_catch_up  # noqa: PLC0415 - 0.10.0 lacks it
+    from fencepost.runner.planning.replanning import replan  # noqa: PLC0415 - 0.10.0 lacks it
+    from tests.support.once import at  # noqa: PLC0415 - 0.10.0 lacks it
 
     driver = owned_checkpoint()
     edits = {
