@@ -21,7 +21,7 @@ def steps(world: World, s: State) -> Iterator[Step]:
     """Yield each adoption by a connected worker that can find the work, and the storing of its row."""
     if "adopt" not in world.bounds.budget:
         return
-    for who in (s.lives[i] for i in s.in_contact if i != NOBODY and s.lives[i].alive):
+    for who in (s.incarnations[i] for i in s.in_contact if i != NOBODY and s.incarnations[i].alive):
         for at, attempt in world.attempts(s):
             if who.ledger != attempt.ledger:
                 yield from _adopts(world, s, who, at, attempt)

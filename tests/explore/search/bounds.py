@@ -17,7 +17,7 @@ class Bounds:
         once: the schedule declares `once` per day, and all its occurrences fall on one day.
         confirms_exits: a later incarnation can confirm the exit of lost work's main process, but finds no result.
         workers: the number of workers, each initially running.
-        lives: worker incarnations in total, counting the initial ones as one.
+        incarnations: worker incarnations in total, counting the initial ones as one.
         capacity: the pool's limit.
         remote: the engine may lose a request or response, and a restarted worker can reattach to its jobs. Otherwise
             it accepts or refuses immediately, and only the launching incarnation sees the outcome.
@@ -46,7 +46,7 @@ class Bounds:
     once: bool = False
     confirms_exits: bool = False
     workers: int = 1
-    lives: int = 2
+    incarnations: int = 2
     capacity: int = 2
     batch: bool = False
     remote: bool = False

@@ -40,8 +40,8 @@ def overdue_ops(
 
 def listed(world: World, s: State, i: int) -> Listed:
     """Return the attempts in an incarnation's ledger, and whether it is handling each."""
-    key = ("listed", s.lives[i], tuple((task.row, task.phase) for task in s.tasks))
-    return world.memoized(key, lambda: _listed(world, s, s.lives[i]))
+    key = ("listed", s.incarnations[i], tuple((task.row, task.phase) for task in s.tasks))
+    return world.memoized(key, lambda: _listed(world, s, s.incarnations[i]))
 
 
 def _listed(world: World, s: State, who: Incarnation) -> Listed:
@@ -58,8 +58,8 @@ def _listed(world: World, s: State, who: Incarnation) -> Listed:
 
 def with_capacity(world: World, s: State) -> tuple[int, ...]:
     """Return the incarnations with free capacity, assuming that each has just polled."""
-    polled = tuple((i, _without_offers(world, s, i)) for i in s.in_contact if i != NOBODY and s.lives[i].alive)
-    return world.memoized(("room", s.checkpoint, s.lives, polled), lambda: _with_capacity(world, s, polled))
+    polled = tuple((i, _without_offers(world, s, i)) for i in s.in_contact if i != NOBODY and s.incarnations[i].alive)
+    return world.memoized(("room", s.checkpoint, s.incarnations, polled), lambda: _with_capacity(world, s, polled))
 
 
 def _without_offers(world: World, s: State, i: int) -> Listed:
@@ -73,12 +73,12 @@ def _with_capacity(world: World, s: State, polled: tuple[tuple[int, Listed], ...
     known = []
     for i, lists in polled:
         held = {world.key(at): each for at, each, _ in lists}
-        free = 0 if s.lives[i].closing else world.bounds.slots - sum(mine for _, _, mine in lists)
+        free = 0 if s.incarnations[i].closing else world.bounds.slots - sum(mine for _, _, mine in lists)
         known.append(contact(s, i, held, complete=True, polled_s=0.0, slots=max(free, 0)))
     serving = (each for each in known if (each.worker, each.incarnation) not in view.retired)
     found = worker_capacities(serving, by_worker(view.open), served_s=0.0, poll_s=TIMING.poll_s)
     names = {room.contact.incarnation for room in found}
-    return tuple(i for i, _ in polled if s.lives[i].incarnation in names)
+    return tuple(i for i, _ in polled if s.incarnations[i].incarnation in names)
 
 
 def contacts(s: State, polled_s: float) -> ContactOf:
@@ -86,7 +86,7 @@ def contacts(s: State, polled_s: float) -> ContactOf:
 
     def contact_of(worker: str) -> Contact | None:
         for i in s.in_contact:
-            if i != NOBODY and s.lives[i].worker == worker:
+            if i != NOBODY and s.incarnations[i].worker == worker:
                 return contact(s, i, {}, complete=False, polled_s=polled_s)
         return None
 
@@ -97,7 +97,7 @@ def polled_registry(world: World, s: State) -> WorkerRegistry:
     """Return the owner's registry after every connected incarnation has polled, at `TIMING.contact_s`."""
     known = WorkerRegistry()
     for i in s.in_contact:
-        if i != NOBODY and s.lives[i].alive:
+        if i != NOBODY and s.incarnations[i].alive:
             held = [each for _, each, _ in listed(world, s, i)]
             record_poll(known, s, i, held, TIMING.contact_s)
     return known
@@ -117,14 +117,14 @@ def last_contact(s: State, who: Incarnation) -> str | None:
     """Return the recent contact that would contradict attesting an incarnation."""
     known = WorkerRegistry()
     for i in s.in_contact:
-        if i != NOBODY and s.lives[i].alive:
+        if i != NOBODY and s.incarnations[i].alive:
             record_poll(known, s, i, [])
     return liveness.describe_last_contact(known, who.worker, who.incarnation, 0.0, TIMING)
 
 
 def record_poll(known: WorkerRegistry, s: State, i: int, held: list[Held], served_s: float = 0.0) -> None:
     """Record an incarnation's poll in a registry. May raise IncarnationRefused."""
-    who = s.lives[i]
+    who = s.incarnations[i]
     poll = Poll(VERSION, who.incarnation, who.ledger, who.number, number=1, epoch=1, slots=1, held=held)
     known.record_poll(who.worker, None, None, poll, served_s=served_s, mono_s=0.0, contact_s=TIMING.contact_s)
 
@@ -140,7 +140,7 @@ def contact(
     slots: int = 1,
 ) -> Contact:
     """Return the owner's record of one poll."""
-    who = s.lives[i]
+    who = s.incarnations[i]
     return Contact(
         worker=who.worker,
         pools=None,

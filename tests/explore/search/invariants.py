@@ -165,7 +165,7 @@ def is_goal(world: World, s: State) -> bool:
     """Return whether this is a goal state, with no work left. Liveness requires one to be reachable."""
     if s.reverted:
         return True  # only a restore resumes work
-    workers = any(each.alive and not each.closing for each in s.lives)
+    workers = any(each.alive and not each.closing for each in s.incarnations)
     done = world.memoized(("done", s.checkpoint, workers), lambda: (_done(world, world.view(s), workers),))[0]
     return done and clock.has_finished(world, s) and all(_answered(world, s, task) for task in s.tasks)
 
@@ -205,4 +205,4 @@ def _answered(world: World, s: State, task: Task) -> bool:
     if row is None or row.answer is not None:
         return True
     whose = (row.binding.worker, row.binding.ledger)
-    return not any(each.alive and (each.worker, each.ledger) == whose for each in s.lives)
+    return not any(each.alive and (each.worker, each.ledger) == whose for each in s.incarnations)

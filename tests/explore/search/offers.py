@@ -25,7 +25,7 @@ def steps(world: World, s: State) -> Iterator[Step]:
         if not world.ledgers.is_waiting_offer(task):
             continue
         row = world.ledgers.row(task)
-        if not s.lives[incarnation_index(s, row.binding.incarnation)].alive:
+        if not s.incarnations[incarnation_index(s, row.binding.incarnation)].alive:
             continue
         discarded = world.ledgers.step(task, DiscardOffer(row.reservation))[0]
         yield Step(("the offer of %s is discarded", world.name(at)), ONWARD, s.with_task(at, discarded))
@@ -39,9 +39,9 @@ def _reservations(world: World, s: State) -> Iterator[Step]:
     if left is None:
         return
     for i in s.in_contact:
-        if i == NOBODY or not s.lives[i].alive:
+        if i == NOBODY or not s.incarnations[i].alive:
             continue
-        who = s.lives[i]
+        who = s.incarnations[i]
         for run_id in view.claimable:
             at = world.task_indexes[run_id, 1]
             task = s.tasks[at]

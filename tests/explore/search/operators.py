@@ -88,7 +88,7 @@ def _attests(world: World, s: State) -> Iterator[Step]:
         if change.checkpoint != s.checkpoint:
             wrong = wrong or _attestation_violation(world, s, [at], whole=False)
             yield Step(("recovery staff attest %s", world.name(at)), PERSON, after, wrong)
-    for i, who in enumerate(s.lives):
+    for i, who in enumerate(s.incarnations):
         of_it = [each for _, each in world.attempts(s) if each.incarnation == who.incarnation and is_attestable(each)]
         rows = tuple(AttestedRow(each.run_id, each.n, each.revision) for each in of_it)
         evidence = last_contact(s, who)
@@ -97,7 +97,7 @@ def _attests(world: World, s: State) -> Iterator[Step]:
         )
         after, change, wrong = world.commit(left, world.checkpoint.numbered.number(whole)) if rows else (s, None, "")
         if change is not None and change.checkpoint != s.checkpoint:
-            after = after.with_incarnation(i, after.lives[i]._replace(attested=True))
+            after = after.with_incarnation(i, after.incarnations[i]._replace(attested=True))
             wrong = wrong or _attestation_violation(
                 world, s, [world.task_indexes[each.run_id, each.n] for each in of_it], whole=True
             )
@@ -116,7 +116,9 @@ def _attestation_violation(world: World, s: State, stated: list[int], *, whole: 
         # Any connected incarnation may be observing an adopted attempt, or running a restore's placeholder.
         has_one_holder = attempt.incarnation and (whole or attempt.adopted_from is None)
         holders = [incarnation_index(s, attempt.incarnation)] if has_one_holder else s.in_contact
-        connected = [s.lives[i] for i in holders if i != NOBODY and i in s.in_contact and s.lives[i].alive]
+        connected = [
+            s.incarnations[i] for i in holders if i != NOBODY and i in s.in_contact and s.incarnations[i].alive
+        ]
         reported_alive = any(
             whole or is_handled_by(s.tasks[each], who) for who in connected for each in world.holders(s, at)
         )
@@ -145,7 +147,7 @@ def _freezes(world: World, s: State) -> Iterator[Step]:
 
 def _worker_faults(world: World, s: State) -> Iterator[Step]:
     """Yield worker crashes, handovers, drains, exits and starts."""
-    for i, who in enumerate(s.lives):
+    for i, who in enumerate(s.incarnations):
         if who.alive and (left := s.spend("crash")) is not None:
             yield Step(("%s is killed", who.incarnation), FAULT, _dead(world, left, i))
         if who.alive and (left := s.spend("power_loss")) is not None:
@@ -158,16 +160,16 @@ def _worker_faults(world: World, s: State) -> Iterator[Step]:
             yield Step(
                 ("%s is told to drain", who.incarnation), FAULT, left.with_incarnation(i, who._replace(closing=True))
             )
-    if len(s.lives) >= world.bounds.lives + world.bounds.workers - 1:
+    if len(s.incarnations) >= world.bounds.incarnations + world.bounds.workers - 1:
         return
-    for worker in sorted({each.worker for each in s.lives}):
+    for worker in sorted({each.worker for each in s.incarnations}):
         yield from _starts(world, s, worker)
 
 
 def _power_losses(world: World, s: State, i: int) -> Iterator[Step]:
     """Yield a host's power loss, for each choice of unsynced writes that it undoes. Work on the host ends with it."""
     s = _dead(world, s, i)
-    who = s.lives[i]
+    who = s.incarnations[i]
     s = s.with_incarnation(i, who._replace(boot=who.boot + 1))
     outcomes = (_after_power_loss(world, task) if task.ledger == who.ledger else [task] for task in s.tasks)
     for tasks in product(*outcomes):
@@ -191,9 +193,9 @@ def _compactions(world: World, s: State) -> Iterator[Step]:
 
 def _hands_over(world: World, s: State, i: int) -> Iterator[Step]:
     """Yield a graceful exit with handover. The handover report may arrive late or never."""
-    mine = [at for at, task in enumerate(s.tasks) if is_handled_by(task, s.lives[i])]
+    mine = [at for at, task in enumerate(s.tasks) if is_handled_by(task, s.incarnations[i])]
     if mine and all(s.tasks[at].phase == "watching" for at in mine):
-        who = s.lives[i].incarnation
+        who = s.incarnations[i].incarnation
         for at in mine:
             s = s.with_task(at, world.ledgers.hands_over(s.tasks[at], who))
         yield Step(("%s hands over and ends", who), FAULT, _dead(world, s, i))
@@ -201,15 +203,15 @@ def _hands_over(world: World, s: State, i: int) -> Iterator[Step]:
 
 def _starts(world: World, s: State, worker: str) -> Iterator[Step]:
     """Yield the cloning of a live worker, a dead one's restart with its own or a wiped ledger, or its adoption."""
-    mine = [each for each in s.lives if each.worker == worker]
+    mine = [each for each in s.incarnations if each.worker == worker]
     fresh = f"{worker}-disk{len({each.ledger for each in mine}) + 1}"
     if any(each.alive for each in mine):
         if (left := s.spend("clone")) is not None:
-            new = new_incarnation(worker, fresh, 1, s.lives)
+            new = new_incarnation(worker, fresh, 1, s.incarnations)
             description = ("a second host runs under the name %s as %s", worker, new.incarnation)
-            yield Step(description, FAULT, left._replace(lives=(*s.lives, new)))
+            yield Step(description, FAULT, left._replace(incarnations=(*s.incarnations, new)))
         return
-    new = new_incarnation(worker, mine[-1].ledger, mine[-1].number + 1, s.lives)
+    new = new_incarnation(worker, mine[-1].ledger, mine[-1].number + 1, s.incarnations)
     yield Step(("%s starts again as %s", worker, new.incarnation), FAULT, _opens_ledger(world, s, new))
     if (left := s.spend("adopt_ledger")) is not None:
         for container, where in enumerate(("the same", "another")):
@@ -217,20 +219,20 @@ def _starts(world: World, s: State, worker: str) -> Iterator[Step]:
             description = ("an instance in %s container adopts the ledger as %s", where, new.incarnation)
             yield Step(description, FAULT, _opens_ledger(world, left, adopter))
     if (left := s.spend("wipe")) is not None:
-        new = new_incarnation(worker, fresh, 1, s.lives)
+        new = new_incarnation(worker, fresh, 1, s.incarnations)
         description = ("%s starts with a wiped ledger as %s", worker, new.incarnation)
-        yield Step(description, FAULT, left._replace(lives=(*s.lives, new)))
+        yield Step(description, FAULT, left._replace(incarnations=(*s.incarnations, new)))
 
 
 def _opens_ledger(world: World, s: State, new: Incarnation) -> State:
     """Start an incarnation on an existing ledger, and recover its rows."""
     tasks = (world.ledgers.recovered(task, new) if task.row and task.ledger == new.ledger else task for task in s.tasks)
-    return s._replace(lives=(*s.lives, new), tasks=tuple(tasks))
+    return s._replace(incarnations=(*s.incarnations, new), tasks=tuple(tasks))
 
 
 def _dead(world: World, s: State, i: int) -> State:
     """Kill an incarnation, discarding its in-memory state. Its jobs may survive."""
-    who = s.lives[i]
+    who = s.incarnations[i]
     tasks = tuple(_orphaned(world, task) if is_handled_by(task, who) else task for task in s.tasks)
     return s.with_incarnation(i, who._replace(alive=False))._replace(tasks=tasks)
 
@@ -243,7 +245,7 @@ def _orphaned(world: World, task: Task) -> Task:
 
 def _busy(s: State, i: int) -> bool:
     """Return whether incarnation `i` is handling any task."""
-    return any(is_handled_by(task, s.lives[i]) for task in s.tasks)
+    return any(is_handled_by(task, s.incarnations[i]) for task in s.tasks)
 
 
 def _failovers(world: World, s: State) -> Iterator[Step]:
@@ -278,8 +280,10 @@ def _restores(world: World, s: State) -> Iterator[Step]:
         return
     change = world.memoized(("restore", s.image), lambda: world.checkpoint.restore(s.image))
     view = world.checkpoint.view(change.checkpoint)
-    lives = tuple(each._replace(attested=(each.worker, each.incarnation) in view.retired) for each in s.lives)
-    after = left._replace(checkpoint=change.checkpoint, lives=lives, frozen=view.head.frozen, image=NONE)
+    incarnations = tuple(
+        each._replace(attested=(each.worker, each.incarnation) in view.retired) for each in s.incarnations
+    )
+    after = left._replace(checkpoint=change.checkpoint, incarnations=incarnations, frozen=view.head.frozen, image=NONE)
     after = after._replace(in_contact=(NOBODY,) * len(s.in_contact), stale=NONE, flight=None)
     later = view.head.generation > world.checkpoint.view(s.image).head.generation
     wrong = change.wrong or ("" if later else "rule: a restore begins no later generation")

@@ -26,7 +26,7 @@ SILENT = "worker_out_of_contact"
 def steps(world: World, s: State) -> Iterator[Step]:
     """Yield the owner's possible commits and the passing of deadlines."""
     for description, kind, checkpoint, in_contact, wrong in world.memoized(
-        (s.checkpoint, s.in_contact, s.lives, s.frozen, with_capacity(world, s)), lambda: _effects(world, s)
+        (s.checkpoint, s.in_contact, s.incarnations, s.frozen, with_capacity(world, s)), lambda: _effects(world, s)
     ):
         yield Step(description, kind, s._replace(checkpoint=checkpoint, in_contact=in_contact), wrong)
 
@@ -92,7 +92,7 @@ def _claims(world: World, s: State) -> Iterator[Proposal]:
         if n > world.bounds.attempts:
             continue
         for i in _claimers(world, s, view.attempts):
-            who = s.lives[i]
+            who = s.incarnations[i]
             description = ("%s is claimed for %s", world.name(world.task_indexes[run_id, n]), who.incarnation)
             yield description, ONWARD, ClaimOp(run_id, n, who.worker, who.incarnation, who.ledger, ("default",))
 
@@ -102,7 +102,7 @@ def _claimers(world: World, s: State, attempts: dict[str, list[Attempt]]) -> lis
     used = {attempt.worker for each in attempts.values() for attempt in each}
     found, fresh = [], False
     for i in with_capacity(world, s):
-        is_fresh = s.lives[i].worker not in used and s.lives[i].number == 1
+        is_fresh = s.incarnations[i].worker not in used and s.incarnations[i].number == 1
         if not (is_fresh and fresh):
             found.append(i)
         fresh = fresh or is_fresh

@@ -10,12 +10,12 @@ from tests.explore.search.contact import LATER, TIMING, ContactOf, contact, cont
 from tests.explore.search.state import DelayedPoll, State
 from tests.explore.search.world import FAULT, NOBODY, ONWARD, Step, World
 
-NEEDLESS = "section 4: lost although the life that polled has it in hand"
+NEEDLESS = "section 4: lost although the incarnation that polled has it in hand"
 
 
 def steps(world: World, s: State) -> Iterator[Step]:
     """Yield immediate polls, and the sending, loss or arrival of a delayed poll."""
-    for i, who in enumerate(s.lives):
+    for i, who in enumerate(s.incarnations):
         if not who.alive:
             continue
         now = DelayedPoll(i, listed(world, s, i), world.view(s).head.epoch)
@@ -29,8 +29,8 @@ def steps(world: World, s: State) -> Iterator[Step]:
 
 def _arrives(world: World, s: State, flight: DelayedPoll, description: str, kind: str) -> Iterator[Step]:
     """Yield the steps that a poll's arrival can cause, or none if its incarnation is refused."""
-    i, who = flight.life, s.lives[flight.life]
-    in_contact = world.memoized(("in_contact", s.in_contact, s.lives, i), lambda: (_in_contact_after(s, i),))[0]
+    i, who = flight.polled_by, s.incarnations[flight.polled_by]
+    in_contact = world.memoized(("in_contact", s.in_contact, s.incarnations, i), lambda: (_in_contact_after(s, i),))[0]
     if in_contact is None:
         return
     polled = s if in_contact == s.in_contact else s._replace(in_contact=in_contact)
@@ -45,7 +45,7 @@ def _arrives(world: World, s: State, flight: DelayedPoll, description: str, kind
         polled = _adopt_generation(world, polled, i, generation)
     # Judge a loss by the attempts it handles now, not those at the time of the poll.
     in_hand = tuple(world.original(at) for at, _, mine in listed(world, s, i) if mine)
-    key = ("polled", s.checkpoint, in_contact, s.lives, flight, in_hand)
+    key = ("polled", s.checkpoint, in_contact, s.incarnations, flight, in_hand)
     found = world.memoized(key, lambda: _owner_reactions(world, s, flight, in_hand))
     if not found and (polled is not s or kind == FAULT):
         yield Step((description, who.incarnation), kind, polled)
@@ -62,7 +62,7 @@ def _adopt_generation(world: World, s: State, i: int, generation: int) -> State:
         row = world.ledgers.row(tasks[at])
         if row.state is RowState.RESERVED and row.binding.generation < generation:
             tasks[at] = world.ledgers.step(tasks[at], Fence("the checkpoint was restored"))[0]._replace(phase="")
-    return s.with_incarnation(i, s.lives[i]._replace(generation=generation))._replace(tasks=tuple(tasks))
+    return s.with_incarnation(i, s.incarnations[i]._replace(generation=generation))._replace(tasks=tuple(tasks))
 
 
 def _owner_reactions(
@@ -70,9 +70,12 @@ def _owner_reactions(
 ) -> list[tuple[tuple, int, str]]:
     """Return the attempts that the owner resumes, fences or marks lost after a poll."""
     view = world.view(s)
-    asks = {world.key(at): PermitRequestSeen(s.lives[flight.life].incarnation, LATER, 0.0) for at in flight.asked}
+    asks = {
+        world.key(at): PermitRequestSeen(s.incarnations[flight.polled_by].incarnation, LATER, 0.0)
+        for at in flight.asked
+    }
     found = []
-    who, held = s.lives[flight.life], {world.key(at): each for at, each, _ in flight.listed}
+    who, held = s.incarnations[flight.polled_by], {world.key(at): each for at, each, _ in flight.listed}
     for run_id, n in world.checkpoint.resumed(s.checkpoint, who, held):
         op = ResumeOp(run_id, n, who.worker, who.incarnation, who.ledger)
         _, change, wrong = world.commit(s, world.checkpoint.numbered.number(op))
@@ -92,15 +95,15 @@ def _owner_reactions(
 def _contacts(world: World, s: State, flight: DelayedPoll) -> ContactOf:
     """Return the owner's contacts immediately after this poll."""
     held = {world.key(at): each for at, each, _ in flight.listed}
-    this = contact(s, flight.life, held, complete=True, polled_s=0.0, epoch=flight.epoch)
+    this = contact(s, flight.polled_by, held, complete=True, polled_s=0.0, epoch=flight.epoch)
     others = contacts(s, 0.0)
     return lambda worker: this if worker == this.worker else others(worker)
 
 
 def _in_contact_after(s: State, i: int) -> tuple[int, ...] | None:
     """Return the incarnations in contact after a poll, or None if it is refused."""
-    who = s.lives[i]
-    slot = sorted({each.worker for each in s.lives}).index(who.worker)
+    who = s.incarnations[i]
+    slot = sorted({each.worker for each in s.incarnations}).index(who.worker)
     before = s.in_contact[slot]
     if before == i:
         return s.in_contact
@@ -108,7 +111,7 @@ def _in_contact_after(s: State, i: int) -> tuple[int, ...] | None:
     if before != NOBODY:
         record_poll(known, s, before, [])
     # A live incarnation stays in contact; a dead one times out.
-    served_s = 0.0 if before != NOBODY and s.lives[before].alive else TIMING.contact_s
+    served_s = 0.0 if before != NOBODY and s.incarnations[before].alive else TIMING.contact_s
     try:
         record_poll(known, s, i, [], served_s)
     except IncarnationRefused:

@@ -28,7 +28,7 @@ def commit_message(world: World, s: State, at: int, op_number: int) -> tuple[Sta
 def _permit_violation(world: World, s: State, at: int) -> str:
     """Judge a new permit by the messages that arrived and the work that runs, not by the checkpoint's record of them."""
     run_id, n = world.key(at)
-    connected = [s.lives[i] for i in s.in_contact if i != NOBODY]
+    connected = [s.incarnations[i] for i in s.in_contact if i != NOBODY]
     for earlier in (s.tasks[world.task_indexes[run_id, each]] for each in range(1, n)):
         if earlier.success_arrived:
             return "rule: a retry was permitted after an earlier attempt's success had arrived"

@@ -72,7 +72,7 @@ def with_new_owner(world: World, s: State) -> State:
 def violations(world: World, s: State) -> Iterator[str]:
     """Yield a false alarm, or work that a revert made one ledger repeat."""
     if not s.reverted:
-        if any(who.witnessed.proof for who in s.lives):
+        if any(who.witnessed.proof for who in s.incarnations):
             yield "rule: a worker reports a rollback that did not happen"
         return
     done = [(world.key(at)[0], task.ledger) for at, task in enumerate(s.tasks) if task.engine in "aS"]
@@ -83,12 +83,12 @@ def violations(world: World, s: State) -> Iterator[str]:
 def evidence_of(world: World, s: State, i: int) -> RollbackEvidence | None:
     """Return the evidence of a rollback that the owner finds in an incarnation's poll."""
     history = _history(world, s)
-    return find_rollback(history, s.lives[i].witnessed, lambda mark: is_authentic([KEY], history, mark))
+    return find_rollback(history, s.incarnations[i].witnessed, lambda mark: is_authentic([KEY], history, mark))
 
 
 def poll(world: World, s: State, i: int) -> Iterator[Step]:
     """Yield the owner's review of a poll, with its reply delivered or lost."""
-    who, wrong = s.lives[i], ""
+    who, wrong = s.incarnations[i], ""
     if (evidence := evidence_of(world, s, i)) is not None:
         s = world.commit(s, world.checkpoint.numbered.number(RecordRollback(who.worker, evidence.kind)))[0]
         s = s._replace(frozen=True, must_detect=frozenset())
@@ -101,7 +101,7 @@ def poll(world: World, s: State, i: int) -> Iterator[Step]:
 
 def receive_reply(world: World, s: State, i: int, claims: list[Claim]) -> tuple[State, list[Claim]]:
     """Pass a poll reply to the worker's `Witness`; return the new state and the claims that may be reserved."""
-    history, listing = _history(world, s), world.checkpoint.listing(s.checkpoint, s.lives[i])
+    history, listing = _history(world, s), world.checkpoint.listing(s.checkpoint, s.incarnations[i])
     mark = sign_mark(KEY, history, history.token)
     reply = replace(listing.reply(listing.head.owner, history.epoch), mark=mark, rollback=listing.is_halted)
     worker = _WorkerPorts(world, s, i)
@@ -144,7 +144,7 @@ class _WorkerPorts:
     consume, step, record_position = Ledger.consume, Ledger.step, Ledger.record_position
 
     def __init__(self, world: World, s: State, i: int) -> None:
-        self._world, self._s, self._i, self._who = world, s, i, s.lives[i]
+        self._world, self._s, self._i, self._who = world, s, i, s.incarnations[i]
         self.id, self.witnessed = self._who.incarnation, self._who.witnessed
         self.lineage = Lineage(CLUSTER, self._who.generation)
 

@@ -116,7 +116,7 @@ class DelayedPoll(NamedTuple):
         asked: tasks whose permit was asked for after this poll was sent, as far as the present owner knows.
     """
 
-    life: int
+    polled_by: int
     listed: Listed
     epoch: int
     asked: tuple[int, ...] = ()
@@ -142,7 +142,7 @@ class State(NamedTuple):
 
     checkpoint: int
     in_contact: tuple[int, ...]
-    lives: tuple[Incarnation, ...]
+    incarnations: tuple[Incarnation, ...]
     tasks: tuple[Task, ...]
     budget: tuple[int, ...]
     stale: int = NONE
@@ -169,8 +169,8 @@ class State(NamedTuple):
     def with_task(self, at: int, task: Task) -> "State":
         return self._replace(tasks=(*self.tasks[:at], task, *self.tasks[at + 1 :]))
 
-    def with_incarnation(self, at: int, life: Incarnation) -> "State":
-        return self._replace(lives=(*self.lives[:at], life, *self.lives[at + 1 :]))
+    def with_incarnation(self, at: int, incarnation: Incarnation) -> "State":
+        return self._replace(incarnations=(*self.incarnations[:at], incarnation, *self.incarnations[at + 1 :]))
 
 
 class Interned:

@@ -72,7 +72,7 @@ Move = tuple[str, str, Task]
 
 def _reserves(world: World, s: State) -> Iterator[Step]:
     """Yield the durable reservation of each listed claim, which precedes the permit request."""
-    for i, who in enumerate(s.lives):
+    for i, who in enumerate(s.incarnations):
         if not who.alive or who.closing:
             continue
         if world.bounds.witnesses and i not in s.in_contact:
@@ -95,7 +95,7 @@ def _receives_claim(world: World, s: State, i: int, claim: Claim, kind: str) -> 
     if s.tasks[at].phase:
         return
     after, allowed = rollback.receive_reply(world, s, i, [claim]) if world.bounds.witnesses else (s, [claim])
-    who, target = after.lives[i], kind_of(claim.target) if world.bounds.elsewhere else "command"
+    who, target = after.incarnations[i], kind_of(claim.target) if world.bounds.elsewhere else "command"
     reserve = Reserve(claim.binding, f"x-{who.incarnation}", target, world.ledgers.host(who))
     changed, decision = world.ledgers.step(s.tasks[at], reserve)
     if allowed and not refused(decision):
@@ -107,7 +107,7 @@ def _receives_claim(world: World, s: State, i: int, claim: Claim, kind: str) -> 
 
 def _stops(world: World, s: State) -> Iterator[Step]:
     """Yield the handling of each listed stop request, except between consume and receipt."""
-    for i, who in enumerate(s.lives):
+    for i, who in enumerate(s.incarnations):
         if not who.alive or i not in s.in_contact:
             continue
         for stop in world.checkpoint.listing(s.checkpoint, who).stops:
@@ -144,7 +144,7 @@ def _with_permit(world: World, s: State, at: int) -> Iterator[Move]:
         yield "its grant is heard: consume", ONWARD, _consumed(world, task, incarnation, waited_s=0.0)
         if world.bounds.expiry:
             yield "its grant is heard too late", FAULT, _consumed(world, task, incarnation, waited_s=LIMIT_S + 1)
-    closing = s.lives[incarnation_index(s, incarnation)].closing
+    closing = s.incarnations[incarnation_index(s, incarnation)].closing
     if world.bounds.expiry or closing:
         fenced = world.ledgers.step(task, Fence("no permit was seen in time"))[0]
         description = "the worker drains: fence locally" if closing else "no permit was seen in time: fence locally"
@@ -186,7 +186,7 @@ def _watches(world: World, s: State, task: Task) -> Iterator[Move]:
     """Yield the moves of a worker observing a job: record its outcome, lose it, or try a fence while draining."""
     ledgers = world.ledgers
     row: LedgerRow = ledgers.row(task)
-    if s.lives[host_of(s, row.binding.worker, row.binding.ledger)].closing:
+    if s.incarnations[host_of(s, row.binding.worker, row.binding.ledger)].closing:
         fenced, decision = ledgers.step(task, Fence("the worker is stopping"))
         if not refused(decision):
             yield "the worker drains: fence locally", ONWARD, fenced
@@ -209,7 +209,7 @@ def _rechecks(world: World, s: State, task: Task) -> Iterator[Move]:
     """Yield a live worker's recheck of a lost attempt."""
     row: LedgerRow | None = world.ledgers.row(task)
     i = NOBODY if row is None else host_of(s, row.binding.worker, row.binding.ledger)
-    news = None if i == NOBODY else world.ledgers.recheck_lost(task, s.lives[i])
+    news = None if i == NOBODY else world.ledgers.recheck_lost(task, s.incarnations[i])
     if news is not None and news != task:
         yield "something new comes to light of it", ONWARD, news
 

@@ -58,11 +58,11 @@ class World:
 
     def start(self) -> State:
         """Return the first state: a schedule is applied, its workers run, nothing is due yet."""
-        lives = tuple(new_incarnation(f"w{w + 1}", f"w{w + 1}-disk", 1, ()) for w in range(self.bounds.workers))
+        incarnations = tuple(new_incarnation(f"w{w + 1}", f"w{w + 1}-disk", 1, ()) for w in range(self.bounds.workers))
         return State(
             checkpoint=self.checkpoint.start,
             in_contact=(NOBODY,) * self.bounds.workers,
-            lives=lives,
+            incarnations=incarnations,
             tasks=(Task(),) * len(self.task_indexes) * (2 if "adopt" in self.bounds.budget else 1),
             budget=tuple(self.bounds.budget.get(what, 0) for what in BUDGETS),
         )
@@ -135,22 +135,22 @@ def _grant_violation(s: State, incarnation: str, what: str) -> str:
     """Return a violation if a claim or permit is issued during a freeze or to an attested incarnation, else ""."""
     if s.frozen:
         return f"{what} while frozen"
-    if any(each.incarnation == incarnation and each.attested for each in s.lives):
+    if any(each.incarnation == incarnation and each.attested for each in s.incarnations):
         return f"{what} for an incarnation that was attested quiescent"
     return ""
 
 
-def new_incarnation(worker: str, ledger: str, number: int, lives: tuple[Incarnation, ...]) -> Incarnation:
+def new_incarnation(worker: str, ledger: str, number: int, incarnations: tuple[Incarnation, ...]) -> Incarnation:
     """Return a new incarnation of a worker."""
-    nth = sum(each.worker == worker for each in lives)
+    nth = sum(each.worker == worker for each in incarnations)
     new = Incarnation(worker, ledger, f"{worker}{'abcdef'[nth]}", number)
-    last = next((each for each in reversed(lives) if each.ledger == ledger), new)
+    last = next((each for each in reversed(incarnations) if each.ledger == ledger), new)
     return new._replace(generation=last.generation, witnessed=last.witnessed, boot=last.boot)
 
 
 def host_of(s: State, worker: str, ledger: str) -> int:
     """Return the index of the live incarnation that has this ledger open, or `NOBODY`."""
-    for i, each in enumerate(s.lives):
+    for i, each in enumerate(s.incarnations):
         if each.alive and (each.worker, each.ledger) == (worker, ledger):
             return i
     return NOBODY
@@ -163,4 +163,4 @@ def is_handled_by(task: Task, who: Incarnation) -> bool:
 
 def incarnation_index(s: State, incarnation: str) -> int:
     """Return an incarnation's index, or `NOBODY`."""
-    return next((i for i, each in enumerate(s.lives) if each.incarnation == incarnation), NOBODY)
+    return next((i for i, each in enumerate(s.incarnations) if each.incarnation == incarnation), NOBODY)
