@@ -16,10 +16,10 @@ NEW = """
 import fencepost
 
 @fencepost.task("shop.pay", timeout="5m")
-def pay():
+def pay(region: str = "eu"):
     pass
 
-fencepost.schedule("shop/daily-payout", fencepost.call(pay), every="365d")
+fencepost.schedule("shop/daily-payout", fencepost.call(pay, region="us"), every="365d")
 """
 DEPLOY = "fencepost apply --tasks jobs --set shop --prune --yes"
 
