@@ -323,7 +323,7 @@ class Moves(Struct, frozen=True, omit_defaults=True):
         unmoved_until_ms: occurrences up to here had fallen due when `shift` was added, and behave as without it.
         calendar_from_ms: up to here, only the `carried` occurrences remain to be planned.
         carried: the occurrences that an edit found waiting, or made `overdue`. The calendar may no longer have them.
-        overdue: those that an edit moved into the past. The end of a pause does not leave them out.
+        overdue: those that the last edit left in the past. Neither a resumption nor `overlap` leaves them out.
         paused_until_ms: occurrences up to here had fallen due before the last edit, so a resumption leaves them out.
         lost_until_ms: occurrences up to here may have run in history that a restore lost.
         rewound_ms: the time to which the clock was rewound, if later nominal times had been pruned by then.

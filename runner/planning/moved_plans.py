@@ -57,6 +57,10 @@ def plan_moved(
         reasons |= {each.at_ms: "missed_window" for each in runnable if each not in kept}
         runnable = kept
     shared = moves.shared_days(row, runnable) if runnable else set()
+    queued_ms = {
+        *row.move_state.overdue,
+        *(each.at_ms for each in runnable if local_day(timing, each.due_ms) in shared),
+    }
     due = tuple(each.at_ms for each in runnable)
     op = Materialise(
         row.schedule_id,
@@ -67,7 +71,7 @@ def plan_moved(
         due=due,
         caught_up=0 if row.spec.is_delivery else sum(each.due_ms < late_ms for each in runnable),
         starts_ms=jittered_starts_ms(row.spec, row.schedule_id, timing, max_lateness_ms(row.spec), due),
-        moved=tuple(Moved(each.due_ms, local_day(timing, each.due_ms) in shared) for each in runnable),
+        moved=tuple(Moved(each.due_ms, each.at_ms in queued_ms) for each in runnable),
     )
     # Once `shift` is removed, the ordinary planner continues from here.
     is_complete = bool(row.spec.shift) and (following is None or following.due_ms > now_ms)

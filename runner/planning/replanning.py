@@ -51,7 +51,8 @@ def replan(row: Schedule | None, spec: ScheduleSpec, head: Head, now_ms: int) ->
     decided_ms = max(watermark_ms, now_ms, 0 if spec.is_delivery else moves.lost_until_ms)
     if passed_ms and _has_unmoved(timing, moves, decided_ms):
         passed_ms = []  # they wait for the last unmoved one, and passing over them would drop it too
-    overdue_ms = {*moves.overdue, *set(coming_ms).intersection(passed_ms)}
+    overdue_ms = {*_stranded(moves, timing), *set(coming_ms).intersection(passed_ms)}
+    overdue_ms.update(at_ms for at_ms in moves.overdue if at_ms <= moves.lost_until_ms)  # skipped wherever they move
     if row is not None:
         overdue_ms.update(_lost_before_pause(row, timing, moves, head))
     overdue_ms.update(at_ms for at_ms in moves.carried if _due_ms(timing, moves, at_ms) <= now_ms)
@@ -86,10 +87,25 @@ def replan_resumption(row: Schedule, head: Head, resumed_ms: int) -> Replanned:
 def replan_removal(row: Schedule, head: Head, now_ms: int) -> Replanned:
     """Return the progress that a deleted or pruned schedule keeps. Its waiting occurrences become outstanding."""
     moves, _ = _survey(row, head, now_ms)
-    skipped = tuple(Missed(at_ms, at_ms, 1, SHIFT_REMOVED) for at_ms in moves.carried if not row.spec.shadow)
+    kept = replace(moves, carried=_carried_ahead(row, now_ms), overdue=())
+    waiting_ms = [at_ms for at_ms in moves.carried if at_ms not in kept.carried]
+    skipped = tuple(Missed(at_ms, at_ms, 1, SHIFT_REMOVED) for at_ms in waiting_ms if not row.spec.shadow)
     from_ms = max([now_ms, moves.paused_until_ms, *moves.carried])
-    emptied = replace(moves, carried=(), overdue=())
-    return Replanned(row.schedule_id, row.definition_revision, *_pass_over(emptied, from_ms), skipped)
+    return Replanned(row.schedule_id, row.definition_revision, *_pass_over(kept, from_ms), skipped)
+
+
+def _carried_to_come(row: Schedule, now_ms: int) -> list[int]:
+    """Return the carried occurrences that are not due yet. One that was overdue may precede `paused_until_ms`."""
+    moves = row.move_state
+    undecided_ms = [at_ms for at_ms in moves.carried if at_ms > row.watermark_ms and at_ms not in moves.overdue]
+    with suppress(BadExpression):  # as in `_survey`
+        return [at_ms for at_ms in undecided_ms if _due_ms(placing.stored_timing(row), moves, at_ms) > now_ms]
+    return []
+
+
+def _carried_ahead(row: Schedule, now_ms: int) -> tuple[int, ...]:
+    """Return the carried occurrences whose nominal times are still to come too, so that a removal drops nothing due."""
+    return tuple(at_ms for at_ms in _carried_to_come(row, now_ms) if at_ms > now_ms)
 
 
 def _no_longer_waiting(row: Schedule, new: Timing, moves: Moves, restored_ms: int) -> list[int]:
@@ -167,7 +183,7 @@ def _survey(row: Schedule, head: Head, now_ms: int) -> tuple[Moves, list[int]]:
     """
     moves = replace(row.move_state, edited_ms=now_ms)
     if not row.is_shifted or row.deleted_ms is not None:
-        return replace(moves, carried=(), overdue=(), paused_until_ms=row.watermark_ms), []
+        return replace(moves, carried=_carried_ahead(row, now_ms), overdue=(), paused_until_ms=row.watermark_ms), []
     overdue_ms = tuple(at_ms for at_ms in moves.overdue if at_ms > row.watermark_ms and not row.enabled)
     due_until_ms, lost_until_ms, coming_ms = now_ms, 0, [at_ms for at_ms in moves.carried if at_ms > row.watermark_ms]
     with suppress(BadExpression):  # the stored zone is not installed any more, and this edit may be the repair
@@ -177,6 +193,7 @@ def _survey(row: Schedule, head: Head, now_ms: int) -> tuple[Moves, list[int]]:
             after_ms = max(row.watermark_ms, head.restored_ms - MAX_MOVE_MS)
             lost_until_ms = max(_due_by(row, after_ms, head.restored_ms), default=0)
     waiting_ms = [at_ms for at_ms in coming_ms if at_ms <= now_ms or at_ms in moves.carried]
+    waiting_ms += _carried_to_come(row, now_ms)
     moves = replace(moves, carried=tuple(sorted({*waiting_ms, *overdue_ms})), overdue=overdue_ms)
     moves = replace(moves, paused_until_ms=due_until_ms, lost_until_ms=max(moves.lost_until_ms, lost_until_ms))
     return moves, coming_ms

@@ -104,7 +104,7 @@ class SlotState:
         return Placement(holds_slot=found_free, backlog=self.backlog)
 
     def queue_next(self) -> Placement:
-        """Queue the next occurrence under every policy, and without a deadline, because it shares its day with others."""
+        """Queue the next occurrence under every policy, and without a deadline, because `shift` has moved it."""
         if self.is_webhook:
             return Placement(concurrent=True, overlap_exempt=True)
         if (self.delayed or 0) + self.waiting >= MAX_WAITING:

@@ -302,10 +302,14 @@ class Backfill(Struct, frozen=True, tag="backfill"):
 
 
 class Moved(Struct, frozen=True, gc=False):
-    """The time to which `shift` moves an occurrence, and whether another occurrence runs on that day."""
+    """The time to which `shift` moves an occurrence.
+
+    Attributes:
+        queues: no overlap policy drops it, because another runs on its day, or an edit has made it due at once.
+    """
 
     due_ms: int
-    shares_day: bool = False
+    queues: bool = False
 
 
 class Materialise(Struct, frozen=True, gc=False, tag="materialise"):

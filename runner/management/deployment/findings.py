@@ -91,6 +91,7 @@ class Code(StrEnum):
     # `shift`
     SHIFTED_AND_MISSED = auto()
     SHIFTED_BY_RETIMING = auto()
+    SHIFTED_DURING_PAUSE = auto()
     SHIFTED_INTO_LOST_HISTORY = auto()
     SHIFTED_TOO_FAR = auto()
     SHIFTED_TO_CATCH_UP = auto()
@@ -192,6 +193,7 @@ RULES: Final[Mapping[Code, Rule]] = {
     # `shift`. Only the clock decides these, so `strict` must not refuse a file for them.
     Code.SHIFTED_AND_MISSED: _WARNING,
     Code.SHIFTED_BY_RETIMING: _WARNING,
+    Code.SHIFTED_DURING_PAUSE: _WARNING,
     Code.SHIFTED_INTO_LOST_HISTORY: _WARNING,
     Code.SHIFTED_TOO_FAR: _WARNING,
     Code.SHIFTED_TO_CATCH_UP: _WARNING,

@@ -81,6 +81,9 @@ _TEMPLATES: Final[Mapping[Code, str]] = {
     Code.SHIFTED_BY_RETIMING: (
         _SHIFTED_TO_PAST + ", so it is skipped; backfill it if its work has not been done at another time"
     ),
+    Code.SHIFTED_DURING_PAUSE: (
+        _SHIFTED_TO_PAST + "; the schedule is paused, so it catches up or is recorded as missed when the pause ends"
+    ),
     Code.SHIFTED_INTO_LOST_HISTORY: (
         "{schedule}: the occurrence of {at} may have run before the cluster was restored, so it is skipped;"
         " check the job's effects, and " + _SEE_WHY

@@ -26,14 +26,23 @@ def passed(plan):
 
 
 def payroll(days, shift, *steps, **shape):
-    """Run a payroll at 17:00 UTC, and return its bank. Each step begins with a day of September and an hour."""
+    return passed(payroll_plan(days, shift, *steps, **shape))
+
+
+def payroll_plan(days, shift, *steps, **shape):
+    """Return the plan of a payroll at 17:00 UTC. Each step begins with a day of September and an hour."""
     shape = {"per": None, "catch_up": ["latest", 1], "has_payslips": False, "is_pruned": False} | shape
     define = (0, "define", {"days": str(days), "hour": 17, "zone": "UTC", "shift": shift}, shape)
-    return passed(payday_plan([define, *((24 * (day - 21) + hour - 15, *step) for day, hour, *step in steps)]))
+    return payday_plan([define, *((24 * (day - 21) + hour - 15, *step) for day, hour, *step in steps)])
 
 
 def september(day):
     return date(2026, 9, day).isoformat()
+
+
+CLOSE_MONDAY, OPEN_MONDAY = (("edit", {key: [september(MONDAY)]}) for key in ("close", "open"))
+OVERDUE_IN_A_PAUSE = (SATURDAY, 10, "pause"), (SATURDAY, 11, *CLOSE_MONDAY)
+"""Moves a payday from Monday to the Friday before the pause."""
 
 
 def test_fixed_seeds():
@@ -65,6 +74,12 @@ def test_a_waiting_payday_survives_a_retiming():
 @pytest.mark.parametrize("step", [("edit", {"shift": None}), ("prune_by_mistake",)], ids=["key", "schedule"])
 def test_a_removal_leaves_a_waiting_payday_outstanding(step):
     assert payroll(SATURDAY, NEXT, (SUNDAY, 12, *step)).counts["outstanding paydays that were made up"] == 1
+
+
+def test_pruning_does_not_report_a_payday_that_is_no_longer_overdue():
+    steps = *OVERDUE_IN_A_PAUSE, (SATURDAY, 12, *OPEN_MONDAY), (SUNDAY, 9, "resume", False)
+    counts = payroll(MONDAY, PREVIOUS, *steps, (SUNDAY, 12, "prune_by_mistake")).counts
+    assert (counts["payroll: paid"], counts["payroll: outstanding"]) == (2, 0)
 
 
 def test_a_new_shift_does_not_pay_a_date_whose_moved_time_has_passed():

@@ -12,6 +12,8 @@ from fencepost.runner.checkpoint.apply import outstanding, recheck
 from fencepost.runner.checkpoint.apply.write_run import run_with_history
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.tables.transaction import Commit
+from fencepost.runner.owner import moved_edits
+from fencepost.runner.planning import moves, replanning
 from tests.explore.simulate.chains.plans import STEP_S
 from tests.explore.simulate.operations import cluster
 from tests.explore.simulate.pairs.interfaces import Outcome
@@ -20,7 +22,20 @@ from tests.explore.simulate.plan import Action, Plan
 from tests.explore.simulate.quiet import logs_silenced
 from tests.explore.simulate.retimings.plans import SHAPE_ODDS, missed_payment, retiming_plan
 from tests.explore.simulate.scenario import run_plan
+from tests.explore.simulate.simulate import saved_plan
 from tests.explore.simulate.test_chain_plans import INVOICE, PRICE
+from tests.explore.simulate.test_payday_plans import (
+    CLOSE_MONDAY,
+    FRIDAY,
+    MONDAY,
+    NEXT,
+    OPEN_MONDAY,
+    OVERDUE_IN_A_PAUSE,
+    PREVIOUS,
+    SATURDAY,
+    SUNDAY,
+    payroll_plan,
+)
 
 NEXT_DAY = Action(0, "wait", (70,)), Action(0, "outage", (86_400,)), Action(0, "wait", (40,))
 
@@ -71,6 +86,44 @@ def double_intervals_with_an_origin(patch):
     patch.setattr(timing, "_interval_times", doubled)
 
 
+def leave_out_overdue_paydays_at_a_resumption(patch):
+    replan = moved_edits.replan_resumption
+
+    def replan_without_overdue(*args):
+        replanned = replan(*args)
+        return structs.replace(replanned, moves=structs.replace(replanned.moves, carried=(), overdue=()))
+
+    patch.setattr(moved_edits, "replan_resumption", replan_without_overdue)
+
+
+def forget_paydays_that_are_no_longer_overdue(patch):
+    patch.setattr(replanning, "_carried_to_come", lambda *_: [])
+
+
+def move_paydays_two_hours_late(patch):
+    moved_ms = moves.moved_ms
+    patch.setattr(moves, "moved_ms", lambda *args: moved_ms(*args) + 2 * 3_600_000)
+
+
+def pass_over_paydays_that_wait_for_an_unmoved_one(patch):
+    patch.setattr(replanning, "_has_unmoved", lambda *_: False)
+
+
+def extend_lost_history_by_a_week(patch):
+    replan = moved_edits.replan
+
+    def extended(*args):
+        replanned = replan(*args)
+        lost_until_ms = replanned.moves.lost_until_ms + 7 * 86_400_000  # without a restore, a week in 1970
+        return structs.replace(replanned, moves=structs.replace(replanned.moves, lost_until_ms=lost_until_ms))
+
+    patch.setattr(moved_edits, "replan", extended)
+
+
+def keep_a_success_outstanding(patch):
+    patch.setattr(outstanding, "without_marks", lambda _commit, run: run)
+
+
 def hourly_plan(*traits, steps=()):
     return retiming_plan([("define", 5, {key: key in traits for key in SHAPE_ODDS}), *steps])
 
@@ -116,6 +169,51 @@ CASES = {
         hourly_plan("is_required", steps=missed_payment(5)),
         leave_no_skip_outstanding,
         "neither paid nor outstanding",
+    ),
+    "payday that is still overdue after a second edit": (
+        payroll_plan(MONDAY, PREVIOUS, *OVERDUE_IN_A_PAUSE, (SATURDAY, 12, "edit", {"shift": ["previous", 1]})),
+        leave_out_overdue_paydays_at_a_resumption,
+        "neither paid nor outstanding",
+    ),
+    "payday that is no longer overdue": (
+        payroll_plan(MONDAY, PREVIOUS, *OVERDUE_IN_A_PAUSE, (SATURDAY, 12, *OPEN_MONDAY), (SUNDAY, 9, "resume", False)),
+        forget_paydays_that_are_no_longer_overdue,
+        "did not start on its day",
+    ),
+    "payday that is placed again for a catch-up": (
+        payroll_plan(
+            MONDAY,
+            PREVIOUS,
+            (FRIDAY, 9, *CLOSE_MONDAY),
+            (FRIDAY, 10, "pause"),
+            (SATURDAY, 9, *OPEN_MONDAY),
+            (SUNDAY, 9, "resume", True),
+        ),
+        move_paydays_two_hours_late,
+        "paid late",
+    ),
+    "payday that waits for an unmoved one": (
+        saved_plan("revival_among_unmoved_paydays"),
+        pass_over_paydays_that_wait_for_an_unmoved_one,
+        "did not start on its day",
+    ),
+    "unmoved payday after a restore": (
+        saved_plan("new_shift_after_a_restore"),
+        extend_lost_history_by_a_week,
+        "did not start on its day",
+    ),
+    "paid date after a change of the hour": (
+        payroll_plan(
+            SATURDAY,
+            NEXT,
+            (FRIDAY, 9, "edit", {"hour": 9}),
+            (SUNDAY, 9, "edit", {"shift": None}),
+            (SUNDAY, 10, "read_advice"),
+            (SUNDAY, 10, "paste"),
+            per="month",
+        ),
+        keep_a_success_outstanding,
+        "a paid date is outstanding",
     ),
 }
 

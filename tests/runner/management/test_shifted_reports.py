@@ -215,6 +215,30 @@ async def test_an_apply_predicts_what_a_new_holiday_does(now, warning, payments,
     assert (desk.payments, desk.outstanding()) == (payments, outstanding)
 
 
+@pytest.mark.parametrize("now", ["01-22 09:30", "01-22 12:00"])
+async def test_an_apply_in_a_pause_says_that_an_overdue_payday_waits_for_the_resumption(now):
+    desk = await Desk.declared(PREVIOUS)
+    desk.live_until(now)
+    await desk.change("disable")
+    assert "catches up or is recorded as missed when the pause ends" in await desk.warnings(**closed("01-23"))
+    desk.live_until("01-24")
+    assert (desk.payments, desk.outstanding()) == ([], {})
+    await desk.change("enable")
+    desk.live_until("01-24")
+    assert desk.outstanding() == {"01-25": "missed_window"}
+
+
+@pytest.mark.parametrize(("shift", "outstanding"), [(PREVIOUS, {}), (NEXT, {"01-25": "shift_removed"})])
+async def test_the_return_of_shift_does_not_advise_paying_a_paid_or_outstanding_date_by_hand(shift, outstanding):
+    desk = await Desk.declared(shift)
+    desk.live_until("01-25 12:00")
+    await desk.edit(shift=None)
+    desk.live_until("01-25 13:00")
+    assert not await desk.warnings(shift=NEXT)
+    desk.live_until("01-31")
+    assert (len(desk.payments), desk.outstanding()) == (1 - len(outstanding), outstanding)
+
+
 async def test_an_apply_warns_that_removing_shift_strands_a_waiting_payday():
     desk = await Desk.declared(NEXT)
     desk.live_until("01-25 12:00")

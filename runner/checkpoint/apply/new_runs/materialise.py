@@ -150,7 +150,7 @@ def _store_plan(commit: Commit, schedule: Schedule, op: Materialise, in_order: I
             # One row per occurrence, regardless of the watermark.
             if _skip_repeat(commit, planning, each):
                 continue
-            if each.moved is not None and each.moved.shares_day:
+            if each.moved is not None and each.moved.queues:
                 decision = planning.slot.queue_next()
             else:
                 decision = planning.slot.place_next(caught_up=each.caught_up)
@@ -237,7 +237,7 @@ def _cancel_previous(commit: Commit, planning: _BatchState, op: Materialise) -> 
     """Cancel or skip earlier runs for this batch, update `planning.slot` and return them; None if not needed."""
     if planning.reached_max_runs or not planning.slot.cancels_previous:
         return None
-    if op.moved and op.moved[0].shares_day:
+    if op.moved and op.moved[0].queues:
         return None  # it queues instead
     unplanned = (at_ms for at_ms in op.due if not commit.cache.has_run(op.schedule_id, at_ms))
     first_ms = next((at_ms for at_ms in unplanned if not _is_repeat(commit, planning.schedule, at_ms)), None)

@@ -12,7 +12,8 @@ from fencepost.models.shift import NO_BUSINESS_DAY, SHIFT_REMOVED
 from fencepost.runner.calendar import BadExpression, Occurrence, Timing, occurrences, timing_of
 from fencepost.runner.calendar.shifting import is_excluded, moved_ms
 from fencepost.runner.checkpoint.apply.new_runs.first_watermark import planning_start
-from fencepost.runner.checkpoint.records import Schedule
+from fencepost.runner.checkpoint.records import Run, Schedule
+from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.deployment.context import Context
 from fencepost.runner.management.deployment.findings import Code, Finding
@@ -45,6 +46,8 @@ def check_shifted_times(context: Context, spec: ScheduleSpec) -> Iterator[Findin
         if moves.unmoved_until_ms > before.unmoved_until_ms:
             lost_until_ms = 0 if spec.is_delivery else moves.lost_until_ms
             for code, at_ms, due_ms in _not_shifted(timing, row, moves, commit.now_ms):
+                if row is not None and _has_run_or_is_stranded(context, row, at_ms):
+                    continue
                 is_lost = commit.now_ms < at_ms <= lost_until_ms
                 found.append((Code.SHIFTED_INTO_LOST_HISTORY if is_lost else code, at_ms, due_ms))
         if spec.shift:
@@ -65,10 +68,19 @@ def _code_of_overdue(context: Context, spec: ScheduleSpec, moves: Moves, placed:
         return Code.SHIFTED_INTO_LOST_HISTORY
     if placed.skipped is not None:
         return Code.SHIFT_STRANDED if placed.skipped == SHIFT_REMOVED else Code.SHIFTED_TOO_FAR
+    row = context.continued_row(spec)
+    if row is not None and not row.enabled:
+        return Code.SHIFTED_DURING_PAUSE
     catches_up = spec.is_delivery or spec.catch_up.policy != "none"
     allowed_ms = max_lateness_ms(spec) if catches_up else LATENESS_MS
     is_in_time = context.commit.now_ms - placed.due_ms <= allowed_ms
     return Code.SHIFTED_TO_CATCH_UP if is_in_time else Code.SHIFTED_AND_MISSED
+
+
+def _has_run_or_is_stranded(context: Context, row: Schedule, at_ms: int) -> bool:
+    """Return whether an earlier `shift` has dealt with an occurrence, so that doing it by hand could repeat it."""
+    record = queries.run_or_skip_at(context.db, row.schedule_id, at_ms)
+    return record is not None and (isinstance(record, Run) or record.reason == SHIFT_REMOVED)
 
 
 def _without_business_day(timing: Timing, moves: Moves, after_ms: int) -> list[int]:

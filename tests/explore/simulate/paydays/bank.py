@@ -46,6 +46,7 @@ class Debt(NamedTuple):
         must_start: nothing is in its way.
         is_owed: it must be paid or outstanding.
         was_paused: nothing was recorded when it fell due, so a later edit may have placed it again.
+        awaits_resumption: it is overdue, and the current pause still keeps it from being recorded.
     """
 
     payday: Payday
@@ -54,6 +55,7 @@ class Debt(NamedTuple):
     must_start: bool
     is_owed: bool = True
     was_paused: bool = False
+    awaits_resumption: bool = False
 
 
 class Bank:
@@ -98,7 +100,9 @@ class Bank:
         if self._paused_at is not None:
             # A pause excuses a payday that falls due during it, but not one that an edit moves into the past.
             is_owed = payday.is_overdue and (payday.due < self._paused_at or not payday.is_doubtful)
-            return Debt(payday, since, may_start=is_owed, must_start=False, is_owed=is_owed, was_paused=True)
+            awaits = payday.is_overdue and payday.is_carried
+            awaits = awaits and not self._forecast.is_skipped_for_good(payday, self._forecast.terms)
+            return Debt(payday, since, is_owed, False, is_owed, was_paused=True, awaits_resumption=awaits)
         if not payday.has_day or any(start < payday.due <= end for start, end in self._lost):
             return Debt(payday, since, may_start=False, must_start=False)
         delay = since - payday.due
@@ -124,11 +128,25 @@ class Bank:
         self._history.append(terms)
         now = self._now()
         self._created_at = self._created_at or now
+        self._place_overdue_again(terms)
         for day in self._forecast.deploy(terms, now, self._debts.keys()):
             self._debts[day] = Debt(Payday(day, terms.time_on(day), now), now, False, False, is_owed=False)
         overdue = [each for each in self._forecast.coming.values() if each.is_overdue]
         self._advance()
         return overdue
+
+    def _place_overdue_again(self, terms):
+        """Follow the overdue paydays of the current pause. One that moves to the future is no longer a debt."""
+        for day, debt in list(self._debts.items()):
+            if not debt.awaits_resumption or self._launches_of(PAYROLL, day) or (PAYROLL, day) in self._closed:
+                continue
+            if self._forecast.is_skipped_for_good(debt.payday, terms):
+                self._debts[day] = debt._replace(awaits_resumption=False)
+            elif self._forecast.take_back(debt.payday, terms, self._now()):
+                del self._debts[day]
+
+    def _record_overdue(self):
+        self._debts = {day: debt._replace(awaits_resumption=False) for day, debt in self._debts.items()}
 
     def check_warned(self, overdue, warnings):
         self.counts["paydays that an edit moved into the past"] += len(overdue)
@@ -140,6 +158,7 @@ class Bank:
     def removed(self):
         self._advance()
         self._forecast.remove(self._now())
+        self._record_overdue()
         self._advance()
 
     def paused(self):
@@ -152,6 +171,7 @@ class Bank:
             if debt.since >= self._paused_at:
                 self._debts[day] = debt._replace(since=self._now(), may_start=debt.may_start or catches_up)
         self._paused_at = None
+        self._record_overdue()
 
     def going_down(self):
         self._advance()
@@ -166,8 +186,10 @@ class Bank:
     def restored(self, backup):
         """Return to the backup's forecast. What it places in lost history must not start any more."""
         self._advance()
+        carried = self._forecast.carried()
         taken_at, self._forecast = backup
-        self._forecast.coming = {day: each for day, each in self._forecast.coming.items() if day not in self._debts}
+        coming = carried | self._forecast.coming
+        self._forecast.coming = {day: each for day, each in coming.items() if day not in self._debts}
         self._forecast.restored_at = self._now()
         self._lost.append((taken_at, self._now()))
         self._advance()

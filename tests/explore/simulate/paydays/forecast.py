@@ -18,6 +18,7 @@ class Payday:
         has_day: it has a business day.
         is_overdue: an edit has moved it to a time that had passed.
         is_doubtful: a retiming may have made it a second occurrence of its period, which is held back.
+        is_carried: it has been overdue, and has no record yet. It keeps its nominal time through edits.
     """
 
     day: date
@@ -26,6 +27,11 @@ class Payday:
     has_day: bool = True
     is_overdue: bool = False
     is_doubtful: bool = False
+    is_carried: bool = False
+
+    def keeps_time(self, now):
+        """Return whether a retiming leaves its nominal time, because it waits or is carried."""
+        return self.nominal <= now or self.is_carried
 
 
 class Forecast:
@@ -53,7 +59,22 @@ class Forecast:
     def remove(self, now):
         """Follow the removal of the schedule. Its waiting paydays fall due without a day."""
         waiting = (each for each in self.coming.values() if each.nominal <= now)
-        self.coming = {each.day: replace(each, due=now, has_day=False) for each in waiting}
+        self.coming = self.carried() | {each.day: replace(each, due=now, has_day=False) for each in waiting}
+
+    def carried(self):
+        return {day: each for day, each in self.coming.items() if each.is_carried}
+
+    def is_skipped_for_good(self, payday, terms):
+        """Return whether terms strand an overdue payday, or place it in lost history. No later edit undoes that."""
+        is_lost = self.restored_at is not None and _moved(terms, payday.day, payday.nominal).due <= self.restored_at
+        return is_lost or _is_stranded(terms, payday.day)
+
+    def take_back(self, payday, terms, now):
+        """Return whether new terms move an unrecorded overdue payday to the future, and if so, follow it again."""
+        if _moved(terms, payday.day, payday.nominal).due <= now:
+            return False
+        self.coming = self.coming | {payday.day: payday}
+        return True
 
     def deploy(self, terms, now, past):
         """Place every coming payday again, and return the dates that the new terms have only in the past.
@@ -77,8 +98,9 @@ class Forecast:
         placed = [self._place(day, nominal) for day, nominal in times.items()]
         self.coming = {each.day: each for each in placed if each is not None}
         for each in before.values():
-            if each.nominal <= now:  # it waits, and so keeps its nominal time
-                self.coming[each.day] = _moved(terms, each.day, each.nominal)
+            if each.keeps_time(now):
+                placed = replace(_moved(terms, each.day, each.nominal), is_carried=each.is_carried)
+                self.coming[each.day] = replace(placed, due=now) if _is_stranded(terms, each.day) else placed
 
         self.coming = dict(sorted(self.coming.items()))
         self._keep_order()
@@ -86,14 +108,17 @@ class Forecast:
         self.coming = {day: each for day, each in self.coming.items() if day not in passed_over}
         if is_retimed:
             # The period that the former trigger has served may last until its next occurrence that is not excluded.
-            served_until = min((day for day, each in before.items() if each.nominal > now), default=min(times))
-            first = min(day for day, each in self.coming.items() if each.nominal > now)
+            served_until = min((day for day, each in before.items() if not each.keeps_time(now)), default=min(times))
+            first = min(day for day, each in self.coming.items() if not each.keeps_time(now))
             self._doubtful |= {day for day in times if day <= max(first, served_until)}
             self._doubtful |= {day for day, each in self.coming.items() if each.due <= now}
         for day, each in self.coming.items():
             is_overdue = each.due <= now
             due = now if not each.has_day and is_overdue else each.due
-            self.coming[day] = replace(each, due=due, is_overdue=is_overdue, is_doubtful=day in self._doubtful)
+            is_carried = each.is_carried or (is_overdue and before[day].nominal == each.nominal)
+            self.coming[day] = replace(
+                each, due=due, is_overdue=is_overdue, is_doubtful=day in self._doubtful, is_carried=is_carried
+            )
         return passed_over
 
     def _keep_order(self):
@@ -108,6 +133,11 @@ class Forecast:
         if self.terms.shift is None or day <= self.unmoved_until:
             return Payday(day, nominal, nominal) if self.terms.is_open(day) else None
         return _moved(self.terms, day, nominal)
+
+
+def _is_stranded(terms, day):
+    """Return whether a waiting date has lost its `shift`. That is recorded at once, even in a pause."""
+    return terms.shift is None and not terms.is_open(day)
 
 
 def _moved(terms, day, nominal):

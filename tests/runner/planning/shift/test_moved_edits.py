@@ -337,3 +337,77 @@ async def test_a_dependant_that_is_pruned_with_its_payroll_keeps_the_waiting_pay
     payroll.prune_history()
     await payroll.in_range("backfill", "01-25", include_skipped=True)
     assert payroll.paid["tick"] == payroll.paid["payslips"] == [("01-25", "01-27")]
+
+
+@pytest.mark.parametrize("overlap", ["skip", "queue_one", "cancel_previous"])
+async def test_paydays_that_an_edit_makes_due_queue_behind_a_running_one(overlap):
+    catch_up = {"policy": "all", "window": "3d"}
+    payroll = await Payroll.declared(NEXT, since="02-04 12:00", cron="0 9 * * *", catch_up=catch_up, overlap=overlap)
+    payroll.live_until("02-05", work=False)
+    attempt = payroll.start()
+    await payroll.edit(shift=PREVIOUS | {"days": 3})
+    payroll.live_until("02-05 09:30", work=False)
+    payroll.finish(attempt)
+    payroll.work()
+    assert [nominal for nominal, _ in payroll.payments] == ["02-05", "02-06", "02-07", "02-08", "02-09", "02-10"]
+    assert payroll.outstanding() == {}
+
+
+async def overdue_and_moved_back():
+    """Return a paused payroll whose payday of 25 February was moved into the past, and then to its own date again."""
+    payroll = await Payroll.declared(PREVIOUS, since="02-01")
+    payroll.live_until("02-24 12:00")
+    await payroll.change("disable")
+    await payroll.edit(**closed("02-25"))
+    await payroll.edit(command={"argv": ["fixed"]})
+    await payroll.edit(**closed())
+    return payroll
+
+
+@pytest.mark.parametrize("catch_up", [False, True])
+async def test_a_payday_that_is_no_longer_overdue_is_paid_on_its_day(catch_up):
+    payroll = await overdue_and_moved_back()
+    await payroll.edit(command={"argv": ["fixed again"]})
+    await payroll.change("enable", catch_up=catch_up)
+    payroll.live_until("03-01")
+    assert (payroll.payments, payroll.outstanding()) == ([("02-25", "02-25")], {})
+
+
+@pytest.mark.parametrize("is_second_pause", [False, True])
+async def test_a_pause_leaves_out_a_payday_that_is_no_longer_overdue(is_second_pause):
+    payroll = await overdue_and_moved_back()
+    if is_second_pause:
+        await payroll.change("enable")
+        payroll.live_until("02-25 08:00")
+        await payroll.change("disable")
+    payroll.live_until("02-25 09:30")
+    await payroll.change("enable")
+    payroll.live_until("03-01")
+    assert (payroll.payments, payroll.outstanding()) == ([], {})
+
+
+@pytest.mark.parametrize("edit", [{}, {"shift": None}])
+@pytest.mark.parametrize(("revived", "paid"), [("02-25 08:00", [("02-25", "02-25")]), ("02-25 09:30", [])])
+async def test_a_removal_does_not_report_a_payday_that_is_no_longer_overdue(edit, revived, paid):
+    payroll = await overdue_and_moved_back()
+    await payroll.change("enable")
+    await payroll.edit(**edit)
+    await payroll.change("delete")
+    assert payroll.outstanding() == {}
+    payroll.clock.now_ms = ms(revived)
+    await payroll.edit()
+    payroll.live_until("03-01")
+    assert (payroll.payments, payroll.outstanding()) == (paid, {})
+
+
+async def test_a_pause_does_not_hide_a_payday_that_an_edit_has_placed_in_lost_history():
+    payroll = await Payroll.declared(PREVIOUS, since="02-01")
+    payroll.restore_at(payroll.back_up(), "02-24 12:00")
+    payroll.live_until("02-24 13:00")
+    await payroll.change("disable")
+    await payroll.edit(**closed("02-25"))
+    await payroll.edit(**closed())
+    payroll.live_until("02-26")
+    await payroll.change("enable")
+    payroll.live_until("03-01")
+    assert (payroll.payments, payroll.outstanding()) == ([], {"02-25": "restored"})
