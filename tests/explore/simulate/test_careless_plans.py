@@ -71,6 +71,12 @@ def test_each_of_two_starts_makes_its_first_day_outstanding():
     assert counts["omitted periods: outstanding"] == 2
 
 
+def test_a_day_that_regained_its_occurrence_is_only_named_when_a_later_start_leaves_it_out():
+    edits = {"hour": 17, "start_in_hours": 60}, {"hour": 17}, {"start_in_hours": 60}
+    counts = counts_of(daily(*((-8, "edit", each) for each in edits), hour=5))
+    assert counts["omitted periods: outstanding"] == 1
+
+
 @pytest.mark.parametrize("rename", [{}, {"rename": ["load", "pruned"]}])
 def test_a_pruned_chain_that_returns_with_an_earlier_time_leaves_its_day_outstanding(rename):
     plan = daily((7, "prune"), (7, "edit", {"hour": 5} | rename), traits=["has_load"])
@@ -89,6 +95,14 @@ def test_a_new_name_does_not_hide_a_month_that_a_daily_period_leaves_out():
     define = (0, "define", {"rhythm": "month", "day": 28, "hour": 9, "zone": "UTC"}, "day", shape)
     plan = careless_plan([define, (1, "edit", {"day": 5, "version": 2, "rename": ["payment", "pruned"]})])
     assert counts_of(plan)["omitted periods: named in a warning"] == 1
+
+
+@pytest.mark.parametrize(("is_test", "outstanding"), [(False, 0), (True, 1)])
+def test_a_trigger_replaces_the_monthly_occurrence_of_its_week_in_the_next_month(is_test, outstanding):
+    shape = {key: key == "is_required" for key in SHAPE_ODDS}
+    define = (0, "define", {"rhythm": "month", "day": 2, "hour": 9, "zone": "UTC"}, "week", shape)
+    counts = counts_of(careless_plan([define, (9 * 24, "trigger", "payment", is_test)]))  # on 30 September
+    assert (counts["trigger: accepted"], counts["due periods: outstanding"]) == (1, outstanding)
 
 
 def test_a_replaced_occurrence_stays_settled_when_it_moves_without_once():

@@ -74,6 +74,11 @@ class Due:
     def includes(self, day):
         return period_of(self.per, day) == period_of(self.per, self.local.date())
 
+    def shares_week_with(self, launch):
+        """Under `per = "week"`, a manual run replaces a monthly occurrence of its week, even in another month."""
+        is_weekly = self.per == "month" and launch.is_manual and launch.per == "week"
+        return is_weekly and period_of("week", launch.day) == period_of("week", self.local.date())
+
 
 class Item(NamedTuple):
     """A run or a skipped range, as the operator sees it in a list."""
@@ -221,8 +226,12 @@ class Bank:
 
     def _withdraw_other_periods(self, account, terms):
         for due in self._dues:
-            if due.account == account and due.is_omitted and due.local > self._now() and due.per != terms.unit:
-                due.is_promised = False  # the work has other periods now
+            if due.account != account or not due.is_omitted or due.local <= self._now():
+                continue
+            coming = terms.timetable.between(self._now(), due.local + timedelta(days=31))
+            # The work has other periods now, or this one has an occurrence again, which is a due of its own.
+            if due.per != terms.unit or any(due.includes(each.date()) for each in coming):
+                due.is_promised = False
 
     def deleted(self, account, waiting):
         """Record a deletion. A time that an edit omitted is no longer due, unless the account returns before it.
@@ -332,7 +341,8 @@ class Bank:
 
     def _is_paid(self, due):
         payments = (each for each in self._launches if each.has_succeeded and not each.is_test)
-        return any(each.account == due.account and due.includes(each.day) for each in payments)
+        own = (each for each in payments if each.account == due.account)
+        return any(due.includes(each.day) or due.shares_week_with(each) for each in own)
 
     def _is_excused(self, due):
         """An edit may have given an omitted period another occurrence, which a pause then stopped."""
