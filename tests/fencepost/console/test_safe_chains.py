@@ -1,15 +1,18 @@
 """A truthful answer about one schedule does not repeat or drop the work of another in its chain."""
 
 import re
+from functools import partial
 
 import pytest
 
 from fencepost.runner.checkpoint.tables import queries
 from tests.fencepost.console.test_bulk_actions import hidden_fields
 from tests.fencepost.console.test_incident_overview import section
+from tests.fencepost.console.test_job_pages import browser_sign_in
 from tests.fencepost.console.test_rerun_preview import confirm, renew, serve, words
 from tests.fencepost.console.test_review import form_of, send
 from tests.fencepost.console.test_safe_answers import REGION, press, site_with, stop, waiting
+from tests.support.browser import browser, page
 from tests.support.required import DAY_MS, schedule
 
 ABOUT_PAYOUT = "none of demo/payout was done"
@@ -209,3 +212,68 @@ async def test_an_override_for_another_group_does_not_include_work_that_a_manual
         await site.sign_in()
         await run_again(site, "rerun-all")
     assert waiting(work) == {refund}
+
+
+async def open_page(site, route, run_id):
+    """Open a route's page for a run, and return the function that submits it with every box ticked."""
+    if route == "question":
+        text = await site.get("review")
+        fields = form_of(text) | true_boxes(labels(text), is_paid=False) | {f"answer.{run_id}": "not_done"}
+        return lambda: send(site, fields)
+    if route == "rerun":
+        dialog = await site.get(f"act/rerun?run_id={run_id}")
+        return lambda: submit(site, dialog, is_paid=False)
+    dialog = await preview_all(site)
+    return lambda: confirm(site, dialog, typed_count=hidden_fields(dialog)["total"])
+
+
+@pytest.mark.parametrize("route", ROUTES)
+@pytest.mark.parametrize("has_upstream", [False, True])
+async def test_an_open_page_does_not_rerun_a_manual_run_after_an_occurrence_has_paid(route, has_upstream):
+    work = await (load_and_payout() if has_upstream else site_with(schedule(idempotent=False)))
+    manual = stop(work, work.launch(await trigger_payout(work)))
+    async with serve(work) as site:
+        await site.sign_in()
+        send_stale_page = await open_page(site, route, manual)
+        work.due(1, "load" if has_upstream else "payout")
+        assert launches(work).count("payout") == 1
+        await send_stale_page()
+        assert launches(work) == []
+        await run_again(site, route, manual)  # with the caution, a person can decide that it is other work
+    assert launches(work) == ["payout"]
+
+
+@pytest.mark.parametrize("route", [*ROUTES, "backfill"])
+async def test_an_open_page_does_not_start_a_dependant_that_was_paid_by_hand_meanwhile(route):
+    work = await load_and_payout()
+    async with serve(work) as site:
+        await site.sign_in()
+        if route == "backfill":
+            work.skip(1, 1, name="load")
+            span = f"from={work.at(1)}&to={work.at(1)}&include_skipped=true"
+            send_stale_page = partial(confirm, site, await site.get(f"act/backfill?schedule=demo/load&{span}"))
+        else:
+            send_stale_page = await open_page(site, route, stop(work, work.launch(work.due(1, "load"))))
+        work.succeed(await trigger_payout(work))
+        await send_stale_page()
+    assert launches(work) == []
+
+
+@pytest.mark.host
+@pytest.mark.timeout(240)
+async def test_enter_in_a_field_does_not_send_a_rerun_without_its_tick():
+    work = await load_and_payout()
+    load = stop(work, work.launch(work.due(1, "load")))
+    work.succeed(await trigger_payout(work))
+    async with serve(work) as site, browser() as chromium, page(chromium, site.url) as window:
+        await browser_sign_in(window, site.url)
+        await window.goto(f"{site.url.rstrip('/')}/runs/{load}")
+        await window.click("[hx-get*='act/rerun?']")
+        await window.fill("#question [name=because]", "the load did nothing")
+        await window.press("#question [name=because]", "Enter")
+        await window.wait_for_selector("#question [name='starts.demo/payout']:focus")
+        assert waiting(work) == set()
+        await window.check("#question [name='starts.demo/payout']")
+        await window.press("#question [name=because]", "Enter")
+        await window.wait_for_selector("#question .outcome")
+    assert waiting(work) == {load}
