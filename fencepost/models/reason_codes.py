@@ -68,6 +68,10 @@ _HISTORY: Final = {
         "A manual run of its upstream {result} (run {run_id}); if this work needs that run, wait until it has succeeded.",
         may_have_run=False,
     ),
+    "upstream_unfinished": Code(
+        "The work is a manual run, and the success of an unfinished upstream run will start its schedule.",
+        "An upstream run {result} (run {run_id}), and its success starts this schedule; that may do this work.",
+    ),
     "stands_in": Code(
         "The work is a manual run, and its schedule has a calendar, an upstream or a later manual run.",
         "It is a manual run, so another run of its schedule may be for the same work; if so, run only one of them.",

@@ -78,6 +78,7 @@ class Evidence(Struct, frozen=True, kw_only=True):
         has_more_dependants: the search for those stopped early.
         may_stand_in: it is a manual run, and another run of its schedule may be advised for the same work.
         upstream_run: an unsuccessful or unfinished manual run, on which the resolution of its upstream may rest.
+        awaited_run: it is a manual run, and the success of this unfinished upstream run starts its schedule.
     """
 
     other_runs: Sequence[OtherRun] = ()
@@ -96,6 +97,7 @@ class Evidence(Struct, frozen=True, kw_only=True):
     has_more_dependants: bool = False
     may_stand_in: bool = False
     upstream_run: RunSummary | None = None
+    awaited_run: RunSummary | None = None
 
 
 class CautionReasons(Struct, frozen=True):
@@ -125,7 +127,8 @@ def decide(evidence: Evidence) -> CautionReasons:
     return CautionReasons.of(
         [
             *_other_runs(evidence),
-            *_upstream_run(evidence.upstream_run),
+            *_upstream_run("upstream_manual_run", "manual", evidence.upstream_run),
+            *_upstream_run("upstream_unfinished", "scheduled", evidence.awaited_run),
             *_history(evidence),
             *_own_attempts(evidence),
             *_edits(evidence.edits),
@@ -176,9 +179,9 @@ def _name_run(other: _OtherRun) -> ReasonForm:
     )
 
 
-def _upstream_run(manual: RunSummary | None) -> Iterator[ReasonForm]:
-    if manual is not None:
-        yield replace(_name_run(_OtherRun("manual", manual, ())), code="upstream_manual_run")
+def _upstream_run(code: str, kind: OtherRunKind, upstream: RunSummary | None) -> Iterator[ReasonForm]:
+    if upstream is not None:
+        yield replace(_name_run(_OtherRun(kind, upstream, ())), code=code)
 
 
 def _count_runs(others: Sequence[_OtherRun]) -> ReasonForm:

@@ -18,6 +18,7 @@ from fencepost.runner.checkpoint.apply.marks import is_settled
 from fencepost.runner.checkpoint.apply.new_runs.new_run import repeat_policy
 from fencepost.runner.checkpoint.apply.retry_lists import was_list_shortened
 from fencepost.runner.checkpoint.apply.write_run import effective_idempotent
+from fencepost.runner.checkpoint.ops import VERSION
 from fencepost.runner.checkpoint.records import Attempt, Head, Run, Schedule
 from fencepost.runner.checkpoint.states.occurrence import RESTORED, coverage_of
 from fencepost.runner.checkpoint.states.repeats import may_have_had_effect
@@ -33,8 +34,9 @@ from fencepost.runner.management.advice.caution import CautionReasons, Evidence,
 from fencepost.runner.management.advice.early_occurrences import earlier_time_ms
 from fencepost.runner.management.advice.edit_history import edits_since, removal_ms
 from fencepost.runner.management.advice.same_work import find_same_work
+from fencepost.runner.management.advice.waiting_occurrences import find_awaited_run
 from fencepost.runner.management.forms import lost_work
-from fencepost.runner.schedule_spec import Manual
+from fencepost.runner.schedule_spec import After, Manual
 
 MAX_DEPENDANTS: Final = 64
 """How many schedules down a chain are searched."""
@@ -299,7 +301,12 @@ def _evidence_for_manual_run(db: sqlite3.Connection, head: Head, schedule: Sched
     # Of two manual runs, the earlier one finds the later, and one caution is enough.
     has_later_run = any(each.run_id != run.run_id for each in nearby_runs.manual(db, run.schedule_id, run.created_ms))
     may_stand_in = has_later_run or not isinstance(schedule.spec.trigger, Manual)
-    return replace(evidence, other_runs=other_runs, is_pruned=has_lost_runs, may_stand_in=may_stand_in)
+    evidence = replace(evidence, other_runs=other_runs, is_pruned=has_lost_runs, may_stand_in=may_stand_in)
+    if not isinstance(schedule.spec.trigger, After):
+        return evidence
+    # An occurrence that waits for its upstream has no run yet, so `other_runs` cannot name it.
+    awaited = find_awaited_run(Commit.read_only(db, head.now_ms, VERSION), schedule)
+    return evidence if awaited is None else replace(evidence, awaited_run=_summarize(awaited))
 
 
 def _find_earlier_successes(db: sqlite3.Connection, run: Run, before_ms: int) -> list[OtherRun]:

@@ -56,6 +56,17 @@ def find_waiting(
     )
 
 
+def find_awaited_run(commit: Commit, dependant: Schedule) -> Run | None:
+    """Return one unfinished run whose success starts a dependant. Unlike `find_waiting`, this stops at the first."""
+    db, links = commit.tables, [dependant]
+    while (upstream := coverage.upstream_of(db, links[0])) is not None:
+        for run in queries.runs_by_id(db, queries.newest_open_scheduled_ids(db, upstream.schedule_id, MAX_EXAMINED)):
+            if _may_still_succeed(commit, run) and _starts_each(commit, run, links):
+                return run
+        links.insert(0, upstream)
+    return None
+
+
 def resolve_waiting_command(dependant: Schedule, waiting: AwaitingUpstreamForm) -> str:
     """Return the command that keeps the latest of the waiting occurrences from starting."""
     span = f"--from {waiting.latest} --to {waiting.latest}"
