@@ -5960,7 +5960,8 @@ components:
         other:
           description: the schedule that this one replaces or may copy; for `repeated_period` and `more_runs`, its
             upstream; for `redefined`, the one whose unfinished run it stops waiting for; for `frozen_upstream`,
-            the one whose due occurrences it leaves out.
+            the one whose due occurrences it leaves out; for a dependant's gap, a new upstream that replaces its
+            former one.
           type:
           - string
           - 'null'

@@ -295,7 +295,7 @@ class Caution(Struct, frozen=True, omit_defaults=True):
             `omitted_copy`, `more_runs`, `skipped_date`, `shifted_period` or `omitted_period`. Later releases may add kinds.
         other: the schedule that this one replaces or may copy; for `repeated_period` and `more_runs`, its upstream;
             for `redefined`, the one whose unfinished run it stops waiting for; for `frozen_upstream`, the one whose due
-            occurrences it leaves out.
+            occurrences it leaves out; for a dependant's gap, a new upstream that replaces its former one.
         restraint: what limits `other`: `paused`, `held`, `max_runs` or `unfinished_run`.
         set: the set whose schedule is overwritten.
         old_time: the occurrence of the old trigger that is repeated or dropped.

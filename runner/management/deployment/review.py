@@ -44,7 +44,12 @@ from fencepost.runner.management.deployment.checks import (
     times,
     upstreams,
 )
-from fencepost.runner.management.deployment.checks.retiming import Retiming, check_retiming, read_retiming
+from fencepost.runner.management.deployment.checks.retiming import (
+    Retiming,
+    check_retiming,
+    read_retiming,
+    with_end_of_pause,
+)
 from fencepost.runner.management.deployment.context import ApplyRequest, Context, State
 from fencepost.runner.management.deployment.findings import Code, Finding
 from fencepost.runner.management.deployment.large_pruning import PruningSearch, begin_search
@@ -156,7 +161,13 @@ def review_apply(request: ApplyRequest, op: Apply) -> ReviewSteps[Report | OpRes
             yield None
     if not request.is_retry:
         yield from _check_once_edits(report)
+    report.findings.sort(key=_is_gap_after_upstream)
     return report
+
+
+def _is_gap_after_upstream(finding: Finding) -> bool:
+    """Such a gap is printed last, because the manual run that makes up for it outdates the upstream's backfill."""
+    return finding.code is Code.SKIPPED_PERIOD and finding.caution is not None and finding.caution.other is not None
 
 
 def _select(checks: Sequence[Check[T]], request: ApplyRequest) -> list[T]:
@@ -353,7 +364,8 @@ def _check_definition(report: Report, spec: ScheduleSpec, retimed: _Retimed | No
         # A credential that is limited to some targets may not read the others.
         with_values = context.request.principal.targets is None
         findings, served = check_retiming(retimed.retiming, context.commit.head, with_values=with_values)
-        report.add(findings)
+        report.add(with_end_of_pause(each, retimed.retiming.new) for each in findings)
         report.served += served
         report.add(dependant_frequency.check_frequency(context, retimed.retiming, retimed.payments))
-        report.add(moved_runs.check_moved_run(context, retimed.retiming, retimed.moved_run_ms))
+        moved = moved_runs.check_moved_run(context, retimed.retiming, retimed.moved_run_ms)
+        report.add(with_end_of_pause(each, retimed.retiming.new) for each in moved)

@@ -279,7 +279,8 @@ def _word_gap(caution: Caution, offer: Offer | None) -> _Wording:
         action = ActionForm(verb="trigger", schedule=caution.schedule)
     else:
         action = _backfill(caution, force=bool(caution.needs_force))
-    after = advise_action(action, "to make up for it", offer)
+    purpose = "to make up for it" if caution.other is None else f"to make up for it once {caution.other} has done so"
+    after = advise_action(action, purpose, offer)
     if action.verb == "trigger":
         after += (
             ", and then trigger any schedule that runs after it."

@@ -23,6 +23,7 @@ from fencepost.runner.checkpoint.states.once import PeriodRecord
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.local_dates import Dates, period_dates
 from fencepost.runner.management.deployment.checks.once_edits import Former, OnceEdit
+from fencepost.runner.management.deployment.checks.retiming import with_end_of_pause
 from fencepost.runner.management.deployment.findings import Code, Finding
 from fencepost.runner.management.forms.due_times import without_skips
 from fencepost.runner.planning.moves import upcoming
@@ -183,7 +184,7 @@ def check_freed_period(edit: OnceEdit, reported: Sequence[Finding]) -> Iterator[
         skipped=(spec.qualified_name,) if is_surplus else UNSET,
         last_skipped=format_timestamp(following.at_ms) if is_surplus else UNSET,
     )
-    yield Finding.to_record(schedule_ops.Finding(caution, until_ms=until_ms))
+    yield with_end_of_pause(Finding.to_record(schedule_ops.Finding(caution, until_ms=until_ms)), new)
 
 
 def _freed_holder(edit: OnceEdit, former: Former, old_once: Once, at_ms: int) -> PeriodRecord | None:

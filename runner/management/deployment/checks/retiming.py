@@ -3,7 +3,7 @@
 import dataclasses
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from typing import NamedTuple
+from typing import Literal, NamedTuple, TypeAlias
 
 from msgspec import UNSET
 from msgspec.structs import replace
@@ -24,6 +24,8 @@ from fencepost.runner.calendar.retiming import (
 )
 from fencepost.runner.calendar.searches import next_run
 from fencepost.runner.calendar.served_periods import find_served_periods, surplus_times
+from fencepost.runner.calendar.shifting import moved_ms
+from fencepost.runner.calendar.timestamps import parse_utc_ms
 from fencepost.runner.checkpoint.apply.deployment.plan import Deployment
 from fencepost.runner.checkpoint.apply.new_runs.first_watermark import new_past_times, planning_start
 from fencepost.runner.checkpoint.apply.outstanding import has_required_dependant
@@ -59,6 +61,8 @@ from fencepost.runner.schedule_spec import (
     ServedPeriod,
 )
 
+_UpstreamChange: TypeAlias = Literal["renamed", "replaced"]
+
 
 @dataclass(frozen=True, slots=True)
 class Retiming:
@@ -73,6 +77,7 @@ class Retiming:
         is_only_delayed: its times stay, but it has a later `start`.
         offsets_s: the UTC offsets of the last occurrence on record and of the last before an earlier edit, by time.
         root: the stored schedule that has the old calendar, if it has had `shift`.
+        upstream_change: for a dependant whose `after` changes only because of that, what happens to its upstream.
     """
 
     spec: ScheduleSpec
@@ -87,6 +92,7 @@ class Retiming:
     is_only_delayed: bool = False
     offsets_s: Mapping[int, int | None] = dataclasses.field(default_factory=dict)
     root: Schedule | None = None
+    upstream_change: _UpstreamChange | None = None
 
     def scheduled_now_ms(self, head: Head) -> int:
         """Return the time that the calendars are compared at. It includes what `shift` has run ahead of its date."""
@@ -141,8 +147,31 @@ def read_retiming(
     offsets_s = {at_ms: offset_of_occurrence_s(commit.tables, row, at_ms) for at_ms in known_ms}
     shifted = None if root.moves is None else root
     return Retiming(
-        spec, row, old, new, last, overdue_ms, is_required, guarded, is_critical, is_only_delayed, offsets_s, shifted
+        spec,
+        row,
+        old,
+        new,
+        last,
+        overdue_ms,
+        is_required,
+        guarded,
+        is_critical,
+        is_only_delayed,
+        offsets_s,
+        shifted,
+        _upstream_change(spec, plan),
     )
+
+
+def _upstream_change(spec: ScheduleSpec, plan: Deployment) -> _UpstreamChange | None:
+    row = plan.live_row(spec)
+    if row is None or not isinstance(spec.trigger, After):
+        return None
+    name = (spec.namespace, spec.trigger.schedule)
+    former = plan.replaced.get(name) or plan.rows.get(name)
+    if former is None or former.spec.full_name == name or row.spec.trigger != After(former.spec.name):
+        return None
+    return "replaced" if name in plan.replaced else "renamed"
 
 
 def _has_periods(old: Timing, new: Timing) -> bool:
@@ -186,12 +215,34 @@ def check_retiming(retiming: Retiming, head: Head, *, with_values: bool) -> Reti
         with_values: the caller may read the arguments of earlier targets.
     """
     review = _review_commit_times(retiming, head)
+    if retiming.upstream_change is not None:
+        return review._replace(findings=tuple(_beyond_upstream(retiming, review.findings)))
     findings = [*review.findings, *_check_manual_runs(retiming, head)]
     if retiming.guarded is not None:
         current = (each for each in findings if each.recorded is None or each.recorded.holds_at(head.now_ms))
         for caution in [each.caution for each in current if each.caution]:
             findings += check_other_work(caution, retiming.guarded, with_values=with_values)
     return review._replace(findings=tuple(findings))
+
+
+def _beyond_upstream(retiming: Retiming, findings: Sequence[Finding]) -> Iterator[Finding]:
+    """Yield what the findings about a dependant's upstream do not cover. Advice for both would run the work twice.
+
+    A repeat is left to the upstream, because only its check knows whether `once` prevents it.
+    """
+    if retiming.upstream_change == "renamed":
+        return
+    assert isinstance(retiming.spec.trigger, After)
+    upstream = f"{retiming.spec.namespace}/{retiming.spec.trigger.schedule}"
+    # The backfill of a new schedule starts no dependant for the time before it replaced the old one.
+    for finding in findings:
+        if finding.caution is not None and finding.code is not Code.REPEATED_PERIOD:
+            yield _with_caution(finding, replace(finding.caution, other=upstream))
+
+
+def _with_caution(finding: Finding, caution: Caution) -> Finding:
+    recorded = finding.recorded and replace(finding.recorded, caution=caution)
+    return dataclasses.replace(finding, caution=caution, recorded=recorded)
 
 
 def _review_commit_times(retiming: Retiming, head: Head) -> RetimingReview:
@@ -459,6 +510,21 @@ def caution_of(spec: ScheduleSpec, found: Repeat | Gap) -> Caution:
         last_missed=format_timestamp(found.missed_ms[-1]) if found.missed_ms else None,
         needs_force=bool(found.missed_ms) and not found.is_certain,
     )
+
+
+def with_end_of_pause(finding: Finding, new: Timing) -> Finding:
+    """End the pause that leaves out a dependant's repeat before its next run, which `shift` can bring forward."""
+    caution = finding.caution
+    if caution is None or caution.kind != Code.REPEATED_PERIOD or caution.other is None:
+        return finding
+    start_ms = parse_utc_ms(caution.start or "")
+    if start_ms is None or caution.start == caution.new_time:
+        return finding  # no pause is advised
+    due_ms = moved_ms(new, start_ms)
+    if due_ms is None or due_ms >= start_ms:
+        return finding
+    # A `start` equal to `new_time` would mean that no pause is advised.
+    return _with_caution(finding, replace(caution, start=format_timestamp(due_ms - 1_000)))
 
 
 def _kind_of_gap(gap: Gap) -> Code:

@@ -1,0 +1,99 @@
+"""Retimes a payroll and its payslips, follows the printed advice, and counts the months for which each task ran."""
+
+import re
+from datetime import UTC, datetime
+
+import pytest
+
+import fencepost
+from tests.support.deployments import toml_file
+from tests.support.once_shop import OnceShop
+
+MONTHLY = {"id": "payroll", "per": "month"}
+ON_BUSINESS_DAYS = {"exclude": ["sat,sun"], "shift": {"to": "previous"}}
+
+
+class Office(OnceShop):
+    """Starts on 1 January 2027. 20 February is a Saturday."""
+
+    def __init__(self, folder):
+        self.file, self.done = folder / "payroll.toml", {"pay": [], "report": []}
+        for name in self.done:
+            self._register(name)
+        self.client = fencepost.testing.Client(now=datetime(2027, 1, 1, tzinfo=UTC))
+
+    def _register(self, name):
+        @fencepost.task(name, idempotent=False)
+        def work(run: fencepost.Run):
+            self.done[name].append(run.local_time.month)
+
+    def deploy(self, *entries, options=""):
+        self.file.write_text(toml_file(entries))
+        return self.cli(f"apply -f {self.file} --set hr --prune --yes {options}")
+
+    def live_until(self, month, day):
+        self.client.advance(datetime(2027, month, day, tzinfo=UTC) - self.client.now)
+
+
+def entry(name, task, **keys):
+    return {"namespace": "hr", "name": name, "call": {"task": task}, "required": True, "idempotent": False, **keys}
+
+
+def payroll(name, day, **keys):
+    return entry(name, "pay", cron=f"0 9 {day} * *", **ON_BUSINESS_DAYS, **keys)
+
+
+def payslips(after, **keys):
+    return entry("payslips", "report", after=after, **keys)
+
+
+@pytest.fixture
+def office(tmp_path, monkeypatch):
+    monkeypatch.setattr("fencepost.worker.task._tasks", {})
+    monkeypatch.setattr("fencepost.worker.task_policy._policies", {})
+    return Office(tmp_path)
+
+
+@pytest.mark.parametrize("rename", [{"renamed_from": "payroll"}, {}], ids=["renamed", "pruned"])
+def test_strict_accepts_a_later_day_and_a_new_name_once_the_month_is_paid(office, rename):
+    office.deploy(payroll("payroll", 5, once=MONTHLY), payslips("payroll"))
+    office.live_until(1, 10)
+    printed = office.deploy(payroll("wages", 20, once=MONTHLY, **rename), payslips("wages"), options="--strict")
+    assert "warning" not in printed
+    office.live_until(3, 31)
+    assert (office.done, office.outstanding()) == ({"pay": [1, 2, 3], "report": [1, 2, 3]}, [])
+
+
+@pytest.mark.parametrize("once", [{"once": MONTHLY}, {}], ids=["once", "plain"])
+@pytest.mark.parametrize("rename", [{"renamed_from": "payroll"}, {}], ids=["renamed", "pruned"])
+def test_the_advice_for_a_day_that_has_passed_runs_the_chain_once(office, rename, once):
+    office.deploy(payroll("payroll", 20, **once), payslips("payroll"))
+    office.live_until(2, 10)
+    printed = office.deploy(payslips("wages"), payroll("wages", 1, **once, **rename))
+    # Only a renamed schedule's backfill starts the dependant.
+    assert office.paste(printed) == (["backfill"] if rename else ["backfill", "trigger"])
+    office.live_until(3, 31)
+    assert (office.done, office.outstanding()) == ({"pay": [1, 2, 3], "report": [1, 2, 3]}, [])
+
+
+def test_without_once_the_start_that_is_advised_for_the_upstream_serves_the_chain(office):
+    office.deploy(payroll("payroll", 5), payslips("payroll"))
+    office.live_until(1, 10)
+    printed = office.deploy(payroll("wages", 20, renamed_from="payroll"), payslips("wages"))
+    assert printed.count("will skip") == printed.count("hr/wages, hr/payslips will skip") == 1
+    (start,) = re.findall(r'start = "(\S+)"', printed)
+    office.deploy(payroll("wages", 20, renamed_from="payroll", start=start), payslips("wages"), options="--strict")
+    office.live_until(3, 31)
+    assert (office.done, office.outstanding()) == ({"pay": [1, 2, 3], "report": [1, 2, 3]}, [])
+
+
+@pytest.mark.parametrize("once", [{}, {"once": {"id": "payslips", "per": "month"}}], ids=["plain", "once_removed"])
+def test_the_pause_that_is_advised_for_a_dependant_ends_before_a_shifted_payday(office, once):
+    wages = payroll("wages", 20, once=MONTHLY)
+    office.deploy(wages, entry("payslips", "report", cron="0 9 5 * *", **once))
+    office.live_until(1, 10)
+    if once:
+        office.deploy(wages, payslips("wages", **once), options="--strict")
+    assert office.paste(office.deploy(wages, payslips("wages"))) == ["disable"]
+    office.live_until(3, 31)
+    assert office.done == {"pay": [1, 2, 3], "report": [1, 2, 3]}
