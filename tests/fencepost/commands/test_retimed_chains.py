@@ -97,3 +97,24 @@ def test_the_pause_that_is_advised_for_a_dependant_ends_before_a_shifted_payday(
     assert office.paste(office.deploy(wages, payslips("wages"))) == ["disable"]
     office.live_until(3, 31)
     assert office.done == {"pay": [1, 2, 3], "report": [1, 2, 3]}
+
+
+def test_a_late_trigger_of_a_replacement_leaves_its_dependant_outstanding(office):
+    office.deploy(payroll("payroll", 20, once=MONTHLY), payslips("payroll"))
+    office.live_until(2, 10)
+    office.deploy(payroll("wages", 1, once=MONTHLY), payslips("wages"))
+    assert "prints the backfill of each dependant" in office.cli("trigger hr/wages")
+    office.live_until(2, 11)
+    assert office.outstanding() == [("payslips", "upstream_settled")]
+    assert office.paste(office.cli("runs --outstanding")) == ["backfill"]
+    office.live_until(3, 31)
+    assert (office.done, office.outstanding()) == ({"pay": [1, 2, 3], "report": [1, 2, 3]}, [])
+
+
+def test_a_late_trigger_needs_nothing_of_a_dependant_that_ran_under_its_former_trigger(office):
+    office.deploy(entry("payslips", "report", cron="0 9 5 * *"))
+    office.live_until(1, 10)
+    office.deploy(payroll("wages", 1, once=MONTHLY), payslips("wages"))
+    office.cli("trigger hr/wages")
+    office.live_until(2, 27)
+    assert (office.done, office.outstanding()) == ({"pay": [1, 2], "report": [1, 2]}, [])

@@ -16,7 +16,6 @@ from fencepost.runner.checkpoint.apply.new_runs.inherited_skips import all_copie
 from fencepost.runner.checkpoint.apply.new_runs.materialise import insert_skip
 from fencepost.runner.checkpoint.apply.once.local_days import day_at, day_of_run
 from fencepost.runner.checkpoint.records import Run, RunState, Schedule, SkipRange
-from fencepost.runner.checkpoint.states.dependency import Upstream, is_followed
 from fencepost.runner.checkpoint.states.occurrence import NOT_SUCCEEDED
 from fencepost.runner.checkpoint.states.once import stamp_of
 from fencepost.runner.checkpoint.states.outstanding import is_outstanding
@@ -60,9 +59,9 @@ def _wait_again(commit: Commit, run: Run, at_ms: int) -> None:
 
 
 def _follow(commit: Commit, upstream: Schedule, settled: _Settled) -> None:
-    success = Upstream(run_id="", at_ms=settled.at_ms, succeeded=True)
+    """Unlike a success, this reaches the times before a dependant's trigger was edited. It starts nothing."""
     for dependant in commit.cache.load_schedules(commit.cache.dependants(*upstream.spec.full_name)):
-        if dependant.spec.shadow or not is_followed(dependant, success, commit.version):
+        if dependant.spec.shadow or dependant.reached_max_runs:
             continue
         record = queries.run_or_skip_at(commit.tables, dependant.schedule_id, settled.at_ms)
         if record is None or _waits_alone(record):
