@@ -21,6 +21,7 @@ from fencepost.runner.checkpoint.apply.write_run import effective_idempotent
 from fencepost.runner.checkpoint.ops import VERSION
 from fencepost.runner.checkpoint.records import Attempt, Head, Run, Schedule
 from fencepost.runner.checkpoint.states.occurrence import RESTORED, coverage_of
+from fencepost.runner.checkpoint.states.once import stamp_of
 from fencepost.runner.checkpoint.states.repeats import may_have_had_effect
 from fencepost.runner.checkpoint.states.resolution import is_done, resolution_of
 from fencepost.runner.checkpoint.states.run import TERMINAL
@@ -29,6 +30,7 @@ from fencepost.runner.checkpoint.tables.deliveries import may_have_been_delivere
 from fencepost.runner.checkpoint.tables.nearby_runs import MAX_NEARBY, MAX_SUMMARIES, RunSummary
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import MAX_TIMESTAMP_MS, format_timestamp
+from fencepost.runner.local_dates import Dates, local_date
 from fencepost.runner.management.advice import caution
 from fencepost.runner.management.advice.caution import CautionReasons, Evidence, OtherRun
 from fencepost.runner.management.advice.early_occurrences import earlier_time_ms
@@ -36,6 +38,7 @@ from fencepost.runner.management.advice.edit_history import edits_since, removal
 from fencepost.runner.management.advice.same_work import find_same_work
 from fencepost.runner.management.advice.waiting_occurrences import find_awaited_run
 from fencepost.runner.management.forms import lost_work
+from fencepost.runner.owner.local_times import occurrence_offset_s
 from fencepost.runner.schedule_spec import After, Manual
 
 MAX_DEPENDANTS: Final = 64
@@ -236,7 +239,7 @@ def _evidence_for_period(
     return replace(
         evidence,
         other_runs=[
-            *_find_manual_runs(db, schedule.schedule_id, since_ms),
+            *_find_stand_ins(db, schedule, since_ms, due_ms),
             *overlaps,
             *_find_retimed(db, schedule, due_ms),
         ],
@@ -257,7 +260,7 @@ def _evidence_of_dependant(
     first_ms = earlier_time_ms(db, dependant, due_ms[0])
     return replace(
         _evidence_of_schedule(db, head, dependant, since_ms, due_ms[0]),
-        other_runs=_find_manual_runs(db, schedule_id, since_ms) + overlaps + _find_retimed(db, dependant, due_ms),
+        other_runs=_find_stand_ins(db, dependant, since_ms, due_ms) + overlaps + _find_retimed(db, dependant, due_ms),
         removed_ms=removal_ms(db, dependant, first_ms, due_ms[1]),
         edits=edits_since(db, dependant, first_ms, head.now_ms),
     )
@@ -354,6 +357,32 @@ def _period_start_ms(db: sqlite3.Connection, schedule: Schedule, at_ms: int) -> 
 def _find_manual_runs(db: sqlite3.Connection, schedule_id: str, since_ms: int, besides: str = "") -> list[OtherRun]:
     other_runs = _other_runs_among(db, "manual", nearby_runs.manual(db, schedule_id, since_ms))
     return [each for each in other_runs if each.run is None or each.run.run_id != besides]
+
+
+def _find_stand_ins(db: sqlite3.Connection, schedule: Schedule, since_ms: int, due_ms: Span) -> list[OtherRun]:
+    """Return the manual runs that may have done the work of these occurrences."""
+    other_runs = _find_manual_runs(db, schedule.schedule_id, since_ms)
+    if not (other_runs and schedule.spec.once):
+        return other_runs
+    first_s, last_s = (occurrence_offset_s(db, schedule, at_ms) for at_ms in due_ms)
+    if first_s is None or last_s is None:
+        return other_runs
+    first, last = local_date(due_ms[0], first_s), local_date(due_ms[1], last_s)
+    periods = (None if each.run is None else _own_period(db, schedule, each.run) for each in other_runs)
+    return [
+        other
+        for other, period in zip(other_runs, periods, strict=True)
+        if period is None or (period.first <= last and first <= period.last)
+    ]
+
+
+def _own_period(db: sqlite3.Connection, schedule: Schedule, manual: RunSummary) -> Dates | None:
+    """Return the period whose work a manual run did under the current `once`. A forced one may have done any."""
+    run = queries.run(db, manual.run_id)
+    stamp = None if run is None else stamp_of(run)
+    if stamp is None or stamp.role != "launched" or stamp.force is not None:
+        return None
+    return stamp.period if stamp.created_under == stamp.once == schedule.spec.once else None
 
 
 def _find_retimed(db: sqlite3.Connection, schedule: Schedule, due_ms: Span) -> list[OtherRun]:

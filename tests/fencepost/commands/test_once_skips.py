@@ -390,3 +390,19 @@ def test_a_skip_explains_why_a_holder_with_the_same_arguments_does_not_settle_it
     assert shop.paid_until(0) == [0]
     assert "which has succeeded, but predates this `once`." in shop.cli(OUTSTANDING)
     assert "predates" not in after_test_run().cli(OUTSTANDING)
+
+
+@pytest.mark.parametrize(("flags", "is_named"), [("", False), ("--force --because correction", True)])
+def test_the_manual_run_of_another_period_is_a_caution_only_if_it_was_forced(flags, is_named):
+    shop = OnceShop()
+    shop.cli("disable shop/pay")
+    shop.go_to(0, 12)
+    shop.cli("enable shop/pay")
+    shop.cli("trigger shop/pay")
+    if flags:
+        shop.go_to(0, 13)
+        shop.cli(f"trigger shop/pay {flags}")
+    shop.go_to(0, 14)
+    shop.failing.add("pay")
+    assert set(shop.paid_until(1)) == {0}
+    assert ("manual run succeeded" in shop.cli(OUTSTANDING)) == is_named
