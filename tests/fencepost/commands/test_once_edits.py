@@ -339,6 +339,16 @@ def test_a_replaced_occurrence_that_moves_to_a_later_time_stays_done(bank, is_re
     assert (bank.run_until("01-03T20:00"), outstanding(bank)) == (days(1, 2, 3), [])
 
 
+@pytest.mark.parametrize("cron", [EARLY, LATE])
+@pytest.mark.parametrize("once", [None, {"id": "other", "per": "day"}])
+def test_a_replaced_occurrence_stays_done_if_its_schedule_is_removed_and_returns_without_that_once(bank, cron, once):
+    begin(bank, "01-02T03:00", payment(EARLY))
+    bank.paste("`fencepost trigger demo/tick`")
+    bank.cli("delete demo/tick")
+    bank.deploy(file=[payment(cron, once)])
+    assert (bank.run_until("01-03T20:00"), outstanding(bank)) == (days(1, 2, 3), [])
+
+
 def test_a_trigger_that_still_waits_when_once_is_removed_replaces_its_occurrence(bank):
     begin(bank, "01-02T05:59", payment(EARLY))
     bank.cli("trigger demo/tick")

@@ -4,6 +4,8 @@ from collections.abc import Iterator
 from datetime import date, timedelta
 from typing import Final
 
+from msgspec.structs import replace
+
 from fencepost.models.once import Once
 from fencepost.runner.checkpoint.apply.once import holders
 from fencepost.runner.checkpoint.records import RunState, Schedule
@@ -27,8 +29,10 @@ def replaced_after_edit(commit: Commit, stored: Schedule, spec: ScheduleSpec) ->
     once = stored.spec.once
     if once and once != spec.once:
         dates = Dates(period_dates(once.per, today - _ANY_ZONE).first, today + _ANY_ZONE)
+        # A tombstone has no target, so the definition that revives it stands in.
+        former = stored.spec if stored.deleted_ms is None else replace(spec, once=once)
         for day, work in _manual_runs(commit, stored, once, dates):
-            if work == holders.work_of_occurrence(stored.spec, day):
+            if work == holders.work_of_occurrence(former, day):
                 found.append(Replaced(once, day))
     current = (each for each in found if today - _ANY_ZONE <= each.period.last)
     return max(current, key=lambda each: each.period.last, default=None)

@@ -196,7 +196,8 @@ def _freed_holder(edit: OnceEdit, former: Former, old_once: Once, at_ms: int) ->
     if len(times_within(unbounded(new), span_of(period_dates(old_once.per, day), new)) or ()) != 1:
         return None  # the new trigger asks for several runs in that period
     is_continued = former.row == edit.row
-    work = work_of_occurrence(replace(former.row.spec, once=old_once), day)
+    spec = former.row.spec if former.row.deleted_ms is None else edit.spec  # a tombstone has no target
+    work = work_of_occurrence(replace(spec, once=old_once), day)
     for holder in edit.holding(old_once, day).holders:
         if holder.role != "launched" and holder.result != "resolved_done":
             continue
