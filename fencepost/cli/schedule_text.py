@@ -145,7 +145,8 @@ def _delivery_notes(row: DeliveryOrRange) -> Iterator[str]:
 def planned(rows: Sequence[PlannedForm]) -> Page:
     """Format upcoming occurrences, with their explanations if present. LOCAL is in the schedule's time zone."""
     columns: dict[str, list[object]] = {"AT": [row.at for row in rows], "LOCAL": [row.local for row in rows]}
-    if any(row.shifted_local for row in rows):
+    has_shift = any(row.shifted_local for row in rows)
+    if has_shift:
         columns["SHIFTED TO"] = [row.shifted_local or None for row in rows]
     explained = [row for row in rows if isinstance(row, ExplainedForm)]
     if explained:
@@ -155,7 +156,9 @@ def planned(rows: Sequence[PlannedForm]) -> Page:
     columns["RULE"] = [row.rule for row in rows]
     if explained:
         columns["BECAUSE"] = [row.because for row in explained]
-    return [Table(tuple(columns), list(zip(*columns.values(), strict=True)), empty="No upcoming occurrences.")]
+    cells = list(zip(*columns.values(), strict=True))
+    appended = ("SHIFTED TO",) if has_shift else ()
+    return [Table(tuple(columns), cells, empty="No upcoming occurrences.", appended=appended)]
 
 
 def why(rows: Sequence[WhyForm], schedule: str = "NS/NAME") -> Page:

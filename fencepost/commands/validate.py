@@ -100,10 +100,10 @@ def format_report(report: Report, *, json: bool) -> str:
             row.schedule,
             f"after {row.after}" if row.after else "manual" if row.manual else row.at,
             row.local,
-            *([row.shifted_local or None] if has_shift else []),
             row.frequency or None,
+            *([row.shifted_local or None] if has_shift else []),
         )
         for row in report.schedules
     ]
-    headings = ("SCHEDULE", "NEXT", "LOCAL", *(["SHIFTED TO"] if has_shift else []), "FREQUENCY")
+    headings = ("SCHEDULE", "NEXT", "LOCAL", "FREQUENCY", *(["SHIFTED TO"] if has_shift else []))
     return plain([Table(headings, rows, empty="valid; no schedules")])

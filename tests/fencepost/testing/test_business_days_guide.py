@@ -63,17 +63,31 @@ def test_next_prints_what_the_guide_shows():
 
 
 @pytest.mark.parametrize(
+    ("options", "released"),
+    [("", ["AT", "LOCAL", "RULE"]), ("--explain", ["AT", "LOCAL", "RUNS", "RULE", "BECAUSE"])],
+)
+@pytest.mark.usefixtures("transfers")
+def test_a_shifted_time_moves_no_released_column_in_a_pipe(options, released):
+    shop = OnceShop()
+    shop.client = fencepost.testing.Client(now=JANUARY)
+    shop.cli("fencepost apply -f payroll.toml")
+    headings = shop.cli(f"fencepost next hr/payroll --after 2027-04-01 -n 1 {options}").splitlines()[0]
+    assert re.split("  +", headings) == [*released, "SHIFTED TO"]
+
+
+@pytest.mark.parametrize(
     ("day", "times"),
     [
-        (22, "2027-04-25T09:00:00+02:00  2027-04-23T09:00:00+02:00"),
-        (24, "2027-05-25T09:00:00+02:00"),  # a new schedule does not shift April into the past
+        (22, "2027-04-25T09:00:00+02:00  once a month, on business days  2027-04-23T09:00:00+02:00"),
+        # A new schedule does not shift April into the past.
+        (24, "2027-05-25T09:00:00+02:00  once a month, on business days"),
     ],
 )
 @pytest.mark.usefixtures("transfers")
 def test_validate_prints_both_times(tmp_path, day, times):
     now_ms = int(datetime(2027, 4, day, tzinfo=UTC).timestamp()) * 1000
     report, notes = validate(load_schedule_files([tmp_path / "payroll.toml"]), now_ms)
-    assert f"{times}  once a month, on business days" in format_report(report, json=False)
+    assert format_report(report, json=False).rstrip().endswith(times)
     assert (report.warnings, notes) == ([], [])
 
 
