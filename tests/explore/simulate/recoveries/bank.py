@@ -15,6 +15,11 @@ class Work(NamedTuple):
     name: str
     day: str | None = None
 
+    @property
+    def schedule(self):
+        """The name without its customer."""
+        return self.name.partition(" ")[0]
+
     def __str__(self):
         return self.name if self.day is None else f"{self.name} of {self.day}"
 
@@ -71,6 +76,8 @@ class Bank:
     def launched(self, launch):
         if launch.work in self._withdrawn:
             self._report(f"{launch.work} was launched, although it is no longer wanted")
+        if launch.work.day is not None:
+            self.fell_due(launch.work.day)  # or a later count would owe its excused work again
         self._launches.append(launch)
         self._owed.add(launch.work)
         self._cancelled.discard(launch.work)
@@ -91,11 +98,23 @@ class Bank:
         self._owed.update(self.dependants_of(work))
 
     def night_fell(self):
-        """Unless work is required, `status` reports its failure only for a day, or until a later success."""
-        last_ends = {each.work: each.end for each in self._launches}
-        for work, end in last_ends.items():
-            if end != "killed" and work.name not in self._required and not self.is_done(work):
-                self._owed -= {each for each in (work, *self.dependants_of(work)) if each.name not in self._required}
+        """Unless work is required, `status` reports its failure only for a day."""
+        for work, end in self._last_ends().items():
+            if end != "killed":
+                self._excuse(work)
+
+    def succeeded(self, launch):
+        """Unless work is required, its schedule's next success clears its failure."""
+        for work, end in self._last_ends().items():
+            if end == "failed" and work.schedule == launch.work.schedule:
+                self._excuse(work)
+
+    def _last_ends(self):
+        return {each.work: each.end for each in self._launches}
+
+    def _excuse(self, work):
+        if work.schedule not in self._required and not self.is_done(work):
+            self._owed -= {each for each in (work, *self.dependants_of(work)) if each.name not in self._required}
 
     def unpaid_parts(self, work):
         return [part for part in range(PARTS) if not self._paid[work, part]]

@@ -81,6 +81,8 @@ class Payer:
     def _end(self, launch, how):
         if launch.end is None:
             launch.end, launch.ended_s = how, self._now_s()
+            if how == "returned":
+                self._bank.succeeded(launch)
 
 
 class Host(WorkerHost):

@@ -113,7 +113,7 @@ class RecoveryScenario(Deployment):
         def is_in_scope(work):
             if not scope:
                 return True
-            if work.name.partition(" ")[0] == scope:
+            if work.schedule == scope:
                 return bank.is_evident(work)
             return not bank.has_launched(work) and not person.declared_done.isdisjoint(bank.upstreams_of(work)[-1:])
 
