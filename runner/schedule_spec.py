@@ -345,7 +345,8 @@ class Moves(Struct, frozen=True, omit_defaults=True):
     @property
     def until_ms(self) -> int:
         """The last nominal time that it concerns, once `shift` is removed."""
-        return max(self.calendar_from_ms, self.paused_until_ms, self.lost_until_ms, *self.carried)
+        limits_ms = (self.unmoved_until_ms, self.calendar_from_ms, self.paused_until_ms, self.lost_until_ms)
+        return max(*limits_ms, *self.carried)
 
 
 class ServedPeriod(Struct, frozen=True):

@@ -47,6 +47,8 @@ def replan(row: Schedule | None, spec: ScheduleSpec, head: Head, now_ms: int) ->
         moves = moves if row is None else _without_stranded(row, moves)
     elif row is not None and spec.shift and not has_same_times(spec, row):
         moves = replace(moves, unmoved_until_ms=_unmoved_dates_until_ms(row, timing))
+    elif not spec.shift:  # planning will pass over to `until_ms`, which must not hide a coming time
+        moves = replace(moves, unmoved_until_ms=min(moves.unmoved_until_ms, now_ms))
     passed_ms = [at_ms for at_ms in passed_ms if at_ms > moves.unmoved_until_ms]
     decided_ms = max(watermark_ms, now_ms, 0 if spec.is_delivery else moves.lost_until_ms)
     if passed_ms and _has_unmoved(timing, moves, decided_ms):
@@ -156,10 +158,14 @@ def _stranded(moves: Moves, timing: Timing) -> list[int]:
 
 
 def _without_stranded(row: Schedule, moves: Moves) -> Moves:
-    """Forget the occurrences that the removal of `shift` has recorded as skipped, so that its return moves none."""
+    """Forget the occurrences that the removal of `shift` has recorded as skipped, so that its return moves none.
+
+    A second removal must not hand them to the ordinary planner, which expects no record after the watermark.
+    `unmoved_until_ms` prevents that for past nominal times. The later ones stay carried.
+    """
     with suppress(BadExpression):  # as in `_survey`
         stranded_ms = _stranded(moves, placing.stored_timing(row))
-        carried = tuple(at_ms for at_ms in moves.carried if at_ms not in stranded_ms)
+        carried = tuple(at_ms for at_ms in moves.carried if at_ms not in stranded_ms or at_ms > moves.edited_ms)
         return replace(moves, carried=carried, overdue=tuple(at_ms for at_ms in moves.overdue if at_ms in carried))
     return moves
 

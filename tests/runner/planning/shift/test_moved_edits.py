@@ -411,3 +411,20 @@ async def test_a_pause_does_not_hide_a_payday_that_an_edit_has_placed_in_lost_hi
     await payroll.change("enable")
     payroll.live_until("03-01")
     assert (payroll.payments, payroll.outstanding()) == ([], {"02-25": "restored"})
+
+
+@pytest.mark.parametrize("returned", [PREVIOUS, NEXT])
+@pytest.mark.parametrize("edited", ["01-23 12:00", "01-25 12:00"])
+@pytest.mark.parametrize("exclude", [["sat,sun"], None])
+async def test_a_stranded_payday_is_not_planned_again_after_a_second_removal_of_shift(returned, edited, exclude):
+    payroll = await Payroll.declared(NEXT)
+    payroll.live_until("01-23 12:00")
+    await payroll.change("disable")
+    await payroll.edit(shift=PREVIOUS)
+    await payroll.edit(shift=None)
+    payroll.live_until(edited)
+    await payroll.edit(shift=returned)
+    await payroll.edit(shift=None, exclude=exclude)
+    await payroll.change("enable", catch_up=True)
+    payroll.live_until("02-01")
+    assert (payroll.payments, payroll.outstanding()) == ([], {"01-25": "shift_removed"})
