@@ -136,17 +136,17 @@ def _counts_dates(old: Timing, new: Timing, *, counts_origin: bool) -> bool:
     return is_counted_by_date(new.trigger) and has_date_periods(old.trigger, new.trigger)
 
 
-def has_own_period(old: Timing, new: Timing, history: History, now_ms: int, *, at_ms: int, manual_ms: int) -> bool:
+def has_own_period(old: Timing, new: Timing, history: History, now_ms: int, *, at_ms: int, manual: History) -> bool:
     """Return whether the new occurrence `at_ms` is in a later local period than any run that there may have been.
 
     Args:
-        manual_ms: when the last manual run was triggered, or -1.
+        manual: the history that ends with the last manual run, if there is one.
     """
     last = _last_run(old, history)
     if last is None or not _counts_dates(old, new, counts_origin=True):
         return False
     since_ms = max(history.old_since_ms, (old.start_ms or 0) - 1)
-    runs = [last] if manual_ms < 0 else [last, (manual_ms, offset_s(old.zone, manual_ms // 1000))]
+    runs = [last, _last_run(old, manual) or last]
     for unit in filter(None, {unit_of(old.trigger), unit_of(new.trigger)}):
         period = period_in(unit, at_ms, new.zone)
         if any(period <= period_of(unit, *run) for run in runs):

@@ -190,13 +190,15 @@ def apply(commit: Commit, op: Apply) -> OpResult:
         names = {row.schedule_id: list(row.spec.full_name) for row in shifted}
         return OpResult("partial", detail={"deleted": [], "to_replan": names})
     if found.first_step:
-        return OpResult("partial", detail={"deleted": _prune(commit, found.first_step, principal, replanned)})
+        _store_removals(commit, found.first_step, replanned)
+        return OpResult("partial", detail={"deleted": _prune(commit, found.first_step, principal)})
     moved_edits = [edit for edit in plan.edits if edit.needs_replanning]
     if not all(moves.is_current(replanned.get(edit.schedule_id), edit.stored) for edit in moved_edits):
         return _refused("stale_plan")
     if limits := {pool.name: pool.limit for pool in plan.pools}:
         _store_pools(commit, limits, principal)
     endpoint_names = [endpoints.store(commit, spec, stored, principal) for spec, stored in plan.endpoints]
+    _store_removals(commit, found.removed, replanned)  # before the edits, which may give a dependant another upstream
     once_sources = once_edits.find_sources(commit, op, plan.edits)
     write_schedules.rename_tombstones(commit, found.displaced, found.temporary_names)
     outcomes = write_schedules.put_schedules(commit, plan.edits, principal)
@@ -204,7 +206,7 @@ def apply(commit: Commit, op: Apply) -> OpResult:
     write_schedules.rename_tombstones(commit, found.displaced, freed)
     detail: dict[str, Any] = {"pools": list(limits), "endpoints": endpoint_names, "schedules": outcomes}
     if found.removed:
-        detail["deleted"] = _prune(commit, found.removed, principal, replanned)
+        detail["deleted"] = _prune(commit, found.removed, principal)
     if commit.has(Feature.DEPENDANTS_FOLLOW) and (new_names := found.new_names | freed):
         # After the pruning, which may have removed a dependant of a renamed schedule.
         write_schedules.update_tombstones(commit, upstreams.deleted_dependants(commit.tables, new_names))
@@ -236,13 +238,14 @@ def _store_pools(commit: Commit, limits: dict[str, int], principal: str) -> None
     commit.audit(Cause(principal, "apply", fact=Fact("pools", limits=limits, changes=changes)), to_state="changed")
 
 
-def _prune(
-    commit: Commit, rows: Sequence[Schedule], principal: str, replanned: Mapping[str, Replanned]
-) -> list[dict[str, Any]]:
-    """Prune schedules, and return their entries in an apply's result."""
+def _store_removals(commit: Commit, rows: Sequence[Schedule], replanned: Mapping[str, Replanned]) -> None:
     for row in rows:
         if moves.is_current(replanned.get(row.schedule_id), row):
             moves.store_removal(commit, replanned[row.schedule_id], row)
+
+
+def _prune(commit: Commit, rows: Sequence[Schedule], principal: str) -> list[dict[str, Any]]:
+    """Prune schedules, and return their entries in an apply's result."""
     busy = schedule_lists.with_open_runs(commit.tables, [row.schedule_id for row in rows])
     entries = [
         {"namespace": row.spec.namespace, "name": row.spec.name, "schedule_id": row.schedule_id}

@@ -275,3 +275,5 @@ class Feature(Enum):
     """A change of a target's limits hides neither a rename nor a copy, and an apply's result may have `more_runs`."""
     SHIFT = 11
     """A schedule can declare `shift`, which moves its occurrences to business days."""
+    REPLACED_UPSTREAMS = 11
+    """When a pruning replaces a dependant's upstream and leaves a period out, the backfill of that period starts it."""

@@ -37,6 +37,7 @@ A logged command is applied by the rules of its cluster version. "=" means as in
 
 From version 9 (CHAINED_FAILURES), `inherited_skips` takes a failure as far down the chain as a success would go.
 From version 10 (SERVED_PERIODS), 3 includes a T that a retiming has added to a period, under `idempotent = false`.
+From version 11 (REPLACED_UPSTREAMS), 3 does not include a T that the replacement of the upstream has left out.
 
 `apply.new_runs.dependants` reads the facts and acts on the decision. The previews of a rerun and a backfill call the same
 function, with the result that they are meant to have. See docs/jobs/dependencies.md, and docs/internals/terms.md.
@@ -59,6 +60,7 @@ from fencepost.runner.checkpoint.states.occurrence import (
     is_decided,
     is_inherited,
     lost_history_reason,
+    was_left_out,
 )
 from fencepost.runner.checkpoint.states.resolution import is_resolved
 
@@ -177,7 +179,8 @@ def is_followed(dependant: Schedule, upstream: Upstream, version: int) -> bool:
 
     covered = coverage_of(dependant)
     was_redefined = covered.created_ms < covered.served_until_ms
-    if was_redefined and upstream.due_ms <= min(covered.served_until_ms, dependant.watermark_ms):
+    is_gap = Feature.REPLACED_UPSTREAMS.is_in(version) and was_left_out(dependant, upstream.at_ms)
+    if was_redefined and not is_gap and upstream.due_ms <= min(covered.served_until_ms, dependant.watermark_ms):
         # An earlier trigger was responsible, or the scheduler that it shadowed. That includes times before its creation:
         # a job that was created at noon and ran that evening has served the morning's upstream occurrence.
         return False

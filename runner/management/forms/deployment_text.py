@@ -275,17 +275,7 @@ def _word_redefined(caution: Caution, offer: Offer | None) -> _Wording:
 
 def _word_gap(caution: Caution, offer: Offer | None) -> _Wording:
     problem = f"a period is left out: it no longer runs at {caution.old_time}, and next runs at {caution.new_time}"
-    if caution.first_missed is None:
-        action = ActionForm(verb="trigger", schedule=caution.schedule)
-    else:
-        action = _backfill(caution, force=bool(caution.needs_force))
-    purpose = "to make up for it" if caution.other is None else f"to make up for it once {caution.other} has done so"
-    after = advise_action(action, purpose, offer)
-    if action.verb == "trigger":
-        after += (
-            ", and then trigger any schedule that runs after it."
-            " Do so now, because a manual run receives the local date on which you trigger it"
-        )
+    after = _advise_on_gap(caution, offer)
     if (caution.new_time or "") > (caution.old_time or ""):
         return _Wording(problem, f"to keep that run, apply after {caution.old_time}", after)
     # The new times are ahead of the old ones, so waiting for that run only moves the gap to the next period.
@@ -295,6 +285,19 @@ def _word_gap(caution: Caution, offer: Offer | None) -> _Wording:
         change = f"is replaced by one at {caution.new_time}, which belongs to a later period or was due anyway"
     problem = f"a period is left out: the run at {caution.old_time} {change}"
     return _Wording(problem, "an apply without --strict prints the command that makes up for it", after)
+
+
+def _advise_on_gap(caution: Caution, offer: Offer | None) -> str:
+    if caution.first_missed is not None and caution.other is None:
+        return advise_action(_backfill(caution, force=bool(caution.needs_force)), "to make up for it", offer)
+    if caution.first_missed is not None and not caution.needs_force:
+        return f"the backfill of {caution.other} makes up for it too, but a manual run of {caution.other} does not"
+    purpose = "to make up for it" if caution.other is None else f"to make up for it once {caution.other} has done so"
+    return (
+        f"{advise_action(ActionForm(verb='trigger', schedule=caution.schedule), purpose, offer)}"
+        ", and then trigger any schedule that runs after it."
+        " Do so now, because a manual run receives the local date on which you trigger it"
+    )
 
 
 def _word_zone_gap(caution: Caution) -> _Wording:

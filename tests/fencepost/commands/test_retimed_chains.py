@@ -70,8 +70,7 @@ def test_the_advice_for_a_day_that_has_passed_runs_the_chain_once(office, rename
     office.deploy(payroll("payroll", 20, **once), payslips("payroll"))
     office.live_until(2, 10)
     printed = office.deploy(payslips("wages"), payroll("wages", 1, **once, **rename))
-    # Only a renamed schedule's backfill starts the dependant.
-    assert office.paste(printed) == (["backfill"] if rename else ["backfill", "trigger"])
+    assert office.paste(printed) == ["backfill"]
     office.live_until(3, 31)
     assert (office.done, office.outstanding()) == ({"pay": [1, 2, 3], "report": [1, 2, 3]}, [])
 
@@ -118,3 +117,59 @@ def test_a_late_trigger_needs_nothing_of_a_dependant_that_ran_under_its_former_t
     office.cli("trigger hr/wages")
     office.live_until(2, 27)
     assert (office.done, office.outstanding()) == ({"pay": [1, 2], "report": [1, 2]}, [])
+
+
+@pytest.mark.parametrize("once", [{"once": MONTHLY}, {}], ids=["once", "plain"])
+def test_a_dependant_follows_only_the_gap_of_its_new_upstream(office, once):
+    office.deploy(payroll("payroll", 20), payslips("payroll", **once))
+    office.live_until(2, 10)
+    office.deploy(payroll("wages", 1), payslips("wages", **once))
+    office.cli("backfill hr/wages --from 2027-01-01T09:00:00Z --to 2027-02-01T09:00:00Z --force")
+    office.live_until(2, 28)
+    assert (office.done, office.outstanding()) == ({"pay": [1, 1, 2], "report": [1, 2]}, [])
+
+
+def test_the_gap_of_a_new_upstream_does_not_repeat_a_run_of_the_dependants_former_trigger(office):
+    office.deploy(payroll("payroll", 20), entry("payslips", "report", cron="0 9 5 * *"))
+    office.live_until(2, 7)
+    office.deploy(payroll("payroll", 20), payslips("payroll"))
+    office.live_until(2, 10)
+    office.deploy(payroll("wages", 1), payslips("wages"))
+    office.cli("backfill hr/wages --from 2027-02-01T09:00:00Z --to 2027-02-01T09:00:00Z")
+    office.live_until(2, 28)
+    assert office.done == {"pay": [1, 2], "report": [1, 2]}
+
+
+@pytest.mark.parametrize("once", [{"once": MONTHLY}, {}], ids=["once", "plain"])
+def test_replacing_a_payroll_while_it_waits_for_a_business_day_leaves_its_dependant_outstanding(office, once):
+    later = {"shift": {"to": "next"}, **once}
+    office.deploy(payroll("payroll", 20) | later, payslips("payroll"))
+    office.live_until(2, 21)
+    office.deploy(payroll("wages", 19) | later, payslips("wages"))
+    day = "--from 2027-02-20T09:00:00Z --to 2027-02-20T09:00:00Z"
+    office.cli(f"resolve hr/payroll {day} --done --because paid")
+    office.live_until(2, 28)
+    assert office.outstanding() == [("payslips", "not_succeeded")]
+    office.cli(f"resolve hr/payslips {day} --done --because sent")
+    office.live_until(3, 31)
+    assert (office.done, office.outstanding()) == ({"pay": [1, 3], "report": [1, 3]}, [])
+
+
+def test_a_gap_of_a_new_upstream_that_nobody_backfills_is_outstanding_for_the_chain(office):
+    office.deploy(payroll("payroll", 20, once=MONTHLY), payslips("payroll"))
+    office.live_until(2, 10)
+    office.deploy(payroll("wages", 1, once=MONTHLY), payslips("wages"))
+    office.live_until(2, 25)
+    assert office.outstanding() == [("payslips", "not_succeeded"), ("wages", "period_omitted")]
+    office.paste(office.cli("runs --outstanding"))
+    office.live_until(3, 31)
+    assert (office.done, office.outstanding()) == ({"pay": [1, 2, 3], "report": [1, 2, 3]}, [])
+
+
+def test_strict_accepts_a_holiday_that_moves_a_payday_into_the_past_and_it_becomes_outstanding(office):
+    office.deploy(payroll("payroll", 25))
+    office.live_until(1, 25)  # Monday, before the payment
+    holiday = {"exclude": ["sat,sun", "2027-01-25"], "catch_up": {"policy": "none"}}
+    assert "2027-01-25T09:00:00Z" in office.deploy(payroll("payroll", 25) | holiday, options="--strict")
+    office.live_until(1, 31)
+    assert (office.done["pay"], office.outstanding()) == ([], [("payroll", "missed_window")])

@@ -48,6 +48,7 @@ from fencepost.runner.management.deployment.checks.surplus import (
 )
 from fencepost.runner.management.deployment.findings import Code, Finding
 from fencepost.runner.management.forms import due_times
+from fencepost.runner.owner.local_times import manual_offset_s
 from fencepost.runner.planning.moves import Placed
 from fencepost.runner.planning.replanning import taken_until_ms
 from fencepost.runner.schedule_spec import (
@@ -78,6 +79,8 @@ class Retiming:
         offsets_s: the UTC offsets of the last occurrence on record and of the last before an earlier edit, by time.
         root: the stored schedule that has the old calendar, if it has had `shift`.
         upstream_change: for a dependant whose `after` changes only because of that, what happens to its upstream.
+        follows_gap: the upstream is replaced, and the cluster version lets the backfill of a gap start the dependant.
+        manual_offsets_s: the UTC offsets of the manual runs in `guarded`, by time.
     """
 
     spec: ScheduleSpec
@@ -93,6 +96,8 @@ class Retiming:
     offsets_s: Mapping[int, int | None] = dataclasses.field(default_factory=dict)
     root: Schedule | None = None
     upstream_change: _UpstreamChange | None = None
+    follows_gap: bool = False
+    manual_offsets_s: Mapping[int, int | None] = dataclasses.field(default_factory=dict)
 
     def scheduled_now_ms(self, head: Head) -> int:
         """Return the time that the calendars are compared at. It includes what `shift` has run ahead of its date."""
@@ -145,7 +150,9 @@ def read_retiming(
     is_critical = is_required or any(each.required or each.idempotent is False for each, _ in chain)
     known_ms = {*times, *(each.last_ms for each in row.served_periods[-1:] if each.last_ms is not None)}
     offsets_s = {at_ms: offset_of_occurrence_s(commit.tables, row, at_ms) for at_ms in known_ms}
+    manual_ms = () if guarded is None else {guarded.default_run_ms, *guarded.manual_runs_ms.values()} - {-1}
     shifted = None if root.moves is None else root
+    upstream_change = _upstream_change(spec, plan)
     return Retiming(
         spec,
         row,
@@ -159,7 +166,9 @@ def read_retiming(
         is_only_delayed,
         offsets_s,
         shifted,
-        _upstream_change(spec, plan),
+        upstream_change,
+        follows_gap=upstream_change == "replaced" and commit.has(Feature.REPLACED_UPSTREAMS),
+        manual_offsets_s={at_ms: manual_offset_s(commit.tables, row, at_ms) for at_ms in manual_ms},
     )
 
 
@@ -234,7 +243,7 @@ def _beyond_upstream(retiming: Retiming, findings: Sequence[Finding]) -> Iterato
         return
     assert isinstance(retiming.spec.trigger, After)
     upstream = f"{retiming.spec.namespace}/{retiming.spec.trigger.schedule}"
-    # The backfill of a new schedule starts no dependant for the time before it replaced the old one.
+    # The backfill of a new schedule starts a dependant only if that has a certain gap of its own.
     for finding in findings:
         if finding.caution is not None and finding.code is not Code.REPEATED_PERIOD:
             yield _with_caution(finding, replace(finding.caution, other=upstream))
@@ -368,7 +377,12 @@ def _history_with_manual_run(retiming: Retiming, head: Head, now_ms: int, manual
     history = _possible_history(retiming, head, now_ms)
     if manual_ms <= (history.last_ms or 0):
         return history
-    return History(manual_ms, has_run=True, old_since_ms=history.old_since_ms)
+    return _ending_with_manual_run(retiming, history, manual_ms)
+
+
+def _ending_with_manual_run(retiming: Retiming, history: History, manual_ms: int) -> History:
+    offset_s = retiming.manual_offsets_s[manual_ms]  # an edit since that run may have changed the zone
+    return History(manual_ms, has_run=True, old_since_ms=history.old_since_ms, last_offset_s=offset_s)
 
 
 def _last_manual_run_ms(retiming: Retiming) -> int:
@@ -404,7 +418,8 @@ def _caution_of_surplus(
 
     def is_no_repeat(at_ms: int) -> bool:
         history = _possible_history(retiming, head, now_ms)
-        return has_own_period(retiming.old, retiming.new, history, now_ms, at_ms=at_ms, manual_ms=manual_ms)
+        manual = history if manual_ms < 0 else _ending_with_manual_run(retiming, history, manual_ms)
+        return has_own_period(retiming.old, retiming.new, history, now_ms, at_ms=at_ms, manual=manual)
 
     return caution_of_surplus(retiming.spec, retiming.new, periods, runs_ms, is_no_repeat)
 
@@ -430,15 +445,23 @@ def _compare(retiming: Retiming, head: Head, now_ms: int) -> Repeat | Gap | None
         return found
     if row.deleted_ms is not None or row.reached_max_runs:
         return None  # the old calendar would not have run either
-    if isinstance(retiming.spec.trigger, After):
-        return found._replace(missed_ms=(), is_certain=False)  # it has no occurrences of its own to backfill
     # Missing history may hide a run at the missed time itself, or one of a calendar before the old one.
     created_ms, retimed_ms, _ = coverage_of(row)
     lost_until_ms = _lost_until_ms(row, head)
     may_hide_run = created_ms < retimed_ms and (recorded_ms or 0) < min(lost_until_ms, retimed_ms)
     if row.spec.shadow or may_hide_run or any(at_ms <= lost_until_ms for at_ms in found.missed_ms):
-        return found._replace(is_certain=False)
+        found = found._replace(is_certain=False)
+    if isinstance(retiming.spec.trigger, After) and not _follows_backfill(retiming, found):
+        return found._replace(missed_ms=(), is_certain=False)  # it has no occurrences of its own to backfill
     return found
+
+
+def _follows_backfill(retiming: Retiming, gap: Gap) -> bool:
+    """Return whether a dependant is to follow the backfill of its new upstream, as it would that of a renamed one."""
+    if not (retiming.follows_gap and gap.is_certain and gap.missed_ms):
+        return False
+    created_ms, _, served_until_ms = coverage_of(retiming.row)
+    return not (created_ms < served_until_ms and gap.missed_ms[0] <= served_until_ms)  # it had another trigger then
 
 
 def _history_of(retiming: Retiming, head: Head, now_ms: int) -> History:
