@@ -169,7 +169,7 @@ class ScheduleFollower:
 
     def _fetch_incarnations(self) -> set[str]:
         with suppress(Failure):
-            return {each.incarnation for each in self._client.read(api.status()).value.workers or ()}
+            return {each.incarnation for each in self._client.full_status().value.workers or ()}
         return set()
 
     def apply_if_changed(self, preloaded: Preloaded | None = None) -> None:
@@ -345,7 +345,7 @@ class ScheduleFollower:
         if self._replaced_workers is not None:  # nothing can start during a reload
             return
         with suppress(Failure):
-            status = self._client.read(api.status()).value
+            status = self._client.full_status().value
             messages = {f"{each.name} cannot run: {each.says}" for each in status.uncalled or ()}
             others = (each for each in status.stranded or () if each.cause in {"not_started", "user", "pool", "kind"})
             messages |= {f"{each.example} cannot run: {each.says}" for each in others}

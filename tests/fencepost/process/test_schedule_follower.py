@@ -13,7 +13,7 @@ import pytest
 from fencepost.client.messages import Response
 from fencepost.client.sync import RetryPolicy, http_client
 from fencepost.config.client_file import load_client
-from fencepost.models.cluster import StatusForm
+from fencepost.models.cluster import StatusForm, WorkersForm
 from fencepost.models.definitions import Applied
 from fencepost.models.runs import EventForm, RunForm, ShowForm
 from fencepost.models.schedules import ScheduleForm
@@ -117,6 +117,21 @@ def test_an_unrunnable_schedule_is_reported_once_per_episode(tmp_path: Path) -> 
         for _ in script:
             follower.report_unrunnable()
     assert messages == ["a/one cannot run: no worker has the task close"] * 2
+
+
+def test_the_owner_is_asked_for_the_workers_if_another_voter_answers(tmp_path):
+    """A folder that has grown to three voters may have any of them as its owner."""
+    missing = [{"name": "a/one", "says": "no worker has the task close"}]
+    answers = {
+        "/v1/status": complete(StatusForm, {"owner": "node3", "workers": None}),
+        "/v1/workers": complete(WorkersForm, {"workers": [{"incarnation": "i1"}], "uncalled": missing}),
+    }
+    client = client_of({"node1": lambda _, target, *__: Response(200, {}, json.dumps(answers[target]).encode())})
+    messages = []
+    follower = ScheduleFollower(tmp_path / "s.toml", tmp_path / "followed", client, messages.append, lambda: 0)
+    assert (follower.has_worker("i1"), follower.has_worker("i2")) == (True, False)
+    follower.report_unrunnable()
+    assert messages == ["a/one cannot run: no worker has the task close"]
 
 
 def test_a_backfilled_run_is_reported_when_it_finishes(tmp_path: Path) -> None:
