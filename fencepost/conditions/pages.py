@@ -12,6 +12,8 @@ from fencepost.models.conditions import ConditionKey
 from fencepost.models.wording import abbreviate
 
 MAX_TEXT_CHARS: Final = 900
+_MAX_SUBJECT_CHARS: Final = MAX_TEXT_CHARS // 4
+"""A longer list of names may be replaced with a count, if the page is too long."""
 _PARTIAL: Final = "This count is incomplete: more schedules are still being examined."
 _LISTS: Final = {
     "unhealthy_schedules": "schedules?only=troubled",
@@ -91,7 +93,9 @@ class PageContents:
         also = f"Also affected: {abbreviate(self._others)}." if self._others else ""
         partial = _PARTIAL if self.is_partial else ""
         subjects: list[tuple[str, ...]] = [(cause, also, partial)]
-        if further := len(self._labels) + len(self._others):
+        further = len(self._labels) + len(self._others)
+        # Short names are worth more than details, which the printed commands show anyway.
+        if further and len(cause) + len(also) > _MAX_SUBJECT_CHARS:
             subjects.append((self.first.cause, f"Also affected: {further} more.", partial))
         # The action comes early, because a phone shows only the start of a page.
         action = RUN_RECOVER if first.awaits_decision or self._awaits_decision else ""

@@ -78,7 +78,7 @@ def test_a_fresh_command_runs_where_the_kept_one_is_outdated():
     assert oracle.counts["pastes: out of date"]
 
 
-@pytest.mark.parametrize("seed", [*range(4), *(pytest.param(n, marks=pytest.mark.exhaustive) for n in range(4, 60))])
+@pytest.mark.parametrize("seed", [*range(7), *(pytest.param(n, marks=pytest.mark.exhaustive) for n in range(7, 60))])
 def test_kept_commands_between_random_changes(seed):
     random = Random(seed)
     steps = [*random.choice((FAILED, MISSED)), READ]
