@@ -245,7 +245,9 @@ def _taken_until_ms(row: Schedule, new: Timing, moves: Moves, now_ms: int) -> in
         until_ms = max(moves.paused_until_ms, now_ms)
         placed = placing.placements(row, now_ms - 2 * DAY_MS) if row.spec.shift else ()
         recent = takewhile(lambda each: each.at_ms <= until_ms, placed)
-        taken_ms = [*moves.carried, *(each.at_ms for each in recent if each.due_ms != each.at_ms)]
+        # One that was planned ahead of its time has moved, even if its holiday has been withdrawn since.
+        moved = (each for each in recent if each.due_ms != each.at_ms or now_ms < each.at_ms <= row.watermark_ms)
+        taken_ms = [*moves.carried, *(each.at_ms for each in moved)]
         if taken_ms:
             return end_of_day_ms(new, local_day(old, max(taken_ms)))
     return 0

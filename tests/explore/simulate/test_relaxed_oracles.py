@@ -96,6 +96,11 @@ def leave_out_overdue_paydays_at_a_resumption(patch):
     patch.setattr(moved_edits, "replan_resumption", replan_without_overdue)
 
 
+def catch_up_at_every_resumption(patch):
+    replan = moved_edits.replan_resumption
+    patch.setattr(moved_edits, "replan_resumption", lambda row, head, _: replan(row, head, row.paused_ms))
+
+
 def forget_paydays_that_are_no_longer_overdue(patch):
     patch.setattr(replanning, "_carried_to_come", lambda *_: [])
 
@@ -174,6 +179,19 @@ CASES = {
         payroll_plan(MONDAY, PREVIOUS, *OVERDUE_IN_A_PAUSE, (SATURDAY, 12, "edit", {"shift": ["previous", 1]})),
         leave_out_overdue_paydays_at_a_resumption,
         "neither paid nor outstanding",
+    ),
+    "retimed payday that falls due in a pause": (
+        payroll_plan(
+            MONDAY,
+            PREVIOUS,
+            (FRIDAY, 9, "edit", {"hour": 23}),
+            (FRIDAY, 10, *CLOSE_MONDAY),
+            (FRIDAY, 11, "pause"),
+            (SATURDAY, 9, "resume", False),
+            catch_up=["all", 4320],
+        ),
+        catch_up_at_every_resumption,
+        "should not start unasked",
     ),
     "payday that is no longer overdue": (
         payroll_plan(MONDAY, PREVIOUS, *OVERDUE_IN_A_PAUSE, (SATURDAY, 12, *OPEN_MONDAY), (SUNDAY, 9, "resume", False)),

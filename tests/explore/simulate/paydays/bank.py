@@ -102,7 +102,8 @@ class Bank:
             is_owed = payday.is_overdue and (payday.due < self._paused_at or not payday.is_doubtful)
             awaits = payday.is_overdue and payday.is_carried
             awaits = awaits and not self._forecast.is_skipped_for_good(payday, self._forecast.terms)
-            return Debt(payday, since, is_owed, False, is_owed, was_paused=True, awaits_resumption=awaits)
+            # A retiming leaves open whether a carried payday is owed, but does not keep it from catching up.
+            return Debt(payday, since, is_owed or awaits, False, is_owed, was_paused=True, awaits_resumption=awaits)
         if not payday.has_day or any(start < payday.due <= end for start, end in self._lost):
             return Debt(payday, since, may_start=False, must_start=False)
         delay = since - payday.due

@@ -27,6 +27,16 @@ async def test_an_early_payment_is_not_repeated_after_an_edit(edit):
     assert (payroll.payments, payroll.outstanding()) == ([("02-25", "02-24")], {})
 
 
+@pytest.mark.parametrize("idempotent", [False, None])
+async def test_a_later_hour_does_not_repeat_an_early_payment_whose_holiday_was_withdrawn(idempotent):
+    payroll = await Payroll.declared(PREVIOUS, since="02-01", idempotent=idempotent, **closed("02-25"))
+    payroll.live_until("02-24 09:30")
+    await payroll.edit(**closed())
+    await payroll.edit(cron="0 17 25 * *")
+    payroll.live_until("03-01")
+    assert (payroll.payments, payroll.outstanding()) == ([("02-25", "02-24")], {})
+
+
 @pytest.mark.parametrize("once", [{}, MONTHLY])
 async def test_a_later_day_of_the_month_does_not_repeat_an_early_payment(once):
     payroll = await Payroll.declared(PREVIOUS, **once)
