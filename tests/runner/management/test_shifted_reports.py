@@ -77,7 +77,7 @@ async def test_an_occurrence_is_next_until_its_shifted_time(shift, due, name):
 async def test_next_shows_both_times_and_counts_jitter_from_the_shifted_one():
     desk = await Desk.declared(NEXT, timezone="Europe/Berlin", jitter="10m", max_runs=2)
     assert re.search(
-        r"2026-01-25T09:00:00\+01:00 +2026-01-26T09:00:00\+01:00 +shift", await desk.printed("next demo/tick")
+        r"2026-01-25T09:00:00\+01:00 +shift +2026-01-26T09:00:00\+01:00", await desk.printed("next demo/tick")
     )
     first, _ = json.loads(await desk.printed("next demo/tick --explain --json"))
     desk.live_until("01-26 08:00", work=False)
