@@ -89,7 +89,7 @@ def replan_resumption(row: Schedule, head: Head, resumed_ms: int) -> Replanned:
 def replan_removal(row: Schedule, head: Head, now_ms: int) -> Replanned:
     """Return the progress that a deleted or pruned schedule keeps. Its waiting occurrences become outstanding."""
     moves, _ = _survey(row, head, now_ms)
-    kept = replace(moves, carried=_carried_ahead(row, now_ms), overdue=())
+    kept = replace(moves, carried=carried_ahead(row, now_ms), overdue=())
     waiting_ms = [at_ms for at_ms in moves.carried if at_ms not in kept.carried]
     skipped = tuple(Missed(at_ms, at_ms, 1, SHIFT_REMOVED) for at_ms in waiting_ms if not row.spec.shadow)
     from_ms = max([now_ms, moves.paused_until_ms, *moves.carried])
@@ -105,7 +105,7 @@ def _carried_to_come(row: Schedule, now_ms: int) -> list[int]:
     return []
 
 
-def _carried_ahead(row: Schedule, now_ms: int) -> tuple[int, ...]:
+def carried_ahead(row: Schedule, now_ms: int) -> tuple[int, ...]:
     """Return the carried occurrences whose nominal times are still to come too, so that a removal drops nothing due."""
     return tuple(at_ms for at_ms in _carried_to_come(row, now_ms) if at_ms > now_ms)
 
@@ -189,7 +189,7 @@ def _survey(row: Schedule, head: Head, now_ms: int) -> tuple[Moves, list[int]]:
     """
     moves = replace(row.move_state, edited_ms=now_ms)
     if not row.is_shifted or row.deleted_ms is not None:
-        return replace(moves, carried=_carried_ahead(row, now_ms), overdue=(), paused_until_ms=row.watermark_ms), []
+        return replace(moves, carried=carried_ahead(row, now_ms), overdue=(), paused_until_ms=row.watermark_ms), []
     overdue_ms = tuple(at_ms for at_ms in moves.overdue if at_ms > row.watermark_ms and not row.enabled)
     due_until_ms, lost_until_ms, coming_ms = now_ms, 0, [at_ms for at_ms in moves.carried if at_ms > row.watermark_ms]
     with suppress(BadExpression):  # the stored zone is not installed any more, and this edit may be the repair

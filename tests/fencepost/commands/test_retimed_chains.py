@@ -173,3 +173,42 @@ def test_strict_accepts_a_holiday_that_moves_a_payday_into_the_past_and_it_becom
     assert "2027-01-25T09:00:00Z" in office.deploy(payroll("payroll", 25) | holiday, options="--strict")
     office.live_until(1, 31)
     assert (office.done["pay"], office.outstanding()) == ([], [("payroll", "missed_window")])
+
+
+def make_february_overdue_and_move_it_back(office):
+    office.live_until(1, 26)
+    office.deploy(payroll("payroll", 25), payslips("payroll"))
+    office.live_until(2, 23)
+    office.cli("disable hr/payroll")
+    office.deploy(payroll("payroll", 25) | {"shift": {"to": "previous", "days": 3}}, payslips("payroll"))
+    office.deploy(payroll("payroll", 25), payslips("payroll"))
+    office.cli("enable hr/payroll")
+
+
+@pytest.mark.parametrize("cron", ["0 9 10 * *", "0 9 24 * *", "0 6 25 * *", "0 12 25 * *"])
+@pytest.mark.parametrize("rename", [{}, {"name": "wages", "renamed_from": "payroll"}], ids=["kept", "renamed"])
+def test_retiming_a_payday_that_was_overdue_leaves_no_period_out(office, cron, rename):
+    make_february_overdue_and_move_it_back(office)
+    retimed = payroll("payroll", 25) | {"cron": cron} | rename
+    assert "left out" not in office.deploy(retimed, payslips(retimed["name"]))
+    office.live_until(3, 31)
+    assert (office.done, office.outstanding()) == ({"pay": [2, 3], "report": [2, 3]}, [])
+
+
+@pytest.mark.parametrize("is_revived", [False, True])
+def test_a_later_day_does_not_repeat_a_payday_that_was_overdue(office, is_revived):
+    make_february_overdue_and_move_it_back(office)
+    if is_revived:
+        office.deploy(entry("audit", "audit", cron="0 9 1 1 *"))
+    office.deploy(payroll("payroll", 26), payslips("payroll"))
+    office.live_until(3, 31)
+    assert office.done == {"pay": [2, 3], "report": [2, 3]}
+    assert office.outstanding() == [("payroll", "earlier_definition"), ("payslips", "not_succeeded")]
+
+
+@pytest.mark.parametrize(("day", "pasted"), [(10, ["backfill"]), (24, []), (26, [])])
+def test_a_replacement_pays_the_month_of_a_payday_that_was_overdue(office, day, pasted):
+    make_february_overdue_and_move_it_back(office)
+    assert office.paste(office.deploy(payroll("wages", day), payslips("wages"))) == pasted
+    office.live_until(3, 31)
+    assert (office.done, office.outstanding()) == ({"pay": [2, 3], "report": [2, 3]}, [])

@@ -50,7 +50,7 @@ from fencepost.runner.management.deployment.findings import Code, Finding
 from fencepost.runner.management.forms import due_times
 from fencepost.runner.owner.local_times import manual_offset_s
 from fencepost.runner.planning.moves import Placed
-from fencepost.runner.planning.replanning import taken_until_ms
+from fencepost.runner.planning.replanning import carried_ahead, taken_until_ms
 from fencepost.runner.schedule_spec import (
     After,
     AnyOf,
@@ -81,6 +81,7 @@ class Retiming:
         upstream_change: for a dependant whose `after` changes only because of that, what happens to its upstream.
         follows_gap: the upstream is replaced, and the cluster version lets the backfill of a gap start the dependant.
         manual_offsets_s: the UTC offsets of the manual runs in `guarded`, by time.
+        keeps_root: it continues `root`, or still runs after it, and so gets the occurrences that `root` carries.
     """
 
     spec: ScheduleSpec
@@ -98,12 +99,19 @@ class Retiming:
     upstream_change: _UpstreamChange | None = None
     follows_gap: bool = False
     manual_offsets_s: Mapping[int, int | None] = dataclasses.field(default_factory=dict)
+    keeps_root: bool = False
 
     def scheduled_now_ms(self, head: Head) -> int:
-        """Return the time that the calendars are compared at. It includes what `shift` has run ahead of its date."""
+        """Return the time that the calendars are compared at. It includes what `shift` has run ahead of its date.
+
+        It also includes a coming occurrence that was once overdue, because that runs at its old time all the same.
+        """
         if self.root is None:
             return head.now_ms
-        now_ms = due_times.scheduled_now_ms(self.root, head.now_ms)
+        carried_ms = carried_ahead(self.root, head.now_ms)
+        if carried_ms and not self.keeps_root:  # they will not run, and only they hold the watermark ahead
+            return max(head.now_ms, self._last_recorded_ms())
+        now_ms = max([due_times.scheduled_now_ms(self.root, head.now_ms), *carried_ms])
         if self.root.deleted_ms is not None:
             return now_ms
         # A later hour on a date that has moved is never planned, so it repeats nothing.
@@ -113,6 +121,11 @@ class Retiming:
                 taken_ms, following.at_ms - 1
             )  # in another zone, that date can end after the next one begins
         return max(now_ms, taken_ms)
+
+    def _last_recorded_ms(self) -> int:
+        if self.last is None:
+            return 0
+        return self.last.last_ms if isinstance(self.last, SkipRange) else self.last.scheduled_for_ms or 0
 
 
 def read_retiming(
@@ -169,6 +182,7 @@ def read_retiming(
         upstream_change,
         follows_gap=upstream_change == "replaced" and commit.has(Feature.REPLACED_UPSTREAMS),
         manual_offsets_s={at_ms: manual_offset_s(commit.tables, row, at_ms) for at_ms in manual_ms},
+        keeps_root=upstream_change == "renamed" or (root is row and spec.full_name not in plan.replaced),
     )
 
 
