@@ -337,7 +337,10 @@ def _advise_override(
         force = period_holders.advise_force(Commit.read_only(db, 0, version), schedule, skip)
         return _Advice(_sentences(_UPSTREAM_SETTLED, force), None, doubt)
     is_covered = reason == EARLIER_DEFINITION and skip.reason in {EARLIER_DEFINITION, NOT_SUCCEEDED}
-    if is_covered and surplus.is_surplus(db, queries.head(db), schedule, skip.first_ms):
+    # Whoever forces an outstanding upstream wants its dependants too, so they must not be closed as not needed first.
+    blocker = _find_blocker(db, schedule, skip) if is_covered else None
+    awaits_decision = blocker is not None and is_outstanding(blocker[1])
+    if is_covered and not awaits_decision and surplus.is_surplus(db, queries.head(db), schedule, skip.first_ms):
         if skip.reason == EARLIER_DEFINITION and (note := advise_on_free_period(db, schedule, skip, version)):
             return _Advice(note, None, _caution_reasons_for("possibly_launched"))
         return _Advice(advise_on_surplus(db, schedule, skip, version), None, _caution_reasons_for("repeats_period"))

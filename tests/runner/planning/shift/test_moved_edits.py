@@ -2,7 +2,9 @@
 
 import pytest
 
+from fencepost.runner.checkpoint.ops import VERSION
 from fencepost.runner.ids import format_timestamp
+from fencepost.runner.management.advice.outstanding import describe, without_polls
 from tests.support.payroll import NEXT, PAYSLIPS, PREVIOUS, Payroll, closed, ms
 
 TWO_DAYS_EARLIER = {"to": "previous", "days": 2}
@@ -438,3 +440,20 @@ async def test_a_stranded_payday_is_not_planned_again_after_a_second_removal_of_
     await payroll.change("enable", catch_up=True)
     payroll.live_until("02-01")
     assert (payroll.payments, payroll.outstanding()) == ([], {"01-25": "shift_removed"})
+
+
+async def test_a_dependant_is_not_advised_as_not_needed_while_its_upstream_is_outstanding():
+    payslips = PAYSLIPS | {"idempotent": False}
+    payroll = await Payroll.declared(TWO_DAYS_EARLIER, payslips, since="01-21", cron="0 9 10 * *")
+    await payroll.edit(cron="0 9 22 * *")
+    payroll.live_until("02-28")
+    payroll.prune_history()  # which may hide a manual run of January
+    assert (payroll.outstanding(), payroll.outstanding("payslips")) == (
+        {"01-22": "retimed"},
+        {"01-22": "not_succeeded"},
+    )
+    advice = describe(payroll.db, payroll.record("01-22", "payslips"), without_polls, VERSION)
+    assert "--not-needed" not in advice.resolve_command
+    assert advice.may_have_run
+    await payroll.in_range("backfill", "01-22", include_skipped=True, force=True)
+    assert payroll.paid["payslips"][-1] == payroll.payments[-1] == ("01-22", "02-28")
