@@ -125,6 +125,13 @@ def extend_lost_history_by_a_week(patch):
     patch.setattr(moved_edits, "replan", extended)
 
 
+def pass_over_ten_more_days_at_a_retiming(patch):
+    def taken_until_ms(row, *_):
+        return row.watermark_ms + 10 * 86_400_000
+
+    patch.setattr(replanning, "_taken_until_ms", taken_until_ms)
+
+
 def keep_a_success_outstanding(patch):
     patch.setattr(outstanding, "without_marks", lambda _commit, run: run)
 
@@ -219,6 +226,11 @@ CASES = {
         saved_plan("new_shift_after_a_restore"),
         extend_lost_history_by_a_week,
         "did not start on its day",
+    ),
+    "new date in a week that has had its payday": (
+        payroll_plan("fri", ["previous", 3], (23, 12, "edit", {"days": "thu", "shift": NEXT})),
+        pass_over_ten_more_days_at_a_retiming,
+        "neither paid nor outstanding",
     ),
     "paid date after a change of the hour": (
         payroll_plan(

@@ -3,7 +3,7 @@
 from collections import Counter
 from copy import copy
 from dataclasses import dataclass
-from datetime import UTC, datetime, timedelta
+from datetime import UTC, date, datetime, timedelta
 from typing import NamedTuple
 
 from tests.explore.simulate.careless.timetable import period_of
@@ -74,6 +74,7 @@ class Bank:
         self._history = []  # the terms of every accepted file
         self._requested, self._closed = set(), set()  # accounts and dates
         self._created_at, self._paused_at = None, None
+        self._superseded = frozenset()  # dates of a new trigger whose periods keep the former one's paydays
         self._lost = []  # the spans of history that restores have lost
 
     def launches(self):
@@ -117,10 +118,10 @@ class Bank:
     def deploying(self):
         """Return a function that undoes the next `deployed`. A run may launch before the reply to its apply."""
         self._advance()
-        saved = copy(self._forecast), dict(self._debts), list(self._history)
+        saved = copy(self._forecast), dict(self._debts), list(self._history), self._superseded
 
         def undo():
-            self._forecast, self._debts, self._history = saved
+            self._forecast, self._debts, self._history, self._superseded = saved
 
         return undo
 
@@ -130,11 +131,19 @@ class Bank:
         now = self._now()
         self._created_at = self._created_at or now
         self._place_overdue_again(terms)
-        for day in self._forecast.deploy(terms, now, self._debts.keys()):
+        known = set(self._forecast.coming)
+        passed_over = self._forecast.deploy(terms, now, self._debts.keys())
+        self._supersede(self._forecast.coming.keys() - known, terms.per)
+        for day in passed_over:
             self._debts[day] = Debt(Payday(day, terms.time_on(day), now), now, False, False, is_owed=False)
         overdue = [each for each in self._forecast.coming.values() if each.is_overdue]
         self._advance()
         return overdue
+
+    def _supersede(self, added, per):
+        """Excuse the added dates that precede a payday which has fallen due, if their own period has had one too."""
+        served, last = {period_of(per, day) for day in self._debts}, max(self._debts, default=date.min)
+        self._superseded |= {day for day in added if day < last and period_of(per, day) in served}
 
     def _place_overdue_again(self, terms):
         """Follow the overdue paydays of the current pause. One that moves to the future is no longer a debt."""
@@ -291,7 +300,7 @@ class Bank:
         for day, debt in self._debts.items():
             if debt.must_start and not self._has_launch_in_period(day):
                 self._report(f"a payday did not start on its day: {debt}")
-            if debt.is_owed:
+            if debt.is_owed and day not in self._superseded:
                 self._account_for(PAYROLL, day, listed)
             if self.has_payslips and self.is_paid(PAYROLL, day):
                 self._account_for(PAYSLIPS, day, listed)
