@@ -8,23 +8,27 @@ from random import Random
 from msgspec import UNSET
 from msgspec.structs import replace
 
+from fencepost.models.definitions import Caution
 from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.ops.attempt_ops import ReportOp
 from fencepost.runner.checkpoint.ops.job_ops import CancelJob, PruneJobs
 from fencepost.runner.checkpoint.ops.schedule_ops import (
     Apply,
+    Backfill,
     ClusterTrouble,
+    Finding,
     Materialise,
     Origin,
     Prune,
     Pruning,
+    Review,
     SetEnabled,
     Trigger,
 )
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.ids import run_id as derive_run_id
 from fencepost.runner.ids import uuid7
-from fencepost.runner.schedule_spec import Cron, Missed, OnEvents
+from fencepost.runner.schedule_spec import After, Cron, Missed, OnEvents
 from fencepost.worker.protocol import CommandTarget, Finish
 from tests.support.checkpoint import SCHEDULE, owned_checkpoint, spec
 from tests.support.jobs import submit
@@ -51,6 +55,22 @@ def rename_with_another_limit(cron):
     driver.do(Apply(driver.operation(), (), (new,), **options))
 
 
+def backfill_of_the_gap_of_a_new_upstream():
+    """Give a dependant another upstream, which leaves out a time, and backfill that time."""
+    report = spec("report", schedule_id="report", trigger=After("tick"), target=CommandTarget(("report",)))
+    driver = owned_checkpoint(spec(), report)
+    driver.now_ms = 5_000
+    load = spec("load", schedule_id="load", target=CommandTarget(("load",)))
+    gap = Finding(Caution("skipped_period", "demo/report"), left_out_ms=4_000)
+    review = Review(queries.schedule(driver.db, "report").revision, findings=(gap,))
+    driver.do(Apply(driver.operation(), (), (load, replace(report, trigger=After("load"))), review=review))
+    revision = queries.schedule(driver.db, "load").definition_revision
+    (run_id,) = driver.do(Backfill(driver.operation(), "demo", "load", revision, (4_000,))).detail["runs"]
+    driver.claim(run_id)
+    driver.admit(run_id)
+    driver.finish(run_id)
+
+
 def pruning_of_a_manual_run():
     driver = owned_checkpoint(spec(retention_s=1))
     driver.now_ms = 1_000
@@ -75,7 +95,7 @@ def lost_success_of_an_early_run():
 
 def omitted_period(is_lost):
     """Move a required payment so that a day has no occurrence, and plan past the former time."""
-    from fencepost.runner.checkpoint.ops.schedule_ops import Omitted, Review  # noqa: PLC0415 - 0.10.0 lacks it
+    from fencepost.runner.checkpoint.ops.schedule_ops import Omitted  # noqa: PLC0415 - 0.10.0 lacks it
     from fencepost.runner.schedule_spec import Omission  # noqa: PLC0415 - 0.10.0 lacks it
     from tests.support.once import Payout, at  # noqa: PLC0415 - 0.10.0 lacks it
 
@@ -158,6 +178,7 @@ def discarding_of_a_long_queue():
 
 
 SCENARIOS = {
+    backfill_of_the_gap_of_a_new_upstream: [()],
     discarding_of_a_long_queue: [()],
     rename_with_another_limit: [("0 6 * * *",), ("0 9 * * *",)],
     lost_success_of_an_early_run: [()],
