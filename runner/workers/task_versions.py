@@ -37,7 +37,6 @@ class TaskVersions:
         task, call = run.needs, run.call
         if task is None or call is None or not (self._awaits_workers or len(self._forms(task)) > 1):
             return run
-        fits = {form: nested_fit(form, call) for form in self._forms(task)}
         available: set[TaskForm] = {
             each.tasks[task]
             for each in self._connected
@@ -45,6 +44,8 @@ class TaskVersions:
             and can_run(each, run)
             and not self._is_excluded(each.worker, each.incarnation)
         }
+        # A worker may have connected since the groups were listed, with a version that none of them has.
+        fits = {form: nested_fit(form, call) for form in self._forms(task) | available}
         best = min((fits[form].rank for form in available), default=None)
         worse = (form for form, fit in fits.items() if fit.rank != best or (self._awaits_workers and fit.dropped))
         return replace(run, worse_forms=frozenset(worse))

@@ -14,6 +14,7 @@ from fencepost.runner.checkpoint.tables.claimable import Claimable
 from fencepost.runner.schedule_spec import At
 from fencepost.runner.workers.assignment import can_run
 from fencepost.runner.workers.task_versions import TaskVersions
+from fencepost.runner.workers.worker_groups import ConnectedWorkers
 from fencepost.worker.engine import signature
 from fencepost.worker.engine.signature import signatures
 from fencepost.worker.protocol import TaskTarget
@@ -86,6 +87,12 @@ def chosen(value, workers, *, excluded=(), awaits_workers=False):
 
 def workers_of(a, b, **more):
     return [contact("a", tasks={"charge": form(a)}), contact("b", tasks={"charge": form(b)}, **more)]
+
+
+def test_a_worker_that_connects_after_the_groups_were_listed_is_considered():
+    old, new = workers_of(OldModel, NewModel)
+    workers = ConnectedWorkers(lambda: (old, new), distinct=(old,))
+    assert chosen(NEW, workers, awaits_workers=True) == "b"
 
 
 @pytest.mark.parametrize(
