@@ -180,7 +180,7 @@ def is_followed(dependant: Schedule, upstream: Upstream, version: int) -> bool:
     covered = coverage_of(dependant)
     was_redefined = covered.created_ms < covered.served_until_ms
     is_gap = Feature.REPLACED_UPSTREAMS.is_in(version) and was_left_out(dependant, upstream.at_ms)
-    if was_redefined and not is_gap and upstream.due_ms <= min(covered.served_until_ms, dependant.watermark_ms):
+    if was_redefined and upstream.due_ms <= min(covered.served_until_ms, dependant.watermark_ms) and not is_gap:
         # An earlier trigger was responsible, or the scheduler that it shadowed. That includes times before its creation:
         # a job that was created at noon and ran that evening has served the morning's upstream occurrence.
         return False
