@@ -232,6 +232,11 @@ CASES = {
         pass_over_ten_more_days_at_a_retiming,
         "neither paid nor outstanding",
     ),
+    "overdue payday before one in lost history": (
+        saved_plan("paydays_without_a_business_day_before_a_lost_one"),
+        extend_lost_history_by_a_week,
+        "did not start on its day",
+    ),
     "paid date after a change of the hour": (
         payroll_plan(
             SATURDAY,

@@ -67,7 +67,9 @@ class Forecast:
     def is_skipped_for_good(self, payday, terms):
         """Return whether terms strand an overdue payday, or place it in lost history. No later edit undoes that."""
         is_lost = self.restored_at is not None and _moved(terms, payday.day, payday.nominal).due <= self.restored_at
-        return is_lost or _is_stranded(terms, payday.day)
+        # The lost cluster would have recorded it before a later date, even if it has no business day.
+        precedes_lost = payday.day <= self._lost_until
+        return is_lost or precedes_lost or _is_stranded(terms, payday.day)
 
     def take_back(self, payday, terms, now):
         """Return whether new terms move an unrecorded overdue payday to the future, and if so, follow it again."""
