@@ -121,7 +121,8 @@ def _no_longer_waiting(row: Schedule, new: Timing, moves: Moves, restored_ms: in
 
 def _has_unmoved(timing: Timing, moves: Moves, after_ms: int) -> bool:
     """Return whether an occurrence after `after_ms` runs at its nominal time, because it predates `shift`."""
-    unmoved = takewhile(lambda each: each.at_ms <= moves.unmoved_until_ms, occurrences(timing, after_ms))
+    earlier = takewhile(lambda each: each.at_ms <= moves.unmoved_until_ms, occurrences(timing, after_ms))
+    unmoved = (each for each in earlier if each.at_ms not in moves.carried)  # a carried one moves all the same
     return any(placing.place(timing, moves, each).skipped is None for each in unmoved)
 
 

@@ -46,7 +46,7 @@ def check_shifted_times(context: Context, spec: ScheduleSpec) -> Iterator[Findin
         if moves.unmoved_until_ms > before.unmoved_until_ms:
             lost_until_ms = 0 if spec.is_delivery else moves.lost_until_ms
             for code, at_ms, due_ms in _not_shifted(timing, row, moves, commit.now_ms):
-                if row is not None and _has_run_or_is_stranded(context, row, at_ms):
+                if at_ms in moves.carried or (row is not None and _has_run_or_is_stranded(context, row, at_ms)):
                     continue
                 is_lost = commit.now_ms < at_ms <= lost_until_ms
                 found.append((Code.SHIFTED_INTO_LOST_HISTORY if is_lost else code, at_ms, due_ms))

@@ -457,3 +457,15 @@ async def test_a_dependant_is_not_advised_as_not_needed_while_its_upstream_is_ou
     assert advice.may_have_run
     await payroll.in_range("backfill", "01-22", include_skipped=True, force=True)
     assert payroll.paid["payslips"][-1] == payroll.payments[-1] == ("01-22", "02-28")
+
+
+async def test_a_pause_keeps_a_payday_that_a_holiday_moves_into_the_past_behind_overdue_ones():
+    payroll = await Payroll.declared(PREVIOUS, since="02-23 12:00", cron="0 9 24,26 2 *")
+    await payroll.change("disable")
+    await payroll.edit(shift=TWO_DAYS_EARLIER)
+    await payroll.edit(shift=None)
+    assert "is not shifted" not in str(await payroll.edit(shift=TWO_DAYS_EARLIER))  # the 24th is overdue again
+    assert "2026-02-26T09:00:00Z is now due" in str(await payroll.edit(**closed("02-25")))
+    await payroll.change("enable")
+    payroll.live_until("03-01")
+    assert (payroll.payments, payroll.outstanding()) == ([], dict.fromkeys(["02-24", "02-26"], "missed_window"))
