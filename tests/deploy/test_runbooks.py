@@ -28,6 +28,13 @@ name = "close"
 every = "365d"
 command.argv = ["sh", "-c", "test ! -e /var/tmp/hang || { touch /var/tmp/hanging; sleep 3600; }"]
 """
+EXPORT = b"""
+[[schedule]]
+namespace = "billing"
+name = "export"
+every = "365d"
+command.argv = ["sh", "-c", "until test -e /var/tmp/backed-up; do sleep 1; done"]
+"""
 
 
 @pytest.fixture
@@ -37,9 +44,24 @@ def site(package, network, tmp_path):
 
 
 def back_up(site):
-    """Follow the backup guide on host 1, and wait for launches that the backup does not contain."""
+    """Follow the backup guide on host 1 during an export, and wait for launches that the backup does not contain."""
+    site.hosts[1].put("export.toml", EXPORT)
+    site.follow(1, ["fencepost apply -f export.toml", "fencepost trigger billing/export"])
     site.follow(1, commands("operate/backup.md", "Take and verify a backup"))
     site.follow(1, commands("operate/backup.md", "Save the configuration"))
+    for host in site.hosts.values():
+        host.run("touch /var/tmp/backed-up")
+    site.await_launches()
+
+
+def attest_and_unfreeze(site, number):
+    """Attest the runs that were unfinished in the backup, as a script does, and wait for new launches."""
+    search, attest = commands(RESTORE, "Attest the restored runs")
+    for host in site.hosts.values():
+        wait_for(f"no job on {host.name}", lambda h=host: h.stdout_of(search) == "none", PATIENCE_S)
+    preview = site.follow(number, [f"! {attest}"])
+    assert "billing/export: 1" in preview
+    site.follow(number, [f"{attest} {re.search(r'--as-of [a-z0-9-]+', preview)[0]}", *commands(RESTORE, UNFREEZE)])
     site.await_launches()
 
 
@@ -60,8 +82,7 @@ def test_the_tutorials_cluster_survives_a_lost_disk_a_restore_and_a_power_cut(si
     back_up(site)
     site.follow(1, commands(RESTORE, "Restore on the original hosts"))
     assert site.status(2)["generation"] == 2
-    site.follow(1, commands(RESTORE, UNFREEZE))
-    site.await_launches()
+    attest_and_unfreeze(site, 1)
 
     number = int(site.status(1)["owner"].removeprefix("node"))
     (owner,) = site.lose(number)
@@ -191,9 +212,9 @@ def test_a_cluster_is_restored_on_new_hosts_at_new_addresses(site):
     site.follow(4, [unpack])
     refused = first.run(f"{choose}; {re.sub(r' --host [^ ]+', '', restore)}", check=False)
     assert "10.0.0.1, which is not an address of this host" in refused.stderr
-    site.follow(4, [choose, restore, *rest, *commands(RESTORE, UNFREEZE)])
+    site.follow(4, [choose, restore, *rest])
     site.follow(4, ["fencepost credential rotate worker7 | ssh 10.0.0.7 fencepost join /etc/fencepost-worker --start"])
-    site.await_launches()
+    attest_and_unfreeze(site, 4)
     assert "restored" in site.follow(4, commands(RESTORE, "After the restore"))
     assert site.status(6)["generation"] == 2
     assert first.stdout_of("sudo -u fencepost-worker cat /etc/fencepost-worker/secrets/ops/token") == "host1"

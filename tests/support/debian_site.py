@@ -102,11 +102,12 @@ class Site:
         self.follow(1, commands(TUTORIAL, "1. Install the package"))
 
     def follow_tutorial(self) -> str:
-        """Build the tutorial's cluster without its alerts, and add a schedule that runs every second."""
+        """Build the tutorial's cluster without its alerts, and pause its schedule for one that runs every second."""
         self.start_tutorial()
         self.follow(1, commands(TUTORIAL, "2. Start the cluster"))
         output = self.follow(1, commands(TUTORIAL, "Optional: run a command and test failover"))
         first = self.hosts[1]
+        first.run("fencepost disable demo/hello")  # a power cut would sometimes leave a run that needs an attestation
         first.put("tick.toml", TICK.encode())
         first.run("fencepost apply -f tick.toml")
         self.await_launches()
@@ -159,4 +160,6 @@ class Site:
     def _problems(host: Host) -> list[str]:
         """Return what `doctor` finds wrong, apart from the speed of the test machine's disk."""
         findings = json.loads(host.stdout_of("fencepost doctor --json"))
-        return [each["says"] for each in findings if each["verdict"] == "wrong" and each["check"] != "fsync"]
+        problems = [each["says"] for each in findings if each["verdict"] == "wrong" and each["check"] != "fsync"]
+        print(f"doctor on {host.name}: {problems}")  # noqa: T201 -- a transcript for failures
+        return problems
