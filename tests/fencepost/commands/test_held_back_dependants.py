@@ -1,6 +1,7 @@
 """A dependant whose target another schedule had: what it runs, and what commands warn of. Times are hours."""
 
 import asyncio
+import re
 
 import pytest
 
@@ -230,3 +231,32 @@ def test_other_work_that_a_backfill_holds_back_leaves_no_skip(site, version, set
     replace_cron_schedule(site, *chain("shop", **settings))
     backfill(site, "shop/load")
     assert decoded(asyncio.run(site.owner.ask("GET", "/v1/runs", schedule="shop/report"))) == []
+
+
+@pytest.mark.parametrize("is_pruned_first", [True, False])
+def test_a_backfill_prints_the_command_for_a_dependant_that_retention_holds_back(site, is_pruned_first):
+    deploy(site, [hourly("load", cron="0 23 * * *"), hourly("tick", after="load", retention="1m")], "shop")
+    site.advance(23, 40, work=True)
+    if is_pruned_first:
+        site.prune(40)
+    warning = site.deploy(file=[hourly("load", cron="0 6 * * *")], options="--set shop")
+    output = site.follow(warning, "backfill")
+    site.prune(40.1)
+    site.drain()
+    assert "the dependant demo/tick may not run for 1 of the occurrences" in output
+    assert site.launched["tick"] == [23]
+    site.follow(output, "backfill")
+    site.drain()
+    assert site.launched["tick"] == [23, 30]
+
+
+def test_the_commands_for_a_pruned_dependant_force_no_time_between_the_backfilled_ones(site):
+    deploy(site, [hourly("load"), hourly("tick", after="load", retention="1m")], "shop")
+    site.cli(f"disable demo/load --until {at(1.5)}")
+    site.advance(1.5, 2, 2.5, work=True)
+    site.cli(f"disable demo/load --until {at(6.5)}")
+    site.advance(6.5, 7, 7.5, work=True)
+    site.prune(7.5)
+    output = site.cli(f"backfill demo/load --from {at(1)} --to {at(7)} --include-skipped")
+    assert re.findall(r"backfill demo/tick --from (\S+) --to \1 --force", output) == [at(1), at(3), at(4)]
+    assert f"and likewise for the others up to {at(6)}" in output

@@ -167,6 +167,7 @@ class DateScenario(Deployment):
                 return  # its alert will have the command again
             body |= {"force": "--force" in words, "include_skipped": "--include-skipped" in words}
         self.oracle.counts[f"pasted {verb}s"] += 1
+        warnings = []
         if verb == "resolve":
             body["outcome"] = "not_needed"
             status, reply = await self.cluster.post("/v1/resolve/range", body, because="paid")
@@ -175,7 +176,11 @@ class DateScenario(Deployment):
             reply = await self._require(verb, body)
             # Retention can delete the history between an apply and its backfill, which then says that it needs force.
             if any(each["why"] == "pruned" for each in reply.get("left", ())):
-                await self._require(verb, body | {"force": True})
+                reply = await self._require(verb, body | {"force": True})
+            if verb == "backfill":
+                warnings = reply.get("warnings", ())
         await self._let_work_finish()
+        for each in _COMMAND.findall(" ".join(warnings)):
+            await self._paste(each)
         if verb == "trigger" and self._shape["has_load"] and body["name"] != PAYMENT:
             await self._paste(f"trigger {NAMESPACE}/{PAYMENT}")
