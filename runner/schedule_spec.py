@@ -359,6 +359,7 @@ class ServedPeriod(Struct, frozen=True):
         from_ms: an occurrence from here to `until_ms` would be one too many.
         former_ids: removed schedules that did this work earlier, without a rename.
         is_merged: it spans older periods that were too many to keep apart, and counts as having run.
+        latest_local: the time and UTC offset of the occurrence before the edit that has the latest local time.
     """
 
     start_ms: int
@@ -369,6 +370,7 @@ class ServedPeriod(Struct, frozen=True):
     until_ms: int
     former_ids: tuple[str, ...] = ()
     is_merged: bool = False
+    latest_local: tuple[int, int] | UnsetType = UNSET
 
     def covers(self, at_ms: int) -> bool:
         return self.from_ms <= at_ms < self.until_ms

@@ -42,6 +42,30 @@ _COUNTED_INTERVALS_S: Final = (DAY_S, 7 * DAY_S)
 """With an origin, these intervals have one run in each day or week, like a cron expression."""
 
 
+class Dated(NamedTuple):
+    """A past occurrence or manual run, with the UTC offset that its job received."""
+
+    at_ms: int
+    utc_offset_s: int
+    has_run: bool = True
+
+    @property
+    def wall_time_ms(self) -> int:
+        return self.at_ms + self.utc_offset_s * 1000
+
+    def period(self, unit: Unit) -> Period:
+        return period_of(unit, self.at_ms, self.utc_offset_s)
+
+
+def latest_dated(*candidates: Dated | None) -> Dated | None:
+    """Return the first of those with the latest local time. After a change of zone, that need not be the last one."""
+    return max(filter(None, candidates), key=lambda each: each.wall_time_ms, default=None)
+
+
+def dated_in(timing: Timing, at_ms: int, *, has_run: bool = True) -> Dated:
+    return Dated(at_ms, offset_s(timing.zone, at_ms // 1000), has_run)
+
+
 class History(NamedTuple):
     """What a schedule has done so far.
 
@@ -49,18 +73,18 @@ class History(NamedTuple):
         last_ms: its latest occurrence that has, or may have had, a run or a skip.
         has_run: that occurrence was not skipped.
         old_since_ms: the old calendar's occurrences after this time have run only if they are recorded.
-        last_offset_s: the UTC offset that its job received, if that is known.
+        dated: the occurrence with the latest local time; by default, the last one in the old calendar's zone.
     """
 
     last_ms: int | None
     has_run: bool
     old_since_ms: int
-    last_offset_s: int | None = None
+    dated: Dated | None = None
 
-    def wall_time_ms(self, old: Timing) -> int:
-        """Return the local time of the last occurrence, which orders runs of different zones; 0 if there is none."""
-        at_ms, utc_offset_s = _last_run(old, self) or (0, 0)
-        return at_ms + utc_offset_s * 1000
+    def latest_by_date(self, old: Timing) -> Dated | None:
+        if self.dated is not None or self.last_ms is None:
+            return self.dated
+        return dated_in(old, self.last_ms, has_run=self.has_run)
 
 
 class Repeat(NamedTuple):
@@ -136,20 +160,15 @@ def _counts_dates(old: Timing, new: Timing, *, counts_origin: bool) -> bool:
     return is_counted_by_date(new.trigger) and has_date_periods(old.trigger, new.trigger)
 
 
-def has_own_period(old: Timing, new: Timing, history: History, now_ms: int, *, at_ms: int, manual: History) -> bool:
-    """Return whether the new occurrence `at_ms` is in a later local period than any run that there may have been.
-
-    Args:
-        manual: the history that ends with the last manual run, if there is one.
-    """
-    last = _last_run(old, history)
+def has_own_period(old: Timing, new: Timing, history: History, now_ms: int, *, at_ms: int) -> bool:
+    """Return whether the new occurrence `at_ms` is in a later local period than any run that there may have been."""
+    last = history.latest_by_date(old)
     if last is None or not _counts_dates(old, new, counts_origin=True):
         return False
     since_ms = max(history.old_since_ms, (old.start_ms or 0) - 1)
-    runs = [last, _last_run(old, manual) or last]
     for unit in filter(None, {unit_of(old.trigger), unit_of(new.trigger)}):
         period = period_in(unit, at_ms, new.zone)
-        if any(period <= period_of(unit, *run) for run in runs):
+        if period <= last.period(unit):
             return False
         # A pause leaves no record of an occurrence, although someone may have done its work.
         old_times = times_within(unbounded(old), period.span_in(old.zone))
@@ -249,13 +268,17 @@ def _compare_in_zone(
 
 
 def _compare_local_dates(old: Timing, new: Timing, history: History, now_ms: int, next_ms: int) -> Repeat | Gap | None:
-    for periods in local_periods(unbounded(old), unbounded(new), now_ms, _last_run(old, history)):
+    last = history.latest_by_date(old)
+    by_date = history
+    if last is not None:
+        by_date = History(last.at_ms, last.has_run, max(history.old_since_ms, history.last_ms or 0))
+    for periods in local_periods(unbounded(old), unbounded(new), now_ms, last and (last.at_ms, last.utc_offset_s)):
         counts = {
-            period: _Count(shared, history, now_ms, next_ms, _has_last_run(period, old, history))
+            period: _Count(shared, by_date, now_ms, next_ms, _has_last_run(period, old, history))
             for period, shared in periods.items()
         }
         if surplus_ms := [at_ms for count in counts.values() for at_ms in count.surplus_times(new)]:
-            return _repeat_of(new, history, surplus_ms)
+            return _repeat_of(new, by_date, surplus_ms)
         if gaps := {period: gap for period, count in counts.items() if (gap := count.find_gap(old, new))}:
             first_period, first_gap = next(iter(gaps.items()))
             missed_ms = tuple(at_ms for gap in gaps.values() for at_ms in gap.missed_ms)
@@ -283,19 +306,10 @@ def _occurrences_among(timing: Timing, times_ms: Sequence[int]) -> Iterator[int]
             yield at_ms
 
 
-def _last_run(old: Timing, history: History) -> tuple[int, int] | None:
-    """Return the time and UTC offset of the last occurrence."""
-    if history.last_ms is None:
-        return None
-    if history.last_offset_s is None:
-        return history.last_ms, offset_s(old.zone, history.last_ms // 1000)
-    return history.last_ms, history.last_offset_s
-
-
 def _has_last_run(period: Period, old: Timing, history: History) -> bool:
-    """Return whether the last occurrence has the local time of this period, or of a later one."""
-    last = _last_run(old, history)
-    return last is not None and period_of(period.unit, *last) >= period
+    """Return whether an occurrence has had the local time of this period, or of a later one."""
+    last = history.latest_by_date(old)
+    return last is not None and last.period(period.unit) >= period
 
 
 def _is_since(last_ms: int | None, period: SharedPeriod) -> bool:

@@ -277,3 +277,5 @@ class Feature(Enum):
     """A schedule can declare `shift`, which moves its occurrences to business days."""
     REPLACED_UPSTREAMS = 11
     """When a pruning replaces a dependant's upstream and leaves a period out, the backfill of that period starts it."""
+    LATEST_LOCAL_TIMES = 11
+    """A change of times stores the latest local time that has had an occurrence, so that retention cannot hide it."""

@@ -204,6 +204,7 @@ SINCE: Final[Mapping[type[Struct] | tuple[type[Struct], str], Feature]] = {
     (Backfill, "span_ms"): Feature.MARKS,
     Served: Feature.SERVED_PERIODS,
     ServedPeriod: Feature.SERVED_PERIODS,
+    (ServedPeriod, "latest_local"): Feature.LATEST_LOCAL_TIMES,
     (Review, "served"): Feature.SERVED_PERIODS,
     (Caution, "skipped"): Feature.SERVED_PERIODS,
     (Caution, "last_skipped"): Feature.SERVED_PERIODS,

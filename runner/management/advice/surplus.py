@@ -7,13 +7,15 @@ import sqlite3
 from typing import Final
 
 from fencepost.models.common import ActionForm
-from fencepost.models.once import Once
+from fencepost.models.once import PERIOD_HELD, Once
 from fencepost.models.periods import period_label
 from fencepost.runner.calendar.periods import Unit, local_date, period_of, unit_of
-from fencepost.runner.calendar.retiming import is_counted_by_date
+from fencepost.runner.calendar.retiming import Dated, is_counted_by_date, latest_dated
 from fencepost.runner.calendar.wall import DAY_S
 from fencepost.runner.checkpoint.apply.once.holders import holding_of
-from fencepost.runner.checkpoint.records import Run, Schedule, SkipRange
+from fencepost.runner.checkpoint.records import Run, RunState, Schedule, SkipRange
+from fencepost.runner.checkpoint.states.occurrence import coverage_of
+from fencepost.runner.checkpoint.states.resolution import is_done
 from fencepost.runner.checkpoint.tables import coverage, queries, surplus
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import format_timestamp
@@ -24,6 +26,9 @@ from fencepost.runner.owner.local_times import occurrence_offset_s, run_offset_s
 from fencepost.runner.schedule_spec import ServedPeriod
 
 _SAME_WORK: Final = "If it was meant as a further run, backfill it with --force; otherwise resolve it as not needed."
+_MAX_ZONE_DIFFERENCE_MS: Final = 26 * 3_600_000
+_MAX_EARLIER_RUNS: Final = 8
+"""How many runs of earlier definitions are searched for a later local time than that of the last occurrence."""
 
 
 def advise_on_surplus(db: sqlite3.Connection, schedule: Schedule, skip: SkipRange, version: int) -> str:
@@ -89,25 +94,56 @@ def _describe_own_period(db: sqlite3.Connection, schedule: Schedule, period: Ser
     if period.last_ms is None or unit is None or unit < Unit.DAY or not is_counted_by_date(trigger):
         return None
     offset_s = occurrence_offset_s(db, schedule, at_ms)
-    last_offset_s = offset_of_occurrence_s(db, schedule, period.last_ms)
-    if offset_s is None or last_offset_s is None:
+    noted = noted_occurrence(db, schedule, period)
+    if offset_s is None or noted is None:
         return None
+    # An occurrence that the edit left behind may have been backfilled since.
+    last = latest_dated(noted, latest_earlier_run(db, schedule, period.from_ms - 1)) or noted
     own = period_of(unit, at_ms, offset_s)
-    if own <= period_of(unit, period.last_ms, last_offset_s):
+    if own <= last.period(unit):
         return None
     # A manual run may have had either zone.
     manual_ms = surplus.last_manual_run_ms(db, queries.head(db), schedule, period.former_ids, period.end_ms)
-    if manual_ms >= 0 and own <= period_of(unit, manual_ms, max(offset_s, last_offset_s)):
+    if manual_ms >= 0 and own <= period_of(unit, manual_ms, max(offset_s, last.utc_offset_s)):
         return None
     return (
         f"Its job would receive the local date {local_date(at_ms, offset_s)}, which is in a later {unit.name.lower()}"
-        f" than that of the earlier run, {local_date(period.last_ms, last_offset_s)}."
+        f" than that of the earlier run, {local_date(last.at_ms, last.utc_offset_s)}."
     )
 
 
-def offset_of_occurrence_s(db: sqlite3.Connection, schedule: Schedule, at_ms: int) -> int | None:
-    """Return the UTC offset that a past occurrence's job received, or would receive; None if its zone is unknown."""
+def noted_occurrence(db: sqlite3.Connection, schedule: Schedule, period: ServedPeriod) -> Dated | None:
+    """Return the occurrence with the latest local time before the edit that stored a period, if that is known."""
+    if period.latest_local:
+        return Dated(*period.latest_local)
+    # Earlier cluster versions stored only the last time, whose zone a later edit can obscure.
+    last = None if period.last_ms is None else dated_occurrence(db, schedule, period.last_ms)
+    return last and last._replace(has_run=True)
+
+
+def latest_earlier_run(db: sqlite3.Connection, schedule: Schedule, last_ms: int) -> Dated | None:
+    """Return the latest by local time of the runs that an earlier zone may have dated after the time `last_ms`."""
+    retimed_ms = coverage_of(coverage.root_of(db, schedule)).retimed_ms
+    span_ms = (last_ms - _MAX_ZONE_DIFFERENCE_MS, min(last_ms, max(retimed_ms, coverage_of(schedule).retimed_ms)))
+    if span_ms[0] > span_ms[1]:
+        return None
+    times_ms = coverage.recorded_times(db, schedule.schedule_id, span_ms, _MAX_EARLIER_RUNS, newest=True)
+    occurrences = (dated_occurrence(db, schedule, at_ms) for at_ms in sorted(times_ms))
+    return latest_dated(*(each for each in occurrences if each is not None and each.has_run))
+
+
+def dated_occurrence(db: sqlite3.Connection, schedule: Schedule, at_ms: int) -> Dated | None:
+    """Return a past occurrence with the offset that its job received, or would receive; None if its zone is unknown."""
     record = queries.run_or_skip_at(db, schedule.schedule_id, at_ms)
-    if isinstance(record, Run):
-        return run_offset_s(db, schedule, record)
-    return occurrence_offset_s(db, schedule, at_ms)
+    offset_s = (
+        run_offset_s(db, schedule, record) if isinstance(record, Run) else occurrence_offset_s(db, schedule, at_ms)
+    )
+    return None if offset_s is None else Dated(at_ms, offset_s, record is not None and counts_as_run(record))
+
+
+def counts_as_run(record: Run | SkipRange) -> bool:
+    """Return whether new times could repeat the work of a recorded occurrence."""
+    if isinstance(record, SkipRange):
+        return record.reason in {"shadow", "restored"} or is_done(record)
+    # Without `once`, a run that was skipped for its period would have launched.
+    return record.state is not RunState.SKIPPED or is_done(record) or record.reason == PERIOD_HELD

@@ -569,3 +569,70 @@ def test_a_new_origin_of_other_work_is_only_reported(paid):
     assert "will run again" in paid.refused(file=[interval(8, idempotent=True)], options="--strict")
     paid.deploy(file=[interval(8, idempotent=True)])
     assert paid_until(paid, 8) == [6, 8]
+
+
+def prune_payments(site, hour):
+    site.advance(hour, work=True)
+    site.prune(hour)
+    assert not site.db.execute("SELECT 1 FROM runs").fetchall()
+
+
+@pytest.mark.parametrize("is_pruned", [False, True])
+def test_a_backfill_with_an_earlier_time_but_a_later_date_counts_as_that_dates_payment(site, is_pruned):
+    """Hour 30 is 23:00 of day 1 in Phoenix, hour 29 is 00:00 of day 2 in Bogota, and hour 41 is later on day 2."""
+    site.deploy(file=[payment(23, timezone="America/Phoenix", retention="1m")])
+    site.advance(6, 30, 30.5, work=True)
+    site.follow(site.deploy(file=[payment(0, timezone="America/Bogota", retention="1m")]), "backfill")
+    site.drain()
+    if is_pruned:
+        prune_payments(site, 31)
+    warning = site.deploy(file=[payment(17, retention="1m")])
+    assert (advised_keys(warning), "fencepost backfill" in warning) == ({"start": at(65)}, False)
+    assert (paid_until(site, 42), outstanding(site)) == ([6, 29, 30], surplus(41))
+    assert "fencepost backfill" not in site.cli("runs --outstanding")
+
+
+def test_the_date_of_a_pruned_payment_outlasts_a_start_that_is_removed_and_added(site):
+    """Hour 12 begins day 2 in the first zone. In Phoenix, hour 24 is on day 1, and hour 48 on day 2."""
+    site.deploy(file=[payment(0, timezone="Etc/GMT-12", retention="1m")])
+    site.advance(12, 18, work=True)
+    moved = payment(17, timezone="America/Phoenix", retention="1m")
+    assert at(72) in site.deploy(file=[moved])
+    site.deploy(file=[moved | {"start": at(72)}], options="--strict")
+    prune_payments(site, 31)
+    site.deploy(file=[moved])
+    site.prune(31)
+    site.deploy(file=[moved | {"start": at(72)}], options="--strict")
+    assert paid_until(site, 72) == [12, 72]
+
+
+def test_the_date_of_a_pruned_backfill_outlasts_further_edits_in_its_zone(site):
+    """Hour 13 is 01:00 of day 2 in the new zone, but on day 1 in UTC."""
+    site.deploy(file=[payment(9, retention="1m")])
+    site.advance(9, 14, work=True)
+    zone = {"timezone": "Etc/GMT-12", "retention": "1m"}
+    site.follow(site.deploy(file=[payment(1, **zone)]), "backfill")
+    site.drain()
+    prune_payments(site, 15)
+    for hour in (20, 21, 22):
+        site.clock.now_ms += 1_000
+        warning = site.deploy(file=[payment(hour, **zone)])
+        assert "fencepost backfill" not in warning
+    site.deploy(file=[payment(22, **zone) | advised_keys(warning)], options="--strict")
+    assert paid_until(site, 58) == [9, 13, 58]
+
+
+def test_a_time_that_an_origin_never_had_does_not_hide_a_lost_date(site):
+    """Day 1 is paid at hour 9. In the first zone, hour 15 would be on day 2."""
+
+    def daily(hour, zone):
+        return hourly("tick", "pay", every="1d", origin=at(hour), timezone=zone, idempotent=False, retention="1m")
+
+    site.deploy(file=[daily(9, "Etc/GMT-12")])
+    site.advance(9, work=True)
+    prune_payments(site, 24)
+    for hour, edit in ((25, daily(15, "UTC")), (26, daily(21, "UTC"))):
+        site.advance(hour)
+        site.deploy(file=[edit], options="--strict")
+    site.advance(36.5)
+    assert "left out" in site.deploy(file=[daily(14, "Etc/GMT-12")], options="--strict", status=1)

@@ -9,18 +9,20 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from fencepost.models.definitions import Caution
-from fencepost.models.once import PERIOD_HELD
 from fencepost.runner.calendar import BadExpression, Timing, timing_of
 from fencepost.runner.calendar.periods import unbounded
 from fencepost.runner.calendar.retiming import (
+    Dated,
     Gap,
     History,
     Repeat,
     compare_calendars,
+    dated_in,
     find_delay,
     has_own_period,
     is_counted_by_date,
     last_occurrence_ms,
+    latest_dated,
 )
 from fencepost.runner.calendar.searches import next_run
 from fencepost.runner.calendar.served_periods import find_served_periods, surplus_times
@@ -32,13 +34,17 @@ from fencepost.runner.checkpoint.apply.outstanding import has_required_dependant
 from fencepost.runner.checkpoint.ops import schedule_ops
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.schedule_ops import Served
-from fencepost.runner.checkpoint.records import Head, Run, RunState, Schedule, SkipRange
+from fencepost.runner.checkpoint.records import Head, Run, Schedule, SkipRange
 from fencepost.runner.checkpoint.states.occurrence import coverage_of, has_same_times
-from fencepost.runner.checkpoint.states.resolution import is_done
 from fencepost.runner.checkpoint.tables import coverage, queries
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import format_timestamp
-from fencepost.runner.management.advice.surplus import offset_of_occurrence_s
+from fencepost.runner.management.advice.surplus import (
+    counts_as_run,
+    dated_occurrence,
+    latest_earlier_run,
+    noted_occurrence,
+)
 from fencepost.runner.management.deployment.checks.surplus import (
     GuardedWork,
     caution_of_surplus,
@@ -76,7 +82,9 @@ class Retiming:
         guarded: None if the cluster version cannot skip a surplus occurrence.
         is_critical: it or a dependant is required, or is under `idempotent = false`.
         is_only_delayed: its times stay, but it has a later `start`.
-        offsets_s: the UTC offsets of the last occurrence on record and of the last before an earlier edit, by time.
+        dated_last: `last` with its UTC offset; None if its zone is unknown.
+        dated_earlier: the run of an earlier definition that has the latest local time, even if its record is lost.
+        stores_local_time: the cluster version has `ServedPeriod.latest_local`.
         root: the stored schedule that has the old calendar, if it has had `shift`.
         upstream_change: for a dependant whose `after` changes only because of that, what happens to its upstream.
         follows_gap: the upstream is replaced, and the cluster version lets the backfill of a gap start the dependant.
@@ -94,7 +102,9 @@ class Retiming:
     guarded: GuardedWork | None = None
     is_critical: bool = False
     is_only_delayed: bool = False
-    offsets_s: Mapping[int, int | None] = dataclasses.field(default_factory=dict)
+    dated_last: Dated | None = None
+    dated_earlier: Dated | None = None
+    stores_local_time: bool = False
     root: Schedule | None = None
     upstream_change: _UpstreamChange | None = None
     follows_gap: bool = False
@@ -161,8 +171,6 @@ def read_retiming(
     guarded = read_guarded_work(commit, spec, row, plan, declared) if commit.has(Feature.SERVED_PERIODS) else None
     chain = chain_after_apply(commit, spec, row, plan, declared)
     is_critical = is_required or any(each.required or each.idempotent is False for each, _ in chain)
-    known_ms = {*times, *(each.last_ms for each in row.served_periods[-1:] if each.last_ms is not None)}
-    offsets_s = {at_ms: offset_of_occurrence_s(commit.tables, row, at_ms) for at_ms in known_ms}
     manual_ms = () if guarded is None else {guarded.default_run_ms, *guarded.manual_runs_ms.values()} - {-1}
     shifted = None if root.moves is None else root
     upstream_change = _upstream_change(spec, plan)
@@ -177,13 +185,22 @@ def read_retiming(
         guarded,
         is_critical,
         is_only_delayed,
-        offsets_s,
-        shifted,
-        upstream_change,
+        dated_last=dated_occurrence(commit.tables, row, max(times)) if times else None,
+        dated_earlier=_read_earlier_run(commit, row, max(times, default=None)),
+        stores_local_time=commit.has(Feature.LATEST_LOCAL_TIMES),
+        root=shifted,
+        upstream_change=upstream_change,
         follows_gap=upstream_change == "replaced" and commit.has(Feature.REPLACED_UPSTREAMS),
         manual_offsets_s={at_ms: manual_offset_s(commit.tables, row, at_ms) for at_ms in manual_ms},
         keeps_root=upstream_change == "renamed" or (root is row and spec.full_name not in plan.replaced),
     )
+
+
+def _read_earlier_run(commit: Commit, row: Schedule, last_ms: int | None) -> Dated | None:
+    noted = noted_occurrence(commit.tables, row, row.served_periods[-1]) if row.served_periods else None
+    if noted is not None and queries.run_or_skip_at(commit.tables, row.schedule_id, noted.at_ms) is not None:
+        noted = None  # the record also shows whether it ran
+    return latest_dated(noted, None if last_ms is None else latest_earlier_run(commit.tables, row, last_ms))
 
 
 def _upstream_change(spec: ScheduleSpec, plan: Deployment) -> _UpstreamChange | None:
@@ -389,14 +406,16 @@ def _find_delay(retiming: Retiming, head: Head, now_ms: int) -> Gap | None:
 
 def _history_with_manual_run(retiming: Retiming, head: Head, now_ms: int, manual_ms: int) -> History:
     history = _possible_history(retiming, head, now_ms)
-    if manual_ms <= (history.last_ms or 0):
+    history = _dated_with_manual_run(retiming, history, manual_ms)
+    return history._replace(last_ms=manual_ms, has_run=True) if manual_ms > (history.last_ms or 0) else history
+
+
+def _dated_with_manual_run(retiming: Retiming, history: History, manual_ms: int) -> History:
+    if manual_ms < 0:
         return history
-    return _ending_with_manual_run(retiming, history, manual_ms)
-
-
-def _ending_with_manual_run(retiming: Retiming, history: History, manual_ms: int) -> History:
     offset_s = retiming.manual_offsets_s[manual_ms]  # an edit since that run may have changed the zone
-    return History(manual_ms, has_run=True, old_since_ms=history.old_since_ms, last_offset_s=offset_s)
+    manual = dated_in(retiming.old, manual_ms) if offset_s is None else Dated(manual_ms, offset_s)
+    return history._replace(dated=latest_dated(history.dated, manual))
 
 
 def _last_manual_run_ms(retiming: Retiming) -> int:
@@ -414,7 +433,9 @@ def _find_surplus(retiming: Retiming, head: Head, now_ms: int) -> tuple[tuple[Se
     if isinstance(retiming.spec.trigger, After):
         # An edit of its upstream cannot update these, and may add a run on purpose.
         found = [each for each in found if surplus_times(retiming.new, each)]
-    last_ms = _possible_history(retiming, head, now_ms).last_ms
+    last_ms, _, _, dated = _possible_history(retiming, head, now_ms)
+    if dated is not None and retiming.stores_local_time:
+        found = [replace(each, latest_local=(dated.at_ms, dated.utc_offset_s)) for each in found]
     periods = tuple(
         replace(each, former_ids=guarded.former_ids, last_ms=max(last_ms or 0, each.last_ms or 0) or None)
         for each in found
@@ -432,8 +453,10 @@ def _caution_of_surplus(
 
     def is_no_repeat(at_ms: int) -> bool:
         history = _possible_history(retiming, head, now_ms)
-        manual = history if manual_ms < 0 else _ending_with_manual_run(retiming, history, manual_ms)
-        return has_own_period(retiming.old, retiming.new, history, now_ms, at_ms=at_ms, manual=manual)
+        if history.last_ms is None:
+            return False
+        history = _dated_with_manual_run(retiming, history, manual_ms)
+        return has_own_period(retiming.old, retiming.new, history, now_ms, at_ms=at_ms)
 
     return caution_of_surplus(retiming.spec, retiming.new, periods, runs_ms, is_no_repeat)
 
@@ -485,14 +508,11 @@ def _history_of(retiming: Retiming, head: Head, now_ms: int) -> History:
     since_ms = retimed_ms if row.left_out_ms is None else row.left_out_ms - 1
     match retiming.last:
         case Run() as run:
-            # Without `once`, a run that was skipped for its period would have launched.
-            has_run = run.state is not RunState.SKIPPED or is_done(run) or run.reason == PERIOD_HELD
-            history = History(run.scheduled_for_ms, has_run, since_ms)
+            history = History(run.scheduled_for_ms, counts_as_run(run), since_ms, retiming.dated_last)
         case SkipRange() as skip:
-            history = History(skip.last_ms, skip.reason in {"shadow", "restored"} or is_done(skip), since_ms)
+            history = History(skip.last_ms, counts_as_run(skip), since_ms, retiming.dated_last)
         case None:
             history = History(None, has_run=False, old_since_ms=since_ms)
-    history = history._replace(last_offset_s=retiming.offsets_s.get(history.last_ms or -1))
     unrecorded = next_run(retiming.old, max(history.last_ms or 0, retimed_ms))
     if unrecorded is None or unrecorded.at_ms > now_ms:
         return history
@@ -504,22 +524,32 @@ def _history_of(retiming: Retiming, head: Head, now_ms: int) -> History:
 
 
 def _possible_history(retiming: Retiming, head: Head, now_ms: int) -> History:
-    """Like `_history_of`, but also allow for a run from before the previous edit whose record is lost."""
+    """Like `_history_of`, but also allow for the runs from before the previous edit, whose records may be lost."""
     history = _history_of(retiming, head, now_ms)
-    if history.last_ms is None and retiming.offsets_s:
-        noted_ms = max(retiming.offsets_s)
-        history = history._replace(last_ms=noted_ms, has_run=True, last_offset_s=retiming.offsets_s[noted_ms])
-    until_ms = min(_lost_until_ms(retiming.row, head), coverage_of(retiming.row).retimed_ms)
-    if history.last_ms is None or until_ms <= history.last_ms or isinstance(retiming.old.trigger, Every):
-        return history
-    # The previous edit may have left this occurrence out, and advised its backfill.
+    dated = latest_dated(history.latest_by_date(retiming.old), retiming.dated_earlier)
+    periods = retiming.row.served_periods
+    if history.last_ms is None and periods and periods[-1].last_ms is not None:
+        history = history._replace(last_ms=periods[-1].last_ms, has_run=True)
+    history = history._replace(dated=dated)
+    dated = history.latest_by_date(retiming.old)
+    if dated is None or (backfilled := _possible_backfill(retiming, head, dated)) is None:
+        return history._replace(dated=dated)
+    if backfilled.at_ms > (history.last_ms or 0):
+        history = history._replace(last_ms=backfilled.at_ms, has_run=True)
+    return history._replace(dated=backfilled)
+
+
+def _possible_backfill(retiming: Retiming, head: Head, latest: Dated) -> Dated | None:
+    """Return the occurrence after `latest` that the previous edit may have left out, if its backfill left no record."""
+    if isinstance(retiming.old.trigger, Every):
+        return None
     old = unbounded(retiming.old)
-    left_out = next_run(old, history.last_ms)
-    if left_out is None or left_out.at_ms > until_ms:
-        return history
-    left_out_ms = last_occurrence_ms(old, left_out.at_ms, until_ms)
-    backfilled = History(left_out_ms, has_run=True, old_since_ms=history.old_since_ms)
-    return max(history, backfilled, key=lambda each: each.wall_time_ms(retiming.old))
+    until_ms = min(_lost_until_ms(retiming.row, head), coverage_of(retiming.row).retimed_ms)
+    # This is when the old calendar's zone had that local time.
+    after_ms = latest.wall_time_ms - dated_in(old, latest.at_ms).utc_offset_s * 1000
+    if until_ms <= after_ms or (left_out := next_run(old, after_ms)) is None or left_out.at_ms > until_ms:
+        return None
+    return dated_in(old, last_occurrence_ms(old, left_out.at_ms, until_ms))
 
 
 def _lost_until_ms(row: Schedule, head: Head) -> int:
