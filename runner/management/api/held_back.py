@@ -79,9 +79,9 @@ def read_backfill_warnings(
 def _describe_pruned(name: str, times_ms: Sequence[int]) -> str:
     # A single range would also force the times between these, which the dependant may have run.
     times = map(format_timestamp, times_ms[:_MAX_COMMANDS])
-    first, *others = (ActionForm(verb="backfill", schedule=name, first=at, last=at, force=True) for at in times)
-    advice = first.advise_in_clause("if it is still missing once its upstream has succeeded")
-    advice += "".join(f" and `{each.command}`" for each in others)
+    backfills = (ActionForm(verb="backfill", schedule=name, first=at, last=at, force=True) for at in times)
+    purpose = "if it is still missing once its upstream has succeeded"
+    advice = "; ".join(each.advise_in_clause(purpose) for each in backfills)
     if len(times_ms) > _MAX_COMMANDS:
         advice += f", and likewise for the others up to {format_timestamp(times_ms[-1])}"
     return (
