@@ -94,7 +94,10 @@ def _claims(world: World, s: State) -> Iterator[Proposal]:
         for i in _claimers(world, s, view.attempts):
             who = s.incarnations[i]
             description = ("%s is claimed for %s", world.name(world.task_indexes[run_id, n]), who.incarnation)
-            yield description, ONWARD, ClaimOp(run_id, n, who.worker, who.incarnation, who.ledger, ("default",))
+            # Under `once`, a permit takes the short path only if the claim has fixed the run's local date.
+            local_time = {"utc_offset_s": 0} if world.bounds.once else {}
+            claim = ClaimOp(run_id, n, who.worker, who.incarnation, who.ledger, ("default",), **local_time)
+            yield description, ONWARD, claim
 
 
 def _claimers(world: World, s: State, attempts: dict[str, list[Attempt]]) -> list[int]:
