@@ -96,7 +96,7 @@ def replan_removal(row: Schedule, head: Head, now_ms: int) -> Replanned:
     return Replanned(row.schedule_id, row.definition_revision, *_pass_over(kept, from_ms), skipped)
 
 
-def _carried_to_come(row: Schedule, now_ms: int) -> list[int]:
+def carried_to_come(row: Schedule, now_ms: int) -> list[int]:
     """Return the carried occurrences that are not due yet. One that was overdue may precede `paused_until_ms`."""
     moves = row.move_state
     undecided_ms = [at_ms for at_ms in moves.carried if at_ms > row.watermark_ms and at_ms not in moves.overdue]
@@ -107,7 +107,7 @@ def _carried_to_come(row: Schedule, now_ms: int) -> list[int]:
 
 def carried_ahead(row: Schedule, now_ms: int) -> tuple[int, ...]:
     """Return the carried occurrences whose nominal times are still to come too, so that a removal drops nothing due."""
-    return tuple(at_ms for at_ms in _carried_to_come(row, now_ms) if at_ms > now_ms)
+    return tuple(at_ms for at_ms in carried_to_come(row, now_ms) if at_ms > now_ms)
 
 
 def _no_longer_waiting(row: Schedule, new: Timing, moves: Moves, restored_ms: int) -> list[int]:
@@ -200,7 +200,7 @@ def _survey(row: Schedule, head: Head, now_ms: int) -> tuple[Moves, list[int]]:
             after_ms = max(row.watermark_ms, head.restored_ms - MAX_MOVE_MS)
             lost_until_ms = max(_due_by(row, after_ms, head.restored_ms), default=0)
     waiting_ms = [at_ms for at_ms in coming_ms if at_ms <= now_ms or at_ms in moves.carried]
-    waiting_ms += _carried_to_come(row, now_ms)
+    waiting_ms += carried_to_come(row, now_ms)
     moves = replace(moves, carried=tuple(sorted({*waiting_ms, *overdue_ms})), overdue=overdue_ms)
     moves = replace(moves, paused_until_ms=due_until_ms, lost_until_ms=max(moves.lost_until_ms, lost_until_ms))
     return moves, coming_ms

@@ -102,7 +102,7 @@ def catch_up_at_every_resumption(patch):
 
 
 def forget_paydays_that_are_no_longer_overdue(patch):
-    patch.setattr(replanning, "_carried_to_come", lambda *_: [])
+    patch.setattr(replanning, "carried_to_come", lambda *_: [])
 
 
 def move_paydays_two_hours_late(patch):

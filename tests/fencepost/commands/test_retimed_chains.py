@@ -212,3 +212,35 @@ def test_a_replacement_pays_the_month_of_a_payday_that_was_overdue(office, day, 
     assert office.paste(office.deploy(payroll("wages", day), payslips("wages"))) == pasted
     office.live_until(3, 31)
     assert (office.done, office.outstanding()) == ({"pay": [2, 3], "report": [2, 3]}, [])
+
+
+def carry_an_overdue_february(office):
+    make_february_overdue_and_move_it_back(office)
+    return {}
+
+
+def let_february_wait_for_monday(office):
+    on_monday = {"shift": {"to": "next"}}
+    office.live_until(1, 26)
+    office.deploy(payroll("payroll", 20) | on_monday, payslips("payroll"))
+    office.live_until(2, 21)
+    return on_monday
+
+
+@pytest.mark.parametrize("carry", [carry_an_overdue_february, let_february_wait_for_monday])
+@pytest.mark.parametrize("is_paused", [False, True])
+@pytest.mark.parametrize(("day", "skipped"), [(27, ["2027-02-27"]), (10, [])])
+def test_a_second_retiming_counts_the_payday_that_keeps_its_old_time(office, carry, is_paused, day, skipped):
+    shift = carry(office)
+    if is_paused:
+        office.cli("disable hr/payroll")
+    office.deploy(payroll("payroll", 26) | shift, payslips("payroll"))
+    printed = office.deploy(payroll("payroll", day) | shift, payslips("payroll"))
+    assert re.findall(r"will skip ([\d-]+)", printed) == skipped
+    assert "will run again" not in printed
+    assert "left out" not in printed
+    if is_paused:
+        office.cli("enable hr/payroll")
+    office.live_until(3, 31)
+    assert office.done == {"pay": [2, 3], "report": [2, 3]}
+    assert office.outstanding() == [("payroll", "earlier_definition"), ("payslips", "not_succeeded")] * len(skipped)

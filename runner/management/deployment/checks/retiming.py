@@ -56,7 +56,7 @@ from fencepost.runner.management.deployment.findings import Code, Finding
 from fencepost.runner.management.forms import due_times
 from fencepost.runner.owner.local_times import manual_offset_s
 from fencepost.runner.planning.moves import Placed
-from fencepost.runner.planning.replanning import carried_ahead, taken_until_ms
+from fencepost.runner.planning.replanning import carried_ahead, carried_to_come, taken_until_ms
 from fencepost.runner.schedule_spec import (
     After,
     AnyOf,
@@ -513,6 +513,11 @@ def _history_of(retiming: Retiming, head: Head, now_ms: int) -> History:
             history = History(skip.last_ms, counts_as_run(skip), since_ms, retiming.dated_last)
         case None:
             history = History(None, has_run=False, old_since_ms=since_ms)
+    if retiming.root is not None and retiming.keeps_root:
+        # A carried occurrence has no record yet, and an earlier retiming may have taken it out of the old calendar.
+        carried_ms = max(carried_to_come(retiming.root, head.now_ms), default=0)
+        if (history.last_ms or 0) < carried_ms <= now_ms:
+            history = History(carried_ms, has_run=True, old_since_ms=since_ms)
     unrecorded = next_run(retiming.old, max(history.last_ms or 0, retimed_ms))
     if unrecorded is None or unrecorded.at_ms > now_ms:
         return history
