@@ -115,6 +115,15 @@ def _may_have_run_in(db: sqlite3.Connection, head: Head, schedule: Schedule, per
     return last_manual_run_ms(db, head, schedule, period.former_ids, period.end_ms) >= period.start_ms
 
 
+def is_shown_by_records(db: sqlite3.Connection, head: Head, schedule: Schedule, period: ServedPeriod) -> bool:
+    """Return whether a record shows that a period's work may be done. Missing history causes a skip without one."""
+    times_ms = [last_manual_run_ms(db, head, schedule, period.former_ids, period.end_ms)]
+    times_ms += _unfinished_upstream_times(db, schedule, period.from_ms)
+    for schedule_id in (schedule.schedule_id, *period.former_ids):
+        times_ms += _recorded_run_times(db, head, schedule_id, period.from_ms)
+    return period.is_merged or max(times_ms) >= period.start_ms
+
+
 def last_manual_run_ms(
     db: sqlite3.Connection,
     head: Head,
@@ -155,12 +164,16 @@ def last_possible_run_ms(
     for schedule_id in former_ids:
         former = queries.schedule(db, schedule_id)
         times_ms += [before_ms] if former is None else _possible_run_times(db, head, former, before_ms)
-    # A dependant has no record while it waits.
-    for upstream in _upstreams_of(db, schedule):
-        for state in _UNFINISHED:
-            times_ms += db.execute(_LAST_IN_STATE, (upstream.schedule_id, state, before_ms)).fetchone() or ()
+    times_ms += _unfinished_upstream_times(db, schedule, before_ms)
     latest_ms = max((at_ms for at_ms in times_ms if at_ms is not None), default=-1)
     return min(latest_ms, before_ms - 1)
+
+
+def _unfinished_upstream_times(db: sqlite3.Connection, schedule: Schedule, before_ms: int) -> Iterator[int]:
+    """Yield the latest times for which a dependant waits. It has no record of those."""
+    for upstream in _upstreams_of(db, schedule):
+        for state in _UNFINISHED:
+            yield from db.execute(_LAST_IN_STATE, (upstream.schedule_id, state, before_ms)).fetchone() or ()
 
 
 def _possible_run_times(db: sqlite3.Connection, head: Head, schedule: Schedule, before_ms: int) -> Iterator[int]:
@@ -172,9 +185,13 @@ def _possible_run_times(db: sqlite3.Connection, head: Head, schedule: Schedule, 
     if schedule.predecessor_until_ms is not None and predecessors.has_known_predecessor(schedule):
         yield schedule.predecessor_until_ms
     yield from (last_ms for first_ms, last_ms in schedule.early_spans_ms if first_ms < before_ms)
+    yield from _recorded_run_times(db, head, schedule.schedule_id, before_ms)
+
+
+def _recorded_run_times(db: sqlite3.Connection, head: Head, schedule_id: str, before_ms: int) -> Iterator[int]:
     for query in (_RUN_TIMES, _SKIP_TIMES):
-        for (at_ms,) in db.execute(query, (schedule.schedule_id, before_ms, MAX_RECORDS)).fetchall():
-            record = queries.run_or_skip_at(db, schedule.schedule_id, at_ms)
+        for (at_ms,) in db.execute(query, (schedule_id, before_ms, MAX_RECORDS)).fetchall():
+            record = queries.run_or_skip_at(db, schedule_id, at_ms)
             if record is not None and _may_have_run(db, head, record):
                 yield record.last_ms if isinstance(record, SkipRange) else at_ms
                 break

@@ -26,6 +26,11 @@ from fencepost.runner.owner.local_times import occurrence_offset_s, run_offset_s
 from fencepost.runner.schedule_spec import ServedPeriod
 
 _SAME_WORK: Final = "If it was meant as a further run, backfill it with --force; otherwise resolve it as not needed."
+_NO_RECORD: Final = (
+    "No remaining record shows a run in its period, so check whether that work was done."
+    " If it was not, or if this was meant as a further run, backfill it with --force;"
+    " otherwise resolve it as not needed."
+)
 _MAX_ZONE_DIFFERENCE_MS: Final = 26 * 3_600_000
 _MAX_EARLIER_RUNS: Final = 8
 """How many runs of earlier definitions are searched for a later local time than that of the last occurrence."""
@@ -37,7 +42,8 @@ def advise_on_surplus(db: sqlite3.Connection, schedule: Schedule, skip: SkipRang
     period = max(periods, key=lambda each: each.last_ms or 0)
     signs = [_describe_other_work(db, schedule, period), _describe_own_period(db, schedule, period, skip.first_ms)]
     if not any(signs):
-        return _SAME_WORK
+        is_shown = any(surplus.is_shown_by_records(db, queries.head(db), schedule, each) for each in periods)
+        return _SAME_WORK if is_shown else _NO_RECORD
     advice = _forced_backfill(Commit.read_only(db, 0, version), schedule, skip).advise("If it is, run")
     return " ".join([*filter(None, signs), "Is it a separate payment?", f"{advice}."])
 

@@ -11,6 +11,7 @@ from fencepost.runner.calendar import timing
 from fencepost.runner.checkpoint.apply import outstanding, recheck
 from fencepost.runner.checkpoint.apply.write_run import run_with_history
 from fencepost.runner.checkpoint.ops.features import Feature
+from fencepost.runner.checkpoint.tables import surplus
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.owner import moved_edits
 from fencepost.runner.planning import moves, replanning
@@ -52,6 +53,10 @@ def withdraw_every_rerun_at_an_edit_to_false(patch):
 
 def leave_no_skip_outstanding(patch):
     patch.setattr(outstanding, "marked_skip", lambda _commit, _schedule, skip, **_: skip)
+
+
+def take_missing_history_for_a_run(patch):
+    patch.setattr(surplus, "is_shown_by_records", lambda *_: True)
 
 
 def hide_warnings(patch):
@@ -236,6 +241,16 @@ CASES = {
         saved_plan("paydays_without_a_business_day_before_a_lost_one"),
         extend_lost_history_by_a_week,
         "did not start on its day",
+    ),
+    "excluded date that a new shift left out": (
+        saved_plan("new_shift_behind_a_missed_payday"),
+        leave_no_skip_outstanding,
+        "neither paid nor outstanding",
+    ),
+    "month whose excluded payday is pruned": (
+        saved_plan("retiming_after_a_pruned_excluded_payday"),
+        take_missing_history_for_a_run,
+        "advised as not needed",
     ),
     "paid date after a change of the hour": (
         payroll_plan(

@@ -75,6 +75,7 @@ class Bank:
         self._requested, self._closed = set(), set()  # accounts and dates
         self._created_at, self._paused_at = None, None
         self._superseded = frozenset()  # dates of a new trigger whose periods keep the former one's paydays
+        self._left_out = frozenset()  # excluded dates that a new `shift` left unmoved, and a later payday has passed
         self._lost = []  # the spans of history that restores have lost
 
     def launches(self):
@@ -118,10 +119,10 @@ class Bank:
     def deploying(self):
         """Return a function that undoes the next `deployed`. A run may launch before the reply to its apply."""
         self._advance()
-        saved = copy(self._forecast), dict(self._debts), list(self._history), self._superseded
+        saved = copy(self._forecast), dict(self._debts), list(self._history), self._superseded, self._left_out
 
         def undo():
-            self._forecast, self._debts, self._history, self._superseded = saved
+            self._forecast, self._debts, self._history, self._superseded, self._left_out = saved
 
         return undo
 
@@ -131,9 +132,11 @@ class Bank:
         now = self._now()
         self._created_at = self._created_at or now
         self._place_overdue_again(terms)
-        known = set(self._forecast.coming)
+        known, unmoved_until = set(self._forecast.coming), self._forecast.unmoved_until
         passed_over = self._forecast.deploy(terms, now, self._debts.keys())
-        self._supersede(self._forecast.coming.keys() - known, terms.per)
+        added = self._forecast.coming.keys() - known
+        self._supersede(added, terms.per)
+        self._left_out |= {day for day in added if day <= min(unmoved_until, max(self._debts, default=date.min))}
         for day in passed_over:
             self._debts[day] = Debt(Payday(day, terms.time_on(day), now), now, False, False, is_owed=False)
         overdue = [each for each in self._forecast.coming.values() if each.is_overdue]
@@ -298,9 +301,9 @@ class Bank:
             self._report(f"a backfill from before the creation paid a date twice without a warning: {day}")
         listed = {(item.account, day) for item in outstanding for day in self._days_of(item)}
         for day, debt in self._debts.items():
-            if debt.must_start and not self._has_launch_in_period(day):
+            if debt.must_start and day not in self._left_out and not self._has_launch_in_period(day):
                 self._report(f"a payday did not start on its day: {debt}")
-            if debt.is_owed and day not in self._superseded:
+            if debt.is_owed and day not in self._superseded | self._left_out:
                 self._account_for(PAYROLL, day, listed)
             if self.has_payslips and self.is_paid(PAYROLL, day):
                 self._account_for(PAYSLIPS, day, listed)
@@ -312,7 +315,7 @@ class Bank:
             if self.is_paid(account, day) and not may_be_lost and not may_be_surplus:
                 self._report(f"a paid date is outstanding: {account} for {day}")
 
-    def check_not_needed(self, item):
+    def check_not_needed(self, item, *, asks_to_check):
         """Check that a payday which is advised to be closed unpaid shares its period with work that may be done."""
         per = self._history[-1].per
         days = [each.day for each in self._launches if each.account == PAYROLL]
@@ -322,6 +325,8 @@ class Bank:
             # The cluster cannot rule out a payment in history that it has lost or pruned.
             unknown = [self._history[-1].date_of(end) for _, end in self._lost]
             unknown += [each for each in self._debts if self.is_pruned and each < day]
+            if self.is_pruned and asks_to_check:  # that includes an excluded date, once its skip is pruned
+                unknown += self._days_of(Item(PAYROLL, self._created_at, item.first)) - {day}
             if all(period_of(per, each) != period_of(per, day) for each in (*days, *unknown)):
                 self._report(f"the only payday of an unpaid {per} is advised as not needed: {day}")
 

@@ -64,7 +64,8 @@ class PaydayScenario(CommandLineScenario):
             self.oracle.check(list(map(_item_of, rows)))
             for row in rows:
                 if "--not-needed" in (row["outstanding"]["resolve_command"] or ""):
-                    self.oracle.check_not_needed(_item_of(row))
+                    asks_to_check = "check whether that work was done" in row["outstanding"]["guidance"]
+                    self.oracle.check_not_needed(_item_of(row), asks_to_check=asks_to_check)
             await self._pay_the_rest()
         for task in self._tasks:
             task.cancel()

@@ -469,3 +469,16 @@ async def test_a_pause_keeps_a_payday_that_a_holiday_moves_into_the_past_behind_
     await payroll.change("enable")
     payroll.live_until("03-01")
     assert (payroll.payments, payroll.outstanding()) == ([], dict.fromkeys(["02-24", "02-26"], "missed_window"))
+
+
+@pytest.mark.parametrize("is_pruned", [False, True])
+async def test_the_advice_on_a_repeat_asks_for_a_check_if_only_missing_history_caused_its_skip(is_pruned):
+    payroll = await Payroll.declared(PREVIOUS, since="01-02", cron="0 9 5 * *", retention_s=3_600)
+    payroll.live_until("01-06")
+    await payroll.edit(cron="0 9 28 * *")
+    payroll.live_until("01-29")
+    if is_pruned:
+        payroll.prune_history()
+    assert payroll.outstanding() == {"01-28": "earlier_definition"}
+    advice = describe(payroll.db, payroll.record("01-28"), without_polls, VERSION)
+    assert ("check whether that work was done" in advice.guidance) == is_pruned
