@@ -73,11 +73,13 @@ def test_an_earlier_attempts_error_is_not_hidden_behind_the_last():
     assert paid(site) == [0, 1, 2, 4]
 
 
-def test_jobs_are_also_grouped_by_the_errors_of_every_attempt():
+@pytest.mark.parametrize("usual_first_error", [REFUSED, "gaierror: the bank's name is not known"])
+def test_jobs_are_also_grouped_by_the_errors_of_every_attempt(usual_first_error):
     site = asyncio.run(site_with())
     for n in range(6):
         job = {"namespace": "demo", "id": f"m{n}", "call": {"task": "mail"}, "retry": {"attempts": 1}}
-        run_id = fail(site, asyncio.run(site.post("/v1/jobs", job))["run_id"], TIMED_OUT if n < 2 else REFUSED)
+        run_id = asyncio.run(site.post("/v1/jobs", job))["run_id"]
+        fail(site, run_id, TIMED_OUT if n < 2 else usual_first_error)
         asyncio.run(site.post("/v1/rerun", {"run_id": run_id}))
         fail(site, run_id)
     assert TIMED_OUT in Person(site.voter, *RUN, "4", "").screen.partition("Type 4")[2]

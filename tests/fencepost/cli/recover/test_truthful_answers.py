@@ -71,6 +71,16 @@ def test_the_dependants_of_work_that_is_done_are_asked_about(how, scope, answers
     assert [name for name, _ in site.work()] == launched
 
 
+def test_a_dependant_is_asked_about_even_if_the_done_work_is_beyond_the_history_that_is_read(monkeypatch):
+    monkeypatch.setattr("fencepost.cli.recover.chains.MAX_HISTORY", 1)
+    site = new_site(schedule("load"), schedule("pay", after="load", required=False))
+    site.fail(site.due(1, "load"))
+    newer = site.fail(site.due(2, "load"))
+    asyncio.run(site.post("/v1/resolve", {"run_id": newer, "outcome": "not_needed"}))
+    assert Person(site.voter, *DONE, *RUN, scope="demo/load").code == 0
+    assert site.work() == [("pay", 1)]
+
+
 @stopped_or_skipped
 @pytest.mark.parametrize("ending", ["", "q", press_ctrl_c])
 def test_a_dependant_that_gets_no_answer_is_listed_and_asked_about_next_time(how, ending):
