@@ -13,6 +13,7 @@ from fencepost.runner.checkpoint.apply.write_run import run_with_history
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.tables import surplus
 from fencepost.runner.checkpoint.tables.transaction import Commit
+from fencepost.runner.management.advice.caution import CautionReasons
 from fencepost.runner.owner import moved_edits
 from fencepost.runner.planning import moves, replanning
 from tests.explore.simulate.chains.plans import STEP_S
@@ -57,6 +58,10 @@ def leave_no_skip_outstanding(patch):
 
 def take_missing_history_for_a_run(patch):
     patch.setattr(surplus, "is_shown_by_records", lambda *_: True)
+
+
+def omit_every_caution(patch):
+    patch.setattr(CautionReasons, "of", lambda _: CautionReasons())
 
 
 def hide_warnings(patch):
@@ -155,6 +160,11 @@ CASES = {
         pair_plan("failed", "freeze", "rerun all", Action(0, "declare", (False,)), "unfreeze"),
         withdraw_every_rerun_at_an_edit_to_false,
         "the work never launched",
+    ),
+    "reruns that share a caution": (
+        saved_plan("bulk_rerun_offers_both_definitions_after_one_caution"),
+        omit_every_caution,
+        "a command without a caution paid a period again",
     ),
     "surplus skip": (
         pair_plan("succeeded today", "retime later", idempotent=False),

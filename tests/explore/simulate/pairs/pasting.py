@@ -16,6 +16,7 @@ _COMMAND = re.compile(r"fencepost (?:rerun|backfill|redeliver|trigger) [^`\n]+")
 _SUBJECT = re.compile(r"[0-9a-f-]{36}|\w/\w|--namespace|--host")
 """Distinguishes a command from the mention of an option, or one with a placeholder."""
 _CAUTION = re.compile(r"\bmay\b|\bprobably\b|\bwhose \w+ run\b|\bcheck (that|which)\b|\bthe old definition\b|^caution:")
+_ALTERNATIVE = "The next command runs the old one; if its work was not done"
 _OUTDATED = "is out of date"
 FRESH_S = 3
 """For how long the output of the operator's last command counts as advice."""
@@ -25,13 +26,15 @@ def offers(text):
     """Yield each command in a text, and whether a caution precedes it.
 
     A caution is in the command's own line or, if that has only a label before it, in the line above.
+    The reruns of an edited schedule's two definitions share one.
     """
     lines = text.splitlines()
     for above, line in zip(["", *lines], lines, strict=False):
-        start = 0
+        start, is_cautioned = 0, False
         for match in _COMMAND.finditer(line):
             before, start = line[start : match.start()], match.end()
-            is_cautioned = _CAUTION.search(before) or (not before.endswith("`") and _CAUTION.search(above))
+            is_shared = is_cautioned and _ALTERNATIVE in before
+            is_cautioned = is_shared or _CAUTION.search(before) or (not before.endswith("`") and _CAUTION.search(above))
             if _SUBJECT.search(match[0]):
                 yield match[0].strip(), bool(is_cautioned)
 
