@@ -75,7 +75,7 @@ def overlaps(one: RunOrRange, other: RunOrRange) -> bool:
 
 def _was_lost(run: ShowForm) -> bool:
     """Its state does not show that once it has been rerun, or its worker has returned with the result."""
-    return any(each.to_state in {"Unknown", "Quiesced"} for each in run.events)
+    return any(each.to_state in {"Unknown", "Quiesced", "Cancelling unresolved"} for each in run.events)
 
 
 def _was_skipped_during(skip: RunOrRange, run: AnyRun) -> bool:

@@ -10,7 +10,9 @@ from fencepost.cli.output import parse_time
 from fencepost.cli.recover.chains import (
     awaits_upstream,
     backfills_after_done_work,
+    is_awaited,
     list_blockers,
+    list_failed_holders,
     list_left_by_holders,
     list_undecided,
 )
@@ -76,7 +78,7 @@ class Backlog:
 
     Attributes:
         unexamined: the offered backfills whose occurrences could not be read.
-        blocker_ids: the runs that are listed only because a dependant waits for them.
+        blocker_ids: the runs that are listed only because skipped work waits for them.
     """
 
     runs: Sequence[ListedRun]
@@ -94,7 +96,10 @@ def list_unconfirmed(session: Session) -> list[UnknownForm]:
 
 
 def find_unconfirmed(session: Session) -> list[UnknownForm]:
-    """Fetch the attempts in the scope that need an attestation. A released one does only while `status` reports it."""
+    """Fetch the attempts in the scope that need an attestation.
+
+    A released one does only while `status` reports it, or outstanding work waits for it.
+    """
     rows = [row for row in list_unconfirmed(session) if session.scope.includes(f"{row.namespace}/{row.schedule}")]
     reported = _find_reported(session, [row for row in rows if row.released and not row.restored])
     return [row for row in rows if not row.released or row.restored or row.run_id in reported]
@@ -114,7 +119,7 @@ def _find_reported(session: Session, rows: Sequence[UnknownForm]) -> set[str]:
         reported.update(row.run_id for row in failures if row.run_id and not row.resolution)
     if any(map(is_of_job, others)):
         reported.update(job.run_id for job in _list_jobs(session, status) if job.run_id and not job.resolution)
-    return reported
+    return reported | {run.run_id for run in others if run.run_id not in reported and is_awaited(session, run)}
 
 
 def find_backlog(session: Session, *, with_skips: bool, max_runs: int | None = None) -> Backlog:
@@ -153,6 +158,7 @@ def find_backlog(session: Session, *, with_skips: bool, max_runs: int | None = N
 
 def _list_blockers(session: Session, ranges: Collection[RangeForm], run_ids: Container[str]) -> Iterator[RunOrRange]:
     """Yield the work for which the listed skips wait, unless it is listed too."""
+    yield from (run for run in list_failed_holders(session, ranges) if run.run_id not in run_ids)
     known = list(ranges)
     for skip in ranges:
         is_explained = skip.count == 1 and skip.blocked_by is not None and skip.blocked_by in run_ids

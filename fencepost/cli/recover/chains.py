@@ -1,6 +1,7 @@
 """Reads how skipped work depends on the schedules that it runs after."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
+from datetime import date, timedelta
 from itertools import islice, product
 from typing import Final
 
@@ -13,13 +14,15 @@ from fencepost.client.records import IN_PROGRESS, first_due, last_due, schedule_
 from fencepost.client.skipped_work import NOT_SUCCEEDED
 from fencepost.errors import Failure, NoResponse
 from fencepost.models.common import ActionForm
-from fencepost.models.once import UPSTREAM_SETTLED
+from fencepost.models.once import PERIOD_HELD, UPSTREAM_SETTLED
+from fencepost.models.periods import PeriodForm
 from fencepost.models.queries import MAX_ROWS, RunOrRange
 from fencepost.models.resolutions import DONE, RESOLVABLE, ResolveRangeBody
-from fencepost.models.runs import RangeForm, RunForm
+from fencepost.models.runs import RangeForm, RunForm, ShowForm
 from fencepost.models.schedules import BackfillBody, ScheduleForm
 
 _GONE: Final = frozenset({"no_such_schedule", "schedule_deleted"})
+_DAY: Final = timedelta(days=1)
 
 
 def fetch_schedule(session: Session, name: str) -> ScheduleForm | None:
@@ -73,6 +76,48 @@ def list_blockers(session: Session, skip: RangeForm) -> Iterator[RunOrRange]:
         if reasons:
             parts = list_undecided(session, backfill_of(upstream, first, last))
             yield from (part for part in parts if part.reason in reasons)
+
+
+def list_failed_holders(session: Session, skips: Collection[RangeForm]) -> Iterator[RunForm]:
+    """Yield the failed manual runs whose periods of `once` keep these skips, or their upstreams, from running."""
+    for run in islice(session.list_scheduled(state="Failed"), MAX_HISTORY) if skips else ():
+        if not isinstance(run, RunForm) or run.scheduled_for or run.resolution or not run.period:
+            continue
+        nearby = [skip for skip in skips if skip.namespace == run.namespace and _may_be_in(run.period, skip)]
+        if any(_is_held(session, schedule_of(run), skip) for skip in nearby):
+            yield run
+
+
+def _may_be_in(period: PeriodForm, skip: RangeForm) -> bool:
+    """A dependant's row lacks the zone of its chain, and a local date is within a day of that in UTC."""
+    first, last = (parse_time(each).date() for each in (skip.scheduled_for, skip.scheduled_until))
+    return first - _DAY <= date.fromisoformat(period.last) and date.fromisoformat(period.first) <= last + _DAY
+
+
+def _is_held(session: Session, name: str, skip: RangeForm) -> bool:
+    """Return whether a skip needs an occurrence of this schedule whose period another run holds."""
+    if name != schedule_of(skip) and not _follows(session, skip, name):
+        return False
+    namespace, _, schedule = name.partition("/")
+    body = BackfillBody(namespace, schedule, first=skip.scheduled_for, last=skip.scheduled_until, include_skipped=True)
+    try:
+        return any(each.why == PERIOD_HELD for each in session.read(api.preview_backfill(body)).left)
+    except NoResponse:
+        raise
+    except Failure:  # the question about the skip shows the refusal
+        return False
+
+
+def is_awaited(session: Session, run: ShowForm) -> bool:
+    """Return whether an outstanding dependant waits for a run, even outside the scope."""
+    if run.scheduled_for is None:
+        return False
+    call = api.runs(namespace=run.namespace, since=run.scheduled_for, until=run.scheduled_for, outstanding=True)
+    return any(_follows(session, row, schedule_of(run)) for row in session.client.read_history(call))
+
+
+def _follows(session: Session, row: RunOrRange, upstream: str) -> bool:
+    return row.reason == NOT_SUCCEEDED and upstream in upstreams_of(session, schedule_of(row))
 
 
 def backfills_after_done_work(session: Session) -> Iterator[ActionForm]:

@@ -337,3 +337,42 @@ def test_a_dependant_is_not_asked_about_work_that_was_done_before_it_existed():
     site.clock.now_ms += 60_000
     asyncio.run(site.post("/v1/apply", {"schedules": [schedule("pay", after="load", required=False)]}))
     assert Person(site.voter).code == 0
+
+
+@pytest.mark.parametrize("later_day", [False, True])
+def test_a_failed_manual_run_is_asked_about_while_it_holds_the_period_of_a_skip(later_day):
+    optional = {"required": False}
+    payout = schedule(after="load", once={"id": "pay", "per": "day"}, **optional)
+    site = new_site(schedule("load", cron="0 6 * * *", **optional), payout)
+    site.fail(site.due(360, "load"))
+    manual = site.fail(trigger(site))
+    Person(site.voter, *DONE, "", scope="demo/load")
+    if later_day:  # whose success clears the failure from the status
+        site.due(360 + 1_440, "load")
+        site.work()
+    Person(site.voter, *RUN, "")
+    assert pending(site) == {manual}
+    site.succeed(manual)
+    assert Person(site.voter).code == 0
+
+
+def test_a_released_run_is_asked_about_while_an_outstanding_dependant_waits_for_it():
+    load = schedule("load", required=False, on_unknown="release")
+    site = new_site(load, schedule("pay", after="load", required=False), schedule("mail", after="pay"))
+    lose(site, site.launch(site.due(1, "load")))
+    site.due(3, "load")
+    site.work()
+    assert Person(site.voter, *ATTEST, *RUN).code == 0
+    assert site.work() == [("load", 1), ("pay", 1), ("mail", 1)]
+
+
+def test_what_a_stuck_cancellation_blocked_is_asked_about_after_its_worker_returns():
+    site = new_site(schedule(required=False, overlap="skip"))
+    run_id = site.launch(site.due(1))
+    site.report(run_id, Accept, execution_id="x", started_ms=site.clock.now_ms)
+    asyncio.run(site.post("/v1/cancel", {"run_id": run_id}))
+    lose(site, run_id)
+    site.due(2)
+    site.finish(run_id, succeeded=True)
+    assert Person(site.voter, *RUN).code == 0
+    assert site.work() == [("payout", 2)]
