@@ -26,9 +26,9 @@ from fencepost.runner.owner.local_times import occurrence_offset_s, run_offset_s
 from fencepost.runner.schedule_spec import ServedPeriod
 
 _SAME_WORK: Final = "If it was meant as a further run, backfill it with --force; otherwise resolve it as not needed."
-_NO_RECORD: Final = (
-    "No remaining record shows a run in its period, so check whether that work was done."
-    " If it was not, or if this was meant as a further run, backfill it with --force;"
+_NO_RECORD: Final = "No remaining record shows a run in its period, so check whether that work was done."
+_SAME_WORK_IF_DONE: Final = (
+    "If it was not, or if this was meant as a further run, backfill it with --force;"
     " otherwise resolve it as not needed."
 )
 _MAX_ZONE_DIFFERENCE_MS: Final = 26 * 3_600_000
@@ -41,11 +41,14 @@ def advise_on_surplus(db: sqlite3.Connection, schedule: Schedule, skip: SkipRang
     periods = surplus.periods_covering(db, schedule, skip.first_ms)
     period = max(periods, key=lambda each: each.last_ms or 0)
     signs = [_describe_other_work(db, schedule, period), _describe_own_period(db, schedule, period, skip.first_ms)]
+    is_shown = any(surplus.is_shown_by_records(db, queries.head(db), schedule, each) for each in periods)
     if not any(signs):
-        is_shown = any(surplus.is_shown_by_records(db, queries.head(db), schedule, each) for each in periods)
-        return _SAME_WORK if is_shown else _NO_RECORD
+        return _SAME_WORK if is_shown else f"{_NO_RECORD} {_SAME_WORK_IF_DONE}"
     advice = _forced_backfill(Commit.read_only(db, 0, version), schedule, skip).advise("If it is, run")
-    return " ".join([*filter(None, signs), "Is it a separate payment?", f"{advice}."])
+    question = "Is it a separate payment?"
+    if not is_shown:
+        question = f"{_NO_RECORD} Is it that period's only payment, or a separate payment?"
+    return " ".join([*filter(None, signs), question, f"{advice}."])
 
 
 def advise_on_free_period(db: sqlite3.Connection, schedule: Schedule, skip: SkipRange, version: int) -> str | None:

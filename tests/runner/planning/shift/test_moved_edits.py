@@ -472,10 +472,11 @@ async def test_a_pause_keeps_a_payday_that_a_holiday_moves_into_the_past_behind_
 
 
 @pytest.mark.parametrize("is_pruned", [False, True])
-async def test_the_advice_on_a_repeat_asks_for_a_check_if_only_missing_history_caused_its_skip(is_pruned):
+@pytest.mark.parametrize("target", [{}, {"command": {"argv": ["bonus"]}}], ids=["same work", "other work"])
+async def test_the_advice_on_a_repeat_asks_for_a_check_if_only_missing_history_caused_its_skip(is_pruned, target):
     payroll = await Payroll.declared(PREVIOUS, since="01-02", cron="0 9 5 * *", retention_s=3_600)
     payroll.live_until("01-06")
-    await payroll.edit(cron="0 9 28 * *")
+    await payroll.edit(cron="0 9 28 * *", **target)
     payroll.live_until("01-29")
     if is_pruned:
         payroll.prune_history()
