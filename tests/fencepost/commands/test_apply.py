@@ -66,6 +66,12 @@ def test_an_apply_prunes_only_its_own_as_its_dry_run_shows(shared, sources, opti
         assert {name.removeprefix("demo/") for name in listed} == deleted
 
 
+def test_an_apply_does_not_prune_another_sets_schedule_that_has_the_target_of_a_new_one(site):
+    site.deploy(code=[hourly("theirs", "report")], options="--set b")
+    site.deploy(code=[hourly("ours", "report", cron="30 2 * * *")], options="--set a --prune --yes")
+    assert site.names() == {"theirs", "ours"}
+
+
 def test_a_restricted_credential_prunes_no_rule_that_it_could_not_apply(shared, monkeypatch):
     tasks_only = Principal("app", "operator", namespaces=frozenset({"demo"}), targets=("task:shop.*",))
     monkeypatch.setitem(management.TOKENS, tasks_only, b"application-token-1")
