@@ -150,11 +150,15 @@ def test_a_mass_failure_is_paged_in_full_and_then_costs_little_until_it_is_resol
 
 
 @pytest.mark.usefixtures("small_checks")
-def test_a_new_owner_ends_no_alert_of_work_that_it_has_yet_to_examine(monkeypatch):
+@pytest.mark.parametrize("is_search_slow", [False, True])
+def test_a_new_owner_ends_no_alert_of_work_that_it_has_yet_to_examine(monkeypatch, is_search_slow):
     async def check():
         async with paged_cluster(await large_site(failed=CUSTOMERS)) as (one, worker):
             await page_for_all(worker)
             monkeypatch.setattr(work_tracker, "READS_PER_ROUND", 1)
+            if is_search_slow:  # work that has not been listed is not in a backlog either
+                monkeypatch.setattr(work_tracker, "SLICES_PER_ROUND", 1)
+                monkeypatch.setattr(work_tracker.slices, "INDEX_SLICE_ROWS", 2)
             await fail_over(worker)
             assert await serve(worker, 80) == []
             assert one.log.db.execute("SELECT ending FROM alert_members WHERE ending IS NOT NULL").fetchall() == []
