@@ -104,8 +104,15 @@ def _prepare(cluster):
     cluster.run("backup", "--into", "backups")
     (backup,) = (cluster.folder / "backups").iterdir()
     wait_for("the stranded job and webhook", lambda: len(cluster.json("status")["stranded"]) == 2)
+    # The status computes that list itself, and may do so before the owner's own survey has seen the runs.
+    wait_for("the survey of both pools", lambda: _surveyed_pools(cluster) >= {"default", "unserved"})
     (attempt,) = cluster.json("show", lost)["attempts"]
     return {"pending": pending, "failed": failed, "lost": lost, "revision": attempt["row_revision"], "backup": backup}
+
+
+def _surveyed_pools(cluster):
+    survey = cluster.json("status")["survey"]
+    return set(survey["ready_since"] if survey else ())
 
 
 def _lose_a_run(cluster):
