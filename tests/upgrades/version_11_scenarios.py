@@ -130,8 +130,8 @@ def replaced_occurrence():
 
 def replaced_occurrence_in_a_pause():
     """Trigger a payment early, and pause it past its time."""
-    from fencepost.runner.checkpoint.ops.schedule_ops import SkipReplaced  # noqa: PLC0415
-    from tests.support.once import Payout, at  # noqa: PLC0415
+    from fencepost.runner.checkpoint.ops.schedule_ops import SkipReplaced  # noqa: PLC0415 - 0.10.0 lacks it
+    from tests.support.once import Payout, at  # noqa: PLC0415 - 0.10.0 lacks it
 
     payout = Payout.declared(required=True)
     payout.now_ms = at(1, 5)

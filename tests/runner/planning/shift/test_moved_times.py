@@ -3,6 +3,8 @@
 import pytest
 
 from fencepost.runner.checkpoint.ops.attempt_ops import LoseOp
+from fencepost.runner.checkpoint.ops.management_ops import Operation
+from fencepost.runner.checkpoint.ops.resolution_ops import ResolveRange
 from tests.support.payroll import NEXT, PAYSLIPS, PREVIOUS, Payroll, closed, ms
 
 DAILY = {"cron": "0 9 * * *"}
@@ -146,6 +148,24 @@ async def test_a_paused_payday_that_waits_cannot_be_resolved():
     await payroll.change("disable")
     payroll.live_until("01-25 12:00")
     assert (await payroll.in_range("resolve/range", "01-25", outcome="done"))["status"] == 409
+
+    # The API refuses first, to give its own advice, so the state machine is asked directly.
+    row, at_ms = payroll.row(), ms("01-25")
+    request = ResolveRange(
+        Operation("olga", payroll.key(), "paid by hand"),
+        "demo",
+        "tick",
+        "done",
+        first_ms=at_ms,
+        last_ms=at_ms,
+        schedule_revision=row.definition_revision,
+        instants=(at_ms,),
+        unplanned_after_ms=row.watermark_ms,
+        due_until_ms=at_ms - 1,
+    )
+    result = payroll.live.commit(request)
+    assert (result.kind, result.reason) == ("refused", "not_planned")
+    assert payroll.record("01-25") is None
 
 
 async def test_retention_neither_drops_a_waiting_payday_nor_repeats_an_early_one():
