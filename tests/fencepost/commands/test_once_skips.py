@@ -288,6 +288,22 @@ def test_an_edit_in_the_pause_does_not_hide_the_dependant_of_an_early_trigger(ed
     assert shop.paid_until(3) == [0]
 
 
+@pytest.mark.parametrize("per", ["day", "week"])
+@pytest.mark.parametrize("zone", ["UTC", "America/Los_Angeles", "Pacific/Kiritimati"])
+def test_a_new_zone_in_the_pause_does_not_hide_the_dependant_of_an_early_trigger(zone, per):
+    """In the first two zones, the time of the trigger has another date than the one that it paid."""
+    shop = OnceShop(once={"id": "pay", "per": per}, cron="0 9 * * *" if per == "day" else "0 9 * * mon")
+    shop.add_dependant(required=True)
+    shop.cli("trigger shop/pay")
+    shop.go_to(0, 1)
+    shop.cli("disable shop/pay")
+    shop.edit(timezone=zone)
+    shop.go_to(3, 12)
+    assert shop.outstanding() == [("report", "upstream_settled")]
+    shop.paste(shop.cli(OUTSTANDING))
+    assert (shop.paid_until(4), shop.done["report"], shop.outstanding()) == ([0], [0], [])
+
+
 def test_the_dependant_of_an_early_trigger_stays_outstanding_when_its_paused_chain_is_deleted():
     shop = paid_early_and_paused()
     shop.go_to(0, 12)

@@ -23,9 +23,16 @@ from fencepost.runner.local_dates import Dates, local_date, period_dates, times_
 _OWN_REASONS: Final = (PERIOD_HELD, PERIOD_OMITTED)
 
 
-def skip_held_occurrence(commit: Commit, schedule: Schedule, at_ms: int, op: str, moved_ms: int | None) -> None:
-    """Store a Skipped run for an occurrence that `holders.is_blocked`, and have its dependants record it."""
-    run = replace(_skipped_run(commit, schedule, at_ms, PERIOD_HELD), triggered_ms=moved_ms)
+def skip_held_occurrence(
+    commit: Commit, schedule: Schedule, at_ms: int, op: str, moved_ms: int | None, utc_offset_s: int | None = None
+) -> None:
+    """Store a Skipped run for an occurrence that `holders.is_blocked`, and have its dependants record it.
+
+    Args:
+        utc_offset_s: fixes its local date, as a claim does.
+    """
+    run = _skipped_run(commit, schedule, at_ms, PERIOD_HELD)
+    run = replace(run, triggered_ms=moved_ms, utc_offset_s=utc_offset_s)
     _insert(commit, run, op)
     commit.finished_runs.append(run)
 

@@ -16,6 +16,7 @@ from fencepost.runner.checkpoint.states.occurrence import DISABLED, coverage_of
 from fencepost.runner.checkpoint.states.once import PeriodRecord
 from fencepost.runner.checkpoint.tables import coverage, once_ids, period_records, queries
 from fencepost.runner.checkpoint.tables.transaction import Commit
+from fencepost.runner.local_dates import local_date
 
 RECHECK_MS: Final = 3_600_000
 """The delay after a check that found the occurrence still to come, as after a retiming or while its upstream runs."""
@@ -45,7 +46,9 @@ def _skip_if_passed(commit: Commit, schedule: Schedule, holder: PeriodRecord) ->
     # If an edit took that time away, only the calendar knows the new one. The run's own time then stands in for it.
     is_retimed = holder.at_ms <= retimed_ms < holder.replaces_ms
     at_ms = holder.at_ms // 1_000 * 1_000 if is_retimed else holder.replaces_ms
-    if not _is_unrecorded_period(commit, schedule, holder, at_ms):
+    # After a change of zone, only the run's own offset gives that time the date that was paid.
+    utc_offset_s = _utc_offset_of(commit, holder) if is_retimed else None
+    if not _is_unrecorded_period(commit, schedule, holder, at_ms, utc_offset_s):
         return True
     passed_ms = root.watermark_ms if root.enabled else commit.now_ms
     if passed_ms <= retimed_ms if is_retimed else passed_ms < at_ms:
@@ -54,19 +57,28 @@ def _skip_if_passed(commit: Commit, schedule: Schedule, holder: PeriodRecord) ->
         return False
     record = queries.run_or_skip_at(commit.tables, schedule.schedule_id, at_ms)
     if record is None:
-        skips.skip_held_occurrence(commit, schedule, at_ms, "materialise", None)
+        skips.skip_held_occurrence(commit, schedule, at_ms, "materialise", None, utc_offset_s)
     elif isinstance(record, SkipRange) and _is_left_by_pause(record):
         commit.finished_runs.append(skips.replace_range(commit, schedule, record))
     return True
 
 
-def _is_unrecorded_period(commit: Commit, schedule: Schedule, holder: PeriodRecord, at_ms: int) -> bool:
+def _utc_offset_of(commit: Commit, holder: PeriodRecord) -> int | None:
+    """Return the UTC offset that the holder's job received; None if its run has been pruned."""
+    run = None if holder.run_id is None else commit.cache.run(holder.run_id)
+    return None if run is None else run.utc_offset_s
+
+
+def _is_unrecorded_period(
+    commit: Commit, schedule: Schedule, holder: PeriodRecord, at_ms: int, utc_offset_s: int | None
+) -> bool:
     """Return whether a time is certain to be in the holder's period, and no occurrence of that period has a run."""
     stamp = holders.new_stamp(commit, schedule, at_ms)
-    if stamp is None or stamp.is_guess:
+    if stamp is None or (stamp.is_guess and utc_offset_s is None):
         return False
+    day = stamp.day if utc_offset_s is None else local_date(at_ms, utc_offset_s)
     # If `once` was edited after the manual run, the first check is the former one.
-    records = holders.holding_of(commit, holder.namespace, stamp.checks[0], stamp.day).records
+    records = holders.holding_of(commit, holder.namespace, stamp.checks[0], day).records
     if not any(each.ref == holder.ref for each in records):
         return False
     return not any(each.is_scheduled and each.run_id is not None for each in records)
