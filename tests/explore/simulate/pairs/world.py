@@ -186,6 +186,9 @@ class Listing:
         jobs, schedules, rules = [await _get(cluster, f"/v1/{each}") for each in ("jobs", "schedules", "notify")]
         waiting = [each for each in runs if each["state"] in {"Pending", "Unknown", "Cancelling"}]
         shown = [await _get(cluster, f"/v1/runs/{each['run_id']}") for each in waiting if not each["beside"]]
+        states = {each["run_id"]: each["state"] for each in waiting}
+        if any(each["state"] != states[each["run_id"]] for each in shown):
+            return await cls.read(cluster)  # a report came between two requests, so they describe different moments
         holders = [each | {"not_before_s": seconds(each["not_before"])} for each in shown if each["holds_slot"]]
         names = frozenset(each["name"] for each in (*schedules, *rules))
         now_s = max(cluster.now_s(), cluster.log.db.execute("SELECT now_ms FROM head").fetchone()[0] / 1000)
