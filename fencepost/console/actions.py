@@ -13,7 +13,7 @@ from fencepost.client.records import describe_cancel_reply, may_be_complete
 from fencepost.console import attestation, bulk_preview, resolving
 from fencepost.console.bulk import dependants_data, run_timeout_ms
 from fencepost.console.cautions import cited_parameters, load_second_run
-from fencepost.console.chains import Fetch, check_backfill, check_rerun, cited_successes, recheck_rerun, successes_field
+from fencepost.console.chains import Fetch, check_backfill, check_rerun, recheck_rerun
 from fencepost.console.context import PageContext
 from fencepost.console.filters import since_presets, to_utc
 from fencepost.console.param_form import param_input, submitted_values
@@ -124,7 +124,7 @@ async def _load_repeat(ctx: PageContext) -> DialogData:
         return {**_run_data(None), **_NO_OTHER_RUNS, "count": 0, "error": fetched.error}
     return {
         **_run_data(run),
-        "fields": {**_with_mark(ctx.params, run.mark), **successes_field(cited_successes(run, run.reasons or ()))},
+        "fields": _with_mark(ctx.params, run.mark),
         "error": None,
         "canceller": review.describe_canceller(run),
         "errors": review.errors_of(run),

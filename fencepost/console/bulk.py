@@ -8,7 +8,7 @@ from typing import Final
 from fencepost.client import api, bulk, rerun_dependants
 from fencepost.console.account import Account
 from fencepost.console.bulk_choices import OVERRIDES
-from fencepost.console.chains import SHOWN_SUCCESSES, find_awaiting_upstream, has_new_success
+from fencepost.console.chains import find_awaiting_upstream
 from fencepost.console.filters import selection_filter
 from fencepost.console.form_keys import FormKey
 from fencepost.console.resolving import decision, offer_backfills
@@ -33,7 +33,6 @@ NOT_PREVIEWED: Final = RefusalForm(NOT_SELECTED.code, "not included in the previ
 AWAITS_UPSTREAM: Final = RefusalForm(
     NOT_SELECTED.code, "a manual run whose upstream may start the same work; rerun it once that is settled"
 )
-HAS_NEW_SUCCESS: Final = "a manual run whose work an occurrence may have done since the preview"
 CHANGED_SINCE_PREVIEW: Final = "the run changed after the preview"
 _BATCHES: Final = {
     "rerun": RERUN_BATCH.path,
@@ -110,7 +109,7 @@ class BulkRun:
             self._after = page.next
             matches = self._take_previewed(page)
             if self._action == "rerun":
-                matches = await self._without_awaiting(self._without_new_successes(matches), account)
+                matches = await self._without_awaiting(matches, account)
             calls = bulk.batches(selection, matches, self._timeout_ms, self._outcome)
             self._batch = next((call.body for call in calls), b"")
         if self._batch:
@@ -124,16 +123,6 @@ class BulkRun:
             self.in_doubt += sum(each.in_doubt is True for each in results)
             self._batch = b""
         return self._after is not None
-
-    def _without_new_successes(self, matches: Sequence[MatchForm]) -> list[MatchForm]:
-        """Count as left the manual runs whose caution names a success that the preview did not."""
-        shown, kept = self._form.get(SHOWN_SUCCESSES, ""), []
-        for each in matches:
-            if each.run is not None and has_new_success(each.run, each.reasons or (), shown):
-                self.left[HAS_NEW_SUCCESS] += 1
-            else:
-                kept.append(each)
-        return kept
 
     async def _without_awaiting(self, matches: Sequence[MatchForm], account: Account) -> list[MatchForm]:
         """Count as left the manual runs whose upstream was rerun after the preview. The mark does not cover that."""

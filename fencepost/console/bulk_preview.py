@@ -15,7 +15,7 @@ from fencepost.client.rerun_preview import Group, needed_overrides
 from fencepost.console.bulk import AWAITS_UPSTREAM, NOT_PREVIEWED, dependants_data, selection_of
 from fencepost.console.bulk_choices import HAS_CHOSEN, OVERRIDES, ErrorChoice, offer_errors
 from fencepost.console.cautions import cited_parameters, describe_cancellers
-from fencepost.console.chains import cited_successes, find_awaiting_upstream, find_twins, successes_field
+from fencepost.console.chains import find_awaiting_upstream, find_twins
 from fencepost.console.context import PageContext
 from fencepost.console.filters import selection_filter
 from fencepost.errors import Failure, Unauthenticated
@@ -156,8 +156,6 @@ async def _preview_choices(
         fields["previewed"] = " ".join(run_ids)
     errors = list(_leave_out_others(errors, set(run_ids)))
     matches = [match for each in errors for match in each.group.matches]
-    cited = (cited_successes(each.run, each.reasons or ()) for each in matches if each.run)
-    fields |= successes_field(set().union(*cited))
     cancelled_ids = [each.run.run_id for each in matches if each.run and each.cancelled]
     return _preview_changes(matches, fields, has_more=found.next is not None and not is_chosen) | {
         "errors": errors,

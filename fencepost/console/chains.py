@@ -21,11 +21,6 @@ MAX_SCHEDULES: Final = 200
 MAX_MANUAL: Final = 1_000
 """Likewise, the further manual runs of schedules that have several."""
 CONCURRENCY: Final = 20
-SHOWN_SUCCESSES: Final = "shown_successes"
-"""The form field with the `cited_successes` that a page showed."""
-NEW_SUCCESS: Final = (
-    "A scheduled run that may have done this work has succeeded since this was shown. Read the new caution."
-)
 _GONE: Final = frozenset({"no_such_schedule", "schedule_deleted"})
 
 
@@ -70,32 +65,13 @@ async def check_rerun(run: ShowForm, fetch: Fetch) -> ChainCheck:
     return ChainCheck(doubted=await _find_doubted(run.reasons or (), times, fetch))
 
 
-def cited_successes(run: RunForm | ShowForm, reasons: Iterable[ReasonForm]) -> set[str]:
-    """Return the successful occurrences that a manual run's caution names. No mark covers those, so a form lists them."""
-    if not chain_rules.may_repeat_occurrence(run):
-        return set()
-    return {each.run_id for each in reasons if each.run_id and each.kind == "scheduled" and each.successes}
-
-
-def successes_field(run_ids: Iterable[str]) -> dict[str, str]:
-    listed = " ".join(sorted(run_ids))
-    return {SHOWN_SUCCESSES: listed} if listed else {}
-
-
-def has_new_success(run: RunForm | ShowForm, reasons: Iterable[ReasonForm], shown: str) -> bool:
-    """Return whether a caution names a success that is not in a form's `SHOWN_SUCCESSES`."""
-    return not cited_successes(run, reasons) <= set(shown.split())
-
-
 async def recheck_rerun(form: Mapping[str, str], fetch: Fetch) -> str | None:
-    """Return why a dialog's rerun is refused after all. The mark of a manual run does not cover any occurrence."""
+    """Return why a dialog's rerun must wait after all. Its mark does not cover a rerun of the upstream."""
     run_id = form.get("run_id")
     run = (await fetch(api.run(run_id))).value if run_id else None
     # A form that has queued its run is being sent again, and must get the stored result.
     if run is None or run.state in IN_PROGRESS or not chain_rules.may_repeat_occurrence(run):
         return None
-    if has_new_success(run, run.reasons or (), form.get(SHOWN_SUCCESSES, "")):
-        return NEW_SUCCESS
     return (await check_rerun(run, fetch)).obstacle
 
 

@@ -71,7 +71,7 @@ async def perform(action: AnyAction, fields: Mapping[str, str], key: FormKey, ac
             return replace(not_sent(key, problem), is_final=True)
         return await _perform_batch(action, fields, key, account)
     if action.recheck and (objection := await action.recheck(fields, account.fetch)):
-        return replace(not_sent(key, objection), is_final=not key.sent_before)  # only a new dialog has the caution
+        return not_sent(key, objection)
     if action.bulk_field is None:
         return await _perform_one(action, fields, key, account)
     semaphore, bulk_field = asyncio.Semaphore(CONCURRENCY), action.bulk_field

@@ -19,15 +19,7 @@ from fencepost.console import resolving
 from fencepost.console.account import Account
 from fencepost.console.actions import RERUN_RUN, Action
 from fencepost.console.cautions import cited_parameters
-from fencepost.console.chains import (
-    NEW_SUCCESS,
-    SHOWN_SUCCESSES,
-    ChainCheck,
-    Fetch,
-    check_rerun,
-    cited_successes,
-    has_new_success,
-)
+from fencepost.console.chains import ChainCheck, Fetch, check_rerun
 from fencepost.console.form_keys import FormKey
 from fencepost.console.jobs import split_job_name
 from fencepost.console.outcome import CONCURRENCY, Outcome, not_sent, perform
@@ -100,11 +92,6 @@ class Question:
     def mark(self) -> str | None:
         """The mark of the run as this question shows it."""
         return self.sent_mark if self.run is None else self.run.mark or None
-
-    @property
-    def shown_successes(self) -> str:
-        """The `cited_successes` of the run as this question shows it."""
-        return "" if self.run is None else " ".join(sorted(cited_successes(self.run, self.run.reasons or ())))
 
     @property
     def call(self) -> str:
@@ -206,8 +193,7 @@ class Submission:
     """A submitted form, with an answer for each run.
 
     Attributes:
-        form: `because`, `seen.RUN`, `group.RUN`, `mark.RUN`, `shown_successes.RUN`, `answer.RUN`, `confirm.RUN` and
-            `starts.RUN.DEPENDANT`.
+        form: `because`, `seen.RUN`, `group.RUN`, `mark.RUN`, `answer.RUN`, `confirm.RUN` and `starts.RUN.DEPENDANT`.
         account: the user's own, which reads and resolves.
         operator: the account that reruns; None if the user has none.
     """
@@ -267,8 +253,6 @@ class Submission:
         question = Question(run.run_id, version_of(run), run, chain=await check_rerun(run, self.account.fetch))
         if question.obstacle:
             return question.obstacle
-        if has_new_success(run, run.reasons or (), self.form.get(f"{SHOWN_SUCCESSES}.{run.run_id}", "")):
-            return NEW_SUCCESS
         for each in question.chain.doubted:
             if f"starts.{run.run_id}.{each.schedule}" not in self.form:
                 return NEEDS_DEPENDANT.format(name=each.schedule)
@@ -283,7 +267,6 @@ class Submission:
         if account is None:
             return not_sent(key, NEEDS_OPERATOR)
         fields = {"run_id": run_id, "outcome": answer, "because": self.form.get("because", "")}
-        fields[SHOWN_SUCCESSES] = self.form.get(f"{SHOWN_SUCCESSES}.{run_id}", "")
         if answer == NOT_DONE and (mark := self.form.get(f"mark.{run_id}")):
             action, key = _MARKED_RERUN, self.key
             fields["mark"] = mark

@@ -9,9 +9,11 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from fencepost.models.definitions import Caution
+from fencepost.models.marks import Mark
 from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.ops.attempt_ops import ReportOp
 from fencepost.runner.checkpoint.ops.job_ops import CancelJob, PruneJobs
+from fencepost.runner.checkpoint.ops.management_ops import Rerun
 from fencepost.runner.checkpoint.ops.schedule_ops import (
     Apply,
     Backfill,
@@ -22,13 +24,14 @@ from fencepost.runner.checkpoint.ops.schedule_ops import (
     Prune,
     Pruning,
     Review,
+    Served,
     SetEnabled,
     Trigger,
 )
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.ids import run_id as derive_run_id
 from fencepost.runner.ids import uuid7
-from fencepost.runner.schedule_spec import After, Cron, Missed, OnEvents
+from fencepost.runner.schedule_spec import After, Cron, Missed, OnEvents, ServedPeriod
 from fencepost.worker.protocol import CommandTarget, Finish
 from tests.support.checkpoint import SCHEDULE, owned_checkpoint, spec
 from tests.support.jobs import submit
@@ -81,6 +84,28 @@ def pruning_of_a_manual_run():
     driver.finish(run_id)
     driver.now_ms += 2 * WEEK_S * 1_000
     driver.do(Prune(SCHEDULE, driver.now_ms, 10))
+
+
+def marked_rerun_of_a_manual_run():
+    """Rerun a failed manual run with a mark from before an occurrence's success."""
+    driver = owned_checkpoint(spec())
+    run_id = driver.do(Trigger(driver.operation(uuid7(driver.now_ms, Random(1))), "demo", "tick")).detail["run_id"]
+    driver.claim(run_id)
+    driver.admit(run_id)
+    driver.finish(run_id, succeeded=False)
+    head = queries.head(driver.db)
+    driver.finish(driver.admitted(driver.now_ms + 1_000))
+    driver.do(Rerun(driver.operation(), run_id, mark=Mark(head.generation, head.revision)))
+
+
+def retiming_with_a_local_time():
+    """Retime a payment after its run, and store that run's local time with the served period."""
+    driver = owned_checkpoint(spec(idempotent=False))
+    driver.finish(driver.admitted(1_000))
+    period = ServedPeriod(0, 60_000, 1, 1_000, 0, 60_000, latest_local=(1_000, 3_600))
+    review = Review(queries.schedule(driver.db, SCHEDULE).revision, served=(Served("demo/tick", 0, (period,)),))
+    driver.do(Apply(driver.operation(), (), (spec(idempotent=False, trigger=Cron("* * * * *")),), review=review))
+    return driver
 
 
 def lost_success_of_an_early_run():
@@ -182,10 +207,11 @@ SCENARIOS = {
     discarding_of_a_long_queue: [()],
     rename_with_another_limit: [("0 6 * * *",), ("0 9 * * *",)],
     lost_success_of_an_early_run: [()],
+    marked_rerun_of_a_manual_run: [()],
     pruning_of_a_manual_run: [()],
     removal_of_a_job_after_a_week: [()],
 }
 if ops.VERSION >= 11:
     SCENARIOS |= {omitted_period: [(False,), (True,)], replaced_occurrence: [()]}
-    SCENARIOS |= {replaced_occurrence_in_a_pause: [()]}
+    SCENARIOS |= {replaced_occurrence_in_a_pause: [()], retiming_with_a_local_time: [()]}
     SCENARIOS |= {moved_paydays: [("next",), ("previous",)]}

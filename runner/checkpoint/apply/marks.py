@@ -4,8 +4,8 @@ One list of changes, each with its revision, serves both sides. An offer's mark 
 refused if any is later than its mark. So a fresh mark always passes, and it stays the same until something changes.
 
 The list leaves out the schedule's other occurrences. They are other work, so neither ordinary later runs nor the
-other commands of the same advice outdate a mark. The exception is an occurrence that a retiming has made the same
-work. Nothing here writes.
+other commands of the same advice outdate a mark. The exceptions are an occurrence that a retiming has made the same
+work, and those that a manual run may stand for. Nothing here writes.
 """
 
 import sqlite3
@@ -14,6 +14,7 @@ from typing import Literal, NamedTuple, TypeAlias
 
 from fencepost.models.marks import OUTDATED, Mark
 from fencepost.runner.checkpoint.apply.once.local_days import day_at, day_of_run
+from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.records import BACKFILLED, Head, Run, RunState, Schedule, SkipRange
 from fencepost.runner.checkpoint.states.occurrence import is_pruned
@@ -31,7 +32,7 @@ class Change(NamedTuple):
     """The latest change of one kind in one schedule."""
 
     revision: int
-    kind: Literal["attempt", "resolution", "edit", "removal", "manual_run", "same_period", "pruned"]
+    kind: Literal["attempt", "resolution", "edit", "removal", "manual_run", "same_period", "occurrence", "pruned"]
     schedule: Schedule
 
 
@@ -100,6 +101,16 @@ def _changes_of_run(commit: Commit, run: Run, bulk_key: str | None) -> Iterator[
         yield from _edits_upstream(db, schedule)
         yield from _changes_downstream(db, schedule, (run.scheduled_for_ms, run.scheduled_for_ms), bulk_key)
         yield from _changes_of_period(db, schedule, (run.scheduled_for_ms, run.scheduled_for_ms))
+    elif commit.has(Feature.MANUAL_RUN_MARKS):
+        yield from _successes_beside(db, schedule, run)
+
+
+def _successes_beside(db: sqlite3.Connection, schedule: Schedule, manual: Run) -> Iterator[Change]:
+    """Yield the success of the occurrences that a manual run's caution names first."""
+    if is_pruned(schedule, manual.created_ms):
+        return  # its caution says so, and each further pruning would make other successes the first
+    since_ms = nearby_runs.first_candidate_ms(db, schedule.schedule_id, manual.created_ms)
+    yield Change(revisions.of_first_successes(db, schedule.schedule_id, since_ms), "occurrence", schedule)
 
 
 def _changes_of_span(commit: Commit, schedule: Schedule, span_ms: Span, *, has_gaps: bool) -> Iterator[Change]:

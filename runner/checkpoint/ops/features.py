@@ -279,3 +279,5 @@ class Feature(Enum):
     """When a pruning replaces a dependant's upstream and leaves a period out, the backfill of that period starts it."""
     LATEST_LOCAL_TIMES = 11
     """A change of times stores the latest local time that has had an occurrence, so that retention cannot hide it."""
+    MANUAL_RUN_MARKS = 11
+    """The marked rerun of a manual run is refused if an occurrence that may be the same work has succeeded since."""

@@ -108,6 +108,12 @@ def oldest_and_newest(db: sqlite3.Connection, schedule_id: str, state: RunState)
     return [run_id for (run_id,) in db.execute(_BOTH_ENDS, {"id": schedule_id, "state": state.value})]
 
 
+def first_candidate_ms(db: sqlite3.Connection, schedule_id: str, triggered_ms: int) -> int:
+    """Return from when on a manual run may stand for an occurrence: the latest one before it, or any later one."""
+    previous_ms = previous_occurrence_ms(db, schedule_id, triggered_ms + 1)
+    return triggered_ms if previous_ms is None else previous_ms
+
+
 def previous_occurrence_ms(db: sqlite3.Connection, schedule_id: str, at_ms: int) -> int | None:
     """Return the latest recorded occurrence before a time. Of a skip range, only the ends are recorded."""
     found: int | None = db.execute(_PREVIOUS, {"id": schedule_id, "at": at_ms}).fetchone()[0]

@@ -8,7 +8,9 @@ from typing import Final, NamedTuple
 
 from msgspec import json
 
+from fencepost.models.resolutions import DONE
 from fencepost.runner.checkpoint.records import BACKFILLED
+from fencepost.runner.checkpoint.tables.nearby_runs import MAX_SUMMARIES
 from fencepost.runner.checkpoint.tables.schema import RUN_CHANGED
 
 _MANUAL_RUNS: Final = "FROM runs INDEXED BY runs_manual_by_change WHERE schedule_id = :id AND trigger_id IS NOT NULL"
@@ -23,6 +25,16 @@ _RESOLVED: Final = f"""
         SELECT resolved_revision {_RUNS_WITHIN}
         UNION ALL SELECT resolved_revision FROM skips INDEXED BY skips_once_resolved
         WHERE schedule_id = :id AND resolved_revision IS NOT NULL AND last_ms >= :first AND first_ms <= :last)"""
+# The occurrence before a manual run, and one more. With all of them, a frequent schedule would outdate every mark.
+_COUNTED_SUCCESSES: Final = 2
+_FIRST_SUCCESSES: Final = f"""
+    SELECT MAX(changed) FROM (
+        SELECT changed FROM (
+            SELECT {RUN_CHANGED} AS changed, scheduled_for_ms, state, resolution
+            FROM runs WHERE schedule_id = :id AND scheduled_for_ms >= :since
+            ORDER BY scheduled_for_ms LIMIT {MAX_SUMMARIES}
+        ) WHERE state = 'Succeeded' OR json_extract(resolution, '$.outcome') IS '{DONE}'
+        ORDER BY scheduled_for_ms LIMIT {_COUNTED_SUCCESSES})"""
 _OF_RUNS: Final = f"SELECT MAX({RUN_CHANGED}) FROM runs WHERE run_id IN (SELECT value FROM json_each(:keys))"
 _OF_SKIPS: Final = """
     SELECT MAX(resolved_revision) FROM skips
@@ -69,6 +81,11 @@ def of_starts(db: sqlite3.Connection, schedule_id: str, first_ms: int, last_ms: 
 def of_resolutions(db: sqlite3.Connection, schedule_id: str, first_ms: int, last_ms: int) -> int:
     """Return when a resolution in an inclusive span was last stored or removed."""
     return _read(db, _RESOLVED, id=schedule_id, first=first_ms, last=last_ms)
+
+
+def of_first_successes(db: sqlite3.Connection, schedule_id: str, since_ms: int) -> int:
+    """Return the latest change of the first occurrences from a time on that succeeded or are resolved as done."""
+    return _read(db, _FIRST_SUCCESSES, id=schedule_id, since=since_ms)
 
 
 def of_runs(db: sqlite3.Connection, run_ids: Sequence[str]) -> int:

@@ -287,8 +287,7 @@ def _was_due_at_restore(db: sqlite3.Connection, head: Head, schedule: Schedule, 
 
 def _evidence_for_manual_run(db: sqlite3.Connection, head: Head, schedule: Schedule, run: Run) -> Evidence:
     """A manual run has no period of its own. It may stand for the latest occurrence, or for a later one."""
-    previous_ms = nearby_runs.previous_occurrence_ms(db, run.schedule_id, run.created_ms + 1)
-    since_ms = run.created_ms if previous_ms is None else previous_ms
+    since_ms = nearby_runs.first_candidate_ms(db, run.schedule_id, run.created_ms)
     scheduled = nearby_runs.scheduled_from(db, run.schedule_id, since_ms)
     instant_ms = (run.created_ms, run.created_ms)
     other_runs = [

@@ -12,6 +12,7 @@ _CHANGES: Final = {
     "removal": "{} has been removed since it was printed",
     "same_period": "since it was printed, {} has had a run for the same period at its old or new time",
     "manual_run": "a manual run of {} has been triggered, attempted or resolved since it was printed",
+    "occurrence": "a scheduled run of {} has succeeded since it was printed, and may have done this work",
     "pruned": "history of {} has been deleted since it was printed, and may have included this work",
     "restore": "the cluster has been restored from a backup since it was printed",
     "unknown_mark": "its mark is not from this cluster's history",

@@ -178,6 +178,40 @@ async def test_a_command_from_friday_works_on_monday(verb):
     assert [each for each in site.work() if each[0] == "payout"] == [("payout", 1)]
 
 
+@pytest.mark.parametrize("how", ["next occurrence", "earlier occurrence", "resolution"])
+async def test_the_rerun_of_a_manual_run_is_outdated_when_an_occurrence_pays(how):
+    site = await site_with(PAYOUT)
+    earlier = site.fail(site.due(1))
+    manual = site.fail(await trigger(site))
+    (command,) = [each for each in await printed(site) if manual in each]
+    if how == "next occurrence":
+        site.succeed(site.due(2))
+    elif how == "earlier occurrence":
+        await do(site, f"rerun {earlier}")
+        site.work()
+    else:
+        await do(site, f"resolve {earlier} --done --because checked")
+    await assert_refused(site, command, "a scheduled run of demo/payout has succeeded")
+    (fresh,) = [each for each in await printed(site) if manual in each]
+    await do(site, fresh)
+    assert pending(site) == [manual]
+
+
+@pytest.mark.parametrize("keep", [1, 100])
+async def test_a_frequent_schedule_does_not_keep_outdating_the_rerun_of_a_manual_run(keep):
+    site = await site_with(PAYOUT | {"keep": keep})
+    manual = site.fail(await trigger(site))
+    for minute in (1, 2, 3):
+        site.succeed(site.due(minute))
+    site.prune(0)
+    (command,) = await printed(site)
+    for minute in (4, 5):
+        site.succeed(site.due(minute))
+    site.prune(0)
+    await do(site, command)
+    assert pending(site) == [manual]
+
+
 @both_verbs
 async def test_a_clock_rewind_neither_outdates_a_mark_nor_makes_it_valid_again(verb):
     site, command = await offered(verb, PAYOUT)
