@@ -151,7 +151,10 @@ def read_edits(context: Context, spec: ScheduleSpec) -> Iterator[OnceEdit]:
 
 
 def _read_former(context: Context, row: Schedule) -> Former:
-    passed_ms = _scheduled_now_ms(context, row) if row.deleted_ms is None else context.commit.now_ms
+    now_ms = context.commit.now_ms
+    # A removed schedule has dealt only with what fell due until its removal.
+    reached_ms = scheduled_now_ms(coverage.root_of(context.db, row), row.deleted_ms or now_ms)
+    passed_ms = max(now_ms, reached_ms)
     return Former(row, once_chains.stored_timing(context, row), _last_day(context, row), passed_ms)
 
 
