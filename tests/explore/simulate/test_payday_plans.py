@@ -137,3 +137,14 @@ def test_the_bank_imports_no_product_code(module):
     imported = {node.module for node in nodes if isinstance(node, ast.ImportFrom)}
     own = {forecast.__name__, terms.__name__, "tests.explore.simulate.careless.timetable"}
     assert imported - own <= {"collections", "copy", "dataclasses", "datetime", "itertools", "typing", "zoneinfo"}
+
+
+def test_an_edit_does_not_bring_back_an_early_payday_that_a_pause_left_out():
+    steps = (FRIDAY, 10, "pause"), (SATURDAY, 10, "resume", False), (SATURDAY, 11, "edit", {"shift": NEXT})
+    assert not payroll(SUNDAY, PREVIOUS, *steps).is_paid(bank.PAYROLL, date(2026, 9, SUNDAY))
+
+
+@pytest.mark.parametrize("resumed_hour", [18, 20])
+def test_a_date_that_a_pause_left_out_is_paid_at_a_new_hour_that_is_still_to_come(resumed_hour):
+    steps = sorted([(FRIDAY, 10, "pause"), (FRIDAY, 19, "edit", {"hour": 23}), (FRIDAY, resumed_hour, "resume", False)])
+    assert payroll(FRIDAY, NEXT, *steps, per="month").is_paid(bank.PAYROLL, date(2026, 9, FRIDAY))

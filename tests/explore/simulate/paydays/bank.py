@@ -132,6 +132,7 @@ class Bank:
         now = self._now()
         self._created_at = self._created_at or now
         self._place_overdue_again(terms)
+        self._allow_later_hours(terms)
         known, unmoved_until = set(self._forecast.coming), self._forecast.unmoved_until
         passed_over = self._forecast.deploy(terms, now, self._debts.keys())
         added = self._forecast.coming.keys() - known
@@ -157,6 +158,15 @@ class Bank:
                 self._debts[day] = debt._replace(awaits_resumption=False)
             elif self._forecast.take_back(debt.payday, terms, self._now()):
                 del self._debts[day]
+
+    def _allow_later_hours(self, terms):
+        """A pause excuses an occurrence, and not its date. A retiming may give that date one that is still to come."""
+        for day, debt in list(self._debts.items()):
+            is_excused = debt.was_paused and not debt.is_owed
+            is_retimed = terms.is_nominal(day) and terms.time_on(day) != debt.payday.nominal
+            has_passed = debt.payday.nominal <= self._now()
+            if is_excused and is_retimed and has_passed and terms.time_on(day) > self._now():
+                self._debts[day] = debt._replace(may_start=True)
 
     def _record_overdue(self):
         self._debts = {day: debt._replace(awaits_resumption=False) for day, debt in self._debts.items()}
