@@ -325,6 +325,20 @@ def test_an_early_trigger_that_is_resolved_as_done_in_a_pause_leaves_its_dependa
     assert (shop.paid_until(1), shop.done["report"], shop.outstanding()) == ([], [0], [])
 
 
+def test_a_new_zone_before_that_resolution_does_not_hide_the_dependant():
+    shop = OnceShop()
+    shop.add_dependant(required=True)
+    shop.failing.add("pay")
+    holder = shop.client.trigger("shop/pay")
+    shop.cli("disable shop/pay")
+    shop.go_to(0, 12)
+    shop.edit(timezone="UTC")
+    shop.cli(f"resolve {holder.run_id} --done --because 'paid by hand'")
+    shop.go_to(0, 13)
+    shop.paste(shop.cli(OUTSTANDING))
+    assert (shop.paid_until(1), shop.done["report"], shop.outstanding()) == ([], [0], [])
+
+
 def test_a_pause_excuses_the_dependant_of_a_test_run():
     shop = OnceShop()
     shop.add_dependant(required=True)

@@ -9,6 +9,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from fencepost.runner.checkpoint.apply.once import holders, skips
+from fencepost.runner.checkpoint.apply.once.local_days import day_at
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import SkipReplaced
 from fencepost.runner.checkpoint.records import Schedule, SkipRange
@@ -46,8 +47,8 @@ def _skip_if_passed(commit: Commit, schedule: Schedule, holder: PeriodRecord) ->
     # If an edit took that time away, only the calendar knows the new one. The run's own time then stands in for it.
     is_retimed = holder.at_ms <= retimed_ms < holder.replaces_ms
     at_ms = holder.at_ms // 1_000 * 1_000 if is_retimed else holder.replaces_ms
-    # After a change of zone, only the run's own offset gives that time the date that was paid.
-    utc_offset_s = _utc_offset_of(commit, holder) if is_retimed else None
+    # After a change of zone, that time may have either of two dates. The run's own offset gives the one that it paid.
+    utc_offset_s = _utc_offset_of(commit, holder) if day_at(commit, schedule, at_ms).is_guess else None
     if not _is_unrecorded_period(commit, schedule, holder, at_ms, utc_offset_s):
         return True
     passed_ms = root.watermark_ms if root.enabled else commit.now_ms
