@@ -106,7 +106,7 @@ def may_concern_once(context: Context, spec: ScheduleSpec) -> bool:
 
 
 def _known_dependants(context: Context, spec: ScheduleSpec) -> list[tuple[Per, Schedule]]:
-    """Return the `per` of each declared dependant of a chain's start whose `id` is known, and that `id`'s last row."""
+    """Return the `per` of each declared dependant of a chain's start that has a history, and its last row."""
     if isinstance(spec.trigger, After):
         return []  # it may be part of a cycle, which another check refuses
     found, waiting = [], [spec]
@@ -114,9 +114,17 @@ def _known_dependants(context: Context, spec: ScheduleSpec) -> list[tuple[Per, S
         for dependant in context.declared_dependants.get(waiting.pop().full_name, ()):
             waiting.append(dependant)
             once = dependant.once
-            if once and (row := once_ids.last_owner(context.db, spec.namespace, once.id)) is not None:
+            if once and (row := _last_row_of(context, dependant, once)) is not None:
                 found.append((once.per, row))
     return found
+
+
+def _last_row_of(context: Context, spec: ScheduleSpec, once: Once) -> Schedule | None:
+    """Return the last schedule with an `id`, or else the removed one that returns with it."""
+    if (owner := once_ids.last_owner(context.db, spec.namespace, once.id)) is not None:
+        return owner
+    row = context.plan.rows.get(spec.full_name)
+    return row if row is not None and row.deleted_ms is not None else None
 
 
 def read_edits(context: Context, spec: ScheduleSpec) -> Iterator[OnceEdit]:
