@@ -94,7 +94,7 @@ def _day_in_history(commit: Commit, schedule: Schedule, at_ms: int, since_ms: in
     if not found:
         return LocalDay(local_date(at_ms, 0), is_guess=True)
     first = found[0]
-    return LocalDay(first.day, first.is_guess or any(each.day != first.day for each in found))
+    return LocalDay(first.day, any(each.is_guess or each.day != first.day for each in found))
 
 
 def _day_in_period(
