@@ -106,6 +106,8 @@ def _served_calendar_units(
         # A shorter period decides its own times: an hourly job whose hour was missed has still run today.
         start_ms, end_ms = period.span
         shorter = [each for each in served if start_ms <= each.start_ms and each.end_ms <= end_ms]
+        if max(len(period.old), len(period.new)) == 1:
+            shorter = []  # a weekly job that has run this week must not run on a day whose occurrence was skipped
         from_ms = max((each.until_ms for each in shorter), default=now_ms + 1)
         until_ms = _first_needed_ms(new, period, passed, now_ms)
         served.append(ServedPeriod(start_ms, end_ms, passed, history.last_ms, from_ms, until_ms))
