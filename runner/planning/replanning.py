@@ -38,6 +38,7 @@ def replan(row: Schedule | None, spec: ScheduleSpec, head: Head, now_ms: int) ->
     watermark_ms = 0 if row is None else row.watermark_ms
     is_continued = row is not None and (row.deleted_ms is None or row.was_pruned) and bool(row.spec.shift)
     passed_ms = _moved_by(timing, max(watermark_ms, now_ms), now_ms)
+    lost_ms: list[int] = []
     if head.restored_ms is not None:  # the lost cluster may have had this very definition
         lost_ms = _moved_by(timing, max(watermark_ms, head.restored_ms), head.restored_ms)
         lost_ms += [] if row is None else _no_longer_waiting(row, timing, moves, head.restored_ms)
@@ -57,6 +58,9 @@ def replan(row: Schedule | None, spec: ScheduleSpec, head: Head, now_ms: int) ->
     overdue_ms.update(at_ms for at_ms in moves.overdue if at_ms <= moves.lost_until_ms)  # skipped wherever they move
     if row is not None:
         overdue_ms.update(_lost_before_pause(row, timing, moves, head))
+    if row is not None and not (row.enabled or is_continued or spec.is_delivery):
+        # A new `shift` puts these coming times in doubt at once, and the end of the pause would pass over them.
+        overdue_ms.update(at_ms for at_ms in lost_ms if at_ms > now_ms)
     overdue_ms.update(at_ms for at_ms in moves.carried if _due_ms(timing, moves, at_ms) <= now_ms)
     moves = replace(moves, overdue=tuple(sorted(overdue_ms)), carried=tuple(sorted({*moves.carried, *overdue_ms})))
     # The apply records these itself, because no plan would during a pause.

@@ -263,6 +263,16 @@ async def test_a_new_shift_does_not_promise_a_payday_that_it_places_in_lost_hist
     assert "2026-02-25T09:00:00Z may have run before the cluster was restored" in warning
 
 
+async def test_a_payday_that_a_new_shift_places_in_lost_history_is_outstanding_after_a_pause():
+    payroll = await Payroll.declared(None, since="02-01")
+    payroll.restore_at(payroll.back_up(), "02-24 09:20")
+    await payroll.change("disable")
+    await payroll.edit(shift={"to": "previous", "days": 1})
+    await payroll.change("enable")
+    payroll.live_until("03-01")
+    assert (payroll.payments, payroll.outstanding()) == ([], {"02-25": "restored"})
+
+
 async def test_the_retention_of_a_dependant_does_not_pass_a_waiting_payday():
     payslips = PAYSLIPS | {"retention_s": 3_600, "catch_up": {"window_s": 600}}
     payroll = await Payroll.declared(NEXT, payslips)
