@@ -325,11 +325,16 @@ class Bank:
             if self.is_paid(account, day) and not may_be_lost and not may_be_surplus:
                 self._report(f"a paid date is outstanding: {account} for {day}")
 
-    def check_not_needed(self, item, *, asks_to_check):
-        """Check that a payday which is advised to be closed unpaid shares its period with work that may be done."""
+    def check_not_needed(self, item, others, *, asks_to_check):
+        """Check that a payday which is advised to be closed unpaid shares its period with work that may be done.
+
+        Args:
+            others: the outstanding items without that advice, each of which keeps its period open.
+        """
         per = self._history[-1].per
         days = [each.day for each in self._launches if each.account == PAYROLL]
         days += [day for account, day in self._closed if account == PAYROLL]
+        days += [day for each in others if each.account == PAYROLL for day in self._days_of(each)]
         for day in self._days_of(item):
             self.counts["paydays that were advised as not needed"] += 1
             # The cluster cannot rule out a payment in history that it has lost or pruned.
