@@ -38,8 +38,10 @@ _BISECT_ON: Final = frozenset({NotAppliedReason.FAILED_TRIAL, NotAppliedReason.T
 _log = get_logger("runner.proposing")
 
 
-class BatchItem(Struct, frozen=True, gc=False):
+class BatchItem(Struct, frozen=True):
     """An operation in a batch.
+
+    The garbage collector must track it: a failed caller's future holds the error, whose traceback holds the batch.
 
     Attributes:
         entry: the waiting caller; None for the owner's own operation.
