@@ -289,7 +289,11 @@ def lose_the_voters_after_a_scheduled_backup(shop):
     shop.wait_for_ticks()  # effects that no backup records
 
     shop.run("kubectl -n fencepost delete pvc data-fencepost-voter-{1,2,3} --wait=false")
-    shop.run("kubectl -n fencepost delete pod fencepost-voter-{1,2,3}")
+    voters = {pod["metadata"]["uid"] for pod in shop.pods() if pod["metadata"]["name"].startswith("fencepost-voter-")}
+    assert len(voters) == 3
+    # kubectl 1.34 can wait forever for the pods that replace them: https://github.com/kubernetes/kubernetes/pull/135563
+    shop.run("kubectl -n fencepost delete pod fencepost-voter-{1,2,3} --wait=false")
+    wait_for("the voters to stop", lambda: voters.isdisjoint(pod["metadata"]["uid"] for pod in shop.pods()), LONG_S)
     shop.run("kubectl -n fencepost create job no-voters --from cronjob/fencepost-backup")
     shop.run("kubectl -n fencepost wait job/no-voters --for condition=Failed --timeout 10m")
     assert "cannot reach fencepost-voter-1" in shop.run("kubectl -n fencepost logs job/no-voters")
