@@ -1,5 +1,6 @@
 """Counts work instead of timing it."""
 
+import gc
 import sys
 from contextlib import contextmanager
 from dataclasses import astuple, dataclass
@@ -22,6 +23,23 @@ class Cost:
     def ratio_to(self, other):
         """Return the largest ratio among the three counts."""
         return max(mine / theirs for mine, theirs in zip(astuple(self), astuple(other), strict=True))
+
+
+@contextmanager
+def on_each_call(count):
+    """Call `count` for each call of a Python or built-in function, and each resumption of a generator."""
+
+    def on_event(_frame, event, _argument):
+        if event in {"call", "c_call"}:
+            count()
+
+    gc.disable()  # a collection would add the finalizers of earlier tests' garbage
+    sys.setprofile(on_event)
+    try:
+        yield
+    finally:
+        sys.setprofile(None)
+        gc.enable()
 
 
 @contextmanager

@@ -1,7 +1,6 @@
 """Problems age by elapsed time, and no step of a comparison grows with their number."""
 
 import gc
-import sys
 from collections import defaultdict
 
 import pytest
@@ -16,6 +15,7 @@ from fencepost.runner.checkpoint.tables.alerts import OpenAlert, OpenAlerts
 from fencepost.runner.owner.health_watch import HealthWatch
 from fencepost.runner.owner.problems import CLEAR_AFTER_S, advance
 from fencepost.runner.owner.rule_alerts import PageDraft
+from tests.support.costs import on_each_call
 from tests.support.responses import build
 
 MAX_CALLS_PER_STEP = 150
@@ -57,16 +57,13 @@ def most_calls_in_a_step(steps):
     """Take all steps. Return their results, and the most calls of functions and generators that one made."""
     results, calls = [], [0]
 
-    def on_event(_frame, event, _argument):
-        calls[-1] += event in {"call", "c_call"}
+    def count():
+        calls[-1] += 1
 
-    sys.setprofile(on_event)
-    try:
+    with on_each_call(count):
         for each in steps:
             results.append(each)
             calls.append(0)
-    finally:
-        sys.setprofile(None)
     return results, max(calls)
 
 

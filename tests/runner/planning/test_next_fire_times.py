@@ -2,7 +2,6 @@
 
 import asyncio
 import sqlite3
-import sys
 from collections import Counter
 from collections.abc import Callable
 from functools import partial
@@ -20,6 +19,7 @@ from fencepost.runner.planning import due_schedules
 from fencepost.runner.planning.next_fire_times import MAX_COMPUTED, MAX_DUE, NextFireTimes
 from fencepost.runner.schedule_spec import Cron, Every
 from tests.support.clock import simulate
+from tests.support.costs import on_each_call
 from tests.support.fake_node import FakeLog
 from tests.support.rows import NOON_MS, schedule, spec
 from tests.support.runner import Voter, operation, running, tick, trigger_run, voter
@@ -80,14 +80,10 @@ def _batches(rows: list[Schedule]) -> list[tuple[Schedule, ...]]:
 
 
 def _count_calls(work: Callable[[], object]) -> int:
-    """Count the calls of Python and built-in functions, and the resumptions of generators."""
-    events: list[str] = []
-    sys.setprofile(lambda _frame, event, _argument: events.append(event))
-    try:
+    calls: list[None] = []
+    with on_each_call(lambda: calls.append(None)):
         work()
-    finally:
-        sys.setprofile(None)
-    return events.count("call") + events.count("c_call")
+    return len(calls)
 
 
 @pytest.mark.parametrize("has_planned_others", [False, True])
