@@ -19,10 +19,12 @@ from fencepost.runner.checkpoint.ops import (
     schedule_ops,
 )
 
-VERSION: Final = 11
+VERSION: Final = 12
 """The highest cluster version that this release can apply."""
-RELEASED_VERSION: Final = 10
+RELEASED_VERSION: Final = 11
 """The highest cluster version of any release. Its behavior is fixed: a new `Feature` needs a higher version."""
+LOWEST_RUNNING_VERSION: Final = 11
+"""The lowest cluster version at which this release proposes commands. It only replays the commands of lower ones."""
 
 
 class Acquire(Struct, frozen=True, tag="acquire"):
