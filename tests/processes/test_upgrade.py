@@ -368,6 +368,7 @@ CHARGES = {
     "use_additions_of_0_8": ["-16", "-16", "-17", "-17"],
     "use_additions_of_0_9": ["-18", "-18"],
     "use_additions_of_0_10": ["-19"],
+    "use_additions_of_0_11": ["20", "20"],
 }
 """The orders that each program of `shop_client.py` charges."""
 FIRST_PROGRAM, *OTHER_PROGRAMS, LAST_PROGRAM = CHARGES

@@ -11,7 +11,7 @@ import pytest
 
 from tests.project.durations import find_slow_functions, write_table
 from tests.release.journal import Entry
-from tests.support.releases import GATE_RELEASES
+from tests.support.releases import CLUSTER_VERSIONS, GATE_RELEASES
 from tests.support.tiers import EXTENDED, GATE, TIERS_BY_PATH, read_slow_functions, tier_of
 
 ROOT = Path(__file__).parents[2]
@@ -22,9 +22,18 @@ UPGRADES = (
     "tests/processes/test_upgrade.py::test_the_old_cli_works_against_a_new_cluster",
     "tests/processes/test_version_hold.py::test_three_voters_return_to_the_previous_release_after_work_under_a_hold",
 )
+DATA = (
+    "test_a_cluster_continues_from_the_data_folders",
+    "test_two_voters_continue_without_the_third",
+    "test_a_cluster_is_restored_from_the_backup",
+)
 PROMISES = (
     *(f"{test}[{release}]" for test in UPGRADES for release in GATE_RELEASES),
     "tests/upgrades/test_replay.py::test_scenarios_replay_as_the_previous_release_runs_them",
+    *(f"tests/upgrades/test_release_data.py::{test}[{release}]" for test in DATA for release in CLUSTER_VERSIONS),
+    "tests/upgrades/test_busy_clusters.py::test_a_stored_cluster_continues[0.11.0-killed-two voters]",
+    "tests/upgrades/test_busy_clusters.py::test_a_stored_cluster_continues[0.11.0-held-two voters]",
+    "tests/upgrades/test_busy_clusters.py::test_a_cluster_of_the_real_build_continues[0.1.0-kill-two voters]",
     "tests/processes/test_restore.py::test_workers_continue_after_a_restore_and_nothing_is_launched_twice",
 )
 """The tests of what users rely on in an upgrade or a disaster. They stay in the gate, however long they take."""

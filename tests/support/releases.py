@@ -13,10 +13,10 @@ _TABLE = re.findall(r"(?m)^\| ([\d.]+) \| (\w+) \| ([0-9a-f]+) \|$", (ROOT / "do
 COMMITS = {release: commit for release, _, commit in _TABLE}
 """The commit of each release, oldest first, from the table in the upgrade guide."""
 CLUSTER_VERSIONS = {release: int(version) for release, version, _ in _TABLE if version.isdigit()}
-"""The releases from which a rolling upgrade is supported, oldest first, and the highest cluster version of each."""
+"""The releases whose data opens without a migration, oldest first, and the highest cluster version of each."""
 PREVIOUS = [*CLUSTER_VERSIONS][-1]
-GATE_RELEASES = [*CLUSTER_VERSIONS][-2:]
-"""The releases whose upgrades, clients and examples the gate tests. The release check tests the older ones."""
+GATE_RELEASES = [PREVIOUS]
+"""The releases whose processes and programs must work with this build. The data of every release must."""
 CACHE = ROOT / ".venv" / "releases"
 
 

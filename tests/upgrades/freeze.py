@@ -12,13 +12,18 @@ import tempfile
 from pathlib import Path
 
 from tests.support.processes import ENVIRON
-from tests.support.releases import COMMITS, export_source, fixtures_of
+from tests.support.releases import CLUSTER_VERSIONS, COMMITS, export_source, fixtures_of
 from tests.upgrades.log_recorder import SCENARIO_MODULES
 
 HERE = Path(__file__).parent
 RELEASES = HERE / "releases"
+VERSIONS = HERE / "versions"
+"""For each released cluster version, the logs of its scenarios as the release before it ran them."""
 MANIFEST = "SHA256SUMS"
-RECORDER = ("formats", "log_recorder", "messages", "record", "record_replacement", "replay", "scenario_steps")
+RECORDER = (
+    *("busy_cluster", "busy_load", "formats", "log_recorder", "messages"),
+    *("record", "record_busy", "record_replacement", "replay", "scenario_steps"),
+)
 
 
 def checksums(folder: Path) -> str:
@@ -43,19 +48,28 @@ def run_recorder(release: str, module: str, out: Path, *arguments: str) -> None:
         subprocess.run(command, cwd=source, env={**ENVIRON, "PYTHONPATH": str(source)}, check=True)
 
 
+def release_before(version: int) -> str:
+    return [release for release, its_version in CLUSTER_VERSIONS.items() if its_version < version][-1]
+
+
+def record_version_scenarios(version: int, out: Path) -> None:
+    """Write the logs of a cluster version's scenarios, as the real build of the release before it runs them."""
+    run_recorder(release_before(version), "log_recorder", out, f"version_{version}_scenarios")
+
+
 def freeze(release: str) -> None:
-    folder = fixtures_of(release)
+    folder, version = fixtures_of(release), CLUSTER_VERSIONS[release]
     if folder.exists():
         sys.exit(f"{folder} exists, and a release's fixtures are never regenerated")
-    with tempfile.TemporaryDirectory() as work:
-        recorded = Path(work, "recorded")
-        recorded.mkdir()
-        run_recorder(release, "record", recorded)
-        (recorded / MANIFEST).write_text(checksums(recorded))
-        shutil.copytree(recorded, folder)
+    with tempfile.TemporaryDirectory() as data, tempfile.TemporaryDirectory() as scenarios:
+        run_recorder(release, "record", Path(data))
+        record_version_scenarios(version, Path(scenarios))
+        for recorded, target in ((Path(data), folder), (Path(scenarios), VERSIONS / str(version))):
+            (recorded / MANIFEST).write_text(checksums(recorded))
+            shutil.copytree(recorded, target)
 
 
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("release", choices=COMMITS, help="its version, as in docs/operate/upgrade.md")
+    parser.add_argument("release", choices=CLUSTER_VERSIONS, help="its version, as in docs/operate/upgrade.md")
     freeze(parser.parse_args().release)

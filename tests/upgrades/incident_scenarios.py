@@ -31,13 +31,15 @@ from tests.upgrades.scenario_steps import (
     REPORTS,
     RULE,
     TARGETS,
+    backfill,
     fail,
     launch,
     pending_run,
     send_notifications,
+    succeed,
+    succeed_all,
     switch,
 )
-from tests.upgrades.version_7_scenarios import backfill, succeed, succeed_all
 
 DAY_MS = 24 * HOUR_MS
 STATEMENT = ("Rita", "host is gone", "ticket 7")

@@ -123,6 +123,7 @@ def with_workers() -> Iterator[Any]:
     )
     stops, wanted = [workers.Stop("r8", 1)], [workers.OutputWanted("q", "r9", 1, "out", 7)]
     claims[2] = msgspec.structs.replace(claims[2], is_last_attempt=True, idempotent=False, utc_offset_s=3_600)
+    claims[3] = msgspec.structs.replace(claims[3], shifted_to="2027-04-23T09:00:00+02:00")
     reply = workers.PollReply(
         1, "node1", 4, "c", 1, claims, stops, retired=True, wanted=wanted, relist=True, urls=["https://node1.example"]
     )

@@ -29,6 +29,7 @@ from tests.support.side_effects import WAIT_FOR_RELEASE, release_jobs
 from tests.upgrades.formats import describe_formats
 from tests.upgrades.log_recorder import LogRecorder
 from tests.upgrades.messages import sent, with_workers
+from tests.upgrades.record_busy import record_busy_cluster
 from tests.upgrades.record_replacement import record_replacement
 from tests.upgrades.replay import replay, save_logs
 
@@ -67,7 +68,15 @@ SUITES = (
         f"tests/runner/management/test_{name}.py"
         for name in ("killed_processes", "returning_workers", "stored_results")
     ),
-    "tests/runner/owner/test_local_times.py",
+    *(f"tests/runner/owner/test_{name}.py" for name in ("local_times", "once_planning")),
+    *(
+        f"tests/fencepost/commands/test_once_{name}.py"
+        for name in ("edits", "payments", "refusals", "skips", "trigger")
+    ),
+    *(f"tests/fencepost/commands/test_{name}.py" for name in ("apply_limits", "chain_cautions", "manual_run_periods")),
+    *(f"tests/fencepost/commands/test_{name}.py" for name in ("moved_and_retimed", "retimed_chains", "retimed_dates")),
+    *(f"tests/runner/management/test_{name}.py" for name in ("exclusion_edits", "found_jobs", "shifted_reports")),
+    *(f"tests/runner/planning/shift/test_moved_{name}.py" for name in ("edits", "history")),
     "--ignore=tests/runner/checkpoint/test_bounded_apply.py",
 )
 MAX_LOG_BYTES = 60_000
@@ -280,6 +289,33 @@ required = true
 retention = "3650d"
 command.shell = "sleep 600 &"
 """
+ONCE = """
+[[schedule]]
+namespace = "demo"
+name = "{name}"
+cron = "{at.minute} {at.hour} * * *"
+timezone = "{at.tzinfo}"
+once = {{ id = "{name}", per = "day" }}
+idempotent = false
+retention = "3650d"
+command.shell = "echo {name} >> once"
+"""
+SHIFTED = """
+[[calendar]]
+name = "{name}"
+dates = ["{holiday}", "2040-01-01"]
+
+[[schedule]]
+namespace = "demo"
+name = "{name}"
+cron = "{at.minute} {at.hour} {holiday.day} {holiday.month} *"
+timezone = "{at.tzinfo}"
+exclude = ["calendar:{name}"]
+shift = {{ to = "previous" }}
+idempotent = false
+retention = "3650d"
+command.shell = 'echo "{name} $FENCEPOST_SCHEDULED_FOR_LOCAL $FENCEPOST_SHIFTED_TO" >> shifted'
+"""
 LEAP_DAY = ("--from", "2024-02-29T00:00:00Z", "--to", "2024-02-29T00:00:00Z")
 
 
@@ -446,10 +482,42 @@ def leave_local_time(cluster):
     return cluster.json("show", run["run_id"])
 
 
+def zone_at_noon():
+    """Return a zone in which the next few hours are on today's date."""
+    return ZoneInfo(f"Etc/GMT{datetime.now(UTC).hour - 12:+}")
+
+
+def leave_held_periods(cluster):
+    """Pay two days that are due in 90 minutes by hand, and force a second run of one. Return the runs."""
+    at = datetime.now(zone_at_noon()) + timedelta(minutes=90)
+    path = cluster.folder / "once.toml"
+    path.write_text(ONCE.format(name="paid-early", at=at) + ONCE.format(name="forced", at=at))
+    done = cluster.cli("apply", "-f", str(path))
+    assert done.returncode == 0, done.stderr
+    runs = {name: trigger(cluster, name, "Succeeded") for name in ("paid-early", "forced")}
+    runs["second"] = trigger(cluster, "forced", "Succeeded", "--force", "--because", "the first run was a test")
+    assert runs["second"] != runs["forced"]
+    return {name: cluster.json("show", run_id) for name, run_id in runs.items()}
+
+
+def leave_shifted_paydays(cluster):
+    """Move two of tomorrow's paydays to today: one is paid now, and one is due in 90 minutes. Return their times."""
+    now = datetime.now(zone_at_noon())
+    times = {"paid-payday": now + timedelta(seconds=70), "coming-payday": now + timedelta(minutes=90)}
+    holiday = now.date() + timedelta(days=1)
+    path = cluster.folder / "shifted.toml"
+    path.write_text("".join(SHIFTED.format(name=name, at=at, holiday=holiday) for name, at in times.items()))
+    done = cluster.cli("apply", "-f", str(path))
+    assert done.returncode == 0, done.stderr
+    wait_for("the payday", (cluster.folder / "shifted").exists, 120)
+    (run,) = cluster.runs("--schedule", "demo/paid-payday", "--state", "Succeeded")
+    (coming,) = cluster.json("next", "demo/coming-payday", "-n", "1")
+    return {"paid": cluster.json("show", run["run_id"]), "coming": coming}
+
+
 def leave_served_period(cluster):
     """Pay today, and then move the payment 90 minutes later. A later release must skip that time."""
-    zone = ZoneInfo(f"Etc/GMT{datetime.now(UTC).hour - 12:+}")  # where it is noon, so both times are on one day
-    first = datetime.now(zone) + timedelta(seconds=65)
+    first = datetime.now(zone_at_noon()) + timedelta(seconds=65)
     path = cluster.folder / "retimed.toml"
 
     def apply(at):
@@ -518,6 +586,8 @@ def record_cluster(folder, out):
         write_json(out / "retrying.json", leave_retrying_job(cluster))
         write_json(out / "local-time.json", leave_local_time(cluster))
         write_json(out / "killed-processes.json", leave_killed_processes(cluster))
+        write_json(out / "once.json", leave_held_periods(cluster))
+        write_json(out / "shifted.json", leave_shifted_paydays(cluster))
         leave_served_period(cluster)
         runs = [
             trigger(cluster, "succeeds", "Succeeded"),
@@ -587,6 +657,9 @@ def record(out):
         write_json(out / "replacement.json", record_replacement(Path(folder)))
     with tempfile.TemporaryDirectory() as folder:
         record_remote_access(Path(folder), out)
+    for name in ("killed", "held"):
+        with tempfile.TemporaryDirectory() as folder:
+            record_busy_cluster(Path(folder), ON_A_FIXED_HOST, out / f"{name}.tar.xz", is_held=name == "held")
     save_logs(out, record_logs())
     modules = [module for name, module in sys.modules.items() if name.startswith("fencepost.")]
     foreign = [each for each in modules if not Path(each.__file__).resolve().is_relative_to(Path.cwd())]

@@ -9,6 +9,7 @@ from fencepost.runner.checkpoint.ops.management_ops import (
     SetFrozen,
 )
 from fencepost.runner.checkpoint.ops.schedule_ops import (
+    Backfill,
     Delete,
     SetEnabled,
 )
@@ -143,3 +144,23 @@ def send_notifications(driver):
     for run_id in notifications(driver):
         if n := launch(driver, run_id):
             driver.finish(run_id, n, exit_code=None, http_status=200)
+
+
+def backfill(driver, namespace, name, *instants_ms, **options):
+    """Backfill these times, and let the new runs succeed."""
+    revision = queries.schedule_named(driver.db, namespace, name).definition_revision
+    result = driver.do(Backfill(driver.operation(), namespace, name, revision, instants_ms, **options))
+    for run_id in result.detail.get("runs", ()):
+        succeed(driver, run_id)
+
+
+def succeed(driver, run_id):
+    if n := launch(driver, run_id):
+        driver.finish(run_id, n)
+
+
+def succeed_all(driver, schedule_id):
+    """Let a schedule's Pending runs succeed, oldest first."""
+    pending = "SELECT run_id FROM runs WHERE schedule_id = ? AND state = 'Pending' ORDER BY run_id"
+    for (run_id,) in driver.db.execute(pending, (schedule_id,)).fetchall():
+        succeed(driver, run_id)

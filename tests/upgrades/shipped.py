@@ -1,4 +1,4 @@
-"""The pages and examples of a release as it shipped them, and a terminal that runs their commands on some build."""
+"""The pages and examples of the previous release as it shipped them, and a terminal that runs their commands on some build."""
 
 import os
 import re
@@ -10,16 +10,25 @@ from contextlib import contextmanager
 from importlib.util import find_spec
 from pathlib import Path
 
+import pytest
+
 from tests.support.one_machine import fencepost_on_reserved_ports
 from tests.support.processes import ENVIRON, FENCEPOST, HANG_S, ROOT, wait_for
-from tests.support.releases import COMMITS
+from tests.support.releases import COMMITS, PREVIOUS, release_build
+
+BUILDS = [pytest.param("current", marks=pytest.mark.gate), "released"]
+"""The release check also runs the release's own build, which shows that the expected values are that release's."""
+
+
+def build_named(name):
+    return ROOT if name == "current" else release_build(PREVIOUS)
 
 
 class Shipped:
-    """One file of a release. It is read from git history, so it cannot be adapted to a newer build."""
+    """One file of the previous release. It is read from git history, so it cannot be adapted to a newer build."""
 
-    def __init__(self, release, path):
-        self.text = subprocess.check_output(["git", "show", f"{COMMITS[release]}:{path}"], cwd=ROOT, text=True)
+    def __init__(self, path):
+        self.text = subprocess.check_output(["git", "show", f"{COMMITS[PREVIOUS]}:{path}"], cwd=ROOT, text=True)
         self.python = re.findall(r"(?s)```python\n(.*?)```", self.text)
         self.toml = re.findall(r"(?s)```toml\n(.*?)```", self.text)
         self.commands = re.findall(r"(?m)^\$ (.*?)(?:  +# .*)?$", self.text)  # without trailing comments
@@ -36,9 +45,9 @@ def write(path, text):
         file.write(text)
 
 
-def pages_with_examples(release, language, *folders):
-    """Return the release's pages in these folders that have an example in this language."""
-    search = ["git", "grep", "-l", f"```{language}", COMMITS[release], "--", *folders]
+def pages_with_examples(language, *folders):
+    """Return the previous release's pages in these folders that have an example in this language."""
+    search = ["git", "grep", "-l", f"```{language}", COMMITS[PREVIOUS], "--", *folders]
     return {line.partition(":")[2] for line in subprocess.check_output(search, cwd=ROOT, text=True).split()}
 
 

@@ -235,6 +235,24 @@ def use_additions_of_0_10(config):
         assert all(each.code and each.text for each in reasons)
 
 
+def use_additions_of_0_11(config):
+    """Use `once`, a forced trigger and `shift`, on a cluster as for `use_everything`."""
+    with fencepost.Client.from_config(config) as client:
+        fee = {"once": {"id": "fee", "per": "year"}, "idempotent": False, "args": {"order": 20}}
+        client.put_schedule("shop/fee", task="shop.charge", cron="59 23 31 12 *", **fee)
+        assert client.wait(client.trigger("shop/fee").run_id, WAIT_S).state == "Succeeded"
+        with pytest.raises(fencepost.Conflict) as held:
+            client.trigger("shop/fee")
+        assert held.value.code == "period_held"
+        forced = client.trigger("shop/fee", force=True, because="the first run was a test")
+        assert client.wait(forced.run_id, WAIT_S).state == "Succeeded"
+
+        payday = {"exclude": ["sat,sun"], "shift": {"to": "previous"}, "start": datetime(2037, 1, 1, tzinfo=UTC)}
+        client.put_schedule("shop/salaries", task="shop.absent", cron="0 9 25 * *", **payday)
+        (salaries,) = (each for each in client.schedules(**SHOP) if each.name == "salaries")
+        assert (salaries.next.at, salaries.next.shifted_to) == ("2037-01-25T09:00:00Z", "2037-01-23T09:00:00Z")
+
+
 def submit_orders(config):
     """Submit a few jobs each second until standard input is closed; wait for them, and print their number."""
     with fencepost.Client.from_config(config, timeout=WAIT_S) as client:
@@ -259,6 +277,7 @@ if __name__ == "__main__":
         use_additions_of_0_8,
         use_additions_of_0_9,
         use_additions_of_0_10,
+        use_additions_of_0_11,
     )
     programs = {each.__name__: each for each in (use_everything, *additions, submit_orders)}
     programs[sys.argv[1]](sys.argv[2])

@@ -1,10 +1,10 @@
-"""Records the public surface of a release: `python -m tests.upgrades.surface VERSION`. Snapshots are never replaced.
+"""Records the public surface of a release: `python -m tests.upgrades.surface VERSION`. Snapshots are never edited.
 
 surface-declared.txt lists what the build and its OpenAPI files declare. surface-observed.txt lists the exit codes, JSON
 fields, stdin replies, metrics and job environment variables that a running cluster of that build produced. Its lines
 quote the scenario below, so add to the scenario but do not reword it.
 
-Since 0.9.0, `chart_surface.py` and `output_surface.py` add surface-chart.txt, surface-columns.txt and surface-mcp.txt.
+`chart_surface.py` and `output_surface.py` add surface-chart.txt, surface-columns.txt and surface-mcp.txt.
 """
 
 import json
@@ -129,6 +129,11 @@ VERSION_10_COMMANDS = (
     *("show ops/payroll --json", "next ops/payroll --json", "next 2w --origin 2037-01-09T09:00 --json"),
     "runs --outstanding --schedule ops/transfer --json",
     *("apply -f payment.toml --set pay --strict", "apply -f copy.toml --set pay", "apply -f copy.toml --strict"),
+)
+VERSION_11_COMMANDS = (
+    *("show ops/once --json", "show $holder --json", "why ops/once --json", "runs --schedule ops/once --json"),
+    *("trigger ops/once", "trigger ops/once --force --because test --wait"),
+    *("show ops/salaries --json", "next ops/salaries --after 2037-01-01 -n 2 --explain --json"),
 )
 CORRECTED_DEFAULTS = {
     "rerun --namespace ops --ended-since 1d --dry-run --json": " --state Failed --state Quiesced",
@@ -270,6 +275,14 @@ def observed(build, folder):
                 for name in ("payment", "copy"):
                     (folder / f"{name}.toml").write_text(schedule(name, '["echo", "paid"]', more="idempotent = false"))
                 yield from _commands(cluster, VERSION_10_COMMANDS, expand)
+            if version >= 11:
+                once = 'once = { id = "fee", per = "year" }\nidempotent = false'
+                shift = 'exclude = ["sat,sun"]\nshift = { to = "previous" }'
+                cluster.define(schedule("once", '["echo", "fee"]', more=once, when='cron = "59 23 31 12 *"'))
+                cluster.define(schedule("salaries", '["echo", "salaries"]', more=shift, when='cron = "0 9 25 1 *"'))
+                cluster.cli("trigger", "ops/once")
+                names["holder"] = cluster.wait_state("once", "Succeeded")
+                yield from _commands(cluster, VERSION_11_COMMANDS, expand)
 
 
 def _commands(cluster, lines, expand):

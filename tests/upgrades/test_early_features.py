@@ -14,12 +14,11 @@ from unittest.mock import patch
 
 import pytest
 
+from fencepost.runner.checkpoint.ops import RELEASED_VERSION
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.versions import EVENTS_SINCE, ROLES_SINCE, SINCE
 from tests.support.processes import ROOT
-from tests.support.releases import CLUSTER_VERSIONS
-from tests.upgrades.freeze import run_recorder
-from tests.upgrades.log_recorder import SCENARIO_MODULES
+from tests.upgrades.freeze import VERSIONS, record_version_scenarios, release_before
 from tests.upgrades.replay import load_logs, replay
 from tests.upgrades.test_replay import assert_same_replay, logs_of
 
@@ -44,7 +43,7 @@ NOT_REPLAYED = """\
 Feature.{name} is checked in {files}, but enabling it early changes no log of release {release}. \
 No test would fail if that check were lost.
 Add a function to tests/upgrades/version_{since}_scenarios.py, and list it with its arguments in that module's SCENARIOS \
-(version_7_scenarios.py is an example). It must drive the checkpoint to where the old and new behavior differ. \
+(scenarios.py is an example). It must drive the checkpoint to where the old and new behavior differ. \
 Release {release} runs it to produce the expected results, so it asserts nothing and uses only what that release has.
 If the behavior needs data that only an operation or field in SINCE can store, no such scenario exists. Then list each \
 file with that reason in NEEDS_GATED_DATA, in tests/upgrades/test_early_features.py."""
@@ -64,18 +63,13 @@ def files_by_feature():
     return found
 
 
-def release_before(version):
-    return [release for release, its_version in CLUSTER_VERSIONS.items() if its_version < version][-1]
-
-
 @cache
 def scenario_logs(version):
     """Return the logs of a cluster version's scenarios, as the real build of the release before it runs them."""
-    module = f"version_{version}_scenarios"
-    if module not in SCENARIO_MODULES:
-        return {}
+    if version <= RELEASED_VERSION:
+        return load_logs(VERSIONS / str(version))
     with TemporaryDirectory() as folder:
-        run_recorder(release_before(version), "log_recorder", Path(folder), module)
+        record_version_scenarios(version, Path(folder))
         return load_logs(Path(folder))
 
 

@@ -1,7 +1,6 @@
 """The current build reads the unreplicated files of each release: ledger rows, learned addresses and invitations."""
 
 import json
-import tarfile
 from contextlib import closing
 from dataclasses import replace
 
@@ -18,17 +17,12 @@ from fencepost.worker.ledger.row import RowState
 from tests.support.ledger import open_ledger
 from tests.support.releases import CLUSTER_VERSIONS, fixtures_of
 from tests.upgrades.record import OFFERED_RUN_ID
+from tests.upgrades.saved_folders import unpack
 from tests.upgrades.test_saved import holds
 
 
 def releases_since(version):
     return pytest.mark.parametrize("release", [name for name, each in CLUSTER_VERSIONS.items() if each >= version])
-
-
-def unpack(release, name, folder):
-    with tarfile.open(fixtures_of(release) / name) as archive:
-        archive.extraction_filter = getattr(tarfile, "tar_filter", None)  # Debian's Python 3.11.2 has none
-        archive.extractall(folder)
 
 
 def unpack_replacement(release, folder):

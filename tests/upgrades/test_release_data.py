@@ -1,21 +1,19 @@
 """Real voters and a worker continue from the data folders, ledger, keeper records and backup of each release."""
 
 import json
-import re
 import shutil
-import tarfile
 from datetime import datetime, timedelta
 from functools import partial
 
 import pytest
 
 from fencepost import Client, Refused
-from fencepost.cluster.storage.disk_identity import read_identity
 from fencepost.config.secret import ClientSecret, WorkerSecret
 from fencepost.runner.checkpoint.ops import VERSION
 from tests.support.processes import Cluster, running_cluster, wait_for
 from tests.support.releases import CLUSTER_VERSIONS, fixtures_of
 from tests.support.shifted_clock import shift_clock
+from tests.upgrades.saved_folders import adopt_cluster_id, continued, unpack
 
 pytestmark = pytest.mark.processes
 
@@ -28,12 +26,8 @@ def saved_cluster(folder, release, monkeypatch):
     """Return a stopped cluster with the release's data folders, and its runs as the release showed them."""
     cluster = Cluster(folder).set_timing(sweep_s=3_600)  # retention would prune the saved runs
     shutil.rmtree(cluster.dir / "data")
-    with tarfile.open(fixtures_of(release) / "folders.tar.xz") as archive:
-        archive.extraction_filter = getattr(tarfile, "tar_filter", None)  # Debian's Python 3.11.2 has none
-        archive.extractall(cluster.dir / "data")
-    cluster_id = read_identity(cluster.dir / "data" / "node1").cluster_id
-    for path in cluster.dir.glob("*.toml"):
-        path.write_text(re.sub(r'(?m)^cluster_id = ".*"', f'cluster_id = "{cluster_id}"', path.read_text()))
+    unpack(release, "folders.tar.xz", cluster.dir / "data")
+    adopt_cluster_id(cluster)
     runs = json.loads((fixtures_of(release) / "runs.json").read_text())
     saved_at = max(datetime.fromisoformat(run["created_at"]) for run in runs)
     shift_clock(cluster, monkeypatch, saved_at + timedelta(hours=2))
@@ -44,9 +38,12 @@ def summary(run):
     return [run[name] for name in RUN_FIELDS], [[each[name] for name in ATTEMPT_FIELDS] for each in run["attempts"]]
 
 
-def assert_history_kept_and_work_resumes(cluster, saved):
+def wait_for_upgrade(cluster):
     cluster.wait_for_owner()
     wait_for("the cluster version to rise", lambda: cluster.json("status")["cluster_version"] == VERSION)
+
+
+def assert_history_kept_and_work_resumes(cluster, saved):
     for name in ("succeeds", "fails"):
         assert summary(cluster.json("show", saved[name]["run_id"])) == summary(saved[name])
     assert {run["run_id"] for run in saved.values()} <= {run["run_id"] for run in cluster.runs()}
@@ -54,6 +51,13 @@ def assert_history_kept_and_work_resumes(cluster, saved):
     assert cluster.cli("undrain", "worker1").returncode == 0
     done = cluster.cli("trigger", "demo/succeeds", "--wait", "--overlap", "allow")
     assert done.returncode == 0, done.stderr
+
+
+def assert_keepers_result_arrives(cluster, saved):
+    run_id = saved["outlives-its-worker"]["run_id"]
+    wait_for("the result in the keeper's record", lambda: cluster.json("show", run_id)["state"] == "Failed")
+    (attempt,) = cluster.json("show", run_id)["attempts"]
+    assert (attempt["exit_code"], attempt["tail"].strip()) == (7, "started")
 
 
 def assert_listed_as_before(cluster, release, listing, key, name, fields):
@@ -151,6 +155,31 @@ def assert_version_9_features_kept(cluster, release):
     (then,) = (each for each in saved if each["task"] == "shop.sync")
     (now,) = (each for each in cluster.json("status")["retrying"] if each["task"] == "shop.sync")
     assert now.items() >= then.items()
+
+
+def assert_periods_still_held(cluster, release):
+    """The release paid today by hand, so another trigger is refused."""
+    runs = json.loads((fixtures_of(release) / "once.json").read_text())
+    for name in ("paid-early", "forced"):
+        refused = cluster.cli("trigger", f"demo/{name}")
+        assert (refused.returncode, runs[name]["run_id"] in refused.stderr) == (1, True), refused.stderr
+
+
+def assert_replaced_occurrences_skipped(cluster):
+    for name in ("paid-early", "forced"):
+        (skip,) = cluster.runs("--schedule", f"demo/{name}", "--state", "Skipped")
+        assert skip["reason"] == "period_held"
+    assert not (cluster.folder / "once").exists()
+
+
+def assert_only_the_coming_payday_paid(cluster, release):
+    """The release moved two of tomorrow's paydays to today, and paid the first."""
+    saved = json.loads((fixtures_of(release) / "shifted.json").read_text())
+    assert summary(cluster.json("show", saved["paid"]["run_id"])) == summary(saved["paid"])
+    cluster.runs("--schedule", "demo/coming-payday", "--state", "Succeeded")
+    name, *times = (cluster.folder / "shifted").read_text().split()
+    expected = [datetime.fromisoformat(saved["coming"][field]) for field in ("at", "shifted_to")]
+    assert (name, [datetime.fromisoformat(each) for each in times]) == ("coming-payday", expected)
 
 
 def assert_version_10_features_kept(cluster, release):
@@ -277,12 +306,9 @@ def assert_version_2_features_kept(cluster, release, saved):
 def test_a_cluster_continues_from_the_data_folders(tmp_path, monkeypatch, release):
     cluster, saved = saved_cluster(tmp_path, release, monkeypatch)
     with running_cluster(tmp_path, made=cluster):
+        wait_for_upgrade(cluster)
         assert_history_kept_and_work_resumes(cluster, saved)
-        run_id = saved["outlives-its-worker"]["run_id"]
-        wait_for("the result in the keeper's record", lambda: cluster.json("show", run_id)["state"] == "Failed")
-        assert [(each["exit_code"], each["tail"].strip()) for each in cluster.json("show", run_id)["attempts"]] == [
-            (7, "started")
-        ]
+        assert_keepers_result_arrives(cluster, saved)
         if CLUSTER_VERSIONS[release] >= 2:
             assert_version_2_features_kept(cluster, release, saved)
             pod = saved["pod"]  # it was Pending, and its catch-up window closed an hour after the freeze
@@ -312,6 +338,18 @@ def test_a_cluster_continues_from_the_data_folders(tmp_path, monkeypatch, releas
             assert_version_8_features_kept(cluster, release)
         if CLUSTER_VERSIONS[release] >= 9:
             assert_version_9_features_kept(cluster, release)
+        if CLUSTER_VERSIONS[release] >= 11:
+            assert_periods_still_held(cluster, release)
+            assert_replaced_occurrences_skipped(cluster)
+            assert_only_the_coming_payday_paid(cluster, release)
+
+
+@pytest.mark.parametrize("release", CLUSTER_VERSIONS)
+def test_two_voters_continue_without_the_third(tmp_path, monkeypatch, release):
+    cluster, saved = saved_cluster(tmp_path, release, monkeypatch)
+    with continued(cluster, is_one_missing=True):
+        assert_history_kept_and_work_resumes(cluster, saved)
+        assert_keepers_result_arrives(cluster, saved)
 
 
 @pytest.mark.parametrize("release", CLUSTER_VERSIONS)
@@ -321,6 +359,7 @@ def test_a_cluster_is_restored_from_the_backup(tmp_path, monkeypatch, release):
     done = cluster.cli("restore", str(fixtures_of(release) / "cluster.backup"), str(cluster.dir), *attestation)
     assert done.returncode == 0, done.stderr
     with running_cluster(tmp_path, made=cluster):
+        wait_for_upgrade(cluster)
         assert_history_kept_and_work_resumes(cluster, saved)
         assert cluster.json("status")["generation"] == 2
         pending = cluster.json("show", saved["pending"]["run_id"])
@@ -341,3 +380,5 @@ def test_a_cluster_is_restored_from_the_backup(tmp_path, monkeypatch, release):
             assert_outdated(cluster, [*marked_reruns(release)["unused-mark"], "--force"])
         if CLUSTER_VERSIONS[release] >= 10:
             assert_version_10_features_kept(cluster, release)
+        if CLUSTER_VERSIONS[release] >= 11:
+            assert_periods_still_held(cluster, release)

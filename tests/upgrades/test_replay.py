@@ -19,7 +19,7 @@ from fencepost.runner.schedule_spec import OnEvents
 from fencepost.worker.protocol.frozen_target import target_bytes, target_digest
 from fencepost.worker.protocol.targets import Target, extensions_of
 from tests.support.releases import CLUSTER_VERSIONS, PREVIOUS, fixtures_of
-from tests.upgrades.freeze import HERE, MANIFEST, RELEASES, checksums, freeze, run_recorder
+from tests.upgrades.freeze import HERE, MANIFEST, RELEASES, VERSIONS, checksums, freeze, run_recorder
 from tests.upgrades.log_recorder import LogRecorder
 from tests.upgrades.replay import load_logs, replay
 
@@ -36,6 +36,12 @@ PINNED = {
     "releases/fdecfd0a": "3fdbe1ee1540243b375a3a72985129f592db5e344030dab95091f2ffeed7e354",
     "releases/1670b361": "185773ec7f1188993977452b19c6220e267a12d820a9f3d72a7a81f1c4fdcac0",
     "releases/e651c33e": "5bd76f3b95e3ab76aecbc389b5f1b798532c2ec962db2be91e5127bc5d1813fd",
+    "releases/e3e1547a1": "6831ffd8760dc9e28bf9bfc5b3cd44cccadef0ec01e948a1c88e09025d236b7f",
+    "versions/7": "f8ad17cbe2e57871c7be78109822fe1ad970010f35a3d4c6418e47f475a8c02f",
+    "versions/8": "f0ffa55a8968c3f499642f871285f389a219c7b4f49fbc1c76168c09b539dd25",
+    "versions/9": "84240590f249615b558f6d7b78fb61ad83346c8adffe5e1a1c7cdb223131f4d2",
+    "versions/10": "882810b549cf3325a4fa245d834d2c0c7e705862d938dae49fc4711860ab952f",
+    "versions/11": "f925fe36f225c14715634495d40d04b892737d5c556ab5921936965b1eff70ee",
 }
 """The SHA-256 of each folder's checksum list. Add a line for a new release; never change one."""
 
@@ -235,6 +241,7 @@ def test_replay_detects_a_behavior_missing_from_version_10(monkeypatch, feature,
         ("0.8.0", 55),
         ("0.9.0", 55),
         ("0.10.0", 55),
+        ("0.11.0", 56),
     ],
 )
 def test_the_logs_cover_every_operation_type(release, count):
@@ -278,12 +285,19 @@ def test_existing_targets_keep_their_bytes_and_digests(release):
         assert extensions_of(target) == {name for name in extensions if name.partition(".")[2] in text}
 
 
-@pytest.mark.parametrize("name", sorted({*PINNED, *(f"releases/{path.name}" for path in RELEASES.iterdir())}))
+FROZEN_FOLDERS = [str(path.relative_to(HERE)) for path in (*RELEASES.iterdir(), *VERSIONS.iterdir())]
+
+
+@pytest.mark.parametrize("name", sorted({*PINNED, *FROZEN_FOLDERS}))
 def test_fixtures_are_never_regenerated(name):
-    found = checksums(HERE / name)
+    folder = HERE / name
+    found = pinned = checksums(folder).splitlines(keepends=True)
     if name != "saved":
-        assert sorted(found.splitlines()) == sorted((HERE / name / MANIFEST).read_text().splitlines())
-    assert hashlib.sha256(found.encode()).hexdigest() == PINNED.get(name), "restore the folder, or pin a new release"
+        pinned = sorted((folder / MANIFEST).read_text().splitlines(keepends=True), key=lambda line: line.split()[1])
+        # Only the previous release's surface is tested, so the snapshots of older ones are deleted.
+        assert found == [line for line in pinned if folder == fixtures_of(PREVIOUS) or "  surface-" not in line]
+    digest = hashlib.sha256("".join(pinned).encode()).hexdigest()
+    assert digest == PINNED.get(name), "restore the folder, or pin a new release"
 
 
 def test_freeze_refuses_an_existing_release():

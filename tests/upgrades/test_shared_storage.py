@@ -1,4 +1,4 @@
-"""Until the cluster version rises, an earlier release and this build can take turns on the same checkpoint."""
+"""Until the cluster version rises, the previous release and this build can take turns on the same checkpoint."""
 
 import json
 
@@ -6,7 +6,7 @@ import pytest
 
 from fencepost.cluster.entry import REGULAR
 from tests.support.processes import ROOT
-from tests.support.releases import CLUSTER_VERSIONS, fixtures_of, release_build, run_python
+from tests.support.releases import GATE_RELEASES, fixtures_of, release_build, run_python
 from tests.upgrades.freeze import HERE
 from tests.upgrades.replay import load_logs
 
@@ -52,7 +52,7 @@ def take_turns(folder, logs, builds, *, by_snapshot=False):
     return digests
 
 
-@pytest.fixture(scope="module", params=CLUSTER_VERSIONS)
+@pytest.fixture(scope="module", params=GATE_RELEASES)
 def reference(request, tmp_path_factory):
     """A release's build and logs, and the digests that it computes on its own."""
     old, logs = release_build(request.param), covering_logs(request.param)

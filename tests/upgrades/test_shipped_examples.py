@@ -1,7 +1,5 @@
-"""The tutorials and Python examples of each release since 0.4.0 keep their effects and exit codes.
+"""The tutorials and Python examples of the previous release keep their effects and exit codes.
 
-The gate runs the last released form of each example on the current build. The release check adds the earlier
-forms, and runs the same assertions on each release's own build, which shows that the expected values are the release's.
 Only what a page leaves to its reader is added here.
 """
 
@@ -12,18 +10,16 @@ import shutil
 import signal
 import sqlite3
 from contextlib import closing
-from functools import partial
+from datetime import UTC, datetime
 
 import pytest
 
-from tests.support.processes import ROOT, Cluster, free_base_port, wait_for
+from tests.support.processes import HANG_S, ROOT, Cluster, free_base_port, wait_for
 from tests.support.receiver import write_secret
-from tests.support.releases import CLUSTER_VERSIONS, GATE_RELEASES, release_build
-from tests.upgrades.shipped import Shipped, Terminal, pages_with_examples, write
+from tests.support.releases import COMMITS, PREVIOUS, export_source
+from tests.upgrades.shipped import BUILDS, Shipped, Terminal, build_named, pages_with_examples, write
 
 pytestmark = [pytest.mark.host, pytest.mark.processes]
-
-RELEASES = [name for name, version in CLUSTER_VERSIONS.items() if version >= 4]
 
 EFFECT = """
 def effect(text):
@@ -45,28 +41,9 @@ DATABASES = {"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": "db"}}
 """
 
 
-def pages_on_builds(releases):
-    """Yield the pages of each release with this build and with their own. The gate runs recent ones on this build."""
-    for release in releases:
-        marks = pytest.mark.gate if release in {releases[-1], *GATE_RELEASES} else ()
-        yield pytest.param((release, "current"), id=f"{release}-on-current", marks=marks)
-        yield pytest.param((release, release), id=release)
-
-
-@pytest.fixture(params=list(pages_on_builds(RELEASES)))
-def versions(request):
-    """The release whose pages are run, and the one that runs them."""
-    return request.param
-
-
-@pytest.fixture
-def shipped(versions):
-    return partial(Shipped, versions[0])
-
-
-@pytest.fixture
-def build(versions):
-    return ROOT if versions[1] == "current" else release_build(versions[1])
+@pytest.fixture(params=BUILDS)
+def build(request):
+    return build_named(request.param)
 
 
 @pytest.fixture
@@ -89,8 +66,9 @@ def terminal(cluster, build):
     return Terminal(cluster.dir, build, FENCEPOST_CONFIG=str(cluster.dir / "operator.toml"))
 
 
-def set_secrets(cluster, terminal):
-    """Set the variables that the pages assume since 0.5.0, in place of configuration files."""
+@pytest.fixture
+def with_secrets(cluster, terminal):
+    """Set the variables that the pages assume, in place of configuration files."""
     invitation = terminal.run("fencepost worker add shop")
     terminal.env["FENCEPOST_WORKER_SECRET"] = terminal.run("fencepost join --print-secret", stdin=invitation).strip()
     scope = f"--namespaces shop,billing,reports --targets task --url http://127.0.0.1:{cluster.base + 201}"
@@ -98,12 +76,6 @@ def set_secrets(cluster, terminal):
     terminal.env["FENCEPOST_CLIENT_SECRET"] = terminal.run(issue).strip()
     terminal.env["FENCEPOST_DATA_DIR"] = str(terminal.folder / "ledger")
     del terminal.env["FENCEPOST_CONFIG"]
-
-
-@pytest.fixture
-def with_secrets(cluster, terminal, versions):
-    if versions[0] != "0.4.0":
-        set_secrets(cluster, terminal)
 
 
 def effects(terminal, name="effects"):
@@ -128,23 +100,22 @@ def sql(terminal, statement):
 
 
 @pytest.mark.gate
-@pytest.mark.parametrize("release", RELEASES)
-def test_every_guide_with_a_python_example_is_run_here(release):
+def test_every_guide_with_a_python_example_is_run_here():
     tests = "".join(path.read_text() for path in (ROOT / "tests/upgrades").glob("test_shipped_*.py"))
-    named = set(re.findall(r'shipped\("(.*?)"\)', tests))
-    guides = pages_with_examples(release, "python", "README.md", "docs/start", "docs/jobs", "docs/operate")
+    named = set(re.findall(r'Shipped\("(.*?)"\)', tests))
+    guides = pages_with_examples("python", "README.md", "docs/start", "docs/jobs", "docs/operate")
     assert set() < guides <= named
 
 
-def test_the_readme(tmp_path, build, shipped):
-    shipped("README.md").write_files(tmp_path)
+def test_the_readme(tmp_path, build):
+    Shipped("README.md").write_files(tmp_path)
     terminal = Terminal(tmp_path, build, PYTEST_DISABLE_PLUGIN_AUTOLOAD="1")
     assert "1 passed" in terminal.run("pytest -W error")
     assert "billing/payout" in terminal.run("fencepost validate --tasks jobs")
 
 
-def test_the_quickstart(tmp_path, build, shipped):
-    page, terminal = shipped("docs/start/quickstart.md"), Terminal(tmp_path, build)
+def test_the_quickstart(tmp_path, build):
+    page, terminal = Shipped("docs/start/quickstart.md"), Terminal(tmp_path, build)
     page.write_files(tmp_path)
     start, trigger, runs, logs, *others = page.commands
     with terminal.background(start, until="demo/hello created") as output:
@@ -159,8 +130,8 @@ def test_the_quickstart(tmp_path, build, shipped):
         assert schedule["cron"] == "* * * * *"
 
 
-def test_the_python_tutorial(tmp_path, build, shipped):
-    page, terminal = shipped("docs/start/python.md"), Terminal(tmp_path, build, PYTEST_DISABLE_PLUGIN_AUTOLOAD="1")
+def test_the_python_tutorial(tmp_path, build):
+    page, terminal = Shipped("docs/start/python.md"), Terminal(tmp_path, build, PYTEST_DISABLE_PLUGIN_AUTOLOAD="1")
     page.write_files(tmp_path)
     start, trigger, order, show = page.commands
     with terminal.background(start, until="shop/report created") as output:
@@ -173,8 +144,23 @@ def test_the_python_tutorial(tmp_path, build, shipped):
     assert "2 passed" in terminal.run("pytest -W error")
 
 
-def test_the_shop(terminal, shipped):
-    write(terminal.folder / "shop.py", shipped("examples/shop.py").text)
+def test_business_days(tmp_path, build):
+    Shipped("docs/jobs/business-days.md").write_files(tmp_path)
+    assert "1 passed" in Terminal(tmp_path, build, PYTEST_DISABLE_PLUGIN_AUTOLOAD="1").run("pytest -W error")
+
+
+@pytest.mark.timeout(600)
+def test_the_transactional_outbox(tmp_path, build):
+    """The guide quotes a project that has its own tests."""
+    assert "examples/subscriptions" in Shipped("docs/jobs/transactional-outbox.md").text
+    export_source(f"{COMMITS[PREVIOUS]}:examples/subscriptions", tmp_path / "project")
+    terminal = Terminal(tmp_path / "project", build, PYTEST_DISABLE_PLUGIN_AUTOLOAD="1")
+    del terminal.env["SSL_CERT_FILE"]  # httpx rejects the empty file that the other tests use
+    assert re.search(r"(?m)^[1-9]\d* passed in ", terminal.run("pytest -q -W error", timeout_s=5 * HANG_S))
+
+
+def test_the_shop(terminal):
+    write(terminal.folder / "shop.py", Shipped("examples/shop.py").text)
     with terminal.background("python shop.py work worker.toml"):
         assert terminal.run("python shop.py order app.toml 41") == "Order-41: Scheduled\n"
         assert terminal.run("python shop.py cancel app.toml 41") == "Order-41: Cancelled\n"
@@ -202,8 +188,8 @@ fencepost.schedule("billing/yearly", fencepost.call(report), every="365d")
 
 
 @pytest.mark.usefixtures("with_secrets")
-def test_scheduling_from_python(cluster, terminal, shipped):
-    page = shipped("docs/jobs/schedule-from-python.md")
+def test_scheduling_from_python(cluster, terminal):
+    page = Shipped("docs/jobs/schedule-from-python.md")
     write(terminal.folder / "billing.py", BILLING)
     fails = 'client.submit("billing.charge", namespace="shop", id="Order-1", args={"order": 1}).wait(60)\n'
     waits = "print([client.job(each.id, namespace='shop').wait(60).state for each in failed])\n"
@@ -225,24 +211,6 @@ def test_scheduling_from_python(cluster, terminal, shipped):
         ("billing", "yearly", True),
         ("reports", "daily", False),
     }
-
-
-PAYOUTS = """
-client = fencepost.testing.Client()
-for closed, busy in ((True, False), (False, True), (False, False)):
-    account_is_closed, bank_is_busy = (lambda: closed), (lambda: busy)
-    start = client.now
-    done = client.submit(fencepost.call(payout), namespace="shop", id=f"{closed}-{busy}").wait()
-    print(done.state, done.reason, len(client.get_run(done.run_id).attempts), (client.now - start).seconds // 60)
-"""
-
-
-@pytest.mark.parametrize("versions", list(pages_on_builds(RELEASES[:4])), indirect=True)
-def test_retries(tmp_path, build, shipped):
-    task, _ = shipped("docs/jobs/retries-and-timeouts.md").python  # the other is one line of prose
-    write(tmp_path / "payouts.py", f"import fencepost\n{task}{PAYOUTS}")
-    outcomes = Terminal(tmp_path, build).run("python payouts.py").splitlines()
-    assert outcomes == ["Failed permanent 1 0", "Failed raised 5 8", "Succeeded None 1 0"]
 
 
 BANK = """
@@ -267,16 +235,21 @@ for order, task in enumerate((payout, payout, refund), 1):
 """
 
 
-@pytest.mark.parametrize("versions", list(pages_on_builds(RELEASES[4:])), indirect=True)
-def test_retries_of_declared_work(tmp_path, build, shipped):
+def test_retries_of_declared_work(tmp_path, build):
     """The bank is busy for the first payout. Its first reply to the second, and to the refund, is lost."""
-    shipped("docs/jobs/retries-and-timeouts.md").write_files(tmp_path)
+    Shipped("docs/jobs/retries-and-timeouts.md").write_files(tmp_path)
     write(tmp_path / "shop" / "bank.py", BANK)
     write(tmp_path / "payments.py", PAY_AND_REFUND)
     outcomes = Terminal(tmp_path, build).run("python payments.py").splitlines()
     assert outcomes == ["Succeeded 2", "Failed 1", "Succeeded 2"]
 
 
+INVOICES = f"""
+{EFFECT}
+unsent_invoices = lambda: ["A-1", "A-2"]
+mark_sent = lambda invoice: effect("marked " + invoice)
+send = lambda invoice: effect("sent " + invoice)
+"""
 OBSERVED = f"""
 import fencepost
 from opentelemetry import trace
@@ -299,11 +272,12 @@ def ping():
     ids=["uvicorn", "gunicorn"],
 )
 @pytest.mark.usefixtures("with_secrets")
-def test_an_embedded_worker(terminal, server, exit_code, shipped):
-    page = shipped("docs/jobs/embed-a-worker.md")
-    page.write_files(terminal.folder)
+def test_an_embedded_worker(terminal, server, exit_code):
+    Shipped("docs/jobs/production.md").write_files(terminal.folder)
+    write(terminal.folder / "shop" / "invoices.py", INVOICES)
+    hooks = [each for each in Shipped("docs/reference/python-tasks.md").python if "around_task" in each]
     (terminal.folder / ".fencepost").symlink_to(".")
-    write(terminal.folder / "jobs.py", "".join((OBSERVED, *page.python[2:])))
+    write(terminal.folder / "jobs.py", "".join((OBSERVED, *hooks)))
     write(terminal.folder / "wsgi.py", "import jobs\ndef app(environ, start_response): pass\n")
     terminal.env |= {"SENTRY_DSN": "", "HOME": str(terminal.folder)}
     with terminal.background(server, stop=signal.SIGTERM, exit_code=exit_code):
@@ -311,34 +285,14 @@ def test_an_embedded_worker(terminal, server, exit_code, shipped):
     assert effects(terminal) == effects(terminal, "spans") == ["shop.ping"]
 
 
-@pytest.mark.parametrize("versions", list(pages_on_builds(["0.4.0"])), indirect=True)
-def test_a_deployed_application(terminal, shipped):
-    shipped("docs/jobs/deploy-an-application.md").write_files(terminal.folder)
-    write(terminal.folder / "tasks.py", f"{EFFECT}\nsend, unsent_invoices = effect, lambda: ['A-1', 'A-2']\n")
-    app = terminal.folder / "app.py"  # it names a directory and a port of its container
-    app.write_text(
-        app.read_text().replace("/etc/fencepost-worker/", "").replace("run_app(app", "run_app(app, path='s'")
-    )
-    with terminal.background("python app.py", stop=signal.SIGTERM):
-        assert run_job(terminal, "shop.send-invoices") == "Succeeded"
-    assert effects(terminal) == ["A-1", "A-2"]
-
-
-INVOICES = f"""
-{EFFECT}
-unsent_invoices = lambda: ["A-1", "A-2"]
-mark_sent = lambda invoice: effect("marked " + invoice)
-send = lambda invoice: effect("sent " + invoice)
-"""
-
-
-@pytest.mark.parametrize("versions", list(pages_on_builds(RELEASES[1:])), indirect=True)
-def test_going_to_production(cluster, terminal, shipped):
-    page = shipped("docs/jobs/production.md")
+def test_going_to_production(cluster, terminal):
+    page = Shipped("docs/jobs/production.md")
     page.write_files(terminal.folder)
     write(terminal.folder / "shop" / "invoices.py", INVOICES)
     jobs = terminal.folder / "jobs.py"
-    jobs.write_text(jobs.read_text().replace("0 6 * * *", "0 6 29 2 *"))  # not due during the test
+    # Under `once`, a trigger needs an occurrence today, and takes its place. This one is not due during the test.
+    at_noon = f"Etc/GMT{datetime.now(UTC).hour - 12:+}"
+    jobs.write_text(jobs.read_text().replace('"0 6 * * *"', f'"0 18 * * *", timezone="{at_noon}"'))
     add_and_join, issue, worker, _, deploy, _, *checks = page.commands[:9]
     add, join = add_and_join.split(" | ")
     issue = f"{issue.partition(' --url')[0]} --url http://127.0.0.1:{cluster.base + 201}"
@@ -366,12 +320,10 @@ print(client.job("{job_id}", namespace="shop-urgent").wait().state)
 """
 
 
-@pytest.mark.parametrize("versions", list(pages_on_builds(RELEASES[2:])), indirect=True)
-def test_an_urgent_job(tmp_path, build, shipped, versions):
-    submit = shipped("docs/jobs/limit-concurrency.md").python[-1]
+def test_an_urgent_job(tmp_path, build):
+    submit = Shipped("docs/jobs/limit-concurrency.md").python[-1]
     write(tmp_path / "urgent.py", "import fencepost\n" + URGENT.format(submit=submit, job_id=job_id_in(submit)))
-    user = 42 if versions[0] == "0.6.0" else 7
-    assert Terminal(tmp_path, build).run("python urgent.py") == f"mail to {user}\nSucceeded\n"
+    assert Terminal(tmp_path, build).run("python urgent.py") == "mail to 7\nSucceeded\n"
 
 
 ENQUEUE = """
@@ -379,41 +331,31 @@ import django
 
 django.setup()
 
+from functools import partial
+
 import fencepost
 from django.db import transaction
 from shop.jobs import enqueue, get_client
 from shop.tasks import send_receipt
 
 with transaction.atomic():
-    enqueue(fencepost.call(send_receipt, 1))
+    transaction.on_commit(partial(enqueue, fencepost.call(send_receipt, 1)))
     transaction.set_rollback(True)
 with transaction.atomic():
     for _ in range(2):
-        job_id = enqueue(fencepost.call(send_receipt, 2), id="receipt-2")
-print(get_client().job(job_id, namespace="shop").wait(60).state)
+        transaction.on_commit(partial(enqueue, fencepost.call(send_receipt, 2), id="receipt-2"))
+print(get_client().job("receipt-2", namespace="shop").wait(60).state)
 """
-ON_COMMIT = """
-import functools
-submit = enqueue
-
-def enqueue(call, id=None):
-    transaction.on_commit(functools.partial(submit, call, id=id))
-    return id
-
-"""
-"""Since 0.10.0, the page's `enqueue` submits at once, and a Django caller defers it."""
 
 
-@pytest.mark.parametrize("versions", list(pages_on_builds(RELEASES[5:])), indirect=True)
 @pytest.mark.usefixtures("with_secrets")
-def test_the_replacement_for_delay(cluster, terminal, shipped, versions):
-    shipped("docs/jobs/one-server.md").write_files(terminal.folder)
+def test_the_replacement_for_delay(cluster, terminal):
+    Shipped("docs/jobs/one-server.md").write_files(terminal.folder)
     write(terminal.folder / "shop" / "__init__.py", "")
     write(terminal.folder / "shop" / "mail.py", f"{EFFECT}\nmail_receipt = effect\n")
     write(terminal.folder / "settings.py", f"{SETTINGS}INSTALLED_APPS.append('fencepost.django')\n")
     write(terminal.folder / "manage.py", MANAGE)
-    deferral = "" if versions[0] == "0.9.0" else ON_COMMIT
-    write(terminal.folder / "view.py", ENQUEUE.replace("with transaction", f"{deferral}with transaction", 1))
+    write(terminal.folder / "view.py", ENQUEUE)
     terminal.env["DJANGO_SETTINGS_MODULE"] = "settings"
     with terminal.background("python manage.py fencepost_worker --hand-over", stop=signal.SIGTERM):
         assert terminal.run("python view.py") == "Succeeded\n"
@@ -437,9 +379,8 @@ with fencepost.Client.from_config("app.toml") as client:
 """
 
 
-@pytest.mark.parametrize("versions", list(pages_on_builds(RELEASES[3:])), indirect=True)
-def test_one_running_job_per_key(cluster, terminal, shipped):
-    write(terminal.folder / "syncing.py", SYNC + shipped("docs/jobs/limit-concurrency.md").python[0])
+def test_one_running_job_per_key(cluster, terminal):
+    write(terminal.folder / "syncing.py", SYNC + Shipped("docs/jobs/limit-concurrency.md").python[0])
     write(terminal.folder / "request_syncs.py", REQUEST_SYNCS)
     terminal.run("python request_syncs.py")
     with terminal.background("fencepost worker --config worker.toml --tasks syncing", stop=signal.SIGTERM):
@@ -453,6 +394,7 @@ STATUS_SHOP = {
     "database.py": """
 import sqlite3
 from contextlib import closing
+from datetime import UTC, datetime
 
 def execute(statement, values=()):
     with closing(sqlite3.connect("db", timeout=60)) as db, db:
@@ -461,9 +403,8 @@ def execute(statement, values=()):
 }
 
 
-@pytest.mark.parametrize("versions", list(pages_on_builds(RELEASES[6:])), indirect=True)
-def test_rows_that_follow_their_jobs(terminal, shipped):
-    shipped("docs/jobs/job-status.md").write_files(terminal.folder)
+def test_rows_that_follow_their_jobs(terminal):
+    Shipped("docs/jobs/job-status.md").write_files(terminal.folder)
     for name, text in STATUS_SHOP.items():
         write(terminal.folder / "shop" / name, text)
     sql(terminal, "CREATE TABLE imports (job_id, state DEFAULT 'in_progress', stopped_by)")
@@ -518,36 +459,34 @@ print(app.test_client().post(f"{sys.argv[1]}?item=tea").json["order"])
 """
 
 
-@pytest.mark.parametrize("versions", list(pages_on_builds(RELEASES[2:])), indirect=True)
 @pytest.mark.usefixtures("with_secrets")
-def test_flask_and_sqlalchemy(cluster, terminal, shipped, versions):
+def test_flask_and_sqlalchemy(cluster, terminal):
     """Runs the synchronous examples, on SQLite."""
-    shipped("docs/jobs/flask-and-fastapi.md").write_files(terminal.folder)
+    Shipped("docs/jobs/flask-and-fastapi.md").write_files(terminal.folder)
     for name, text in FLASK_SHOP.items():
         write(terminal.folder / "shop" / name, text)
     write(terminal.folder / "place_order.py", PLACE_ORDER)
     terminal.env["DATABASE_URL"] = f"sqlite:///{terminal.folder / 'db'}"
     sql(terminal, "CREATE TABLE orders (id INTEGER PRIMARY KEY, customer_id, item)")
     sql(terminal, "CREATE TABLE invoice (order_id)")
-    route = "/orders" if versions[0] == "0.6.0" else "/customers/7/orders"
     for module in ("flask_jobs", "session_jobs", "scoped_jobs"):
         with terminal.background(f"fencepost worker --tasks {module}", stop=signal.SIGTERM):
-            terminal.run(f"python place_order.py {route}")
+            terminal.run("python place_order.py /customers/7/orders")
             wait_for("the job", lambda: {job["state"] for job in cluster.json("jobs")} == {"Succeeded"})
     assert sql(terminal, "SELECT order_id FROM invoice") == [(1,), (2,), (3,)]
 
 
-def write_django_project(folder, shipped):
+def write_django_project(folder):
     write(folder / "manage.py", MANAGE)
     write(folder / "settings.py", SETTINGS)
     write(folder / "shop" / "__init__.py", "")
-    shipped("docs/jobs/django.md").write_files(folder)
+    Shipped("docs/jobs/django.md").write_files(folder)
 
 
 @pytest.mark.usefixtures("with_secrets")
-def test_django(terminal, shipped):
-    write_django_project(terminal.folder, shipped)
-    page = shipped("docs/jobs/django.md")
+def test_django(terminal):
+    write_django_project(terminal.folder)
+    page = Shipped("docs/jobs/django.md")
     deploy, validate, worker = (f"python {line}" for line in sorted(re.findall(r"`(manage\.py .*?)`", page.text)))
     for line in ("python manage.py migrate", validate, deploy):
         terminal.run(line)
@@ -555,40 +494,6 @@ def test_django(terminal, shipped):
     with terminal.background(worker, stop=signal.SIGTERM):
         terminal.run(page.commands[-1])
     assert sql(terminal, "SELECT session_key FROM django_session") == [("valid",)]
-
-
-ORDER_MODEL = """
-class Order(models.Model):
-    customer_id = models.IntegerField(default=7)
-"""
-ORDERS = """
-from datetime import timedelta
-from shop import orders, outbox
-
-charged, cancelled = orders.place_order(timedelta(0)), orders.place_order(timedelta(0))
-print(outbox.cancel_charge(cancelled.pk))
-"""
-
-
-@pytest.mark.parametrize("versions", list(pages_on_builds(RELEASES[:4])), indirect=True)
-def test_the_transactional_outbox(cluster, terminal, shipped):
-    write_django_project(terminal.folder, shipped)
-    page = shipped("docs/jobs/transactional-outbox.md")
-    page.write_files(terminal.folder)
-    write(terminal.folder / "shop" / "models.py", ORDER_MODEL)
-    write(terminal.folder / "shop" / "payments.py", f"{EFFECT}\ncharge = effect\n")
-    write(terminal.folder / "orders.py", ORDERS)
-    issue, *others = page.commands
-    for line in (f"{issue} --url http://127.0.0.1:{cluster.base + 201}", *others):
-        terminal.run(line)
-    assert terminal.run("python manage.py shell -v 0 -c 'import orders'") == "True\n"
-    with terminal.background("python manage.py fencepost_worker --config worker.toml", stop=signal.SIGTERM):
-        terminal.run("fencepost trigger shop/sweep --wait --overlap allow")
-        wait_for("both jobs", lambda: [job["state"] for job in cluster.json("jobs")] == ["Succeeded"] * 2)
-    assert (effects(terminal), sql(terminal, "SELECT state FROM shop_charge ORDER BY order_id")) == (
-        ["1"],
-        [("charged",), ("cancelled",)],
-    )
 
 
 CELERY = """
@@ -600,8 +505,8 @@ app.conf.broker_transport_options = {"data_folder_in": "queue", "data_folder_out
 
 
 @pytest.mark.usefixtures("with_secrets")
-def test_celery(cluster, terminal, shipped):
-    page = shipped("docs/jobs/celery.md")
+def test_celery(cluster, terminal):
+    page = Shipped("docs/jobs/celery.md")
     page.write_files(terminal.folder)
     write(terminal.folder / "shop" / "celery.py", CELERY)
     write(terminal.folder / "shop" / "tasks.py", "from shop.celery import app\n@app.task\ndef expire_carts(days): pass")
@@ -648,8 +553,8 @@ manual = true
 """
 
 
-def test_a_webhook_receiver(cluster, terminal, build, shipped):
-    page, port = shipped("docs/jobs/receive-webhooks.md"), free_base_port(1) + 1
+def test_a_webhook_receiver(cluster, terminal, build):
+    page, port = Shipped("docs/jobs/receive-webhooks.md"), free_base_port(1) + 1
     write(terminal.folder / "receiver.py", page.python[0] + RECEIVER)
     for statement in (re.search("CREATE TABLE .*", page.text)[0], "CREATE TABLE booking (n)"):
         sql(terminal, statement)
@@ -664,9 +569,9 @@ def test_a_webhook_receiver(cluster, terminal, build, shipped):
     assert sql(terminal, "SELECT n FROM booking") == [(1,)]
 
 
-def test_the_remote_engine(cluster, terminal, build, shipped):
+def test_the_remote_engine(cluster, terminal, build):
     port = free_base_port(1) + 1
-    write(terminal.folder / "remote_engine.py", shipped("examples/remote_engine.py").text)
+    write(terminal.folder / "remote_engine.py", Shipped("examples/remote_engine.py").text)
     write_secret(cluster.dir, "engine", "Bearer token")
     settings = 'sign_with = []\nheaders.Authorization = { secret = "engine" }'
     cluster.apply(CALLS_A_SERVICE.format(port=port, settings=settings, kind="remote"))
@@ -677,8 +582,8 @@ def test_the_remote_engine(cluster, terminal, build, shipped):
     assert sql(terminal, "SELECT state FROM job") == [("succeeded",)]
 
 
-def test_reading_a_backup_without_fencepost(cluster, terminal, shipped):
-    write(terminal.folder / "read.py", shipped("docs/operate/backup.md").python[0])
+def test_reading_a_backup_without_fencepost(cluster, terminal):
+    write(terminal.folder / "read.py", Shipped("docs/operate/backup.md").python[0])
     cluster.apply('[[schedule]]\nnamespace = "ops"\nname = "nightly"\nmanual = true\ncommand.argv = ["true"]')
     terminal.run("fencepost backup --into backups")
     (backup,) = (terminal.folder / "backups").iterdir()

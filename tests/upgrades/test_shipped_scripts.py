@@ -1,7 +1,6 @@
-"""Deployment pipelines, operators' scripts and unit tests written from the manuals since 0.7.0 keep working.
+"""Deployment pipelines, operators' scripts and unit tests written from the previous release's manual keep working.
 
-The gate runs them on the current build. The release check also runs them on their own release, which shows that the
-expected values are that release's. `test_shipped_examples.py` has the tutorials and the guides' Python examples.
+`test_shipped_examples.py` has the tutorials and the guides' Python examples.
 """
 
 import json
@@ -12,8 +11,8 @@ import pytest
 
 import fencepost
 from tests.support.processes import ROOT, Cluster, wait_for
-from tests.support.releases import CLUSTER_VERSIONS, release_build
-from tests.upgrades.shipped import Shipped, Terminal, pages_with_examples, write
+from tests.support.releases import CLUSTER_VERSIONS, PREVIOUS
+from tests.upgrades.shipped import BUILDS, Shipped, Terminal, build_named, pages_with_examples, write
 
 pytestmark = [pytest.mark.host, pytest.mark.processes]
 
@@ -21,14 +20,9 @@ STRICT = "--set shop --prune --strict --yes"
 FILE_SETS = 4
 
 
-@pytest.fixture(params=[name for name, version in CLUSTER_VERSIONS.items() if version >= 7])
-def release(request):
-    return request.param
-
-
-@pytest.fixture(params=[pytest.param("current", marks=pytest.mark.gate), "released"])
-def build(request, release):
-    return ROOT if request.param == "current" else release_build(release)
+@pytest.fixture(params=BUILDS)
+def build(request):
+    return build_named(request.param)
 
 
 @pytest.fixture
@@ -53,10 +47,10 @@ def defined_names(text, kinds=("schedule", "endpoint", "notify", "pool")):
     return {(each.get("namespace"), each["name"]) for kind in kinds for each in tables.get(kind, ())}
 
 
-def schedule_file_sets(release):
+def schedule_file_sets():
     """Divide all of the manual's schedule files into sets in which no name occurs twice."""
-    pages = sorted(pages_with_examples(release, "toml", "README.md", "docs"))
-    files = [text for page in pages for text in Shipped(release, page).toml if defined_names(text)]
+    pages = sorted(pages_with_examples("toml", "README.md", "docs"))
+    files = [text for page in pages for text in Shipped(page).toml if defined_names(text)]
     sets = [[] for _ in range(FILE_SETS)]
     for text in files:
         if "renamed_from" not in text:  # it has its own test
@@ -73,8 +67,8 @@ def write_schedule_files(folder, texts):
 
 
 @pytest.mark.parametrize("index", range(FILE_SETS))
-def test_every_schedule_file_passes_a_strict_pipeline(cluster, terminal, release, index):
-    texts = schedule_file_sets(release)[index]
+def test_every_schedule_file_passes_a_strict_pipeline(cluster, terminal, index):
+    texts = schedule_file_sets()[index]
     files = write_schedule_files(terminal.folder, texts)
     terminal.run(f"fencepost validate {files}")
     terminal.run(f"fencepost apply {files} {STRICT} --dry-run", exit_code=10)
@@ -86,36 +80,26 @@ def test_every_schedule_file_passes_a_strict_pipeline(cluster, terminal, release
 
 @pytest.mark.gate
 @pytest.mark.parametrize("build", ["released"], indirect=True)
-def test_a_strict_pipeline_finds_nothing_to_change_after_the_upgrade(cluster, terminal, release):
-    Shipped(release, "docs/start/python.md").write_files(terminal.folder)
-    files = write_schedule_files(terminal.folder, schedule_file_sets(release)[0])
+def test_a_strict_pipeline_finds_nothing_to_change_after_the_upgrade(cluster, terminal):
+    Shipped("docs/start/python.md").write_files(terminal.folder)
+    files = write_schedule_files(terminal.folder, schedule_file_sets()[0])
     deploy = f"fencepost apply --tasks jobs {files} {STRICT}"
     terminal.run(deploy)
     cluster.stop()
     cluster.start("node1")
     cluster.wait_for_owner()
-    wait_for("the new version", lambda: cluster.json("status")["cluster_version"] > CLUSTER_VERSIONS[release])
+    wait_for("the new version", lambda: cluster.json("status")["cluster_version"] > CLUSTER_VERSIONS[PREVIOUS])
     upgraded = Terminal(cluster.dir, ROOT, FENCEPOST_CONFIG=terminal.env["FENCEPOST_CONFIG"])
     for each in (terminal, upgraded):
         each.run(f"{deploy} --dry-run")  # exits with 10 if anything differs
         each.run(deploy)
 
 
-def reference_page(release, name):
-    """Return a reference page of a release. Today's manual may no longer have it."""
-    return Shipped(release, f"docs/reference/{name}.md")
-
-
-def reference_examples(release, language, page, split_off):
-    """Return the examples of a reference page, and then those of the page that 0.10.0 split off from it."""
-    pages = (page, split_off) if CLUSTER_VERSIONS[release] >= 10 else (page,)
-    return [text for each in pages for text in getattr(reference_page(release, each), language)]
-
-
-def test_a_strict_pipeline_renames_and_prunes_required_work(cluster, terminal, release):
-    (payout,) = Shipped(release, "docs/reference/required-work.md").toml
-    other, renamed = reference_examples(release, "toml", "schedule-file", "pruning-and-renaming")
-    # The two pages use different hours. Between them, every release's --strict refuses to drop that day's payout.
+def test_a_strict_pipeline_renames_and_prunes_required_work(cluster, terminal):
+    (payout,) = Shipped("docs/reference/required-work.md").toml
+    (other,) = Shipped("docs/reference/schedule-file.md").toml
+    renamed, _ = Shipped("docs/reference/pruning-and-renaming.md").toml
+    # The two pages use different hours. Between them, --strict refuses to drop that day's payout.
     payout = payout.replace("0 12 * * *", "0 6 * * *")
     for text in (other + payout, other, other + payout, other + renamed):
         terminal.run(f"fencepost apply -f - {STRICT}", stdin=text)
@@ -139,9 +123,9 @@ def mail():
 """
 
 
-def test_bulk_reruns_and_resolutions(cluster, terminal, release):
-    preview, rerun, cancel, *_ = Shipped(release, "docs/incidents/rerun-and-cancel-in-bulk.md").commands
-    _, resolve_jobs, resolve_days, undo, backfill, _ = reference_page(release, "resolutions").commands
+def test_bulk_reruns_and_resolutions(cluster, terminal):
+    preview, rerun, cancel, *_ = Shipped("docs/incidents/rerun-and-cancel-in-bulk.md").commands
+    *_, resolve, preview_backfill, backfill = Shipped("docs/jobs/run-work-again.md").commands[:6]
     write(terminal.folder / "shop.py", SHOP)
     with (
         terminal.background("fencepost worker --config worker.toml --tasks shop", stop=signal.SIGTERM),
@@ -150,23 +134,23 @@ def test_bulk_reruns_and_resolutions(cluster, terminal, release):
         charge, mail = (client.submit(task, namespace="shop", id=task) for task in ("charge", "mail"))
         assert (charge.wait(60).state, mail.wait(60).state) == ("Failed", "Failed")
         write(terminal.folder / "bank", "")
-        for line in (preview, rerun, resolve_jobs):
+        for line in (preview, rerun, resolve.replace("accb96c4", mail.status().run_id)):
             terminal.run(line)
         assert charge.wait(60).state == "Succeeded"
-        assert mail.status().resolution.outcome == "not_needed"
+        assert mail.status().resolution.outcome == "done"
     assert (terminal.folder / "bank").read_text() == "charged"
 
-    (payout,) = Shipped(release, "docs/reference/required-work.md").toml
-    terminal.run("fencepost apply -f -", stdin=payout.replace("0 12 * * *", "0 6 * * *"))  # the commands name 06:00
-    for line in (resolve_days, undo, backfill, cancel):
+    (payout,) = Shipped("docs/reference/required-work.md").toml
+    terminal.run("fencepost apply -f -", stdin=payout)
+    for line in (preview_backfill, backfill, cancel):
         terminal.run(line)
     cancelled = json.loads(terminal.run("fencepost runs --state Cancelled --json"))
-    assert [run["scheduled_for"] for run in cancelled] == ["2026-12-02T06:00:00Z"]
+    assert sorted(run["scheduled_for"] for run in cancelled) == ["2026-12-02T12:00:00Z", "2026-12-03T12:00:00Z"]
 
 
-def test_the_calendar_examples_print_what_the_manual_shows(tmp_path, build, release):
-    page = Shipped(release, "docs/reference/cron-and-time-zones.md")
-    assert len(page.commands) == (5 if CLUSTER_VERSIONS[release] >= 10 else 4)
+def test_the_calendar_examples_print_what_the_manual_shows(tmp_path, build):
+    page = Shipped("docs/reference/cron-and-time-zones.md")
+    assert len(page.commands) == 5
     for line in page.commands:
         shown = page.text.partition(f"$ {line}\n")[2].partition("```")[0].partition("$ ")[0]
         assert Terminal(tmp_path, build).run(line).split() == shown.split()
@@ -229,9 +213,9 @@ def test_triggering_listing_and_rerunning_beside_outstanding_work(client):
 """
 
 
-def test_unit_tests_pass_with_warnings_as_errors(tmp_path, build, release):
-    alias, *others = reference_examples(release, "python", "python-tasks", "task-context")
+def test_unit_tests_pass_with_warnings_as_errors(tmp_path, build):
+    alias, *others = Shipped("docs/reference/python-tasks.md").python
     (lifespan,) = (each for each in others if "import httpx" in each)
-    (submit_many,) = Shipped(release, "docs/reference/jobs.md").python
+    (submit_many,) = Shipped("docs/reference/jobs.md").python
     write(tmp_path / "test_jobs.py", UNIT_TESTS.format(alias=alias, lifespan=lifespan, submit_many=submit_many))
     assert "6 passed" in Terminal(tmp_path, build, PYTEST_DISABLE_PLUGIN_AUTOLOAD="1").run("pytest -W error")

@@ -15,7 +15,6 @@ from fencepost.runner.local_dates import local_date
 from fencepost.runner.schedule_spec import After, Cron
 from tests.support.checkpoint import spec
 from tests.support.once import DAILY, MONTHLY, Payout, at
-from tests.upgrades import version_11_scenarios
 
 OTHER = Once("other", "day")
 NEW_ID = "0190a0a0-0000-7000-8000-00000000000c"
@@ -165,14 +164,6 @@ def test_the_dependant_of_a_pruned_manual_run_is_outstanding_when_its_time_passe
     payout.do(SkipReplaced(1))
     skip = payout.record_at(at(25, 6), "receipt")
     assert (skip.reason, skip.outstanding_revision is not None) == ("upstream_settled", True)
-
-
-def test_the_scenarios_of_version_11_store_what_they_are_meant_to_record():
-    assert version_11_scenarios.replaced_occurrence_in_a_pause().record_at(at(1, 6)).reason == "period_held"
-    assert version_11_scenarios.omitted_period(is_lost=False).record_at(at(2, 18)).reason == "period_omitted"
-    assert version_11_scenarios.omitted_period(is_lost=True).record_at(at(2, 6)).reason == "restored"
-    payout = version_11_scenarios.replaced_occurrence()
-    assert [payout.verdict(payout.record_at(each).run_id) for each in (at(1, 6), at(4, 18))] == ["settled"] * 2
 
 
 def test_adoption_reads_only_the_newest_runs(monkeypatch):
