@@ -58,8 +58,7 @@ class PieceKept(Struct, frozen=True, array_like=True, tag=21):
     """Acknowledges the first `offset` bytes of a snapshot. It implies nothing about the log.
 
     Attributes:
-        stored: all that the sender has of this snapshot, which exceeds `offset` if the chunk was a repeat. Releases
-            before 0.4.0 neither send nor read it.
+        stored: all that the sender has of this snapshot, which exceeds `offset` if the chunk was a repeat.
     """
 
     digest: Digest
@@ -131,8 +130,7 @@ class Append(Struct, frozen=True, array_like=True, tag=2):
     """A leader's entries after `prev_index`, each (term, command); no entries = a heartbeat.
 
     Attributes:
-        busy_ms: the rest of the leader's busy window, in which its silence starts no election. Releases before 0.8.0
-            neither send nor read it.
+        busy_ms: the rest of the leader's busy window, in which its silence starts no election.
     """
 
     commit_index: Index

@@ -50,6 +50,11 @@ class Link(Protocol):
         ...
 
     @property
+    def life(self) -> str:
+        """The ID of the peer's process, from its hello."""
+        ...
+
+    @property
     def session(self) -> str:
         """Identity of this connection, the same at both ends, never used again."""
         ...
@@ -68,9 +73,11 @@ class StateMachine(Protocol):
 
     Attributes:
         version: the highest cluster version that it supports.
+        lowest_version: the lowest at which it gets new commands. It still applies the stored commands of lower ones.
     """
 
     version: int
+    lowest_version: int
 
     def create(self, db: sqlite3.Connection) -> None:
         """Create the tables in an empty database, inside the caller's transaction."""
@@ -199,6 +206,7 @@ class PeerStatus:
         disk_bytes: its free space, the size of its tables and of their free pages, if it reports them.
         held_version: it keeps the cluster version from rising above this; as last reported, if it is disconnected.
         slow_sync_ms: the duration of its latest sync, if that was slow and recent.
+        is_outdated: it is running, but is refused, because it cannot run at the lowest cluster version.
     """
 
     name: str
@@ -214,6 +222,7 @@ class PeerStatus:
     disk_bytes: tuple[int, int, int] | None = None
     held_version: int | None = None
     slow_sync_ms: int | None = None
+    is_outdated: bool = False
 
 
 @dataclass(frozen=True, slots=True)

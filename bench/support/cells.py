@@ -37,6 +37,7 @@ class Cells:
     """A replicated table of cells. Results have one byte per operation: 1 for success, 0 for a version conflict."""
 
     version = 1
+    lowest_version = 1
 
     def create(self, db: sqlite3.Connection) -> None:
         """Create the `cell` table."""

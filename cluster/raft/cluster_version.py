@@ -5,6 +5,9 @@ after an entry has raised the cluster version, which it appends once every voter
 than the cluster version refuse to start.
 
 A voter with a hold announces the held version instead of its own, so that the older release can still come back.
+
+The exception is a cluster below the state machine's lowest version. Its leader raises it to that version at once, so
+that a lost voter cannot prevent every owner. `outdated_voters.py` keeps out the voters that could not follow.
 """
 
 from collections.abc import Collection
@@ -26,10 +29,12 @@ def propose_version_raise(
 ) -> None:
     """Queue a cluster version increase if every voter is connected, may vote and allows a higher version.
 
+    The increase to the lowest version waits for nobody.
     The leader repeats this until the entry is applied. The version never falls, so a repeat changes nothing.
     `counting` names the connected peers that have voting rights.
     """
-    version = min(allowed_version(checkpoint, peers), peers.common_version(counting))
+    agreed_version = min(allowed_version(checkpoint, peers), peers.common_version(counting))
+    version = max(agreed_version, checkpoint.lowest_version)
     if version > checkpoint.cluster_version:
         proposals.enqueue_version_raise(version)
 

@@ -61,7 +61,6 @@ MAX_OPEN_BACKUPS: Final = 2  # backup copies open at once
 PERIOD_S: Final = 0.1  # between WAL checks, since a reader may pin a WAL for a long time
 SHRINK_PAGES: Final = 512  # moved per incremental vacuum
 SHRINK_STEP_S: Final = 0.01
-SHRINKS_SINCE_VERSION: Final = 4  # the cluster version of release 0.4.0
 SHRINK_TURN_MS: Final = 2_000
 """Voters take turns by their wall clocks, so that only one is slowed down. Clock skew affects only latency."""
 MAX_IDLE_PIN_S: Final = 60.0
@@ -319,7 +318,7 @@ class Maintenance:
     def _shrink_if_due(self) -> bool:
         """Return some of checkpoint.db's excess free pages to the file system, if it is this voter's turn.
 
-        Not while a release before 0.4.0 can come back: those take a file that has shrunk for a corrupt one.
+        Not below the lowest cluster version: an old release may come back, and take the shorter file for a corrupt one.
 
         Returns:
             Whether it did.
@@ -328,7 +327,7 @@ class Maintenance:
         if (
             size <= self._bounds.spare_bytes
             or self._wall_ms() // SHRINK_TURN_MS % self._voters != self._rank
-            or checkpoint.cluster_version < min(checkpoint.supported_version, SHRINKS_SINCE_VERSION)
+            or checkpoint.cluster_version < checkpoint.lowest_version
             or self._disk_space.full
             or self._is_wal_pinned
             or not checkpoint.may_commit

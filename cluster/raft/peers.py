@@ -138,6 +138,10 @@ class Peers:
         """Return the applied index in a peer's latest frame."""
         return self._states[peer].applied_index
 
+    def supported_version_of(self, peer: str) -> int:
+        """Return the highest cluster version that a peer supports; 0 until its status arrives on the current link."""
+        return self._states[peer].supported_version
+
     def with_disk_space(self) -> tuple[str, ...]:
         """Return the connected peers whose disks are not full."""
         return tuple(peer for peer, state in self._states.items() if peer in self.links and not state.full)
@@ -168,7 +172,7 @@ class Peers:
         """Return each peer's wall clock from its latest frame."""
         return tuple(state.clock for state in self._states.values() if state.clock is not None)
 
-    def statuses(self, voting_status: Callable[[str, str], str]) -> tuple[PeerStatus, ...]:
+    def statuses(self, voting_status: Callable[[str, str], str], outdated: Collection[str]) -> tuple[PeerStatus, ...]:
         """Return each peer's status. `voting_status` maps a name and disk ID to its voting rights."""
         disks = {peer: self.links[peer].disk_id if peer in self.links else "" for peer in self._states}
         return tuple(
@@ -186,6 +190,7 @@ class Peers:
                 behind=self._states[peer].lag.is_behind,
                 disk_bytes=self._states[peer].disk_bytes,
                 slow_sync_ms=self._states[peer].slow_sync_ms,
+                is_outdated=peer in outdated,
             )
             for peer, disk in disks.items()
         )

@@ -25,6 +25,7 @@ from fencepost.cluster.messages import (
     Full,
     Hello,
     Malformed,
+    VoterStatus,
     check_hello,
     decode_session_frame,
     encode_hello,
@@ -35,6 +36,7 @@ from fencepost.cluster.raft.integrity import IntegrityMonitor
 from fencepost.cluster.raft.log_sync import LogSync
 from fencepost.cluster.raft.maintenance import Maintenance
 from fencepost.cluster.raft.outbox import Outbox
+from fencepost.cluster.raft.outdated_voters import OutdatedVoters
 from fencepost.cluster.raft.peers import Peers, implausible_frame_reason
 from fencepost.cluster.raft.proposals import OutcomeCallback, Proposals
 from fencepost.cluster.raft.pysyncobj_shim import JournalAdapter, patched_library
@@ -93,6 +95,7 @@ class Replica:
         self._inbox: deque[Callable[[], None]] = deque()
         self._rights = VotingRights(identity, log, checkpoint)
         self._peers = Peers([member for member in identity.members if member != identity.name], tzdata, held_version)
+        self._outdated = OutdatedVoters(checkpoint, self._peers, clock, len(identity.members))
         self._outbox = Outbox(self._peers.links, clock)
         self._proposals = Proposals()
         self._disk_space = DiskSpace(free_bytes, checkpoint.reusable_bytes)
@@ -337,7 +340,7 @@ class Replica:
             self._voter.resign()
         # The first election waits for every voter, or a majority of empty disks could outvote the one with the history.
         ready = self._peers.may_campaign(self._log.term, self._log.last_index, self._rights.is_on_assigned_disk)
-        may_campaign = ready and not self._integrity.must_not_lead
+        may_campaign = ready and not self._integrity.must_not_lead and self._outdated.blocked_reason is None
         successors = self._peers.transfer_targets
         self._voter.update_busy_window(self._peers.applied_index_of)
         self._voter.tick(may_campaign=may_campaign, successors=successors, interval_s=self._timer.interval_s)
@@ -374,7 +377,10 @@ class Replica:
             self._voter.on_connection_refused(peer)
 
     def _handle_frame(self, link: Link, frame: Frame, mono_s: float) -> None:
-        """Record peer status and dispatch a frame, unless its link is stale. An impossible frame closes the link."""
+        """Record peer status and dispatch a frame, unless its link is stale.
+
+        An impossible frame closes the link, and so does the status of an outdated voter.
+        """
         # An acknowledgement over an earlier link may describe a disk that has since been rolled back or replaced.
         if not self._peers.is_current(link):
             return
@@ -382,6 +388,14 @@ class Replica:
         if why is not None:
             self._drop_link(link)
             link.close(f"{link.peer} {why}")
+            return
+        if isinstance(frame.message, VoterStatus):
+            why = self._outdated.check_status(link, frame.message)
+            if why is not None:
+                self._drop_link(link)
+                link.close(why)
+                return
+        elif self._outdated.may_be_outdated(link.peer):
             return
 
         self._peers.record_frame(link.peer, frame, mono_s)
@@ -443,9 +457,9 @@ class Replica:
 
     @property
     def not_ready_reason(self) -> str | None:
-        """The first of: full disk, lost log entries, corrupt or disputed tables, no voting rights, lag; or None."""
+        """The first of: full disk, lost entries, corrupt tables, outdated peers, no voting rights, lag; or None."""
         problem = self._disk_space.problem or self._log.problem or self._integrity.problem
-        return problem or self._rights.no_vote_reason or self._peers.own_lag_problem
+        return problem or self._outdated.blocked_reason or self._rights.no_vote_reason or self._peers.own_lag_problem
 
     def catch_up(self) -> int:
         """For a reader, stop deferring committed entries and delay the next trial; return the index to wait for."""
@@ -549,6 +563,7 @@ class Replica:
     def hello_rejection(self, hello: Hello) -> str | None:
         """Return why the sender of a hello is rejected, for both voters' logs, or None."""
         why = check_hello(self.identity, hello) or self._rights.retired_disk_error(hello.name, hello.disk_id)
+        why = why or self._outdated.check_hello(hello)
         if why is not None:
             return why
         link = self._peers.links.get(hello.name)
@@ -585,6 +600,7 @@ class Replica:
             self._peers,
             self._rights,
             not_ready_reason=self.not_ready_reason,
+            outdated=self._outdated.running(),
             slow_sync_ms=self.slow_syncs.latest_ms,
             disk_space=self._disk_space,
         )

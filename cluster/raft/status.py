@@ -1,5 +1,7 @@
 """Builds a voter's status between ticks."""
 
+from collections.abc import Collection
+
 from fencepost.cluster.membership.voting_rights import VotingRights
 from fencepost.cluster.messages import VoterStatus
 from fencepost.cluster.ports import Identity, PeerStatus, Status
@@ -44,10 +46,11 @@ def build_status(
     voting_rights: VotingRights,
     *,
     not_ready_reason: str | None,
+    outdated: Collection[str],
     disk_space: DiskSpace,
     slow_sync_ms: int | None,
 ) -> Status:
-    """Assemble the local status. `not_ready_reason` is why the voter is not ready."""
+    """Assemble the local status. `not_ready_reason` is why the voter is not ready; `outdated` names the refused peers."""
     name, disk_id, applied_index = identity.name, identity.disk_id, checkpoint.applied_index
     voting_status = voting_rights.voting_status
     own = PeerStatus(
@@ -74,7 +77,7 @@ def build_status(
         applied_index=applied_index,
         last_index=log.last_index,
         digest=checkpoint.digest.hex(),
-        voters=tuple(sorted((own, *peers.statuses(voting_status)), key=lambda each: each.name)),
+        voters=tuple(sorted((own, *peers.statuses(voting_status, outdated)), key=lambda each: each.name)),
         trouble=not_ready_reason,
         cluster_version=checkpoint.cluster_version,
         no_tables="it is waiting for a snapshot from the leader"

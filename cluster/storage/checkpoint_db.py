@@ -298,6 +298,11 @@ class CheckpointStore:
         """The highest cluster version that this program can apply."""
         return self._machine.version
 
+    @property
+    def lowest_version(self) -> int:
+        """The lowest cluster version at which this program runs."""
+        return self._machine.lowest_version
+
     def digests(self) -> tuple[IndexedDigest, ...]:
         """Return the kept digests and the current one, each with its index."""
         return (*self.kept_digests, (self.applied_index, self.digest))

@@ -12457,6 +12457,7 @@ components:
       - reusable_bytes
       - held_version
       - slow_sync_ms
+      - outdated
       properties:
         name:
           type: string
@@ -12525,6 +12526,10 @@ components:
           type:
           - integer
           - 'null'
+        outdated:
+          description: it is running, but is refused, because its release or its hold is below the lowest cluster
+            version.
+          type: boolean
     WaitingForm:
       description: Why a Pending run has not started.
       type: object

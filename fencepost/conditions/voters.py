@@ -56,7 +56,8 @@ def _frozen(status: StatusForm) -> Iterator[Finding]:
     "not_ready",
     "critical",
     subject="voter",
-    cause="The responding voter has a full disk, corrupt data or no voting rights, or cannot catch up.",
+    cause="The responding voter has a full disk, corrupt data or no voting rights, cannot catch up, or waits for"
+    " outdated voters to stop.",
     next_step="Run `fencepost doctor` on its host.",
 )
 def _not_ready(status: StatusForm) -> Iterator[Finding]:
@@ -119,12 +120,17 @@ def _replacement_not_connected(status: StatusForm) -> Iterator[Finding]:
     "voter_unreachable",
     "warning",
     subject="voter",
-    cause="A voter is stopped, or the network to it is down.",
+    cause="A voter is stopped or runs a release that is too old, or the network to it is down.",
     next_step=f"Restart the runner or fix the network. If a disk or host is lost, see {cite('docs/operate/hosts.md')}.",
 )
 def _voter_unreachable(status: StatusForm) -> Iterator[Finding]:
+    outdated = {voter.name for voter in status.voters if voter.outdated}
     for name in () if health.is_joining(status) else _disconnected(status):
-        yield Finding(f"Voter unreachable: {{}}.{_quorum_impact(status)}", name, label=name)
+        if name in outdated:
+            cause = f"Voter refused, because its release or its hold is too old: {{}}.{_quorum_impact(status)}"
+            yield Finding(cause, name, label=name, next_step=f"Upgrade it; see {cite('docs/operate/upgrade.md')}.")
+        else:
+            yield Finding(f"Voter unreachable: {{}}.{_quorum_impact(status)}", name, label=name)
 
 
 @catalog.define(

@@ -82,6 +82,7 @@ class VoterForm(Struct, frozen=True):
         reusable_bytes: the part of `data_bytes` that is free pages; null likewise.
         held_version: its `FENCEPOST_HOLD_CLUSTER_VERSION`, as last reported; null without a hold.
         slow_sync_ms: the duration of its latest disk sync, if that exceeded `raft_min_s` in the last minute.
+        outdated: it is running, but is refused, because its release or its hold is below the lowest cluster version.
     """
 
     name: str
@@ -100,6 +101,7 @@ class VoterForm(Struct, frozen=True):
     reusable_bytes: int | None = None
     held_version: int | None = None
     slow_sync_ms: int | None = None
+    outdated: bool = False
 
 
 class PlacesForm(Struct, frozen=True):

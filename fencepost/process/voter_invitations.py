@@ -157,8 +157,7 @@ class VoterInvitations:
             until_ms=self._clock.wall_ms() + rules.LIFETIME_MS,
         )
         has_first_disk = not issued.replaces and self._first_disks.has(body.voter)
-        moves = self._placed(issued).voters != self._config().voters
-        if why := rules.invitation_refusal(status, body.voter, has_first_disk=has_first_disk, moves=moves):
+        if why := rules.invitation_refusal(status, body.voter, has_first_disk=has_first_disk):
             raise _refused(why)
         self._render(issued)  # fail here rather than on the new host
         with _reading_files():

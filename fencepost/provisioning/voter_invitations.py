@@ -30,8 +30,6 @@ from fencepost.runner.ids import format_timestamp
 FILE_NAME: Final = "invitations.json"
 LIFETIME_MS: Final = 3_600_000
 """The time for redeeming an invitation, and then for starting a replacement."""
-ANNOUNCING_VERSION: Final = 3
-"""The cluster version from which all voters learn a new address."""
 DISK_ID_CHARS: Final = 32
 CREDENTIALS_CHANGED: Final = "the file-based credentials or the CA have changed since it was issued"
 _LAST_MS: Final = 253_402_300_799_999  # of the year 9999
@@ -106,7 +104,7 @@ def claimant_of(seed: str) -> str:
     return hashlib.sha256(seed.encode()).hexdigest()[:DISK_ID_CHARS]
 
 
-def invitation_refusal(status: Status, voter: str, *, has_first_disk: bool, moves: bool) -> str | None:
+def invitation_refusal(status: Status, voter: str, *, has_first_disk: bool) -> str | None:
     """Return why the voter with this status cannot invite a host for `voter`, with the fix; None if it can."""
     peer = find_peer(status, voter)
     if peer is None:
@@ -122,11 +120,6 @@ def invitation_refusal(status: Status, voter: str, *, has_first_disk: bool, move
         return (
             f"a replacement needs a majority without {voter}, and {status.name} knows no leader; bring another voter"
             f" back, or see {cite('docs/incidents/disaster-recovery.md')}"
-        )
-    if status.term > 0 and moves and status.cluster_version < ANNOUNCING_VERSION:
-        return (
-            "some voters may run a release that cannot learn a new address; keep the address, or replace the host"
-            f" manually (see {cite('docs/operate/hosts.md')})"
         )
     return None
 

@@ -1,4 +1,4 @@
-"""Upgrade a real cluster of each release under load, and roll it back, as docs/operate/upgrade.md describes."""
+"""Upgrade a real cluster of the previous release under load, and roll it back, as docs/operate/upgrade.md describes."""
 
 import json
 import re
@@ -6,7 +6,7 @@ import shutil
 import sqlite3
 import subprocess
 import sys
-from contextlib import ExitStack, closing, contextmanager, nullcontext
+from contextlib import ExitStack, closing, contextmanager
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from threading import Thread
 
@@ -15,20 +15,14 @@ import pytest
 from fencepost import Client
 from fencepost.runner.checkpoint.ops import VERSION
 from tests.support.processes import ENVIRON, HANG_S, ROOT, Cluster, events, running_cluster, wait_for
-from tests.support.releases import CLUSTER_VERSIONS, GATE_RELEASES, PREVIOUS, release_build, run_python
+from tests.support.releases import CLUSTER_VERSIONS, PREVIOUS, release_build, run_python
 from tests.support.side_effects import RECORD_LAUNCH, command_schedule, launches, timestamps_between
 from tests.upgrades.replay import rows_of
 
 pytestmark = [pytest.mark.host, pytest.mark.processes, pytest.mark.timeout(600)]
 
-each_release = pytest.mark.parametrize(
-    "release",
-    [pytest.param(each, marks=pytest.mark.gate if each in GATE_RELEASES else ()) for each in CLUSTER_VERSIONS],
-)
-
 CLIENT, TASKS = (ROOT / "tests" / "upgrades" / name for name in ("shop_client.py", "shop_tasks.py"))
 PAGE = (ROOT / "docs" / "operate" / "upgrade.md").read_text()
-CORRUPTION = ("checkpoint.db is corrupt", "bytes of checkpoint.db have changed on this disk")  # now, and in 0.1.0
 ATTESTATION = ("--attester", "operator", "--statement", "Nothing is running", "--evidence", "checked on the host")
 
 # Runs accumulate while the only worker restarts. At the default `max_concurrent`, they are skipped after 10 s.
@@ -76,7 +70,6 @@ on = ["failed"]
 endpoint = "receiver"
 """
 )
-NEW_FEATURE = MANUAL.format(name="put", target='webhook = { endpoint = "receiver", method = "PUT" }')
 
 
 class Receiver(BaseHTTPRequestHandler):
@@ -86,19 +79,15 @@ class Receiver(BaseHTTPRequestHandler):
         self.send_response(204)
         self.end_headers()
 
-    def do_PUT(self):
-        self.do_POST()
-
     def log_message(self, *_):
         pass
 
 
 class MixedCluster(Cluster):
-    """Three voters and two workers, initialized by a release. Each process runs the old or the new build."""
+    """Three voters and two workers, initialized by the previous release. Each process runs the old or the new build."""
 
-    def __init__(self, folder, release, requests):
-        self.old, self.old_version = release_build(release), CLUSTER_VERSIONS[release]
-        self.has_jobs = self.old_version >= 2
+    def __init__(self, folder, requests):
+        self.old, self.old_version = release_build(), CLUSTER_VERSIONS[PREVIOUS]
         self.requests, self.restarts, self.corrupted = requests, 0, set()
         super().__init__(folder, workers=2, init_with=self.old)
         shutil.copy(TASKS, folder / "shop.py")
@@ -127,10 +116,9 @@ class MixedCluster(Cluster):
         self.apply(FAILING.format(name=job, target=f'command.argv = ["sh", "-c", "{script}"]'))
         self.run("trigger", f"test/{job}")
         wait_for("the command to start", lambda: launches(self.folder, job))
-        if self.has_jobs:
-            with Client.from_config(self.dir / "operator.toml") as client:
-                client.submit("shop.render", namespace="test", id=job, args={"name": job})
-            wait_for("the task to start", lambda: self.lines(job))
+        with Client.from_config(self.dir / "operator.toml") as client:
+            client.submit("shop.render", namespace="test", id=job, args={"name": job})
+        wait_for("the task to start", lambda: self.lines(job))
 
         self.terminate(name)
         if from_snapshot:  # a voter discards a checkpoint that was modified, and receives the leader's
@@ -149,9 +137,8 @@ class MixedCluster(Cluster):
         text = f"test/{job} failed (exit code 7)"
         wait_for("the notification", lambda: any(text in body for _, _, body in self.requests))
         assert list(launches(self.folder, job).values()) == [1]
-        if self.has_jobs:
-            wait_for("the task's result", lambda: (self.json("job", "show", f"test/{job}") or {}).get("ended_at"))
-            assert (self.json("job", "show", f"test/{job}")["state"], self.lines(job)) == ("Succeeded", ["started"])
+        wait_for("the task's result", lambda: (self.json("job", "show", f"test/{job}") or {}).get("ended_at"))
+        assert (self.json("job", "show", f"test/{job}")["state"], self.lines(job)) == ("Succeeded", ["started"])
         ticks = len(launches(self.folder, "tick"))
         wait_for("the next scheduled command", lambda: len(launches(self.folder, "tick")) > ticks)
 
@@ -225,20 +212,20 @@ def submitting_jobs(cluster):
 
 
 @contextmanager
-def under_load(folder, release):
-    """Run a release with a command, a task, a webhook and any jobs each second; afterwards, account for them all."""
+def under_load(folder):
+    """Run the previous release with a command, a task, a webhook and jobs each second; afterwards, account for them all."""
     with ThreadingHTTPServer(("127.0.0.1", 0), Receiver) as server, ExitStack() as cleanup:
         server.requests = []
         Thread(target=server.serve_forever).start()
         cleanup.callback(server.shutdown)
-        cluster = MixedCluster(folder, release, server.requests)
+        cluster = MixedCluster(folder, server.requests)
         cleanup.callback(cluster.stop)
         cleanup.callback(lambda: [path.unlink() for path in folder.glob("*.running")])
         for name in (*cluster.voters, "worker"):
             cluster.launch(name, cluster.old)
         cluster.wait_for_versions(upgraded=0)
         cluster.apply(TICK + TASK_AND_WEBHOOK.format(port=server.server_port))
-        with submitting_jobs(cluster) if cluster.has_jobs else nullcontext():
+        with submitting_jobs(cluster):
             yield cluster
         ticks, tasks, hooks = (cluster.finish(f"test/{name}") for name in ("tick", "task", "hook"))
         assert [name for name, process in cluster.processes.items() if process.poll() is not None] == []
@@ -250,9 +237,7 @@ def under_load(folder, release):
     keys = [key for method, key, body in server.requests if (method, body) == ("POST", "{}")]
     assert len(keys) == len(set(keys)) == len(hooks)
     assert sum("failed" in body for _, _, body in server.requests) == cluster.restarts
-    assert {
-        name for name in cluster.voters for event in CORRUPTION if events(cluster, name, event)
-    } == cluster.corrupted
+    assert {name for name in cluster.voters if events(cluster, name, "checkpoint.db is corrupt")} == cluster.corrupted
     audit_logs = []
     for name in cluster.voters:
         with closing(cluster.database(name)) as db:
@@ -283,9 +268,9 @@ def use_existing_features(cluster, name):
     cluster.run("delete", schedule)
 
 
-@each_release
-def test_rolling_upgrade_with_the_worker_first(tmp_path, release):
-    with under_load(tmp_path, release) as cluster:
+@pytest.mark.gate
+def test_rolling_upgrade_with_the_worker_first(tmp_path):
+    with under_load(tmp_path) as cluster:
         cluster.restart("worker", ROOT)
         cluster.restart("node1", ROOT)
         cluster.restart("node1", cluster.old)
@@ -295,42 +280,23 @@ def test_rolling_upgrade_with_the_worker_first(tmp_path, release):
         cluster.terminate("node1")
         refused = cluster.call("runner", "--config", str(cluster.dir / "node1.toml"), program=cluster.old)
         (documented,) = re.findall(r"^checkpoint\.db: .*", PAGE, re.MULTILINE)
-        expected = documented.replace(f"only {CLUSTER_VERSIONS[PREVIOUS]};", f"only {cluster.old_version};")
-        if release == "0.1.0":
-            expected = f"the cluster has gone on to version {VERSION}, this program knows 1"
-        assert (refused.returncode, expected in refused.stderr) == (1, True), refused.stderr
+        assert (refused.returncode, documented in refused.stderr) == (1, True), refused.stderr
         cluster.launch("node1", ROOT)
         cluster.wait_for_versions(upgraded=3)
 
 
 @pytest.mark.gate
-@pytest.mark.parametrize("release", GATE_RELEASES)
-def test_rolling_upgrade_with_the_voters_first(tmp_path, release):
-    with under_load(tmp_path, release) as cluster:
+def test_rolling_upgrade_with_the_voters_first(tmp_path):
+    with under_load(tmp_path) as cluster:
         cluster.run_beside(ROOT)
         upgrade_voters(cluster)
         cluster.restart("worker", ROOT)
         cluster.restart("worker", cluster.old)
 
 
-def test_a_run_waits_for_a_worker_that_supports_its_target(tmp_path):
-    with under_load(tmp_path, "0.1.0") as cluster:
-        upgrade_voters(cluster)
-
-        cluster.apply(NEW_FEATURE)
-        cluster.run("trigger", "test/put")
-        run_id = cluster.runs("--schedule", "test/put")[0]["run_id"]
-        (documented,) = re.findall(r"^no available worker .*", PAGE, re.MULTILINE)
-        wait_for("the reason for the wait", lambda: documented in cluster.json("show", run_id)["waits_for"])
-        cluster.restart("worker", ROOT)
-        wait_for("the delivery", lambda: cluster.json("show", run_id)["state"] == "Succeeded")
-        assert len(cluster.json("show", run_id)["attempts"]) == 1
-        assert [method for method, _, _ in cluster.requests].count("PUT") == 1
-
-
-@each_release
-def test_rollback_before_the_last_voter(tmp_path, release):
-    with under_load(tmp_path, release) as cluster:
+@pytest.mark.gate
+def test_rollback_before_the_last_voter(tmp_path):
+    with under_load(tmp_path) as cluster:
         cluster.restart("node1", ROOT, from_snapshot=True)  # sent by an old leader
         use_existing_features(cluster, "old-owner")
         cluster.restart("node2", ROOT)
@@ -340,13 +306,6 @@ def test_rollback_before_the_last_voter(tmp_path, release):
         assert "Upgrade in progress" in cluster.cli("status").stdout
         use_existing_features(cluster, "new-owner")
 
-        if cluster.old_version < 3:
-            refused = cluster.cli("disable", "test/tick", "--hold", retry_for_s=2)
-            assert (refused.returncode, "the cluster is being upgraded" in refused.stderr) == (1, True), refused.stderr
-        if cluster.old_version == 1:
-            (tmp_path / "put.toml").write_text(NEW_FEATURE)
-            refused = cluster.cli("apply", "-f", str(tmp_path / "put.toml"), retry_for_s=2)
-            assert (refused.returncode, "the cluster is being upgraded" in refused.stderr) == (1, True), refused.stderr
         cluster.run("backup", "--into", str(tmp_path / "backups"))
 
         for name in ("node2", "node1", "worker"):
@@ -378,14 +337,8 @@ FIRST_PROGRAM, *OTHER_PROGRAMS, LAST_PROGRAM = CHARGES
     ("program", "client", "server"),
     [
         *(pytest.param(program, PREVIOUS, "new", marks=pytest.mark.gate) for program in (FIRST_PROGRAM, LAST_PROGRAM)),
-        *(
-            pytest.param(program, GATE_RELEASES[0], "new", marks=pytest.mark.gate)
-            for program in (FIRST_PROGRAM, OTHER_PROGRAMS[-1])
-        ),
         *((program, PREVIOUS, "new") for program in OTHER_PROGRAMS),
         *((program, "new", server) for program in CHARGES for server in ("new", PREVIOUS)),
-        ("use_everything", "0.2.0", "new"),
-        ("use_everything", "new", "0.2.0"),
     ],
 )
 def test_a_program_for_the_released_python_client_keeps_working(tmp_path, program, client, server):
@@ -402,12 +355,12 @@ def test_a_program_for_the_released_python_client_keeps_working(tmp_path, progra
     assert (tmp_path / "charges.log").read_text().split() == CHARGES[program]
 
 
-@each_release
-def test_the_old_cli_works_against_a_new_cluster(tmp_path, release):
+@pytest.mark.gate
+def test_the_old_cli_works_against_a_new_cluster(tmp_path):
     with running_cluster(tmp_path, voters=1) as cluster:
 
         def old_cli(*words, config="operator.toml"):
-            done = cluster.call(*words, config=config, program=release_build(release))
+            done = cluster.call(*words, config=config, program=release_build())
             assert done.returncode == 0, f"{words}: {done.stdout}{done.stderr}"
             return done.stdout
 
@@ -430,7 +383,7 @@ def test_the_old_cli_works_against_a_new_cluster(tmp_path, release):
             (["logs", run["run_id"]], "hello world"),
             (["events"], "trigger"),
             (["next", "test/hello"], "02-29"),
-            (["why", "test/hello"], "nothing is planned" if release == "0.1.0" else "no occurrences"),
+            (["why", "test/hello"], "no occurrences"),
             (["unknown"], "test/lost"),
             (["show", unknown["run_id"]], "fencepost attest"),
             (["backup", "--into", "backups"], ".backup"),
@@ -439,20 +392,3 @@ def test_the_old_cli_works_against_a_new_cluster(tmp_path, release):
         revision = str(cluster.json("unknown")[0]["row_revision"])
         old_cli("attest", unknown["run_id"], "1", "--row-revision", revision, *ATTESTATION, config="recovery.toml")
         assert cluster.json("show", unknown["run_id"])["state"] == "Quiesced"
-
-
-def test_the_new_cli_cancels_a_schedules_runs_on_voters_without_bulk_routes(tmp_path):
-    cluster = Cluster(tmp_path, voters=1, init_with=release_build("0.3.0"))
-    try:
-        cluster.start("node1", program=release_build("0.3.0"))
-        cluster.wait_for_owner()
-        cluster.apply("".join(MANUAL.format(name=name, target='command.argv = ["true"]') for name in ("a", "b")))
-        for name in "aab":
-            assert cluster.cli("trigger", f"test/{name}", "--overlap", "allow").returncode == 0
-        assert "would cancel 2 runs" in cluster.cli("cancel", "--schedule", "test/a", "--dry-run").stdout
-        done = cluster.cli("cancel", "--schedule", "test/a", "--pending")
-        assert (done.returncode, done.stdout.splitlines()[-1]) == (0, "cancelled 2 runs"), done.stderr
-        states = sorted((run["schedule"], run["state"]) for run in cluster.runs())
-        assert states == [("a", "Cancelled"), ("a", "Cancelled"), ("b", "Pending")]
-    finally:
-        cluster.stop()

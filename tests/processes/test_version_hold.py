@@ -8,24 +8,19 @@ from unittest.mock import patch
 
 import pytest
 
-from fencepost import Client, ClientError
 from fencepost.conditions import TYPES
 from fencepost.runner.checkpoint.ops import VERSION
 from tests.processes.test_upgrade import ATTESTATION, MANUAL, PAGE, under_load, use_existing_features
 from tests.processes.test_voter_invitations import join, new_host  # noqa: F401 - a fixture
 from tests.support.processes import ENVIRON, HANG_S, ROOT, Cluster, free_base_port, fresh_key, wait_for
-from tests.support.releases import CLUSTER_VERSIONS, GATE_RELEASES, PREVIOUS, release_build, run_python
+from tests.support.releases import CLUSTER_VERSIONS, PREVIOUS, release_build, run_python
 from tests.upgrades.replay import rows_of
 
 pytestmark = [pytest.mark.host, pytest.mark.gate, pytest.mark.processes, pytest.mark.timeout(900)]
 
 HELD = CLUSTER_VERSIONS[PREVIOUS]
-BEFORE_MARKS = 8
-"""A cluster that is held at this version refuses `--as-of`."""
 VARIABLE = "FENCEPOST_HOLD_CLUSTER_VERSION"
 HELLO = MANUAL.format(name="hello", target='command.argv = ["true"]')
-LEAP_DAY = MANUAL.format(name="leap", target='command.argv = ["true"]').replace("2096", "2024")
-BACKFILL = ("backfill", "test/leap", "--from", "2024-02-01T00:00:00Z", "--to", "2024-03-01T00:00:00Z")
 REQUIRED = (
     MANUAL.format(name="owed", target='required = true\ncommand.argv = ["false"]').replace("2096", "2024")
     + MANUAL.format(name="lost", target='required = true\ncommand.argv = ["sh", "-c", "sleep 1; kill -KILL $PPID"]')
@@ -63,13 +58,6 @@ def settled_status(cluster):
     return json.loads(run(cluster, "status", "--json"))
 
 
-def refusal_of_a_mark(cluster, *options):
-    cluster.apply(LEAP_DAY)
-    done = cluster.cli(*BACKFILL, "--as-of", "g1r1", *options, retry_for_s=HANG_S)
-    assert done.returncode == 1, done.stdout + done.stderr
-    return " ".join(done.stderr.split())
-
-
 def history(cluster):
     """Return what the previous release's CLI lists of the work that the trial left behind."""
     found = []
@@ -84,18 +72,16 @@ def filled_columns(path):
         return {(table, column) for table, rows in rows_of(db).items() for row in rows for column in row}
 
 
-@pytest.mark.parametrize("release", GATE_RELEASES)
-def test_three_voters_return_to_the_previous_release_after_work_under_a_hold(tmp_path, release):
+def test_three_voters_return_to_the_previous_release_after_work_under_a_hold(tmp_path):
     assert f"echo {VARIABLE}={HELD} >> /etc/default/fencepost" in PAGE
-    held = CLUSTER_VERSIONS[release]
-    with under_load(tmp_path, release) as cluster:
+    with under_load(tmp_path) as cluster:
         with closing(cluster.database("node1")) as db:
             query = "SELECT each.name, info.name FROM sqlite_schema AS each, pragma_table_info(each.name) AS info"
             old_columns = set(db.execute(query))
-        with holding(held):
+        with holding():
             for name in (*cluster.voters, "worker"):
                 cluster.restart(name, ROOT)
-        assert cluster.versions() == (held, [VERSION] * 3)
+        assert cluster.versions() == (HELD, [VERSION] * 3)
 
         # Leave an open alert, outstanding work, an Unknown run and a stored refusal to the previous release.
         cluster.apply(REQUIRED)
@@ -104,8 +90,6 @@ def test_three_voters_return_to_the_previous_release_after_work_under_a_hold(tmp
         use_existing_features(cluster, "held")
         refused = ("trigger", "test/hello", "--key", fresh_key())
         assert cluster.cli(*refused).returncode == 1
-        if held <= BEFORE_MARKS:
-            assert f"{VARIABLE}={held} on node1, node2, node3" in refusal_of_a_mark(cluster)
         wait_for("an Unknown attempt", lambda: cluster.json("unknown"))
         wait_for("the page", lambda: "test/owed" in " ".join(cluster.lines("pages")), 3 * HANG_S)
         before = history(cluster)
@@ -114,7 +98,7 @@ def test_three_voters_return_to_the_previous_release_after_work_under_a_hold(tmp
         cluster.run("backup", "--into", str(tmp_path / "backups"))
         assert filled_columns(cluster.dir / "data" / "node1" / "checkpoint.db") <= old_columns
 
-        with holding(held):
+        with holding():
             cluster.restart("worker", cluster.old)
             cluster.restart("node3", cluster.old, from_snapshot=True)  # sent by a holding leader
             cluster.restart("node2", cluster.old)
@@ -151,7 +135,7 @@ def hand_over_until(cluster, is_wanted):
             return True
         cluster.kill(owner)
         cluster.wait_for_owner()
-        with holding(BEFORE_MARKS if owner == "node1" else ""):
+        with holding(HELD if owner == "node1" else ""):
             cluster.start(owner)
         wait_for("its return", lambda: cluster.is_ready(owner))
         return False
@@ -160,14 +144,12 @@ def hand_over_until(cluster, is_wanted):
 
 
 def test_one_voter_holds_a_new_cluster_until_it_is_released(cluster):
-    with holding(BEFORE_MARKS):
+    with holding():
         cluster.start("node1")
     cluster.start("node2", "node3", "worker")
     for is_wanted in ("node1".__eq__, "node1".__ne__):
         hand_over_until(cluster, is_wanted)
-        assert settled_status(cluster)["cluster_version"] == BEFORE_MARKS
-        for options in ((), ("--dry-run",)):
-            assert f"held by {VARIABLE}={BEFORE_MARKS} on node1." in refusal_of_a_mark(cluster, *options)
+        assert settled_status(cluster)["cluster_version"] == HELD
 
     def conditions():
         return [(each["name"], each["severity"]) for each in settled_status(cluster)["conditions"]]
@@ -176,19 +158,17 @@ def test_one_voter_holds_a_new_cluster_until_it_is_released(cluster):
     run(cluster, "doctor", "--config", str(cluster.dir / "operator.toml"), "--strict")
 
     cluster.kill("node1")
-    assert "on node1." in refusal_of_a_mark(cluster)
+    assert f"held at {HELD} by {VARIABLE}={HELD} on node1" in " ".join(cluster.cli("status").stdout.split())
     with holding(""):
         cluster.start("node1")
     wait_for("the new version", lambda: settled_status(cluster)["cluster_version"] == VERSION)
     assert VARIABLE not in run(cluster, "status")
 
     cluster.kill("node1")
-    with holding(BEFORE_MARKS):
+    with holding():
         cluster.start("node1")
     wait_for("the late hold", lambda: "cannot lower it" in " ".join(cluster.cli("status").stdout.split()))
     assert settled_status(cluster)["cluster_version"] == VERSION
-    mark = json.loads(run(cluster, *BACKFILL, "--dry-run", "--json"))["mark"]
-    run(cluster, *BACKFILL, "--as-of", mark)
 
 
 def test_a_hold_outlasts_init_grow_restore_and_join_from_a_shell_without_it(new_host, tmp_path):  # noqa: F811
@@ -227,76 +207,11 @@ def test_a_hold_outlasts_init_grow_restore_and_join_from_a_shell_without_it(new_
     assert [(each["run_id"], each["state"]) for each in first.runs()] == runs
 
 
-PAYMENTS = """
-import os
-import signal
-
-import fencepost
-
-
-def pay(run):
-    with open("payments.log", "a") as file:
-        print(run.job_id, file=file)
-    raise ConnectionError("the bank's reply was lost")
-
-
-@fencepost.task("bank.raises", idempotent=False)
-def raises(run):
-    pay(run)
-
-
-@fencepost.task("bank.unlisted", idempotent=False, retry_on=KeyError, retry={"attempts": 3})
-def unlisted(run):
-    pay(run)
-
-
-@fencepost.task("bank.killed", idempotent=False, isolation="process")
-def killed(run):
-    try:
-        pay(run)
-    finally:
-        os.kill(os.getpid(), signal.SIGKILL)
-"""
-
-
-@pytest.mark.parametrize("cluster", [1], indirect=True)
-def test_a_task_that_is_not_idempotent_pays_once_at_version_7(cluster, tmp_path):
-    """Calls by name carry no setting, like the schedules and jobs from before the upgrade."""
-    (tmp_path / "bank.py").write_text(PAYMENTS)
-    with holding(7):
-        cluster.start("node1")
-    cluster.start("worker", options=["--tasks", "bank"])
-    cluster.wait_for_owner()
-    names = ["killed", "raises", "unlisted"]
-    with Client.from_config(cluster.dir / "operator.toml") as client:
-        with pytest.raises(ClientError, match=f"{VARIABLE}=7"):
-            client.submit("bank.raises", namespace="test", id="declared", idempotent=False)
-        for name in names:
-            client.submit(f"bank.{name}", namespace="test", id=name, retry={"attempts": 3, "backoff": "1ms"})
-
-    def payments():
-        wait_for("the jobs to fail", lambda: [each["state"] for each in cluster.runs()] == ["Failed"] * len(names))
-        return sorted(cluster.log("payments").read_text().split())
-
-    assert payments() == names
-    # A bulk rerun passes over them under the hold, after a rollback and after the release of the hold.
-    for program, hold in ((ROOT, 7), (release_build("0.7.0"), ""), (ROOT, "")):
-        cluster.kill("node1")
-        with holding(hold):
-            cluster.start("node1", program=program)
-        cluster.wait_for_owner()
-        done = cluster.cli("rerun", "--namespace", "test", "--state", "Failed")
-        assert payments() == names
-        assert "to rerun such failures too, pass --permanent" in done.stdout + done.stderr
-
-
 def test_the_previous_release_knows_every_alert_that_a_held_cluster_can_store():
     """Its owner looks up the name of each open alert."""
     known = run_python(release_build(), "-c", "from fencepost.conditions import TYPES; print(*TYPES)").stdout.split()
     paged = {name for name, each in TYPES.items() if each.notify_after_s is not None}
-    assert paged - set(known) <= {"late", "retries_failing"}, (
-        "gate a new page on the cluster version, as `late` is, and list it here"
-    )
+    assert paged - set(known) == set(), "gate a new page on the cluster version, and list it here"
 
 
 @pytest.mark.parametrize("cluster", [1], indirect=True)

@@ -58,6 +58,7 @@ class FakeLink:
         self._disk_id = identity(voters=9).members.get(peer, "") if disk_id is None else disk_id
         self.frames: list[Frame] = []
         self.closed: list[str] = []
+        self.life = "first process"
 
     @property
     def peer(self) -> str:

@@ -20,6 +20,7 @@ class AppendMachine:
     """
 
     version = 1
+    lowest_version = 1
 
     def __init__(self) -> None:
         self.committed_position: int | None = None

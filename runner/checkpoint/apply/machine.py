@@ -125,6 +125,7 @@ class Checkpoint:
     """
 
     version = ops.VERSION
+    lowest_version = ops.LOWEST_RUNNING_VERSION
     on_credentials: Callable[[], None] = staticmethod(lambda: None)
 
     def __init__(self, cluster_id: str, generation: int = 1, *, use_short_path: bool = True) -> None:

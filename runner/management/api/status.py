@@ -260,6 +260,7 @@ def _voter_forms(status: Status, clock_offsets: Mapping[str, float]) -> list[Vot
             version=each.version or None,
             held_version=each.held_version,
             slow_sync_ms=each.slow_sync_ms,
+            outdated=each.is_outdated,
             clock_ahead_s=clock_offsets.get(each.name),
             tzdata=each.tzdata or None,
             behind=each.behind,

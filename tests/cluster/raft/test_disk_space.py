@@ -30,24 +30,18 @@ def commit(world, *kinds):
     world.run(0.5)
 
 
-def test_the_file_shrinks_only_once_the_upgrade_is_complete(tmp_path):
+@pytest.mark.parametrize(("lowest_version", "shrinks"), [(2, False), (1, True)])
+def test_the_file_shrinks_from_the_lowest_cluster_version_on(tmp_path, lowest_version, shrinks):
+    """Below it, an old release may come back. A hold can keep a cluster at it for weeks."""
     world = start(tmp_path, version=2)
     commit(world, "fill", "fill", "fill")
     commit(world, "empty")
+    followers = [each for each in world.live.values() if each is not world.leader()]
+    voter = max(followers, key=lambda each: each.checkpoint.path.stat().st_size)  # its turn has not come yet
+    voter.machine.lowest_version = lowest_version
     world.run(7.0)
-    assert [world.live[name].checkpoint.path.stat().st_size > 300_000 for name in world.names] == [True, False, False]
-    assert world.violations == []
-
-
-def test_the_file_shrinks_below_the_latest_version_once_every_release_accepts_that(tmp_path):
-    """A hold can keep a cluster there for weeks."""
-    world = start(tmp_path, version=5, others=4)
-    commit(world, "fill", "fill", "fill")
-    commit(world, "empty")
-    world.run(7.0)
-    checkpoint = world.live["node1"].checkpoint
-    assert checkpoint.cluster_version == 4
-    assert checkpoint.path.stat().st_size < 300_000
+    assert voter.checkpoint.cluster_version == 1
+    assert (voter.checkpoint.path.stat().st_size < 300_000) == shrinks
 
 
 @pytest.mark.parametrize("harm", ["too little free disk space", "the client stopped reading"])

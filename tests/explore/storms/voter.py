@@ -43,6 +43,7 @@ class Cells:
     """A replicated map of cells, with the semantics of the checker's model."""
 
     version = 1
+    lowest_version = 1
 
     def create(self, db: sqlite3.Connection) -> None:
         db.execute("CREATE TABLE cell (key TEXT PRIMARY KEY, value INTEGER NOT NULL) WITHOUT ROWID")

@@ -271,7 +271,6 @@ def test_replicated_credentials_can_neither_invite_nor_join_a_voter(inviter, hos
         ("node1", None, {}, "node1 is running"),
         ("node2", None, {}, "node2 is running"),
         ("node3", None, {"leader": None}, "needs a majority without node3"),
-        ("node3", "10.0.0.9", {"cluster_version": 2}, "cannot learn a new address"),
         ("node3", "::", {}, "400: host must be"),
         ("node3", 'a"b', {}, "400: host must be"),
     ],
