@@ -18,7 +18,7 @@ from fencepost.worker.engine.outcome_table import Ending
 from fencepost.worker.protocol.kinds import TARGET_KINDS
 from fencepost.worker.timing import Timing as WorkerTiming
 from tests.project import diagrams, http_reference, python_reference, trusted_files
-from tests.project.docstring_tables import features_by_version, timing_rows
+from tests.project.docstring_tables import timing_rows
 from tests.project.introductions import INTRODUCTIONS
 
 DOCS = Path(__file__).parents[2] / "docs"
@@ -63,10 +63,6 @@ def generated_pages() -> dict[Path, str]:
     timing = ("Key", "Default", "Description")
     pages = {
         "internals/state-machines.md": ("## Attempts", attempts(), "## Runs", runs()),
-        "reference/cluster-versions.md": (
-            f"## Cluster version {version}\n\n" + "\n".join(f"- {each}" for each in features)
-            for version, features in features_by_version().items()
-        ),
         "reference/conditions.md": (conditions(),),
         "reference/http-routes.md": (http_reference.render(),),
         "reference/permissions.md": (access(),),

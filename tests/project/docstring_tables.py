@@ -1,12 +1,8 @@
 """Tables for the manual that are read from the source's docstrings."""
 
-import ast
 import dataclasses
 import inspect
 import re
-from itertools import pairwise
-
-from fencepost.runner.checkpoint.ops.features import Feature
 
 
 def timing_rows(*records):
@@ -20,15 +16,3 @@ def timing_rows(*records):
             default = "none" if defaults[key] is None else f"{defaults[key]:g}"
             rows.append((f"`{key}`", default, text[0].upper() + " ".join(text.split())[1:]))
     return rows
-
-
-def features_by_version():
-    """Return the descriptions of each cluster version's features, newest version first."""
-    (definition,) = ast.parse(inspect.getsource(Feature)).body
-    described = {
-        member.targets[0].id: " ".join(docstring.value.value.split())
-        for member, docstring in pairwise(definition.body)
-        if isinstance(member, ast.Assign)
-    }
-    versions = sorted({each.since for each in Feature}, reverse=True)
-    return {version: [described[each.name] for each in Feature if each.since == version] for version in versions}

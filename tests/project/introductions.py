@@ -7,10 +7,6 @@ INTRODUCTIONS = {
 [Run states](../reference/run-states.md) defines the states, and the [runner \
 design](../../runner/DESIGN.md#state-machines) the commands. *Unless* lists the reasons for a rejection, in the \
 order of evaluation.""",
-    "reference/cluster-versions.md": """\
-# Features by cluster version
-
-Each takes effect once the [cluster version](../operate/upgrade.md#cluster-version) has risen to its own. A [hold](../operate/upgrade.md#rules-of-a-hold) keeps those of later versions off.""",
     "reference/conditions.md": """\
 # Conditions
 
