@@ -142,7 +142,7 @@ class Ownership:
 
         Raises:
             Overtaken: the checkpoint changed between the read and the commit.
-            NotApplied: the node rejected the proposal.
+            NotApplied: the node rejected the proposal, or the cluster version is too low.
             OutcomeUnknown: the epoch may have advanced, so a retry must start from the barrier.
         """
         await self._node.barrier()
@@ -150,6 +150,9 @@ class Ownership:
             lambda db: (queries.head(db), time_jumps.latest_landing_ms(db, MAX_TRUSTED_OUTAGE_MS))
         )
         version = self._node.cluster_version
+        # The barrier raises the version this far. Below it, the owner's plans would not match the state machine's rules.
+        if version < ops.LOWEST_RUNNING_VERSION:
+            raise NotApplied(NotAppliedReason.NOT_YET, f"the cluster version is only {version}")
         command = ops.Command(
             version=version,
             expect_epoch=head.epoch,

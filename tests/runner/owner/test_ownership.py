@@ -28,6 +28,21 @@ def test_nothing_is_acquired_or_served_without_leadership() -> None:
     simulate(scenario)
 
 
+def test_nothing_is_acquired_below_the_lowest_running_version() -> None:
+    async def scenario() -> None:
+        one = voter(log := FakeLog())
+        one.node.cluster_version = ops.LOWEST_RUNNING_VERSION - 1
+        owning = asyncio.create_task(one.runner.run())
+        one.node.elect()
+        await asyncio.sleep(1)
+        assert acquisitions(log) == []
+        one.node.cluster_version = ops.LOWEST_RUNNING_VERSION
+        await one.wait_until_owner()
+        owning.cancel()
+
+    simulate(scenario)
+
+
 def test_a_takeover_fences_the_old_owner_by_epoch_and_drops_in_memory_state() -> None:
     async def scenario() -> None:
         one, two = voter(log := FakeLog()), voter(log, name="node2")
