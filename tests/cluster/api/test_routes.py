@@ -157,6 +157,7 @@ async def test_status_reports_this_voters_local_view(port: int) -> None:
                 "disk_bytes": None,
                 "held_version": None,
                 "slow_sync_ms": None,
+                "is_outdated": False,
             },
             {
                 "name": "node2",
@@ -172,6 +173,7 @@ async def test_status_reports_this_voters_local_view(port: int) -> None:
                 "disk_bytes": None,
                 "held_version": None,
                 "slow_sync_ms": None,
+                "is_outdated": False,
             },
         ],
         "trouble": None,
