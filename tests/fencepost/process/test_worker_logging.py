@@ -2,6 +2,7 @@
 
 import json
 import logging
+import re
 import subprocess
 import sys
 from contextvars import copy_context
@@ -77,6 +78,48 @@ def test_the_application_can_extend_the_default_processors(lines_of):
 
     (line,) = lines_of(application)
     assert json.loads(line)["card"] == "****"
+
+
+CUSTOMIZED_CONSOLE = """
+renderer = structlog.dev.ConsoleRenderer.get_active()
+renderer.exception_formatter = lambda out, exc_info: out.write(f"formatted {exc_info[1]!r}")
+try:
+    raise KeyError("card")
+except KeyError:
+    structlog.get_logger().exception("declined", order=7)
+"""
+BYTES_RENDERER = """
+structlog.configure(processors=[lambda _, __, event: event["event"].encode()])
+structlog.get_logger().info("charging")
+"""
+START_WORKER = """
+from fencepost.process.worker_logging import configure_worker_logging
+configure_worker_logging("worker1")
+structlog.contextvars.clear_contextvars()
+"""
+
+
+@pytest.mark.parametrize(
+    ("application", "expected"),
+    [(CUSTOMIZED_CONSOLE, "formatted KeyError('card')"), (BYTES_RENDERER, "b'charging'")],
+    ids=["get_active", "bytes"],
+)
+def test_a_documented_use_of_structlogs_defaults_prints_what_it_does_outside_a_worker(application, expected):
+    def output_of(code):
+        argv = [sys.executable, "-c", f"import structlog\n{code}"]
+        done = subprocess.run(argv, env=ENVIRON, capture_output=True, text=True, timeout=HANG_S, check=True)
+        return re.sub(r"\d", "0", done.stdout + done.stderr)  # the times differ
+
+    outside = output_of(application)
+    assert expected in outside
+    assert output_of(START_WORKER + application) == outside
+
+
+def test_the_applications_line_is_queued_in_one_piece(lines_of, monkeypatch):
+    pieces = []
+    monkeypatch.setattr("fencepost.process.system._writer.write", pieces.append)
+    lines_of(lambda: structlog.get_logger().info("loaded"))
+    assert [(json.loads(each)["event"], each[-1]) for each in pieces] == [("loaded", "\n")]
 
 
 def test_a_project_that_configured_structlog_before_the_worker_gets_its_events(lines_of):
