@@ -1600,7 +1600,7 @@ components:
           default: true
         types:
           description: the parameter's type, followed by those nested in it; empty if unknown or if `shapes` says
-            it all. They only decide between versions of a task.
+            it all. They reveal unknown fields, and decide between versions of a task.
           type: array
           items:
             type: array
@@ -2582,6 +2582,11 @@ components:
           - kept
           - refused
           default: kept
+        is_closed:
+          description: the worker refuses a call that sets such a key, as it does one with an unknown argument.
+            Workers before 0.12.0 never send this.
+          type: boolean
+          default: false
     WebhookTarget:
       description: An HTTP request to an endpoint.
       type: object

@@ -12,7 +12,8 @@ from fencepost.models.cluster import StrandedCause
 from fencepost.runner.ids import is_worker_listed
 from fencepost.runner.workers.contact import Contact
 from fencepost.worker.protocol import TaskTarget
-from fencepost.worker.protocol.argument_fit import Fit, fit_arguments, json_type
+from fencepost.worker.protocol.argument_fit import Fit, fit_arguments, has_closed_type, json_type
+from fencepost.worker.protocol.shared_defaults import unset_tree
 from fencepost.worker.protocol.task_form import UNSUPPORTED_TYPE, Parameter, TaskForm
 
 _MAX_LISTED: Final = 5
@@ -95,7 +96,7 @@ def first_argument_error(call: TaskTarget, task: TaskForm) -> str | None:
 
 
 def _argument_errors(call: TaskTarget, task: TaskForm) -> Iterator[str]:
-    """Yield a message for each unknown or invalid argument, then for each missing required one.
+    """Yield a message for each unknown or invalid argument, each missing required one, and each unknown field.
 
     Callers choose the arguments and workers the parameters. The messages reach operators' alerts, so they quote only
     words that cannot pose as a link or a command.
@@ -114,6 +115,15 @@ def _argument_errors(call: TaskTarget, task: TaskForm) -> Iterator[str]:
     for name, parameter in known.items():
         if parameter.required and name not in call.args:
             yield f"args.{_plain_words([name], _NAME)} is missing"
+    for path in fit_arguments(call.args, task, unset_tree(call)).unknown_paths if has_closed_type(task) else ():
+        yield _describe_unknown_field(path)
+
+
+def _describe_unknown_field(path: str) -> str:
+    """Name the argument and the field. The keys between them are data, and a dotted path could pose as a link."""
+    argument, *_, field = re.split(r"[.\[]", path)
+    named = f"the field {field!r}" if _NAME.fullmatch(field) else "a field"
+    return f"args.{_plain_words([argument], _NAME)} has {named}, which its type does not declare"
 
 
 def _plain_words(words: Iterable[object], pattern: re.Pattern[str]) -> str:

@@ -34,7 +34,7 @@ def charge(run, c: Charge, due: datetime | None = None):
 
 
 @pytest.fixture(scope="module")
-def client(tmp_path_factory):
+def cluster(tmp_path_factory):
     folder = tmp_path_factory.mktemp("shop")
     cluster = Cluster(folder, voters=1, workers=2).set_timing(poll_s=0.5, **STABLE_OWNER)
     try:
@@ -43,10 +43,15 @@ def client(tmp_path_factory):
             (folder / f"{module}.py").write_text(SHOP.format(field=field))
             cluster.start(worker, options=["--tasks", module])
         wait_for("both workers", lambda: len((cluster.json("status") or {}).get("workers") or ()) == 2)
-        with fencepost.Client.from_config(cluster.dir / "operator.toml") as made:
-            yield made
+        yield cluster
     finally:
         cluster.stop()
+
+
+@pytest.fixture(scope="module")
+def client(cluster):
+    with fencepost.Client.from_config(cluster.dir / "operator.toml") as made:
+        yield made
 
 
 def submit(client, job_id, amount, due=None, **fields):
@@ -66,9 +71,13 @@ def test_each_form_runs_on_its_own_version_at_the_first_attempt(client):
         assert f"returned {(job.id, '10.50', fields.get('currency'))}" in only_attempt(client, job).evidence
 
 
-def test_a_field_that_no_version_takes_is_in_the_evidence(client):
-    attempt = only_attempt(client, submit(client, "noted", "1", currency="USD", note="gift"))
-    assert "'USD'); dropped undeclared fields: c.note" in attempt.evidence
+def test_a_job_waits_while_only_workers_without_its_field_take_work(cluster, client):
+    assert cluster.cli("drain", "worker2").returncode == 0
+    job = submit(client, "rolled back", "9", currency="USD")
+    assert only_attempt(client, submit(client, "later", "1")).state == "Succeeded"
+    assert job.status().state == "Pending"
+    assert cluster.cli("undrain", "worker2").returncode == 0
+    assert f"returned {(job.id, '9', 'USD')}" in only_attempt(client, job).evidence
 
 
 def test_only_an_unequal_resubmission_conflicts(client):

@@ -15,15 +15,20 @@ from fencepost.worker.protocol.task_form import MAX_PARAMETERS, NestedField, Par
 
 Schema = Mapping[str, Any]
 
+READS_ONLY: Final = "x-reads-only"
+"""In pydantic's schema of an object, all the keys that it reads. It is absent if others are ignored on purpose."""
+READS_ANY: Final = "x-reads-any"
+"""In pydantic's schema of a value, this marks that the application's code gets the raw value, with all nested keys."""
+
 _SHAPES: Final = frozenset(get_args(Shape))
 
 
 def describe_parameter(name: str, schema: Schema, *, required: bool, coerces: bool) -> Parameter:
-    """Return a parameter's description. Nested types that exceed the protocol's limits are left out.
+    """Return a parameter's description, which may exceed the protocol's limits (see `within_limits`).
 
     If the worker `coerces` values, it lists no top-level types, for which the owner would reject acceptable arguments.
     """
-    table = _TypeTable(schema.get("$defs", {}))
+    table = _TypeTable(schema.get("$defs", {}), is_pydantic=coerces)
     parts = list(table.alternatives(schema))
     has_text_bytes = coerces and '"format": "binary"' in json.dumps(schema, default=str)  # pydantic's name for UTF-8
     plain = Parameter(name, required=required, text_bytes=has_text_bytes or msgspec.UNSET)
@@ -32,25 +37,31 @@ def describe_parameter(name: str, schema: Schema, *, required: bool, coerces: bo
         if plain.shapes is not None and not {"array", "object"}.intersection(plain.shapes):
             return plain
     table.index(schema)
-    nested = replace(plain, types=tuple(table.types), coerces=coerces)
+    return replace(plain, types=tuple(table.types), coerces=coerces)
+
+
+def within_limits(parameter: Parameter) -> Parameter:
+    """Return a parameter without its nested types if they exceed the protocol's limits."""
     try:
-        return msgspec.convert(msgspec.to_builtins(nested), Parameter)  # apply the owner's validation
+        return msgspec.convert(msgspec.to_builtins(parameter), Parameter)  # apply the owner's validation
     except msgspec.ValidationError:
-        return plain
+        return replace(parameter, types=(), coerces=False)
 
 
 class _TypeTable:
     """Builds `Parameter.types`, in which a repeated or recursive type appears once."""
 
-    def __init__(self, definitions: Schema) -> None:
+    def __init__(self, definitions: Schema, *, is_pydantic: bool) -> None:
+        self._is_pydantic = is_pydantic
         self.types: list[tuple[ValueType, ...]] = []
         self._definitions = definitions
         self._indexes: dict[str, int] = {}
 
-    def index(self, schema: object) -> int | None:
+    def index(self, schema: object, parent: Schema | None = None) -> int | None:
         """Add a type and those nested in it; return its index, or None if it accepts anything."""
         if not schema or not isinstance(schema, Mapping):
             return None
+        schema = _inside(parent or {}, schema)
         key = json.dumps({k: v for k, v in schema.items() if k not in {"title", "description", "default"}}, default=str)
         if key not in self._indexes:
             self._indexes[key] = len(self.types)
@@ -62,19 +73,19 @@ class _TypeTable:
         """Yield the members of a union, or the schema itself, with references resolved."""
         if (reference := schema.get("$ref")) is not None:
             if reference not in seen:
-                yield from self.alternatives(
-                    self._definitions.get(reference.rpartition("/")[2], {}), seen | {reference}
-                )
+                definition = self._definitions.get(reference.rpartition("/")[2], {})
+                yield from self.alternatives(_inside(schema, definition), seen | {reference})
         elif members := schema.get("anyOf") or schema.get("oneOf"):
             for each in members:
-                yield from self.alternatives(each, seen)
+                yield from self.alternatives(_inside(schema, each), seen)
         else:
             yield {**schema, "enum": [schema["const"]]} if "const" in schema else schema
 
     def _describe(self, schema: Schema) -> ValueType:
         required = schema.get("required", ())
-        properties = schema.get("properties", {}).items()
-        fields = (NestedField(k, self.index(v), k in required, _default_of(v)) for k, v in properties)
+        listed = schema.get("properties", {})
+        properties = listed | {key: None for key in schema.get(READS_ONLY, ()) if key not in listed}
+        fields = (NestedField(k, self.index(v, schema), k in required, _default_of(v)) for k, v in properties.items())
         others = schema.get("items", schema.get("additionalProperties"))
         if others is None and len(patterns := schema.get("patternProperties", {})) == 1:
             (others,) = patterns.values()
@@ -83,10 +94,18 @@ class _TypeTable:
             undeclared = "refused"
         elif others is None and ("properties" in schema or "prefixItems" in schema):
             undeclared = "dropped"
-        positions = tuple(map(self.index, schema.get("prefixItems", ())))
-        return ValueType(
-            _shapes([schema]), _choices([schema]), tuple(fields), positions, self.index(others), undeclared
-        )
+        positions = tuple(self.index(each, schema) for each in schema.get("prefixItems", ()))
+        if self._is_pydantic:
+            is_closed = READS_ONLY in schema and READS_ANY not in schema
+        else:  # a tuple of another length is an invalid value, and has no unknown field
+            is_closed = undeclared == "dropped" or (undeclared == "refused" and "properties" in schema)
+        shapes, choices = _shapes([schema]), _choices([schema])
+        return ValueType(shapes, choices, tuple(fields), positions, self.index(others, schema), undeclared, is_closed)
+
+
+def _inside(parent: Schema, schema: Schema) -> Schema:
+    """Return a schema with the `READS_ANY` of the schema that contains it."""
+    return {**schema, READS_ANY: True} if READS_ANY in parent else schema
 
 
 def _default_of(schema: object) -> str | None:

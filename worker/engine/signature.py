@@ -11,8 +11,8 @@ from typing import Any, Final, NamedTuple, get_type_hints
 import msgspec
 
 from fencepost.worker.engine.decoders import Decoder, build_decoder, is_pydantic_field, reject_mixed_validators
-from fencepost.worker.engine.parameter_form import describe_parameter
-from fencepost.worker.engine.task_result import describe_exception
+from fencepost.worker.engine.parameter_form import describe_parameter, within_limits
+from fencepost.worker.engine.task_result import describe_exception, one_line
 from fencepost.worker.engine.unset_models import convert_with_unset
 from fencepost.worker.errors import Unfit
 from fencepost.worker.protocol.argument_fit import fit_arguments
@@ -44,7 +44,7 @@ class Signature:
         decoders: by parameter name.
         _defaults: the default factory of each parameter that is declared as `name = pydantic.Field(...)`. Python
             would pass the `Field` itself.
-        _full_form: `form` with its nested types, even if they exceed `MAX_NESTED_BYTES`.
+        _full_form: `form` with its nested types, even if they exceed `MAX_NESTED_BYTES` or the protocol's limits.
     """
 
     function: Function
@@ -77,13 +77,15 @@ class Signature:
             unset: the fields of pydantic models that the caller left at their defaults; see `unset_fields`.
 
         Raises:
-            BadArguments: an argument is missing, unknown or invalid.
+            BadArguments: an argument is missing, unknown or invalid, or has an unknown field.
         """
         for each in self.form.parameters:
             if each.required and each.name not in args:
                 raise BadArguments(f"missing argument `{each.name}`")
             if each.name in args and not each.is_settable:
                 raise BadArguments(f"argument `{each.name}`: {UNSUPPORTED_TYPE}")
+        if unknown := fit_arguments(args, self._full_form, unset).unknown_paths:
+            raise BadArguments(f"unknown field `{one_line(unknown[0][:_MAX_PATH_CHARS])}`")
         converted = {}
         unset = unset or {}
         defaulted = [name for name in self._defaults if name not in args]
@@ -154,7 +156,8 @@ def _build_signature(name: str, function: Function) -> Signature:
         raise Unfit(str(error)) from error
     namespace = getattr(undecorated, "__globals__", {})
     inspected = [_inspect_parameter(name, each, declared, namespace) for each in parameters.arguments]
-    form = _build_form(name, tuple(each.form for each in inspected))
+    described = tuple(each.form for each in inspected)
+    form = _build_form(name, tuple(map(within_limits, described)))
 
     is_async = inspect.iscoroutinefunction(function) or inspect.iscoroutinefunction(type(function).__call__)
     uses_async_to_sync = declared is not function
@@ -171,7 +174,7 @@ def _build_signature(name: str, function: Function) -> Signature:
         package=str(getattr(undecorated, "__module__", "")).partition(".")[0],
         decoders={each.form.name: each.decoder for each in inspected if each.decoder},
         _defaults={each.form.name: each.default_factory for each in inspected if each.default_factory},
-        _full_form=form,
+        _full_form=msgspec.structs.replace(form, parameters=described),
         _takes_run=parameters.takes_run,
     )
 

@@ -10,7 +10,7 @@ import msgspec
 
 from fencepost.worker.protocol.shared_defaults import COMPUTED
 from fencepost.worker.protocol.task_form import Parameter, ValueType
-from fencepost.worker.protocol.unset_fields import OMIT, Path, Tree, without_fields
+from fencepost.worker.protocol.unset_fields import OMIT, Path, Tree, is_unset, without_fields
 
 # ruff: noqa: ANN401 - pydantic is optional, so its types cannot be named
 
@@ -51,10 +51,6 @@ def convert_with_unset(convert: Callable[[object], object], value: object, unset
         for name in (model.__pydantic_extra__ or {}).keys() - names:
             del model.__pydantic_extra__[name]
     return converted
-
-
-def _is_unset(mark: object) -> bool:
-    return isinstance(mark, str) or (isinstance(mark, Mapping) and COMPUTED in mark)
 
 
 def _with_computed_as_leaves(unset: Any) -> Any:
@@ -132,7 +128,7 @@ def _by_position(value: Any, source: Any, unset: object) -> _SetFields:
     if _is_model(value):
         if not value.model_fields_set <= keys.keys():
             raise _Untraceable(value)
-        yield value, [name for name, key in keys.items() if not _is_unset(unset.get(key))]
+        yield value, [name for name, key in keys.items() if not is_unset(unset.get(key))]
     for name, key in keys.items():
         member, given = members[name], inputs[key]
         if type(member) is type(given) and isinstance(given, str | int | float) and member != given:

@@ -45,6 +45,8 @@ class ValueType(Struct, frozen=True, omit_defaults=True):
         positions: the types of a tuple's elements.
         items: the type of all other elements or values.
         undeclared: what happens to an object's other keys.
+        is_closed: the worker refuses a call that sets such a key, as it does one with an unknown argument. Workers before
+            0.12.0 never send this.
     """
 
     shapes: Shapes | None = None
@@ -53,6 +55,7 @@ class ValueType(Struct, frozen=True, omit_defaults=True):
     positions: Annotated[tuple[TypeIndex | None, ...], Meta(max_length=MAX_TYPES)] = ()
     items: TypeIndex | None = None
     undeclared: Literal["kept", "dropped", "refused"] = "kept"
+    is_closed: bool = False
 
 
 Alternatives = Annotated[tuple[ValueType, ...], Meta(max_length=MAX_PARAMETERS)]
@@ -66,7 +69,7 @@ class Parameter(Struct, frozen=True):
         choices: accepted values; None for any value of an accepted type.
         required: the parameter has no default.
         types: the parameter's type, followed by those nested in it; empty if unknown or if `shapes` says it all. They
-            only decide between versions of a task.
+            reveal unknown fields, and decide between versions of a task.
         coerces: the worker may also accept values of other JSON types than `types` lists.
         text_bytes: the worker reads bytes in this parameter from UTF-8 text, so it would not decode Base64.
     """

@@ -12,7 +12,7 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from fencepost.worker.protocol.frozen_target import target_digest
-from fencepost.worker.protocol.shared_defaults import expanded_bytes, unset_tree, without_defaults
+from fencepost.worker.protocol.shared_defaults import COMPUTED, expanded_bytes, unset_tree, without_defaults
 from fencepost.worker.protocol.targets import Target, TaskTarget
 
 OMIT: Final = "omit"
@@ -29,6 +29,11 @@ def leaves(unset: Tree, prefix: Path = ()) -> Iterator[tuple[Path, object]]:
     """Yield the path and leaf of each unset field."""
     for key, each in unset.items():
         yield from leaves(each, (*prefix, key)) if isinstance(each, Mapping) else [((*prefix, key), each)]
+
+
+def is_unset(mark: object) -> bool:
+    """Return whether a field's entry in a tree marks the field itself, and not only fields inside it."""
+    return isinstance(mark, str) or (isinstance(mark, Mapping) and COMPUTED in mark)
 
 
 def is_valid_leaf(leaf: object) -> bool:

@@ -58,6 +58,18 @@ def deploy(kind):
     return received
 
 
+def test_after_a_rollback_only_a_field_that_was_set_keeps_the_task_from_running(client):
+    deploy(Pay)
+    client.submit("pay", namespace="shop", id="unset", args={"p": Pay(amount=1)}, delay=1)
+    client.submit("pay", namespace="shop", id="set", args={"p": Pay(amount=2, currency="USD")}, delay=1)
+    received = deploy(pydantic.create_model("Pay", amount=int))
+    client.advance(60)
+    assert [each.amount for each in received] == [1]
+    received = deploy(Pay)
+    client.advance(60)
+    assert received == [Pay(amount=2, currency="USD")]
+
+
 def submit(client, p, **options):
     return client.submit("pay", args={"p": p}, **{**JOB, **options})
 

@@ -168,7 +168,7 @@ def test_each_parameter_warns_once_and_still_receives_text(caplog):
         ([1, PRICE], tuple[Any, Decimal]),
         ([1, PRICE], tuple[int, str]),
         ({"extra": {"a": PRICE}}, Note),
-        ({"price": PRICE, "quantity": 1, "dropped": PRICE}, "Order"),
+        ({"price": PRICE, "quantity": 1}, "Order"),
         ({"price": PRICE, "extra": PRICE}, "Line"),
         ({"netPrice": PRICE}, Payment),
         ({"price": PRICE}, Parsed),

@@ -16,7 +16,7 @@ from fencepost.runner.workers.assignment import can_run
 from fencepost.runner.workers.task_versions import TaskVersions
 from fencepost.runner.workers.worker_groups import ConnectedWorkers
 from fencepost.worker.engine import signature
-from fencepost.worker.engine.signature import signatures
+from fencepost.worker.engine.signature import BadArguments, signatures
 from fencepost.worker.protocol import TaskTarget
 from fencepost.worker.protocol.argument_fit import fit_arguments
 from fencepost.worker.protocol.frozen_target import target_bytes
@@ -53,6 +53,14 @@ class NewModel(OldModel):
 
 
 class OpenModel(OldModel, extra="allow"):
+    pass
+
+
+class OldLenient(OldModel, extra="ignore"):
+    pass
+
+
+class NewLenient(NewModel, extra="ignore"):
     pass
 
 
@@ -109,8 +117,9 @@ def test_a_worker_that_connects_after_the_groups_were_listed_is_considered():
         (list[int], list[str], ["1"], "b"),
         (dict[str, list[Old | None]], dict[str, list[New | None]], {"k": [None, NEW]}, "b"),
         (tuple[int, Old], tuple[int, New], [1, NEW], "b"),
-        (Old, New, NEW | {"note": ""}, "b"),
-        (Old, New, OLD | {"note": ""}, "a"),
+        (Old, New, NEW | {"note": ""}, ""),
+        (OldLenient, NewLenient, NEW | {"note": ""}, "b"),
+        (OldLenient, NewLenient, OLD | {"note": ""}, "a"),
         (Old, New, {"cents": "five"}, "ab"),
     ],
 )
@@ -118,14 +127,15 @@ def test_the_version_that_loses_least_is_chosen(a, b, value, expected):
     assert chosen(value, workers_of(a, b)) == expected
 
 
-def test_a_job_does_not_wait_for_a_worker_that_takes_no_work():
-    assert chosen(NEW, workers_of(Old, New), excluded={"b"}) == "a"
-    assert chosen(NEW, workers_of(Old, New, leaves=True)) == "a"
-    assert chosen(NEW, workers_of(Old, New, pools=frozenset({"other"}))) == "a"
+@pytest.mark.parametrize(("old", "expected"), [(Old, ""), (OldModel, ""), (OldLenient, "a")])
+def test_without_a_worker_that_has_a_field_a_job_waits_unless_the_model_ignores_it(old, expected):
+    assert chosen(NEW, workers_of(old, New), excluded={"b"}) == expected
+    assert chosen(NEW, workers_of(old, New, leaves=True)) == expected
+    assert chosen(NEW, workers_of(old, New, pools=frozenset({"other"}))) == expected
 
 
 def test_a_new_owner_drops_no_field_before_it_has_met_the_workers():
-    only_old = workers_of(Old, Old)
+    only_old = workers_of(OldLenient, OldLenient)
     assert chosen(NEW, only_old, awaits_workers=True) == ""
     assert chosen(OLD, only_old, awaits_workers=True) == chosen(NEW, only_old) == "ab"
 
@@ -158,11 +168,13 @@ def test_types_that_would_overfill_a_poll_are_only_used_by_the_worker(monkeypatc
     monkeypatch.setattr(signature, "MAX_NESTED_BYTES", 10)
     task = signatures({"charge": charge})["charge"]
     assert task.form.parameters[0].types == ()
-    assert task.describe_dropped({"c": NEW}) == "dropped undeclared fields: c.currency"
+    with pytest.raises(BadArguments, match=r"unknown field `c\.currency`"):
+        task.convert_arguments({"c": NEW})
     assert "too large to advertise" in caplog.text
 
 
-def test_jobs_and_schedules_wait_for_a_busy_worker_of_their_version():
+@pytest.mark.parametrize(("old", "new"), [(Old, New), (OldLenient, NewLenient)])
+def test_jobs_and_schedules_wait_for_a_busy_worker_of_their_version(old, new):
     seen = {"old": [], "new": []}
 
     async def work(name, worker):
@@ -178,7 +190,7 @@ def test_jobs_and_schedules_wait_for_a_busy_worker_of_their_version():
         async with running(one):
             workers = {
                 name: FakeWorker(one, name, f"i-{name}", f"l-{name}", slots=slots, tasks=[form(kind)])
-                for name, slots, kind in (("old", 8, Old), ("new", 1, New))
+                for name, slots, kind in (("old", 8, old), ("new", 1, new))
             }
             for each in workers.values():
                 await each.poll()

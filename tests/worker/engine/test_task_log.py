@@ -25,16 +25,17 @@ from tests.support.tasks import outcome_of, submit, until
 JOB_ID = "Order 42/%s"
 MODULE = """
 import asyncio, contextlib, logging, os, signal, time
-from dataclasses import dataclass
 from pathlib import Path
-import fencepost
+import fencepost, pydantic
 
 logging.basicConfig()
 if "TASK_LOG" in os.environ:
     logging.getLogger("fencepost.tasks").addHandler(logging.FileHandler(os.environ["TASK_LOG"]))
 
-@dataclass
-class Charge:
+class Charge(pydantic.BaseModel, extra="ignore"):
+    cents: int
+
+class Refund(pydantic.BaseModel):
     cents: int
 
 class Declined(fencepost.PermanentError):
@@ -50,7 +51,7 @@ async def decline():
     raise Declined("card declined")
 
 @fencepost.task("work", isolation="process")
-async def work(run, how: str, c: Charge | None = None):
+async def work(run, how: str, c: Charge | None = None, r: Refund | None = None):
     if how == "raise":
         raise ValueError("declined")
     if how == "decline":
@@ -268,6 +269,13 @@ async def test_a_cancellation_is_not_a_failure(engines, mode, caplog, tmp_path):
     work.stop()
     assert not (await outcome).succeeded
     assert not [each for each in caplog.records if each.name == "fencepost.tasks"]
+
+
+@both
+async def test_a_task_is_not_called_without_a_field_that_its_type_lacks(engines, mode, caplog):
+    with pytest.raises(Refused, match=r"unknown field `r\.currency`"):
+        await start(engines[mode], how="return", r={"cents": 5, "currency": "USD"})
+    assert "failed (refused)" in only_record(caplog, logging.ERROR).getMessage()
 
 
 @both
