@@ -297,7 +297,6 @@ MissedReason: TypeAlias = Literal[
     "dst_gap",
     "excluded",
     "shadow",
-    # These need `Feature.SHIFT`.
     "no_business_day",
     "shift_removed",
     "retimed",

@@ -122,8 +122,8 @@ class Run:
         """
         if self.utc_offset is None:
             raise RuntimeError(
-                f"run {self.id} has no local time: the cluster version is below 10, or the time zone that its schedule"
-                " had then is unknown; upgrade all voters and rerun it, or convert run.instant where run.utc_offset is None"
+                f"run {self.id} has no local time: the time zone that its schedule had then is unknown;"
+                " convert run.instant where run.utc_offset is None"
             )
         return self.instant.astimezone(timezone(self.utc_offset))
 

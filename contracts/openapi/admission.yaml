@@ -747,12 +747,10 @@ components:
           default: false
         process_exited:
           description: the main process of this task or command has exited, or the worker process that never consumed
-            the permit has. Subprocesses and remote work may still be running, so this is no proof of a stop. It
-            is ignored before cluster version 8, and before version 9 for a launched command or a Cancelling attempt.
+            the permit has. Subprocesses and remote work may still be running, so this is no proof of a stop.
           type: boolean
         never_launched:
-          description: the ledger shows that the work never started. It selects advice, and changes no state. It
-            is ignored before cluster version 10.
+          description: the ledger shows that the work never started. It selects advice, and changes no state.
           type: boolean
     Claim:
       description: An open claim, sent by the owner to the assigned worker.
@@ -957,7 +955,7 @@ components:
           maxLength: 64
         in_flight:
           description: a task gave up without a result, but work that it had started may have completed. `result`
-            is then `succeeded`, so that every release guards its rerun. Before cluster version 4 this is ignored.
+            is then `succeeded`, so that every release guards its rerun.
           type: boolean
     Endpoint:
       description: The destination of a webhook or remote job, as configured at the time of this attempt.
@@ -1123,31 +1121,30 @@ components:
           - type: 'null'
           default: null
         permanent:
-          description: the failure must not be retried. Before cluster version 3 this is ignored.
+          description: the failure must not be retried.
           type: boolean
         retry_in_ms:
-          description: the delay that a task chose instead of the backoff. Before cluster version 4 this is ignored.
+          description: the delay that a task chose instead of the backoff.
           type: integer
           minimum: 0
           maximum: 604800000
         retry_excluded:
           description: it is `permanent` only because `retry_on` does not list it, or because the task declares
-            `idempotent=False` and did not ask for a retry. Before cluster version 5 this is ignored.
+            `idempotent=False` and did not ask for a retry.
           type: boolean
         failure_kind:
           description: '`retry_requested` if a task raised `RetryLater`, the exception of `raise_if_cancelled` or,
             without a stop request, one that `retry_on` lists. `cut_off` if the work failed otherwise after a timeout,
-            shutdown or eviction, or a signal killed it. Absent for other failures and for webhooks. Before cluster
-            version 8 this is ignored.'
+            shutdown or eviction, or a signal killed it. Absent for other failures and for webhooks.'
           type: string
           maxLength: 64
         forbids_repeat:
           description: the task declares `idempotent=False` and did not ask for a retry. This overrides `retry_excluded`
-            unless the permit recorded that declaration, as it does from cluster version 8.
+            unless the permit recorded that declaration.
           type: boolean
         retry_request:
           description: 'how a task asked for a retry: `after_stop` after a stop request, or else `explicit` with
-            only `RetryLater`, or `listed` through `retry_on`. Before cluster version 9 this is ignored.'
+            only `RetryLater`, or `listed` through `retry_on`.'
           type: string
           maxLength: 64
         stop_cause:
@@ -1157,7 +1154,6 @@ components:
           maxLength: 64
         killed_processes:
           description: how many background processes were still running when a command exited, and were killed.
-            Before cluster version 10 this is ignored.
           type: integer
           minimum: 0
           maximum: 9007199254740991
@@ -1632,8 +1628,7 @@ components:
           description: the binding is from an offer, so the attempt may not exist, or may be another worker's.
           type: boolean
         idempotent:
-          description: what the task declares in this worker's code, if anything. Before cluster version 8 this
-            is ignored.
+          description: what the task declares in this worker's code, if anything.
           type: boolean
     Permits:
       description: Body of POST /v1/permits; `cluster_id` and `generation` as in a poll.

@@ -4951,7 +4951,7 @@ components:
           description: as in a rerun.
           type: boolean
         mark:
-          description: the state for which it is offered, from cluster version 9; send it as the request's `mark`.
+          description: the state for which it is offered; send it as the request's `mark`.
           type: string
         command:
           description: the command line, with the mark, so that it does nothing once the work has changed.
@@ -5693,7 +5693,7 @@ components:
           description: how many of them need `force`, because they may already have run.
           type: integer
         mark:
-          description: for a backfill that relies on this response; present from cluster version 9.
+          description: for a backfill that relies on this response.
           type: string
         reasons:
           description: those of the caution among `warnings`, as codes and facts; omitted if there are none.
@@ -7955,7 +7955,7 @@ components:
             report.
           type: integer
         mark:
-          description: for a rerun that relies on this page and later ones; present from cluster version 9.
+          description: for a rerun that relies on this page and later ones.
           type: string
     MissedForm:
       description: 'Missed occurrences that a redelivery sends: first, last and count.'
@@ -9613,8 +9613,7 @@ components:
           type: boolean
           default: false
         unless_resolved:
-          description: keep any existing resolution instead of replacing it. It needs cluster version 10, and does
-            not affect `undo`.
+          description: keep any existing resolution instead of replacing it. It does not affect `undo`.
           type: boolean
           default: false
     Resolved:
@@ -9681,7 +9680,7 @@ components:
           items:
             $ref: '#/components/schemas/UndecidedRun'
         mark:
-          description: for the rerun of one of those; null before cluster version 9.
+          description: for the rerun of one of those.
           type:
           - string
           - 'null'
@@ -9714,7 +9713,7 @@ components:
           description: what a person must read before `command`. It includes the backup's age.
           type: string
         command:
-          description: the rerun, with its mark from cluster version 9; null if it would select nothing.
+          description: the rerun, with its mark; null if it would select nothing.
           type:
           - string
           - 'null'
@@ -11033,8 +11032,7 @@ components:
           description: present if it ended without success, and running it again may repeat an effect.
           type: string
         mark:
-          description: for a rerun or redelivery that relies on this response; present if it has finished, from
-            cluster version 9.
+          description: for a rerun or redelivery that relies on this response; present if it has finished.
           type: string
         reasons:
           description: those of `caution`, as codes and facts; omitted if there are none.
@@ -11407,12 +11405,12 @@ components:
           items:
             $ref: '#/components/schemas/UnsuccessfulJobsForm'
         retrying:
-          description: work that is being retried after an error, from cluster version 9; many schedules are truncated.
+          description: work that is being retried after an error; many schedules are truncated.
           type: array
           items:
             $ref: '#/components/schemas/RetryingForm'
         killed_processes:
-          description: required commands whose background processes were killed, from cluster version 10.
+          description: required commands whose background processes were killed.
           type: array
           items:
             $ref: '#/components/schemas/KilledProcessesForm'

@@ -11,7 +11,6 @@ from fencepost.cli.output import Bad, ByDestination, Good, Page, Part, ShellComm
 from fencepost.client.formatting import format_slots, format_worker_scope
 from fencepost.conditions import find_conditions, health, summarize
 from fencepost.conditions.restored import fold_restored
-from fencepost.conditions.retrying import describe_unreported_retries
 from fencepost.manual import cite
 from fencepost.manual.kubernetes import BACKUP_GUIDE
 from fencepost.models.cluster import StatusForm, VoterForm
@@ -76,8 +75,6 @@ def headline(view: StatusForm) -> list[Part]:
         verdict = Warn("Some required work succeeded, but may be incomplete.")
     elif view.retrying:
         verdict = Warn("Some work is being retried after an error.")
-    elif unreported := describe_unreported_retries(view):
-        verdict = Warn(f"No known problem. {unreported} See `fencepost runs --state Pending`.")
     return [summary, listed] if problems else [summary, verdict, listed]
 
 

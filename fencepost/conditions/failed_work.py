@@ -17,7 +17,7 @@ from fencepost.models.cluster import StatusForm, TroubledForm
 from fencepost.models.common import ActionForm, BulkAction
 from fencepost.models.conditions import ConditionKey, PausedForm, UnsuccessfulJobsForm
 from fencepost.models.interruptions import describe_interruption
-from fencepost.models.marks import MARKS_SINCE, Mark
+from fencepost.models.marks import Mark
 from fencepost.models.resolve_commands import format_resolve
 from fencepost.models.wording import abbreviate, plural
 
@@ -256,8 +256,7 @@ def _recovery_step(jobs: list[UnsuccessfulJobsForm], status: StatusForm) -> Mess
         caution = f"{examined} is not idempotent and may have had effects; a bulk rerun passes over such jobs."
         preview = Link(f"run `{bulk.preview_command}`", "preview their rerun", page)
         return Message(f"{caution} For the errors and cautions, ", preview, ".")
-    if status.cluster_version >= MARKS_SINCE:
-        bulk = bulk.offered(Mark(status.generation, status.revision))
+    bulk = bulk.offered(Mark(status.generation, status.revision))
     rerun = Link(f"run `{bulk.command}`", "rerun these jobs", page)
     return Message("Some may have had effects; the rerun's preview counts them. Once the cause is fixed, ", rerun, ".")
 

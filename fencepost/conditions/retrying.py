@@ -9,8 +9,6 @@ from fencepost.models.cluster import StatusForm
 from fencepost.models.conditions import ConditionKey, RetryingForm
 
 WORK_RETRYING: Final = "work_retrying"
-_REPORTED_SINCE: Final = 9
-"""The cluster version from which runs store the times of their errors."""
 _FIX: Final = "Fix the cause. Retries continue while the jobs have attempts left."
 
 catalog: Final = Catalog()
@@ -64,14 +62,6 @@ def _work_retrying(status: StatusForm) -> Iterator[Finding]:
                 run_id=each.run_id,
                 at=each.ended_at,
             )
-
-
-def describe_unreported_retries(status: StatusForm) -> str | None:
-    """Return a sentence if work may be retrying although the status lists none, as under a hold."""
-    has_open_runs = any(status.runs.get(state) for state in ("Pending", "Active"))
-    if status.cluster_version >= _REPORTED_SINCE or not has_open_runs:
-        return None
-    return f"Retries after errors are not reported before cluster version {_REPORTED_SINCE}."
 
 
 def _count_work(work: RetryingForm) -> str:

@@ -87,7 +87,7 @@ class MatchesForm(Struct, frozen=True):
         unselected: the Quiesced runs that a rerun without `state` leaves, although they satisfy its filters; for
             `retry_now`, every run with a refusal. Do not send them.
         retry_after_s: a match was restored from a backup, and its rerun is refused for this long, while workers report.
-        mark: for a rerun that relies on this page and later ones; present from cluster version 9.
+        mark: for a rerun that relies on this page and later ones.
     """
 
     matches: list[MatchForm]

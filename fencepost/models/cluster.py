@@ -368,8 +368,8 @@ class StatusForm(Struct, frozen=True, kw_only=True):
         late: required work that is unfinished after its `required_within`; long lists are truncated.
         unknown_required: required work that awaits attestation, and is not outstanding.
         unpaged_namespaces: the first namespaces with required work whose conditions no enabled rule receives.
-        retrying: work that is being retried after an error, from cluster version 9; many schedules are truncated.
-        killed_processes: required commands whose background processes were killed, from cluster version 10.
+        retrying: work that is being retried after an error; many schedules are truncated.
+        killed_processes: required commands whose background processes were killed.
         restored: null unless the cluster has been restored from a backup.
         contradicted: the oldest resolutions that a later report contradicts.
         quotas: those that are at least half used, of namespaces that have credentials of their own.

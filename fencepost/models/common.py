@@ -106,7 +106,7 @@ class ActionForm(Struct, frozen=True, kw_only=True, rename={"first": "from", "la
         include_skipped: as in a backfill.
         force: as in a backfill.
         current: as in a rerun.
-        mark: the state for which it is offered, from cluster version 9; send it as the request's `mark`.
+        mark: the state for which it is offered; send it as the request's `mark`.
         line: the command line, with the mark, so that it does nothing once the work has changed.
     """
 

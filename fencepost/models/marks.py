@@ -5,8 +5,6 @@ from typing import Annotated, Final, Self
 
 from msgspec import Meta, Struct
 
-MARKS_SINCE: Final = 9
-"""The cluster version from which marks are printed and checked."""
 OUTDATED: Final = "outdated"
 """The error code of a command whose work has changed since its mark."""
 

@@ -200,11 +200,6 @@ _RESTORED_RUNS: Final = {
         "If a task now declares idempotent=False on every worker, its reruns are withdrawn before they start.",
         may_have_run=False,
     ),
-    "declaration_unchecked": Code(
-        "The cluster version is too low for that check.",
-        "Before cluster version 9, the rerun also repeats work whose task now declares idempotent=False.",
-        may_have_run=False,
-    ),
 }
 
 CODES: Final[Mapping[str, Code]] = {

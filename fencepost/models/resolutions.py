@@ -105,8 +105,7 @@ class ResolveRangeBody(
         last: end of the range, inclusive.
         outcome: as for a single run.
         dry_run: report the effect without changing anything.
-        unless_resolved: keep any existing resolution instead of replacing it. It needs cluster version 10, and does not
-            affect `undo`.
+        unless_resolved: keep any existing resolution instead of replacing it. It does not affect `undo`.
     """
 
     first: str
@@ -163,6 +162,4 @@ class RangeResolved(Decided):
 
 
 RESOLVE: Final = Mutation("/v1/resolve", ResolveBody, Resolved, Subject.RUN)
-UNLESS_RESOLVED_SINCE: Final = 10
-"""The cluster version from which a range accepts `unless_resolved`."""
 RESOLVE_RANGE: Final = Mutation("/v1/resolve/range", ResolveRangeBody, RangeResolved, Subject.SCHEDULE)

@@ -31,7 +31,7 @@ class RestoredForm(Struct, frozen=True, kw_only=True):
         rerunnable: how many `command` selects.
         undecided: how many others are attested. A person must resolve or rerun each.
         caution: what a person must read before `command`. It includes the backup's age.
-        command: the rerun, with its mark from cluster version 9; null if it would select nothing.
+        command: the rerun, with its mark; null if it would select nothing.
         reasons: `caution` as codes and facts.
     """
 
@@ -58,7 +58,7 @@ class RestoredDetails(Struct, frozen=True, kw_only=True):
         generation: with `revision`, the state that this response describes.
         running: the IDs of the unattested runs that a worker lists, or last reported, as running.
         undecided: the first 100 of those that `summary` counts.
-        mark: for the rerun of one of those; null before cluster version 9.
+        mark: for the rerun of one of those.
         retry_after_s: workers may still report, so attestations are refused for this long; otherwise null.
     """
 

@@ -377,7 +377,7 @@ class ShowForm(RunFields, frozen=True, kw_only=True):
         reasons: those of `caution`, as codes and facts; omitted if there are none.
         awaits_run: present while that run is unfinished, and has the parameters of this work or of a dependant that its
             success starts. Its effects may not show yet, so wait for its result before a rerun.
-        mark: for a rerun or redelivery that relies on this response; present if it has finished, from cluster version 9.
+        mark: for a rerun or redelivery that relies on this response; present if it has finished.
     """
 
     not_before: str

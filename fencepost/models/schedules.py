@@ -415,7 +415,7 @@ class BackfillForm(Struct, frozen=True, kw_only=True):
         creates: the occurrences that would get a run, oldest first.
         before_creation: how many of them predate the schedule.
         may_have_run: how many of them need `force`, because they may already have run.
-        mark: for a backfill that relies on this response; present from cluster version 9.
+        mark: for a backfill that relies on this response.
         reasons: those of the caution among `warnings`, as codes and facts; omitted if there are none.
         awaits_run: as in a run's details.
     """

@@ -13,7 +13,6 @@ from fencepost.cluster.errors import NotApplied, OutcomeUnknown
 from fencepost.runner.admission.listing import build_claim
 from fencepost.runner.checkpoint.apply.admission import binding_of
 from fencepost.runner.checkpoint.ops.attempt_ops import AdoptOp
-from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.records import Attempt, AttemptState
 from fencepost.runner.checkpoint.states.attempt import TERMINAL
 from fencepost.runner.checkpoint.states.attempt_numbers import find_attempt
@@ -63,7 +62,7 @@ class Adoptions:
 
         A failure is not reported: the attempts are offered again after the next scan.
         """
-        if self.owned.ended or not Feature.ADOPTION.is_in(self.owned.cluster_version):
+        if self.owned.ended:
             return NOTHING
         if self.owned.served.served_s >= self._next_scan_s:
             self._next_scan_s = self.owned.served.served_s + self._timing.contact_s / SCANS_PER_CONTACT_TIMEOUT

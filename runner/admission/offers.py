@@ -6,7 +6,6 @@ from collections.abc import Collection, Sequence
 from msgspec.structs import replace
 
 from fencepost.runner.admission.listing import build_claim
-from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.records import Attempt, AttemptState, Head, Run, RunState
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.open_attempts import WorkerAttempts
@@ -24,7 +23,6 @@ def renew_offers(
     workers: WorkerRegistry,
     worker: str,
     message: Reports,
-    version: int,
 ) -> Offers:
     """After a message's commit, count the slots that its offers have taken, and return the worker's next offers."""
     contact, update = workers.get(worker), message.slot_update
@@ -36,7 +34,7 @@ def renew_offers(
     started = [each for each in requested if each is not None and each.token is not None]
     workers.record_started_offers(worker, message.number, started)
     reserved = message.offers.reserved if message.offers else ()
-    return _read_offers(db, memory, contact, workers.offers.offered_to(worker), reserved, version)
+    return _read_offers(db, memory, contact, workers.offers.offered_to(worker), reserved)
 
 
 def _read_offers(
@@ -45,7 +43,6 @@ def _read_offers(
     contact: Contact,
     run_ids: Sequence[str],
     reserved: Collection[str],
-    version: int,
 ) -> Offers:
     """Return the offers for those of the predicted runs that are Pending, with claims unless they are `reserved`."""
     head = queries.head(db)
@@ -62,7 +59,7 @@ def _read_offers(
         claim = build_claim(db, memory, head, _first_attempt(head, run, contact), target)
         if claim is None:
             continue  # a corrupt target is reported when its run is claimed
-        if Feature.LOCAL_TIMES.is_in(version) and (offset_s := find_offset_s(db, memory, run)) is not None:
+        if (offset_s := find_offset_s(db, memory, run)) is not None:
             claim = replace(claim, utc_offset_s=offset_s)  # as the real claim will store it
         claims.append(claim)
     return Offers(pending, claims)

@@ -311,7 +311,7 @@ class Admission:
         reply = replace(reply, permits=self._permit_answers(owned, results[len(reports) :]).items)
         try:
             offers = await self._node.read(
-                lambda db: renew_offers(db, self._memory, owned.workers, principal.name, message, owned.cluster_version)
+                lambda db: renew_offers(db, self._memory, owned.workers, principal.name, message)
             )
         except NotApplied:
             return reply  # the voter is closing, but the decisions above are committed

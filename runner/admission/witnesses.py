@@ -17,7 +17,6 @@ from fencepost.cluster.http.auth import Principal
 from fencepost.log import get_logger
 from fencepost.runner.admission.lineage import find_rollback, is_authentic, sign_mark
 from fencepost.runner.checkpoint.ops.attempt_ops import RecordRollback
-from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.ids import fencing_token
 from fencepost.runner.owner.epoch_history import RollbackEvidence, RollbackReport
@@ -63,7 +62,7 @@ class Witnesses:
         # A worker could invent unsigned evidence. One that serves only some work must not be able to halt the rest.
         is_unrestricted = principal.pools is None and principal.namespaces is None
         is_trusted = report.evidence.is_signed or is_unrestricted
-        if is_trusted and not history.is_halted and Feature.ROLLBACK_HALT.is_in(self._node.cluster_version):
+        if is_trusted and not history.is_halted:
             await self._runner.submit(RecordRollback(principal.name, report.evidence.kind))
             note_halt(owned)
         return report

@@ -9,14 +9,11 @@ from itertools import chain, islice
 from math import inf
 from typing import Final, cast
 
-from msgspec import UNSET
-
 from fencepost.conditions import health
 from fencepost.conditions.definition import LASTING_S, Condition
 from fencepost.models.cluster import StatusForm
 from fencepost.models.common import ClusterEventType
 from fencepost.models.conditions import ConditionKey
-from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.schedule_ops import (
     AlertMember,
     AlertUpdate,
@@ -80,10 +77,9 @@ class HealthWatch:
         """
         self._checks += 1
         self._watched_s, self._undecided = self._watched_s + elapsed_s, undecided
-        ranks_required = Feature.LATE_WORK.is_in(status.cluster_version)
         now_ms = parse_ms(status.checked_at or status.now) if status.clock == "ok" else None
         found = chain(conditions, of_work)
-        yield from advance(self._problems, found, elapsed_s, now_ms, ranks_required=ranks_required)
+        yield from advance(self._problems, found, elapsed_s, now_ms)
         events = dict(_single_events(status, conditions))
         for key in self._events.keys() - events.keys():
             self._events[key].absent_s += elapsed_s if self._events[key].absent_s else CHECK_EVERY_S
@@ -122,8 +118,6 @@ class HealthWatch:
         """
         yield from self._find_next_due(status, recorded)
         yield list(islice(self._event_changes(recorded), MAX_CHANGES))
-        if not Feature.CONDITIONS.is_in(status.cluster_version):
-            return
         check = Check(
             problems=self._problems,
             endings=endings,
@@ -132,14 +126,12 @@ class HealthWatch:
             now_ms=min(parse_ms(status.checked_at or status.now), parse_ms(status.now) + MIN_JUMP_MS),
             watched_s=self._watched_s,
             is_clock_ok=status.clock == "ok",
-            tracks_members=Feature.ALERT_MEMBERS.is_in(status.cluster_version),
-            tracks_names=Feature.QUEUED_EVENTS.is_in(status.cluster_version),
             console_url=self.console_url,
         )
         self._paged_s = {rule: self._paged_s.get(rule, {}) for rule in (*recorded.subscribers, LOG)}
         for rule, paged_s in self._paged_s.items():
             # An alert that opened after the backup may still hold its key, and a restored cluster has no record of it.
-            needs_new_keys = status.generation > 1 and rule in recorded.pagerduty and check.tracks_members
+            needs_new_keys = status.generation > 1 and rule in recorded.pagerduty
             suffix = f"#g{status.generation}" if needs_new_keys else ""
             open_alerts = recorded.conditions.get(rule, {})
             alerts = RuleAlerts(check, rule, recorded.subscribers.get(rule), open_alerts, paged_s, suffix)
@@ -151,7 +143,7 @@ class HealthWatch:
             self.next_due_s = min(self.next_due_s, alerts.next_page_s)
         for rule, keys in recorded.conditions.items():
             if rule not in self._paged_s and rule not in recorded.disabled:
-                update = AlertUpdate(ending="removed") if check.tracks_members else UNSET
+                update = AlertUpdate(ending="removed")
                 yield [ConditionChanged(rule, *key, is_over=True, update=update) for key in islice(keys, MAX_CHANGES)]
         yield list(self._retries(status, recorded))
 

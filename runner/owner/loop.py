@@ -249,12 +249,9 @@ class Loop:
     ) -> TurnBatch:
         """Update the epoch from the checkpoint and choose about `budget` operations; raise `Overtaken` if stale.
 
-        This logs schedules that cannot be planned. A new cluster version makes it list all enabled schedules again.
+        This logs schedules that cannot be planned.
         """
-        if owned.cluster_version != self._node.cluster_version:
-            # Revisit every schedule: the new version may store more about it.
-            owned.cluster_version = self._node.cluster_version
-            owned.fire_times.listed, owned.fire_times.listed_until = False, ""
+        owned.cluster_version = self._node.cluster_version
         query = build_query(owned, entries, estimate.now_ms, self._timing, budget)
         view = await self._node.read(lambda db: read_view(db, query, self._memory))
         if (view.head.epoch, view.head.revision) != (owned.epoch, owned.revision):

@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from fencepost.log import get_logger
-from fencepost.runner.checkpoint.ops import Op
+from fencepost.runner.checkpoint.ops import LOWEST_RUNNING_VERSION, Op
 from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp
 from fencepost.runner.checkpoint.ops.credential_ops import RevokeCredential, SetWorkerPools
 from fencepost.runner.checkpoint.ops.job_ops import CancelJob, SubmitJob
@@ -121,7 +121,7 @@ class OwnedEpoch:
     time_estimate: TimeEstimate | None = None
     quarantine: Quarantine = field(default_factory=Quarantine)
     batch_limit: int = MIN_BATCH_OPS
-    cluster_version: int = 1
+    cluster_version: int = LOWEST_RUNNING_VERSION
 
     # Planning runs
     fire_times: NextFireTimes = field(init=False)

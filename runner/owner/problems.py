@@ -112,12 +112,7 @@ class Problem(Struct, gc=False):
 
 
 def advance(
-    problems: dict[str, Problem],
-    conditions: Iterable[Condition],
-    elapsed_s: float,
-    now_ms: int | None,
-    *,
-    ranks_required: bool = True,
+    problems: dict[str, Problem], conditions: Iterable[Condition], elapsed_s: float, now_ms: int | None
 ) -> Iterator[None]:
     """Update `problems`, by `problem_id`, with a check that came `elapsed_s` after the previous one.
 
@@ -126,7 +121,6 @@ def advance(
     Args:
         conditions: their causes are chosen here, among all of them.
         now_ms: None while the clocks are in doubt.
-        ranks_required: the cluster version lets `REQUIRED_WORK` page in place of a warning that explains it.
     """
     present, seen = dict[tuple[str, str, str], Condition](), dict[str, tuple[Condition, ...]]()
     for each in conditions:
@@ -140,8 +134,7 @@ def advance(
             del problems[name]
         yield
     replacing: _Replacing = {}
-    if ranks_required:
-        yield from _find_replacing(present, replacing)
+    yield from _find_replacing(present, replacing)
     for name in list(seen):
         found = seen.pop(name)  # freeing them all at the end would be one long step
         head_start_s = 0.0
@@ -149,7 +142,7 @@ def advance(
             problem = problems[name] = Problem(found)
             head_start_s = _head_start_s(found[0], now_ms)
         problem.conditions = found
-        if ranks_required and found[0].name in REQUIRED_WORK:
+        if found[0].name in REQUIRED_WORK:
             causes = [_critical_causes(each, present) for each in found]
         else:
             causes = [

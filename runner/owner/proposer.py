@@ -17,7 +17,7 @@ from fencepost.runner.checkpoint.ops import Op
 from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp, ClaimOp
 from fencepost.runner.checkpoint.ops.results import OpResult, result_of
 from fencepost.runner.checkpoint.ops.schedule_ops import Materialise
-from fencepost.runner.checkpoint.ops.versions import downgrade, required_version
+from fencepost.runner.checkpoint.ops.versions import required_version
 from fencepost.runner.owner.long_work import is_long_batch
 from fencepost.runner.owner.op_queue import QueuedOp, answer_all
 from fencepost.runner.owner.owned_epoch import Overtaken, OwnedEpoch
@@ -167,17 +167,13 @@ def _commands(items: list[BatchItem]) -> list[list[BatchItem]]:
 
 
 def _supported_ops(items: Sequence[BatchItem], version: int) -> list[BatchItem]:
-    """Return the operations that the cluster version supports; reject callers' others and drop the owner's.
-
-    Fields that an older version can do without are removed first.
-    """
+    """Return the operations that the cluster version supports; reject callers' others and drop the owner's."""
     if version == ops.VERSION:
         return list(items)
     supported = []
     for item in items:
-        op = downgrade(item.op, version)
-        if (error := version_error(op, version)) is None:
-            supported.append(BatchItem(op, item.entry, item.needs))
+        if (error := version_error(item.op, version)) is None:
+            supported.append(item)
         else:
             _refuse(item, error)
     return supported

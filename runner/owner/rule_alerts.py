@@ -48,8 +48,6 @@ class Check:
         is_decided: returns whether the absence of a condition, by name, proves anything.
         seen_ms: cluster time.
         now_ms: this voter's clock, but no further ahead of cluster time than idleness explains.
-        tracks_members: the cluster version stores them. Otherwise an alert stands for all that matches its key.
-        tracks_names: the cluster version stores the names in each page.
     """
 
     problems: Mapping[str, Problem]
@@ -59,8 +57,6 @@ class Check:
     now_ms: int
     watched_s: float
     is_clock_ok: bool
-    tracks_members: bool
-    tracks_names: bool
     console_url: str | None
 
 
@@ -96,9 +92,9 @@ class PageDraft:
         page = replace(self.op, severity=TYPES[key.name].severity, count=number, text=text)
         link = None if (url := self.check.console_url) is None else f"{url.rstrip('/')}/{path}"
         update = AlertUpdate(self.members, is_reminder=self.is_reminder, run_id=run_id, link=link)
-        if names and self.check.tracks_names:
+        if names:
             update = replace(update, names=names)
-        return replace(page, update=update) if self.check.tracks_members else page
+        return replace(page, update=update)
 
 
 Change = list[ConditionChanged | PageDraft]
@@ -204,7 +200,7 @@ class RuleAlerts:
                 return
             self.paged_s[condition] = self.check.watched_s
             is_first = all(key.name != condition for key in self.alerts)
-            limit = MAX_SEPARATE if is_first or not self.check.tracks_members else 1
+            limit = MAX_SEPARATE if is_first else 1
             limit = 0 if is_outage else limit
         if len(by_key) > limit:
             by_key = {self._group_key(condition): list(waits_s)}
@@ -228,7 +224,7 @@ class RuleAlerts:
         """Follow an alert without stored members. A group is sent again, because its page may have omitted members."""
         if not members:
             yield [self._op(key, is_over=True)] if self.check.is_decided(key.name) else []
-        elif self.check.tracks_members:
+        else:
             page = yield from self._page(key, [each.problem for each in members], is_reminder=key.subject == OTHERS)
             yield self._with_members(page, members)
 
@@ -300,5 +296,5 @@ class RuleAlerts:
 
     def _storing(self, op: ConditionChanged, members: Sequence[AlertMember]) -> Change:
         """Return operations that store members of an alert, and notify nobody."""
-        starts = range(0, len(members), MEMBERS_PER_OP) if self.check.tracks_members else ()
+        starts = range(0, len(members), MEMBERS_PER_OP)
         return [replace(op, update=AlertUpdate(tuple(members[n : n + MEMBERS_PER_OP]))) for n in starts]

@@ -376,7 +376,7 @@ def _plan_before_edit(
         if len(batch.items) >= MAX_DRAINED + MAX_CATCH_UP or batch.enumerated >= MAX_ENUMERATED_PER_TURN:
             return False
         since_ms, behind_ms = owned.deferred_since_ms(row), owned.backlogs.excused_since_ms(row, now_ms)
-        due_first, reached = due_schedules.plan_before_edit(row, view.head, now_ms, owned.cluster_version, behind_ms)
+        due_first, reached = due_schedules.plan_before_edit(row, view.head, now_ms, behind_ms)
         batch.items += [BatchItem(part) for op in due_first for part in split_deferred(row, op, since_ms)]
         batch.enumerated += planning_cost(row, due_first)
         caught_up.add(row.schedule_id)
@@ -428,7 +428,7 @@ def _owner_ops(
     plans = may_start and not context.halted and not view.head.frozen
     yield from view.jobs.ops(may_start=plans, may_prune=owned.may_prune)
     if plans:
-        pins = due_schedules.zone_pins(view.schedules, view.head, context.now_ms, owned.cluster_version)
+        pins = due_schedules.zone_pins(view.schedules, view.head, context.now_ms)
         yield from pins.values()
         planned = _plan_due(batch, view, owned, caught_up | pins.keys(), context)
         yield from planned
@@ -453,7 +453,7 @@ def _plan_due(
     rows = [row for row in view.schedules if row.schedule_id not in handled and not is_quarantined(row.schedule_id)]
     claims = {} if _is_planning_overdue(owned, context.now_ms) else _claim_costs(view)
     limit = _planning_limit(owned, context.now_ms, context.budget)
-    contention = Contention(claims, owned.deferred_since_ms, owned.cluster_version, owned.backlogs.excused_since_ms)
+    contention = Contention(claims, owned.deferred_since_ms, owned.backlogs.excused_since_ms)
     plan = partial(
         plan_due, fire_times=fire_times.known, now_ms=context.now_ms, skip_cutoffs=restore_cutoffs(view.head)
     )

@@ -9,8 +9,8 @@ from typing import Final
 from msgspec.structs import replace
 
 from fencepost.runner.checkpoint.apply.write_run import history_of
+from fencepost.runner.checkpoint.ops import LOWEST_RUNNING_VERSION
 from fencepost.runner.checkpoint.ops.attempt_ops import FollowEdit, ReportOp
-from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.job_ops import PruneJobs, StartJobs, SubmitJob
 from fencepost.runner.checkpoint.records import Attempt, AttemptState, Head, Pool, Schedule
 from fencepost.runner.checkpoint.states.run import expiry_ms
@@ -114,7 +114,7 @@ class TurnQuery:
     retention_after: str | None = None
     ended_ms: int = 0
     attested_runs: frozenset[str] = frozenset()
-    cluster_version: int = 1
+    cluster_version: int = LOWEST_RUNNING_VERSION
     budget: int = MAX_OWNER_OPS
     quarantined_claims: int = 0
     lookahead: int = 0
@@ -284,8 +284,7 @@ def _survey(db: sqlite3.Connection, query: TurnQuery) -> list[FollowEdit]:
     if query.survey is None:
         return []
     fleet = Fleet(query.connected, queries.drained_workers(db))
-    found = query.survey.advance(db, fleet, query.now_ms, query.served_s, query.cluster_version)
-    return found if Feature.STRANDED_RUNS_FOLLOW.is_in(query.cluster_version) else []
+    return query.survey.advance(db, fleet, query.now_ms, query.served_s, query.cluster_version)
 
 
 def _expired_claims(db: sqlite3.Connection, query: TurnQuery, attempts: Iterable[Attempt], epoch: int) -> list[Attempt]:
@@ -371,14 +370,13 @@ def _find_notifications(
     """Return the ready notifications that these workers can take, also during a freeze, and the next cursors."""
     if not (capacities := workers.first):
         return [], query.notification_cursors
-    exempt = Feature.EXEMPT_NOTIFICATIONS.is_in(query.cluster_version)
     scan, support = Scan(db, query.now_ms, query.set_aside), _support(db, query, workers, history())
-    commands, hooks = notification_filters(capacities, pools, exempt=exempt)
+    commands, hooks = notification_filters(capacities, pools)
     cursor, after = query.notification_cursors
-    demand = partial(_demand, query, support, lanes=ONLY_NOTIFICATIONS, exempt=exempt)
+    demand = partial(_demand, query, support, lanes=ONLY_NOTIFICATIONS, exempt=True)
     found, cursor = find_claimable(scan, demand(commands), cursor)
     deliveries, after = find_deliverable(scan, demand(hooks), after, hooks.by_pool)
-    return [replace(run, exempt=exempt) for run in (*found, *deliveries)], (cursor, after)
+    return [replace(run, exempt=True) for run in (*found, *deliveries)], (cursor, after)
 
 
 def _merge_scans(notifications: Sequence[Claimable], work: Sequence[Claimable]) -> tuple[Claimable, ...]:

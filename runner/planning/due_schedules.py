@@ -27,9 +27,7 @@ from fencepost.runner.calendar import (
     timing_of,
 )
 from fencepost.runner.calendar.zone_cutover import updated_offsets
-from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.schedule_ops import Materialise, PinZone
-from fencepost.runner.checkpoint.ops.versions import FIRST_VERSION
 from fencepost.runner.checkpoint.records import Head, Schedule
 from fencepost.runner.checkpoint.states.occurrence import DELIBERATE
 from fencepost.runner.checkpoint.tables.planned import Need, need_of
@@ -80,13 +78,11 @@ class Contention(NamedTuple):
     Attributes:
         claims: by namespace, the part of the limit that claims of existing runs will use.
         deferred_since_ms: since when load has delayed planning a schedule; None if it has not.
-        version: the cluster version, which decides how deferred plans are encoded.
         excused_since_ms: for a schedule and the current time, the `behind_ms` of `calendar.plan`.
     """
 
     claims: Mapping[str, int]
     deferred_since_ms: Callable[[Schedule], int | None]
-    version: int = FIRST_VERSION
     excused_since_ms: Callable[[Schedule, int], int | None] = lambda _, __: None
 
 
@@ -154,10 +150,10 @@ def is_current(fire_time: NextFireTime, row: Schedule) -> bool:
     return fire_time.definition_revision == row.definition_revision and fire_time.watermark_ms == row.watermark_ms
 
 
-def zone_pins(schedules: Sequence[Schedule], head: Head, now_ms: int, version: int) -> dict[str, PinZone]:
+def zone_pins(schedules: Sequence[Schedule], head: Head, now_ms: int) -> dict[str, PinZone]:
     """Return, by schedule ID, the updates of pinned UTC offsets that must commit before the schedule is planned."""
     pins: dict[str, PinZone] = {}
-    for row in schedules if Feature.PINNED_OFFSETS.is_in(version) else ():
+    for row in schedules:
         if row.spec.timezone == "UTC":
             continue
         restored_ms = head.restored_ms or 0
@@ -201,7 +197,7 @@ def plan_due(
                 del queues[name]
             behind_ms = contention.excused_since_ms(row, now_ms)
             for op, fire_time in _consecutive_plans(row, now_ms, 1, skip_cutoffs, behind_ms)[0]:
-                parts = split_deferred(row, op, contention.deferred_since_ms(row), contention.version)
+                parts = split_deferred(row, op, contention.deferred_since_ms(row))
                 plans += [Planned(part, fire_time) for part in parts]
                 enumerated += planning_cost(row, parts)
                 running = parts[0] if row.spec.overlap in _SKIPPING else op
@@ -227,23 +223,20 @@ def _due_by_namespace(
     return {name: deque(row for _, _, row in sorted(group)) for name, group in groups.items()}
 
 
-def split_deferred(
-    row: Schedule, op: Materialise, since_ms: int | None, version: int = FIRST_VERSION
-) -> tuple[Materialise, ...]:
+def split_deferred(row: Schedule, op: Materialise, since_ms: int | None) -> tuple[Materialise, ...]:
     """Split a plan in two, so that occurrences which load has deferred since `since_ms` meet the overlap policy.
 
     The occurrences of one plan all queue, which suits an outage but would let an overload build an unbounded backlog.
     Those of a second plan find the slot taken, as if the first had been planned on time and its run had waited.
     The plan stays whole if none was deferred, if it catches up, or if the schedule's runs may overlap.
-    In the common case, if the cluster `version` allows, one plan with `deferred` set has the same effect for less work.
+    In the common case, one plan with `deferred` set has the same effect for less work.
     """
     if since_ms is None or op.caught_up or row.spec.overlap == "allow" or row.spec.is_delivery or op.moved:
         return (op,)
     count = max(bisect_right(op.due, since_ms), 1)
     if count >= len(op.due):
         return (op,)
-    is_common = row.spec.overlap in _SKIPPING and row.slot_run_id is None and not op.missed
-    if is_common and Feature.DEFERRED_PLANS.is_in(version):
+    if row.spec.overlap in _SKIPPING and row.slot_run_id is None and not op.missed:
         return (replace(op, deferred=len(op.due) - count),)
     if row.spec.overlap == "cancel_previous":
         count = len(op.due) - 1  # the newest supersedes all others
@@ -285,7 +278,7 @@ def plan_catch_up(
 
 
 def plan_before_edit(
-    row: Schedule, head: Head, now_ms: int, version: int, behind_ms: int | None = None
+    row: Schedule, head: Head, now_ms: int, behind_ms: int | None = None
 ) -> tuple[list[Materialise], bool]:
     """Return the planning operations to commit before an edit, and whether they cover the whole backlog.
 
@@ -295,7 +288,7 @@ def plan_before_edit(
         return plan_catch_up(row, now_ms, edit_cutoffs(head, now_ms), behind_ms)
     is_counted = row.spec.max_runs is not None and not row.reached_max_runs and row.deleted_ms is None
     restored_ms = 0 if row.spec.is_delivery else head.restored_ms or 0
-    if not Feature.RESTORE_COUNTS_RUNS.is_in(version) or not is_counted or not restored_ms:
+    if not is_counted or not restored_ms:
         return [], True
     if restored_ms <= row.watermark_ms and not row.is_shifted:
         return [], True

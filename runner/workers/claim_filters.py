@@ -49,12 +49,12 @@ def run_filters(capacities: Sequence[WorkerCapacity], pools: Mapping[str, Pool])
 
 
 def notification_filters(
-    capacities: Sequence[WorkerCapacity], pools: Mapping[str, Pool], *, exempt: bool
+    capacities: Sequence[WorkerCapacity], pools: Mapping[str, Pool]
 ) -> tuple[ClaimFilter, ClaimFilter]:
-    """Return the filters for notification commands and webhooks. If `exempt`, reserves and full pools count too."""
+    """Return the filters for notification commands and webhooks, for which reserves and full pools count too."""
     return (
-        _build_filter(_COMMANDS, capacities, pools, exempt=exempt),
-        _build_filter(_DELIVERIES, capacities, pools, exempt=exempt),
+        _build_filter(_COMMANDS, capacities, pools, exempt=True),
+        _build_filter(_DELIVERIES, capacities, pools, exempt=True),
     )
 
 

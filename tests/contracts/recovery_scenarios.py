@@ -6,12 +6,14 @@ Each builds its own state, and returns the `Rig` that checked and recorded its r
 from unittest.mock import patch
 
 import msgspec
+import pytest
 
 from contracts.generator.management_examples import STATEMENT
 from fencepost.cluster.errors import NotApplied, NotAppliedReason
 from fencepost.models.queries import LIST_MATCHES
 from fencepost.runner.checkpoint.ops.attempt_ops import LoseOp
 from fencepost.runner.checkpoint.ops.management_ops import Operation, RewindClock
+from fencepost.runner.checkpoint.ops.resolution_ops import Resolve, ResolveRange
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.workers.fleet import Fleet
 from tests.contracts.management_rig import (
@@ -22,6 +24,7 @@ from tests.support import occurrences, payroll
 from tests.support.deployments import hourly
 from tests.support.occurrences import FIXED, HOURLY, ScheduleDriver
 from tests.support.required import JOB, schedule, site_with
+from tests.support.version_gate import HELD, pretend_new
 
 
 async def replays(attestation):
@@ -315,9 +318,12 @@ async def resolutions() -> Rig:
         for dry_run in (True, False):
             since = {"endpoint": "demo/hook", "since": occurrences.at(3), "dry_run": dry_run}
             await at.ask(200, "POST /v1/redeliver", since, key=site.key())
-        site.live.version = 6
-        for path, body in (("batch", runs | {"outcome": "undo"}), ("range", span)):
-            await at.ask(409, f"POST /v1/resolve/{path}?because=checked", body, key=site.key())
+        site.live.version = HELD
+        with pytest.MonkeyPatch.context() as monkeypatch:
+            pretend_new(monkeypatch, Resolve)
+            pretend_new(monkeypatch, ResolveRange)
+            for path, body in (("batch", runs | {"outcome": "undo"}), ("range", span)):
+                await at.ask(409, f"POST /v1/resolve/{path}?because=checked", body, key=site.key())
     return at
 
 

@@ -8,7 +8,6 @@ from fencepost.models.jobs import JobForm
 from fencepost.runner.checkpoint.apply.admission import binding_of
 from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp, ClaimOp, CloseOp, ReportOp
 from fencepost.runner.checkpoint.ops.results import NotificationEvent
-from fencepost.runner.checkpoint.ops.versions import downgrade, required_version
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.notification_text import event_text
 from fencepost.worker.protocol import Accept, ConfirmStopped, Interruption, Quiet
@@ -86,13 +85,6 @@ async def test_every_interface_shows_how_far_cancelled_work_got(
         assert in_console in await site.get(f"runs/{run_id}")
         assert ('name="succeeded"' in await site.get(f"act/rerun?run_id={run_id}")) is needs_override
         assert ("Rerun 1 matching" in await site.get("act/rerun-all?state=Cancelled")) is not needs_override
-
-
-def test_before_cluster_version_4_work_in_flight_still_guards_a_rerun():
-    stop = ConfirmStopped(run_id="r", attempt=1, incarnation="a", ledger="l", consumed=True, ended_ms=1, **IN_FLIGHT)
-    op = ReportOp("w1", stop)
-    assert (required_version(op), required_version(downgrade(op, 3))) == (4, 3)
-    assert downgrade(op, 3).report.result == "succeeded"
 
 
 async def test_a_job_cancelled_before_it_is_due_never_started():

@@ -29,9 +29,8 @@ def test_the_default_rate_limit_allows_a_million_jobs_a_day():
     assert CHANGES_PER_S * 86_400 > 1_000_000
 
 
-def voter_with(quotas, version=4):
-    owner, _, live = live_cluster()
-    live.version = version
+def voter_with(quotas):
+    owner, _, _ = live_cluster()
     object.__setattr__(owner.management, "job_quotas", quotas)
 
     async def submit(n, job_id):
@@ -50,10 +49,9 @@ async def test_a_full_quota_refuses_new_jobs_and_still_answers_duplicates():
     assert not (await submit(3, "a"))["created"]
 
 
-@pytest.mark.parametrize(("version", "code"), [(3, "too_many_jobs"), (4, None)])
-async def test_a_week_of_a_million_jobs_a_day_fits_the_default_once_all_voters_are_upgraded(version, code):
-    owner, submit = voter_with(JobQuotas(disk_bytes=lambda: 80 * GIB), version)
+async def test_a_week_of_a_million_jobs_a_day_fits_the_default():
+    owner, submit = voter_with(JobQuotas(disk_bytes=lambda: 80 * GIB))
     await submit(1, "a")
     owner.db.execute("UPDATE stored SET jobs = 7000000, job_bytes = 7000000 * 1000")
     owner.machine.clear_caches()  # the usage is cached
-    assert (await submit(2, "b")).get("code") == code
+    assert (await submit(2, "b")).get("code") is None

@@ -65,7 +65,7 @@ class Inviter:
 
     def elect(self, **raft):
         """Make node2 the leader; node3 stays disconnected."""
-        self.raft = {"term": 1, "leader": "node2", "cluster_version": 3} | raft
+        self.raft = {"term": 1, "leader": "node2"} | raft
         self.connect("node2")
 
     def connect(self, name, disk_id=None, suffrage="voter"):

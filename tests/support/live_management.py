@@ -4,10 +4,9 @@ from typing import Any
 
 from fencepost.cluster.http.listener import Reply
 from fencepost.runner.checkpoint.apply.admission import binding_of
-from fencepost.runner.checkpoint.ops import Acquire, Command, Op, encode
+from fencepost.runner.checkpoint.ops import LOWEST_RUNNING_VERSION, Acquire, Command, Op, encode
 from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp, ClaimOp
 from fencepost.runner.checkpoint.ops.results import OpResult
-from fencepost.runner.checkpoint.ops.versions import downgrade
 from fencepost.runner.checkpoint.tables import queries, schedule_lists
 from fencepost.runner.owner.edits import edited_schedules
 from fencepost.runner.owner.moved_edits import concerns_shift, with_replanning
@@ -20,7 +19,13 @@ NAME = {"namespace": "demo", "name": "tick"}
 
 
 class LiveOwner(FakeOwner):
-    """An owner that applies each operation directly to the checkpoint."""
+    """An owner that applies each operation directly to the checkpoint.
+
+    Attributes:
+        old_rules: a cluster version by whose rules it applies them instead, to store rows as an old release did.
+    """
+
+    old_rules: int | None = None
 
     @property
     def version(self) -> int:
@@ -28,6 +33,7 @@ class LiveOwner(FakeOwner):
 
     @version.setter
     def version(self, version: int) -> None:
+        assert version >= LOWEST_RUNNING_VERSION, "no owner runs at this version: set `old_rules`"
         self.voter.node.cluster_version = version
 
     def live(self, voter: Voter) -> None:
@@ -42,7 +48,8 @@ class LiveOwner(FakeOwner):
     def commit(self, op: Op) -> OpResult:
         """Apply and commit one operation at the voter's current time, and return its result."""
         head = queries.head(self.voter.db)
-        command = Command(self.version, head.epoch, head.revision, self.voter.clock.now_ms, "node1", (op,))
+        version = self.old_rules or self.version
+        command = Command(version, head.epoch, head.revision, self.voter.clock.now_ms, "node1", (op,))
         result = self.machine.apply(self.voter.db, encode(command))
         self.machine.flush(self.voter.db)
         self.machine.committed()
@@ -51,9 +58,9 @@ class LiveOwner(FakeOwner):
 
     async def submit(self, op: Op) -> OpResult:
         checked_size(op)
-        if (error := version_error(downgrade(op, self.version), self.version)) is not None:
+        if (error := version_error(op, self.version)) is not None:
             raise error
-        return self.commit(downgrade(self._replanned(op), self.version))
+        return self.commit(self._replanned(op))
 
     def _replanned(self, op: Op) -> Op:
         """Complete an edit of a schedule with `shift`, as the owner does."""

@@ -6,7 +6,6 @@ from fencepost.runner.checkpoint.apply.admission import binding_of
 from fencepost.runner.checkpoint.apply.restore import Restore, restore
 from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp, ClaimOp, CloseOp, ReportOp
 from fencepost.runner.checkpoint.ops.schedule_ops import Prune
-from fencepost.runner.checkpoint.ops.versions import downgrade
 from fencepost.runner.checkpoint.tables import coverage, queries
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.owner.moved_edits import end_of_pause
@@ -86,7 +85,7 @@ class ScheduleDriver:
             for schedule_id in coverage.expired_pauses(self.db, now_ms, 100):
                 self.live.commit(end_of_pause(queries.schedule(self.db, schedule_id), queries.head(self.db)))
             for row in (row for row in queries.schedules(self.db) if not isinstance(row.spec.trigger, After)):
-                for op in plan_before_edit(row, queries.head(self.db), now_ms, self.live.version)[0]:
+                for op in plan_before_edit(row, queries.head(self.db), now_ms)[0]:
                     assert self.live.commit(op).kind == "done"
             if work:
                 self.drain()
@@ -97,12 +96,7 @@ class ScheduleDriver:
         if not found:
             return None
         run_id, n = found[0].run_id, found[0].attempt
-        assert (
-            self.live.commit(
-                downgrade(ClaimOp(run_id, n, "w1", "a", "l", ("default",), host="web-1"), self.live.version)
-            ).kind
-            == "claimed"
-        )
+        assert self.live.commit(ClaimOp(run_id, n, "w1", "a", "l", ("default",), host="web-1")).kind == "claimed"
         run, attempt = queries.run(self.db, run_id), queries.attempts(self.db, run_id)[-1]
         assert self.live.commit(AdmitOp("w1", binding_of(queries.head(self.db), run, attempt), "x")).kind == "granted"
         assert (run_id, n) not in self.permits, "a worker's ledger would refuse it"

@@ -14,9 +14,9 @@ from unittest.mock import patch
 
 import pytest
 
-from fencepost.runner.checkpoint.ops import RELEASED_VERSION
+from fencepost.runner.checkpoint.ops import LOWEST_RUNNING_VERSION, RELEASED_VERSION
 from fencepost.runner.checkpoint.ops.features import Feature
-from fencepost.runner.checkpoint.ops.versions import EVENTS_SINCE, ROLES_SINCE, SINCE
+from fencepost.runner.checkpoint.ops.versions import SINCE
 from tests.support.processes import ROOT
 from tests.upgrades.freeze import VERSIONS, record_version_scenarios, release_before
 from tests.upgrades.replay import load_logs, replay
@@ -26,7 +26,7 @@ pytestmark = [pytest.mark.host, pytest.mark.gate]
 
 FEATURES = [feature for feature in Feature if feature.since >= 7]
 STATE_MACHINE = ROOT / "runner" / "checkpoint"
-GATED = {*SINCE.values(), *EVENTS_SINCE.values(), *ROLES_SINCE.values()}
+GATED = set(SINCE.values())
 
 NEEDS_GATED_DATA = {
     ("REQUIRED_WORK", "tables/awaited.py"): "it reads outstanding work, which needs `ScheduleSpec.required`",
@@ -90,10 +90,16 @@ def changes_a_replay(feature, logs):
     return False
 
 
+def is_gated(feature):
+    """Return whether older commands lack its data. Below the lowest running version, no new command can add any."""
+    is_exempt = any(name == feature.name for name, _ in NEEDS_GATED_DATA)
+    return feature in GATED or (is_exempt and feature.since <= LOWEST_RUNNING_VERSION)
+
+
 def missing_coverage(feature, logs):
     """Return what a developer must add so that a test notices if the feature takes effect early, or None."""
     files = files_by_feature()[feature.name]
-    if feature in GATED:
+    if is_gated(feature):
         files = {file for file in files if (feature.name, file) not in NEEDS_GATED_DATA}
         if not files:
             return None
@@ -117,12 +123,16 @@ def test_the_scenarios_of_a_version_replay_as_the_release_before_it_runs_them(ve
 
 
 def test_each_exemption_is_for_a_check_of_a_gated_feature():
-    checks = {(feature.name, file) for feature in GATED for file in files_by_feature()[feature.name]}
+    checks = {
+        (feature.name, file) for feature in filter(is_gated, Feature) for file in files_by_feature()[feature.name]
+    }
     assert NEEDS_GATED_DATA.keys() <= checks
 
 
-@pytest.mark.parametrize("feature", [Feature.REPAIRED_RULES, Feature.STORED_REFUSALS], ids=["ungated", "gated"])
-def test_a_checked_feature_without_a_scenario_is_reported(feature):
+@pytest.mark.parametrize("gated", [set(), {Feature.REPAIRED_RULES}], ids=["ungated", "gated"])
+def test_a_checked_feature_without_a_scenario_is_reported(gated, monkeypatch):
+    monkeypatch.setitem(globals(), "GATED", gated)
+    feature = Feature.REPAIRED_RULES
     unrelated = [(name, log) for name, log in scenario_logs(7).items() if "dependant_after_a_catch_up" in name]
     assert unrelated
     assert "Add a function to tests/upgrades/version_7_scenarios.py" in missing_coverage(feature, unrelated)

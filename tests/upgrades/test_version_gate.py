@@ -8,10 +8,9 @@ from msgspec import UNSET, Meta, UnsetType, defstruct
 
 from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.ops.features import Feature
-from fencepost.runner.checkpoint.ops.versions import EVENTS_SINCE, REASONS_SINCE, SINCE, required_version
+from fencepost.runner.checkpoint.ops.versions import SINCE
 from fencepost.runner.checkpoint.tables import schema
 from fencepost.runner.checkpoint.tables.schema_upgrade import RETIRED_INDEXES
-from fencepost.runner.schedule_spec import Missed, OnEvents
 from tests.support.releases import CLUSTER_VERSIONS, PREVIOUS, fixtures_of
 from tests.upgrades.formats import describe_sql, describe_structs, recorded_name
 
@@ -69,16 +68,16 @@ def table_violations(released, current):
 
 
 @pytest.mark.parametrize("release", FORMATS)
-def test_everything_new_in_a_command_is_gated(release):
+def test_commands_still_decode_and_what_a_running_voter_lacks_is_gated(release):
     gated = {
         recorded_name(key) if isinstance(key, type) else f"{recorded_name(key[0])}.{key[1]}"
         for key, feature in SINCE.items()
         if FORMATS[release]["version"] < feature.since <= ops.VERSION
-    } | {repr(kind) for kind in EVENTS_SINCE if required_version(OnEvents((kind,))) > FORMATS[release]["version"]}
-    gated |= {
-        repr(why) for why in REASONS_SINCE if required_version(Missed(0, 0, 1, why)) > FORMATS[release]["version"]
     }
-    assert list(command_violations(FORMATS[release]["structs"], describe_structs(ops.Command), gated)) == []
+    violations = command_violations(FORMATS[release]["structs"], describe_structs(ops.Command), gated)
+    if FORMATS[release]["version"] < ops.LOWEST_RUNNING_VERSION:  # its voters are never sent a command
+        violations = (each for each in violations if not each.endswith("listed in SINCE"))
+    assert list(violations) == []
 
 
 @pytest.mark.parametrize("release", FORMATS)
@@ -93,7 +92,8 @@ def test_the_released_version_is_that_of_the_last_release():
 
 def test_no_feature_is_added_to_a_released_version():
     released = {feature.name: feature.since for feature in Feature if feature.since <= ops.RELEASED_VERSION}
-    assert released == FORMATS[PREVIOUS]["features"], f"a new feature needs a version above {ops.RELEASED_VERSION}"
+    added = released.items() - FORMATS[PREVIOUS]["features"].items()
+    assert not added, f"a new feature needs a version above {ops.RELEASED_VERSION}"
     assert max(feature.since for feature in Feature) <= ops.VERSION
 
 

@@ -229,7 +229,7 @@ class PermitRequest(Struct, frozen=True, gc=False):
 
     Attributes:
         offered: the binding is from an offer, so the attempt may not exist, or may be another worker's.
-        idempotent: what the task declares in this worker's code, if anything. Before cluster version 8 this is ignored.
+        idempotent: what the task declares in this worker's code, if anything.
     """
 
     binding: Binding
@@ -320,21 +320,19 @@ class Finish(Report, frozen=True, gc=False, tag="finish", kw_only=True):
             `MAX_TAIL_BYTES` of UTF-8.
         http_status: webhook response status; None without a response.
         retry_after_ms: delay requested by the response, at most `MAX_RETRY_AFTER_MS`.
-        permanent: the failure must not be retried. Before cluster version 3 this is ignored.
-        retry_in_ms: the delay that a task chose instead of the backoff. Before cluster version 4 this is ignored.
+        permanent: the failure must not be retried.
+        retry_in_ms: the delay that a task chose instead of the backoff.
         retry_excluded: it is `permanent` only because `retry_on` does not list it, or because the task declares
-            `idempotent=False` and did not ask for a retry. Before cluster version 5 this is ignored.
+            `idempotent=False` and did not ask for a retry.
         failure_kind: `retry_requested` if a task raised `RetryLater`, the exception of `raise_if_cancelled` or, without
             a stop request, one that `retry_on` lists. `cut_off` if the work failed otherwise after a timeout, shutdown
-            or eviction, or a signal killed it. Absent for other failures and for webhooks. Before cluster version 8
-            this is ignored.
+            or eviction, or a signal killed it. Absent for other failures and for webhooks.
         forbids_repeat: the task declares `idempotent=False` and did not ask for a retry. This overrides
-            `retry_excluded` unless the permit recorded that declaration, as it does from cluster version 8.
+            `retry_excluded` unless the permit recorded that declaration.
         stop_cause: what cut the work short: `timeout`, `shutdown` or `kill`. It is shown to people, and decides nothing.
         retry_request: how a task asked for a retry: `after_stop` after a stop request, or else `explicit` with only
-            `RetryLater`, or `listed` through `retry_on`. Before cluster version 9 this is ignored.
+            `RetryLater`, or `listed` through `retry_on`.
         killed_processes: how many background processes were still running when a command exited, and were killed.
-            Before cluster version 10 this is ignored.
     """
 
     succeeded: bool
@@ -373,7 +371,7 @@ class ConfirmStopped(Report, frozen=True, tag="confirm_stopped", kw_only=True):
         consumed: whether the permit was consumed; False means that the attempt was fenced locally.
         result: what the work reported: `succeeded`, `failed`, `not_started` or `unknown`.
         in_flight: a task gave up without a result, but work that it had started may have completed. `result` is then
-            `succeeded`, so that every release guards its rerun. Before cluster version 4 this is ignored.
+            `succeeded`, so that every release guards its rerun.
     """
 
     consumed: bool
@@ -404,10 +402,8 @@ class CannotTell(Report, frozen=True, tag="cannot_tell", kw_only=True):
     Attributes:
         alive: the worker last saw the job's processes running.
         process_exited: the main process of this task or command has exited, or the worker process that never consumed
-            the permit has. Subprocesses and remote work may still be running, so this is no proof of a stop. It is
-            ignored before cluster version 8, and before version 9 for a launched command or a Cancelling attempt.
-        never_launched: the ledger shows that the work never started. It selects advice, and changes no state. It is
-            ignored before cluster version 10.
+            the permit has. Subprocesses and remote work may still be running, so this is no proof of a stop.
+        never_launched: the ledger shows that the work never started. It selects advice, and changes no state.
     """
 
     alive: bool = False

@@ -30,10 +30,8 @@ from fencepost.models.outstanding import OutstandingForm
 from fencepost.models.resolutions import (
     DONE,
     RESOLVE_RANGE,
-    UNLESS_RESOLVED_SINCE,
     Outcome,
     ResolveRangeBody,
-    outcome_text,
 )
 from fencepost.models.resolve_commands import format_resolve
 from fencepost.models.runs import RangeForm
@@ -295,15 +293,11 @@ class SkipTopic:
             session.has_queued_work |= count > 0
             session.queued_runs += backfilled.runs
         else:
-            can_keep = session.read(api.status()).cluster_version >= UNLESS_RESOLVED_SINCE
-            resolve = RESOLVE_RANGE.call(span.resolution(answer.outcome, unless_resolved=can_keep))
+            resolve = RESOLVE_RANGE.call(span.resolution(answer.outcome, unless_resolved=True))
             resolved = session.client.change(resolve, session.new_key(), answer.because).value
             count, warnings = sum(each.count for each in resolved.changed), resolved.warnings
             session.offered += resolved.actions
             session.done_schedules.add(schedule_of(span.skip))
-            for part in resolved.changed:
-                if part.replaces is not None:
-                    self._report_replaced(Span(span.skip, part.first, part.last, part.count), part.replaces)
         if count:
             work = span.label if count == span.size else f"{count} of the {span.label}"
             session.record(f"{describe_answer(answer)}: {work}.")
@@ -316,11 +310,3 @@ class SkipTopic:
             )
         for warning in warnings or ():
             session.dialog.show(Warn(as_sentence(warning)))
-
-    def _report_replaced(self, span: Span, earlier: str) -> None:
-        notice = Warn(
-            f"A colleague resolved {span.label}, as {outcome_text(earlier)} just before you. Your answer replaced"
-            f" theirs, which cannot be prevented before cluster version {UNLESS_RESOLVED_SINCE}."
-        )
-        self._session.dialog.show(notice)
-        self._session.refer(notice, "Compare your findings with theirs; `fencepost events` has both.")

@@ -11,12 +11,12 @@ from fencepost.cli.recover.dialog import EACH, LATER, RUN, Dialog
 from fencepost.cli.recover.prompts import Kind, Subject
 from fencepost.cli.recover.session import Session
 from fencepost.cli.recover.wording import describe_undo
-from fencepost.client import api, chain_rules
+from fencepost.client import chain_rules
 from fencepost.client.formatting import plural
 from fencepost.client.grouping import group_by
 from fencepost.client.review import PARTLY, RUN_MEANS, as_sentence
 from fencepost.errors import Failure, NoResponse
-from fencepost.models.resolutions import DONE, RESOLVE_RANGE, UNLESS_RESOLVED_SINCE, ResolveRangeBody
+from fencepost.models.resolutions import DONE, RESOLVE_RANGE, ResolveRangeBody
 from fencepost.models.resolve_commands import format_resolve
 
 ASK_AGAIN: Final = "ask again"
@@ -97,8 +97,7 @@ def _is_undecided(session: Session, work: _Occurrences) -> bool:
 def _record_as_done(session: Session, work: _Occurrences, because: str) -> bool:
     """Return whether the answer was used."""
     namespace, _, name = work.schedule.partition("/")
-    can_keep = session.read(api.status()).cluster_version >= UNLESS_RESOLVED_SINCE
-    body = ResolveRangeBody(namespace, name, first=work.first, last=work.last, outcome=DONE, unless_resolved=can_keep)
+    body = ResolveRangeBody(namespace, name, first=work.first, last=work.last, outcome=DONE, unless_resolved=True)
     why = "another change came first"
     try:
         with session.changing(f"your answer for {work.label}"):

@@ -11,7 +11,7 @@ from fencepost.client import api
 from fencepost.client.records import first_due, schedule_of
 from fencepost.conditions import find_conditions, find_of_type, needing_action, summarize
 from fencepost.conditions.definition import parts_of
-from fencepost.conditions.retrying import WORK_RETRYING, describe_unreported_retries
+from fencepost.conditions.retrying import WORK_RETRYING
 from fencepost.console.account import Fetched
 from fencepost.console.causes import Cause, count_intentional, ended_at, group_by_cause, is_followed_by
 from fencepost.console.changes import group_changes
@@ -90,7 +90,6 @@ async def _load_problems(ctx: PageContext) -> PageData:
         "cases": cases,
         "problems": [(each, await _waiting_schedules(ctx, each.stalled_pools)) for each in problems],
         "retrying": [parts_of(message) for _, message in summarize(retrying)],
-        "unreported_retries": status and describe_unreported_retries(status),
         "findings": list(findings(status, problems, len(held), len(stopped), has_skips=bool(undecided.skipped)))
         if status
         else [],

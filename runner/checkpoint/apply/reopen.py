@@ -1,6 +1,5 @@
 """Reopens a finished run for another attempt under the same idempotency key."""
 
-import dataclasses
 from collections.abc import Sequence
 from typing import Final
 
@@ -14,7 +13,6 @@ from fencepost.runner.checkpoint.apply.follow_edit import adopt_definition, curr
 from fencepost.runner.checkpoint.apply.notification_runs import has_lost_its_events
 from fencepost.runner.checkpoint.apply.overlap import delay_live_runs
 from fencepost.runner.checkpoint.apply.write_run import effective_idempotent, run_with_history, write_transition
-from fencepost.runner.checkpoint.ops import VERSION
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.management_ops import Rerun
 from fencepost.runner.checkpoint.ops.results import OpResult
@@ -155,11 +153,6 @@ def _fits_definition(commit: Commit, run: Run, schedule: Schedule) -> bool:
         return True  # it has only one
     target = current_target(commit.tables, run, schedule)
     return target is not None and kind_of(target) == run.kind
-
-
-def foresee_refusal(commit: Commit, op: Rerun) -> OpResult | None:
-    """Like `check_rerun`, by this release's rules. The API refuses with it, so they apply before the cluster upgrades."""
-    return check_rerun(dataclasses.replace(commit, version=VERSION), op)
 
 
 def _had_succeeded(commit: Commit, attempts: Sequence[Attempt]) -> bool:

@@ -1,7 +1,8 @@
-"""Every change to the state machine's behavior, with the cluster version that introduced it.
+"""The changes to the state machine's behavior, each with the cluster version that introduced it.
 
-A command is applied by the rules of the version that it carries, so a released entry never changes. `versions.py` maps each
-new operation and field to its feature. See cluster/DESIGN.md, Versions.
+A command is applied by the rules of the version that it carries, so a released entry keeps its version for as long as any
+code checks it. `versions.py` maps each new operation and field to its feature. Only the state machine may check a
+feature of `LOWEST_RUNNING_VERSION` or below. See cluster/DESIGN.md, Versions.
 """
 
 # ruff: noqa: PIE796 -- `__new__` gives each member a distinct value
@@ -57,26 +58,6 @@ class Feature(Enum):
     """An attestation's result lists the occurrences that were skipped while the run was open."""
     REDELIVERY_CHECKS_ENDPOINT = 2
     """The state machine, instead of the API, refuses a redelivery to a disabled endpoint."""
-    JOBS = 2
-    """One-off jobs."""
-    PODS = 2
-    """Kubernetes pods as targets."""
-    PINNED_OFFSETS = 2
-    """A schedule stores its time zone's UTC offsets, so that voters with different tzdata plan alike."""
-    TIMED_PAUSES = 2
-    """A disabled schedule can be enabled again at a set time."""
-    PARAMETERS = 2
-    """Schedule parameters and manual-only schedules."""
-    SCOPED_CREDENTIALS = 2
-    """Credentials with target patterns and rate limits."""
-    DEFERRED_PLANS = 2
-    """One plan can carry the occurrences that fell due while load deferred its first."""
-    WEBHOOK_OPTIONS = 2
-    """A webhook's HTTP method and secret body fields."""
-    ALERT_SERVICES = 2
-    """Notification bodies in the formats of alerting and chat services."""
-    GLOBAL_RULES = 2
-    """Notification rules for all namespaces."""
     EXACT_EDITS = 3
     """An edit between target arguments that are equal in Python, such as `1`, `1.0` and `true`, is stored."""
     STALE_SUBMISSIONS = 3
@@ -95,54 +76,26 @@ class Feature(Enum):
     """A rerun of a one-off job waits with the other jobs, instead of in an overlap queue of its own."""
     HELD_RUNS = 3
     """A pause can hold a schedule's runs, and its result counts the Pending ones."""
-    CANCEL_IF_PENDING = 3
-    """A cancellation can be limited to a run that is still Pending."""
-    REJECTED_ARGUMENTS = 3
-    """A refusal uses no retry while another version of the workers' code may accept the run."""
     BOUNDED_ATTEMPTS = 3
     """A run keeps only the first and the latest of its attempts that did not start."""
-    STRANDED_WORK = 3
-    """Work that cannot start raises the event `stranded`."""
-    PERMANENT_FAILURES = 3
-    """A failure that the worker reports as permanent is not retried."""
     DEADLINE_AT_PERMIT = 3
     """A one-off task that was claimed in time gets no permit once its deadline has passed."""
-    RESCHEDULED_JOBS = 3
-    """A one-off job can be postponed until it is due."""
-    WORKER_POOLS = 3
-    """The pools of a worker's credential can be changed."""
     HOSTS = 4
     """An attempt records the host on which its work runs, and one attestation covers a host."""
     LOCAL_INCARNATIONS = 4
     """An incarnation's attestation does not cover its pods and remote jobs."""
     UNLIMITED_DEFAULT_POOL = 4
     """A new cluster's default pool has no limit."""
-    ROLLBACK_HALT = 4
-    """Evidence of lost history freezes the cluster until a restore."""
     CLOCK_REWIND = 4
     """Cluster time can be moved back. Its jumps are recorded, as is the time from which a job's delay counts."""
-    CONDITIONS = 4
-    """The event `condition`, for everything that needs an operator."""
-    ADOPTION = 4
-    """Another worker of the pool can take over a lost worker's pods and remote jobs."""
-    CANCEL_JOB_IF_PENDING = 4
-    """A job's cancellation can be limited to one that is still Scheduled or Pending."""
     JOB_QUOTAS = 4
     """A submission carries its namespace's quota."""
-    EVENTS_EXPIRE = 4
-    """Audit events that belong to no run are pruned, unless a decision depends on them."""
-    TASK_RETRIES = 4
-    """A retry policy can have jitter, a task can choose its retry delay, and a call can list the exceptions to retry."""
     DEADLINE_AFTER_REFUSAL = 4
     """A one-off job's start deadline still applies after an attempt that its worker refused."""
     EVERY_DEADLINE_AT_PERMIT = 4
     """No run that was claimed in time gets a permit once its deadline or catch-up window has passed."""
-    WORK_IN_FLIGHT = 4
-    """A cancelled task that gave up while its work was in flight has no reported result."""
     REPORTED_RESULTS = 5
     """An attempt keeps what its work reported, whatever stopped it, and rerunning a reported success needs `succeeded`."""
-    RETRY_EXCLUSIONS = 5
-    """A failure that `retry_on` excluded is recorded differently from a `PermanentError`."""
     CREATION_REVISIONS = 5
     """A run records the revision that created it."""
     RERUN_RECHECKS = 5
@@ -153,32 +106,18 @@ class Feature(Enum):
     """A forced backfill omits work that a worker lists as running, or whose success was reported after a restore."""
     DUE_AFTER_REWIND = 5
     """Reruns, retries, dependants and immediate jobs stay due after a rewind, and revisions show what predates a restore."""
-    RERUN_TIMEOUTS = 5
-    """A rerun can replace the timeout of its run."""
     VALUE_CHANGES = 5
     """The audit event of an edit records the old and new values."""
-    INSPECTORS = 5
-    """Credentials with the role `inspector`."""
-    UNSET_FIELDS = 5
-    """A call marks the fields of its pydantic models that are unset."""
     DEPLOYMENTS = 5
     """Definitions record their source and set, an apply can rename and prune, and a pruned schedule keeps its pause."""
     POSTPONED_ATTEMPTS = 5
     """An attempt that raised `RetryLater` does not lengthen the backoff of later failures."""
-    STRANDED_RUNS_FOLLOW = 5
-    """A run that never had a permit and fits no worker takes its schedule's edited definition."""
-    ALERT_MEMBERS = 5
-    """An alert records the problems that it announced and how they ended, links to the console, and is repeated daily."""
     PROVED_STOPS_FAIL = 5
     """A run that is proved stopped before it becomes Unknown raises the event `failed`."""
     ENDED_EDITS = 5
     """An edit that only removes past times from `at` is accepted."""
     ADOPTED_CANCELLATIONS = 5
     """Adopted work that fails after a cancellation is Cancelled, whichever of its workers reports first."""
-    SHARED_DEFAULTS = 6
-    """A call can store the defaults of its pydantic models once per class, outside the limit on its arguments."""
-    BASE64_ARGUMENTS = 6
-    """A call can name the arguments that hold bytes as Base64, and waits for a worker that would not misread them."""
     QUEUED_RERUNS = 6
     """A schedule's reruns queue as backfills do, and can take its current definition."""
     DEPENDANTS_FOLLOW = 6
@@ -197,8 +136,6 @@ class Feature(Enum):
     """A clock rewind keeps the record of occurrences that ran early before an earlier rewind."""
     UNCERTAIN_HOLDERS = 7
     """The overlap policy applies behind an Unknown or Cancelling rerun, and triggers and attestations report queued runs."""
-    RESTRICTED_ATTESTATIONS = 7
-    """A credential that is limited to some namespaces can attest their attempts on a host or incarnation at once."""
     WORKER_PODS = 7
     """An attempt records the Kubernetes pod of the worker that runs it."""
     REPAIRED_RULES = 7
@@ -215,14 +152,10 @@ class Feature(Enum):
     """The refusal of an unknown name or a future range is stored under its key, as is the start of a long change."""
     ORDERED_JOB_WRITES = 7
     """A job's target is stored under its time-ordered ID, and the results of a batch in the order of the jobs' names."""
-    IDEMPOTENT_WORK = 8
-    """Work can declare whether a repeat is harmless, which decides the failures and stops that are retried."""
     SHARED_TARGETS = 8
     """Another namespace's enabled schedule is no predecessor of a dependant, and required work that is held back is recorded."""
     LATE_WORK = 8
     """Required work has `required_within`, and pages when it is late, Unknown or paused. No warning stands in for it."""
-    RETRY_NOW = 8
-    """An operator can end a run's wait for its next retry."""
     UNSPLIT_RANGES = 8
     """A dependant follows a backfill into skipped times from before a retiming, and records none of them twice."""
     UNSTARTED_RUNS_FOLLOW = 8
@@ -249,35 +182,21 @@ class Feature(Enum):
     """The stored result of an operation key names its credential, and any other must pass the access checks to get it."""
     LOCAL_TIMES = 10
     """A job can read its local time: a run's first claim stores its UTC offset, and a schedule keeps its former zones."""
-    KILLED_LEFTOVERS = 10
-    """An attempt records how many background processes were killed when its command exited."""
     SERVED_PERIODS = 10
     """Under `idempotent = false`, an occurrence that a retiming adds to a period is skipped, and is outstanding."""
-    INTERVAL_ORIGINS = 10
-    """An interval can have an `origin`."""
-    STOP_CAUSES = 10
-    """An interrupted attempt records whether a timeout, a shutdown or a kill stopped it."""
-    UNLAUNCHED_REPORTS = 10
-    """A report of lost work records in a field, and not only in its message, that the work never launched."""
     CONFIRMED_OUTCOMES = 10
     """A run that ends as Cancelled or Skipped no longer counts as an unknown outcome of its schedule."""
-    KEPT_RESOLUTIONS = 10
-    """The resolution of a range can leave the occurrences that someone has already resolved."""
     FOUND_JOBS = 11
     """Submitting an unfinished or outstanding job again stores nothing, and does not count toward the rate limit."""
     ONCE = 11
     """A schedule can declare `once`, so that at most one run launches for each day, week, month, quarter or year."""
     GRADUAL_DISCARDS = 11
     """When a notification rule's long queue of events is discarded, its rows are deleted over several commands."""
-    SEARCHED_PRUNING = 11
-    """The owner searches a large namespace once before pruning there, so that each step reads few schedules."""
     WORK_WITHOUT_LIMITS = 11
     """A change of a target's limits hides neither a rename nor a copy, and an apply's result may have `more_runs`."""
     SHIFT = 11
     """A schedule can declare `shift`, which moves its occurrences to business days."""
     REPLACED_UPSTREAMS = 11
     """When a pruning replaces a dependant's upstream and leaves a period out, the backfill of that period starts it."""
-    LATEST_LOCAL_TIMES = 11
-    """A change of times stores the latest local time that has had an occurrence, so that retention cannot hide it."""
     MANUAL_RUN_MARKS = 11
     """The marked rerun of a manual run is refused if an occurrence that may be the same work has succeeded since."""

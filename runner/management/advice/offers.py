@@ -9,14 +9,13 @@ from fencepost.models.common import ActionForm
 from fencepost.models.marks import Mark
 from fencepost.runner.calendar.timestamps import parse_utc_ms
 from fencepost.runner.checkpoint.apply.marks import mark_of_run, mark_of_span
-from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.transaction import Commit
 
 
 def offer(commit: Commit, action: ActionForm) -> ActionForm:
-    """Return an action as a response has it: with its command line and, if the cluster can check one, its mark."""
-    is_marked = commit.has(Feature.MARKS) and action.verb != "trigger"  # which names no past work
+    """Return an action as a response has it: with its command line and its mark."""
+    is_marked = action.verb != "trigger"  # which names no past work
     return action.offered(_mark_of(commit, action) if is_marked else None)
 
 

@@ -4,7 +4,6 @@ A command is offered only if the check that it would meet accepts it. No action 
 gets a note instead, because only a person can check its effects. `advice.caution` decides what precedes a command.
 """
 
-import dataclasses
 import sqlite3
 from collections.abc import Collection, Iterable, Iterator
 from functools import partial
@@ -260,7 +259,7 @@ def _advise_on_hold(
 
 
 def _advise_rerun(db: sqlite3.Connection, run: Run, is_running: IsStillRunning, version: int) -> _Advice:
-    commit, attempts = Commit.read_only(db, 0, VERSION), queries.attempts(db, run.run_id)
+    commit, attempts = Commit.read_only(db, 0, version), queries.attempts(db, run.run_id)
     rerun = Rerun(UNSENT, run.run_id, succeeded=False, despite=None)
     is_listed = is_running(commit.head, run.run_id, attempts)
     if is_listed:  # the owner would attach this evidence to the real request
@@ -275,7 +274,7 @@ def _advise_rerun(db: sqlite3.Connection, run: Run, is_running: IsStillRunning, 
         # Only a deletion remains as a refusal of an outstanding run. Workers poll only the owner, which may refuse too.
         obstacle = _ASK_OWNER.format(run.run_id) if refusal is None else _DELETED
         return _Advice(obstacle, None, caution_reasons_of_run(db, run))
-    action, doubt, choice = rerun_action(dataclasses.replace(commit, version=version), run)
+    action, doubt, choice = rerun_action(commit, run)
     if choice is not None:
         return _Advice(choice, None, doubt, needs_choice=True)
     return _Advice(EDITED if action.current else "", action, doubt)

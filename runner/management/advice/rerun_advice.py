@@ -1,6 +1,5 @@
 """Chooses the rerun to suggest for a finished run."""
 
-import dataclasses
 import sqlite3
 from typing import Final, NamedTuple
 
@@ -11,7 +10,6 @@ from fencepost.models.reason_codes import EDITED_SINCE
 from fencepost.models.reasons import ReasonForm
 from fencepost.runner.checkpoint.apply.follow_edit import current_target, has_earlier_definition
 from fencepost.runner.checkpoint.apply.reopen import check_rerun
-from fencepost.runner.checkpoint.ops import VERSION
 from fencepost.runner.checkpoint.ops.management_ops import Rerun
 from fencepost.runner.checkpoint.records import Run, Schedule
 from fencepost.runner.checkpoint.tables import queries
@@ -40,17 +38,17 @@ class RerunAdvice(NamedTuple):
     choice: str | None = None
 
 
-def rerun_action(cluster: Commit, run: Run) -> RerunAdvice:
+def rerun_action(commit: Commit, run: Run) -> RerunAdvice:
     """Return the rerun of a run. After an edit of limits alone it has `--current`, because they may be why it failed.
 
     Args:
-        cluster: from `Commit.read_only`, at the cluster's version.
+        commit: from `Commit.read_only`.
     """
-    commit, doubt = dataclasses.replace(cluster, version=VERSION), caution_reasons_of_cached_run(cluster, run)
-    action = _offer_rerun(cluster, run, doubt)
+    doubt = caution_reasons_of_cached_run(commit, run)
+    action = _offer_rerun(commit, run, doubt)
     if not has_earlier_definition(commit, run):
         return RerunAdvice(action, doubt)
-    with_current = offer(cluster, replace(action, current=True))
+    with_current = offer(commit, replace(action, current=True))
     keys = tuple(_edited_keys(commit.tables, run, commit.cache.schedule_of(run)))
     if not keys:
         return RerunAdvice(with_current, doubt)
@@ -75,8 +73,8 @@ def rerun_action_of_cached_run(commit: Commit, run: Run) -> RerunAdvice:
     return RerunAdvice(_offer_rerun(commit, run, doubt), doubt)
 
 
-def _offer_rerun(cluster: Commit, run: Run, doubt: CautionReasons) -> ActionForm:
-    return offer(cluster, ActionForm(verb="rerun", run_id=run.run_id).with_reasons(doubt.reasons))
+def _offer_rerun(commit: Commit, run: Run, doubt: CautionReasons) -> ActionForm:
+    return offer(commit, ActionForm(verb="rerun", run_id=run.run_id).with_reasons(doubt.reasons))
 
 
 def _edited_keys(db: sqlite3.Connection, run: Run, schedule: Schedule) -> list[str]:

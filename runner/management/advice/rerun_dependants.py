@@ -8,8 +8,7 @@ from fencepost.models.runs import DependantForm
 from fencepost.runner.checkpoint.apply.expired import expired_history
 from fencepost.runner.checkpoint.apply.new_runs.backfill import occurrence_run_id
 from fencepost.runner.checkpoint.apply.new_runs.dependants import read_records
-from fencepost.runner.checkpoint.ops.features import Feature
-from fencepost.runner.checkpoint.records import BACKFILLED, Run, Schedule
+from fencepost.runner.checkpoint.records import Run, Schedule
 from fencepost.runner.checkpoint.states import dependency
 from fencepost.runner.checkpoint.states.dependency import Decision, Records, Upstream
 from fencepost.runner.checkpoint.states.occurrence import PRUNED, coverage_of, is_pruned
@@ -24,8 +23,7 @@ def dependants_of_rerun(commit: Commit, run: Run) -> list[DependantForm]:
     """
     if run.scheduled_for_ms is None or run.is_job or run.is_delivery:
         return []
-    is_backfilled = commit.has(Feature.QUEUED_RERUNS) or run.backlog in BACKFILLED
-    upstream = Upstream(run_id=run.run_id, at_ms=run.scheduled_for_ms, succeeded=True, is_backfilled=is_backfilled)
+    upstream = Upstream(run_id=run.run_id, at_ms=run.scheduled_for_ms, succeeded=True, is_backfilled=True)
     return list(follow_success(commit, (run.namespace, run.schedule), upstream))
 
 

@@ -14,7 +14,6 @@ from fencepost.models.marks import Mark
 from fencepost.models.reasons import ReasonForm
 from fencepost.models.restored import NEEDS_DECISION, RestoredDetails, RestoredForm, UndecidedRun
 from fencepost.runner.calendar.timestamps import parse_utc_ms
-from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.records import Head
 from fencepost.runner.checkpoint.tables import attestable, queries, restored, slices
 from fencepost.runner.checkpoint.tables.slices import Sliced
@@ -78,10 +77,14 @@ class RestoredSearch:
             self._rerunnable += len(rerunnable)
             self._generations.add(restored.oldest_generation(db, rerunnable))
 
-    def summary(self, db: sqlite3.Connection, now_ms: int, version: int) -> RestoredForm:
+    @property
+    def mark(self) -> str:
+        return str(Mark(self.head.generation, self.head.revision))
+
+    def summary(self, db: sqlite3.Connection, now_ms: int) -> RestoredForm:
         backup_at = restored.backup_time(db, min(self._generations, default=None))
-        doubt = CautionReasons.of(_reasons(backup_at, now_ms, version))
-        rerun = BulkAction(verb="rerun", filters=("--restored",)).offered(_mark_of(self.head, version))
+        doubt = CautionReasons.of(_reasons(backup_at, now_ms))
+        rerun = BulkAction(verb="rerun", filters=("--restored",)).offered(self.mark)
         return RestoredForm(
             unattested=self._unattested,
             rerunnable=self._rerunnable,
@@ -92,7 +95,7 @@ class RestoredSearch:
         )
 
 
-def scan_details(principal: Principal, now_ms: int, version: int, fleet: Fleet) -> Sliced[RestoredDetails]:
+def scan_details(principal: Principal, now_ms: int, fleet: Fleet) -> Sliced[RestoredDetails]:
     # The workers' lists are read now, so this must be too: a worker that polls during the search is not among them.
     wait_s = retry_after_s(fleet) if fleet.polls_due_in_s > 0 else None
     polled_ids = fleet.running_run_ids()
@@ -100,14 +103,14 @@ def scan_details(principal: Principal, now_ms: int, version: int, fleet: Fleet) 
     search = RestoredSearch(principal, queries.head(db), polled_ids)
     while not search.advance(db):
         db = yield
-    summary = search.summary(db, now_ms, version)
+    summary = search.summary(db, now_ms)
     return RestoredDetails(
         summary=summary,
         generation=search.head.generation,
         revision=search.head.revision,
         running=sorted(search.running),
         undecided=search.first_undecided,
-        mark=_mark_of(search.head, version),
+        mark=search.mark,
         retry_after_s=wait_s if summary.unattested else None,
     )
 
@@ -125,13 +128,9 @@ def without_undecided(db: sqlite3.Connection, page: MatchesForm) -> MatchesForm:
     return replace(page, matches=matches, unselected=[MatchForm(run=run, refusal=NEEDS_DECISION) for run in others])
 
 
-def _mark_of(head: Head, version: int) -> str | None:
-    return str(Mark(head.generation, head.revision)) if Feature.MARKS.is_in(version) else None
-
-
-def _reasons(backup_at: str | None, now_ms: int, version: int) -> Iterator[ReasonForm]:
+def _reasons(backup_at: str | None, now_ms: int) -> Iterator[ReasonForm]:
     backup_ms = None if backup_at is None else parse_utc_ms(backup_at)
     age_s = None if backup_ms is None else max(0, now_ms - backup_ms) // 1_000
     yield ReasonForm("from_backup", at=backup_at, duration_s=age_s)
     yield ReasonForm("submitted_jobs")
-    yield ReasonForm("declaration_checked" if Feature.RESTORED_RECHECKS.is_in(version) else "declaration_unchecked")
+    yield ReasonForm("declaration_checked")

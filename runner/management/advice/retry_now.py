@@ -7,9 +7,8 @@ from msgspec.structs import replace
 from fencepost.models.runs import WaitingForm
 from fencepost.runner.checkpoint.apply.freeze import current_freeze
 from fencepost.runner.checkpoint.apply.retry_now import check_retry_now
-from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.results import OpResult
-from fencepost.runner.checkpoint.records import Run, RunState
+from fencepost.runner.checkpoint.records import RunState
 from fencepost.runner.checkpoint.states.endpoint import health_of
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import format_timestamp
@@ -18,13 +17,6 @@ from fencepost.runner.management.forms.explain import frozen_waiting_reason, hel
 
 _REFUSALS_OF_A_RETRY: Final = frozenset({"not_ended", "is_delivery"})
 """The reasons for which a rerun refuses a Pending run."""
-
-
-def foresee_refusal(commit: Commit, run: Run) -> OpResult | None:
-    """Return the refusal that `RetryNow` would get, also from the version gate, or None."""
-    if (refusal := check_retry_now(commit, run)) is not None:
-        return refusal
-    return None if commit.has(Feature.RETRY_NOW) else OpResult("refused", "upgrade_pending")
 
 
 def remaining_obstacle(commit: Commit, run_id: str) -> str | None:
@@ -49,7 +41,7 @@ def remaining_obstacle(commit: Commit, run_id: str) -> str | None:
 def waiting_retry_time(commit: Commit, run_id: str) -> str | None:
     """Return when a run's retry is due, if `RetryNow` would end that wait; otherwise None."""
     run = commit.cache.run(run_id)
-    if run is None or foresee_refusal(commit, run) is not None:
+    if run is None or check_retry_now(commit, run) is not None:
         return None
     return format_timestamp(run.not_before_ms)
 

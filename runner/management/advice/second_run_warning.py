@@ -18,7 +18,6 @@ from fencepost.runner.checkpoint.apply.once.holders import is_blocked
 from fencepost.runner.checkpoint.apply.retry_now import check_retry_now
 from fencepost.runner.checkpoint.apply.write_run import effective_idempotent
 from fencepost.runner.checkpoint.ops import VERSION
-from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.records import Run, RunState, Schedule
 from fencepost.runner.checkpoint.states.run import TERMINAL
 from fencepost.runner.checkpoint.tables import coverage, nearby_runs, queries, surplus
@@ -202,9 +201,8 @@ def _waiting_occurrences(commit: Commit, period: ManualPeriod) -> Iterator[_Othe
     if waiting is None or due_ms is None or not period.contains(time := period.time_of_occurrence(due_ms)):
         return
     description = f"the occurrence due {waiting.latest} will also run if run {waiting.run_id} succeeds"
-    can_resolve = commit.has(Feature.WAITING_RESOLUTIONS) and period.may_do_work_of(time)
     remedy = f"resolve that occurrence now with `{resolve_waiting_command(period.schedule, waiting)}`"
-    yield _Other(time, description, remedy if can_resolve else None)
+    yield _Other(time, description, remedy if period.may_do_work_of(time) else None)
 
 
 def _coming_occurrences(commit: Commit, period: ManualPeriod) -> Iterator[_Other]:

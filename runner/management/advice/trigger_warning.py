@@ -11,7 +11,6 @@ from fencepost.models.common import retry_now_command
 from fencepost.runner.calendar.timestamps import parse_utc_ms
 from fencepost.runner.checkpoint.apply.retry_now import check_retry_now
 from fencepost.runner.checkpoint.ops import VERSION
-from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.records import Run, RunState, Schedule, SkipRange
 from fencepost.runner.checkpoint.states.occurrence import is_reproducible
 from fencepost.runner.checkpoint.states.outstanding import is_outstanding
@@ -177,13 +176,6 @@ def _find_waiting(commit: Commit, period: ManualPeriod) -> _Undone | None:
         return _Undone(problem, instead=f"{_describe_other_period(period, time)}; let that occurrence run")
     if not has_default_params(commit.tables, schedule, run):
         return _Undone(f"{problem}; {OTHER_PARAMS}, and if so resolve that occurrence before the upstream finishes")
-    name = schedule.spec.qualified_name
-    if not commit.has(Feature.WAITING_RESOLUTIONS):
-        remedy = (
-            "it cannot be resolved before cluster version 10, so if this run does its work,"
-            f" run `fencepost disable {name}` now, and enable the schedule once that occurrence has been skipped"
-        )
-        return _Undone(problem, remedy, due_ms)
     command = resolve_waiting_command(schedule, waiting)
     remedy = f"if this run does its work, resolve it now, before the upstream finishes: `{command}`"
     if commit.cache.dependants(*schedule.spec.full_name):  # the resolution offers their backfills at once

@@ -163,7 +163,7 @@ def _with_ids(op: Apply, operation: Operation, new_id: NewId) -> Apply:
 def _advise(report: Report | None, commit: Commit, result: Mapping[str, Any]) -> dict[str, object]:
     """Return the fields of the response that the state machine's result lacks."""
     offer_now = partial(offer, commit)
-    # The result lacks the cautions of a large apply's earlier steps, and all of them before cluster version 6.
+    # The result lacks the cautions of a large apply's earlier steps.
     found = [] if report is None else report.cautions(omit_recorded=True)
     cautions = list(dict.fromkeys([*found, *convert(result.get("cautions", ()), list[Caution])]))
     restored_ms = commit.head.restored_ms

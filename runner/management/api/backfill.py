@@ -21,14 +21,10 @@ from fencepost.runner.checkpoint.apply.new_runs.backfill import (
     backfill_unsupported_reason,
     backfillable_until_ms,
     check_backfill,
-    count_possible_repeats,
     occurrence_run_id,
-    select_occurrences,
-    select_occurrences_v1,
 )
 from fencepost.runner.checkpoint.apply.schedules import NO_SUCH_SCHEDULE
 from fencepost.runner.checkpoint.limits import MAX_WAITING
-from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Backfill, SkipSlice, Unplanned
 from fencepost.runner.checkpoint.records import Head, Run, RunState, Schedule, SkipRange
@@ -185,7 +181,6 @@ def _build_op(
     everything = sorted(recorded.union(planned, *(each.instants for each in slices)))
     if len(everything) > MAX_WAITING:
         raise too_many_occurrences(span, everything[MAX_WAITING])
-    # Without `once` the field stays unset, because it needs cluster version 11.
     overrides_holder = body.force and span.first_ms == span.last_ms and schedule.once_history is not None
     op = Backfill(
         UNSENT,
@@ -225,30 +220,21 @@ def _change_or_preview(
         raise refusal_problem("stale_plan")
     op = _with_moved_times(db, _with_outstanding(db, op, schedule), schedule)
     op = replace(op, shifted=tuple(sorted(calendar_evidence.shifted_occurrences(db, schedule, planned))))
-    if op.force and commit.has(Feature.BACKFILL_EVIDENCE) and not schedule.spec.is_delivery:
+    if op.force and not schedule.spec.is_delivery:
         op = _with_running(op, commit.head, schedule, fleet)
         if not fleet.has_listed_all() and _runs_restored(commit, op):
             raise refusal_problem("awaits_workers", {"retry_after_s": retry_after_s(fleet)})
-    unstored: Mapping[str, object] = {}  # the counts that results of older cluster versions lack
-    if op.force and not commit.has(Feature.BACKFILL_EVIDENCE):
-        unstored = count_possible_repeats(select_occurrences(commit, schedule, op))
-    if not commit.has(Feature.COVERAGE):
-        selection = select_occurrences(commit, schedule, op)
-        unstored = selection.report
-        # A set field needs cluster version 2, so an older cluster refuses exactly the backfills that it would get wrong.
-        if not op.shifted and select_occurrences_v1(commit, schedule, op).chosen.keys() <= selection.chosen.keys():
-            op = replace(op, shifted=UNSET)
     finish: Callable[[list[str]], BackfillForm | Change]
     if body.dry_run:
         _, selection = dry_run(commit, op, principal, check_backfill)
-        mark = mark_of_span(commit, schedule, (span.first_ms, span.last_ms)) if commit.has(Feature.MARKS) else None
+        mark = mark_of_span(commit, schedule, (span.first_ms, span.last_ms))
         caution = _caution_clause(db, body, schedule, selection.chosen)
-        finish = partial(_preview, selection, mark, unstored, caution, _advice_fields(db, schedule, selection.chosen))
+        finish = partial(_preview, selection, mark, caution, _advice_fields(db, schedule, selection.chosen))
     elif isinstance(checked := check_backfill(commit, op), OpResult):
-        return _change(op, unstored, None, [])
+        return _change(op, None, [])
     else:
         _, selection = checked
-        finish = partial(_change, op, unstored, _caution_clause(db, body, schedule, selection.chosen))
+        finish = partial(_change, op, _caution_clause(db, body, schedule, selection.chosen))
     if not op.instants or not held_back.may_concern_backfill(commit, schedule, op.instants[0]):
         return finish([])
     return held_back.read_backfill_warnings(schedule, list(selection.chosen), _doubted_times(selection.report), finish)
@@ -295,24 +281,21 @@ def _advice_fields(db: sqlite3.Connection, schedule: Schedule, times_ms: Collect
     return {name: value for name, value in fields.items() if value}
 
 
-def _change(op: Backfill, unstored: Mapping[str, object], caution: str | None, held: list[str]) -> Change:
+def _change(op: Backfill, caution: str | None, held: list[str]) -> Change:
     return Change(
         lambda operation, _: replace(op, operation=operation),
-        result_fields=lambda result: _warnings({**unstored, **result}, held, caution),
+        result_fields=lambda result: _warnings(result, held, caution),
     )
 
 
 def _preview(
     selection: Selection,
-    mark: Mark | None,
-    unstored: Mapping[str, object],
+    mark: Mark,
     caution: str | None,
     advice: Mapping[str, object],
     held: list[str],
 ) -> BackfillForm:
-    fields = {**selection.report, **advice, **_warnings({**unstored, **selection.report}, held, caution)}
-    if mark is not None:
-        fields["mark"] = str(mark)
+    fields = {**selection.report, **advice, **_warnings(selection.report, held, caution), "mark": str(mark)}
     return convert({"creates": list(map(format_timestamp, selection.chosen)), **fields}, BackfillForm)
 
 
@@ -393,7 +376,6 @@ def _backfillable_schedule(db: sqlite3.Connection, body: BackfillBody) -> Schedu
     row = queries.schedule_named(db, body.namespace, body.name)
     if row is None:
         raise refusal_problem(NO_SUCH_SCHEDULE)
-    # The state machine refuses the plain backfill of a dependant while the cluster version is too low for it.
     reason = DELETED if row.deleted_ms is not None else backfill_unsupported_reason(row, replays=True)
     if reason is not None:
         raise refusal_problem(reason)

@@ -7,6 +7,7 @@ from fencepost.models.bulk import NOT_IDEMPOTENT, RefusalForm
 from fencepost.models.marks import OUTDATED
 from fencepost.runner.checkpoint.apply import cancel, reopen, resolve
 from fencepost.runner.checkpoint.apply.jobs import NO_SUCH_JOB
+from fencepost.runner.checkpoint.apply.retry_now import check_retry_now
 from fencepost.runner.checkpoint.ops.job_ops import CancelJob
 from fencepost.runner.checkpoint.ops.management_ops import AttestOp, CancelOp, Rerun, RetryNow
 from fencepost.runner.checkpoint.ops.resolution_ops import Resolve
@@ -16,7 +17,6 @@ from fencepost.runner.checkpoint.states.attempt_numbers import find_attempt
 from fencepost.runner.checkpoint.states.completion import is_declared_permanent
 from fencepost.runner.checkpoint.tables import jobs, queries
 from fencepost.runner.checkpoint.tables.transaction import Commit
-from fencepost.runner.management.advice import retry_now
 from fencepost.runner.management.advice.repeat_evidence import needs_single_rerun
 from fencepost.runner.management.api.permissions import may_access
 from fencepost.runner.management.api.stored_results import needs_access_check, scope_refusal
@@ -71,7 +71,7 @@ def predict_refusal(
     if isinstance(op, AttestOp):
         return _check_predates_restore(commit, op)
     if isinstance(op, RetryNow):
-        return retry_now.foresee_refusal(commit, run)
+        return check_retry_now(commit, run)
     return _refusal_for_run(commit, op, run, includes)
 
 
@@ -111,7 +111,7 @@ def _refusal_for_run(
         return resolve.check_resolve(commit, op)
     if isinstance(op, CancelOp | CancelJob):
         return cancel.check_cancel(run, only_pending=op.only_pending is True)
-    if (refusal := reopen.foresee_refusal(commit, op)) is not None:
+    if (refusal := reopen.check_rerun(commit, op)) is not None:
         return refusal
     if not includes.permanent and is_declared_permanent(run, commit.cache.attempts(run.run_id)):
         return OpResult("refused", PERMANENT)

@@ -23,7 +23,7 @@ from fencepost.runner.management.api.parameters import split_name
 from fencepost.runner.management.api.permissions import visible_schedule
 from fencepost.runner.management.api.ports import Voter
 from fencepost.runner.management.api.replies import not_applied, result_problem, unavailable
-from fencepost.runner.management.api.stored_refusals import can_store, store_refusal
+from fencepost.runner.management.api.stored_refusals import store_refusal
 from fencepost.runner.management.api.stored_results import KEY_REUSED, may_replace_not_found, needs_access_check
 
 MAX_EXAMINED: Final = 10_000
@@ -32,8 +32,6 @@ MAX_EXAMINED: Final = 10_000
 
 async def record_start(voter: Voter, operation: Operation, principal: Principal) -> None:
     """Record that a bulk action has begun, before any item is submitted. Raises its refusal if one is stored."""
-    if not can_store(voter):
-        return
     start = _start_of(operation)
     # A stored result never changes, so later batches need no log entry.
     if (stored := await voter.node.read(lambda db: queries.stored_result(db, start.key))) is not None:

@@ -19,7 +19,6 @@ from fencepost.conditions import find_conditions, health
 from fencepost.conditions.definition import Condition
 from fencepost.models.cluster import StatusForm
 from fencepost.runner.authorization import VIEWER
-from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.job_ops import TrackJobs
 from fencepost.runner.checkpoint.ops.schedule_ops import AlertMember, ConditionChanged, Ending
 from fencepost.runner.checkpoint.tables import job_deadlines, queries, slices
@@ -198,8 +197,6 @@ class ConditionMonitor:
 
 async def _track_stored_jobs(management: Management, after: tuple[str, str]) -> tuple[str, str] | None:
     """Have deadlines stored for the next required jobs that predate them. Return the name to go on from, or None."""
-    if not Feature.LATE_WORK.is_in(management.node.status().cluster_version):
-        return after
     for _ in range(JOB_READS_PER_CHECK):
         found, last = await management.node.read(
             partial(job_deadlines.find_untracked, after=after, limit=JOBS_PER_READ)

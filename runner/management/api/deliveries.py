@@ -19,7 +19,6 @@ from fencepost.runner.calendar.tally import unmerged_tallies
 from fencepost.runner.checkpoint.apply.endpoints import NO_SUCH_ENDPOINT
 from fencepost.runner.checkpoint.apply.new_runs import redeliver
 from fencepost.runner.checkpoint.limits import MAX_WAITING
-from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.management_ops import MissedInstants, Redeliver
 from fencepost.runner.checkpoint.records import Endpoint, RunState, Schedule, SkipRange
 from fencepost.runner.checkpoint.states.resolution import is_resolved
@@ -30,8 +29,7 @@ from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.advice.ports import UNSENT
 from fencepost.runner.management.api.dry_run import dry_run
-from fencepost.runner.management.api.permissions import may_access, require_visible_runs
-from fencepost.runner.management.api.ports import Voter
+from fencepost.runner.management.api.permissions import may_access
 from fencepost.runner.management.api.replies import refusal_problem
 from fencepost.runner.management.api.request_kinds import Change, Page, Read, Steps
 from fencepost.runner.management.forms.deliveries import delivery_form, missed_form
@@ -133,21 +131,6 @@ def prepare(db: sqlite3.Connection, request: RedeliveryRequest, principal: Princ
         Problem: 404 for an unknown or hidden endpoint; 409 if it is disabled or no delivery matches.
     """
     return _build_change(_select_redeliveries(db, request, principal), request)
-
-
-def check_redelivery(db: sqlite3.Connection, voter: Voter, principal: Principal, op: Redeliver) -> None:
-    """Raise a 404 for a hidden run and, at cluster version 1, a 409 for a disabled endpoint.
-
-    Later versions refuse a disabled endpoint in the state machine, which stores the refusal under the key.
-    """
-    require_visible_runs(db, voter, principal, op)
-    if (
-        not Feature.REDELIVERY_CHECKS_ENDPOINT.is_in(voter.node.status().cluster_version)
-        and queries.stored_result(db, op.operation.key) is None
-    ):
-        for run_id in op.run_ids:
-            if (run := queries.run(db, run_id)) is not None and run.endpoint:
-                _require_enabled(queries.endpoint(db, run.namespace, run.endpoint))
 
 
 def prepare_retry(request: RedeliveryRequest, principal: Principal) -> Change:

@@ -9,7 +9,6 @@ from typing import Final
 from fencepost.models.common import ActionForm
 from fencepost.models.runs import DependantForm
 from fencepost.runner.checkpoint.apply.new_runs.backfill import occurrence_run_id
-from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.states.dependency import Upstream
 from fencepost.runner.checkpoint.tables import predecessors
@@ -31,8 +30,6 @@ _MAX_COMMANDS: Final = 3
 
 def may_concern_backfill(commit: Commit, schedule: Schedule, first_ms: int) -> bool:
     """Return whether a backfill from this time on may hold back the schedule or one downstream. Most cannot."""
-    if not commit.has(Feature.RECORDED_DEPENDANTS):
-        return False
     downstream = list(_downstream_of(commit, schedule.spec.full_name))
     if any(is_pruned_by_next_sweep(commit, each, first_ms) for each in downstream):
         return True

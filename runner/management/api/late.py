@@ -3,8 +3,6 @@
 Required work is late if it is unfinished after its `required_within`. `late_search.py` finds that work, this module says
 what each group of it waits for, and `fencepost/conditions/late.py` words the alert. A namespace is unpaged if it has
 required work, and no notification rule would report it.
-
-Pages are replicated, so these lists stay empty until the cluster version has `Feature.LATE_WORK`.
 """
 
 import sqlite3
@@ -16,7 +14,6 @@ from msgspec.structs import replace
 from fencepost.models.cluster import StatusForm
 from fencepost.models.late import LateGroupForm
 from fencepost.runner.checkpoint.apply.freeze import current_freeze
-from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.records import Run, RunState
 from fencepost.runner.checkpoint.tables import alerts, queries, required_chains, slices
 from fencepost.runner.checkpoint.tables.outstanding import TASK_PREFIX
@@ -43,7 +40,7 @@ def scan_possibly_late_work(
 ) -> Sliced[list[late_search.PossiblyLateWork]]:
     """Return the work that may be late; none while the clocks are in doubt."""
     is_clock_in_doubt = management.owner.is_owner and management.owner.clock_state() != "ok"
-    if is_clock_in_doubt or not Feature.LATE_WORK.is_in(management.node.status().cluster_version):
+    if is_clock_in_doubt:
         return []
     return (yield from late_search.scan_possibly_late_work(namespaces, now_ms, management.freeze_deadlines))
 
@@ -52,11 +49,11 @@ def scan_late(
     management: Management, suspects: Iterable[late_search.PossiblyLateWork], now_ms: int
 ) -> Sliced[list[LateGroupForm]]:
     """Describe the first groups of late work among the suspects, and one more if there is one."""
-    version, found = management.node.status().cluster_version, list[LateGroupForm]()
+    found: list[LateGroupForm] = []
     for batch in slices.batches(suspects, GROUPS_PER_SLICE):
         db = yield
         fleet = management.owner.fleet(queries.drained_workers(db))
-        found += late_forms(db, batch, now_ms, fleet.diagnose, version)
+        found += late_forms(db, batch, now_ms, fleet.diagnose)
         if len(found) > MAX_GROUPS:
             break
     return found
@@ -73,7 +70,6 @@ def late_forms(
     suspects: Iterable[late_search.PossiblyLateWork],
     now_ms: int,
     diagnose: DiagnoseTarget,
-    version: int,
 ) -> Iterator[LateGroupForm]:
     """Describe those suspects that have late work."""
     for suspect in suspects:
@@ -88,7 +84,7 @@ def late_forms(
             has_more=found.has_more,
             since=format_timestamp(found.first[0].late_ms),
             latest=format_timestamp(found.latest_ms),
-            waits_for=_describe_wait(db, found.first[0].run, diagnose, version),
+            waits_for=_describe_wait(db, found.first[0].run, diagnose),
         )
         yield _with_run(db, form, [each.run for each in found.first])
 
@@ -113,11 +109,11 @@ def _with_run(db: sqlite3.Connection, form: LateGroupForm, runs: list[Run | None
     )
 
 
-def _describe_wait(db: sqlite3.Connection, run: Run | None, diagnose: DiagnoseTarget, version: int) -> str:
+def _describe_wait(db: sqlite3.Connection, run: Run | None, diagnose: DiagnoseTarget) -> str:
     if run is None:
         freeze = current_freeze(db)
         return "the owner to create its run" if freeze is None else waiting_text(frozen_waiting_reason(freeze))
-    waiting = read_waiting_reason(db, run, diagnose, version)
+    waiting = read_waiting_reason(db, run, diagnose)
     return _WAITS_FOR[run.state] if waiting is None else waiting_text(waiting)
 
 

@@ -14,8 +14,6 @@ from fencepost.models.conditions import KilledProcessesForm, PausedForm
 from fencepost.models.late import LateGroupForm
 from fencepost.models.queries import MetricsQuery, NoQuery
 from fencepost.models.restored import RestoredForm
-from fencepost.runner.checkpoint.ops.features import Feature
-from fencepost.runner.checkpoint.ops.job_ops import FIXED_QUOTA
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.slices import Sliced
 from fencepost.runner.management.advice.outstanding import with_outstanding
@@ -102,13 +100,13 @@ def scan_status(management: Management, principal: Principal) -> Sliced[StatusFo
     """Search for the schedules that need attention, and then read the rest of the status at once."""
     db = yield
     now_ms = max(queries.head(db).now_ms, management.clock.wall_ms())
-    namespaces, version = principal.namespaces, management.node.status().cluster_version
+    namespaces = principal.namespaces
     management.failures.get(db, management.clock.wall_ms(), management.clock.mono_s())  # if it is slow, it is reused
     # The long searches go first, so that the descriptions are as recent as possible.
     maybe_late = yield from late_work.scan_possibly_late_work(management, namespaces, now_ms)
     maybe_troubled = yield from schedule_problems.scan_suspects(namespaces, now_ms, MAX_LISTED + 1)
     killed_processes = yield from scan_killed_processes(namespaces)
-    paused = yield from schedule_problems.scan_paused(namespaces, now_ms, version, MAX_LISTED + 1)
+    paused = yield from schedule_problems.scan_paused(namespaces, now_ms, MAX_LISTED + 1)
     late = yield from late_work.scan_late(management, maybe_late, now_ms)
     troubled = yield from schedule_problems.scan_troubled(maybe_troubled, now_ms, MAX_LISTED + 1)
     return (yield from scan_overview(management, principal, lists=_Lists(troubled, paused, late, killed_processes)))
@@ -137,7 +135,7 @@ def scan_overview(
         while not search.advance(db):
             db = yield
         now_ms = max(head.now_ms, management.clock.wall_ms())
-        restored = search.summary(db, now_ms, management.node.status().cluster_version)
+        restored = search.summary(db, now_ms)
     while not unresolved.advance(db):
         db = yield
     return _read_status(db, management, principal, limit, _Found(unresolved, restored, lists))
@@ -173,8 +171,7 @@ def _read_status(
     form = with_retrying(db, form, principal, wall_ms)
     form = replace(form, leftover_work=list(leftover_work_forms(db, management.memory.open_attempts(db), principal)))
     failures = management.failures.get(db, wall_ms, mono_s)
-    quota_of = management.job_quotas.of if Feature.JOB_QUOTAS.is_in(form.cluster_version) else lambda _: FIXED_QUOTA
-    limited = {name: quota_of(name) for name in management.bearers.scoped_namespaces("operator")}
+    limited = {name: management.job_quotas.of(name) for name in management.bearers.scoped_namespaces("operator")}
     return with_conditions(db, form, principal, failures, limited, wall_ms=wall_ms)
 
 

@@ -19,8 +19,7 @@ from fencepost.runner.management.api.request_kinds import ParsedRequest
 Q = TypeVar("Q", bound=Struct)
 Parse = Callable[[Request], ParsedRequest]
 Precondition = Callable[[sqlite3.Connection, Voter, Principal, Any], None]
-KnownRefusal = Callable[[sqlite3.Connection, Any, int], OpResult | None]
-"""Given an operation and the cluster version."""
+KnownRefusal = Callable[[sqlite3.Connection, Any], OpResult | None]
 
 
 @dataclass(frozen=True, slots=True)

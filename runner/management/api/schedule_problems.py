@@ -13,7 +13,6 @@ from fencepost.models.conditions import PausedForm, plain_reason
 from fencepost.runner.calendar import BadExpression
 from fencepost.runner.calendar.definition import timing_of
 from fencepost.runner.calendar.timing import next_run
-from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.records import AttemptState, Run, RunState, Schedule
 from fencepost.runner.checkpoint.states.evidence import exception_class
 from fencepost.runner.checkpoint.states.outstanding import is_outstanding
@@ -121,9 +120,7 @@ def _is_reported_as_outstanding(row: Schedule, problem: str, run: Run | None) ->
     return bool(row.spec.required) and (problem == "blocked" or (problem == "missed" and run is None))
 
 
-def scan_paused(
-    namespaces: Collection[str] | None, now_ms: int, version: int, limit: int = sys.maxsize
-) -> Sliced[list[PausedForm]]:
+def scan_paused(namespaces: Collection[str] | None, now_ms: int, limit: int = sys.maxsize) -> Sliced[list[PausedForm]]:
     """Describe the first schedules whose pause has no end and has lasted `LONG_PAUSE_MS`.
 
     Those that have `expect` or stop required work go first. Both kinds are ordered by name.
@@ -134,7 +131,7 @@ def scan_paused(
         db = yield
         rows = scan.select(db, _PAUSE_COLUMNS, _PAUSED_BY, {"at": now_ms - LONG_PAUSE_MS})
         ids = [schedule_id for _, _, schedule_id, _, _ in rows]
-        stopped = required_chains.stopped_by(db, ids) if ids and Feature.LATE_WORK.is_in(version) else {}
+        stopped = required_chains.stopped_by(db, ids) if ids else {}
         for namespace, name, schedule_id, paused_ms, has_expect in rows:
             since = None if paused_ms is None else format_timestamp(paused_ms // 1000 * 1000)
             form = PausedForm(f"{namespace}/{name}", schedule_id, since, bool(has_expect), stopped.get(schedule_id, []))

@@ -289,8 +289,7 @@ class Management:
             return result_reply(built, model)
         change, op = built
         if (known_refusal := endpoint.known_refusal) is not None and await self.confirm_leadership():
-            version = self.node.status().cluster_version
-            refused = await self.node.read(lambda db: known_refusal(db, op, version))
+            refused = await self.node.read(lambda db: known_refusal(db, op))
             if refused is not None:
                 return result_reply(refused, model)
         join_fields = change.join_fields(self.join_config)

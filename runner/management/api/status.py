@@ -33,7 +33,6 @@ from fencepost.models.conditions import PausedForm, UntrackedPodForm
 from fencepost.runner.calendar import zones
 from fencepost.runner.checkpoint.apply import backups
 from fencepost.runner.checkpoint.apply.freeze import Freeze, current_freeze
-from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.job_ops import JobQuota
 from fencepost.runner.checkpoint.tables import alerts, queries
 from fencepost.runner.checkpoint.tables.failures import Failures
@@ -337,8 +336,6 @@ def status_form(
 def with_unresolved(db: sqlite3.Connection, form: StatusForm, search: UnresolvedSearch) -> StatusForm:
     """Add the attempts that await an attestation, by host and by required work."""
     form = replace(form, unresolved_hosts=list(search.host_forms(db)), past_timeout=search.past_timeout_forms())
-    if not Feature.LATE_WORK.is_in(form.cluster_version):  # its pages are replicated
-        return form
     truncated = sorted([*form.truncated, "unknown_required"]) if search.has_further_required else form.truncated
     return replace(form, unknown_required=search.first_required_forms(), truncated=truncated)
 
@@ -354,7 +351,6 @@ def with_conditions(
 ) -> StatusForm:
     """Add the measurements that only conditions need, and the conditions. Quotas apply to the `limited` namespaces."""
     now_ms = max(wall_ms, queries.head(db).now_ms)
-    can_subscribe = principal.namespaces is None and Feature.CONDITIONS.is_in(form.cluster_version)
     form = replace(
         form,
         contradicted=list(measurements.contradicted_forms(db, principal, MAX_LISTED)),
@@ -362,7 +358,7 @@ def with_conditions(
         unsuccessful_jobs=list(measurements.unsuccessful_job_forms(db, failures, principal, now_ms)),
         failing_workers=list(measurements.failing_worker_forms(failures, principal)),
         quotas=list(measurements.quota_forms(db, limited, principal)),
-        notifies_conditions=alerts.has_global_subscriber(db) if can_subscribe else None,
+        notifies_conditions=alerts.has_global_subscriber(db) if principal.namespaces is None else None,
         checked_at=format_timestamp(now_ms),
     )
     return replace(form, conditions=[each.form() for each in find_conditions(form)])

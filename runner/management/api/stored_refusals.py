@@ -9,7 +9,6 @@ from http import HTTPStatus
 from fencepost.cluster.errors import NotApplied, OutcomeUnknown
 from fencepost.cluster.http.problem import Problem
 from fencepost.models.once import TRIGGER_REFUSALS
-from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.management_ops import Operation, Refuse
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.management.api.ports import Voter
@@ -28,14 +27,8 @@ async def store_refusal(voter: Voter, operation: Operation, problem: Problem) ->
     depends_on_time = isinstance(problem, RangeInFuture) or problem.code in TRIGGER_REFUSALS
     if problem.status != HTTPStatus.NOT_FOUND and not depends_on_time:
         return None
-    if not can_store(voter):
-        return None
     try:
         result = await voter.owner.submit(Refuse(operation, problem.code, problem.body().decode()))
     except (NotApplied, OutcomeUnknown):
         return None
     return result if result.kind == "refused" else None
-
-
-def can_store(voter: Voter) -> bool:
-    return Feature.STORED_REFUSALS.is_in(voter.node.status().cluster_version)

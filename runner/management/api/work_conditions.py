@@ -15,7 +15,6 @@ from fencepost.conditions.definition import Condition, Finding, LateSpan
 from fencepost.models.cluster import StatusForm
 from fencepost.models.conditions import PausedForm
 from fencepost.models.late import LateGroupForm, UnknownGroupForm
-from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.tables import alerts, queries
 from fencepost.runner.checkpoint.tables import outstanding as outstanding_table
 from fencepost.runner.checkpoint.tables.outstanding import TASK_PREFIX, Group
@@ -53,8 +52,8 @@ class WorkReader:
 
     @property
     def finds_late_work(self) -> bool:
-        """False while the clocks are in doubt, and before the cluster version that pages for it."""
-        return Feature.LATE_WORK.is_in(self.status.cluster_version) and self.status.clock in {None, "ok"}
+        """False while the clocks are in doubt."""
+        return self.status.clock in {None, "ok"}
 
     def conditions(self, db: sqlite3.Connection, work: str, pause: PausedForm | None) -> list[Condition]:
         """Return the conditions for a `work_id`, without the advice for outstanding work."""
@@ -97,8 +96,7 @@ class WorkReader:
         assert newest is not None, "a group's total is deleted with its last entry"
         revision, record = newest
         form = group_without_advice(db, group, revision, record, self.now_ms)
-        has_late_work = Feature.LATE_WORK.is_in(self.status.cluster_version)
-        span = late_search.late_span_ms(db, record) if has_late_work else None
+        span = late_search.late_span_ms(db, record)
         for each in find_of_type(OUTSTANDING, replace(self.status, outstanding_groups=[form]), ()):
             finding = replace(
                 each.finding,
@@ -111,7 +109,7 @@ class WorkReader:
 
     def _late(self, db: sqlite3.Connection, suspect: late_search.PossiblyLateWork) -> list[Condition]:
         fleet = self.owner.fleet(queries.drained_workers(db))
-        forms = list(late_forms(db, [suspect], self.now_ms, fleet.diagnose, self.status.cluster_version))
+        forms = list(late_forms(db, [suspect], self.now_ms, fleet.diagnose))
         found = []
         for form in forms:
             for each in find_of_type(LATE, replace(self.status, late=[form]), ()):

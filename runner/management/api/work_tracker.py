@@ -289,7 +289,7 @@ class WorkTracker:
                 self._note(UNHEALTHY, schedule_id, namespace)
 
     def _list_paused(self, reader: WorkReader) -> Sliced[None]:
-        pauses = yield from schedule_problems.scan_paused(None, reader.now_ms, reader.status.cluster_version)
+        pauses = yield from schedule_problems.scan_paused(None, reader.now_ms)
         for batch in slices.batches(pauses, slices.INDEX_SLICE_ROWS):
             for pause in batch:
                 if pause.schedule_id is not None and (pause.has_expect or pause.stops):

@@ -72,7 +72,6 @@ class Code(StrEnum):
     # Dependants
     FROZEN_REQUIRED_WORK = auto()
     HELD_BACK = auto()
-    SHADOW_WITH_RENAME = auto()
     UNRECORDED_REQUIRED_WORK = auto()
     UNRECORDED_SKIPS = auto()
 
@@ -176,7 +175,6 @@ RULES: Final[Mapping[Code, Rule]] = {
     # Dependants
     Code.FROZEN_REQUIRED_WORK: _CONFLICT,
     Code.HELD_BACK: _WARNING,  # that safeguard repeats nothing
-    Code.SHADOW_WITH_RENAME: _INVALID,
     Code.UNRECORDED_REQUIRED_WORK: _CONFLICT,
     Code.UNRECORDED_SKIPS: _WARNING,
     # Times

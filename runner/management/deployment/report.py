@@ -10,7 +10,6 @@ from msgspec.structs import replace
 from fencepost.cluster.http.problem import Problem
 from fencepost.models.definitions import Caution
 from fencepost.runner.checkpoint.apply.deployment.plan import POSSIBLE_DUPLICATE, strict_refusal
-from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Omitted, Review, Served
 from fencepost.runner.management.advice.stopped_work import MAX_NOTES
@@ -78,8 +77,6 @@ class Report:
 
     def operation(self) -> Apply:
         """Return the operation with the review for the state machine. It still lacks its caller and IDs."""
-        if not self._is_recorded:
-            return self.context.op
         recorded = tuple(each.recorded for each in self.findings if each.recorded)
         # It is sent also without findings, because another apply may outdate that.
         review = Review(self.revision, self.context.request.options.strict, recorded, tuple(self.served) or UNSET)
@@ -89,13 +86,9 @@ class Report:
     def cautions(self, *, omit_recorded: bool = False) -> list[Caution]:
         """Return the cautions that hold now. The result of the commit says which of the recorded ones held then."""
         findings = self._with_cautions()
-        if omit_recorded and self._is_recorded:
+        if omit_recorded:
             findings = [each for each in findings if each.recorded is None]
-        cautions = [each.caution for each in findings if each.caution]
-        if self._is_recorded:
-            return cautions
-        # Nor can this version record that an occurrence was left out.
-        return [replace(each, needs_force=each.first_missed is not None) for each in cautions]
+        return [each.caution for each in findings if each.caution]
 
     def warnings(self, offer: Offer | None, restored_ms: int | None) -> list[str]:
         """Return the warnings that are no cautions. A dry run has no `offer`."""
@@ -107,10 +100,6 @@ class Report:
         notes = [describe(each, offer) for each in findings[:MAX_NOTES]]
         omitted = len(findings) - len(notes)
         return [*notes, f"further notes omitted: {omitted:,}"] if omitted else notes
-
-    @property
-    def _is_recorded(self) -> bool:
-        return self.context.commit.has(Feature.CHECKED_DEPLOYMENTS)
 
     def _with_cautions(self) -> list[Finding]:
         """Return the cautions and forcible refusals that hold now, with the forcible ones last."""

@@ -10,13 +10,11 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from fencepost.runner.calendar import BadExpression
-from fencepost.runner.checkpoint.apply.deployment.match import check_before_proposing
+from fencepost.runner.checkpoint.apply.deployment.match import match_rows
 from fencepost.runner.checkpoint.apply.deployment.plan import Deployment
 from fencepost.runner.checkpoint.apply.deployment.pruning import pruned_groups
 from fencepost.runner.checkpoint.apply.new_runs.first_watermark import planning_start
-from fencepost.runner.checkpoint.apply.schedules import check_repeated_one_shot
 from fencepost.runner.checkpoint.apply.target_scope import ScopeCheck
-from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply
 from fencepost.runner.checkpoint.tables import schedule_lists
@@ -99,7 +97,6 @@ def _check_plan(context: Context) -> Iterator[Finding]:
 
 
 _APPLY_CHECKS: Final[Sequence[Check[Callable[[Context], Iterable[Finding]]]]] = (
-    Check(upstreams.check_shadow_renames),
     Check(_check_plan),
     Check(copies.check_copies, retry=copies.check_copies),
     Check(replacements.check_replacements),
@@ -179,7 +176,7 @@ def _with_suspects(op: Apply) -> ReviewSteps[Apply]:
     """Set `Pruning.suspects`, if the apply prunes among very many schedules."""
 
     def begin(state: State) -> PruningSearch | None:
-        return begin_search(state.commit.tables, op) if state.commit.has(Feature.SEARCHED_PRUNING) else None
+        return begin_search(state.commit.tables, op)
 
     search: PruningSearch | None = yield Query(begin)
     if search is None:
@@ -229,9 +226,7 @@ def _match(request: ApplyRequest, op: Apply, state: State) -> Context | OpResult
     if request.is_retry:
         rows = schedule_lists.by_name(commit.tables, (spec.full_name for spec in op.schedules))
         return Context(request, op, Deployment(rows), state)
-    if not (commit.has(Feature.DEPLOYMENTS) or op.pruning):
-        op = replace(op, origin=UNSET)
-    plan = check_before_proposing(commit, op)
+    plan = match_rows(commit, op)
     if isinstance(plan, OpResult):
         return plan
     removed = (row.spec.full_name for row in plan.removed)
@@ -332,9 +327,6 @@ def _check_slice(report: Report, specs: Sequence[ScheduleSpec], state: State) ->
         report.add(check(context, specs))
     if context.request.is_retry:  # the stored result has the findings about periods
         return [None] * len(specs)
-    if _repeats_time_on_version_1(context, specs):
-        # A set field keeps the operation from that version.
-        report.context = dataclasses.replace(context, op=replace(context.op, force=False))
     return [_read_retimed(context, spec) for spec in specs]
 
 
@@ -344,16 +336,6 @@ def _read_retimed(context: Context, spec: ScheduleSpec) -> _Retimed | None:
         return None
     payments = dependant_frequency.read_payments(context, retiming)
     return _Retimed(retiming, payments, moved_runs.read_moved_run(context, retiming))
-
-
-def _repeats_time_on_version_1(context: Context, specs: Sequence[ScheduleSpec]) -> bool:
-    op, commit = context.op, context.commit
-    if op.force or commit.has(Feature.ONE_SHOT_RUNS_ONCE):
-        return False
-    return any(
-        check_repeated_one_shot(context.db, commit.head, spec, context.continued_row(spec), bounded=op.bounded)
-        for spec in specs
-    )
 
 
 def _check_definition(report: Report, spec: ScheduleSpec, retimed: _Retimed | None) -> None:

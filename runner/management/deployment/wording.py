@@ -57,10 +57,6 @@ _TEMPLATES: Final[Mapping[Code, str]] = {
         " created or revived, even if its upstream is backfilled or rerun;"
         " if the job's effects show that such work is missing, backfill the dependant with --force"
     ),
-    Code.SHADOW_WITH_RENAME: (
-        "schedule {schedule}: before cluster version 6, it cannot leave shadow mode while its upstream is renamed;"
-        " apply the rename first."
-    ),
     Code.FROZEN_REQUIRED_WORK: (
         "{upstream} has due occurrences that wait for the end of the freeze, and required work"
         f" would stop following them. To keep that work, {advise_on_frozen_upstream('{upstream}')}."

@@ -34,8 +34,7 @@ _ADVICE: Final = {
     ),
     "awaits_upstream": Advice(
         "an occurrence in the range still waits for its upstream schedule",
-        "choose an earlier end, or wait until the upstream has planned that time or, before cluster version 10,"
-        " finished its run",
+        "choose an earlier end, or wait until the upstream has planned that time",
     ),
     "awaits_workers": Advice(
         "a worker may still be running an occurrence from before the restore, and not all have polled the new owner"
@@ -272,11 +271,6 @@ _ADVICE: Final = {
     "unknown_endpoint": Advice("the target's endpoint does not exist", "add an [[endpoint]] or name an existing one"),
     "unknown_pool": Advice("the pool does not exist", "add a [[pool]] or name an existing one"),
     "until_has_passed": Advice("--until is in the past", "give a future time"),
-    "upgrade_pending": Advice(
-        "this needs a later cluster version",
-        "{} names the voters that hold it with FENCEPOST_HOLD_CLUSTER_VERSION, or shows an unfinished upgrade",
-        "fencepost status",
-    ),
     "value_taken": Advice("another credential has this token", "join again"),
 }
 _VIOLATIONS: Final = {

@@ -149,7 +149,7 @@ class MemoizedCheckpoint:
     def offer(self, checkpoint: int, contact: Contact, run_id: str) -> Claim:
         """Return the uncommitted claim that offers a Pending run to a worker."""
         self._load(checkpoint)
-        (claim,) = _read_offers(self._db, self._machine, contact, [run_id], (), ops.VERSION).claims
+        (claim,) = _read_offers(self._db, self._machine, contact, [run_id], ()).claims
         return claim
 
     def resumed(self, checkpoint: int, who: Incarnation, held: Mapping[AttemptKey, Held]) -> tuple[AttemptKey, ...]:

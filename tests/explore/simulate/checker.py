@@ -15,7 +15,6 @@ from msgspec import UNSET
 from fencepost.cluster.entry import TABLES_INDEX, Entry
 from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.listener import Reply, Request
-from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.results import CommandResult
 from fencepost.worker.engine.outcome_table import StopCause
 from fencepost.worker.protocol import Claim
@@ -66,7 +65,6 @@ class Checker:
         self._completed_after_cancel: set[Key] = set()
         self._utc_offsets_s: dict[tuple[int, str], int] = {}  # by generation and run
         self.stale = 0
-        self.version = 1  # of the latest command
         self.beside: Counter[str] = Counter()  # launches that overlapped attested or released jobs, by reason
 
     def report(self, message: str) -> None:
@@ -243,7 +241,7 @@ class Checker:
 
     def _check_command(self, voter: "Voter", command: dict[str, Any], result: dict[str, Any]) -> None:
         """Check a command's compare-and-set verdict, and pass its changed rows and results to the other checkers."""
-        head, self.version = self.rows.head, command["version"]
+        head = self.rows.head
         fits = (command["expect_epoch"], command["expect_revision"]) == (head["epoch"], head["revision"])
         self.expect(fits == (result["verdict"] == "applied"), f"{result['verdict']}: {command} on {head}")
         before = dict(head)
@@ -317,9 +315,9 @@ class Checker:
             self.expect(fits, f"{key} is Failed with {row['exit_code']}, its work {work}")
         elif state == "Failed" and reason in {"refused", "not_started"}:
             self.expect(work is None, f"{key} is refused and yet ran: {work}")
-        if state == "Failed" and work and row["adopted_from"] and Feature.ADOPTED_CANCELLATIONS.is_in(self.version):
+        if state == "Failed" and work and row["adopted_from"]:
             self.expect(work.cause is not StopCause.CANCEL, f"{key} is Failed, but a cancellation stopped it")
-        if work is not None and Feature.STOP_RESULTS.is_in(self.version):
+        if work is not None:
             warns = reason not in {"stopped_early", "not_started", "not_consumed"}
             is_done = work.completed and work.behaviour.reception is None  # a response may be lost or late
             self.report_all(
@@ -344,9 +342,6 @@ class Checker:
             run_id in self.rows.idempotent,
         )
         self.report_all(run_id, promises.check_run(run, attempts))
-        if self.version == 1 and run.state == "Cancelled":
-            # Version 1 is frozen for rolling upgrades, and it disregards attestations made before a rerun.
-            attempts = [each for each in attempts if not (each.state == "Quiesced" and each.n <= run.reopened_after)]
         self.report_all(run_id, promises.check_run_work(run.state, attempts))
         self.crashes.run_moved(run_id, before, row)
 

@@ -36,15 +36,15 @@ class DependencyChecker:
         elif before["enabled"] and _resets_dependency(before["spec"], row["spec"]):
             self._redefined_now[row["schedule_id"]] = now_ms
 
-    def record_success(self, run: Row, schedules: Mapping[str, Row], version: int) -> None:
-        """Record a successful run as due for its dependants among `schedules`. From version 7, a paused one skips it."""
+    def record_success(self, run: Row, schedules: Mapping[str, Row]) -> None:
+        """Record a successful run as due for its dependants among `schedules`. A paused one skips it."""
         at_ms = run["scheduled_for_ms"]
         for schedule_id, row in schedules.items():
             if row["deleted_ms"] or (row["namespace"], upstream_of(row)) != (run["namespace"], run["schedule"]):
                 continue
             if row["enabled"]:
                 self._record_for(schedule_id, at_ms)
-            elif version >= 7 and at_ms > self._since[schedule_id]:
+            elif at_ms > self._since[schedule_id]:
                 self._succeeded[schedule_id].add(at_ms)
 
     def _record_for(self, schedule_id: str, at_ms: int) -> None:

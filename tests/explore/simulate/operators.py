@@ -65,12 +65,8 @@ class Operators:
         await self._apply_work(elsewhere_file(self._world.plan.seed))
 
     async def _apply_work(self, body: dict[str, Any]) -> None:
-        """Apply schedules. With a bank they declare `idempotent`, unless the cluster's version is too old for that."""
-        if self._world.plan.bank:
-            reply = await self.change("/v1/apply", self._world.bank.with_settings(body))
-            if self._world.plan.version is None or (reply is not None and reply.status == 200):
-                return
-        await self.change("/v1/apply", body)
+        """Apply schedules. With a bank they declare `idempotent`."""
+        await self.change("/v1/apply", self._world.bank.with_settings(body) if self._world.plan.bank else body)
 
     async def trigger(self, name: str) -> None:
         await self.change("/v1/trigger", {"namespace": self._namespace, "name": name})

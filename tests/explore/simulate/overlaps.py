@@ -114,13 +114,12 @@ class OverlapChecker:
         self._expect(has_cause, f"{row['run_id']} is queued regardless of the policy, but follows no rerun")
 
     def _check_holder_is_certain(self, row: Row) -> None:
-        """Check that from version 7 no run escapes the policy while an Unknown or Cancelling run has the slot."""
+        """Check that no run escapes the policy while an Unknown or Cancelling run has the slot."""
         holder = self._rows.schedules[row["schedule_id"]]["slot_run_id"]
         # A command may change the holder before or after it creates the run.
         states = {each[holder]["state"] for each in (self._before, self._rows.runs) if holder in each}
         is_uncertain = holder in self._before and states <= {"Unknown", "Cancelling"}
-        is_exempt = self._rows._world.checker.version < 7
-        self._expect(is_exempt or not is_uncertain, f"{row['run_id']} is queued behind the uncertain run {holder}")
+        self._expect(not is_uncertain, f"{row['run_id']} is queued behind the uncertain run {holder}")
 
     def _follows_catch_up(self, row: Row) -> bool:
         """Return whether the upstream run of a dependant's run was planned late, or in one command with another."""

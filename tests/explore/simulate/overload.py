@@ -60,7 +60,7 @@ def draw_overload(seed):
     random = Random(f"{seed} overload")
     failover_s = random.choice([None, random.uniform(2, LOAD_S - 2)])
     shape = random.randint(350, 650), random.choice([1, 2, 3]), random.choice([50, SLOTS])
-    large_applies, version = random.choice([0, 0, 5]), random.choice([1, None])
+    large_applies, version = random.choice([0, 0, 5]), random.choice([ops.LOWEST_RUNNING_VERSION, None])
     return Load(*shape, failover_s, large_applies, random.random() < 0.5).as_plan(seed, version)
 
 

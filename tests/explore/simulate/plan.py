@@ -6,7 +6,7 @@ from dataclasses import dataclass, fields, replace
 from random import Random
 from typing import Any
 
-from fencepost.runner.checkpoint.ops import RELEASED_VERSION
+from fencepost.runner.checkpoint.ops import LOWEST_RUNNING_VERSION
 from tests.explore.simulate.incidents import BEGINS_S, INCIDENTS, incident_actions
 from tests.explore.simulate.refusals import LIMITS
 
@@ -21,8 +21,7 @@ P_ROTATION = 0.5  # per guest
 P_CORRUPTION = 0.3  # per plan
 P_REFUSAL = 0.15  # per plan
 P_SECOND_TENANT = 0.5  # per plan
-P_VERSION_1 = 0.2  # per plan
-P_RELEASED_VERSION = 0.2
+P_UPGRADE = 0.4  # per plan
 P_DEDICATED_SLOTS = 0.5  # per plan
 CACHE_SIZES = (None, None, None, 0, 4, 4, 8, 16)  # per plan; no plan fills a cache of the production size
 
@@ -94,18 +93,13 @@ class Plan:
         return cls(**own, actions=actions)
 
 
-def _first_version(chance):
-    """Return the first cluster version, the last released one, or None for the latest."""
-    return 1 if chance < P_VERSION_1 else RELEASED_VERSION if chance >= 1 - P_RELEASED_VERSION else None
-
-
 def draw(seed: int) -> Plan:
     if seed % INCIDENT_EVERY == INCIDENT_EVERY - 1:
         return incident_plan(seed, list(INCIDENTS)[seed // INCIDENT_EVERY % len(INCIDENTS)])
     random = Random(f"{seed} plan")
     plan = Plan(
         seed=seed,
-        version=_first_version(Random(f"{seed} version").random()),
+        version=LOWEST_RUNNING_VERSION if Random(f"{seed} version").random() < P_UPGRADE else None,
         voters=VOTERS[seed % len(VOTERS)],
         workers=random.choice((1, 1, 2, 2, 3)),
         slots=random.choice((1, 2, 4)),

@@ -14,13 +14,11 @@ from tests.explore.simulate.guests import UNAUTHORIZED
 if TYPE_CHECKING:
     from tests.explore.simulate.world import World
 
-OVERRIDABLE = ("has_succeeded", "may_have_run")
 NOT_FOUND = 404
 NOT_PROPOSED = ("upgrade_pending", "disks_low", "clock_stepped")
 """409s that precede a proposal, and so are not stored (docs/reference/http-api.md, "Idempotency keys")."""
 FUTURE_KEY = "Idempotency-Key is dated over an hour in the future"
 """A 400 that precedes a proposal too. The same key is accepted once cluster time has caught up."""
-STORES_CAUTIONS = 6  # the first cluster version that keeps them in the result of an apply
 STORED_HINT = " This refusal is stored under the request's key; use a new key to try again."
 
 
@@ -40,7 +38,6 @@ class Mutation:
     responses: list[dict[str, Any]] = field(default_factory=list)
     answered_s: float | None = None
     uncertain: bool = False
-    version: int = 0  # the cluster version at the first request
 
 
 def _is_refused_as_missing(db: sqlite3.Connection, mutation: Mutation) -> bool:
@@ -79,7 +76,6 @@ class ResponseChecker:
         """Record and return a mutation that is about to be sent."""
         self._world.note("ask", who=who, path=path, body=body, key=key)
         mutation = Mutation(who, path, key, body, self._world.loop.now_s)
-        mutation.version = self._world.checker.version
         self.changes.append(mutation)
         self._by_key[key] = mutation
         return mutation
@@ -105,20 +101,16 @@ class ResponseChecker:
             return
         document = json.loads(reply.body)
         self._world.note("told", voter=voter, status=reply.status, key=mutation.key, form=document)
-        # Version 1 is frozen for rolling upgrades, and cannot store the refusal of a disabled endpoint.
-        unstored = (mutation.version, mutation.path, document.get("code")) == (1, "/v1/redeliver", "conflict")
         # After a restore, the API asks for the same request and key later. `check` requires that the key stays unused.
         is_deferred = document.get("code") == "still_alive" and "retry_after_s" in document
         is_unproposed = document.get("code") in NOT_PROPOSED or document.get("detail", "").startswith(FUTURE_KEY)
-        if reply.status in {503, 429} or is_unproposed or unstored or is_deferred:
+        if reply.status in {503, 429} or is_unproposed or is_deferred:
             mutation.uncertain = mutation.uncertain or document["certainty"] == "unknown"
             return
         if document.pop("again", False) and "detail" in document:
             document["detail"] = document["detail"].removesuffix(STORED_HINT)  # `again`, in words
         document.pop("warnings", None)  # a retry gets fresh ones (docs/reference/http-api.md, "Idempotency keys")
         document = _without_advice(document)
-        if mutation.version < STORES_CAUTIONS:
-            document.pop("cautions", None)  # the same warnings as fields
         if mutation.key in self.spent:
             self._world.checker.expect(
                 "status" in document or not was_spent,
@@ -199,10 +191,7 @@ class ResponseChecker:
                 no_run = (
                     mutation.responses[0].get("status") == NOT_FOUND and self._world.scope_of(mutation.who) is not None
                 )
-                # Before cluster version 5, the API itself refuses a rerun that lacks an override.
-                is_foreseen = mutation.path == "/v1/rerun" and mutation.responses[0].get("reason") in OVERRIDABLE
-                is_foreseen = is_foreseen and self._world.plan.version is not None
-                may_be_absent = forgotten or no_run or is_foreseen or mutation.key in self._expired
+                may_be_absent = forgotten or no_run or mutation.key in self._expired
                 expect(is_stored or may_be_absent, f"{name} has forgotten {mutation}")
                 self._check_effect(name, db, mutation)
             elif not mutation.responses and not mutation.uncertain:

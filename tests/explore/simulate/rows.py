@@ -263,10 +263,6 @@ class Rows:
             if row["scheduled_for_ms"] is not None:
                 self.occurrences.materialised(row, self._floors.get(row["schedule_id"], 0))
         elif before["state"] in ENDED_RUN and row["state"] != before["state"]:
-            may_reopen = row["endpoint"] is not None or self._world.checker.version > 1
-            self._expect(
-                may_reopen or before["state"] != "Skipped", f"run {run_id} was Skipped and becomes {row['state']}"
-            )
             if before["state"] == "Skipped" and self._is_dependent(row):
                 self._world.checker.causes.reopened(run_id, or_after_ms=row["scheduled_for_ms"])
             else:
@@ -276,7 +272,7 @@ class Rows:
             and row["scheduled_for_ms"]
             and (before is None or before["state"] != "Succeeded")
         ):
-            self.dependencies.record_success(row, self._defined, self._world.checker.version)
+            self.dependencies.record_success(row, self._defined)
         if (
             row["state"] == "Unknown"
             and (before is None or before["state"] != "Unknown")

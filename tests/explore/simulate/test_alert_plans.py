@@ -6,14 +6,15 @@ import pytest
 
 from tests.explore.simulate.alerts.bodies import BODIES, SUBSCRIPTIONS
 from tests.explore.simulate.alerts.plans import PROBLEMS, ROUTINE, plan_of
+from tests.explore.simulate.old_rules import run_with_old_rules
 from tests.explore.simulate.plan import Action
 from tests.explore.simulate.quiet import logs_silenced
 from tests.explore.simulate.scenario import run_plan
 
 
-def run(*incidents, version=None, rules=()):
+def run(*incidents, rules=()):
     with logs_silenced():
-        return run_plan(replace(plan_of(0, incidents, rules=rules), version=version))
+        return run_plan(plan_of(0, incidents, rules=rules))
 
 
 def test_every_kind_of_problem_at_once():
@@ -31,7 +32,7 @@ def test_a_flood_displaces_nothing_in_any_body():
 @pytest.mark.exhaustive
 @pytest.mark.parametrize("body", [each for each in BODIES if each != "pagerduty"])
 def test_a_flood_displaces_pages_under_cluster_version_5(body):
-    result = run("flood", rules=[("*", body, ("condition", "failed"))], version=5)
+    result = run_with_old_rules(plan_of(0, ["flood"], rules=[("*", body, ("condition", "failed"))]), 5)
     assert result.violations[0].startswith("invariant 25: no page for a lasting problem")
     assert f"rule {body}" in result.violations[0]
 
@@ -56,8 +57,7 @@ def test_the_success_of_another_occurrence_hides_no_failure():
 @pytest.mark.exhaustive
 def test_a_backfill_hides_its_failure_under_cluster_version_6():
     plan = plan_of(0, ["backfill"])
-    with logs_silenced():
-        result = run_plan(replace(plan, actions=plan.actions[:-1], version=6))
+    result = run_with_old_rules(replace(plan, actions=plan.actions[:-1]), 6)
     assert result.violations[0].startswith("invariant 25: no page for a lasting problem")
 
 
@@ -65,20 +65,6 @@ def test_routine_events_page_nobody():
     result = run(*ROUTINE)
     assert (result.violations, result.oracle.alerts) == ([], {})
     assert {"fails", "is slow", "hangs"} <= set(result.oracle.launches())
-
-
-@pytest.mark.exhaustive
-@pytest.mark.parametrize(
-    ("incident", "violation"),
-    [
-        ("mass_failure", "no page"),
-        ("shared_task", "no page"),
-        ("relapse", "no page"),
-        ("missing_task", "a false ending"),
-    ],
-)
-def test_cluster_version_4_breaks_the_invariant(incident, violation):
-    assert run(incident, version=4).violations[0].startswith(f"invariant 25: {violation}")
 
 
 @pytest.mark.exhaustive

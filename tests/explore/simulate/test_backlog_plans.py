@@ -1,7 +1,6 @@
 """Backlog plans: fixed seeds pass, and each invariant fails without the behavior that upholds it."""
 
 from collections import Counter
-from dataclasses import replace
 
 import pytest
 from msgspec import structs
@@ -15,6 +14,7 @@ from fencepost.worker.admission import reporter
 from fencepost.worker.admission.poller import Capacity, Poller
 from fencepost.worker.protocol import Reports
 from tests.explore.simulate.backlog.plans import BLOCKED_JOBS, draw_backlog
+from tests.explore.simulate.old_rules import run_with_old_rules
 from tests.explore.simulate.plan import Action, Plan
 from tests.explore.simulate.quiet import logs_silenced
 from tests.explore.simulate.scenario import run_plan
@@ -43,7 +43,7 @@ def violations_of(plan):
     [("unknown_jobs_fill_the_pool", 22), ("deliveries_that_cannot_be_sent", 24), ("deliveries_that_are_rejected", 24)],
 )
 def test_invariant_fails_under_cluster_version_2(name, invariant):
-    assert violations_of(replace(saved_plan(name), version=2)).startswith(f"invariant {invariant}:")
+    assert run_with_old_rules(saved_plan(name), 2).violations[0].startswith(f"invariant {invariant}:")
 
 
 def test_invariant_22_fails_without_reserved_slots(monkeypatch):

@@ -4,10 +4,12 @@ from pathlib import Path
 
 import pytest
 
+from fencepost.runner.checkpoint.ops import VERSION
 from tests.explore.simulate.bank import accounts
 from tests.explore.simulate.bank.accounts import Bank
 from tests.explore.simulate.bank.plans import rerun_across_deployment
 from tests.explore.simulate.jobs.plans import WORKERS
+from tests.explore.simulate.old_rules import run_with_old_rules
 from tests.explore.simulate.plan import Action, Plan
 from tests.explore.simulate.quiet import logs_silenced
 from tests.explore.simulate.scenario import run_plan
@@ -86,11 +88,10 @@ def test_idempotent_work_is_launched_after_a_crash_that_left_its_permit_unconsum
     assert (run_id, n + 1) in checker.submissions
 
 
-@pytest.mark.parametrize(("version", "expected"), [(None, []), (9, ["invariant 32"])])
+@pytest.mark.parametrize(("version", "expected"), [(VERSION, []), (9, ["invariant 32"])])
 def test_a_bulk_rerun_after_a_deployment_of_false_pays_again_only_under_cluster_version_9(version, expected):
     submission, rerun = rerun_across_deployment(40)
     deployment = (Action(40, "declare", (worker, True)) for worker in WORKERS)
-    with logs_silenced():
-        result = run_plan(Plan(0, "jobs", version=version, bank=True, actions=(submission, *deployment, rerun)))
+    result = run_with_old_rules(Plan(0, "jobs", bank=True, actions=(submission, *deployment, rerun)), version)
     assert result.oracle.counts["bank: reruns that assume idempotence"] == 1
     assert [each.partition(":")[0] for each in result.violations] == expected

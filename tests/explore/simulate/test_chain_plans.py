@@ -1,11 +1,12 @@
 """Chain plans: fixed seeds pass, and the oracle notices required work that a failure does not reach."""
 
 from collections import Counter
-from dataclasses import replace
+from unittest.mock import AsyncMock
 
 import pytest
 
 from tests.explore.simulate.chains.plans import ROOT, STEP_S, draw_chains
+from tests.explore.simulate.old_rules import run_with_old_rules
 from tests.explore.simulate.plan import Action, Plan
 from tests.explore.simulate.quiet import logs_silenced
 from tests.explore.simulate.scenario import run_plan
@@ -42,13 +43,14 @@ def test_required_work_two_links_down_is_forgotten_only_under_cluster_version_8(
     actions = tuple(Action(n * STEP_S, kind, tuple(args)) for n, (kind, *args) in enumerate(steps))
     plan = Plan(0, "chains", actions=actions)
     assert result_of(plan).violations == []
-    assert "which is not outstanding" in result_of(replace(plan, version=8)).violations[0]
+    assert "which is not outstanding" in run_with_old_rules(plan, 8).violations[0]
 
 
 @pytest.mark.parametrize("name", ["price", "invoice"])
-def test_a_late_dependant_that_is_triggered_runs_twice_only_if_it_cannot_be_resolved(name):
+def test_a_late_dependant_that_is_triggered_runs_twice_only_if_it_is_not_resolved(name, monkeypatch):
     steps = (PRICE, INVOICE, ("trigger_late", 1, name, "succeeded"))
     actions = tuple(Action(n * STEP_S, kind, tuple(args)) for n, (kind, *args) in enumerate(steps))
     plan = Plan(0, "chains", actions=actions)
     assert result_of(plan).violations == []
-    assert f"{name} repeated" in result_of(replace(plan, version=9)).violations[0]
+    monkeypatch.setattr("tests.explore.simulate.chains.scenario.ChainScenario._resolve", AsyncMock())
+    assert f"{name} repeated" in result_of(plan).violations[0]

@@ -188,7 +188,7 @@ def test_dependants_are_checked_against_definitions_before_the_commands_edits() 
         assert list(found.check_new_runs([])) == []
         found.defined(before, {**row, "enabled": 1 - enabled}, 3_000)
         upstream = {"namespace": "acme", "schedule": "load", "scheduled_for_ms": 2_000}
-        found.record_success(upstream, {"s": before}, version=6)
+        found.record_success(upstream, {"s": before})
         assert (list(found.check_new_runs([run])) == []) is right
 
 

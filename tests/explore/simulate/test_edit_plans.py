@@ -1,11 +1,11 @@
 """Edit plans: fixed seeds pass, and the oracle notices a run that stays stranded."""
 
 from collections import Counter
-from dataclasses import replace
 
 import pytest
 
 from tests.explore.simulate.edits.plans import draw_edits
+from tests.explore.simulate.old_rules import run_with_old_rules
 from tests.explore.simulate.plan import Action, Plan
 from tests.explore.simulate.quiet import logs_silenced
 from tests.explore.simulate.scenario import run_plan
@@ -30,11 +30,12 @@ def test_fixed_seeds():
 
 
 @pytest.mark.parametrize("strand", [("deploy_all", "renamed"), ("apply", "current", "unserved", "quick")])
-def test_an_occurrence_stays_stranded_only_under_cluster_version_4(strand):
+def test_an_occurrence_stays_stranded_only_if_it_does_not_follow_the_edit(strand, monkeypatch):
     plan = plan_of((0, "schedule", "skip"), (1, *strand), (40, "attest"))
     result = result_of(plan)
     assert (result.violations, result.oracle.counts["occurrences that followed an edit"]) == ([], 1)
-    assert "is stranded" in result_of(replace(plan, version=4)).violations[0]
+    monkeypatch.setattr("fencepost.runner.owner.stranded._follow_edit", lambda *_: None)
+    assert "is stranded" in result_of(plan).violations[0]
 
 
 def test_a_forfeited_permit_strands_an_occurrence_only_under_cluster_version_7():
@@ -46,7 +47,7 @@ def test_a_forfeited_permit_strands_an_occurrence_only_under_cluster_version_7()
     )
     result = result_of(plan)
     assert (result.violations, result.oracle.counts["occurrences that followed an edit"]) == ([], 1)
-    assert "is stranded" in result_of(replace(plan, version=7)).violations[0]
+    assert "is stranded" in run_with_old_rules(plan, 7).violations[0]
 
 
 def test_a_retry_keeps_its_call():

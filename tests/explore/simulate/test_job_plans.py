@@ -1,7 +1,6 @@
 """Job plans: fixed seeds pass, and invariant 21 detects the false outcomes of release 0.2.0."""
 
 from collections import Counter
-from dataclasses import replace
 from itertools import pairwise, product
 
 import pytest
@@ -12,6 +11,7 @@ from tests.explore.simulate.jobs.deployment import TIMING
 from tests.explore.simulate.jobs.oracle import OUTCOMES
 from tests.explore.simulate.jobs.plans import WORKERS, claims_then_freeze, draw_jobs, sweep_then_removal
 from tests.explore.simulate.jobs.work import TASKS
+from tests.explore.simulate.old_rules import run_with_old_rules
 from tests.explore.simulate.plan import Action, Plan
 from tests.explore.simulate.quiet import logs_silenced
 from tests.explore.simulate.scenario import run_plan
@@ -81,7 +81,8 @@ def test_a_claim_does_not_outlast_its_deadline(kind):
     job = submit.args[1] | {"kind": kind, "script": ["quick"], "deadline_s": 60}
     actions = tuple(Action(at_s, name, tuple(args)) for at_s, name, *args in claims_then_freeze(job, kind, 35))
     with logs_silenced():
-        current, released = (run_plan(Plan(0, "jobs", version, actions=actions)) for version in (None, 3))
+        current = run_plan(Plan(0, "jobs", actions=actions))
+    released = run_with_old_rules(Plan(0, "jobs", actions=actions), 3)
     assert current.violations == []
     late = ["once-1000", *(["Late"] if kind == "webhook" else [])]
     assert sorted(released.violations) == sorted(f"{name} launched out of time" for name in late)
@@ -142,24 +143,17 @@ def test_a_delivery_that_a_restore_interrupts_is_retried_after_a_minute_and_its_
     [
         ("task_gives_up_at_shutdown", "Succeeded, but the work did not complete: purge"),
         ("task_gives_up_at_its_timeout", "Succeeded, but the work did not complete: purge"),
-        ("task_completes_after_cancel", "the work completed, but is recorded as Cancelled: charge"),
-        (
-            "task_completes_after_cancel",
-            "completed work was repeated without an override or a documented retry: charge",
-        ),
     ],
 )
 def test_invariant_21_fails_under_the_rules_of_release_0_2(monkeypatch, name, violation):
-    """That release took any return for a success, unless the run was cancelled. Cluster version 2 drops the result."""
+    """That release took any return for a success, unless the run was cancelled."""
     released = {
         ("task", ending, cause): Verdict.CANCELLED if cause is StopCause.CANCEL else Verdict.SUCCEEDED
         for ending in (Ending.COMPLETED, Ending.SUCCESS_AFTER_STOP)
         for cause in StopCause
     }
     monkeypatch.setattr(outcome_table, "VERDICTS", {**outcome_table.VERDICTS, **released})
-    monkeypatch.setattr("fencepost.runner.management.api.resources.runs.VERSION", 2)  # the API's own check of a rerun
-    with logs_silenced():
-        assert f"invariant 21: {violation}" in run_plan(replace(saved_plan(name), version=2)).violations
+    assert f"invariant 21: {violation}" in run_with_old_rules(saved_plan(name), 2).violations
 
 
 @pytest.mark.parametrize(
@@ -179,9 +173,10 @@ def test_oracle_detects_the_false_timeouts_of_release_0_3_0(monkeypatch, name, v
         assert violation in "\n".join(run_plan(plan).violations)
 
 
-def test_oracle_detects_a_refusal_by_one_release_under_cluster_version_2():
+def test_oracle_detects_a_refusal_by_one_release_that_is_taken_as_final(monkeypatch):
+    monkeypatch.setattr("fencepost.runner.workers.attempt_history.AttemptHistory._rejecting_version", lambda *_: None)
     with logs_silenced():
-        violations = run_plan(replace(saved_plan("one_release_rejects_the_arguments"), version=2)).violations
+        violations = run_plan(saved_plan("one_release_rejects_the_arguments")).violations
     assert "was refused although a worker accepts its arguments" in "\n".join(violations)
 
 

@@ -7,16 +7,17 @@ import pytest
 from fencepost.runner.checkpoint.apply import pause
 from fencepost.runner.checkpoint.states import occurrence
 from fencepost.runner.checkpoint.tables import selection
+from tests.explore.simulate.old_rules import run_with_old_rules
 from tests.explore.simulate.operations import oracle, timetable
 from tests.explore.simulate.operations.cluster import Worker
-from tests.explore.simulate.operations.plans import draw_operations, held_at_version_1
+from tests.explore.simulate.operations.plans import draw_operations, without_overrides
 from tests.explore.simulate.plan import Action, Plan
 from tests.explore.simulate.quiet import logs_silenced
 from tests.explore.simulate.scenario import run_plan
 from tests.explore.simulate.simulate import REGRESSIONS
 
 # test_product.py requires the same plans to pass at the latest version. The other saved operations plans cover
-# defects that the owner now prevents under version 1 too; each of those has a mutant.
+# defects that the owner prevents; each of those has a mutant.
 VERSION_1_DEFECTS = {
     "long_backfill": "rule 1: a backfilled occurrence did not launch",
     "dependant_of_backfill": "rule 1: a dependent schedule did not follow",
@@ -40,10 +41,11 @@ def test_fixed_seed(seed):
 
 @pytest.mark.parametrize("name", VERSION_1_DEFECTS)
 def test_oracle_detects_defect_of_version_1(name, monkeypatch):
-    monkeypatch.setattr("fencepost.runner.management.api.resources.runs.VERSION", 1)  # the API's own check of a rerun
+    monkeypatch.setattr(
+        "fencepost.runner.planning.due_schedules.zone_pins", lambda *_: {}
+    )  # nor did its owner pin zones
     plan = Plan.from_json((REGRESSIONS / f"{name}.json").read_text())
-    with logs_silenced():
-        violations = run_plan(held_at_version_1(plan)).violations
+    violations = run_with_old_rules(without_overrides(plan), 1).violations
     assert "\n".join(violations).startswith(VERSION_1_DEFECTS[name])
 
 
@@ -99,7 +101,7 @@ def test_oracle_uses_no_product_code():
         assert "fencepost" not in Path(module.__file__).read_text()
 
 
-def changed_upstream(stop, version=None):
+def changed_upstream(stop):
     """Return a plan that stops a dependant while its upstream runs, gives it another upstream, and backfills it."""
     child = {"overlap": "queue_all", "command": {"argv": ["work", "1"]}}
     steps = [
@@ -113,14 +115,14 @@ def changed_upstream(stop, version=None):
         (800, "backfill", "child", 10, 630, {"include_skipped": True}),
     ]
     actions = tuple(Action(at_s, kind, tuple(args)) for at_s, kind, *args in steps)
-    return Plan(0, kind="operations", version=version, actions=actions)
+    return Plan(0, kind="operations", actions=actions)
 
 
 @pytest.mark.parametrize("stop", ["delete", "disable"])
 def test_a_stopped_dependant_that_changes_its_upstream_loses_no_occurrence(stop):
     with logs_silenced():
         result = run_plan(changed_upstream(stop))
-        earlier = run_plan(changed_upstream(stop, version=5))
+    earlier = run_with_old_rules(changed_upstream(stop), 5)
     assert not result.violations
     launches = result.oracle.histories["child"].launches
     assert [each.scheduled_s - timetable.START_S for each in launches] == [600, 900, 1_500]

@@ -1,7 +1,6 @@
 """Pair plans: the table has every change, a fixed sample passes, and the oracle detects earlier versions' defects."""
 
 import inspect
-from dataclasses import replace
 from pathlib import Path
 from unittest.mock import AsyncMock
 
@@ -11,6 +10,7 @@ import fencepost
 from fencepost.commands import parser
 from fencepost.runner.authorization import LISTENERS
 from fencepost.runner.checkpoint.apply import pause
+from tests.explore.simulate.old_rules import run_with_old_rules
 from tests.explore.simulate.pairs import (
     every_pair,
     history,
@@ -118,7 +118,6 @@ CHANGES_NOTHING = {"submit again", "reuse a name"}
 VERSION_4_DEFECTS = {
     ("unknown after a crash", "rename"): "rule 2: launched despite an Unknown hold",
     ("running", "rename", "trigger"): "rule 2: launched despite the overlap policy",
-    ("running and paused", "prune", "roll back"): "rule 2: a pause was changed",
     ("attested, but complete", "rerun", "freeze"): "rule 1: repeated a reported success without its override",
     ("failed, clock behind", "clock rewind", "rerun all"): "rule 3: a run holds its slot until a rewound time",
     ("running, with a dependant, rewound",): "rule 3: a run holds its slot until a rewound time",
@@ -156,6 +155,7 @@ SAMPLE = [
     *VERSION_6_DEFECTS,
     *VERSION_7_DEFECTS,
     *PAIRS_WARNED_OF,
+    ("running and paused", "prune", "roll back"),
     ("unknown after a crash", "rename", "trigger"),
     ("running and paused", "rename and edit", "roll back"),
     ("succeeded", "rename", "backfill"),
@@ -231,17 +231,17 @@ def test_fixed_pair(case, interface):
 
 @pytest.mark.parametrize("case", VERSION_4_DEFECTS, ids="; ".join)
 def test_oracle_detects_defect_of_version_4(case):
-    assert "\n".join(run(pair_plan(*case, version=4)).violations).startswith(VERSION_4_DEFECTS[case])
+    assert VERSION_4_DEFECTS[case] in "\n".join(run_with_old_rules(pair_plan(*case), 4).violations)
 
 
 @pytest.mark.parametrize("case", VERSION_6_DEFECTS, ids="; ".join)
 def test_oracle_detects_defect_of_version_6(case):
-    assert VERSION_6_DEFECTS[case] in "\n".join(run(pair_plan(*case, version=6)).violations)
+    assert VERSION_6_DEFECTS[case] in "\n".join(run_with_old_rules(pair_plan(*case), 6).violations)
 
 
 @pytest.mark.parametrize("case", VERSION_7_DEFECTS, ids="; ".join)
 def test_oracle_detects_defect_of_version_7(case):
-    assert VERSION_7_DEFECTS[case] in "\n".join(run(pair_plan(*case, version=7)).violations)
+    assert VERSION_7_DEFECTS[case] in "\n".join(run_with_old_rules(pair_plan(*case), 7).violations)
 
 
 @pytest.mark.parametrize("case", PAIRS_WARNED_OF, ids="; ".join)
@@ -256,7 +256,7 @@ def saved_plan(name):
 
 @pytest.mark.parametrize("name", VERSION_5_DEFECTS)
 def test_oracle_detects_defect_of_version_5(name):
-    assert VERSION_5_DEFECTS[name] in "\n".join(run(replace(saved_plan(name), version=5)).violations)
+    assert VERSION_5_DEFECTS[name] in "\n".join(run_with_old_rules(saved_plan(name), 5).violations)
 
 
 @pytest.mark.parametrize("name", WARNED_OF)
@@ -311,15 +311,17 @@ def test_oracle_uses_no_product_code():
 
 
 def test_the_search_of_all_pairs_saves_each_failing_plan(tmp_path, monkeypatch):
+    monkeypatch.setattr(Outcome, "warnings", [])  # so that the pair fails
+
     def try_one_pair(*_, **__):
         result = every_pair.Result()
-        result.run("unknown after a crash", "rename", interface="cli", version=4)
+        result.run("pruned for a period", "roll back", interface="cli")
         return result
 
     monkeypatch.setattr(every_pair, "try_pairs", try_one_pair)
     assert every_pair.main(["0", str(len(every_pair.starts())), "--jobs=1", f"--save={tmp_path / 'plans'}"]) == 1
     (saved,) = (tmp_path / "plans").iterdir()
-    assert "despite an Unknown hold" in run(Plan.from_json(saved.read_text())).violations[0]
+    assert "a revival hid a missed run" in run(Plan.from_json(saved.read_text())).violations[0]
 
 
 @pytest.mark.exhaustive

@@ -2,6 +2,7 @@
 
 import pytest
 
+from fencepost.runner.checkpoint.ops import LOWEST_RUNNING_VERSION
 from tests.explore.simulate.pairs.oracle import DEPENDANT
 from tests.explore.simulate.pairs.plans import REPORT, REQUIRED, pair_plan
 from tests.explore.simulate.pairs.timetable import DAY_S
@@ -33,7 +34,7 @@ CASES = {
     "resolved_dependant": (("failed", "resolve a range", "rerun"), DAILY),
     "upgrade": (
         ("failed", Action(0, "upgrade", ()), "toggle required", OUTAGE),
-        {"version": 6, "required": (), "interface": "python"},
+        {"version": LOWEST_RUNNING_VERSION, "required": (), "interface": "python"},
     ),
 }
 

@@ -1,9 +1,8 @@
 """Retiming plans: fixed seeds pass, and the oracle notices a period that is paid twice."""
 
-from dataclasses import replace
-
 import pytest
 
+from fencepost.runner.management.deployment.checks import retiming
 from tests.explore.simulate.pairs.plans import REQUIRED, pair_plan
 from tests.explore.simulate.plan import Action
 from tests.explore.simulate.quiet import logs_silenced
@@ -16,11 +15,12 @@ def result_of(plan):
         return run_plan(plan)
 
 
-@pytest.mark.parametrize("seed", [0, 1])  # their trigger is cron; version 9 has no origin
-def test_a_period_is_paid_twice_only_under_cluster_version_9(seed):
+@pytest.mark.parametrize("seed", [0, 1])  # their trigger is cron
+def test_a_period_is_paid_twice_only_if_its_surplus_occurrence_is_not_skipped(seed, monkeypatch):
     plan = draw_retimings(seed)
     assert result_of(plan).violations == []
-    assert "paid twice" in str(result_of(replace(plan, version=9)).violations)
+    monkeypatch.setattr(retiming, "_find_surplus", lambda *_: ((), None))
+    assert "paid twice" in str(result_of(plan).violations)
 
 
 def define(minute, *traits):

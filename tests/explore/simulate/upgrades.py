@@ -1,6 +1,6 @@
 """Rolling upgrades: a restarting voter may move up one version, or back, until every voter is upgraded.
 
-Every voter runs this code, limited to its version's commands. From an earlier version the upgrade changes real behavior; from the
+Every voter runs this code, limited to its version's commands. From the previous version the upgrade changes real behavior; from the
 latest version it goes to a successor that differs only in its number.
 """
 

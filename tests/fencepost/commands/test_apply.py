@@ -87,9 +87,7 @@ def test_a_restricted_credential_prunes_no_rule_that_it_could_not_apply(shared, 
 
 
 def test_a_definition_of_an_earlier_release_gets_the_source_that_applies_it(site):
-    site.live.version = 4
-    site.deploy(code=[KEEP, hourly("declared"), hourly("forgotten")])
-    site.live.version = 5
+    site.send(KEEP, hourly("declared"), hourly("forgotten"))  # without a source, as before 0.5.0
     site.deploy(code=[KEEP, hourly("declared")], options="--prune --dry-run")
     assert "demo/forgotten: not pruned" in site.deploy(code=[KEEP, hourly("declared")])
     site.send(hourly("declared", "edited by an older client"))
@@ -97,18 +95,6 @@ def test_a_definition_of_an_earlier_release_gets_the_source_that_applies_it(site
     site.deploy(code=[KEEP])
     assert site.names() == {"keep", "forgotten"}
     assert [row.get("source") for row in json.loads(site.cli("schedules --json"))] == [None, "code"]
-
-
-def test_before_cluster_version_5_only_files_without_a_set_prune(site):
-    site.live.version = 4
-    site.deploy(file=[hourly("old"), rule("on-call"), PAGER])
-    for sources, options in (({"code": [KEEP]}, ""), ({"file": [KEEP]}, "--set a"), ({"code": [], "file": [KEEP]}, "")):
-        assert "demo/old: not pruned" in site.deploy(**sources, options=f"{options} --prune --yes")
-    assert "demo/new would run beside demo/old" in site.deploy(code=[hourly("new", "old")], status=1)
-    assert "upgrade the others" in site.deploy(code=[hourly("new", "old", renamed_from="old")], options="", status=1)
-    assert site.names() == {"keep", "old", "on-call", "pager"}
-    site.deploy(file=[KEEP, PAGER])
-    assert site.names() == {"keep", "pager"}
 
 
 def test_a_schedule_moves_to_the_set_that_applied_it_last(site):

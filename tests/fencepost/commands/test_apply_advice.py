@@ -4,17 +4,14 @@ from dataclasses import replace
 
 import pytest
 
-from fencepost.cluster.http.problem import Problem
 from fencepost.cluster.ports import PeerStatus
-from fencepost.runner.checkpoint import ops
-from fencepost.runner.checkpoint.apply.deployment.match import match_rows
 from fencepost.runner.checkpoint.ops.management_ops import Operation
 from fencepost.runner.checkpoint.ops.schedule_ops import SetEnabled
-from fencepost.runner.management.api.resources import schedules
-from fencepost.runner.management.deployment import review
+from fencepost.runner.schedule_spec import ScheduleSpec
 from tests.support.deployments import Site, advised_keys, hourly
 from tests.support.management import TENANT
 from tests.support.occurrences import at
+from tests.support.version_gate import HELD, pretend_new
 
 SHOP = "--set shop --prune --yes"
 STRICT = f"{SHOP} --strict"
@@ -25,24 +22,6 @@ BACKUP_DB = hourly("backup-db", "dump", renamed_from="backup")
 @pytest.fixture
 def site(tmp_path):
     return Site(tmp_path)
-
-
-@pytest.fixture(params=["upgraded", "version 5", "voters of 0.5"])
-def upgrading(request, site, monkeypatch):
-    """A site at each stage of the upgrade from 0.5, whose voters reject `strict` and have only version 5's rules."""
-    decode_query = schedules.decode_query
-
-    def reject_strict(request, model):
-        if "strict" in request.query:
-            raise Problem(400, "Bad Request", "The query parameter 'strict' is unknown", "not_done")
-        return decode_query(request, model)
-
-    if request.param != "upgraded":
-        site.live.version = 5
-    if request.param == "voters of 0.5":
-        monkeypatch.setattr(schedules, "decode_query", reject_strict)
-        monkeypatch.setattr(review, "check_before_proposing", match_rows)
-    return site
 
 
 def run_hour(site, hour):
@@ -57,8 +36,8 @@ def task(name, **call):
 
 
 @pytest.mark.parametrize("reading", ["rollback", "other work"])
-def test_a_former_name_with_another_target_is_refused(upgrading, reading):
-    site, reused = upgrading, hourly("backup", "tar")
+def test_a_former_name_with_another_target_is_refused(site, reading):
+    reused = hourly("backup", "tar")
     site.send(hourly("backup", "dump"), source="file")
     site.send(BACKUP_DB, source="file")
     refusal = site.refused(file=[reused], options="")
@@ -72,8 +51,8 @@ def test_a_former_name_with_another_target_is_refused(upgrading, reading):
         assert run_hour(site, 1) == ["dump", "tar"]
 
 
-def test_an_inferred_rename_is_undone_only_by_an_apply_that_prunes(upgrading):
-    site, acme = upgrading, hourly("acme", "bill")
+def test_an_inferred_rename_is_undone_only_by_an_apply_that_prunes(site):
+    acme = hourly("acme", "bill")
     site.deploy(file=[acme])
     schedule_id = site.row("acme").schedule_id
     site.deploy(file=[hourly("globex", "bill")])
@@ -83,18 +62,17 @@ def test_an_inferred_rename_is_undone_only_by_an_apply_that_prunes(upgrading):
 
 
 def test_a_rename_from_before_the_upgrade_is_explicit_once_it_is_stated_again(site):
-    site.live.version = 5
+    site.live.old_rules = 5
     for definition in (hourly("backup", "dump"), BACKUP_DB):
         site.send(definition, source="file")
-    site.live.version = ops.VERSION
+    site.live.old_rules = None
     site.refused(file=[hourly("backup", "dump")], options="")
     for definition in (BACKUP_DB, hourly("backup", "dump")):
         site.send(definition, source="file")
     assert site.names() == {"backup"}
 
 
-def test_another_sets_schedule_moves_only_with_its_target(upgrading):
-    site = upgrading
+def test_another_sets_schedule_moves_only_with_its_target(site):
     site.deploy(file=[hourly("cleanup", "theirs")], options="--set other")
     refusal = site.refused(file=[hourly("cleanup", "ours")], options=SHOP)
     assert '"theirs"' in site.follow(refusal, "show")
@@ -118,8 +96,8 @@ def test_other_work_does_not_inherit_the_count_of_another_sets_pruned_schedule(s
     assert run_hour(site, 2) == expected
 
 
-def test_an_apply_without_a_set_must_name_the_set_whose_target_it_edits(upgrading):
-    site, fixed = upgrading, hourly("cleanup", "fix")
+def test_an_apply_without_a_set_must_name_the_set_whose_target_it_edits(site):
+    fixed = hourly("cleanup", "fix")
     site.deploy(code=[hourly("cleanup")], options=SHOP)
     assert "with --set shop and without --prune" in site.refused(file=[fixed], options="")
     site.deploy(file=[fixed], options="--set shop")
@@ -148,8 +126,8 @@ def test_an_inferred_rename_names_the_pause_that_it_carries_over(site, pause, st
 
 
 @pytest.mark.parametrize(("is_rename", "expected"), [(True, []), (False, ["migrate"])])
-def test_an_inferred_rename_that_would_never_run_is_refused(upgrading, is_rename, expected):
-    site, second = upgrading, hourly("migrate-42", "migrate", max_runs=1)
+def test_an_inferred_rename_that_would_never_run_is_refused(site, is_rename, expected):
+    second = hourly("migrate-42", "migrate", max_runs=1)
     site.deploy(file=[hourly("migrate-41", "migrate", max_runs=1)])
     run_hour(site, 1)
     refusal = site.refused(file=[second])
@@ -256,8 +234,8 @@ def test_renaming_a_schedule_that_was_retimed_by_hand_gives_a_warning(site, quer
 
 
 @pytest.mark.parametrize("choice", ["rename", "delete", "keep"])
-def test_a_new_schedule_for_the_task_of_one_without_a_source_is_refused(upgrading, choice):
-    site, new = upgrading, task("daily-payout", timeout="5m", args={"limit": 5})
+def test_a_new_schedule_for_the_task_of_one_without_a_source_is_refused(site, choice):
+    new = task("daily-payout", timeout="5m", args={"limit": 5})
     site.send(task("payout"), hourly("dunning"))
     refusal = site.refused(file=[new], options=SHOP)
     if choice == "rename":
@@ -272,27 +250,11 @@ def test_a_new_schedule_for_the_task_of_one_without_a_source_is_refused(upgradin
     assert site.names() == {"keep", *kept}
 
 
-@pytest.mark.parametrize("is_kept", [True, False])
-def test_before_cluster_version_5_a_new_schedule_for_an_omitted_ones_task_is_refused(site, is_kept):
-    site.live.version = 4
-    site.send(task("payout"))
-    new = [task("daily-payout", timeout="5m")]
-    refusal = site.refused(file=new, options=SHOP)
-    if is_kept:
-        assert "apply once without --prune" in refusal
-        site.deploy(file=new, options="--set shop")
-    else:
-        site.follow(refusal, "delete")
-    assert "omit --strict" in site.refused(file=new, options=STRICT)
-    for site.live.version in (4, ops.VERSION, ops.VERSION):
-        site.deploy(file=new, options=SHOP)
-    assert site.names() == ({"daily-payout", "payout"} if is_kept else {"daily-payout"})
-
-
-def test_a_refusal_by_a_hold_does_not_advise_omitting_strict(site):
-    site.live.version = 7
+def test_a_refusal_by_a_hold_does_not_advise_omitting_strict(site, monkeypatch):
+    pretend_new(monkeypatch, (ScheduleSpec, "idempotent"))
+    site.live.version = HELD
     node = site.live.voter.node
-    holder = PeerStatus("node1", True, 40, "d" * 32, "voter", version=8, held_version=7)
+    holder = PeerStatus("node1", True, 40, "d" * 32, "voter", version=HELD + 1, held_version=HELD)
     status = replace(node.status(), voters=(holder,))
     node.status = lambda: status
     refusal = site.refused(file=[task("payout") | {"idempotent": False}], options=STRICT)

@@ -115,12 +115,6 @@ def test_a_move_to_another_namespace_is_found_without_a_set(site):
     assert "still has demo/pay" in site.refused("--strict", file=[payment("other/pay", **MEMORY)])
 
 
-def test_a_copy_is_refused_before_the_cluster_version_rises(site):
-    site.live.version = 10
-    site.deploy(file=[payment("old")], options=SHOP)
-    assert COPY in site.refused(SHOP, file=[payment("new", **MEMORY)])
-
-
 @pytest.mark.parametrize("setting", [{"env": {"REGION": "us"}}, {"cwd": "/srv/us"}])
 def test_a_setting_is_other_work(site, setting):
     site.deploy(file=[payment("old")], options=SHOP)

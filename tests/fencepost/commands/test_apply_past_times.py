@@ -30,10 +30,8 @@ def commands_run(site):
     return site.commands
 
 
-@pytest.mark.parametrize("version", [8, 9])
 @pytest.mark.parametrize("old", [OLD, hourly("tick", "pay")], ids=["at", "cron"])
-def test_strict_refuses_a_past_time_that_the_pruned_schedule_ran(site, old, version):
-    site.live.version = version
+def test_strict_refuses_a_past_time_that_the_pruned_schedule_ran(site, old):
     pay_once(site, old)
     assert REPEAT in site.refused(STRICT, file=[NEW])
     assert commands_run(site) == ["pay"]

@@ -104,13 +104,9 @@ async def test_a_day_that_a_later_change_serves_is_no_longer_left_out(site):
     assert site.drain() == [6, 30]
 
 
-@pytest.mark.parametrize("doubt", ["restored", "version 5"])
-def test_a_day_that_is_not_proved_unserved_needs_force(site, monkeypatch, doubt):
+def test_a_day_that_is_not_proved_unserved_needs_force(site, monkeypatch):
     monkeypatch.setattr("fencepost.runner.workers.fleet.Fleet.has_listed_all", lambda _: True)
-    if doubt == "restored":
-        site.restore(29.2)
-    else:
-        site.live.version = 5
+    site.restore(29.2)
     site.advance(29.5)
     warning = site.deploy(file=[daily(5)])
     assert "--force" in warning

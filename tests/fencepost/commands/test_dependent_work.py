@@ -68,13 +68,13 @@ def test_enable_prints_the_backfill_of_this_pause_only(site):
 
 
 @pytest.mark.parametrize("changed", [PAYOUT | {"after": "later"}, hourly("payout", cron="30 * * * *")])
-@pytest.mark.parametrize(("stop", "version"), [("disable", 7), ("disable", 6), ("delete", 7)])
+@pytest.mark.parametrize(("stop", "version"), [("disable", None), ("disable", 6), ("delete", None)])
 def test_a_backfill_runs_each_left_out_hour_once_after_the_trigger_changed(site, stop, version, changed):
-    site.live.version = version
+    site.live.old_rules = version
     site.deploy(file=[LOAD, LATER, PAYOUT])
     site.cli(f"{stop} demo/payout")
     site.advance(0.5, 1, 1.5, 2, 2.5, 2.75, work=True)
-    site.live.version = 7
+    site.live.old_rules = None
     site.deploy(file=[LOAD, LATER, changed])
     site.cli("enable demo/payout")
     site.cli(f"backfill demo/payout --from {at(0)} --to {at(2.75)}")
@@ -181,9 +181,7 @@ def test_a_replacement_with_another_timeout_does_not_pay_again(site):
     assert paid(site) == []
 
 
-@pytest.mark.parametrize("version", [6, 7])
-def test_a_change_of_after_warns_before_it_skips_a_waiting_occurrence(site, version):
-    site.live.version = version
+def test_a_change_of_after_warns_before_it_skips_a_waiting_occurrence(site):
     site.deploy(file=[LOAD, PAYOUT])
     attempt = site.block(1)
     release = [LOAD, CHECK, PAYOUT | {"after": "check"}]

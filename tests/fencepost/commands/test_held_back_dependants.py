@@ -5,7 +5,6 @@ import re
 
 import pytest
 
-from fencepost.errors import Exit
 from tests.support.deployments import Site, hourly
 from tests.support.management import decoded
 from tests.support.occurrences import at
@@ -46,27 +45,6 @@ def replace_cron_schedule(site, *entries):
     run_three_hours(site, [hourly("shop/timed", "report")], "shop")
     site.cli("delete shop/timed")
     return deploy(site, entries, "shop")
-
-
-def test_at_version_7_each_response_names_a_tenants_dependant(site):
-    site.live.version = 7
-    run_three_hours(site, chain("acme"), "acme")
-    warning = APPLY_WARNING.format("globex/report")
-    assert warning in site.deploy(file=chain("globex"), options="--set globex --strict --dry-run", status=Exit.CHANGES)
-    assert warning in deploy(site, chain("globex"), "globex")
-    for name, options in (("globex/load", "--dry-run"), ("globex/load", ""), ("globex/report", "")):
-        output, reports = backfill(site, name, options)
-        assert (HELD.format("globex/report") in output, reports) == (True, 0), output
-    assert HELD.format("globex/report") in site.cli("rerun --schedule globex/load --state Succeeded --succeeded")
-    site.drain()
-    assert backfill(site, "globex/report", "--force")[1] == 3
-
-
-def test_version_6_holds_nothing_back_and_warns_of_nothing(site):
-    site.live.version = 6
-    assert "had its target" not in replace_cron_schedule(site, *chain("shop"))
-    output, reports = backfill(site, "shop/load")
-    assert ("had its target" in output, reports) == (False, 3)
 
 
 def test_only_the_apply_that_finds_the_predecessor_warns(site):
@@ -112,12 +90,12 @@ def test_each_tenant_gets_its_reports(site):
         site.clock.now_ms += 1_000
 
 
-@pytest.mark.parametrize("version", [6, 8], ids=["from 0.6.0", "new"])
+@pytest.mark.parametrize("version", [6, None], ids=["from 0.6.0", "new"])
 def test_tenants_can_get_a_new_command_one_after_the_other(site, version):
-    site.live.version = version
+    site.live.old_rules = version
     run_three_hours(site, chain("acme"), "acme")
     deploy(site, chain("globex"), "globex")
-    site.live.version = 8
+    site.live.old_rules = None
     for tenant in ("acme", "globex"):
         assert "had its target" not in deploy(site, chain(tenant, command={"argv": ["report", "-v2"]}), tenant)
     assert backfill(site, "globex/load")[1] == 3
@@ -225,10 +203,8 @@ def test_required_work_that_is_held_back_is_outstanding_until_it_runs(site, requ
     assert (site.launched["archive"], outstanding(site)) == ([1, 2, 3], [])
 
 
-@pytest.mark.parametrize(("version", "settings"), [(7, {"required": True}), (8, {})])
-def test_other_work_that_a_backfill_holds_back_leaves_no_skip(site, version, settings):
-    site.live.version = version
-    replace_cron_schedule(site, *chain("shop", **settings))
+def test_other_work_that_a_backfill_holds_back_leaves_no_skip(site):
+    replace_cron_schedule(site, *chain("shop"))
     backfill(site, "shop/load")
     assert decoded(asyncio.run(site.owner.ask("GET", "/v1/runs", schedule="shop/report"))) == []
 

@@ -75,11 +75,6 @@ def test_an_outage_is_counted_from_the_origin(site, exclude):
     assert (hour_of(skip["scheduled_for"]), skip["count"]) == (25, 3)
 
 
-def test_cluster_version_9_refuses_an_origin(site):
-    site.live.version = 9
-    assert "not all voters support" in site.deploy(file=[PAYROLL], status=1)
-
-
 @pytest.mark.parametrize(
     ("keys", "has_note"),
     [({"start": at(9)}, True), ({"start": at(10)}, False), ({}, False), ({"start": at(9), "origin": at(1)}, False)],

@@ -224,17 +224,6 @@ async def test_an_upstream_that_outlasts_the_resolutions_retention_starts_no_pay
     assert chain.finish_load() == (0, 0)
 
 
-async def test_under_cluster_version_9_the_printed_pause_prevents_the_second_payment():
-    chain = await Chain().start()
-    chain.site.live.version = 9
-    (command,) = re.findall("`(fencepost .*?)`", await chain.paste("trigger demo/payout"))
-    await chain.paste(command)
-    chain.work()
-    chain.finish_load()
-    await chain.paste("enable demo/payout")
-    assert chain.work() == (1, 0)
-
-
 async def test_the_console_warns_before_the_trigger_and_resolves_the_occurrence():
     chain = await Chain().start()
     async with console((chain.site.voter, chain.site.follower)) as browser:

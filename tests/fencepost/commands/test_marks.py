@@ -8,12 +8,11 @@ from msgspec import convert
 from fencepost.conditions import find_conditions
 from fencepost.errors import Exit, InputError
 from fencepost.models.cluster import StatusForm
-from fencepost.models.marks import MARKS_SINCE, Mark
+from fencepost.models.marks import Mark
 from fencepost.runner.checkpoint.apply.reopen import check_rerun
 from fencepost.runner.checkpoint.apply.restore import Restore, restore
 from fencepost.runner.checkpoint.ops import Acquire, Command, encode
 from fencepost.runner.checkpoint.ops.attempt_ops import CloseOp
-from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.management_ops import Operation, Rerun, RewindClock
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.transaction import Commit
@@ -288,7 +287,7 @@ async def test_a_run_that_is_resolved_while_its_list_is_rendered_gets_no_command
     site = await site_with(PAYOUT)
     listed = queries.run(site.db, site.fail(site.due(1)))
     await do(site, f"resolve {listed.run_id} --not-needed --because refunded")
-    item = describe_if_outstanding(site.db, listed, lambda *_: False, MARKS_SINCE)
+    item = describe_if_outstanding(site.db, listed, lambda *_: False, site.live.version)
     assert item.offered_command is None
     assert "It changed" in item.note
 
@@ -417,7 +416,7 @@ async def test_the_cost_of_a_marked_rerun_does_not_grow_with_the_earlier_ones_of
     for run_id in run_ids:
         op = Rerun(Operation("op", site.key(), "d"), run_id, mark=Mark(head.generation, head.revision), bulk_key="b")
         with counting(site.db) as cost:
-            assert check_rerun(Commit.read_only(site.db, 0, MARKS_SINCE), op) is None
+            assert check_rerun(Commit.read_only(site.db, 0, site.live.version), op) is None
         steps.append(cost.steps)
         site.live.commit(op)
     assert sum(steps[-50:]) < 1.5 * sum(steps[:50])
@@ -427,17 +426,14 @@ async def test_the_cost_of_a_marked_rerun_does_not_grow_with_the_earlier_ones_of
 
 
 @both_verbs
-@pytest.mark.parametrize("version", [MARKS_SINCE - 1, MARKS_SINCE])
-async def test_every_interface_prints_the_same_command_with_a_mark_only_if_the_cluster_checks_it(verb, version):
+async def test_every_interface_prints_the_same_command_with_a_mark(verb):
     site = Site()
-    site.live.version = version
     await site.apply(PAYOUT)
     run_id = site.fail(site.due(1)) if verb == "rerun" else site.skip(1, 1)
     (item,) = await site.items()
     command = item["action"]["command"]
-    suffix = r" --as-of g1r\d+" if Feature.MARKS.is_in(version) else ""
-    assert re.fullmatch(re.escape(item["run_command"]) + suffix, command)
-    assert ("--as-of" in item["run_command"], "--as-of" in command) == (False, version == MARKS_SINCE)
+    assert re.fullmatch(re.escape(item["run_command"]) + r" --as-of g1r\d+", command)
+    assert "--as-of" not in item["run_command"]
     for line in ("status", "runs --outstanding", f"show {run_id}" if run_id else "why demo/payout"):
         assert await printed(site, line) == [command], line
     conditions = find_conditions(convert(await site.get("/v1/status"), StatusForm))
@@ -447,22 +443,14 @@ async def test_every_interface_prints_the_same_command_with_a_mark_only_if_the_c
 
 
 @pytest.mark.parametrize("line", ["rerun {run}", "rerun --schedule demo/payout", "backfill {span} --include-skipped"])
-@pytest.mark.parametrize(
-    ("mark", "version", "error"),
-    [
-        ("g1r{}", MARKS_SINCE - 1, "not all voters support"),
-        ("g1r{}0", MARKS_SINCE, "not from this cluster"),
-        ("g2r{}", MARKS_SINCE, "not from this cluster"),
-    ],
-)
-async def test_a_mark_that_cannot_be_checked_is_never_ignored(line, mark, version, error):
+@pytest.mark.parametrize("mark", ["g1r{}0", "g2r{}"])
+async def test_a_mark_that_cannot_be_checked_is_never_ignored(line, mark):
     site = Site()
-    site.live.version = version
     await site.apply(schedule())
     line = line.format(run=site.fail(site.due(1)), span=f"demo/payout --from {site.at(2)} --to {site.at(2)}")
     site.skip(2, 2)
     result = await site.cli(f"{line} --as-of {mark.format(queries.head(site.db).revision)}")
-    assert (result.code, pending(site), error in result.err) == (Exit.REFUSED, [], True), result
+    assert (result.code, pending(site), "not from this cluster" in result.err) == (Exit.REFUSED, [], True), result
 
 
 async def test_requests_that_cannot_check_a_mark_reject_it():

@@ -113,12 +113,6 @@ def test_an_idle_schedule_is_paused_without_a_warning(queue):
     assert queue.warnings("disable demo/tick") == []
 
 
-def test_before_cluster_version_3_the_warning_names_a_command_that_works(queue):
-    queue.live.version = 2
-    assert queue.warnings("disable demo/tick") == [f"4 unfinished runs can still start or continue; to stop: {CANCEL}"]
-    assert queue.cli(CANCEL).endswith(f"cancelled 3 runs; {ONE_STOPPING}")
-
-
 def test_a_dry_run_lists_every_page_in_the_order_of_cancellation_and_changes_nothing(queue, monkeypatch):
     monkeypatch.setattr(routes, "MAX_BATCH", 2)
     assert queue.cli(f"{CANCEL} --pending --dry-run").endswith("would cancel 3 runs")

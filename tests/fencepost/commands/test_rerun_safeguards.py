@@ -17,9 +17,6 @@ from tests.support.console import console
 from tests.support.management import decoded
 from tests.support.shop import Shop
 
-UPGRADES = [(VERSION, VERSION), (4, 4), (4, VERSION)]
-"""The cluster version under which a result is stored, and that under which it is rerun."""
-
 
 @pytest.fixture
 def shop():
@@ -37,12 +34,12 @@ def get(shop, path, **query):
     return decoded(asyncio.run(shop.owner.ask("GET", path, **query)))
 
 
-@pytest.mark.parametrize(("stored_under", "rerun_under"), UPGRADES)
-def test_work_that_succeeded_after_its_timeout_needs_succeeded(shop, stored_under, rerun_under):
-    shop.live.version = stored_under
+@pytest.mark.parametrize("stored_under", [4, VERSION])
+def test_work_that_succeeded_after_its_timeout_needs_succeeded(shop, stored_under):
+    shop.live.old_rules = stored_under
     paid = interrupt(shop, "shop/paid", "succeeded")
     shop.run(shop.submit("shop/failed"))
-    shop.live.version = rerun_under
+    shop.live.old_rules = None
     output = shop.cli("rerun --namespace shop --ended-since 24h")
     assert f"left run {paid}: Quiesced work may be complete" in output
     assert shop.ids("Pending") == ["failed"]
@@ -97,11 +94,11 @@ def test_the_console_counts_quiesced_runs_and_asks_before_it_repeats_a_success(s
 
 @pytest.mark.parametrize(("version", "rerun"), [(VERSION, ["bug"]), (4, [])])
 def test_a_failure_that_retry_on_excluded_is_rerun_and_a_permanent_error_is_not(shop, version, rerun):
-    shop.live.version = version
+    shop.live.old_rules = version
     shop.run(shop.submit("shop/closed"), reason="raised", permanent=True)
     bug = shop.submit("shop/bug")
     shop.run(bug, reason="raised", permanent=True, **({"retry_excluded": True} if version == VERSION else {}))
-    shop.live.version = VERSION
+    shop.live.old_rules = None
     assert queries.run(shop.owner.db, bug).reason == "permanent"
     assert get(shop, f"/v1/runs/{bug}")["attempts"][0].get("retry_excluded", False) is bool(rerun)
     output = shop.cli("rerun --namespace shop")

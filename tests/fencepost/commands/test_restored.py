@@ -177,17 +177,14 @@ async def test_a_rerun_that_does_not_rely_on_idempotence_is_permitted_under_fals
     assert site.request_permit(run_id, idempotent=False) == "granted"
 
 
-@pytest.mark.parametrize(("version", "permit"), [(8, "granted"), (9, "denied")])
-async def test_the_caution_says_when_a_later_false_cannot_stop_the_rerun(version, permit):
+async def test_the_caution_says_that_a_later_false_stops_the_rerun():
     site = Site()
-    site.live.version = version
     run_id = await submit(site, "charge")
     lose_and_restore(site)
     printed = await attest_all(site)
     await site.cli("rerun --restored")
-    assert site.request_permit(run_id, idempotent=False) == permit
-    assert ("also repeats" in printed) == (permit == "granted")
-    assert ("on every worker, its reruns are withdrawn" in " ".join(printed.split())) == (permit == "denied")
+    assert site.request_permit(run_id, idempotent=False) == "denied"
+    assert "on every worker, its reruns are withdrawn" in " ".join(printed.split())
 
 
 @pytest.mark.parametrize("ended_by", ["late success", "cancel"])

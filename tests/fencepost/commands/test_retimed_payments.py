@@ -384,12 +384,6 @@ def test_a_close_run_on_the_next_day_is_paid(site):
     assert paid_until(site, 24) == [23, 24]
 
 
-def test_cluster_version_9_only_warns(paid):
-    paid.live.version = 9
-    assert "will run again" in paid.deploy(file=[payment(7)])
-    assert paid_until(paid, 7) == [6, 7]
-
-
 @pytest.mark.parametrize("is_declared", [True, False])
 def test_a_retimed_load_runs_again_without_its_payout(site, is_declared):
     dependants = [hourly("check", after="load"), payout("check")]

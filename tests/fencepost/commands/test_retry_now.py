@@ -9,6 +9,7 @@ import pytest
 
 from fencepost.errors import Exit, InputError
 from fencepost.runner.checkpoint.ops.attempt_ops import ClaimOp, FenceOp
+from fencepost.runner.checkpoint.ops.management_ops import RetryNow
 from fencepost.runner.checkpoint.states.endpoint import FAILURE_THRESHOLD, PROBE_EVERY_MS
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.ids import uuid7
@@ -19,6 +20,7 @@ from tests.support.console import console
 from tests.support.idempotent import Payouts, started
 from tests.support.management import decoded
 from tests.support.required import BANK
+from tests.support.version_gate import HELD, pretend_new
 
 HOUR_MS = 3_600_000
 RETRY = {"attempts": 3, "backoff": "6h", "max": "24h"}
@@ -215,15 +217,14 @@ async def test_a_filter_that_no_pending_run_can_match_is_refused():
     assert "ended_since matches no Pending run" in (await Payouts().cli(f"{ALL} --ended-since 24h")).err
 
 
-async def test_before_the_cluster_version_it_is_neither_offered_nor_previewed():
+async def test_a_bulk_action_that_needs_a_later_cluster_version_is_refused(monkeypatch):
     site = await waiting()
-    site.live.version = 7
-    assert "--state Pending" not in (await site.cli(f"rerun {site.run_id}")).err
-    assert "would end the wait of 0 runs" in (await site.cli(f"{ALL} --dry-run")).out
+    pretend_new(monkeypatch, RetryNow)
+    site.live.version = HELD
     assert decoded(await site.send("/v1/retry-now", {"run_id": site.run_id}))["code"] == "upgrade_pending"
     printed = await site.cli(ALL)
     assert (printed.code, claim_now(site, site.run_id)) == (Exit.REFUSED, "not_due")
-    assert "hold it with FENCEPOST_HOLD_CLUSTER_VERSION, or shows an unfinished upgrade" in printed.err
+    assert "not all voters support this request yet" in printed.err
 
 
 async def test_the_console_retries_one_run_or_all_that_wait():

@@ -1,7 +1,6 @@
 """With a key, an unknown name exits with 1. The outcome stays unknown only while an earlier try may have an effect."""
 
 import shlex
-from itertools import count
 from unittest.mock import AsyncMock
 
 import pytest
@@ -18,7 +17,7 @@ from fencepost.runner.checkpoint.ops.attempt_ops import LoseOp
 from fencepost.runner.checkpoint.ops.management_ops import Refuse, ReserveKey
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.ids import format_timestamp, uuid7
-from fencepost.runner.management.api import partial_apply
+from fencepost.runner.management.api import batches, partial_apply
 from fencepost.runner.management.api.idempotency_key import SKEW_MS
 from fencepost.stdin.line_commands import Line, LineCommands
 from tests.support import incident
@@ -53,7 +52,7 @@ FAILED_LOOKUPS = {
     "cancel demo/Order-9": "Order-9",
     "redeliver demo/Order-9": "Order-9",
 }
-"""The state machine refuses these, at every cluster version."""
+"""The state machine refuses these."""
 REFUSED = REFUSED_BY_THE_OWNER | UNKNOWN_SELECTIONS | FAILED_LOOKUPS
 
 
@@ -100,13 +99,6 @@ def test_a_refusal_that_cannot_be_stored_stays_unknown(shop, monkeypatch, line, 
         run_with_key(shop, line)
 
 
-@pytest.mark.parametrize("line", REFUSED_BY_THE_OWNER | UNKNOWN_SELECTIONS, ids=count())
-def test_cluster_version_6_leaves_the_outcome_unknown(shop, line):
-    shop.live.version = 6
-    with pytest.raises(Uncertain):
-        run_with_key(shop, line)
-
-
 def test_a_stored_refusal_outlasts_its_cause(shop):
     body = {"namespace": "demo", "name": "tock", "from": PAST, "to": PAST}
     first = decoded(shop.post("/v1/backfill", body, shop.key))
@@ -143,14 +135,17 @@ def test_a_bulk_action_and_a_single_change_can_share_a_key(shop):
     assert run_with_key(shop, "disable demo/tick") == Exit.DONE
 
 
-@pytest.mark.parametrize("version", [6, 7])
+@pytest.mark.parametrize("has_start", [False, True], ids=["begun by 0.6.0", "begun by this release"])
 @pytest.mark.parametrize(("action", "state"), [("rerun", "Pending"), ("cancel", "Cancelled")])
-def test_a_bulk_action_that_began_stays_unknown_after_its_schedule_is_renamed(shop, version, action, state):
+def test_a_bulk_action_that_began_stays_unknown_after_its_schedule_is_renamed(
+    shop, monkeypatch, has_start, action, state
+):
     run_id = fail_a_run(shop) if action == "rerun" else decoded(shop.post("/v1/trigger", NAME))["run_id"]
-    shop.live.version = version
-    run_with_key(shop, f"{action} --schedule demo/tick")
+    with monkeypatch.context() as patch:
+        if not has_start:
+            patch.setattr(batches, "record_start", AsyncMock())
+        run_with_key(shop, f"{action} --schedule demo/tick")
     assert queries.run(shop.owner.db, run_id).state.value == state
-    shop.live.version = 7
     renamed = TICK | {"name": "tock", "renamed_from": ["tick"]}
     assert shop.post("/v1/apply", {"schedules": [renamed]}).status == 200
     with pytest.raises(Uncertain, match="no schedule 'demo/tick'"):
@@ -159,11 +154,10 @@ def test_a_bulk_action_that_began_stays_unknown_after_its_schedule_is_renamed(sh
     assert [each["again"] for each in resumed["results"]] == [True]
 
 
-def test_a_job_that_was_cancelled_before_the_upgrade_counts_as_a_start(shop):
+def test_a_job_that_was_cancelled_before_the_upgrade_counts_as_a_start(shop, monkeypatch):
     shop.submit("demo/Order-9", delay_ms=60_000)
-    shop.live.version = 6
+    monkeypatch.setattr(batches, "record_start", AsyncMock())  # as before 0.7.0
     assert shop.post("/v1/cancel/batch", {"jobs": [{"namespace": "demo", "id": "Order-9"}]}, shop.key).status == 200
-    shop.live.version = 7
     with pytest.raises(Uncertain):
         run_with_key(shop, "cancel --schedule demo/tock")
 
@@ -225,9 +219,9 @@ def test_another_credential_cannot_refuse_an_action_that_began(shop):
     assert (refusal["status"], "again" in refusal) == (404, False)
 
 
-@pytest.mark.parametrize(("pruned_under", "refused_under"), [(6, 6), (6, 7), (7, 7)])
-def test_an_apply_that_pruned_before_it_was_refused_is_never_not_done(shop, monkeypatch, pruned_under, refused_under):
-    shop.live.version = pruned_under
+@pytest.mark.parametrize("pruned_under", [6, None])
+def test_an_apply_that_pruned_before_it_was_refused_is_never_not_done(shop, monkeypatch, pruned_under):
+    shop.live.old_rules = pruned_under
     shop.key = uuid7(shop.owner.clock.now_ms + 60_000, shop.random)  # the client's clock is ahead
     monkeypatch.setattr(partial_apply, "MIN_STEP", 2)
     monkeypatch.setattr(pruning, "MAX_ROWS", 3)
@@ -246,7 +240,7 @@ def test_an_apply_that_pruned_before_it_was_refused_is_never_not_done(shop, monk
 
     monkeypatch.setattr(shop.live, "submit", lose_ownership)
     assert shop.post("/v1/apply", {}, shop.key, **prune).status == 503
-    shop.live.version = refused_under
+    shop.live.old_rules = None
     monkeypatch.setattr(shop.live, "submit", overtaken)
     unstored = decoded(shop.post("/v1/apply", {}, shop.key, **prune, max_deletions="1"))
     assert (unstored["status"], "again" in unstored) == (409, False)
@@ -256,17 +250,6 @@ def test_an_apply_that_pruned_before_it_was_refused_is_never_not_done(shop, monk
     if pruned_under == 6:
         shop.owner.clock.now_ms += SKEW_MS + 1_000
     assert decoded(shop.post("/v1/apply", {}, **prune))["certainty"] == "not_done"
-
-
-def test_a_small_prune_under_cluster_version_6_leaves_the_next_refusal_not_done(shop):
-    shop.live.version = 6
-    prune = {"source": "file", "set": "old", "prune": "true"}
-    for names in ("ab", "b"):
-        schedules = [TICK | {"name": name, "command": {"argv": [name]}} for name in names]
-        applied = decoded(shop.post("/v1/apply", {"schedules": schedules}, **prune))
-    assert [each["name"] for each in applied["deleted"]] == ["a"]
-    refusal = decoded(shop.post("/v1/apply", {"schedules": [schedules[0] | {"pool": "none"}]}, **prune))
-    assert (refusal["certainty"], refusal["again"]) == ("not_done", False)
 
 
 def test_a_key_from_before_a_restore_is_not_reported_as_unused(shop):

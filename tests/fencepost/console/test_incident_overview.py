@@ -111,17 +111,6 @@ async def test_the_error_of_a_job_that_awaits_a_retry_is_on_the_overview_and_in_
     assert "OSError: &lt;key&gt; expired" in tasks
 
 
-async def test_the_overview_of_a_held_cluster_says_that_it_cannot_see_retries():
-    driver = payouts.build_payouts(bad=False)
-    submit(driver)
-    voters = payouts.voters(bad=False, driver=driver)
-    for voter in voters:
-        voter.node.cluster_version = 8
-    async with console(voters) as site:
-        page = await (await site.sign_in()).text()
-    assert "not reported before cluster version 9" in section(page, "verdict")
-
-
 async def test_one_interrupted_job_needs_action():
     driver = payouts.build_payouts(bad=False)
     async with console(payouts.voters(bad=False, driver=driver)) as site:

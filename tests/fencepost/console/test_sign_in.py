@@ -14,7 +14,7 @@ from fencepost.runner.credentials import principals_by_digest
 from fencepost.runner.management.api.routes import StdinHandler
 from tests.support.console import CONFIG, console
 from tests.support.live_management import change, key, live_cluster
-from tests.support.management import NOW_MS, OPERATOR, RECOVERY, TOKENS, VIEWER, decoded
+from tests.support.management import NOW_MS, OPERATOR, RECOVERY, TOKENS, VIEWER
 
 SECRET = "s" * 64
 BEN = {"name": "ben", "role": "inspector", "invitation": hashlib.sha256(SECRET.encode()).hexdigest()}
@@ -134,9 +134,3 @@ async def test_a_proxied_stream_ends_so_that_the_proxy_checks_the_user_again(inv
     monkeypatch.setattr("fencepost.console.site.UPDATE_INTERVAL_S", 0)
     monkeypatch.setattr("fencepost.console.site.PROXIED_UPDATES", 2)
     assert (await invited[0].get("changes?live=1", **token_of(VIEWER))).count('"#fresh"') == 2
-
-
-async def test_an_inspector_needs_voters_that_know_the_role():
-    owner, _, live = live_cluster()
-    live.version = 4
-    assert decoded(await change(owner, "/v1/credentials/add", BEN, 1))["code"] == "upgrade_pending"

@@ -5,8 +5,6 @@ from datetime import UTC, datetime
 import pytest
 
 import fencepost
-from tests.support.live_management import TICK, change, live_cluster
-from tests.support.management import decoded
 
 PREVIOUS = {"to": "previous"}
 PAYDAY = {"cron": "0 9 25 * *", "exclude": ["sat,sun"], "shift": PREVIOUS}
@@ -66,14 +64,3 @@ def test_anything_else_is_refused_with_its_reason(client, changes, message):
     with pytest.raises(fencepost.Refused) as raised:
         put(client, **changes)
     assert message in str(raised.value)
-
-
-async def test_voters_refuse_the_key_below_cluster_version_11():
-    owner, _, live = live_cluster()
-    body = {"schedules": [TICK | {"every_s": None} | PAYDAY]}
-    live.version = 10
-    refused = await change(owner, "/v1/apply", body, 1)
-    assert decoded(refused)["code"] == "upgrade_pending"
-    assert decoded(await owner.ask("GET", "/v1/schedules")) == []
-    live.version = 11
-    assert (await change(owner, "/v1/apply", body, 2)).status == 200

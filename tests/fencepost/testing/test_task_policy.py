@@ -10,10 +10,7 @@ import pytest
 
 import fencepost
 from fencepost import RetryLater
-from fencepost.runner.checkpoint.ops.attempt_ops import ReportOp
-from fencepost.runner.checkpoint.ops.versions import downgrade, required_version
 from fencepost.worker import task_policy
-from fencepost.worker.protocol import Finish
 
 JOB = {"namespace": "shop", "id": "a"}
 
@@ -180,13 +177,6 @@ def test_jitter_spreads_the_retries_of_jobs_that_fail_together(client, error):
 def test_an_invalid_policy_is_refused_where_it_is_written(mistake, message):
     with pytest.raises((TypeError, ValueError), match=message):
         mistake()
-
-
-@pytest.mark.parametrize(("delay_ms", "version"), [(3_600_000, 1), (3_600_001, 4)])
-def test_a_report_waits_for_the_upgrade_only_if_an_older_cluster_would_retry_too_early(delay_ms, version):
-    identity = {"run_id": "r", "attempt": 1, "incarnation": "i", "ledger": "l"}
-    report = Finish(**identity, succeeded=False, ended_ms=1, retry_after_ms=3_600_000, retry_in_ms=delay_ms)
-    assert required_version(downgrade(ReportOp(worker="w", report=report), 3)) == version
 
 
 @pytest.mark.parametrize(

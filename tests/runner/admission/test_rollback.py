@@ -194,16 +194,3 @@ def test_a_halted_cluster_still_sends_notifications():
             assert (await worker.launched()).binding.is_notification
 
     simulate(scenario)
-
-
-def test_before_cluster_version_4_the_witness_stops_and_the_halt_follows_the_upgrade():
-    async def scenario():
-        async with reverted() as (one, seen):
-            one.node.cluster_version = 3
-            assert (await present(one, seen)).rollback
-            assert halted_by(one) is None
-            one.node.cluster_version = 4
-            await present(one, seen, life=2, incarnation="i2")
-            assert halted_by(one) == ("w1", "token")
-
-    simulate(scenario)

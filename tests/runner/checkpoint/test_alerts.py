@@ -11,7 +11,6 @@ from fencepost.models.definitions import ApplyBody, NotifyBody
 from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.ops.results import ConditionDetail, NotificationEvent
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, ClusterTrouble, Delete, SetEnabled
-from fencepost.runner.checkpoint.ops.versions import required_version
 from fencepost.runner.checkpoint.states.endpoint import health_of
 from fencepost.runner.checkpoint.tables import queries, schedule_health
 from fencepost.runner.checkpoint.tables.event_queue import Entry
@@ -101,11 +100,9 @@ def test_a_restricted_credential_cannot_write_silence_or_redirect_a_global_rule(
 @pytest.mark.parametrize(
     "changes", [{}, PAGERDUTY, COMMAND | {"run_in": "ops"}, {"namespace": "ops", "endpoint": "chat", "body": "teams"}]
 )
-def test_new_settings_round_trip_and_need_cluster_version_2(changes):
+def test_new_settings_round_trip(changes):
     rule = rule_spec(body(**changes))
     assert notify_body(rule) == body(**changes)
-    assert required_version(rule) == 2
-    assert required_version(rule_spec(body(namespace="ops", endpoint="chat"))) == 1
 
 
 def test_an_exported_webhook_omits_unset_fields():

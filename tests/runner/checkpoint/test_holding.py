@@ -6,7 +6,6 @@ from msgspec.structs import replace
 from fencepost.runner.checkpoint.ops.attempt_ops import CloseOp, FenceOp
 from fencepost.runner.checkpoint.ops.management_ops import CancelOp, Rerun
 from fencepost.runner.checkpoint.ops.schedule_ops import Backfill, Delete, EndPause, SetEnabled, Trigger
-from fencepost.runner.checkpoint.ops.versions import required_version
 from fencepost.runner.checkpoint.tables import queries, schedule_health, set_aside
 from fencepost.runner.schedule_spec import Retry
 from tests.support import rows
@@ -163,9 +162,3 @@ def test_a_cancellation_limited_to_pending_runs_stops_no_job():
     results = [driver.do(CancelOp(driver.operation(), run_id, only_pending=True)) for run_id in (first, second)]
     assert [result.reason for result in results] == ["not_pending", None]
     assert (driver.states(first), driver.states(second)) == (("Active", "Admitted"), ("Cancelled",))
-
-
-def test_both_options_need_cluster_version_3():
-    operation = owned_checkpoint().operation()
-    assert required_version(SetEnabled(operation, "demo", "tick", enabled=False, hold=True)) == 3
-    assert required_version(CancelOp(operation, "r1", only_pending=True)) == 3

@@ -1,15 +1,16 @@
 """Where one-off jobs are stored: in time order from cluster version 7, and by digest and hashed key before."""
 
 import pytest
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from fencepost.models.jobs import key_in_batch
 from fencepost.runner.checkpoint.apply.idempotency import RESULT_RETENTION_MS
 from fencepost.runner.checkpoint.apply.jobs import OUTCOME_UNKNOWN
+from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.job_ops import PruneJobs
 from fencepost.runner.checkpoint.ops.management_ops import ForgetOperations, Rerun
 from fencepost.runner.checkpoint.ops.schedule_ops import Delete
-from fencepost.runner.checkpoint.ops.versions import downgrade
 from fencepost.runner.checkpoint.tables import coverage, queries
 from fencepost.runner.schedule_spec import At
 from fencepost.worker.protocol import TaskTarget
@@ -30,7 +31,7 @@ def checkpoint(version=7):
 def in_batch(driver, job_id="Order-42", delay_ms=0, **fields):
     op = submission(driver, job_id, delay_ms, **fields)
     operation = replace(op.operation, key=key_in_batch(BATCH_KEY, "demo", job_id))
-    return downgrade(replace(op, operation=operation, in_batch=True), driver.version)
+    return replace(op, operation=operation, in_batch=Feature.ORDERED_JOB_WRITES.is_in(driver.version) or UNSET)
 
 
 def add_orders(driver, numbers, delay_ms):

@@ -13,7 +13,6 @@ from fencepost.runner.checkpoint.ops.attempt_ops import CloseOp, FenceOp
 from fencepost.runner.checkpoint.ops.job_ops import CancelJob, JobQuota, PruneJobs, RescheduleJob, StartJobs
 from fencepost.runner.checkpoint.ops.management_ops import ForgetOperations, Rerun, SetFrozen
 from fencepost.runner.checkpoint.ops.schedule_ops import DeleteEndpoint
-from fencepost.runner.checkpoint.ops.versions import required_version
 from fencepost.runner.checkpoint.tables import jobs, queries, schedule_health, schedule_lists, slices
 from fencepost.runner.checkpoint.tables.notifications import uncovered_namespaces
 from fencepost.runner.checkpoint.tables.planned import WorkScope, scopes_with_work
@@ -121,10 +120,6 @@ def test_restore_that_loses_a_rescheduling_reports_the_same_run_as_unknown():
     backup.restore()
     restored = backup.run(job(backup).run_id)
     assert (job(backup).state, restored.run_id, restored.occurrence) == ("Unknown", ran.run_id, ran.occurrence)
-
-
-def test_rescheduling_needs_cluster_version_3(driver):
-    assert required_version(rescheduling(driver, 9_000)) == 3
 
 
 def test_same_id_returns_the_same_job_whatever_the_delay(driver):

@@ -11,7 +11,6 @@ from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.ops.attempt_ops import ClaimOp, CloseOp, LoseOp, RenderedNotification
 from fencepost.runner.checkpoint.ops.management_ops import SetFrozen
 from fencepost.runner.checkpoint.ops.schedule_ops import ClusterTrouble, Delete, Overdue, Prune, SetEnabled, Trigger
-from fencepost.runner.checkpoint.ops.versions import downgrade
 from fencepost.runner.checkpoint.records import Run
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.notifications import drafts
@@ -352,7 +351,6 @@ def test_an_event_in_the_same_command_neither_blocks_the_claim_nor_is_lost() -> 
     slots = with_notifications([BatchItem(lose), BatchItem(claim)], drafts(driver.db, [notice.run_id, lose.run_id]))
     assert [each.kind for each in driver.send(*(slot.op for slot in slots)).results] == ["claimed", "recorded"]
     assert lose.run_id in sent(driver, notices(driver)[1])["text"]
-    assert downgrade(slots[0].op, 1) == claim
 
 
 @pytest.mark.parametrize(("version", "pruned"), [(1, 0), (2, 1)])

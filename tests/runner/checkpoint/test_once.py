@@ -6,8 +6,7 @@ from msgspec import UNSET
 from fencepost.models.marks import Mark
 from fencepost.models.once import Once
 from fencepost.runner.checkpoint.ops.resolution_ops import SkipCut
-from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Backfill
-from fencepost.runner.checkpoint.ops.versions import required_version
+from fencepost.runner.checkpoint.ops.schedule_ops import Backfill
 from fencepost.runner.checkpoint.states.once import stamp_of
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.ids import MAX_TIMESTAMP_MS, MIN_TIMESTAMP_MS
@@ -21,10 +20,6 @@ def moved_after(payout, *, hour=8, **changes):
     """Move the schedule to a later time of day 1, and return the run of that occurrence."""
     payout.edit(hour=hour, **changes)
     return payout.due(1, hour)
-
-
-def test_the_key_needs_cluster_version_11():
-    assert required_version(Apply(Payout().operation(), (), (spec(once=DAILY),))) == 11
 
 
 @pytest.mark.parametrize(

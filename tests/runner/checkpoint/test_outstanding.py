@@ -209,16 +209,6 @@ async def test_a_missed_webhook_is_delivered_by_its_command():
     assert await site.items() == []
 
 
-async def test_an_older_cluster_refuses_the_setting():
-    site = Site()
-    site.live.version = 6
-    for path, body in (("/v1/apply", {"schedules": [schedule()]}), ("/v1/jobs", JOB)):
-        reply = await site.send(path, body)
-        assert reply.status == 409
-        assert "not all voters support" in decoded(reply)["detail"]
-    await site.apply(schedule(required=False))
-
-
 async def test_a_repeated_submission_warns_that_it_does_not_make_the_job_required():
     site = Site()
     await site.post("/v1/jobs", JOB | {"required": False})

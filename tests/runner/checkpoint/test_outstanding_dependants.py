@@ -108,7 +108,7 @@ async def test_a_chain_without_required_work_gets_no_copies():
 @pytest.mark.parametrize("has_run", [False, True])
 async def test_cluster_version_9_resolves_no_dependant_while_its_upstream_runs_again(has_run):
     site = await site_with(*chain())
-    site.live.version = 9
+    site.live.old_rules = 9
     if has_run:
         site.fail(site.due(1, "load"))
     else:

@@ -6,9 +6,7 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from fencepost.runner.admission.operations import report_op
-from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.ops.management_ops import Rerun
-from fencepost.runner.checkpoint.ops.versions import downgrade, required_version
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.schedule_spec import After, Retry
 from fencepost.worker.admission.reports import pending_reports, poll_entry
@@ -26,8 +24,7 @@ CELLS = pytest.mark.parametrize(("kind", "ending", "cause"), VERDICTS, ids=str)
 class Scenario:
     """An accepted attempt of a schedule that allows three and has a dependant, with its worker's ledger row."""
 
-    def __init__(self, version=ops.VERSION, attempts=3, **policy):
-        self.version = version
+    def __init__(self, attempts=3, **policy):
         self.driver = owned_checkpoint(spec(retry=Retry(attempts), **policy), spec("next", trigger=After("tick")))
         self.run_id = self.driver.admitted()
         self.launch(1)
@@ -61,10 +58,7 @@ class Scenario:
     def report(self, rewrite=lambda report: report):
         """Deliver the row's reports as the owner does; return the run's state and reason."""
         for report in pending_reports(self.row):
-            op = downgrade(report_op("w1", rewrite(report)), self.version)
-            if required_version(op) > self.version:
-                continue  # denied, so the worker repeats it
-            self.result = self.driver.do(op)
+            self.result = self.driver.do(report_op("w1", rewrite(report)))
             assert self.result.kind in {"recorded", "evidence"}
         return self.status
 
@@ -119,29 +113,12 @@ def test_each_cell_is_stored_as_the_reference_prints_it(kind, ending, cause):
     assert scenario.result.reason == "held" if verdict is Verdict.PROVED_STOPPED else scenario.result.again
 
 
-@CELLS
-@pytest.mark.parametrize("on_unknown", ["hold", "prove", "release"])
-def test_an_older_cluster_retries_only_failures_and_passes_only_successes(kind, ending, cause, on_unknown):
-    verdict = VERDICTS[kind, ending, cause]
-    state, _ = Scenario(2, on_unknown=on_unknown).end(ending, cause, kind).report()
-    assert (state == "Active") == (verdict is Verdict.PERMANENT), "only a permanent failure must leave the run Active"
-    has_failed = verdict is Verdict.FAILED
-    assert (state == "Pending", state == "Succeeded") == (has_failed, verdict is Verdict.SUCCEEDED)
-
-
 def test_a_permanent_failure_notifies_and_its_rerun_has_the_usual_retries():
     scenario = Scenario().end(Ending.PERMANENT, None)
     assert scenario.report() == ("Failed", "permanent")
     assert [(event.kind, event.reason) for event in scenario.result.news] == [("failed", "permanent")]
     assert scenario.driver.claimable() == []
     assert (scenario.rerun().kind, scenario.status[0]) == ("done", "Pending")
-
-
-def test_a_permanent_failure_waits_for_a_cluster_that_will_not_retry_it():
-    scenario = Scenario(2).end(Ending.PERMANENT, None)
-    assert scenario.report()[0] == "Active"
-    scenario.version = ops.VERSION
-    assert scenario.report() == ("Failed", "permanent")
 
 
 def test_an_interruption_notifies_as_a_failure_frees_the_schedule_and_keeps_the_result():
@@ -198,10 +175,10 @@ def without_result(report):
     return replace(report, result=UNSET) if isinstance(report, ConfirmStopped) else report
 
 
-@pytest.mark.parametrize(("version", "rewrite"), [(3, lambda report: report), (3, without_result), (2, without_result)])
+@pytest.mark.parametrize("rewrite", [lambda report: report, without_result])
 @pytest.mark.parametrize("ending", [SAW_STOP, Ending.FAILED, Ending.NOT_STARTED])
-def test_rerunning_cancelled_work_needs_the_override_only_if_it_reported_success(version, rewrite, ending):
-    scenario = Scenario(version).end(ending, CANCEL)
+def test_rerunning_cancelled_work_needs_the_override_only_if_it_reported_success(rewrite, ending):
+    scenario = Scenario().end(ending, CANCEL)
     assert scenario.report(rewrite)[0] == "Cancelled"
     if ending is SAW_STOP:
         assert scenario.rerun().reason == "has_succeeded"

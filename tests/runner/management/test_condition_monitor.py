@@ -447,14 +447,6 @@ async def test_a_rollback_is_notified_although_it_halts_the_cluster(one, worker)
 
 
 @scenario
-async def test_below_cluster_version_4_only_the_released_events_are_proposed(one, worker):
-    one.node.cluster_version = 3
-    reporting(worker, Resources(free_inodes=0))
-    assert await serve(worker, 60) == []
-    assert (names(one), status(one).notifies_conditions) == (["worker_disk"], None)
-
-
-@scenario
 async def test_a_new_owner_waits_for_its_workers_before_it_resolves_their_alerts(one, worker):
     reporting(worker, Resources(free_inodes=0))
     assert len(await serve(worker, 50)) == 1

@@ -122,7 +122,7 @@ async def test_no_backfill_is_suggested_for_occurrences_before_an_upstream_renam
 
 async def test_why_dates_the_return_of_a_dependant_that_was_deleted_when_its_upstream_succeeded():
     owner, live = await started(LOAD, REPORT)
-    live.version = 6  # later versions record a skip
+    live.old_rules = 6  # later versions record a skip
     plan(owner, live, 1)
     claim_and_admit(owner, live, one := newest(owner, "tick"))
     assert (await change(owner, "/v1/delete", NAME | {"name": "report"}, 2)).status == 200
@@ -235,19 +235,12 @@ async def test_a_rejected_delete_names_the_dependants() -> None:
 
 
 @pytest.mark.parametrize("after", ["tick", "load"])
-@pytest.mark.parametrize("version", [5, 6])
-async def test_leaving_shadow_mode_during_an_upstream_rename_skips_the_waiting_occurrence(version, after):
+async def test_leaving_shadow_mode_during_an_upstream_rename_skips_the_waiting_occurrence(after):
     owner, live = await started(LOAD, REPORT | {"shadow": True})
-    owner.node.cluster_version = live.version = version
     plan(owner, live, 1)
     claim_and_admit(owner, live, one := newest(owner, "tick"))
     renamed = LOAD | {"name": "load", "renamed_from": "tick"}
     both = {"schedules": [renamed, REPORT | {"after": after}]}
-    if version == 5:
-        refused = await change(owner, "/v1/apply", both, 2)
-        assert refused.status == 422
-        assert decoded(refused)["detail"].endswith("apply the rename first.")
-        assert (await change(owner, "/v1/apply", {"schedules": [renamed]}, 3)).status == 200
     assert (await change(owner, "/v1/apply", both, 4)).status == 200
     end(live, one, succeeded=True)
     assert [what for what, _ in await why(owner, "report", "01:00", "01:00")] == ["shadow"]

@@ -9,10 +9,12 @@ import pytest
 from fencepost.cluster.http.auth import Principal
 from fencepost.runner.checkpoint.apply import quota
 from fencepost.runner.checkpoint.ops import VERSION
+from fencepost.runner.checkpoint.ops.schedule_ops import Backfill
 from fencepost.runner.checkpoint.tables import queries
 from tests.support import management
 from tests.support.management import OPERATOR, TENANT
 from tests.support.occurrences import HOURLY, ScheduleDriver, at
+from tests.support.version_gate import HELD, pretend_new
 
 APPLICATION = Principal("app", "operator", namespaces=frozenset({"demo"}), targets=("task:billing.*",))
 ENDPOINT = {"namespace": "demo", "name": "crm", "url": "https://crm.example.org/", "sign_with": ["s"]}
@@ -133,7 +135,7 @@ class Operator:
                 await self.site.post(path, name)
 
     async def compare_one(self):
-        principal = self.pick(OPERATOR, OPERATOR, TENANT, APPLICATION if self.site.live.version > 1 else TENANT)
+        principal = self.pick(OPERATOR, OPERATOR, TENANT, APPLICATION)
         first = self.hour - self.pick(0, 2, 6)
         match self.pick("apply", "apply", "backfill", "redeliver"):
             case "apply":
@@ -146,11 +148,12 @@ class Operator:
                 return await compare(self.site, "redeliver", {"endpoint": "demo/crm", "since": at(first)}, principal)
 
 
-async def test_random_dry_runs_agree_with_their_changes():
+async def test_random_dry_runs_agree_with_their_changes(monkeypatch):
+    pretend_new(monkeypatch, (Backfill, "force"))
     seen = Counter()
     for seed in range(12):
         operator = Operator(seed)
-        operator.site.live.version = 1 if seed % 4 == 3 else VERSION
+        operator.site.live.version = HELD if seed % 4 == 3 else VERSION
         if seed % 6:
             await operator.site.post("apply", {"endpoints": [ENDPOINT]})
         for _ in range(80):

@@ -213,13 +213,9 @@ async def test_redelivery_to_a_disabled_endpoint_is_rejected_with_advice() -> No
     runs = [decoded(await change(owner, "/v1/trigger", close, key))["run_id"] for key in (2, 3)]
     for run_id in runs:
         await _fail(live, owner, run_id, 410)
-    live.version = 1
-    at_version_1 = await change(owner, "/v1/redeliver", {"run_id": runs[0]}, 4)
-    live.version = 2
     single = await change(owner, "/v1/redeliver", {"run_id": runs[0]}, 4)
     assert (single.status, decoded(single)["reason"]) == (409, "endpoint_disabled")
     answers = [
-        at_version_1,
         await change(owner, "/v1/redeliver", ALL, 5),
         await owner.ask("POST", "/v1/redeliver", ALL | {"dry_run": True}, key=None),
     ]

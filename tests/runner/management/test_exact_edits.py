@@ -41,7 +41,7 @@ async def test_next_run_gets_the_new_value(place, old, new):
 
 async def test_cluster_version_2_still_ignores_the_edit():
     owner, _, live = live_cluster()
-    live.version = 2
+    live.old_rules = 2
     await change(owner, "/v1/apply", body("argument", 1), 1)
     assert (
         decoded(await change(owner, "/v1/apply", body("argument", True), 2))["schedules"][0]["outcome"] == "unchanged"

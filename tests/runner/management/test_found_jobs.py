@@ -7,6 +7,7 @@ import pytest
 from fencepost.cluster.errors import NotApplied, NotAppliedReason
 from fencepost.cluster.http.auth import Principal
 from fencepost.runner.checkpoint.apply.restore import Restore, restore
+from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.management_ops import ForgetOperations, Operation, RewindClock
 from fencepost.runner.management.api import found_jobs
 from tests.support.in_memory import InMemory
@@ -90,13 +91,13 @@ async def create(shop, state):
 
 
 @pytest.mark.parametrize("state", ["scheduled", "pending", "running", "outstanding", "webhook"])
-async def test_finding_a_job_stores_nothing_and_has_the_reply_of_the_state_machine(shop, state):
+async def test_finding_a_job_stores_nothing_and_has_the_reply_of_the_state_machine(shop, state, monkeypatch):
     job, _ = await create(shop, state)
     ignored = {"required": True} if state == "webhook" else {"idempotent": True}
     job = job | ignored
     assert not await shop.is_stored(job)
     found = await shop.reply(job)
-    shop.live.version = 10
+    monkeypatch.setattr(Feature.FOUND_JOBS, "since", 99)  # so that the state machine answers
     assert await shop.is_stored(job)
     assert found == await shop.reply(job)
     assert found["warnings"]

@@ -39,16 +39,14 @@ async def test_status_names_a_full_pool_with_unknown_runs(lost, running, message
     assert [each.partition(" Resolve")[0] for each in problems] == ([] if message is None else [expected])
 
 
-@pytest.mark.parametrize(("version", "code"), [(2, "pool_full"), (3, "no_worker")])
-async def test_a_notification_waits_for_a_full_pool_only_before_version_3(version, code):
+async def test_a_notification_does_not_wait_for_a_full_pool():
     owner = await launch_jobs(2)
-    owner.node.cluster_version = version
     rule = {"namespace": "shop", "name": "on-call", "on": ["unknown"], "command": {"argv": ["page"]}}
     await change(owner, "/v1/apply", {"notify": [rule]}, 50)
     notification = await change(owner, "/v1/trigger", {"namespace": "shop", "name": "on-call"}, 51)
     job = await change(owner, "/v1/jobs", JOB | {"id": "waits"}, 52)
     shown = [decoded(await owner.ask("GET", f"/v1/runs/{decoded(each)['run_id']}")) for each in (notification, job)]
-    assert [each["waiting"]["code"] for each in shown] == [code, "pool_full"]
+    assert [each["waiting"]["code"] for each in shown] == ["no_worker", "pool_full"]
 
 
 async def test_a_tenant_sees_only_a_full_pool_that_its_runs_wait_for():

@@ -62,19 +62,6 @@ async def test_webhooks_and_notification_rules_refuse_it(idempotent):
     assert "unknown field `idempotent`" in decoded(await site.send("/v1/apply", {"notify": [rule]}))["detail"]
 
 
-@pytest.mark.parametrize("idempotent", [False, True])
-async def test_a_cluster_version_that_cannot_store_it_refuses_it(idempotent):
-    site = Payouts()
-    site.live.version = 7
-    for path, body in (
-        ("/v1/apply", {"schedules": [payout(idempotent)]}),
-        ("/v1/jobs", JOB | declared(idempotent)),
-        ("/v1/jobs/batch", {"jobs": [JOB | declared(idempotent)]}),
-    ):
-        assert b"the cluster is being upgraded" in (await site.send(path, body)).body
-    assert site.db.execute("SELECT COUNT(*) FROM schedules").fetchone() == (0,)
-
-
 async def test_a_repeated_submission_warns_if_its_setting_does_not_apply():
     site = Payouts()
     await site.post("/v1/jobs", JOB)

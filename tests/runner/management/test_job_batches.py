@@ -1,12 +1,15 @@
 """POST /v1/jobs/batch, on the real state machine."""
 
+import msgspec
 import pytest
 
 from fencepost.cluster.http.auth import Principal
 from fencepost.runner.checkpoint.ops.job_ops import PruneJobs
 from fencepost.runner.management.api import service
+from fencepost.worker.protocol.targets import TaskTarget
 from tests.support.live_management import NAME, change, live_cluster
 from tests.support.management import TOKENS, decoded
+from tests.support.version_gate import HELD, pretend_new
 
 PATH = "/v1/jobs/batch"
 
@@ -87,24 +90,23 @@ async def test_a_flood_of_jobs_uses_up_neither_other_changes_nor_other_credentia
     assert (await change(owner, PATH, batch([3]), 4, principal=other)).status == 200
 
 
-@pytest.mark.parametrize(
-    ("version", "fields"),
-    [(4, {"unset": {"p": {"a": "1"}}}), (5, {"defaults": {"p": {"classes": [{"a": "1"}], "objects": [0]}}})],
-)
-async def test_a_job_that_needs_a_later_cluster_version_is_refused_alone(version, fields):
+async def test_a_job_that_needs_a_later_cluster_version_is_refused_alone(monkeypatch):
     owner, _, live = live_cluster()
-    owner.node.cluster_version = live.version = version
-    (newer,) = batch([1], call={"task": "mail", "args": {"p": {}}, **fields})["jobs"]
+    pretend_new(monkeypatch, (TaskTarget, "unset"))
+    live.version = HELD
+    (newer,) = batch([1], call={"task": "mail", "args": {"p": {}}, "unset": {"p": {"a": "1"}}})["jobs"]
     reply = await change(owner, PATH, {"jobs": [*batch([0])["jobs"], newer]}, 1)
     assert outcomes(reply) == [(True, False), "upgrade_pending"]
     assert decoded(await change(owner, "/v1/jobs", newer, 2))["code"] == "upgrade_pending"
 
 
-@pytest.mark.parametrize(("version", "is_ordered"), [(6, False), (7, True)])
-async def test_a_batch_is_stored_by_name_from_version_7_and_resumes_across_the_upgrade(version, is_ordered):
+@pytest.mark.parametrize("is_ordered", [False, True], ids=["begun by 0.6.0", "begun by this release"])
+async def test_a_batch_is_stored_by_name_and_resumes_after_an_upgrade(monkeypatch, is_ordered):
     owner, _, live = live_cluster()
-    live.version = version
+    commit = live.commit
+    if not is_ordered:
+        monkeypatch.setattr(live, "commit", lambda op: commit(msgspec.structs.replace(op, in_batch=msgspec.UNSET)))
     assert outcomes(await change(owner, PATH, batch([0]), 1)) == [(True, False)]
     assert any(" demo/job:j0 " in key for (key,) in owner.db.execute("SELECT key FROM operations")) == is_ordered
-    live.version = 7
+    monkeypatch.undo()
     assert outcomes(await change(owner, PATH, batch([1, 0]), 1)) == [(True, False), (True, True)]

@@ -12,10 +12,9 @@ from tests.support.monitored import PAGER, monitored, names, rule, serve, status
 from tests.support.runner import FakeWorker, operation, tick, trigger_run, voter
 
 
-def after_a_kill(scenario, *, required=True, version=None):
+def after_a_kill(scenario, *, required=True):
     async def main():
         one = voter()
-        one.node.cluster_version = version or one.node.cluster_version
         async with monitored(one):
             await one.apply(rule(), tick(every_s=86_400, required=required), endpoints=(PAGER,))
             worker = FakeWorker(one, reserve=4)
@@ -62,9 +61,8 @@ def test_a_rerun_that_leaves_no_process_clears_it():
     after_a_kill(scenario)
 
 
-@pytest.mark.parametrize("options", [{"required": UNSET}, {"version": 9}], ids=["not required", "held cluster"])
-def test_other_successes_are_not_listed(options):
+def test_other_successes_are_not_listed():
     async def scenario(one, *_):
         assert "killed_processes" not in names(one)
 
-    after_a_kill(scenario, **options)
+    after_a_kill(scenario, required=UNSET)

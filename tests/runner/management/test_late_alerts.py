@@ -1,15 +1,16 @@
 """Who is paged for required work that is late, Unknown or blocked, on the real owner and state machine."""
 
 import asyncio
+from unittest.mock import patch
 
 from msgspec import UNSET
 
+from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.job_ops import SubmitJob
-from fencepost.runner.checkpoint.ops.schedule_ops import ConditionChanged
 from fencepost.runner.schedule_spec import After, At, Retry
 from fencepost.worker.protocol import TaskTarget
 from tests.runner.management.test_outstanding_alerts import apply_chain, failing, resolve, scenario
-from tests.support.monitored import PAGER, alerts, names, rule, serve, status
+from tests.support.monitored import PAGER, alerts, names, rule, serve
 from tests.support.rows import spec
 from tests.support.runner import operation, tick, trigger_run
 
@@ -73,17 +74,15 @@ async def test_a_dependant_whose_hung_upstream_fails_continues_its_incident(one,
 
 @scenario
 async def test_a_job_from_before_the_upgrade_gets_the_default_limit(one, worker):
-    one.node.cluster_version = 7
-    await submit(one, within_s=UNSET)
+    with patch.object(Feature.LATE_WORK, "since", 99):
+        await submit(one, within_s=UNSET)
     assert one.log.db.execute("SELECT * FROM job_deadlines").fetchall() == []
     one.node.depose()
     await asyncio.sleep(1)
     one.node.elect()
     await one.wait_until_owner()
     await worker.launched()
-    await serve(worker, 30)
-    one.node.cluster_version = 8
-    await serve(worker, 20)
+    await serve(worker, 50)
     ((allowed_ms,),) = one.log.db.execute("SELECT late_ms - from_ms FROM job_deadlines")
     assert allowed_ms == DAY_MS
 
@@ -123,16 +122,3 @@ async def test_another_schedule_of_the_same_task_keeps_its_warning(one, worker):
     pages = {page["dedup_key"].split("/", 3)[3]: str(page) for page in await serve(worker, 150, failing(worker))}
     assert sorted(pages) == ["demo/outstanding/payout", "demo/unhealthy_schedules/pay"]
     assert "demo/other" in pages["demo/unhealthy_schedules/pay"]
-
-
-@scenario
-async def test_below_cluster_version_8_the_pages_are_those_of_that_version(one, worker):
-    one.node.cluster_version = 7
-    await apply_chain(one)
-    assert alerts(await serve(worker, 150, failing(worker))) == [("trigger", "demo/unhealthy_schedules/load")]
-    await submit(one, within_s=UNSET)
-    await worker.report(worker.cannot_tell(await worker.launched()))
-    await serve(worker, 100)
-    changes = [op for each in one.log.commands for op in each.ops if type(op) is ConditionChanged]
-    assert {(op.name, op.namespace) for op in changes if op.name != "unhealthy_schedules"} == {("unresolved", "")}
-    assert (status(one).late, status(one).unknown_required) == ([], [])

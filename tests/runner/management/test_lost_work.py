@@ -7,10 +7,9 @@ from fencepost.cli import run_details_text, unknown_text
 from fencepost.cli.output import plain
 from fencepost.client import api
 from fencepost.conditions import find_conditions
-from fencepost.runner.checkpoint.ops.attempt_ops import LastPoll, LoseOp, ReportOp
+from fencepost.runner.checkpoint.ops.attempt_ops import LastPoll, LoseOp
 from fencepost.runner.checkpoint.ops.management_ops import AttestOp
 from fencepost.runner.checkpoint.ops.schedule_ops import Trigger
-from fencepost.runner.checkpoint.ops.versions import downgrade, required_version
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.management.forms.lost_work import REVIEW_MS, is_under_review, never_launched
 from fencepost.runner.schedule_spec import Manual
@@ -81,14 +80,6 @@ def test_the_field_of_a_report_decides_whatever_its_words(kind, sender):
     driver.report(kind, run_id, evidence="other words", never_launched=True, **sender)
     details, _, _ = screens(driver, run_id)
     assert bool(details.never_launched) == (not sender)
-
-
-@pytest.mark.parametrize("kind", [CannotTell, Quiet])
-def test_an_earlier_cluster_version_gets_the_report_without_that_field(kind):
-    plain_report = kind(run_id="r", attempt=1, incarnation="a", ledger="l1", evidence=RESERVED)
-    op = ReportOp("w1", replace(plain_report, never_launched=True))
-    assert required_version(op) == 10
-    assert (downgrade(op, 9), downgrade(op, 10)) == (ReportOp("w1", plain_report), op)
 
 
 def test_a_poll_from_before_the_launch_does_not_suggest_that_the_job_never_started():

@@ -11,8 +11,6 @@ from fencepost.client.results import Result
 from fencepost.models.common import Launch
 from fencepost.models.schedules import Backfilled
 from fencepost.runner.checkpoint.ops.attempt_ops import LoseOp
-from fencepost.runner.checkpoint.ops.management_ops import Note
-from fencepost.runner.checkpoint.ops.versions import required_version
 from fencepost.runner.checkpoint.records import RunState
 from fencepost.runner.checkpoint.states.occurrence import Evidence, classify
 from fencepost.runner.checkpoint.tables import queries
@@ -161,35 +159,18 @@ async def test_dependants_follow_a_backfill_and_replay_their_own_gaps(site):
     assert site.launched["report"] == [-2, -1, 0, 1]
 
 
-@pytest.mark.parametrize("version", [1, 2])
+@pytest.mark.parametrize("version", [1, None])
 async def test_periods_of_an_earlier_trigger_need_the_override(site, version):
-    site.live.version = version
+    site.live.old_rules = version
     await site.apply(JOB | {"cron": "0 1 * * *"})
     site.advance(1, 4, work=True)
     await site.apply(JOB | {"cron": "30 * * * *"})
-    site.live.version = 2
+    site.live.old_rules = None
     assert {(row["launch"], "backfill" in row["says"]) for row in await site.why(0.1, 4)} == {("may_have_run", False)}
     await site.backfill(0.1, 4, include_skipped=True)
     assert site.drain() == [1]
     await site.backfill(3, 4, force=True)
     assert site.drain() == [1, 3.5]
-
-
-async def test_a_version_1_cluster_is_never_sent_a_backfill_that_it_would_get_wrong(site, monkeypatch):
-    site.live.version = 1
-    await site.apply(HOURLY)
-    site.advance(1, 2, work=True)
-    await site.apply(JOB | {"cron": "30 * * * *"})
-    needed = []
-
-    async def submit(op):
-        needed.append(required_version(op))
-        return site.live.commit(Note(()))
-
-    monkeypatch.setattr(site.live, "submit", submit)
-    for first, last in ((-3, -1), (1, 2)):
-        await site.post("backfill", NAME | {"from": at(first), "to": at(last)})
-    assert needed == [1, 2]
 
 
 async def test_a_moved_trigger_backfills_only_periods_that_no_run_served(site):
@@ -252,15 +233,15 @@ async def test_pruned_history_needs_the_override_and_gets_fresh_attempt_numbers(
     assert site.drain() == [1, 1, 1]
 
 
-@pytest.mark.parametrize("version", [1, 2])
+@pytest.mark.parametrize("version", [1, None])
 async def test_a_deleted_name_is_remembered_after_its_row_is_pruned(site, version):
-    site.live.version = version
+    site.live.old_rules = version
     await site.apply(HOURLY)
     site.advance(1, work=True)
     await site.post("delete")
     site.prune(32 * 24)
     assert (await site.apply(HOURLY))["schedules"][0]["outcome"] == "created"
-    site.live.version = 2
+    site.live.old_rules = None
     assert omitted_hours(await site.backfill(1, 2)) == {1: "pruned"}
 
 

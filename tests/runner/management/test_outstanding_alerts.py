@@ -136,15 +136,6 @@ async def test_a_dependant_is_a_symptom_of_its_outstanding_upstream(one, worker)
 
 
 @scenario
-async def test_below_cluster_version_8_a_dependant_pages_once_its_upstream_is_healthy_again(one, worker):
-    one.node.cluster_version = 7
-    await apply_chain(one)
-    assert alerts(await serve(worker, 150, failing(worker))) == [("trigger", "demo/unhealthy_schedules/load")]
-    await trigger_run(one, name="load")
-    assert ("trigger", "demo/outstanding/payout") in alerts(await serve(worker, 120))
-
-
-@scenario
 async def test_a_page_for_two_jobs_says_that_it_has_the_commands_of_one_and_ends_a_minute_after_both(one, worker):
     run_ids = await submit(one, "a", "b")
     (page,) = await serve(worker, 200, failing(worker))

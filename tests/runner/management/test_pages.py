@@ -199,21 +199,17 @@ async def test_a_task_that_keeps_failing_pages_once(one, worker):
 
 @scenario
 async def test_alerts_from_before_an_upgrade_resolve_and_stop_hiding_problems(one, worker):
-    one.node.cluster_version, group = 4, [f"s{n}" for n in range(6)]
-    await start(one, "first")
+    group = [f"s{n}" for n in range(6)]
+    await start(one, *group)
     pages = await serve(worker, 70, failing(worker))
-    await start(one, *group, key="b")
-    pages += await serve(worker, 70, failing(worker))
-    await start(one, "hidden", key="c")
-    assert await serve(worker, 70, failing(worker)) == []
-    one.node.cluster_version = 5
+    one.log.db.execute("DELETE FROM alert_members")  # releases before 0.5.0 stored none
     (again,) = await serve(worker, 20)
-    assert (again["dedup_key"], again["payload"]["custom_details"]["count"]) == (pages[1]["dedup_key"], 8)
+    assert (again["dedup_key"], again["payload"]["custom_details"]["count"]) == (pages[0]["dedup_key"], 6)
     await start(one, "later", key="d")
     pages += await serve(worker, 70, failing(worker))
-    await start(one, "first", "hidden", "later", *group, key="e")
+    await start(one, "later", *group, key="e")
     assert sorted(alerts(await serve(worker, 90))) == sorted(("resolve", key) for _, key in alerts(pages))
-    assert len(pages) == 3
+    assert len(pages) == 2
 
 
 @scenario
@@ -253,14 +249,12 @@ def test_a_resumed_schedule_gets_one_occurrence_to_succeed(is_fixed):
     scenario(check)()
 
 
-@pytest.mark.parametrize(("version", "problems"), [(4, []), (5, ["interrupted"])])
-def test_a_run_that_is_proved_stopped_before_it_is_unknown_makes_its_schedule_unhealthy(version, problems):
+def test_a_run_that_is_proved_stopped_before_it_is_unknown_makes_its_schedule_unhealthy():
     async def check(one, worker):
-        one.node.cluster_version = version
         await one.apply(tick(every_s=86_400, on_unknown="prove"))
         run_id = await trigger_run(one)
         await serve(worker, 1, lambda _: worker.report(Quiet(**worker._of(run_id, 1))))
-        assert (one.states(), [each.problem for each in status(one).troubled]) == (["Quiesced"], problems)
+        assert (one.states(), [each.problem for each in status(one).troubled]) == (["Quiesced"], ["interrupted"])
 
     scenario(check)()
 

@@ -11,11 +11,7 @@ from fencepost.cli import output, run_details_text
 from fencepost.client.decoding import decode
 from fencepost.models.params import Param
 from fencepost.models.runs import ShowForm
-from fencepost.runner.checkpoint.ops.management_ops import Operation
-from fencepost.runner.checkpoint.ops.schedule_ops import Trigger
-from fencepost.runner.checkpoint.ops.versions import required_version
 from fencepost.runner.checkpoint.tables import queries
-from fencepost.runner.schedule_spec import Manual
 from fencepost.schedules.file_text import file_text
 from fencepost.schedules.json_schema import schedule_file_schema
 from tests.support.checkpoint import owned_checkpoint, spec
@@ -147,12 +143,6 @@ async def test_a_manual_schedule_has_no_occurrences_and_exports_as_a_valid_file(
     exported = tomllib.loads(file_text(decoded(await owner.ask("GET", "/v1/schedules/demo/tick"))))
     jsonschema.Draft7Validator(schedule_file_schema()).validate(exported)
     assert decoded(await define(owner, exported["schedule"][0], 4))["schedules"][0]["outcome"] == "unchanged"
-
-
-def test_only_uses_of_the_feature_need_cluster_version_2():
-    operation = Operation("alice", key(1), "d")
-    new = [spec(trigger=Manual()), spec(params={"a": Param()}), Trigger(operation, "a", "b", params={"a": 1})]
-    assert list(map(required_version, [spec(), Trigger(operation, "a", "b"), *new])) == [1, 1, 2, 2, 2]
 
 
 async def test_the_console_form_triggers_with_parameters():

@@ -80,21 +80,21 @@ async def test_the_rule_outlives_the_replaced_schedule_and_an_edit_of_the_target
     assert "successor" not in site.launched
 
 
-@pytest.mark.parametrize(("version", "hours"), [(7, None), (8, [1])])
+@pytest.mark.parametrize(("version", "hours"), [(7, None), (None, [1])])
 async def test_an_enabled_schedule_of_another_namespace_counts_only_at_version_7(site, version, hours):
-    site.live.version = version
+    site.live.old_rules = version
     run_id = await fail_first_hour(site, PAYOUT | {"namespace": "old"})
     await site.apply(SUCCESSOR)
     await rerun(site, run_id)
     assert site.launched.get("successor") == hours
 
 
-@pytest.mark.parametrize(("version", "hours"), [(6, [1]), (7, None)])
+@pytest.mark.parametrize(("version", "hours"), [(6, [1]), (None, None)])
 async def test_a_dependant_from_an_earlier_release_is_covered_once_the_cluster_is_upgraded(site, version, hours):
-    site.live.version = 6
+    site.live.old_rules = 6
     run_id = await fail_first_hour(site, PAYOUT)
     await replace_payout(site, "deleted")
-    site.live.version = version
+    site.live.old_rules = version
     await site.post("rerun", {"run_id": run_id})
     site.drain()
     assert site.launched.get("successor") == hours

@@ -7,6 +7,7 @@ import pytest
 
 from fencepost.cluster.http.auth import Principal
 from fencepost.runner.checkpoint.ops.attempt_ops import ReportOp
+from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.management_ops import Operation, RewindClock
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.ids import run_id as run_id_of
@@ -155,8 +156,8 @@ async def test_a_range_refuses_future_times(site):
     assert await skips(site) == [(2, 3, 2, None)]
 
 
-async def test_cluster_version_9_refuses_times_that_await_an_upstream(site):
-    site.live.version = 9
+async def test_cluster_version_9_refuses_times_that_await_an_upstream(site, monkeypatch):
+    monkeypatch.setattr(Feature.WAITING_RESOLUTIONS, "since", 99)
     await site.apply(HOURLY, REPORT, REPORT | {"name": "mail", "after": "report"})
     attempt = site.block(1)
     for name in ("report", "mail"):

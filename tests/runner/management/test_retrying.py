@@ -24,12 +24,11 @@ EVERY_2_MINUTES = Retry(100, 120_000, 1_000)
 HOURLY = Retry(100, 3_600_000, 1_000, 3_600_000)
 
 
-def run(scenario, version=None):
+def run(scenario):
     """Run a scenario with an owner, a PagerDuty rule for conditions and one worker."""
 
     async def main():
         one = voter()
-        one.node.cluster_version = version or one.node.cluster_version
         async with monitored(one):
             await one.apply(rule(), endpoints=(PAGER,), key="rule")
             await scenario(one, FakeWorker(one, tasks=[TaskForm("charge")], slots=64, reserve=4))
@@ -98,27 +97,6 @@ def test_other_retries_page_nobody(count, report, listed):
         assert one.states() == ["Pending"] * count
 
     run(scenario)
-
-
-def test_a_held_cluster_stores_no_alert_that_the_previous_release_lacks():
-    async def scenario(one, worker):
-        await submit(one, 10)
-        assert await serve(worker, 350, failing(worker)) == []
-        one.node.cluster_version = 9
-        assert alerts(await serve(worker, 370, failing(worker))) == [("trigger", ALERT)]
-
-    run(scenario, version=8)
-
-
-def test_a_held_cluster_says_that_it_cannot_see_retries():
-    async def scenario(one, worker):
-        await submit(one, 1)
-        await serve(worker, 1, failing(worker))
-        assert "not reported before cluster version 9" in plain(headline(status(one))).splitlines()[1]
-        await serve(worker, 130)
-        assert plain(headline(status(one))).splitlines()[1] == "No action needed."
-
-    run(scenario, version=8)
 
 
 def test_a_success_postpones_the_page():

@@ -139,7 +139,7 @@ def test_every_route_of_a_restricted_credential_is_covered_here():
 @pytest.mark.parametrize("version", [9, VERSION])
 @pytest.mark.parametrize("path", PATHS)
 async def test_a_key_reveals_nothing_of_another_namespace(site, path, version):
-    site.owner.version = version
+    site.owner.old_rules = version
     await site.prepare(path)
     first = await site.store_result(site.credential("app"))
     await site.assert_key_is_useless_to(site.credential("other", "shop"))
@@ -176,7 +176,7 @@ async def test_the_result_for_a_pruned_run_stays_with_its_credential(site, path)
 
 @pytest.mark.parametrize("version", [9, VERSION])
 async def test_a_key_does_not_reveal_the_redeliveries_of_a_hidden_endpoint(site, version):
-    site.owner.version = version
+    site.owner.old_rules = version
     await site.prepare("/v1/redeliver")
     hook = {"namespace": "demo", "name": "hook"}
     await site.do("/v1/apply", {"schedules": [hook | {"every_s": 60, "webhook": {"endpoint": "orders"}}]})

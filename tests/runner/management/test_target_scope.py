@@ -12,7 +12,6 @@ from fencepost.runner.authorization import MANAGEMENT
 from fencepost.runner.checkpoint.ops.credential_ops import JoinCredential
 from fencepost.runner.checkpoint.ops.management_ops import Operation
 from fencepost.runner.checkpoint.ops.schedule_ops import Materialise
-from fencepost.runner.checkpoint.ops.versions import required_version
 from fencepost.runner.checkpoint.tables import credentials, queries
 from fencepost.runner.credentials import principals_by_digest
 from fencepost.runner.schedule_spec import Missed
@@ -271,13 +270,6 @@ async def test_limits_are_stored_audited_and_survive_rotation(api):
     principal = principals_by_digest(credentials.list_all(api.voter.db), NOW_MS)[b"\xcc" * 32]
     assert (principal.targets, principal.rate_limit) == (("task",), 900)
     assert b"targets task, rate limit 900/s" in (await api.voter.ask("GET", "/v1/events")).body
-
-
-@pytest.mark.parametrize(("limits", "version"), [({}, 1), ({"targets": ["task"]}, 2), ({"rate_limit": 5}, 2)])
-async def test_limits_need_a_cluster_version_that_excludes_older_voters(limits, version):
-    voter, _ = cluster()
-    await voter.ask("POST", "/v1/credentials/add", ADD | limits)
-    assert [required_version(op) for op in voter.owner.ops] == [version]
 
 
 @pytest.mark.parametrize(

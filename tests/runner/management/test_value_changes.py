@@ -12,9 +12,8 @@ HOOK = {"namespace": "demo", "name": "hook", "url": "https://a.example/hunter2",
 NEW_DEFAULT = 'params.region: {"type":"string","default":"eu"} -> {"type":"string","default":"us"}'
 
 
-async def applied(*bodies, version=None):
-    owner, _, live = live_cluster()
-    live.version = version or live.version
+async def applied(*bodies):
+    owner, _, _ = live_cluster()
     for n, body in enumerate(bodies):
         reply = await change(owner, "/v1/apply", body, n)
         assert reply.status == 200, reply.body
@@ -122,7 +121,3 @@ async def test_a_large_edit_is_cut_where_it_differs():
     (line,) = shown(await edited(*(command("a " * 900 + word + " z" * 900) for word in ("before", "after"))))
     assert (" before z" in line, " after z" in line, len(line) < 520) == (True, True, True)
     assert shown(await edited(call(), call(**{f"a{n}": n for n in range(50)})))[20:] == ["… changed"]
-
-
-async def test_nothing_is_recorded_while_a_voter_is_older():
-    assert shown(await edited({}, {"every_s": 120}, version=4)) == []

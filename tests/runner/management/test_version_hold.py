@@ -3,13 +3,19 @@
 from dataclasses import replace
 
 import pytest
-from msgspec import UNSET
 
 from fencepost.cluster.ports import PeerStatus
-from fencepost.runner.checkpoint.ops.versions import downgrade
-from tests.support.idempotent import EXCLUDED, Payouts, payout
+from fencepost.runner.checkpoint.ops import VERSION
+from fencepost.runner.schedule_spec import ScheduleSpec
+from tests.support.idempotent import Payouts, payout
+from tests.support.version_gate import HELD, pretend_new
 
 JOB = {"namespace": "demo", "id": "j", "call": {"task": "pay"}, "idempotent": False}
+
+
+@pytest.fixture(autouse=True)
+def _idempotent_is_new(monkeypatch):
+    pretend_new(monkeypatch, (ScheduleSpec, "idempotent"))
 
 
 def site_at(version, *voters):
@@ -31,16 +37,18 @@ def site_at(version, *voters):
     [("/v1/apply", {"schedules": [payout(False)]}), ("/v1/jobs", JOB), ("/v1/jobs/batch", {"jobs": [JOB]})],
 )
 async def test_a_refusal_names_a_hold_only_if_that_is_the_obstacle(path, body):
-    held = (await site_at(7, (8, None), (8, 7), (0, 7)).send(path, body)).body.decode()
-    assert "held by FENCEPOST_HOLD_CLUSTER_VERSION=7 on node2, node3." in held
+    held = (await site_at(HELD, (VERSION, None), (VERSION, HELD), (0, HELD)).send(path, body)).body.decode()
+    assert f"held by FENCEPOST_HOLD_CLUSTER_VERSION={HELD} on node2, node3." in held
     assert "upgrade_pending" in held
     assert "being upgraded" not in held
-    assert b"being upgraded" in (await site_at(7, (8, 8), (7, None), (7, None)).send(path, body)).body
+    assert (
+        b"being upgraded" in (await site_at(HELD, (VERSION, VERSION), (HELD, None), (HELD, None)).send(path, body)).body
+    )
 
 
 @pytest.mark.parametrize("in_kubernetes", [False, True])
 async def test_the_advice_names_the_setting_of_the_voters_platform(in_kubernetes):
-    site = site_at(7, (8, 7), (8, 7), (8, 7))
+    site = site_at(HELD, (VERSION, HELD), (VERSION, HELD), (VERSION, HELD))
     object.__setattr__(site.live.voter.management, "in_kubernetes", in_kubernetes)
     for reply in (
         await site.send("/v1/jobs", JOB),
@@ -54,11 +62,11 @@ async def test_the_advice_names_the_setting_of_the_voters_platform(in_kubernetes
 @pytest.mark.parametrize(
     ("version", "voters", "text", "is_upgrading"),
     [
-        (7, [(8, 7), (8, None), (8, None)], "held at 7", False),
-        (7, [(8, None), (8, None), (0, 7)], "=7 on node3", False),
-        (7, [(8, 7), (7, None), (7, None)], "held at 7", True),
-        (7, [(8, 8), (7, None), (7, None)], "still lets it rise to 8", True),
-        (8, [(8, 7), (8, 8), (8, None)], "already 8", False),
+        (HELD, [(VERSION, HELD), (VERSION, None), (VERSION, None)], f"held at {HELD}", False),
+        (HELD, [(VERSION, None), (VERSION, None), (0, HELD)], f"={HELD} on node3", False),
+        (HELD, [(VERSION, HELD), (HELD, None), (HELD, None)], f"held at {HELD}", True),
+        (HELD, [(VERSION, VERSION), (HELD, None), (HELD, None)], f"still lets it rise to {VERSION}", True),
+        (VERSION, [(VERSION, HELD), (VERSION, VERSION), (VERSION, None)], f"already {VERSION}", False),
     ],
 )
 async def test_a_hold_is_information(version, voters, text, is_upgrading):
@@ -69,24 +77,3 @@ async def test_a_hold_is_information(version, voters, text, is_upgrading):
     metrics = (await site.live.voter.ask("GET", "/metrics")).body.decode()
     (series,) = (line for line in metrics.splitlines() if 'condition="version_held"' in line)
     assert 'severity="info"' in series
-
-
-@pytest.mark.parametrize(
-    ("at_permit", "at_report", "idempotent", "refusal"),
-    [(7, 7, False, "permanent"), (7, 8, False, "permanent"), (8, 8, False, "not_selected"), (7, 7, UNSET, None)],
-)
-async def test_a_bulk_rerun_obeys_a_workers_declaration_whenever_the_hold_ends(
-    at_permit, at_report, idempotent, refusal
-):
-    site = Payouts()
-    commit = site.live.commit
-    site.live.commit = lambda op: commit(downgrade(op, site.live.version))
-    site.live.version = at_permit
-    await site.define(payout(None))
-    site.run_id = site.due(1)
-    site.start(idempotent)
-    site.live.version = at_report
-    site.fails(**EXCLUDED, forbids_repeat=idempotent is False or UNSET)
-    assert site.states == ("Failed", "Failed")
-    (match,) = (await site.get("/v1/matches", action="rerun", namespace="demo", state="Failed"))["matches"]
-    assert (match["refusal"] or {}).get("code") == refusal

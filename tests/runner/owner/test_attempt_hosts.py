@@ -20,20 +20,18 @@ POLLED = "incarnation i1 of worker w1 polled 0 s ago"
 
 
 @pytest.mark.parametrize(
-    ("target", "reported", "version", "recorded"),
+    ("target", "reported", "recorded"),
     [
-        (COMMAND, "web-1", 4, "web-1"),
-        (COMMAND, None, 4, None),
-        (COMMAND, "web-1", 3, None),
-        (PodTarget(image="report"), "web-1", 4, None),
-        (RemoteTarget("ledger"), "web-1", 4, None),
+        (COMMAND, "web-1", "web-1"),
+        (COMMAND, None, None),
+        (PodTarget(image="report"), "web-1", None),
+        (RemoteTarget("ledger"), "web-1", None),
     ],
-    ids=["command", "old worker", "during an upgrade", "pod", "remote job"],
+    ids=["command", "old worker", "pod", "remote job"],
 )
-def test_a_claim_records_the_workers_host_only_for_work_that_runs_there(target, reported, version, recorded):
+def test_a_claim_records_the_workers_host_only_for_work_that_runs_there(target, reported, recorded):
     async def scenario():
         one = voter()
-        one.node.cluster_version = version
         async with running(one):
             await one.apply(tick(every_s=86_400, target=target), endpoints=(endpoint(),))
             await trigger_run(one)
@@ -94,13 +92,10 @@ def test_the_log_and_the_notification_of_an_unknown_run_name_its_host():
     simulate(scenario)
 
 
-@pytest.mark.parametrize(
-    ("target", "version", "is_named"), [(COMMAND, 7, True), (COMMAND, 6, False), (RemoteTarget("ledger"), 7, False)]
-)
-def test_the_notification_names_the_workers_pod_if_the_work_ran_in_it(target, version, is_named):
+@pytest.mark.parametrize(("target", "is_named"), [(COMMAND, True), (RemoteTarget("ledger"), False)])
+def test_the_notification_names_the_workers_pod_if_the_work_ran_in_it(target, is_named):
     async def scenario():
         one = voter()
-        one.node.cluster_version = version
         async with running(one):
             rule = webhook("on-call", trigger=OnEvents(("unknown",), body="events"))
             await one.apply(tick(every_s=3_600, target=target), rule, endpoints=(endpoint(),))

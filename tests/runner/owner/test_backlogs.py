@@ -27,9 +27,8 @@ HOURLY = tick(every_s=3_600).trigger
 
 
 @asynccontextmanager
-async def cluster(*specs, limit=64, places=10, version=None):
+async def cluster(*specs, limit=64, places=10):
     one = voter()
-    one.node.cluster_version = version or one.node.cluster_version
     async with running(one):
         result = await one.apply(*specs, pools=(PoolSpec("default", limit),), endpoints=(endpoint(places=places),))
         assert result.kind == "done"
@@ -100,22 +99,6 @@ def test_a_running_notification_takes_no_slot_of_its_pool():
             assert (await worker.launched()).schedule == "on-call"
             await submit_jobs(one, 1, prefix="later")
             assert await work_off(worker, 1) == ["job"]
-
-    simulate(scenario)
-
-
-def test_before_cluster_version_3_a_notification_is_not_proposed_for_a_full_pool():
-    async def scenario():
-        async with cluster(rule("command"), limit=1, version=2) as one:
-            await submit_jobs(one, 2)
-            worker = worker_of(one, reserve=4)
-            lost = await worker.launched()
-            await worker.report(worker.cannot_tell(lost))
-            before = queries.head(one.log.db).revision
-            assert await is_idle(worker)
-            assert queries.head(one.log.db).revision == before
-            await finish(worker, lost)
-            assert await work_off(worker, 2) == ["on-call", "job"]
 
     simulate(scenario)
 
@@ -219,7 +202,7 @@ def test_the_cost_of_a_turn_does_not_depend_on_the_backlog():
             for name in ("on-call", "chat"):
                 await trigger_run(one, name, name)
             workers = (contact(slots=1, reserve=4, tasks={"charge": TaskForm("charge")}),)
-            query = TurnQuery(one.clock.wall_ms(), frozenset(), False, (), [workers], 0.0, 5.0, {}, cluster_version=3)
+            query = TurnQuery(one.clock.wall_ms(), frozenset(), False, (), [workers], 0.0, 5.0, {})
             steps = []
             one.log.db.set_progress_handler(lambda: steps.append(1), 1)
             view = read_view(one.log.db, query, one.log.machine)

@@ -12,7 +12,6 @@ from msgspec.structs import replace
 
 from fencepost.runner.checkpoint.ops.attempt_ops import FenceOp
 from fencepost.runner.checkpoint.ops.schedule_ops import Materialise, Trigger
-from fencepost.runner.checkpoint.ops.versions import required_version
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.owner.op_queue import OpQueue
 from fencepost.runner.owner.overload import MIN_SHARE_OPS, SHORTEST_TURNS_PER_S, Backlogs
@@ -34,7 +33,7 @@ HOUR_S = 3_600
 FULL_TURN_OPS = 300
 
 
-async def plan_late(overlap, outage_s=0, version=2):
+async def plan_late(overlap, outage_s=0):
     """Plan the occurrences of seconds 1 to 5 at once, and return the driver.
 
     The first `outage_s` of them fell due during an outage, so they all queue. The rest were *deferred* by load, so the
@@ -45,7 +44,7 @@ async def plan_late(overlap, outage_s=0, version=2):
     (row,) = queries.schedules(driver.db)
     driver.clock.now_ms += 5_000
     (plan,), _ = plan_catch_up(row, driver.clock.now_ms)
-    for part in split_deferred(row, plan, row.watermark_ms + outage_s * 1_000, version):
+    for part in split_deferred(row, plan, row.watermark_ms + outage_s * 1_000):
         assert driver.live.commit(part).kind == "done"
     return driver
 
@@ -66,19 +65,16 @@ def launched_seconds(driver):
         ("cancel_previous", 0, [5]),
     ],
 )
-@pytest.mark.parametrize("version", [1, 2])
-async def test_deferred_occurrences_meet_the_overlap_policy(overlap, outage_s, expected, version):
-    driver = await plan_late(overlap, outage_s, version)
+async def test_deferred_occurrences_meet_the_overlap_policy(overlap, outage_s, expected):
+    driver = await plan_late(overlap, outage_s)
     assert launched_seconds(driver) == expected
     assert queries.counts_by_state(driver.db)["Skipped"] == 5 - len(expected)
 
 
-@pytest.mark.parametrize(("version", "expected"), [(1, [1, 1]), (2, [2])])
-def test_a_deferred_plan_is_one_operation_only_from_cluster_version_2(version, expected):
+def test_a_deferred_plan_is_one_operation():
     row = schedule("a", spec=tick())
     (plan,), _ = plan_catch_up(row, NOON_MS + 5_000)
-    ops = split_deferred(row, plan, NOON_MS, version)
-    assert [required_version(op) for op in ops] == expected
+    assert [op.deferred for op in split_deferred(row, plan, NOON_MS)] == [4]
 
 
 @pytest.mark.parametrize("fields", [{"deferred": -1}, {"deferred": 3}, {"deferred": 1, "caught_up": 1}])

@@ -17,10 +17,10 @@ NAME = {"namespace": "demo", "name": "pay"}
 STATEMENT = {"attester": "Rita", "statement": "it has stopped", "evidence": "OPS-7"}
 
 
-def in_cluster(scenario, version=None):
+def in_cluster(scenario):
     async def run():
         async with asyncio.TaskGroup() as tasks:
-            cluster = Cluster(Plan(0, version=version), tasks, Timing())
+            cluster = Cluster(Plan(0), tasks, Timing())
             await cluster.start()
             definition = NAME | {"cron": "0 0 29 2 *", "command": {"argv": ["true"], "timeout_ms": 1_000}}
             await cluster.post("/v1/apply", {"schedules": [definition]})
@@ -157,21 +157,6 @@ def test_a_voter_that_gets_no_polls_offers_a_rerun_only_if_the_worker_confirmed_
         assert item["may_have_run"] is is_attested
 
     in_cluster(scenario)
-
-
-def test_a_rerun_in_an_older_cluster_waits_while_the_earlier_attempt_is_listed():
-    async def scenario(cluster, run_id):
-        returning, first = await rerun_while_cut_off(cluster, run_id)
-        other = FakeWorker(cluster, "w2", "i2", "l2")
-        claim = await other.claim()
-        await returning.poll()
-        assert (await other.permit(claim)).kind == "denied"
-        await returning.report(returning.finish(first, succeeded=False))
-        returning.held.clear()
-        await returning.poll()
-        assert (await other.permit(claim)).kind == "granted"
-
-    in_cluster(scenario, version=4)
 
 
 @pytest.mark.parametrize("listed_as", [{"phase": "ended"}, {"phase": "accepted", "observable": False}])

@@ -64,11 +64,11 @@ def test_operations_of_a_newer_version_are_rejected_until_the_upgrade() -> None:
 
 def test_required_version_finds_nested_new_types() -> None:
     known, later = tick(), spec("later", schedule_spec.AnyOf((schedule_spec.Every(1), schedule_spec.At((1,)))))
-    assert versions.required_version(Apply(operation("a1"), (), (known,))) == versions.FIRST_VERSION
+    assert versions.required_version(Apply(operation("a1"), (), (known,))) == ops.LOWEST_RUNNING_VERSION
     assert versions.required_version(Apply(operation("a2"), (), (known, later))) == LATER
 
 
 def test_a_new_field_raises_the_required_version_only_when_set() -> None:
-    assert versions.required_version(Later("a")) == versions.FIRST_VERSION
+    assert versions.required_version(Later("a")) == ops.LOWEST_RUNNING_VERSION
     assert versions.required_version((Later("a"), Later("a", nice=0))) == LATER
     assert msgspec.json.encode(Later("a")) == b'{"name":"a"}', "and leaves no trace where it is not"

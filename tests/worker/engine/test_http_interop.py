@@ -9,7 +9,6 @@ from msgspec.structs import replace
 
 from fencepost.errors import InputError
 from fencepost.models.definitions import EndpointBody
-from fencepost.runner.checkpoint.ops.versions import required_version
 from fencepost.runner.management.definitions.endpoint import endpoint_spec
 from fencepost.runner.management.definitions.policies import InvalidDefinition
 from fencepost.runner.management.definitions.schedule import spec_of
@@ -65,10 +64,10 @@ def webhook_spec(folder, keys):
     return spec_of(load_schedules(file).schedules[0], Calendars.of([]), "")
 
 
-@pytest.mark.parametrize(("method", "needs"), [("POST", (1, set())), ("GET", (2, {"webhook.method"}))])
-def test_only_a_method_other_than_post_needs_upgraded_voters_and_workers(tmp_path, method, needs):
+@pytest.mark.parametrize(("method", "needs"), [("POST", set()), ("GET", {"webhook.method"})])
+def test_only_a_method_other_than_post_needs_upgraded_workers(tmp_path, method, needs):
     spec = webhook_spec(tmp_path, f'method = "{method}"')
-    assert (required_version(spec), extensions_of(spec.target)) == needs
+    assert extensions_of(spec.target) == needs
 
 
 @pytest.mark.parametrize(("keys", "error"), [('method = "GET", body = "x"', "no body"), ('method = "get"', "GET")])

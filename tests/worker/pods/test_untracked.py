@@ -85,27 +85,3 @@ def test_the_pod_of_an_older_worker_is_released_once_it_is_marked(tmp_path):
         follow_advice(kube, status, "annotate")
         wait_for("the release", lambda: not kube.pods())
         assert logged_results(cluster) == {("demo/report", 7)}
-
-
-def test_an_older_owner_still_resolves_a_leftover_pod(tmp_path):
-    kube, old = PodNamespace(tmp_path), release_build("0.7.0")
-    cluster = pod_cluster(kube, 1, 4, init_with=old, workers=2).set_timing(**STABLE_OWNER)
-    try:
-        with kube.kubelet:
-            cluster.start("node1", program=old)
-            cluster.start("worker")
-            cluster.wait_for_owner()
-            launch(kube, cluster, "report")
-            (pod,) = kube.pods()
-            (tmp_path / "go").touch()
-            wait_for("cleanup", lambda: not kube.pods())
-            cluster.kill("worker")
-            kept = ("name", "namespace", "labels", "annotations", "finalizers")
-            spec = {"containers": pod["spec"]["containers"], "volumes": pod["spec"].get("volumes", [])}
-            spec["schedulingGates"] = [{"name": "fencepost/permit"}]
-            metadata = {key: pod["metadata"][key] for key in kept}
-            kube.api.create({"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec})
-            cluster.start("worker2")
-            wait_for("the leftover's removal", lambda: not kube.pods(), 2 * HANG_S)
-    finally:
-        cluster.stop()

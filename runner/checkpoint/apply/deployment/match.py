@@ -1,7 +1,5 @@
 """Chooses the deployment rules of a command's cluster version."""
 
-from dataclasses import replace
-
 from fencepost.runner.checkpoint.apply.deployment.inventory import read_inventory
 from fencepost.runner.checkpoint.apply.deployment.once_ids import refuse_shared_id
 from fencepost.runner.checkpoint.apply.deployment.plan import Deployment
@@ -18,19 +16,6 @@ from fencepost.runner.checkpoint.tables.transaction import Commit
 def match_rows(commit: Commit, op: Apply) -> Deployment | OpResult:
     """Return the rows that an apply concerns, or the refusal of a rename or deletion."""
     return commit.compute_once(op, _match_rows)
-
-
-def check_before_proposing(commit: Commit, op: Apply) -> Deployment | OpResult:
-    """Like `match_rows`, but with today's refusals and cautions also while the cluster version is 5 or 6."""
-    matched = match_rows(commit, op)
-    if commit.has(Feature.RECORDED_DEPENDANTS) or not commit.has(Feature.DEPLOYMENTS):
-        return matched
-    plan = _plan_by_current_rules(commit, op)
-    if isinstance(plan, OpResult):
-        return plan
-    if isinstance(matched, OpResult):
-        return matched
-    return replace(matched, replaced=plan.replaced, cautions=plan.cautions)
 
 
 def _plan_by_current_rules(commit: Commit, op: Apply) -> Deployment | OpResult:

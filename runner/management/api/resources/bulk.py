@@ -32,7 +32,6 @@ from fencepost.models.marks import Mark, is_mark
 from fencepost.models.queries import LIST_MATCHES, MatchesQuery
 from fencepost.models.resolutions import DONE, UNDO
 from fencepost.runner.checkpoint.apply.follow_edit import has_earlier_definition
-from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.job_ops import CancelJob
 from fencepost.runner.checkpoint.ops.management_ops import CancelOp, Rerun, RetryNow
 from fencepost.runner.checkpoint.records import Run, RunState
@@ -185,7 +184,7 @@ def list_matches(
         matches += found
         if following is not None or index + 1 == len(passes):
             page = MatchesForm(matches, as_of, None if following is None else f"{index}:{following}")
-            if query.action == "rerun" and commit.has(Feature.MARKS):
+            if query.action == "rerun":
                 page = structs.replace(page, mark=str(Mark(head.generation, head.revision)))
             if query.action == "retry_now":
                 return _without_refused(page)

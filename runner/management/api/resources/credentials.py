@@ -57,7 +57,7 @@ def _require_unused_name(_: sqlite3.Connection, voter: Voter, __: Principal, op:
         raise Problem(409, "Conflict", detail, "not_done", code="name_reserved")
 
 
-def _known_join_refusal(db: sqlite3.Connection, op: JoinCredential, _version: int) -> OpResult | None:
+def _known_join_refusal(db: sqlite3.Connection, op: JoinCredential) -> OpResult | None:
     """Return the refusal that stored state implies for a join; None if there is none or its key has a result.
 
     Refusing without a write keeps retries from filling the disks.

@@ -23,9 +23,9 @@ from fencepost.models.jobs import (
 )
 from fencepost.models.queries import GET_JOB, LIST_JOBS, JobQuery, JobsQuery, SubmitQuery
 from fencepost.runner.checkpoint.apply.jobs import ignored_settings
+from fencepost.runner.checkpoint.ops import VERSION
 from fencepost.runner.checkpoint.ops.job_ops import RescheduleJob, SubmitJob
 from fencepost.runner.checkpoint.ops.results import OpResult
-from fencepost.runner.checkpoint.ops.versions import FIRST_VERSION
 from fencepost.runner.checkpoint.states.run import TERMINAL
 from fencepost.runner.checkpoint.tables import deliveries, jobs, queries
 from fencepost.runner.checkpoint.tables.cursors import DueCursor
@@ -211,9 +211,9 @@ def job_form(
     reader: Principal | None = None,
     is_running: IsStillRunning = without_polls,
     *,
-    version: int = FIRST_VERSION,
+    version: int = VERSION,
 ) -> JobForm:
-    """Describe a job. Its error needs a `reader` who may see it, and the mark of its rerun the cluster's `version`."""
+    """Describe a job. Its error needs a `reader` who may see it."""
     spec, run = job.spec, None if job.is_scheduled else queries.run(db, job.run_id(cluster_id))
     ended_ms = run.ended_ms if run is not None and run.state in TERMINAL else job.cancelled_ms
     is_overruled = spec.idempotent is True and run is not None and run.idempotent is False

@@ -109,7 +109,7 @@ def post_attest_host(request: Request) -> ParsedRequest:
 @router.get(GET_RESTORED)
 def get_restored(request: Request, _: NoQuery) -> ParsedRequest:
     def read(_: sqlite3.Connection, *, commit: Commit, fleet: Fleet) -> object:
-        return read_in_slices(restored_work.scan_details(request.principal, commit.now_ms, commit.version, fleet))
+        return read_in_slices(restored_work.scan_details(request.principal, commit.now_ms, fleet))
 
     return Read(read, needs_commit=True, needs_fleet=True)
 

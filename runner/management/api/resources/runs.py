@@ -35,15 +35,11 @@ from fencepost.models.runs import (
 from fencepost.runner.checkpoint.apply.attestation import is_retried_once_attested
 from fencepost.runner.checkpoint.apply.follow_edit import has_earlier_definition
 from fencepost.runner.checkpoint.apply.freeze import current_freeze
-from fencepost.runner.checkpoint.apply.idempotency import key_time_ms, lost_result_reason
 from fencepost.runner.checkpoint.apply.marks import mark_of_run
 from fencepost.runner.checkpoint.apply.overlap import concurrency_limit, queued_behind
-from fencepost.runner.checkpoint.apply.reopen import check_rerun
 from fencepost.runner.checkpoint.apply.write_run import effective_idempotent
 from fencepost.runner.checkpoint.ops import VERSION
-from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.management_ops import Rerun
-from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.records import Run, RunState, Schedule, SkipRange
 from fencepost.runner.checkpoint.states.run import TERMINAL
 from fencepost.runner.checkpoint.tables import queries, slot_queue
@@ -158,18 +154,7 @@ def get_history(request: Request, query: HistoryQuery) -> ParsedRequest:
     return Read(partial(count_history, query=query, namespaces=namespaces, until_ms=time_ms(query.until)))
 
 
-def _known_rerun_refusal(db: sqlite3.Connection, op: Rerun, version: int) -> OpResult | None:
-    """Return a new request's refusal for want of an override, which a cluster version before 5 may not give."""
-    if Feature.REPORTED_RESULTS.is_in(version):
-        return None
-    commit = Commit.read_only(db, 0, VERSION)
-    is_lost = lost_result_reason(commit.head, key_time_ms(op.operation.key, default_ms=commit.now_ms)) is not None
-    refusal = None if is_lost or queries.stored_result(db, op.operation.key) else check_rerun(commit, op)
-    is_new_rule = refusal is not None and check_rerun(Commit.read_only(db, 0, version), op) is None
-    return refusal if is_new_rule else None
-
-
-@router.post(RERUN, precondition=require_visible_and_reported, known_refusal=_known_rerun_refusal)
+@router.post(RERUN, precondition=require_visible_and_reported)
 def post_rerun(request: Request) -> ParsedRequest:
     """Parse a request to run a finished run again; `despite_evidence` must be one plain line."""
     body = body_without_query(request, RerunBody)
@@ -331,7 +316,7 @@ def show_run(
     attempts, zones = redact_output(principal, run, queries.attempts(db, run_id)), timezones(db, {run.schedule_id})
     commit = Commit.read_only(db, 0, version)
     will_retry = is_retried_once_attested(commit, run)
-    waiting = read_waiting_reason(db, run, diagnose, version)
+    waiting = read_waiting_reason(db, run, diagnose)
     is_finished = run.state in TERMINAL  # a later edit did not decide its result
     idempotent = run.idempotent if is_finished else effective_idempotent(run, commit.cache.schedule_of(run).spec)
     effective = replace(run, idempotent=idempotent)
@@ -357,14 +342,14 @@ def show_run(
         form = replace(
             form, caution=doubt.caution or UNSET, reasons=doubt.reasons or UNSET, awaits_run=awaited or UNSET
         )
-    if run.state in TERMINAL and commit.has(Feature.MARKS):
+    if run.state in TERMINAL:
         form = replace(form, mark=str(mark_of_run(commit, run)))
     if run.state in TERMINAL and (dependants := dependants_of_rerun(commit, run)):
         form = replace(form, dependants=dependants)
     return replace(form, restored=True) if is_from_backup(db, queries.head(db), run) else form
 
 
-def read_waiting_reason(db: sqlite3.Connection, run: Run, diagnose: DiagnoseTarget, version: int) -> WaitingForm | None:
+def read_waiting_reason(db: sqlite3.Connection, run: Run, diagnose: DiagnoseTarget) -> WaitingForm | None:
     """Return why a Pending run has not started, or None for a run in any other state."""
     if run.state is not RunState.PENDING:
         return None
@@ -387,9 +372,7 @@ def read_waiting_reason(db: sqlite3.Connection, run: Run, diagnose: DiagnoseTarg
         run,
         slot_run_id=holder,
         first_queued=first,
-        pool=None
-        if run.is_notification and Feature.EXEMPT_NOTIFICATIONS.is_in(version)
-        else queries.pool(db, run.pool),
+        pool=None if run.is_notification else queries.pool(db, run.pool),
         now_ms=now_ms,
         problem=problem,
         shared=any(each.pool == run.pool and each.namespace != run.namespace for each in scopes_with_work(db)),

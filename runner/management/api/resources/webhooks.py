@@ -26,6 +26,7 @@ from fencepost.runner.management.api.parameters import (
     name_parts,
     parse_before,
 )
+from fencepost.runner.management.api.permissions import require_visible_runs
 from fencepost.runner.management.api.request_kinds import Change, DeferredChange, Page, ParsedRequest, Read
 from fencepost.runner.management.api.router import Router
 from fencepost.runner.management.forms.endpoints import endpoint_form
@@ -53,7 +54,7 @@ def get_deliveries(request: Request, query: DeliveriesQuery) -> ParsedRequest:
     )
 
 
-@router.post(REDELIVER, preview=RedeliveryForm, precondition=deliveries.check_redelivery)
+@router.post(REDELIVER, preview=RedeliveryForm, precondition=require_visible_runs)
 def post_redeliver(request: Request) -> ParsedRequest:
     """Parse a request to resend one webhook, or an endpoint's since a given time; only the latter has a dry run."""
     body = body_without_query(request, RedeliverBody)

@@ -10,7 +10,6 @@ from fencepost.models.definitions import Caution
 from fencepost.runner.calendar import BadExpression, Timing, next_run
 from fencepost.runner.calendar.exclusions import NO_EXCLUSIONS
 from fencepost.runner.checkpoint.ops import schedule_ops
-from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.management.deployment.checks.retiming import Retiming
 from fencepost.runner.management.deployment.checks.surplus import chain_after_apply
 from fencepost.runner.management.deployment.context import Context
@@ -39,10 +38,7 @@ def check_frequency(context: Context, retiming: Retiming, payments: list[Schedul
     for spec in payments:
         assert isinstance(spec.trigger, After), "`read_payments` returns only dependants"
         caution = Caution("more_runs", spec.qualified_name, f"{spec.namespace}/{spec.trigger.schedule}")
-        if context.commit.has(Feature.WORK_WITHOUT_LIMITS):
-            yield Finding.to_record(schedule_ops.Finding(caution))
-        else:  # an older voter would take the kind for a period that is left out
-            yield Finding.of_caution(caution)
+        yield Finding.to_record(schedule_ops.Finding(caution))
 
 
 def _is_more_frequent(old: Timing, new: Timing, now_ms: int) -> bool:

@@ -2,7 +2,6 @@
 
 from collections.abc import Iterator, Sequence
 
-from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.tables import predecessors
 from fencepost.runner.management.deployment.context import Context
 from fencepost.runner.management.deployment.findings import Code, Finding
@@ -14,8 +13,7 @@ from fencepost.runner.schedule_spec import (
 
 
 def check_predecessors(context: Context, specs: Sequence[ScheduleSpec]) -> Iterator[Finding]:
-    if context.commit.has(Feature.RECORDED_DEPENDANTS):
-        yield from (Finding(Code.HELD_BACK, spec.qualified_name) for spec in specs if _gains_predecessor(context, spec))
+    return (Finding(Code.HELD_BACK, spec.qualified_name) for spec in specs if _gains_predecessor(context, spec))
 
 
 def recheck_predecessors(context: Context, specs: Sequence[ScheduleSpec]) -> Iterator[Finding]:

@@ -32,7 +32,6 @@ from fencepost.runner.checkpoint.apply.deployment.plan import Deployment
 from fencepost.runner.checkpoint.apply.new_runs.first_watermark import new_past_times, planning_start
 from fencepost.runner.checkpoint.apply.outstanding import has_required_dependant
 from fencepost.runner.checkpoint.ops import schedule_ops
-from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.schedule_ops import Served
 from fencepost.runner.checkpoint.records import Head, Run, Schedule, SkipRange
 from fencepost.runner.checkpoint.states.occurrence import coverage_of, has_same_times
@@ -79,15 +78,12 @@ class Retiming:
         last: the newest run or skip of `row`.
         overdue_ms: the first past `at` time that the new definition still runs, if any.
         is_required: it has a calendar of its own, and is required or leads to required work.
-        guarded: None if the cluster version cannot skip a surplus occurrence.
         is_critical: it or a dependant is required, or is under `idempotent = false`.
         is_only_delayed: its times stay, but it has a later `start`.
         dated_last: `last` with its UTC offset; None if its zone is unknown.
         dated_earlier: the run of an earlier definition that has the latest local time, even if its record is lost.
-        stores_local_time: the cluster version has `ServedPeriod.latest_local`.
         root: the stored schedule that has the old calendar, if it has had `shift`.
         upstream_change: for a dependant whose `after` changes only because of that, what happens to its upstream.
-        follows_gap: the upstream is replaced, and the cluster version lets the backfill of a gap start the dependant.
         manual_offsets_s: the UTC offsets of the manual runs in `guarded`, by time.
         keeps_root: it continues `root`, or still runs after it, and so gets the occurrences that `root` carries.
     """
@@ -97,17 +93,15 @@ class Retiming:
     old: Timing
     new: Timing
     last: Run | SkipRange | None
+    guarded: GuardedWork
     overdue_ms: int | None = None
     is_required: bool = False
-    guarded: GuardedWork | None = None
     is_critical: bool = False
     is_only_delayed: bool = False
     dated_last: Dated | None = None
     dated_earlier: Dated | None = None
-    stores_local_time: bool = False
     root: Schedule | None = None
     upstream_change: _UpstreamChange | None = None
-    follows_gap: bool = False
     manual_offsets_s: Mapping[int, int | None] = dataclasses.field(default_factory=dict)
     keeps_root: bool = False
 
@@ -168,10 +162,10 @@ def read_retiming(
     overdue_ms = min(new_past_times(spec, plan.rows.get(spec.full_name), commit.head), default=None)
     # A dependant inherits the skips of its upstream.
     is_required = not isinstance(spec.trigger, After) and bool(spec.required or has_required_dependant(commit, row))
-    guarded = read_guarded_work(commit, spec, row, plan, declared) if commit.has(Feature.SERVED_PERIODS) else None
+    guarded = read_guarded_work(commit, spec, row, plan, declared)
     chain = chain_after_apply(commit, spec, row, plan, declared)
     is_critical = is_required or any(each.required or each.idempotent is False for each, _ in chain)
-    manual_ms = () if guarded is None else {guarded.default_run_ms, *guarded.manual_runs_ms.values()} - {-1}
+    manual_ms = {guarded.default_run_ms, *guarded.manual_runs_ms.values()} - {-1}
     shifted = None if root.moves is None else root
     upstream_change = _upstream_change(spec, plan)
     return Retiming(
@@ -180,17 +174,15 @@ def read_retiming(
         old,
         new,
         last,
+        guarded,
         overdue_ms,
         is_required,
-        guarded,
         is_critical,
         is_only_delayed,
         dated_last=dated_occurrence(commit.tables, row, max(times)) if times else None,
         dated_earlier=_read_earlier_run(commit, row, max(times, default=None)),
-        stores_local_time=commit.has(Feature.LATEST_LOCAL_TIMES),
         root=shifted,
         upstream_change=upstream_change,
-        follows_gap=upstream_change == "replaced" and commit.has(Feature.REPLACED_UPSTREAMS),
         manual_offsets_s={at_ms: manual_offset_s(commit.tables, row, at_ms) for at_ms in manual_ms},
         keeps_root=upstream_change == "renamed" or (root is row and spec.full_name not in plan.replaced),
     )
@@ -258,10 +250,9 @@ def check_retiming(retiming: Retiming, head: Head, *, with_values: bool) -> Reti
     if retiming.upstream_change is not None:
         return review._replace(findings=tuple(_beyond_upstream(retiming, review.findings)))
     findings = [*review.findings, *_check_manual_runs(retiming, head)]
-    if retiming.guarded is not None:
-        current = (each for each in findings if each.recorded is None or each.recorded.holds_at(head.now_ms))
-        for caution in [each.caution for each in current if each.caution]:
-            findings += check_other_work(caution, retiming.guarded, with_values=with_values)
+    current = (each for each in findings if each.recorded is None or each.recorded.holds_at(head.now_ms))
+    for caution in [each.caution for each in current if each.caution]:
+        findings += check_other_work(caution, retiming.guarded, with_values=with_values)
     return review._replace(findings=tuple(findings))
 
 
@@ -311,7 +302,7 @@ def _next_change(retiming: Retiming, now_ms: int) -> Placed | None:
 
 def _check_manual_runs(retiming: Retiming, head: Head) -> Iterator[Finding]:
     """Find the skips and the repeats that only a manual run causes."""
-    if retiming.guarded is None or retiming.is_only_delayed:
+    if retiming.is_only_delayed:
         return
     if all(at_ms < 0 for at_ms in retiming.guarded.manual_runs_ms.values()):
         return
@@ -400,7 +391,7 @@ def _find_delay(retiming: Retiming, head: Head, now_ms: int) -> Gap | None:
     if row.deleted_ms is not None or row.reached_max_runs:
         return None  # the old calendar would not have run either
     # A start may also avoid repeating a manual run. One with other parameters may be a test, which excuses nothing.
-    manual_ms = -1 if retiming.guarded is None else retiming.guarded.default_run_ms
+    manual_ms = retiming.guarded.default_run_ms
     return find_delay(retiming.old, retiming.new, _history_with_manual_run(retiming, head, now_ms, manual_ms), now_ms)
 
 
@@ -420,13 +411,13 @@ def _dated_with_manual_run(retiming: Retiming, history: History, manual_ms: int)
 
 def _last_manual_run_ms(retiming: Retiming) -> int:
     """Return when the last manual run under `idempotent = false` was triggered, or -1."""
-    return -1 if retiming.guarded is None else max(retiming.guarded.manual_runs_ms.values(), default=-1)
+    return max(retiming.guarded.manual_runs_ms.values(), default=-1)
 
 
 def _find_surplus(retiming: Retiming, head: Head, now_ms: int) -> tuple[tuple[ServedPeriod, ...], Caution | None]:
     """Return the served periods to store, and the caution about the occurrences that they will have skipped."""
     guarded = retiming.guarded
-    if guarded is None or retiming.is_only_delayed:
+    if retiming.is_only_delayed:
         return (), None
     history = _history_of(retiming, head, now_ms)
     found = find_served_periods(retiming.old, retiming.new, history, retiming.row.served_periods, now_ms)
@@ -434,7 +425,7 @@ def _find_surplus(retiming: Retiming, head: Head, now_ms: int) -> tuple[tuple[Se
         # An edit of its upstream cannot update these, and may add a run on purpose.
         found = [each for each in found if surplus_times(retiming.new, each)]
     last_ms, _, _, dated = _possible_history(retiming, head, now_ms)
-    if dated is not None and retiming.stores_local_time:
+    if dated is not None:
         found = [replace(each, latest_local=(dated.at_ms, dated.utc_offset_s)) for each in found]
     periods = tuple(
         replace(each, former_ids=guarded.former_ids, last_ms=max(last_ms or 0, each.last_ms or 0) or None)
@@ -495,7 +486,7 @@ def _compare(retiming: Retiming, head: Head, now_ms: int) -> Repeat | Gap | None
 
 def _follows_backfill(retiming: Retiming, gap: Gap) -> bool:
     """Return whether a dependant is to follow the backfill of its new upstream, as it would that of a renamed one."""
-    if not (retiming.follows_gap and gap.is_certain and gap.missed_ms):
+    if not (retiming.upstream_change == "replaced" and gap.is_certain and gap.missed_ms):
         return False
     created_ms, _, served_until_ms = coverage_of(retiming.row)
     return not (created_ms < served_until_ms and gap.missed_ms[0] <= served_until_ms)  # it had another trigger then
@@ -600,7 +591,6 @@ def with_end_of_pause(finding: Finding, new: Timing) -> Finding:
 
 
 def _kind_of_gap(gap: Gap) -> Code:
-    """All of these may be recorded at any cluster version, because older voters word an unknown kind as a gap."""
     if not gap.is_local:
         return Code.SHIFTED_PERIOD
     return Code.SKIPPED_PERIOD if gap.missed_ms or gap.is_current else Code.SKIPPED_DATE

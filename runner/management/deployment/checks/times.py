@@ -5,7 +5,6 @@ from collections.abc import Iterator, Sequence
 
 from fencepost.runner.calendar import BadExpression, check_timing, next_run, timing_of
 from fencepost.runner.checkpoint.apply.new_runs import first_watermark
-from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.records import Run, Schedule
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.ids import format_timestamp
@@ -77,7 +76,7 @@ def check_future_run(context: Context, spec: ScheduleSpec) -> Iterator[Finding]:
     # Past `at` times still run within the catch-up window.
     parts = spec.trigger.triggers if isinstance(spec.trigger, AnyOf) else (spec.trigger,)
     after_ms = head.now_ms - (max_lateness_ms(spec) + 1 if any(isinstance(part, At) for part in parts) else 0)
-    anchor_ms = first_watermark.planning_start(spec, row, head, Feature.EDIT_KEEPS_PLANNING.since).anchor_ms
+    anchor_ms = first_watermark.planning_start(spec, row, head, context.commit.version).anchor_ms
     try:
         check_timing(timing_of(spec, anchor_ms, head.now_ms), after_ms)
     except BadExpression as error:

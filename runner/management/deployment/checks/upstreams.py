@@ -15,7 +15,6 @@ from fencepost.runner.checkpoint.apply.deployment.waiting_work import find_depen
 from fencepost.runner.checkpoint.apply.new_runs.dependency_edits import missed_successes, read_handover, scheduled_ms
 from fencepost.runner.checkpoint.apply.outstanding import has_required_dependant
 from fencepost.runner.checkpoint.ops import schedule_ops
-from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.tables import coverage
@@ -51,20 +50,6 @@ def _find_abandoned_upstreams(
 
 def _leads_to_required(commit: Commit, row: Schedule) -> bool:
     return bool(row.spec.required) or has_required_dependant(commit, row)
-
-
-def check_shadow_renames(context: Context) -> Iterator[Finding]:
-    """Find a dependant that leaves shadow mode while its upstream is renamed, which version 5 cannot apply."""
-    if context.commit.has(Feature.DEPENDANTS_FOLLOW):
-        return
-    new_names = context.plan.new_names
-    for spec in context.op.schedules:
-        row = context.plan.live_row(spec)
-        if row is None or not row.enabled or row.reached_max_runs or not row.spec.shadow or spec.shadow:
-            continue
-        followed = follow_upstream(row.spec, new_names).trigger
-        if followed != row.spec.trigger and followed == follow_upstream(spec, new_names).trigger:
-            yield Finding(Code.SHADOW_WITH_RENAME, spec.qualified_name)
 
 
 def check_frozen_upstreams(context: Context) -> Iterator[Finding]:

@@ -166,8 +166,6 @@ class AlertScenario(Deployment):
 
     async def do_move_rules(self):
         """Give each rule with an inbox another endpoint or mailbox, whose reader has seen no earlier page."""
-        if self.cluster.version < 7:
-            return
         for name, inbox in self._worker.inboxes.items():
             address = f"{name}to{next(self._ids)}"
             rule = bodies.rule(name, inbox.scope, inbox.body, inbox.kinds, address)
@@ -180,11 +178,7 @@ class AlertScenario(Deployment):
     async def _apply(self, work, *, prunes=False):
         """Deploy a schedule as a set of its own, or deploy that set without it."""
         namespace, name = work.split("/")
-        query = (
-            {"source": "file", "set": name, "prune": "true", "namespaces": namespace}
-            if self.cluster.version > 4
-            else {}
-        )
+        query = {"source": "file", "set": name, "prune": "true", "namespaces": namespace}
         body = json.dumps({"schedules": [] if prunes else [self._definitions[work]]}).encode()
         self._worker.works["/".join(self._name(work).values())] = work
         headers = {"idempotency-key": self.cluster.new_key()}

@@ -12,8 +12,6 @@ from tests.explore.simulate.operations.timetable import timestamp
 CRASH_AFTER_S = 1.5
 DUE_AFTER_S = (2, 100)
 DEFAULT_ATTEMPTS = {True: 3, False: 1, None: 1}
-FIRST_VERSION = 8
-"""Of the cluster, for `idempotent`."""
 
 
 class Payers:
@@ -40,7 +38,7 @@ class Payers:
             self.hosts[INCARNATION.get().name].crash_after(CRASH_AFTER_S)
         self._check_retry(occurrence, declared)
         is_forbidden = self._current.get(name) is False
-        is_forbidden |= FORBIDS_REPEAT.get() and self.cluster.version >= FIRST_VERSION
+        is_forbidden |= FORBIDS_REPEAT.get()
         idempotent = False if is_forbidden else declared
         self._payments[execution] = self._bank.submitted(occurrence, idempotent, task_forbids=FORBIDS_REPEAT.get())
         self._bank.started(self._payments[execution])
@@ -93,12 +91,7 @@ class Payers:
     async def do_pay(self, name, payer):
         self._payers[name] = payer
         accepted, _ = await self._post("jobs", {"namespace": NAMESPACE, "id": name, **_settings(name, payer)})
-        self._check_acceptance(name, payer["idempotent"], accepted=accepted)
-
-    def _check_acceptance(self, name, idempotent, *, accepted):
-        """Require that exactly the voters that cannot store the setting refuse it."""
-        can_store = idempotent is None or self.cluster.version >= FIRST_VERSION
-        self.oracle.require(accepted == can_store, f"{name} was {'accepted' if accepted else 'refused'}")
+        self.oracle.require(accepted, f"{name} was refused")
 
     async def do_pay_on_schedule(self, name, payer):
         self._payers[name] = payer
@@ -113,7 +106,7 @@ class Payers:
         body = {"namespace": NAMESPACE, "name": name, "at": self._schedule_times[name]}
         body |= _settings(name, self._payers[name] | {"idempotent": idempotent})
         accepted, _ = await self._post("apply", {"schedules": [body]})
-        self._check_acceptance(name, idempotent, accepted=accepted)
+        self.oracle.require(accepted, f"{name} was refused")
         if accepted:
             self._current[name] = idempotent
 

@@ -3,6 +3,7 @@
 from dataclasses import replace
 from random import Random
 
+from fencepost.runner.checkpoint.ops import LOWEST_RUNNING_VERSION
 from tests.explore.simulate.bank.charges import KILLS_WORKER, NEVER, PAYS, STEPS, Charge, draw_charge
 from tests.explore.simulate.jobs.plans import LENGTH_S, WORKERS
 from tests.explore.simulate.plan import Action
@@ -12,8 +13,6 @@ P_SERVICE_KILL = 0.4  # per kill of a worker in a fault plan with a bank
 P_CRASHING_TASK = 0.3  # per job plan with a bank
 P_SCRIPT = 0.7  # per pair plan with a bank
 P_UPGRADE = 0.2  # per job plan with a bank
-WITHOUT_SETTING = 7
-"""The last cluster version that cannot store `idempotent`."""
 _SETTINGS = (False, False, None, True, True)
 _KINDS_OF_PAYER = ("pay", "pay", "pay_on_schedule")
 _CHARGES = {
@@ -40,10 +39,9 @@ _PAIR_EVENTS = (
 
 
 def with_command_bank(plan):
-    """Return a fault plan whose schedules may declare `idempotent`, unless it cannot reach a version that stores that."""
-    can_declare = plan.version in {None, WITHOUT_SETTING}
+    """Return a fault plan whose schedules may declare `idempotent`."""
     random = Random(f"{plan.seed} bank")
-    if not can_declare or random.random() >= P_BANK:
+    if random.random() >= P_BANK:
         return replace(plan, bank=False)
     return replace(plan, bank=True, actions=tuple(_with_service_kill(random, each) for each in plan.actions))
 
@@ -63,7 +61,7 @@ def with_payments(plan):
         return plan
     added, version = [], None
     if random.random() < P_UPGRADE:
-        version = WITHOUT_SETTING
+        version = LOWEST_RUNNING_VERSION
         added.append(Action(random.randrange(1, LENGTH_S // 2), "upgrade"))
     for batch in range(6):
         at_s = random.randrange(1, LENGTH_S)
@@ -112,7 +110,7 @@ def crashing_batch(at_s, neighbours=7):
 def with_charges(plan):
     """Return a pair plan, perhaps with work that declares `idempotent` and may pay early, and with pasted advice."""
     random = Random(f"{plan.seed} bank")
-    if random.random() >= P_BANK or plan.version is not None:
+    if random.random() >= P_BANK:
         return plan
     actions = [_charging_set_up(random, each) if each.kind == "set_up" else each for each in plan.actions]
     last_of_state = next(n for n, each in enumerate(actions) if each.kind == "backup")

@@ -5,7 +5,6 @@ import json
 import re
 from dataclasses import replace
 
-from fencepost.runner.checkpoint.ops.features import Feature
 from tests.explore.simulate.chains.oracle import Oracle
 from tests.explore.simulate.chains.plans import ROOT, STEP_S
 from tests.explore.simulate.jobs.deployment import TIMING, Deployment
@@ -76,8 +75,6 @@ class ChainScenario(Deployment):
         assert "fencepost resolve" not in str(reply), reply
         # The warning names the latest day that waits, which may be that of a lost run.
         self.oracle.triggered(reply["run_id"], named[0] if named else at)
-        if self.plan.version is not None and self.plan.version < Feature.WAITING_RESOLUTIONS.value:
-            return
         for each in named:
             await self._resolve(name, each, "done")
 

@@ -88,8 +88,8 @@ class History:
 
 
 class Oracle:
-    def __init__(self, now, report, version):
-        self._now, self._report, self._version = now, report, version
+    def __init__(self, now, report):
+        self._now, self._report = now, report
         self.intents: dict[str, Intent] = {}
         self.histories: dict[str, History] = defaultdict(History)
         self.counts = Counter()
@@ -131,7 +131,7 @@ class Oracle:
         return from_s <= self._blocked_until_s or any(
             each.started_s - HANDOFF_S <= to_s and from_s <= each.ended_s + HANDOFF_S
             for each in self.histories[name].launches
-            if each.occurrence != to_s and (not each.backfilled or (each.outcome == "lost" and self._version() >= 7))
+            if each.occurrence != to_s and (not each.backfilled or each.outcome == "lost")
         )
 
     def _has_runs_left(self, name, occurrence):
@@ -273,7 +273,7 @@ class Oracle:
 
     def previewed(self, name, unknown_since_s, live_due_s):
         """Check the live runs that an attestation would let start. Under `skip`, none fell due behind the Unknown run."""
-        if name not in self.intents or self.intents[name].definition.get("overlap") != "skip" or self._version() < 7:
+        if name not in self.intents or self.intents[name].definition.get("overlap") != "skip":
             return
         for at_s in live_due_s:
             if at_s > unknown_since_s:

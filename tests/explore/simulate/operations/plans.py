@@ -3,6 +3,7 @@
 from dataclasses import replace
 from random import Random
 
+from fencepost.runner.checkpoint.ops import LOWEST_RUNNING_VERSION
 from tests.explore.simulate.operations.timetable import START_S, ZONE, timestamp
 from tests.explore.simulate.plan import Action, Plan
 
@@ -17,7 +18,7 @@ def draw_operations(seed):
     if "cron" in steps[0][3] and random.random() < 0.4:
         steps.append((2, "apply", "child", {"after": "a", "overlap": "queue_all", "command": _command(1, "child")}))
     steps.insert(0, (0, "tzdata", random.choice(("behind", "ahead"))))
-    version = 1 if random.random() < 0.15 else None
+    version = LOWEST_RUNNING_VERSION if random.random() < 0.15 else None
     if version:
         steps.append((random.randrange(5, 290), "upgrade"))
     restores = random.random() < 0.3
@@ -35,15 +36,15 @@ def draw_operations(seed):
     return Plan(seed, kind="operations", version=version, actions=tuple(actions))
 
 
-def held_at_version_1(plan):
-    """Return the plan without its upgrade and without options that need version 2. Version 1 breaks all three rules."""
+def without_overrides(plan):
+    """Return the plan without the options of its backfills, pauses and reruns, which cluster version 1 lacked."""
     without_options = {
         "backfill": lambda args: (*args[:3], {}),
         "disable": lambda args: args[:1],
         "rerun": lambda args: (args[0], False),
     }
     actions = (replace(each, args=without_options.get(each.kind, tuple)(each.args)) for each in plan.actions)
-    return replace(plan, version=1, actions=tuple(each for each in actions if each.kind != "upgrade"))
+    return replace(plan, actions=tuple(actions))
 
 
 def _holds(random, steps):

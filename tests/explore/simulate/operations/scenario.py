@@ -64,7 +64,7 @@ class Scenario:
     async def _run(self):
         async with asyncio.TaskGroup() as self._tasks:
             self.cluster = Cluster(self.plan, self._tasks)
-            self.oracle = Oracle(self.cluster.now_s, self._report, lambda: self.cluster.version)
+            self.oracle = Oracle(self.cluster.now_s, self._report)
             await self._start()
             watch = watch_idle_slots(self.cluster, lambda: SLOTS, self.oracle.counts, self._report)
             watching = self._tasks.create_task(watch)
@@ -117,7 +117,7 @@ class Scenario:
             for step in (("disable", name), ("enable", name, False), ("disable", name)):  # plans up to now
                 await self._act(*step)
         await self._drain()
-        for name in names if self.cluster.version > 1 else ():
+        for name in names:
             await self._act("backfill", name, end_s - FINAL_SPAN_S, end_s, {"include_skipped": True})
         await self._drain()
         for name in living:

@@ -47,8 +47,8 @@ def try_pairs(start, version=None, required_share=REQUIRED_SHARE):
     change nothing share a plan with the next one. The interfaces alternate.
     """
     (state, first), result = start, Result()
-    # Only required work has printed commands, and only the latest version has the setting.
-    is_required = version is None and (first.endswith("as printed") or Random(f"{start}").random() < required_share)
+    # Only required work has printed commands.
+    is_required = first.endswith("as printed") or Random(f"{start}").random() < required_share
     run = partial(result.run, state, version=version, required=REQUIRED if is_required else ())
     alone = [run(first, interface=each) for each in INTERFACES]
     run(REPORT, first, interface=INTERFACES[len(state + first) % 2])

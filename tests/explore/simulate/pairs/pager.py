@@ -51,12 +51,10 @@ class Pager:
 
     Attributes:
         open: the pages of the open alerts, by key.
-        accepts_warnings: the cluster version is below 8, where an upstream's warning pages for its dependant.
     """
 
     def __init__(self, mono_s):
         self._mono_s, self.open, self.pages = mono_s, {}, []
-        self.accepts_warnings = False
         self._abandoned = set()
 
     def restored(self):
@@ -89,8 +87,7 @@ class Pager:
             if is_waiting and page.is_about("outstanding", SCHEDULE) and page.sent_s >= since_s:
                 return True
             # The upstream or the host may have paged before this occurrence joined its incident.
-            is_warned = self.accepts_warnings and page.is_about("unhealthy_schedules", SCHEDULE, CHECK)
-            if is_waiting and (is_warned or page.is_about("/late/", SCHEDULE)):
+            if is_waiting and page.is_about("/late/", SCHEDULE):
                 return True
             if (is_waiting or row["state"] in {"Unknown", "Cancelling"}) and "unresolved" in page.key:
                 return True

@@ -2,6 +2,7 @@
 
 from random import Random
 
+from fencepost.runner.checkpoint.ops import LOWEST_RUNNING_VERSION
 from tests.explore.simulate.pairs.actions import ACTIONS, AFTER_RESTORE
 from tests.explore.simulate.pairs.oracle import DEPENDANT, SCHEDULE
 from tests.explore.simulate.pairs.timetable import DAY_S
@@ -160,9 +161,9 @@ def draw_pairs(seed):
 
 
 def _draw_required(seed, random):
-    """Return a sequence whose work is required from the start, or from an upgrade of cluster version 6."""
+    """Return a sequence whose work is required from the start, or from just after an upgrade."""
     settings = {"policies": random.choice(_REQUIRED_POLICIES)}
-    version = 6 if random.random() < 0.1 else None
+    version = LOWEST_RUNNING_VERSION if random.random() < 0.1 else None
     if version:
         state = STATES[random.choice(_UPGRADED_STATES)]
         steps = [*_with_settings(state, **settings), ("upgrade",), ("operator", "toggle required")]

@@ -9,7 +9,6 @@ An occurrence that a retiming adds to a period under `idempotent = false` may be
 
 import copy
 from dataclasses import dataclass, field
-from math import inf
 
 from tests import promises
 from tests.explore.simulate.operations.timetable import timestamp
@@ -367,10 +366,6 @@ class RequiredWork:
             return False
         upstreams = (history.row_of(work.replace(DEPENDANT, name)) for name in (SCHEDULE, CHECK))
         return any(each is not None and each["state"] in UNFINISHED for each in upstreams)
-
-    def forget_time_limits(self):
-        """Expect no page for unfinished or paused work, as below cluster version 8."""
-        self.within_s, self._accounts.stopped_since_s = inf, None
 
     def unpaged(self, history, pager):
         """Return what no open alert has paged for: outstanding works, unfinished ones past their limit, and `PAUSE`."""

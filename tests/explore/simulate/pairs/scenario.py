@@ -408,11 +408,7 @@ class PairScenario(Deployment):
         """Wait until everything that needs a page has had one, or no longer needs it."""
         required, status = self.oracle.required, (await self.cluster.get("/v1/status"))[1]
         required.inspect(history := await self.read_history())
-        self.pager.accepts_warnings = status["cluster_version"] < 8
-        if self.pager.accepts_warnings:
-            required.forget_time_limits()
-        else:
-            required.check_unknown(history, status["conditions"])
+        required.check_unknown(history, status["conditions"])
         unpaged, since_s = required.unpaged(history, self.pager), self.cluster.clock.mono_s()
         is_attested = any(history.row_of(each)["state"] == "Quiesced" for each in history.runs)
         limit_s = pager.PAGE_WITHIN_S + pager.REVIEW_S * is_attested

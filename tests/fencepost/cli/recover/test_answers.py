@@ -6,11 +6,9 @@ import pytest
 
 from fencepost.client.messages import ResponseLost
 from fencepost.errors import Failure, InputError
-from fencepost.models.resolutions import UNLESS_RESOLVED_SINCE
 from fencepost.runner.checkpoint.apply.restore import Restore, restore
 from fencepost.runner.checkpoint.ops import Acquire
 from fencepost.runner.checkpoint.ops.attempt_ops import LoseOp
-from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.workers.registry import WorkerContact
 from fencepost.worker.protocol import Accept
@@ -336,13 +334,6 @@ def test_a_released_run_is_asked_about_while_it_is_outstanding():
     assert not problems_of_work(site)
 
 
-def test_a_cluster_without_marks_is_recovered_too():
-    site, _ = lost_payout()
-    site.live.version = 8
-    assert Person(site.voter, *answers_of(STEPS)).code == 0
-    assert minutes(site) == [1, 2, 3, 4]
-
-
 @pytest.mark.parametrize("scope", ["dmeo", "demo/pyout", "demo/m0", "Demo", "", "demo/", "demo/job:m0"])
 def test_a_mistyped_scope_is_an_error_and_not_an_empty_list(scope):
     with pytest.raises((Failure, InputError)):
@@ -394,15 +385,11 @@ def test_work_of_a_deleted_schedule_can_be_resolved_but_not_run():
     assert not problems_of_work(site)
 
 
-@pytest.mark.parametrize(("version", "expected"), [(9, {"not_needed"}), (10, {"done", "not_needed"})])
-def test_a_colleagues_part_of_a_range_is_kept_or_reported_as_replaced(version, expected):
-    assert Feature.KEPT_RESOLUTIONS.since == UNLESS_RESOLVED_SINCE
+def test_a_colleagues_part_of_a_range_is_kept():
     site = new_site()
-    site.live.version = version
     site.skip(1, 3)
-    person = race(site, lambda: Person(site.voter, "s", "2", *DONE, ""), (*UNNEEDED, "3"), is_last_moment=True)
-    assert set(outcomes(site)) == expected
-    assert ("Your answer replaced theirs" in person.summary) == (version == 9)
+    race(site, lambda: Person(site.voter, "s", "2", *DONE, ""), (*UNNEEDED, "3"), is_last_moment=True)
+    assert set(outcomes(site)) == {"done", "not_needed"}
 
 
 def test_the_run_that_caused_skips_is_described_as_work_for_another_time():

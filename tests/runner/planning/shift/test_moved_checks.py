@@ -11,7 +11,6 @@ from fencepost.runner.calendar.pinned_zone import decode_pin, offset_at
 from fencepost.runner.calendar.zone_cutover import first_offsets
 from fencepost.runner.checkpoint.ops.management_ops import Operation
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Delete, EndPause, Materialise, Moved, SetEnabled
-from fencepost.runner.checkpoint.ops.versions import required_version
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.planning.due_schedules import zone_pins
@@ -79,11 +78,6 @@ async def test_a_change_that_was_not_replanned_is_refused(kind):
     assert payroll.row() == row
 
 
-async def test_a_plan_with_moved_times_needs_cluster_version_11():
-    payroll = await Payroll.declared(NEXT)
-    assert required_version(replace(plan(payroll, "01-25", None), due=(), moved=())) == 11
-
-
 @pytest.mark.parametrize(("shift", "now"), [(NEXT, "01-25 12:00"), (PREVIOUS, "01-23 12:00")])
 async def test_new_tzdata_does_not_move_the_nominal_time_of_a_waiting_or_early_payday(shift, now):
     payroll = await Payroll.declared(shift, timezone="Africa/Abidjan")
@@ -91,7 +85,7 @@ async def test_new_tzdata_does_not_move_the_nominal_time_of_a_waiting_or_early_p
     await payroll.edit(keep=100)
     outdated = first_offsets("Etc/GMT-2", ms(now)).replace("Etc/GMT-2", "Africa/Abidjan")
     row = replace(payroll.row(), zone_offsets=outdated)
-    (pin,) = zone_pins([row], queries.head(payroll.db), ms(now), 11).values()
+    (pin,) = zone_pins([row], queries.head(payroll.db), ms(now)).values()
     periods = decode_pin("Africa/Abidjan", pin.offsets).periods
     assert [offset_at(periods, ms(each) // 1_000) for each in ("01-25", "02-25")] == [7_200, 0]
 

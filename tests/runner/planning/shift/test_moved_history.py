@@ -2,7 +2,6 @@
 
 import pytest
 
-from fencepost.runner.checkpoint.ops import VERSION
 from fencepost.runner.checkpoint.ops.attempt_ops import ReportOp
 from fencepost.runner.checkpoint.states.attempt_numbers import PER_GENERATION, next_attempt_number
 from fencepost.runner.checkpoint.tables import queries
@@ -231,7 +230,7 @@ async def test_an_edit_in_a_freeze_after_a_restore_decides_whether_its_skip_need
 
     def plan_and_commit(op):
         """As the owner does, replan an edit first, and then commit it after the plan of what is due."""
-        for plan in plan_before_edit(payroll.row(), queries.head(payroll.db), payroll.clock.now_ms, VERSION)[0]:
+        for plan in plan_before_edit(payroll.row(), queries.head(payroll.db), payroll.clock.now_ms)[0]:
             assert commit(plan).kind == "done"
         return commit(op)
 
